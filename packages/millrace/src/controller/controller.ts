@@ -261,7 +261,7 @@ export function createController(options: ControllerOptions): Controller {
     ...transactionCalls(scopes, transactions, expirer),
     ...watermarkCalls(watermarks),
     ...groupCalls(scopes, sets, host.random),
-    ...processingCalls({ scopes, streams, segments: options.segments, random: host.random }),
+    ...processingCalls({ scopes, streams, transactions, segments: options.segments, random: host.random }),
     ...tableCalls(scopes),
     ...tenantCalls(tenants),
   }

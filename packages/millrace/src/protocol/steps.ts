@@ -18,6 +18,8 @@ export interface Progress {
   /** Rises with each step, and when the controller fences one. */
   readonly step: number
   readonly offset: number
+  /** The offset of the last event that an operator has skipped. It lets a repeated skip recognize its own success. */
+  readonly skipped?: number | undefined
   /** The outputs of the last step. They must be committed before the entry is replaced. */
   readonly transactions: readonly { readonly stream: string; readonly id: string }[]
 }
@@ -31,6 +33,28 @@ export interface ProcessingRequest {
   readonly table: string
   /** Whether the application has written `from: 'head'`. */
   readonly isFromHead: boolean
+  /** From a running worker: the streams, as `scope/stream`, whose events it has just fetched. */
+  readonly fetched?: readonly string[]
+}
+
+export type RunName = Pick<ProcessingRequest, 'scope' | 'readerGroup' | 'generation'>
+
+export interface SkipInRunRequest extends RunName, Pick<DecidedBy, 'input'> {
+  /** Where the event begins and ends. */
+  readonly offset: number
+  readonly endOffset: number
+}
+
+export type SkipOutcome = 'skipped' | 'passed' | 'no-run'
+
+export interface ProcessedOffsetsRequest extends RunName {
+  /** The full names of segments. */
+  readonly inputs: readonly string[]
+}
+
+export interface DecideStepsRequest extends Pick<DecidedBy, 'table'> {
+  /** Also fences all later steps, because the table is about to be dropped. */
+  readonly endsRuns: boolean
 }
 
 /** A run is the processing of one generation of a group. `stale` means that the group was reset or deleted. */
@@ -53,6 +77,10 @@ export function progressKey(run: string, input: string): Buffer {
   return Buffer.from(`${RESERVED}${run}/${input}`, 'latin1')
 }
 
+export function runOfKey(key: Buffer): string {
+  return key.toString('latin1', RESERVED.length).split('/')[0]!
+}
+
 /** The controller must be able to fence a step even without space: until then, its outputs cannot be sealed or deleted. */
 export function fencesStep(message: AnyMessage): boolean {
   return message.kind === 'update-table-entries' && message.entries[0]?.key[0] === RESERVED.charCodeAt(0)
@@ -65,11 +93,11 @@ export function encodeProgress(progress: Progress): Buffer {
 /** Undefined for other bytes, which any writer of the table can store. */
 export function decodeProgress(bytes: Buffer): Progress | undefined {
   try {
-    const { step, offset, transactions } = JSON.parse(bytes.toString()) as Progress
+    const { step, offset, skipped, transactions } = JSON.parse(bytes.toString()) as Progress
     const isValid =
       [step, offset].every(Number.isSafeInteger) &&
       transactions.every(({ stream, id }) => typeof stream === 'string' && typeof id === 'string')
-    return isValid ? { step, offset, transactions } : undefined
+    return isValid ? { step, offset, skipped, transactions } : undefined
   } catch {
     return undefined
   }

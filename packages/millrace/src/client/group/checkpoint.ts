@@ -15,6 +15,7 @@ import {
   invalidArgument,
   streamNotFound,
 } from '../errors.ts'
+import { withProcessed } from '../process/offsets.ts'
 import { lastSegments, tailOf, showCut, type StreamCut } from '../read/cuts.ts'
 import {
   allSuccessors,
@@ -63,7 +64,8 @@ export async function takeCheckpoint(
     const reported = await group.update((state) => finish(state, checkpoint))
     // A reset or a later checkpoint cleared this one before it could be read. Take it again.
     if (reported === undefined) continue
-    const cuts = await cutsOf(identity, reported, { signal })
+    const offsets = await withProcessed(identity, reported.config, reported.offsets, { signal })
+    const cuts = await cutsOf(identity, reported.at(offsets), { signal })
     if (cuts !== undefined) return { name: shownName, cuts }
     // The group has this name as complete, so the retry needs a new internal name.
     checkpoint = newName()
@@ -170,31 +172,39 @@ interface ReportedGroup {
   readonly config: GroupConfig
   /** The positions as they are, which need not cover all keys. */
   readonly reading: Cuts
+  readonly offsets: Offsets
   of(stream: string): Reported
+  /** The same report with other offsets in the same segments. */
+  at(offsets: Offsets): ReportedGroup
 }
 
-function reportedIn(state: GroupState, offsets: Offsets): ReportedGroup {
+function reportedIn(state: GroupState, saved: Offsets): ReportedGroup {
   const now = state.readable()
-  const isSame = now.length === offsets.size && now.every((segment) => offsets.has(segment))
+  const isSame = now.length === saved.size && now.every((segment) => saved.has(segment))
   const ranges = Map.groupBy(
     [...now, ...state.future.keys()].map((name) => ({ name, range: state.rangeOf(name) })),
     ({ name }) => streamOfSegment(name),
   )
-  const positions = Map.groupBy(offsets, ([segment]) => streamOfSegment(segment))
   const { config, endSegments, lastCompleted } = state
-  return {
-    config,
-    reading: new Map([...positions].map(([stream, some]) => [stream, cutOfOffsets(some)])),
-    of: (stream) => ({
-      positions: new Map(positions.get(stream)),
-      ranges: isSame
-        ? new Map(ranges.get(stream)?.map(({ name, range }) => [segmentIdOfName(name), range]))
-        : undefined,
+  const at = (offsets: Offsets): ReportedGroup => {
+    const positions = Map.groupBy(offsets, ([segment]) => streamOfSegment(segment))
+    return {
       config,
-      endSegments: ofStream(endSegments, stream),
-      lastCompleted,
-    }),
+      offsets,
+      at,
+      reading: new Map([...positions].map(([stream, some]) => [stream, cutOfOffsets(some)])),
+      of: (stream) => ({
+        positions: new Map(positions.get(stream)),
+        ranges: isSame
+          ? new Map(ranges.get(stream)?.map(({ name, range }) => [segmentIdOfName(name), range]))
+          : undefined,
+        config,
+        endSegments: ofStream(endSegments, stream),
+        lastCompleted,
+      }),
+    }
   }
+  return at(saved)
 }
 
 /** Removes dead readers: there may be no other reader to do so. */

@@ -9,6 +9,7 @@ import type { GroupState } from '../../protocol/reader-group/group-state.ts'
 import type { GroupUpdate } from '../../protocol/reader-group/group-updates.ts'
 import { unpack } from '../../protocol/segment/envelope.ts'
 import { invalidArgument, MillraceError } from '../errors.ts'
+import { skipInRun, withProcessed } from '../process/offsets.ts'
 import { EventWalker } from '../read/event-walker.ts'
 import { SegmentReaders } from '../read/segment-readers.ts'
 import { openPool } from '../store-context.ts'
@@ -91,20 +92,32 @@ export async function skipEvent(
     throw refusal('it only shows the position of a job. Skip the event in the job')
   for (let isDone = false; !isDone; ) {
     const position = positionIn(group.state)
+    const { config } = group.state
     const part = (await unreadOfGroup(identity, group.state, { signal })).find(
       (one) => one.segment === segment,
     )
     if (position === undefined || part === undefined) throw refusal('it is not reading that segment now')
     if (part.from > offset) throw refusal('it has already passed that event')
-    const found = await findEvent(identity, part, offset, { signal })
+    const processed = (
+      await withProcessed(identity, config, new Map([[segment, part.from]]), { signal })
+    ).get(segment)!
+    const from = processed > offset ? part.from : processed
+    const found = await findEvent(identity, { ...part, from, bytes: part.from + part.bytes - from }, offset, {
+      signal,
+    })
     if (found?.shown.event !== showEventPointer(pointer))
       throw invalidArgument(`There is no event ${text}. Use the pointer of an event, as readers get it`)
-    if (found.earlier > 0 && !andEarlier)
+    if (found.earlier > 0 && processed < offset && !andEarlier)
       throw refusal(
         `its segment has earlier unfinished events (${found.earlier}). Wait for them, or skip them too with andEarlier (--and-earlier)`,
       )
     signal?.throwIfAborted()
+    const outcome = await skipInRun(identity, config, pointer, { signal })
+    if (outcome === 'passed') throw refusal('it has already passed that event')
     isDone = await group.update((state) => {
+      // A worker of `process()` may have followed the table already.
+      if (outcome === 'skipped' && (positionIn(state) ?? Infinity) > offset)
+        return { updates: [], result: true }
       const result = positionIn(state) === position
       return { updates: result ? moveTo(state, segment, offset + lengthBytes) : [], result }
     })

@@ -1,7 +1,8 @@
-import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, fail, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { z } from 'zod'
 import { securedServer } from '../../testing/harness/secured-server.ts'
+import { interruptStep } from '../../testing/harness/steps.ts'
 import { range, valuesOf } from '../../testing/harness/values.ts'
 import { type SimSite, SimSites } from '../../testing/mirrors/sim-sites.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
@@ -70,6 +71,167 @@ for (const groups of [true, false])
       })
     },
   )
+
+function withSites(
+  scenario: (eu: Store, us: Store, mirror: (name: string) => Promise<void>) => Promise<void>,
+): () => Promise<void> {
+  return async () => {
+    await simulate(1, async (world) => {
+      const sites = await SimSites.start(world, ['eu', 'us'])
+      const [eu, us] = [sites.at('eu'), sites.at('us')]
+      await eu.store.site('us').add({ uri: us.uri })
+      await us.store.site('eu').add({ uri: eu.uri })
+      await scenario(eu.store, us.store, async (name) => {
+        await us.store.mirror(name).create({ from: 'eu', groups: false })
+        await sites.until(async () => (await us.store.mirror(name).status())[0]?.state === 'following')
+      })
+      await sites.close()
+    })
+  }
+}
+
+test(
+  'process: a standby worker that started on the mirror needs a reset after the promotion',
+  withSites(async (eu, us, mirror) => {
+    await eu.stream('shop/in').writeAll([1, 2])
+    await copy(eu)
+    for (const name of ['shop/in', 'shop/out']) await mirror(name)
+    await rejects(copy(us), { code: 'read-only' })
+    for (const name of ['shop/in', 'shop/out']) await us.mirror(name).promote()
+    await rejects(copy(us), { code: 'conflict', message: /group\.reset/ })
+    deepStrictEqual(await copied(us), [1, 2])
+  }),
+)
+
+for (const [kind, source] of [
+  ['stream', 'shop/in'],
+  ['member of a set', 'shop/m-eu'],
+] as const)
+  (kind === 'stream' ? test : slowTest)(
+    `process: a running worker takes no event of the other site after a ${kind} steps down`,
+    withSites(async (eu, us, mirror) => {
+      if (kind !== 'stream') await eu.set('shop/in').create({ prefix: 'm-' })
+      await eu.stream(source).write(1)
+      await copy(eu)
+      const working = eu
+        .stream('shop/in')
+        .group('copy')
+        .process(() => fail('processed at both sites'))
+      const stopped = rejects(working, { code: 'conflict', message: /has become a mirror/ })
+      await mirror(source)
+      await us.mirror(source).promote()
+      await us.stream(source).write(2)
+      await stopped
+    }),
+  )
+
+test(
+  'process: a set can gain mirrors, and the promotion of each needs a reset',
+  withSites(async (eu, us, mirror) => {
+    await us.set('shop/in').create({ prefix: 'm-' })
+    await us.stream('shop/m-us').write(0)
+    await copy(us)
+    for (const id of [1, 2]) {
+      await eu.stream(`shop/m-${id}`).write(id)
+      await mirror(`shop/m-${id}`)
+      await copy(us)
+    }
+    const group = us.stream('shop/in').group('copy')
+    for (const id of [1, 2]) {
+      await us.mirror(`shop/m-${id}`).promote()
+      await rejects(copy(us), { code: 'conflict' })
+      await group.reset(await group.checkpoint())
+      await copy(us)
+    }
+    deepStrictEqual(await copied(us), [0, 1, 2])
+  }),
+)
+
+for (const [kind, options] of Object.entries({ server: {}, cluster: { cluster: 'eu' } }))
+  for (const when of ['before', 'after'] as const)
+    (kind === 'server' ? test : slowTest)(
+      `process: continues exactly once from a ${kind}'s backup taken ${when} a commit point`,
+      async () => {
+        await simulate(1, async (world) => {
+          const sites = await SimSites.start(world, ['eu'], options)
+          const eu = sites.at('eu')
+          const input = () => eu.store.stream<number>('shop/in')
+          const table = () => eu.store.table<number>('shop/totals')
+          const outputs = ['shop/out', 'shop/audit']
+          const sum = (): Promise<void> =>
+            input()
+              .group('sum')
+              .process(
+                async ({ value }, step) => {
+                  const total = await step.update('sum', (before = 0) => before + value)
+                  for (const name of outputs) step.write(eu.store.stream(name), total)
+                },
+                { table: table(), until },
+              )
+          await input().write(1)
+          await sum()
+          await input().writeAll([2, 3])
+          interruptStep(eu.store, when, () => eu.backUp('backup'))
+          await sum()
+          await input().write(100)
+          await sum()
+          await eu.restore('backup')
+          strictEqual((await table().get('sum'))?.value, when === 'before' ? 1 : 3)
+          await input().write(4)
+          await Promise.all([sum(), sum()])
+          for (const name of outputs) deepStrictEqual(await copied(eu.store, name), [1, 3, 6, 10])
+          strictEqual((await table().get('sum'))?.value, 10)
+          await sites.close()
+        })
+      },
+    )
+
+test('process: a worker completes the step of a former output without a right to it', async () => {
+  await simulate(1, async (world) => {
+    const table = 'prn::/scope:shop/key-value-table:totals'
+    const secured = await securedServer(world, {
+      admin: 'prn::*,READ_UPDATE',
+      outsider: `${table},READ;prn::/scope:shop/stream:in,READ`,
+      worker: `prn::/scope:shop/stream:in,READ;prn::/scope:shop/reader-group:copy,READ;prn::/scope:shop/stream:out,WRITE;${table},READ;${table},WRITE`,
+    })
+    const [admin, worker] = [secured.connect('admin'), secured.connect('worker')]
+    await admin.stream('shop/in').writeAll([1, 2])
+    await admin.stream('shop/out').create()
+    const run = (store: Store, output: string): Promise<void> =>
+      store
+        .stream('shop/in')
+        .group('copy')
+        .process(({ value }, step) => step.write(store.stream(output), value), {
+          until,
+          id: 'only',
+          table: store.table('shop/totals'),
+        })
+    interruptStep(admin, 'after', () => run(worker, 'shop/out'))
+    await run(admin, 'old/out').catch((error: { code: string }) => strictEqual(error.code, 'reader-replaced'))
+    deepStrictEqual([await copied(admin, 'old/out'), await copied(admin)], [[1], [2]])
+    // A drop that is refused does not end the run.
+    await rejects(worker.table('shop/totals').drop(), { code: 'unauthorized' })
+    await run(worker, 'shop/out')
+    const outsider = secured.controllerFor('outsider')
+    const skip = {
+      scope: 'shop',
+      readerGroup: 'copy',
+      generation: 0,
+      input: 'shop/in/0.#epoch.0',
+      offset: 0,
+      endOffset: 9,
+    }
+    await rejects(outsider.skipInRun(skip), { code: 'permission-denied' })
+    await rejects(outsider.decideSteps({ table: 'shop/totals_kvtable/0.#epoch.0', endsRuns: false }), {
+      code: 'permission-denied',
+    })
+    await rejects(
+      outsider.getProcessedOffsets({ scope: 'shop', readerGroup: 'copy', generation: 0, inputs: [] }),
+      { code: 'permission-denied' },
+    )
+    await secured.close()
+  })
+})
 
 test('process: a worker needs the rights of a reader, and those to its table and outputs', async () => {
   await simulate(1, async (world) => {

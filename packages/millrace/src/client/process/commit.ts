@@ -114,10 +114,10 @@ export class Committer {
     try {
       const transactions = await Promise.all(writes)
       const entries = Array.from(ends, ([segment, { offset }]) => {
-        const { step, condition } = progress.get(segment)!
+        const { step, skipped, condition } = progress.get(segment)!
         return {
           key: progressKey(run, segment),
-          value: encodeProgress({ step: step + 1, offset, transactions }),
+          value: encodeProgress({ step: step + 1, offset, skipped, transactions }),
           condition,
         }
       })
@@ -246,8 +246,14 @@ export class Committer {
     if (this.#finished.has(id)) return
     const { context, metadata } = this.#identity
     const calls = transactionCalls({ ...context, metadata: metadata.of(stream) }, id)
-    const status = await calls.status(this.#wait)
-    if (status === 'open' || status === 'committing') await calls.commit(this.#wait)
+    try {
+      const status = await calls.status(this.#wait)
+      if (status === 'open' || status === 'committing') await calls.commit(this.#wait)
+    } catch (error) {
+      if (!(error instanceof ControllerError) || error.code !== 'permission-denied') throw error
+      // An earlier version of the application had this output.
+      await context.controller.decideSteps({ table: this.#table, endsRuns: false }, this.#wait)
+    }
     this.#finished.add(id)
   }
 }

@@ -1,11 +1,13 @@
 import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { sleep } from '../../base/concurrency/waiting.ts'
+import { interruptStep } from '../../testing/harness/steps.ts'
 import { valuesOf } from '../../testing/harness/values.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { slowTest } from '../../testing/size.ts'
 import { embeddedStore } from '../../testing/stores/embedded-store.ts'
 import { codecs } from '../codecs.ts'
+import { MillraceError } from '../errors.ts'
 import type { Event } from '../read/events.ts'
 import type { Store } from '../store.ts'
 import type { StreamHandle } from '../stream.ts'
@@ -23,17 +25,7 @@ function shopOf(store: Store) {
   const { context } = (orders as StreamHandle<number>).stepParts
   const bill = async ({ value }: Event<number>, step: Step<number>): Promise<void> =>
     step.write(bills, await step.update('sum', (sum = 0) => sum + value))
-  /** Runs `during` just before or after the commit point of the next step. */
-  const interrupt = (when: 'before' | 'after', during: () => Promise<unknown>): void => {
-    const { segments } = context
-    const changeTable = segments.changeTable.bind(segments)
-    segments.changeTable = async (...call) => {
-      segments.changeTable = changeTable
-      if (when === 'before') await during()
-      await changeTable(...call)
-      if (when === 'after') await during()
-    }
-  }
+  const interrupt = interruptStep.bind(undefined, store)
   const abortAll = async (): Promise<void> => {
     const { transactions } = await context.controller.listUnfinishedTransactions({
       scope: 'shop',
@@ -335,5 +327,100 @@ test(
     await group.skip(pointer)
     await working
     deepStrictEqual(await billed(), [1, 3, 6, 11])
+  }),
+)
+
+for (const [when, kept] of [
+  ['before', []],
+  ['after', [1]],
+] as const)
+  test(
+    `process: a table that is dropped ${when} the commit point first decides the outputs`,
+    withShop(async ({ interrupt, table, run, billed }) => {
+      interrupt(when, () => table.drop())
+      await rejects(run(), { code: 'conflict', message: /was dropped/ })
+      deepStrictEqual(await billed(), kept)
+    }),
+  )
+
+test(
+  'process: a stop finishes the commit in flight, and saves its position',
+  withShop(async ({ interrupt, group, table, bill, billed }) => {
+    const stop = new AbortController()
+    interrupt('after', async () => stop.abort())
+    await rejects(group.process(bill, { table, signal: stop.signal }), { name: 'AbortError' })
+    deepStrictEqual([await billed(), (await group.lag()).events], [[1], 4])
+  }),
+)
+
+test(
+  'process: a checkpoint includes a step whose worker died after the commit point',
+  withShop(async ({ interrupt, group, run, billed }) => {
+    interrupt('after', () => Promise.reject(new Error('died')))
+    await rejects(run(), /died/)
+    await group.reset(await group.checkpoint())
+    await run()
+    deepStrictEqual(await billed(), SUMS)
+  }),
+)
+
+test(
+  'process: a skip fences the step in flight, even if its call is repeated',
+  withShop(async ({ context: { controller }, orders, interrupt, group, run, billed }) => {
+    const [first] = await Array.fromAsync(orders.read({ until }))
+    const { skipInRun } = controller
+    controller.skipInRun = (request) => skipInRun(request).then(() => skipInRun(request))
+    interrupt('before', () => group.skip(first!.pointer))
+    await run()
+    deepStrictEqual(await billed(), [2, 5, 9, 14])
+  }),
+)
+
+test(
+  'process: a skip goes by what a dead worker has committed',
+  withShop(async ({ orders, interrupt, group, run, billed }) => {
+    const [first, second] = await Array.fromAsync(orders.read({ until }))
+    interrupt('after', () => Promise.reject(new Error('died')))
+    await rejects(run(), /died/)
+    await rejects(group.skip(first!.pointer), { code: 'conflict', message: /already passed/ })
+    await group.skip(second!.pointer)
+    await run()
+    deepStrictEqual(await billed(), [1, 4, 8, 13])
+  }),
+)
+
+test(
+  'process: an error after reading values of different times is not an attempt',
+  withShop(async ({ group, table, bill, billed }) => {
+    await group.process(
+      async (event, step) => {
+        const left = await step.get('left')
+        if (left === undefined) for (const key of ['left', 'right']) await table.put(key, 1)
+        strictEqual(await step.get('right'), left)
+        await bill(event, step)
+      },
+      { table, until, attempts: 1 },
+    )
+    deepStrictEqual(await billed(), SUMS)
+  }),
+)
+
+test(
+  'process: fetched events are not repeated after the progress of their deleted segment is pruned',
+  withShop(async ({ store, context: { segments }, orders, interrupt, table }) => {
+    await store.set('shop/all').create({ prefix: 'ord' })
+    interrupt('after', async () => {
+      await orders.delete()
+      const segment = 'shop/totals_kvtable/0.#epoch.0'
+      const { entries } = await segments.listTable(segment, { count: 9 })
+      const { key } = entries.find((entry) => entry.key.includes('shop/orders'))!
+      await segments.removeFromTable(segment, [{ key, condition: 'any' }])
+      throw new MillraceError('unknown-outcome', 'The reply was lost')
+    })
+    await store
+      .stream<number>('shop/all')
+      .group('count')
+      .process(({ value }, step) => step.update(`${value}`, (count = 0) => count + 1), { table, until })
+    strictEqual((await table.get('1'))?.value, 1)
   }),
 )

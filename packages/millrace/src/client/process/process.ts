@@ -1,5 +1,6 @@
 /** `group.process()`: joins the group's run, and the next one after each reset. */
 import { anyOf, Backoff, orAborted } from '../../base/concurrency/waiting.ts'
+import type { Timer } from '../../base/host.ts'
 import { parseScopedName } from '../../protocol/names.ts'
 import { progressTableOf } from '../../protocol/steps.ts'
 import { showUuid } from '../../protocol/uuid.ts'
@@ -13,6 +14,9 @@ import type { EventForm } from '../read/events.ts'
 import { Committer } from './commit.ts'
 import { partsOf, type TableParts } from './handles.ts'
 import { Worker, type WorkerParts } from './worker.ts'
+
+/** After a stop, a commit in flight gets this long to finish, so that the group's saved position includes it. */
+const STOP_GRACE_MS = 5000
 
 interface ProcessParts<T> {
   readonly identity: GroupIdentity
@@ -49,7 +53,17 @@ export async function processGroup<T, V>(
     options.table === undefined ? undefined : partsOf<TableParts<V>>(options.table, 'table', context)
   const stopping = new AbortController()
   const signal = anyOf(context.closing, stopping.signal, options.signal)
-  const running = work(parts, { handler, options, table, retries, signal })
+  const overdue = new AbortController()
+  let grace: Timer | undefined
+  const onStop = (): void => {
+    grace = context.host.clock.setTimer(STOP_GRACE_MS, () => overdue.abort(signal.reason))
+  }
+  signal.addEventListener('abort', onStop)
+  const running = work(
+    parts,
+    { handler, options, table, retries, signal },
+    anyOf(context.closing, overdue.signal),
+  )
   const close = async (): Promise<void> => {
     stopping.abort(storeClosed())
     await running.catch(() => undefined)
@@ -61,11 +75,13 @@ export async function processGroup<T, V>(
   } catch (error) {
     throw signal.aborted ? signal.reason : asMillraceError(error, parts.form.stream)
   } finally {
+    signal.removeEventListener('abort', onStop)
+    grace?.cancel()
     context.open.delete(closeable)
   }
 }
 
-async function work<T, V>(parts: ProcessParts<T>, call: Call<T, V>): Promise<void> {
+async function work<T, V>(parts: ProcessParts<T>, call: Call<T, V>, overdue: AbortSignal): Promise<void> {
   const { identity, form, isFromHead } = parts
   const { context } = identity
   const { table, signal } = call
@@ -82,13 +98,15 @@ async function work<T, V>(parts: ProcessParts<T>, call: Call<T, V>): Promise<voi
       const committer = new Committer(
         identity,
         { table: progressTableOf(names), run: started.run },
-        { signal },
+        { signal: overdue },
       )
       const isCurrent = (): boolean => group.state.config.generation === generation
+      const mayProcess = async (fetched: readonly string[]): Promise<boolean> =>
+        'run' in (await context.controller.startProcessing({ ...request, fetched }, { signal }))
       const source = await parts.join(signal)
       try {
-        if ((await new Worker({ ...call, context, form, source, committer, isCurrent }).run()) === 'finished')
-          return
+        const worker = new Worker({ ...call, context, form, source, committer, isCurrent, mayProcess })
+        if ((await worker.run()) === 'finished') return
       } finally {
         // The table has the progress, even if the group cannot save it.
         await source.close().catch(() => undefined)

@@ -6,7 +6,7 @@ import type { EventOptions } from '../write/event-metadata.ts'
 
 /**
  * Options of `group.process()`. `until` and `onDecodeError` mean the same as in {@link ReadOptions}. If the
- * `signal` aborts, the call rejects without waiting for the handler.
+ * `signal` aborts, the call rejects without waiting for the handler. A commit in flight gets up to 5 s to finish.
  */
 export interface ProcessOptions<V = Json> extends Pick<ReadOptions, 'until' | 'onDecodeError' | 'signal'> {
   /**

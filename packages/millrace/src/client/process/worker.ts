@@ -6,6 +6,7 @@
  * group's position shows an operator exactly that event.
  */
 import { Backoff, orAborted, type Pauses, sleep } from '../../base/concurrency/waiting.ts'
+import { streamOfSegment } from '../../protocol/names.ts'
 import { type ErrorCode, isMillraceError, type MillraceError } from '../errors.ts'
 import type { GroupSource } from '../group/reader/source.ts'
 import type { Retries } from '../group/retries.ts'
@@ -54,6 +55,8 @@ export interface WorkerParts<T, V> {
   readonly signal: AbortSignal
   /** Whether the group is still in the generation of this run. */
   isCurrent(): boolean
+  /** Rejects if one of these streams has changed sites during the run. False if the run has ended. */
+  mayProcess(streams: readonly string[]): Promise<boolean>
 }
 
 /** `count` events were handled before it ended. */
@@ -81,15 +84,19 @@ export class Worker<T, V> {
   /** `fenced` means that the group was reset or deleted, or its table dropped. */
   async run(): Promise<'finished' | 'fenced'> {
     const { source, committer, signal } = this.#parts
-    for (let inputs = await this.#fetch(); inputs !== undefined; inputs = await this.#fetch())
+    for (let inputs = await this.#fetch(); inputs !== undefined; inputs = await this.#fetch()) {
+      // After the fetch, because a stream steps down before it gets the first event of another site.
+      if (!(await this.#parts.mayProcess([...new Set(inputs.ownedSegments().map(streamOfSegment))])))
+        return 'fenced'
       for (let segments = inputs.ownedSegments(); segments.length > 0; segments = inputs.ownedSegments()) {
         source.stalls.workOn(segments[0]!)
         await source.confirm(signal)
-        const snapshot = await committer.load(segments)
+        const snapshot = await orAborted(committer.load(segments), signal)
         if (snapshot === undefined || !this.#parts.isCurrent()) return 'fenced'
         if (inputs.advance(snapshot.progress)) await this.#savePosition()
         else await this.#step(inputs, snapshot)
       }
+    }
     return 'finished'
   }
 

@@ -1,4 +1,4 @@
-/** Decides whether `group.process()` may continue from a group's position. It may not if the progress that goes with it is elsewhere. */
+/** The calls of `group.process()`. It may not continue from a group's position if the progress that goes with it is elsewhere. */
 import type { Random } from '../../base/host.ts'
 import { type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
 import type { ReaderGroupConfiguration } from '../../protocol/controller/messages.ts'
@@ -6,32 +6,97 @@ import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
 import { groupStreamOf, parseScopedName, segmentNameOfId } from '../../protocol/names.ts'
 import { TABLE_ID } from '../../protocol/segment/segment-attributes.ts'
-import { type ProcessingRequest, progressTableOf, runKey } from '../../protocol/steps.ts'
+import {
+  decodeProgress,
+  isProgressTable,
+  type ProcessingRequest,
+  progressKey,
+  progressTableOf,
+  runKey,
+  type RunName,
+} from '../../protocol/steps.ts'
 import type { GroupRecord, Run } from '../group/record.ts'
+import { endRunsIn, skipInRun } from '../group/runs.ts'
 import { readGroup } from '../mirror/groups/group-log.ts'
+import { unlessCorrupt } from '../records/fallback-tables.ts'
 import type { Scopes } from '../scopes.ts'
 import { currentSegments } from '../stream/history.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import { isSameId } from '../stream/subscribers.ts'
+import type { Transactions } from '../transaction/transactions.ts'
 
 interface Parts {
   readonly scopes: Scopes
   readonly streams: Streams
   readonly segments: SegmentCalls
+  readonly transactions: Transactions
   readonly random: Random
 }
 
-export function processingCalls(parts: Parts): Pick<ControllerService, 'startProcessing'> {
+type Moves = Pick<Run, 'promoted' | 'demoted'>
+
+export function processingCalls(
+  parts: Parts,
+): Pick<ControllerService, 'startProcessing' | 'getProcessedOffsets' | 'skipInRun' | 'decideSteps'> {
+  const { scopes, segments, transactions } = parts
   return {
     async startProcessing(request) {
-      const { scope, readerGroup, table } = request
+      const { scope, readerGroup, table, fetched = [] } = request
+      requireNames('fetched', fetched)
       if (!/^(?:[A-Za-z0-9.-]{1,255}\/[A-Za-z0-9.-]{1,250})?$/.test(table))
         throw new ControllerError('invalid-argument', 'The table of process() must be named as scope/table')
-      const open = await parts.scopes.open(scope)
+      const open = await scopes.open(scope)
       if (open === undefined) return { retry: 'stale' }
-      return parts.scopes.groups.startRun(open, readerGroup, (record) => runOf(parts, open, record, request))
+      return scopes.groups.startRun(open, readerGroup, (record) => runOf(parts, open, record, request))
+    },
+
+    async getProcessedOffsets({ inputs, ...name }) {
+      requireNames('inputs', inputs)
+      const run = await currentRun(parts, name)
+      if (run === undefined) return { offsets: [] }
+      const keys = inputs.map((input) => progressKey(run.id, input))
+      const entries = (await unlessCorrupt(unlessMissing(segments.readTable(run.segment, keys)))) ?? []
+      return { offsets: entries.map((entry) => (entry && decodeProgress(entry.value)?.offset) ?? 0) }
+    },
+
+    async skipInRun(request) {
+      const { input, offset, endOffset } = request
+      const run = await currentRun(parts, request)
+      if (run === undefined) return { outcome: 'no-run' }
+      const length = (await unlessMissing(segments.segmentState(input)))?.writeOffset ?? 0
+      if (
+        ![offset, endOffset].every(Number.isSafeInteger) ||
+        offset < 0 ||
+        endOffset <= offset ||
+        endOffset > length
+      )
+        throw new ControllerError('invalid-argument', `${input} has no event at these offsets`)
+      return { outcome: await skipInRun(segments, run, request) }
+    },
+
+    async decideSteps({ table, endsRuns }) {
+      if (!isProgressTable(table))
+        throw new ControllerError('invalid-argument', '`table` must be the segment of a table')
+      await (endsRuns ? endRunsIn(segments, transactions, table) : transactions.endSteps('table', table))
+      return {}
     },
   }
+}
+
+async function currentRun(
+  parts: Parts,
+  { scope, readerGroup, generation }: RunName,
+): Promise<Run | undefined> {
+  const open = await parts.scopes.open(scope)
+  const { config, run } = (open && (await parts.scopes.groups.record(open, readerGroup))) ?? {}
+  if (!config || !run || Number(run.generation) !== generation) return undefined
+  // After a restore or a fork, the table's offsets may be in events that no longer exist.
+  return hasMoved(run, await siteOf(parts, config)) ? undefined : run
+}
+
+function requireNames(field: string, names: unknown): void {
+  if (!Array.isArray(names) || !names.every((name) => typeof name === 'string' && name.includes('/')))
+    throw new ControllerError('invalid-argument', `\`${field}\` must be a list of full names`)
 }
 
 async function runOf(
@@ -40,16 +105,19 @@ async function runOf(
   { config, run }: GroupRecord,
   request: ProcessingRequest,
 ): Promise<Run | 'stale' | 'no-table'> {
-  const { scope, readerGroup, table, groupId } = request
+  const { scope, readerGroup, table, groupId, fetched } = request
   const { generation } = config
   if (Number(generation) !== request.generation || !isSameId(config.readerGroupId, groupId)) return 'stale'
+  // This runs for each step, and a set can have many more streams than were fetched.
+  if (fetched && run?.generation === generation && !hasMoved(run, await siteOf(parts, config, fetched)))
+    return run
   const refusal = (
     why: string,
     remedy = 'Choose where to continue with group.reset() or `millrace group reset`',
   ): Error => rejection('conflict', `Cannot process group ${scope}/${readerGroup}: ${why}. ${remedy}`)
-  const site = await siteOf(parts, config)
+  const { hasMirror, ...moves } = await siteOf(parts, config)
   // The other site's copy of the group replaces this one, which looks like a reset.
-  if (site.isMirror && run?.isMirror === false)
+  if (run !== undefined && hasNew(run.demoted, moves.demoted))
     throw refusal(
       'its stream has become a mirror',
       'Process it at the site of its source, or with a new group',
@@ -65,37 +133,54 @@ async function runOf(
       )
     const [running] = (await unlessMissing(parts.segments.readTable(segment, [runKey(run.id)]))) ?? []
     if (running === undefined) throw refusal(`the table ${table || segment} was dropped with its progress`)
-    if ((site.term > run.term || site.restores.some((id) => !run.restores.includes(id))) && !run.isMirror)
+    if (hasNew(run.promoted, moves.promoted))
       throw refusal('its stream was restored or has been at another site, and tables are not mirrored')
-    return run.isMirror && !site.isMirror ? { ...run, ...site } : run
+    return run
   }
-  if ((site.isMirror || site.term > 0) && (await isCopy(parts, open, readerGroup)))
+  const isPromoted = moves.promoted.length > 0
+  if ((hasMirror || isPromoted) && (await isCopy(parts, open, readerGroup)))
     throw refusal(
       'its position is a copy from another site or a backup, without the exact progress and the table',
     )
   const hasStart =
     request.isFromHead || generation > 0n || config.startingStreamCuts.some(({ cut }) => cut.size > 0)
-  if (site.term > 0 && !site.isMirror && !hasStart)
+  if (isPromoted && !hasStart)
     throw refusal(
       'its stream is a promoted mirror or was restored, so its events may have been processed already',
     )
   if (table !== '' && (await unlessMissing(parts.segments.attribute(segment, TABLE_ID))) === undefined)
     return 'no-table'
-  return { id: parts.random.bytes(8).toString('hex'), generation, table, segment, ...site }
+  return { id: parts.random.bytes(8).toString('hex'), generation, table, segment, ...moves }
+}
+
+function hasNew(before: readonly string[], now: readonly string[]): boolean {
+  if (now.length === 0) return false
+  const known = new Set(before)
+  return now.some((one) => !known.has(one))
+}
+
+function hasMoved(before: Moves, now: Moves): boolean {
+  return hasNew(before.promoted, now.promoted) || hasNew(before.demoted, now.demoted)
 }
 
 async function siteOf(
   { scopes, streams }: Parts,
   config: ReaderGroupConfiguration,
-): Promise<Pick<Run, 'term' | 'isMirror' | 'restores'>> {
-  const site = { term: 0, isMirror: false, restores: [] as string[] }
-  for await (const stream of scopes.groups.streamsOf(config)) {
+  only?: readonly string[],
+): Promise<Moves & { hasMirror: boolean }> {
+  const site = { promoted: [] as string[], demoted: [] as string[], hasMirror: false }
+  for await (const stream of only ?? scopes.groups.streamsOf(config)) {
     const { scope, name } = parseScopedName(stream)
     const open = await scopes.open(scope)
     const record = open && (await streams.peek(open, name))
-    site.term = Math.max(site.term, record?.term ?? 0)
-    if (record?.restoredFrom !== undefined) site.restores.push(record.forks?.at(-1)?.id ?? '')
-    site.isMirror ||= record?.mirror !== undefined
+    if (record?.mirror !== undefined) {
+      site.hasMirror = true
+      // A set or an alias can gain a mirror. Under the group's own name, a new mirror has replaced a deleted source.
+      const isNamed = config.startingStreamCuts.every(
+        ({ streamInfo }) => streamInfo.scope === scope && streamInfo.stream === name,
+      )
+      if (record.wasSource || record.mirror.isRestore || isNamed) site.demoted.push(stream)
+    } else if (record?.term) site.promoted.push(`${stream} ${record.term} ${record.forks?.at(-1)?.id ?? ''}`)
   }
   return site
 }

@@ -31,11 +31,13 @@ export interface Run {
   /** `scope/table`, or empty for the group's hidden table. */
   readonly table: string
   readonly segment: string
-  /** The highest term of the group's streams when the run began, and whether one was a mirror. */
-  readonly term: number
-  readonly isMirror: boolean
-  /** The last fork of each restored stream. Restoring a backup again gives the same term. */
-  readonly restores: readonly string[]
+  /**
+   * The inputs that had been promoted or restored when the run began, each with its term and last fork. Restoring a backup
+   * again gives the same term.
+   */
+  readonly promoted: readonly string[]
+  /** The inputs that were mirrors then, and may have been sources here before. */
+  readonly demoted: readonly string[]
 }
 
 /** The members of a set that the group's state has got, each with the number of the stream's first segment. */

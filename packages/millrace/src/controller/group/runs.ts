@@ -1,6 +1,19 @@
-/** Begins and ends the runs of `group.process()` in their tables. Both can be repeated after a crash. */
+/** Begins, moves and ends the runs of `group.process()` in their tables. Each change can be repeated after a crash. */
 import { isConditionFailure, type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
-import { FIRST_INPUT, progressKey, progressTableOf, runKey } from '../../protocol/steps.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
+import {
+  decodeProgress,
+  encodeProgress,
+  FIRST_INPUT,
+  NO_PROGRESS,
+  progressKey,
+  progressTableOf,
+  runKey,
+  runOfKey,
+  type SkipInRunRequest,
+  type SkipOutcome,
+} from '../../protocol/steps.ts'
+import { CONFLICTS_MAX } from '../limits.ts'
 import { unlessCorrupt } from '../records/fallback-tables.ts'
 import { untilKnown } from '../records/records.ts'
 import type { Transactions } from '../transaction/transactions.ts'
@@ -16,8 +29,37 @@ export async function beginRun(segments: SegmentCalls, { id, table, segment }: R
   })
 }
 
+/** A step and a skip write the same entry conditionally, so only one of them gets the event. */
+export async function skipInRun(
+  segments: SegmentCalls,
+  { id, segment }: Run,
+  { input, offset, endOffset }: SkipInRunRequest,
+): Promise<SkipOutcome> {
+  const key = progressKey(id, input)
+  for (let attempt = 0; attempt < CONFLICTS_MAX; attempt++) {
+    const [entry, running] = (await unlessMissing(segments.readTable(segment, [key, runKey(id)]))) ?? []
+    const progress = entry === undefined ? NO_PROGRESS : decodeProgress(entry.value)
+    if (running === undefined || progress === undefined) return 'no-run'
+    if (progress.offset > offset) return progress.skipped === offset ? 'skipped' : 'passed'
+    const value = encodeProgress({ ...progress, offset: endOffset, skipped: offset })
+    try {
+      await untilKnown(() =>
+        segments.updateTable(segment, [{ key, value, condition: entry?.version ?? 'absent' }]),
+      )
+      return 'skipped'
+    } catch (error) {
+      if (!isConditionFailure(error)) throw error
+    }
+  }
+  throw new ControllerError('aborted', `The progress of ${input} in ${segment} keeps changing`)
+}
+
 /** Fences the run's workers, decides their transactions, and only then removes the progress that decides them. */
-export async function endRun(segments: SegmentCalls, transactions: Transactions, run: Run): Promise<void> {
+export async function endRun(
+  segments: SegmentCalls,
+  transactions: Transactions,
+  run: Pick<Run, 'id' | 'segment'>,
+): Promise<void> {
   const { id, segment } = run
   const remove = (keys: readonly Buffer[]): Promise<void> =>
     untilKnown(() =>
@@ -28,7 +70,7 @@ export async function endRun(segments: SegmentCalls, transactions: Transactions,
     )
   const end = async (): Promise<void> => {
     await remove([runKey(id)])
-    await transactions.endSteps(id)
+    await transactions.endSteps('run', id)
     const page = { count: PAGE_ENTRIES, fromKey: progressKey(id, ''), toKey: progressKey(id, '\xff') }
     for (;;) {
       const { entries } = await segments.listTable(segment, page)
@@ -38,6 +80,23 @@ export async function endRun(segments: SegmentCalls, transactions: Transactions,
   }
   // A reset is how a group gets away from a dropped or corrupt table.
   await unlessCorrupt(unlessMissing(end()))
+}
+
+/** Ends every run that has entries in a table, so that no transaction depends on the table any more. */
+export async function endRunsIn(
+  segments: SegmentCalls,
+  transactions: Transactions,
+  segment: string,
+): Promise<void> {
+  const ids = new Set<string>()
+  for (let fromKey = runKey(''); ; ) {
+    const page = { count: PAGE_ENTRIES, fromKey, toKey: runKey('\xff') }
+    const { entries = [] } = (await unlessCorrupt(unlessMissing(segments.listTable(segment, page)))) ?? {}
+    if (entries.length === 0) break
+    for (const { key } of entries) ids.add(runOfKey(key))
+    fromKey = Buffer.concat([entries.at(-1)!.key, Buffer.of(0)])
+  }
+  for (const id of ids) await endRun(segments, transactions, { id, segment })
 }
 
 export async function deleteHiddenTable(

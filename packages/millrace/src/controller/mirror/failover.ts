@@ -640,6 +640,7 @@ export class Failover implements CopierHooks {
         // The work continues at the other site, so their positions here would repeat it after a fail-back.
         ...(record.queues ? withSubscriptions(record, []) : record),
         ...fields,
+        ...(!record.mirror && { wasSource: true }),
         mirror: { ...(!record.mirror && { expireAfterMs: periodOf(record) }), ...fields.mirror },
         promotesNext: undefined,
       }),

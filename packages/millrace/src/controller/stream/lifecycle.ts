@@ -179,6 +179,8 @@ export interface StreamRecord extends History {
   readonly mirror?: MirrorRecord | undefined
   /** Rises with each promotion of a mirror. Absent for 0. */
   readonly term?: number
+  /** Set once the stream has stepped down at this site. */
+  readonly wasSource?: true
   /** The forced promotions that led to this stream. */
   readonly forks?: readonly Fork[] | undefined
   /** The old source of a forced promotion, until it has been told to step down. */

@@ -361,13 +361,13 @@ export class Transactions {
     return this.#decide(name, 'abort')
   }
 
-  /** Decides the open transactions of a run of `group.process()`. Those of committed steps refuse the abort, and commit. */
-  async endSteps(run: string): Promise<void> {
+  /** Decides the open transactions of a run or a table of `process()`. Those of committed steps refuse the abort, and commit. */
+  async endSteps(of: 'run' | 'table', name: string): Promise<void> {
     if (!this.#isLoaded)
       throw this.#loadFailure ?? new ControllerError('unavailable', 'The controller is starting')
     const all = [...this.#byStream.values()].flatMap(({ unfinished }) => [...unfinished.values()])
-    const ofRun = all.filter(({ stored }) => stored?.record.decidedBy?.run === run)
-    await mapInParallel(ofRun, CALL_CONCURRENCY, (one) => this.abort(nameOf(one)))
+    const steps = all.filter(({ stored }) => stored?.record.decidedBy?.[of] === name)
+    await mapInParallel(steps, CALL_CONCURRENCY, (one) => this.abort(nameOf(one)))
   }
 
   /**

@@ -25,7 +25,7 @@ import {
   tableResource,
 } from './resources.ts'
 import { ADMINISTRATION, permissionToChange, right, rightOnSegment } from './rights.ts'
-import type { ProcessingRequest } from '../steps.ts'
+import type { DecideStepsRequest, ProcessingRequest, SkipInRunRequest } from '../steps.ts'
 
 export const administration = (): readonly Right[] => [ADMINISTRATION]
 
@@ -72,6 +72,14 @@ export function processing(request: ProcessingRequest): readonly Right[] {
   const [scope = '', kvtName = ''] = request.table.split('/')
   const uses = request.table === '' ? [] : (['read', 'write'] as const)
   return [...group('read')(request), ...uses.flatMap((use) => table(use)({ scope, kvtName }))]
+}
+
+export function stepSkip(request: SkipInRunRequest): readonly Right[] {
+  return [...group('read')(request), rightOnSegment(request.input, 'read')]
+}
+
+export function stepDecision(request: DecideStepsRequest): readonly Right[] {
+  return [rightOnSegment(request.table, request.endsRuns ? 'change' : 'write')]
 }
 
 export const table =

@@ -17,7 +17,14 @@ import type { UserChange, UserChangeResult, UserList } from '../admin/users.ts'
 import type { CallContext } from './call-context.ts'
 import type { KVTablesInScopeRequest, KVTablesInScopeResponse, UpdateStreamStatus } from './messages.ts'
 import type { RegistryService } from './registry.ts'
-import type { ProcessingRequest, ProcessingResponse } from '../steps.ts'
+import type {
+  DecideStepsRequest,
+  ProcessedOffsetsRequest,
+  ProcessingRequest,
+  ProcessingResponse,
+  SkipInRunRequest,
+  SkipOutcome,
+} from '../steps.ts'
 
 /** What a name in a scope stands for. A name that nothing has counts as a stream. */
 export type NameKind = 'stream' | 'alias' | 'set'
@@ -68,6 +75,12 @@ export interface AdminService extends RegistryService, MirrorService, NodeServic
   mayGroupRead(request: { readonly scope: string; readonly readerGroup: string; readonly stream: string }, call?: CallContext): Promise<{ readonly mayRead: boolean }>
   /** Joins or begins the run of `group.process()`. Rejects `conflict` if the group's progress is not in that table. */
   startProcessing(request: ProcessingRequest, call?: CallContext): Promise<ProcessingResponse>
+  /** How far `group.process()` has committed each input. Empty if no table has the progress of this generation. */
+  getProcessedOffsets(request: ProcessedOffsetsRequest, call?: CallContext): Promise<{ readonly offsets: readonly number[] }>
+  /** Moves the progress of `group.process()` past an event, which fences a step in flight. */
+  skipInRun(request: SkipInRunRequest, call?: CallContext): Promise<{ readonly outcome: SkipOutcome }>
+  /** Ends the open transactions of all steps in a table, as the table says. It needs no right on their streams. */
+  decideSteps(request: DecideStepsRequest, call?: CallContext): Promise<object>
   updateScope(request: { readonly scope: string } & ScopeUpdate, call?: CallContext): Promise<ScopeSettings>
   getScopeUsage(request: { readonly scope: string }, call?: CallContext): Promise<ScopeUsage>
   /** The deleted scopes that still have a quota, sorted. */

@@ -16,6 +16,8 @@ import {
   newStream,
   newTransaction,
   processing,
+  stepDecision,
+  stepSkip,
   producer,
   schemas,
   setChange,
@@ -286,6 +288,14 @@ const ADMIN: { readonly [N in keyof AdminService]: AdminEntry<N> } = {
     rights: processing,
     streamPath: null,
   },
+  getProcessedOffsets: {
+    ...ROUTINE,
+    names: ['scope', 'readerGroup'],
+    rights: group('read'),
+    streamPath: null,
+  },
+  skipInRun: { ...ROUTINE, names: ['scope', 'readerGroup', 'input'], rights: stepSkip, streamPath: null },
+  decideSteps: { ...ROUTINE, names: ['table'], rights: stepDecision, streamPath: null },
   mayGroupRead: {
     ...ROUTINE,
     names: ['scope', 'readerGroup', 'stream'],

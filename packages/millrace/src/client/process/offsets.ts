@@ -1,0 +1,60 @@
+/** A worker that dies after a commit leaves the group's saved position behind the progress in its table. */
+import { ControllerError } from '../../protocol/controller/service.ts'
+import type { EventPointer } from '../../protocol/event-pointer.ts'
+import { parseScopedName } from '../../protocol/names.ts'
+import type { Offsets } from '../../protocol/reader-group/group-checkpoints.ts'
+import type { GroupConfig } from '../../protocol/reader-group/group-config.ts'
+import type { RunName, SkipOutcome } from '../../protocol/steps.ts'
+import type { GroupIdentity } from '../group/state/access.ts'
+import type { Wait } from '../wire/segment-calls.ts'
+
+/** With the longest names, these fit in one request. */
+const INPUTS_PER_CALL = 200
+
+/** Moves saved positions past the events that `process()` has committed. Those of other groups stay as they are. */
+export async function withProcessed(
+  { context, name }: GroupIdentity,
+  config: GroupConfig,
+  saved: Offsets,
+  { signal }: Wait,
+): Promise<Offsets> {
+  const positions = new Map(saved)
+  const unfinished = [...saved.keys()].filter((segment) => saved.get(segment)! >= 0)
+  while (unfinished.length > 0) {
+    const inputs = unfinished.splice(0, INPUTS_PER_CALL)
+    const request = { ...runName(name, config), inputs }
+    const { offsets } = await context.controller
+      .getProcessedOffsets(request, { signal })
+      .catch(onPravega({ offsets: [] }))
+    if (offsets.length === 0) break
+    for (const [index, input] of inputs.entries())
+      positions.set(input, Math.max(saved.get(input)!, offsets[index]!))
+  }
+  return positions
+}
+
+export async function skipInRun(
+  { context, name }: GroupIdentity,
+  config: GroupConfig,
+  { segment, offset, lengthBytes }: EventPointer,
+  { signal }: Wait,
+): Promise<SkipOutcome> {
+  const request = { ...runName(name, config), input: segment, offset, endOffset: offset + lengthBytes }
+  const { outcome } = await context.controller
+    .skipInRun(request, { signal })
+    .catch(onPravega({ outcome: 'no-run' } as const))
+  return outcome
+}
+
+function runName(group: string, { generation }: GroupConfig): RunName {
+  const { scope, name: readerGroup } = parseScopedName(group)
+  return { scope, readerGroup, generation: Number(generation) }
+}
+
+/** Pravega's server has no `process()`. */
+function onPravega<R>(response: R): (error: unknown) => R {
+  return (error) => {
+    if (error instanceof ControllerError && error.code === 'unimplemented') return response
+    throw error
+  }
+}

@@ -1,0 +1,14 @@
+/** Helpers for tests of `group.process()`. */
+import { contextOf, type Store } from '../../client/store.ts'
+
+/** Runs `during` just before or after the commit point of the client's next step. */
+export function interruptStep(store: Store, when: 'before' | 'after', during: () => Promise<unknown>): void {
+  const { segments } = contextOf(store)
+  const changeTable = segments.changeTable.bind(segments)
+  segments.changeTable = async (...call) => {
+    segments.changeTable = changeTable
+    if (when === 'before') await during()
+    await changeTable(...call)
+    if (when === 'after') await during()
+  }
+}
