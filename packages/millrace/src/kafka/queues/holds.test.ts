@@ -212,6 +212,6 @@ test(
     loaded.settle([0], loaded.jobs.all.get(0)!.state.lease!, { outcome: 'ack' })
     strictEqual((await new QueueHolds(leader).first(loaded.partition))?.offset, 1)
     await broker.restart()
-    strictEqual((await queue.info()).active, 0)
+    deepStrictEqual(await toArray(queue.jobs()), [])
   }),
 )
