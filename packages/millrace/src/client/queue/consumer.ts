@@ -15,6 +15,8 @@ const FLUSH_MS_MAX = 5000
 /** Jobs that must run alone are started for this long. Then the others get as much time as those have taken. */
 const ISOLATED_TURN_MS = 10_000
 
+type Bounds = Pick<ReceiveRequest, 'streamId' | 'until'>
+
 interface ConsumerOptions<T> extends Wait {
   readonly handler: (job: Job<T>) => unknown
   readonly concurrency: number
@@ -30,7 +32,7 @@ export class Consumer<T> {
   /** The jobs that wait for a slot, the next one last. */
   #prefetched: Delivery<T>['jobs'][number][] = []
   #prefetchTimer: Timer | undefined
-  #until: ReceiveRequest['until']
+  #bounds: Bounds = {}
   /** A slot is free when its handler has returned, so the next jobs and the acknowledgements share a write to the log. */
   #running = 0
   #unsettled = 0
@@ -45,14 +47,14 @@ export class Consumer<T> {
     this.#stop = anyOf(options.signal, parts.context.queueWorkers.stopping, this.#failing.signal)
   }
 
-  /** `prepare` creates the queue, and returns the offsets at which to end, if any. */
-  async run(prepare: (wait: Wait) => Promise<ReceiveRequest['until']>): Promise<void> {
+  /** `prepare` creates the queue, and returns its stream's id and the offsets at which to end, if any. */
+  async run(prepare: (wait: Wait) => Promise<Bounds>): Promise<void> {
     const { host, queueWorkers, closing } = this.#context
     const { leases } = this.#worker
     const stop = this.#stop
     queueWorkers.consumers++
     try {
-      this.#until = await prepare({ signal: stop })
+      this.#bounds = await prepare({ signal: stop })
       await this.#loop()
     } catch (error) {
       this.#failing.abort(error)
@@ -115,7 +117,7 @@ export class Consumer<T> {
   ): Promise<Delivery<T>> {
     const free = this.#options.concurrency - this.#running
     const limit = Math.min(QUEUE_LIMITS.batch, free * this.#prefetch.factor)
-    const delivery = await this.#worker.request({ ...state, limit, until: this.#until }, untilMs, this.#stop)
+    const delivery = await this.#worker.request({ ...state, limit, ...this.#bounds }, untilMs, this.#stop)
     const isAlone = delivery.isAlone === true
     this.#prefetch.onReceived(delivery.jobs.length === limit, delivery.attempts)
     this.#prefetched = delivery.jobs.toReversed()
@@ -157,7 +159,11 @@ export class Consumer<T> {
     queueWorkers.onHandlerStart(startMs)
     try {
       if (!stop.aborted && !lease.isLost && startMs < lease.endMs) {
-        await handler(job)
+        // An operator skips a job because its handler hangs. The server then ignores the decision.
+        await new Promise<unknown>((resolve, reject) => {
+          lease.onSkipped = () => resolve(undefined)
+          Promise.resolve(handler(job)).then(resolve, reject)
+        })
         decision = { outcome: 'ack' }
       }
     } catch (error) {

@@ -27,6 +27,8 @@ export class Lease {
   endMs: number
   isRenewing = false
   isLost = false
+  /** Called if the server answers that the job was finished without this worker, as by a skip. */
+  onSkipped: (() => void) | undefined
   /** Set by the first verdict other than `renew`. */
   settlement: { readonly outcome: Verdict['outcome']; readonly done: Promise<void> } | undefined
   /** Made on first use, because it costs more than the rest of a job. */
@@ -171,7 +173,10 @@ export class Leases {
             resolve()
           } else if (verdict.outcome === 'renew' && lease.settlement !== undefined)
             reject(this.#expired(lease))
-          else reject(this.#expire(lease))
+          else {
+            reject(this.#expire(lease))
+            if (result === 'finished') lease.onSkipped?.()
+          }
           return false
         })
       }

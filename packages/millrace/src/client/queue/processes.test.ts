@@ -107,6 +107,7 @@ slowTest(
     const stream = owner.stream('shop/jobs')
     await stream.writeAll(['a', 'b', 'c'])
     const queue = stream.queue('work')
+    await queue.create()
     const running = run(
       data,
       `

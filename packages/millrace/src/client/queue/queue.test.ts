@@ -76,3 +76,101 @@ test(
     await ended
   }),
 )
+
+test(
+  'queue: skipping a job frees the slot of its hanging handler',
+  withBroker(async ({ store, world }) => {
+    const stream = store.stream<string>('shop/jobs')
+    await stream.writeAll(['hangs', 'next'])
+    const queue = stream.queue('work', { leaseMs: 4000 })
+    const signals: AbortSignal[] = []
+    const consuming = queue.consume(
+      ({ signal }) => signals.push(signal) === 1 && new Promise(() => undefined),
+      { until: 'tail' },
+    )
+    await world.sleep(5000)
+    await queue.skip('0:0')
+    await world.sleep(2000)
+    deepStrictEqual(
+      signals.map(({ aborted }) => aborted),
+      [true, false],
+    )
+    await consuming
+  }),
+)
+
+test(
+  'queue: info creates neither the stream nor the queue',
+  withBroker(async ({ store }) => {
+    const stream = store.stream('shop/jobs')
+    await rejects(stream.queue('work').info(), { code: 'not-found' })
+    await rejects(stream.info(), { code: 'stream-not-found' })
+    await stream.write('old')
+    await rejects(stream.queue('work').info(), { code: 'not-found' })
+    deepStrictEqual(await stream.queue('work', { ordered: true, from: 'tail' }).receive({ waitMs: 0 }), [])
+    const other = store.stream('shop/other').queue('work')
+    await rejects(other.info(), { code: 'not-found' })
+    await rejects(other.create(), /already reads shop\/jobs/)
+  }),
+)
+
+test(
+  'queue: info counts the jobs that a truncation has deleted',
+  withBroker(async ({ store, world }) => {
+    const stream = store.stream('shop/jobs')
+    await stream.queue('work').create()
+    await stream.write('a')
+    await stream.truncate('tail')
+    await world.sleep(60_000)
+    const { waiting, lost } = await stream.queue('work').info()
+    deepStrictEqual([waiting, lost], [0, 1])
+  }),
+)
+
+for (const call of ['receive', 'consume'] as const)
+  test(
+    `queue: ${call} creates its queue again on a recreated stream, but not after another client has deleted it`,
+    withBroker(async ({ store, world }) => {
+      const stream = store.stream<string>('shop/jobs')
+      const queue = stream.queue('work')
+      const seen: string[] = []
+      const work = async (): Promise<unknown> =>
+        call === 'receive'
+          ? seen.push((await queue.receive())[0]!.value)
+          : queue.consume(({ value }) => seen.push(value), { until: 'tail' })
+      await queue.create()
+      for (const creator of ['this handle', 'another']) {
+        const ended = rejects(call === 'receive' ? queue.receive() : queue.consume(String), {
+          code: 'stream-not-found',
+        })
+        await world.sleep(1000)
+        await stream.delete()
+        await ended
+        await stream.write(creator)
+        if (creator === 'another') await stream.queue('work').create()
+        await work()
+      }
+      await stream.queue('work').delete()
+      for (let nth = 0; nth < 2; nth++)
+        await rejects(work(), { code: 'not-found', message: /was deleted.*queue\.create\(\)/ })
+      await queue.create()
+      await work()
+      deepStrictEqual(seen, ['this handle', 'another', 'another'])
+    }),
+  )
+
+test(
+  'queue: the last error of a job includes its causes, each once',
+  withBroker(async ({ store }) => {
+    const stream = store.stream('shop/jobs')
+    await stream.write('a')
+    const refused = new Error('connect ECONNREFUSED')
+    const failure = new TypeError('fetch failed', { cause: new AggregateError([refused], '') })
+    refused.cause = failure
+    const queue = stream.queue('work', { attempts: 1 })
+    await queue.consume(() => Promise.reject(failure), { until: 'tail' })
+    deepStrictEqual(await Array.fromAsync(queue.jobs(), ({ error }) => error), [
+      'TypeError: fetch failed; caused by Error: connect ECONNREFUSED',
+    ])
+  }),
+)

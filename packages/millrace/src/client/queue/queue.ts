@@ -5,12 +5,14 @@ import {
   type JobStatus,
   QUEUE_LIMITS,
   type QueueChange,
+  type QueuePut,
   type QueueReport,
   queuePolicyProblem,
 } from '../../protocol/admin/queues.ts'
+import { parseRejection, rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { scopedName } from '../../protocol/names.ts'
-import { called, invalidArgument, MillraceError } from '../errors.ts'
+import { called, invalidArgument, isMillraceError, MillraceError } from '../errors.ts'
 import { parseSpelledName } from '../metadata/stream-name.ts'
 import { checkOptions } from '../options.ts'
 import { checkedTime } from '../time/writer-time.ts'
@@ -30,8 +32,8 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
   readonly #parts: QueueParts<T>
   readonly #change: QueueChange
   readonly #creating = new Mutex()
-  /** A queue that another client deletes is not created again, because that would repeat all its work. */
-  #isCreated = false
+  /** The stream in which this handle has opened the queue. Creating it there again would repeat all its work. */
+  #streamId: string | undefined
   #receiver: Worker<T> | undefined
 
   constructor(parts: QueueParts<T>, options: QueueOptions) {
@@ -51,10 +53,15 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
         throw invalidArgument(`concurrency must be a positive integer, not ${concurrency}`)
       if (options.until !== undefined && options.until !== 'tail')
         throw invalidArgument("The `until` of a queue can only be 'tail'")
-      await new Consumer(this.#parts, { handler, concurrency, signal }).run(async (wait) => {
-        await this.#ensure(wait)
-        return options.until && (await this.#partitions(wait)).map(({ end }) => end)
-      })
+      let streamId = this.#streamId
+      try {
+        await new Consumer(this.#parts, { handler, concurrency, signal }).run(async (wait) => {
+          streamId = streamId === undefined ? await this.#ensure(wait) : await this.#reopen(streamId, wait)
+          return { streamId, until: options.until && (await this.#partitions(wait)).map(({ end }) => end) }
+        })
+      } catch (error) {
+        throw streamId === undefined ? error : await this.#explainDeletion(error, { signal })
+      }
     })
   }
 
@@ -66,34 +73,41 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
         throw invalidArgument(`limit must be an integer from 1 to ${QUEUE_LIMITS.batch}, not ${limit}`)
       if (typeof waitMs !== 'number' || !(waitMs >= 0))
         throw invalidArgument(`waitMs must be 0 or more, not ${waitMs}`)
-      await this.#ensure({ signal })
-      return (this.#receiver ??= new Worker(this.#parts, { renews: false })).receive(limit, waitMs, signal)
+      const streamId = await this.#ensure({ signal })
+      const worker = (this.#receiver ??= new Worker(this.#parts, { renews: false }))
+      const { clock } = this.#parts.context.host
+      const untilMs = clock.monotonicMs() + waitMs
+      try {
+        return await worker.receive({ limit, waitMs, streamId }, signal).catch(async (error: unknown) => {
+          if (!isNotFound(error)) throw error
+          const current = await this.#reopen(streamId, { signal })
+          return worker.receive({ limit, waitMs: untilMs - clock.monotonicMs(), streamId: current }, signal)
+        })
+      } catch (error) {
+        throw await this.#explainDeletion(error, { signal })
+      }
     })
   }
 
   create(options: Wait = {}): Promise<boolean> {
     return called(this.#parts.form.stream, async () => {
       checkOptions('create()', options, { signal: true })
-      await this.#parts.ensureStream(options)
-      const { created } = await this.#parts.context.controller
-        .putQueue(this.#change, options)
-        .catch(explainUnsupported)
-      this.#isCreated = true
-      return created
+      return (await this.#create(options)).created
     })
   }
 
   info(options: Wait = {}): Promise<QueueInfo> {
     return called(this.#parts.form.stream, async () => {
       checkOptions('info()', options, { signal: true })
-      await this.#ensure(options)
       const partitions = await this.#partitions(options)
-      const count = (status: JobStatus): number => partitions.reduce((sum, one) => sum + one[status], 0)
+      const count = (status: JobStatus | 'lost'): number =>
+        partitions.reduce((sum, one) => sum + one[status], 0)
       return {
         waiting: count('waiting'),
         active: count('active'),
         delayed: count('delayed'),
         failed: count('failed'),
+        lost: count('lost'),
         problems: partitions.flatMap(({ problem }) => problem ?? []),
       }
     })
@@ -104,24 +118,54 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
       checkOptions('delete()', options, { signal: true })
       const { context, source } = this.#parts
       const { wasDeleted } = await context.controller.deleteQueue(source, options).catch(explainUnsupported)
-      this.#isCreated = false
+      this.#streamId = undefined
       return wasDeleted
     })
   }
 
-  async #ensure(wait: Wait): Promise<void> {
-    if (this.#isCreated) return
-    await orAborted(
-      this.#creating.run(async () => this.#isCreated || this.create(wait)),
-      wait.signal,
-    )
+  async #create(wait: Wait): Promise<{ created: boolean; streamId: string }> {
+    await this.#parts.ensureStream(wait)
+    return this.#put(this.#change, wait)
+  }
+
+  async #put(change: QueuePut, wait: Wait): Promise<{ created: boolean; streamId: string }> {
+    const { controller } = this.#parts.context
+    const { created, streamId } = await controller.putQueue(change, wait).catch(explainUnsupported)
+    this.#streamId = streamId
+    return { created, streamId: streamId! }
+  }
+
+  /** Resolves with the id of the stream. */
+  async #ensure(wait: Wait): Promise<string> {
+    const open = async (): Promise<string> => this.#streamId ?? (await this.#create(wait)).streamId
+    return this.#streamId ?? orAborted(this.#creating.run(open), wait.signal)
+  }
+
+  /** Creates the queue only if another stream has taken the name. Resolves with the id of the current stream. */
+  async #reopen(knownStreamId: string, wait: Wait): Promise<string> {
+    return (await this.#put({ ...this.#change, knownStreamId }, wait)).streamId
+  }
+
+  /** Rejects with `stream-not-found` if the stream is gone too. */
+  async #explainDeletion(cause: unknown, wait: Wait): Promise<unknown> {
+    if (!isNotFound(cause)) return cause
+    const { context, source, form } = this.#parts
+    await context.controller.getStreamConfiguration({ scope: source.scope, stream: source.stream }, wait)
+    const problem = `The queue ${this.name} was deleted. This handle does not create it again on the same stream, because that could repeat finished jobs. Call queue.create() to start over`
+    return new MillraceError('not-found', problem, { stream: form.stream, cause })
   }
 
   async #partitions(wait: Wait): Promise<QueueReport['partitions']> {
     const { context, source } = this.#parts
-    const { partitions } = await context.controller.describeQueue(source, wait)
-    return partitions.filter(({ stream }) => stream === source.stream)
+    const { partitions } = await context.controller.describeQueue(source, wait).catch(explainUnsupported)
+    const own = partitions.filter(({ stream }) => stream === source.stream)
+    if (own.length > 0) return own
+    throw rejection('not-found', `The stream ${this.#parts.form.stream} has no queue ${source.queue}`)
   }
+}
+
+function isNotFound(error: unknown): boolean {
+  return parseRejection(error)?.code === 'not-found' || (isMillraceError(error) && error.code === 'not-found')
 }
 
 function explainUnsupported(cause: unknown): never {

@@ -69,14 +69,19 @@ export interface QueueConsumeOptions extends Wait {
 
 /** The result of `queue.info()`. */
 export interface QueueInfo {
-  /** Jobs that wait for a worker or for their key. It includes all events that the queue has not read yet. */
+  /** Jobs that wait for a worker or for their key. It includes the events that no worker has reached, except those in `delayed`. */
   readonly waiting: number
   /** Jobs that a worker has. */
   readonly active: number
-  /** Jobs that wait for their `notBefore` or for a retry. */
+  /**
+   * Jobs that wait for their `notBefore` or for a retry. Of the events that no worker has reached, it considers the first 1,000
+   * or 1 MiB in each partition.
+   */
   readonly delayed: number
   /** Jobs that have failed, and have not moved to a dead-letter stream. */
   readonly failed: number
+  /** Events that were deleted before their jobs were finished, as by `truncate()`. It counts from the queue's creation. */
+  readonly lost: number
   /** Why the queue makes no progress, and what to do. Usually empty. */
   readonly problems: readonly string[]
 }
@@ -106,15 +111,21 @@ export interface JobInfo {
 /** Options of `queue.redrive()`. */
 export interface RedriveOptions extends Wait {
   /**
-   * What becomes of a dead letter whose event is no longer in the stream. `'rewrite'` appends it again, at least once, so all
-   * readers of the stream get it again. `'skip'` passes over it for good. By default the call stops with `conflict`.
+   * What becomes of a dead letter whose event is no longer in the stream, or whose stream was recreated. `'rewrite'` appends it
+   * again, at least once, so all readers of the stream get it again. `'skip'` passes over it for good. By default the call
+   * stops with `conflict`.
    */
   readonly ifDeleted?: 'rewrite' | 'skip' | undefined
 }
 
 export type { RedriveCounts }
 
-/** A work queue on a stream. Each event is a job, which is delivered at least once. A Kafka share group of its name is the same queue. */
+/**
+ * A work queue on a stream. Each event is a job, which is delivered at least once. A Kafka share group of its name is the same queue.
+ *
+ * A handle's first `consume` or `receive` creates a missing queue. If another client deletes the queue, they reject with `not-found`
+ * until it is created again, as by `create`. If the stream itself is deleted and recreated, the next call creates the queue on it.
+ */
 export interface Queue<T> {
   /** As `scope/queue`. */
   readonly name: string
@@ -122,7 +133,7 @@ export interface Queue<T> {
    * Runs the handler for each job, and renews its lease meanwhile. The job is acknowledged when the handler returns, and retried
    * when it throws, unless the handler has settled it. A job that cannot be decoded fails without reaching the handler.
    *
-   * @throws `not-found` if the queue or its stream is deleted meanwhile.
+   * @throws `not-found` if the queue is deleted meanwhile, and `stream-not-found` if its stream is.
    * @throws `closed` if the store closes meanwhile. That waits up to 5 s for the running handlers.
    * @throws `unsupported` on a Pravega server.
    */
@@ -131,7 +142,11 @@ export interface Queue<T> {
   receive(options?: ReceiveOptions): Promise<Job<T>[]>
   /** Creates the queue before its first worker starts, so that it holds back retention. Resolves with false if it existed. */
   create(options?: Wait): Promise<boolean>
-  /** Counts the jobs. Like `consume` and `receive`, it creates a missing queue. */
+  /**
+   * Counts the jobs. It creates nothing.
+   *
+   * @throws `not-found` if there is no such queue yet.
+   */
   info(options?: Wait): Promise<QueueInfo>
   /**
    * Lists the unfinished and failed jobs, by partition and offset.
@@ -139,7 +154,10 @@ export interface Queue<T> {
    * @throws `not-found` if there is no such queue. So do `skip`, `retry`, `redrive` and `reset`.
    */
   jobs(options?: Wait & { readonly status?: JobInfo['status'] | undefined }): AsyncIterable<JobInfo>
-  /** Finishes a job in any status, without a dead letter. Its worker loses the lease. Resolves with false if there is no such job. */
+  /**
+   * Finishes a job in any status, without a dead letter. Resolves with false if there is no such job. A `consume()` that runs the job
+   * aborts its signal and stops waiting for its handler, within half of `leaseMs`.
+   */
   skip(id: string, options?: Wait): Promise<boolean>
   /** Gives the failed job `id`, or all failed jobs, their attempts again. Resolves with their number. */
   retry(options?: Wait & { readonly id?: string | undefined }): Promise<number>

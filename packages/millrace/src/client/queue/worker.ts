@@ -45,7 +45,10 @@ export class Worker<T> {
   }
 
   /** The application decides when its jobs run. So this only ensures that the jobs that must run alone take turns. */
-  async receive(limit: number, waitMs: number, signal: AbortSignal | undefined): Promise<Job<T>[]> {
+  async receive(
+    { waitMs, ...demand }: Pick<ReceiveRequest, 'limit' | 'waitMs' | 'streamId'>,
+    signal: AbortSignal | undefined,
+  ): Promise<Job<T>[]> {
     const { host, queueWorkers } = this.#parts.context
     const { held } = this.leases
     const untilMs = host.clock.monotonicMs() + waitMs
@@ -55,7 +58,7 @@ export class Worker<T> {
       const isIdle = !isTaken && (held.size === 0 || this.#needsIdle)
       if (isIdle) this.#alone = 'asking'
       const { jobs, leaseMs, isAlone, needsIdle } = await this.request(
-        { limit, isIdle, catchUp: true },
+        { ...demand, isIdle, catchUp: true },
         untilMs,
         stop,
       ).catch((error: unknown) => {
@@ -72,7 +75,10 @@ export class Worker<T> {
 
   /** One answer of the server. It waits for a server that is down. `untilMs` is on the monotonic clock. */
   async request(
-    demand: Pick<ReceiveRequest, 'limit' | 'isIdle' | 'hasLongJobs' | 'skipsIsolated' | 'catchUp' | 'until'>,
+    demand: Pick<
+      ReceiveRequest,
+      'limit' | 'isIdle' | 'hasLongJobs' | 'skipsIsolated' | 'catchUp' | 'until' | 'streamId'
+    >,
     untilMs: number,
     signal: AbortSignal,
   ): Promise<Delivery<T>> {

@@ -81,7 +81,7 @@ export function refusalOf(
 }
 
 export function metadataUnsupported(stream: string): MillraceError {
-  const problem = `${stream} stores only values, so it cannot take headers, a time or a tombstone, and no notBefore. A stream's kind is fixed at creation. On a Millrace server, create a topic, or a new stream with the policy \`metadata: true\``
+  const problem = `${stream} stores only values, so it cannot take headers, a time, notBefore or a tombstone. A stream's kind is fixed at creation. On a Millrace server, create a topic, or a new stream with the policy \`metadata: true\``
   return new MillraceError('unsupported', problem, { stream })
 }
 

@@ -137,11 +137,14 @@ export class Catalog {
     if (added && request.mustExist)
       throw rejection('not-found', `The stream ${scope}/${stream} has no queue ${queue}`)
     if (added && known.length > 0 && !mayAddStream)
-      throw rejection('conflict', `The queue ${scope}/${queue} reads another stream. Choose another name`)
+      throw rejection(
+        'conflict',
+        `The queue ${scope}/${queue} already reads ${scope}/${known[0]}. Choose another name for the queue of ${scope}/${stream}`,
+      )
     if (known.length > 0 && policy.ordered !== before!.policy.ordered)
       throw rejection(
         'conflict',
-        `The queue ${scope}/${queue} was created with ordered: ${!policy.ordered}, which cannot change`,
+        `The queue ${scope}/${queue} was created with ordered: ${!policy.ordered}, which cannot change. Choose another name, or delete the queue and its progress first`,
       )
     const subscribe = added && (await this.#prepare(open, added))
     const created = before === undefined || added !== undefined

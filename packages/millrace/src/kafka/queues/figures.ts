@@ -3,7 +3,7 @@ import { inParallel } from '../../base/concurrency/queues.ts'
 import { within } from '../../base/concurrency/waiting.ts'
 import type { JobStatus } from '../../protocol/admin/queues.ts'
 import type { Broker } from '../broker.ts'
-import type { Job, Jobs } from './jobs.ts'
+import type { Jobs } from './jobs.ts'
 import { notBeforeOf, type PartitionQueue } from './partition-queue.ts'
 
 /** The longest that a collection spends on the lag of queues. */
@@ -48,21 +48,12 @@ export async function queueFigures(broker: Broker): Promise<[labels: string[], Q
 
 /** How long the first job that should be finished has been due. The time before its `notBefore` does not count. */
 async function lagOf({ lags, env }: Broker, queue: PartitionQueue): Promise<number> {
-  const job = firstDue(queue.jobs)
+  const job = queue.jobs.firstDue
   const ageMs = await lags.ageFrom(queue.log, job?.offset ?? queue.jobs.cursor.next)
   const [found] = job === undefined ? [] : await queue.recordsOf([job], 0)
   return found === undefined
     ? ageMs
     : Math.max(0, Math.min(ageMs, env.host.clock.now() - notBeforeOf(found.record)))
-}
-
-function firstDue({ all, start }: Jobs): Job | undefined {
-  for (const job of all.from(start)) {
-    const { status, attempt } = job.state
-    const isScheduled = status === 'delayed' && attempt === 0
-    if (status !== 'failed' && !isScheduled && job.earlier === undefined) return job
-  }
-  return undefined
 }
 
 function sumsOf<K extends string>(

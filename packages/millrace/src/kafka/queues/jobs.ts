@@ -122,6 +122,16 @@ export class Jobs {
     return (this.#searchFrom = this.cursor.next)
   }
 
+  /** The first unfinished job that waits neither for its `notBefore` nor for its key. */
+  get firstDue(): Job | undefined {
+    for (const job of this.all.from(this.start)) {
+      const { status, attempt } = job.state
+      const isScheduled = status === 'delayed' && attempt === 0
+      if (status !== 'failed' && !isScheduled && job.earlier === undefined) return job
+    }
+    return undefined
+  }
+
   /** When `tick` has something to do. */
   get dueMs(): number | undefined {
     return this.#timers.from(-Infinity).next().value?.dueMs

@@ -20,6 +20,7 @@ import type { PartitionName, Partitions } from '../partition/partitions.ts'
 import { offsetOf, type RecordsBroker } from '../partition/records.ts'
 import { View } from '../partition/view.ts'
 import { Jobs } from './jobs.ts'
+import { reportWithUnread } from './operations/unread.ts'
 import {
   type Demand,
   type LeasedRecord,
@@ -63,8 +64,11 @@ export interface QueueCalls {
       batches: readonly (Verdict & { lease: string; offsets: readonly number[] })[]
     },
   ): Promise<{ results: SettleResult[] }>
-  /** With `catchUp`, all events that were acknowledged before the call have offsets. */
-  reportQueue(request: QueuePartition & { catchUp: boolean }, signal?: AbortSignal): Promise<PartitionReport>
+  /** With `catchUp`, all events that were acknowledged before the call have offsets. For `readAhead`, see `reportWithUnread`. */
+  reportQueue(
+    request: QueuePartition & { catchUp: boolean; readAhead?: boolean },
+    signal?: AbortSignal,
+  ): Promise<PartitionReport>
 }
 
 type Broker = RecordsBroker & { readonly partitions: Partitions } & Pick<QueueParts, 'deadLetters'>
@@ -147,7 +151,7 @@ export class QueueLeader {
     reportQueue: async (request, signal) => {
       const queue = await this.open(request, signal)
       if (request.catchUp) await this.#catchUp(request, signal)
-      const report = queue.report()
+      const report = request.readAhead === true ? await reportWithUnread(queue) : queue.report()
       await queue.durable()
       return report
     },

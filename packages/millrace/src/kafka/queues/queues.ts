@@ -97,23 +97,28 @@ export class Queues {
   async report(
     definition: QueueDefinition,
     {
-      catchUp,
       mayRead,
       signal,
-    }: { catchUp: boolean; mayRead?: (topic: Topic) => boolean; signal?: AbortSignal | undefined },
+      ...how
+    }: {
+      catchUp: boolean
+      readAhead?: boolean
+      mayRead?: (topic: Topic) => boolean
+      signal?: AbortSignal | undefined
+    },
   ): Promise<QueueReport> {
     const { queue } = definition
     const partitions = await this.#inAllStreams(definition, async (topic, partition) => {
       const report = {
         stream: topic.stream,
-        ...(await this.call('reportQueue', topic, { queue, partition, catchUp }, signal)),
+        ...(await this.call('reportQueue', topic, { queue, partition, ...how }, signal)),
       }
       if (mayRead === undefined || report.start >= report.end) return report
       const query = {
         queue,
         partition,
         status: undefined,
-        from: report.start,
+        from: report.oldest?.offset ?? report.start,
         limit: 1,
         mayRead: mayRead(topic),
       }
@@ -262,11 +267,16 @@ export class Queues {
   }
 
   /** Usually from the cache. Rejects with UNKNOWN_TOPIC_OR_PARTITION, also for an alias, and with GROUP_ID_NOT_FOUND. */
-  async topicOf({ scope, stream, queue }: QueueSource, partition = 0): Promise<Topic> {
+  async topicOf(
+    { scope, stream, queue, streamId }: QueueSource & Pick<ReceiveRequest, 'streamId'>,
+    partition = 0,
+  ): Promise<Topic> {
     const { topics } = this.#broker
     const key = `${scope}/${stream}`
-    const hasQueue = ({ alias, queues }: Topic): boolean =>
-      alias === undefined && queues?.all.some((one) => one.queue === queue) === true
+    const hasQueue = ({ id, alias, queues }: Topic): boolean =>
+      id === (streamId ?? id) &&
+      alias === undefined &&
+      queues?.all.some((one) => one.queue === queue) === true
     const cached = await topics.find(scope, this.#topicNames.get(key) ?? stream, partition)
     if (cached !== undefined && hasQueue(cached)) return cached
     const [topic] = (await topics.describe(scope, [stream])).values()

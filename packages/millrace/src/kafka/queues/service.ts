@@ -40,7 +40,7 @@ export function queueService(broker: Broker, client: Client): QueueService {
   return {
     ...queueOperations(broker, client, authorized),
 
-    putQueue: ({ scope, queue, stream, policy, from }) =>
+    putQueue: ({ scope, queue, stream, policy, from, knownStreamId }) =>
       translating(async () => {
         const rights = authorized('putQueue', { scope, queue, stream })
         const problem = queuePolicyProblem(policy ?? {})
@@ -49,10 +49,18 @@ export function queueService(broker: Broker, client: Client): QueueService {
           from === undefined || from === 'head' || from === 'tail' || isInteger(from?.ms, 0),
           "from must be 'head', 'tail' or a time",
         )
-        const change = { scope, queue, stream: stream && storedName(stream), policy, from }
+        const source = stream === undefined ? undefined : { scope, queue, stream: storedName(stream) }
+        if (source !== undefined && knownStreamId !== undefined) {
+          const [topic] = (await broker.topics.describe(scope, [source.stream])).values()
+          if (topic === undefined || topic.id === knownStreamId) {
+            await queues.topicOf({ ...source, streamId: knownStreamId })
+            return { definition: await queues.definitionOf(source), created: false, streamId: knownStreamId }
+          }
+        }
+        const change = { scope, queue, stream: source?.stream, policy, from }
         const { isUpdate, ...result } = await changeQueue(broker, client, change)
         if (result.created || isUpdate) rights.audit('group', queue, 'done')
-        return result
+        return { ...result, ...(source && { streamId: (await queues.topicOf(source)).id }) }
       }),
 
     listQueues: ({ scope, queue: only }) =>
@@ -71,6 +79,7 @@ export function queueService(broker: Broker, client: Client): QueueService {
         for (const stream of definition.streams) rights.requireOnStream(stream)
         return queues.report(definition, {
           catchUp: true,
+          readAhead: true,
           signal: call?.signal,
           ...(name.withEvents === true && {
             mayRead: (topic) => rights.may('topic', topic.name, QUEUE_SERVICE_RIGHTS.receiveJobs),
@@ -90,8 +99,10 @@ export function queueService(broker: Broker, client: Client): QueueService {
         return { wasDeleted }
       }),
 
-    receiveJobs: ({ scope, queue, stream, worker, limit, waitMs, catchUp, until, lease, ...state }, call) =>
+    receiveJobs: (request, call) =>
       translating(async () => {
+        const { scope, queue, stream, streamId, worker, limit, waitMs, catchUp, until, lease, ...state } =
+          request
         authorized('receiveJobs', { scope, queue, stream })
         check(
           isInteger(limit, 1, QUEUE_LIMITS.batch),
@@ -121,6 +132,7 @@ export function queueService(broker: Broker, client: Client): QueueService {
             scope,
             queue,
             stream,
+            streamId,
             worker: { id, host },
             limit,
             waitMs,

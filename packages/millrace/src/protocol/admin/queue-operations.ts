@@ -30,8 +30,22 @@ export function withDeadLetterHeaders<Value>(
   return [...headers.filter(({ name }) => !HEADER_NAMES.has(name)), ...added]
 }
 
-/** What a handler has thrown, as a job and a dead letter store it. */
+/** Causes can form a cycle. */
+const CAUSES_MAX = 8
+
+/** What a handler has thrown, followed by its causes, as a job and a dead letter store it. */
 export function errorText(error: unknown): string {
+  let text = textOf(error)
+  for (let cause = error, depth = 0; cause instanceof Error && depth < CAUSES_MAX; depth++) {
+    // Node reports a failure to connect to several addresses as an AggregateError without a message.
+    cause = cause.cause ?? (cause instanceof AggregateError ? (cause.errors[0] as unknown) : undefined)
+    if (cause !== undefined && !text.includes(textOf(cause instanceof Error ? cause.message : cause)))
+      text += `; caused by ${textOf(cause)}`
+  }
+  return text.slice(0, QUEUE_LIMITS.errorLength)
+}
+
+function textOf(error: unknown): string {
   try {
     const text = String(error)
     return (text === '[object Object]' ? JSON.stringify(error) : text).slice(0, QUEUE_LIMITS.errorLength)
@@ -100,7 +114,7 @@ export interface RedriveCounts {
   readonly rewritten: number
   /** Passed over by `ifDeleted: 'skip'`, or because the queue has the job already. */
   readonly skipped: number
-  /** Events that this queue did not write, such as the dead letters of a group, or of a deleted queue of its name. */
+  /** Events that this queue did not write, such as the dead letters of a group, or of a deleted queue of its name on the same stream. */
   readonly foreign: number
 }
 

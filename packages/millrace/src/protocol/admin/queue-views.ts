@@ -39,7 +39,7 @@ export interface QueueView extends QueueSummary, JobCounts {
   readonly discarded: number
   readonly lost: number
   readonly problems: readonly string[]
-  /** Of the partitions' oldest unfinished jobs, the one with the earliest time. */
+  /** Of the partitions' oldest unfinished jobs, the one with the earliest time. Those that wait for their `notBefore` come last. */
   readonly oldest?: JobView | undefined
   readonly workers: readonly WorkerView[]
   readonly partitions: readonly PartitionView[]
@@ -79,7 +79,9 @@ export function queueView(report: QueueReport): QueueView {
       oldest === undefined ? [] : [{ ...oldest, stream }],
   )
   const [first] = unfinished.toSorted(
-    (a, b) => (a.timeMs ?? Number.MAX_VALUE) - (b.timeMs ?? Number.MAX_VALUE),
+    (a, b) =>
+      Number(isScheduled(a)) - Number(isScheduled(b)) ||
+      (a.timeMs ?? Number.MAX_VALUE) - (b.timeMs ?? Number.MAX_VALUE),
   )
   return {
     ...queueSummary(report),
@@ -106,6 +108,10 @@ export function queueView(report: QueueReport): QueueView {
       }),
     ),
   }
+}
+
+function isScheduled({ status, attempt }: Pick<ListedJob, 'status' | 'attempt'>): boolean {
+  return status === 'delayed' && attempt === 0
 }
 
 /** Each partition reports a worker on its own. */

@@ -93,7 +93,7 @@ export interface QueueSource extends QueueName {
 
 export interface QueueDefinition extends QueueName {
   readonly policy: QueuePolicy
-  /** Only Kafka's clients can give a queue more than one. */
+  /** In the order in which they were added. Only Kafka's clients can give a queue more than one. */
   readonly streams: readonly string[]
 }
 
@@ -123,6 +123,11 @@ export interface QueueChange extends QueueName {
   readonly stream?: string | undefined
   /** Where a new subscription starts. The default is the head. */
   readonly from?: QueueStart | undefined
+}
+
+export interface QueuePut extends QueueChange {
+  /** The `streamId` of an earlier answer. Unless the stream was recreated since, the call only checks that the queue exists. */
+  readonly knownStreamId?: string | undefined
 }
 
 /** A broker has checked that the failed jobs of these streams may go to `deadLetter`. */
@@ -192,6 +197,8 @@ export interface WorkerName {
 }
 
 export interface ReceiveRequest extends QueueSource {
+  /** From `putQueue`. The queue of a later stream of the name then counts as missing. */
+  readonly streamId?: string | undefined
   readonly worker: WorkerName
   readonly limit: number
   readonly waitMs: number
@@ -265,6 +272,7 @@ export interface PartitionReport extends Readonly<Record<JobStatus, number>> {
   /** Failed jobs that were not kept, and offsets that were deleted before they were finished. */
   readonly discarded: number
   readonly lost: number
+  /** The first job that is due or was attempted. Without one, the first unfinished job. */
   readonly oldest?: JobReport | undefined
   readonly workers: readonly WorkerReport[]
   /** Why the queue reads no further events, or writes no dead letters. */

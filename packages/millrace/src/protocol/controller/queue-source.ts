@@ -18,16 +18,25 @@ export async function existingQueue(
   return definition
 }
 
-/** Without `stream`, it asks the controller for the queue's only stream. `option` is how the caller can name one. */
+/** A stream that is named without a scope is in the queue's. */
+export function withScope({ scope }: QueueName, stream: string): string {
+  return stream.includes('/') ? stream : `${scope}/${stream}`
+}
+
+/**
+ * Without `stream`, it asks the controller for the queue's stream. `option` is how the caller can name one of several. An operator
+ * must do so, because each stream has the same job ids. A worker stays with the first, whatever Kafka's clients add later.
+ */
 export async function queueSource(
   service: QueueService,
   { scope, queue, stream }: QueueName & { readonly stream?: string | undefined },
   option: string,
+  { isWorker = false }: { readonly isWorker?: boolean } = {},
 ): Promise<QueueSource> {
   if (stream !== undefined) return { scope, queue, stream: storedName(stream) }
   const { streams } = await existingQueue(service, { scope, queue })
-  if (streams.length === 1) return { scope, queue, stream: streams[0]! }
   if (streams.length === 0) throw rejection('not-found', `The queue ${scope}/${queue} reads no stream`)
+  if (streams.length === 1 || isWorker) return { scope, queue, stream: streams[0]! }
   throw new ControllerError(
     'invalid-argument',
     `The queue ${scope}/${queue} reads several streams. Choose one with ${option}`,

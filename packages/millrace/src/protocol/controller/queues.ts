@@ -8,9 +8,9 @@ import type {
   RedriveRequest,
 } from '../admin/queue-operations.ts'
 import type {
-  QueueChange,
   QueueDefinition,
   QueueName,
+  QueuePut,
   QueueReport,
   QueueSource,
   Received,
@@ -23,7 +23,7 @@ import type { CallContext } from './call-context.ts'
 /** For operators. `job` is `partition:offset`. */
 /* biome-ignore format: one line an RPC */
 export interface QueueOperations {
-  /** Events that the queue has not read yet are `waiting`. */
+  /** It includes the events that the queue has not read yet. For the status `delayed`, it looks at the first 1,000 of each partition. */
   listJobs(request: JobsQuery, call?: CallContext): Promise<JobsPage>
   /** Finishes a job in any status, without a dead letter. False if it is finished, or there is no such event. */
   skipJob(request: QueueSource & { readonly job: string }, call?: CallContext): Promise<{ readonly wasSkipped: boolean }>
@@ -38,8 +38,8 @@ export interface QueueOperations {
 /** Part of `NodeService`. A missing queue or stream is the rejection `not-found`. */
 /* biome-ignore format: one line an RPC */
 export interface QueueService extends QueueOperations {
-  /** Resolves when every partition has its starting offset and the new policy. */
-  putQueue(request: QueueChange, call?: CallContext): Promise<{ readonly definition: QueueDefinition; readonly created: boolean }>
+  /** Resolves when every partition has its starting offset and the new policy. With `stream`, `streamId` is its `Topic.id`. */
+  putQueue(request: QueuePut, call?: CallContext): Promise<{ readonly definition: QueueDefinition; readonly created: boolean; readonly streamId?: string }>
   listQueues(request: { readonly scope: string; readonly queue?: string }, call?: CallContext): Promise<{ readonly definitions: readonly QueueDefinition[] }>
   /** Its `end` offsets include all events that were acknowledged before the call. `withEvents` makes each `oldest` a `ListedJob`, also an unread one. */
   describeQueue(request: QueueName & { readonly withEvents?: boolean }, call?: CallContext): Promise<QueueReport>

@@ -30,6 +30,7 @@ test(
     await second!.reject({ error: 'No address' })
     const described = await queue('describe')
     match(described, /0 waiting, 0 active, 2 delayed, 1 failed/)
+    match(described, /millrace queue jobs shop\/sending --status failed/)
     match(
       described,
       /id +0:0 .*attempts +1\n.*last error +Busy\\u001b\[2J\n +key +ada\n.*WORKER +HOST.* 0:1\n/s,
@@ -45,6 +46,7 @@ test(
     await queue('skip 0:0 --yes', 4)
     await queue('retry 0:2', 4)
     match(await queue('retry'), /1 failed job of/)
+    match(await queue('update --dead-letter bare'), /failed jobs go to shop\/bare/)
     match(
       await queue('update --dead-letter shop/unsent --backoff none'),
       /no backoff, failed jobs go to shop\/unsent/,

@@ -18,7 +18,7 @@ import {
   type QueueSource,
   type QueueStart,
 } from '../../../protocol/admin/queues.ts'
-import { existingQueue, noQueue, queueSource } from '../../../protocol/controller/queue-source.ts'
+import { existingQueue, noQueue, queueSource, withScope } from '../../../protocol/controller/queue-source.ts'
 import type { ControllerService } from '../../../protocol/controller/service.ts'
 import { isInternalName, scopedName, storedName } from '../../../protocol/names.ts'
 import { codeOf, CommandError, Exit } from '../../exit.ts'
@@ -33,7 +33,8 @@ import { addVerb, type VerbOptions } from '../verbs.ts'
 import { showJobs, showPolicy, showQueue } from './view.ts'
 
 const HELP = `
-A queue belongs to the scope of its stream. A job's id is PARTITION:OFFSET.
+A queue belongs to the scope of its stream. A stream without a scope is in the queue's.
+A job's id is PARTITION:OFFSET.
 
 Examples:
   millrace queue create shop/sending shop/emails --ordered --dead-letter shop/unsent
@@ -137,15 +138,11 @@ function addPolicyOptions(command: Command): Command {
     .option('--no-keep-failed', 'without a dead-letter stream, discard failed jobs')
 }
 
-function policyOf({
-  ordered,
-  attempts,
-  lease,
-  backoff,
-  deadLetter,
-  keepFailed,
-}: Options): Partial<QueuePolicy> {
-  const target = deadLetter === undefined ? undefined : splitName(deadLetter)
+function policyOf(
+  name: QueueName,
+  { ordered, attempts, lease, backoff, deadLetter, keepFailed }: Options,
+): Partial<QueuePolicy> {
+  const target = deadLetter === undefined ? undefined : splitName(withScope(name, deadLetter))
   const given = {
     ordered,
     attempts,
@@ -187,7 +184,7 @@ function withQueues(
 
 /** The stream is in the queue's scope, so the scope may be omitted. */
 function streamIn({ scope, queue }: QueueName, text: string): string {
-  const stream = splitName(text.includes('/') ? text : `${scope}/${text}`)
+  const stream = splitName(withScope({ scope, queue }, text))
   if (stream.scope === scope) return storedName(stream.name)
   throw new CommandError(
     Exit.usage,
@@ -207,7 +204,7 @@ async function create(
   const [present] = (await controller.listQueues(name)).definitions
   const { definition, created } = present?.streams.includes(stream)
     ? { definition: present, created: false }
-    : await controller.putQueue({ ...name, stream, policy: policyOf(options), from: options.from })
+    : await controller.putQueue({ ...name, stream, policy: policyOf(name, options), from: options.from })
   const existing = `The queue ${queue} already exists`
   if (!created && options.ifNotExists !== true) throw new CommandError(Exit.failed, existing)
   await terminal.result(
@@ -218,7 +215,7 @@ async function create(
 }
 
 async function update({ terminal, controller, name, queue, options }: Call): Promise<void> {
-  const policy = policyOf(options)
+  const policy = policyOf(name, options)
   if (Object.keys(policy).length === 0)
     throw new CommandError(Exit.usage, 'Nothing to change. Pass an option such as --attempts')
   await existingQueue(controller, name)

@@ -23,6 +23,7 @@ export function showQueue(view: QueueView, nowMs: number): string {
     reads: streams.join(', ') || 'nothing',
     policy: showPolicy(policy),
     jobs: statuses.map((status) => `${showNumber(view[status])} ${status}`).join(', '),
+    failed: view.failed > 0 && `see their errors with: millrace queue jobs ${queue} --status failed`,
     discarded: discarded > 0 && showCount(discarded, 'failed job'),
     lost: lost > 0 && `${showCount(lost, 'event')}, deleted before the work was finished`,
     workers: view.workers.length === 0 && 'none',

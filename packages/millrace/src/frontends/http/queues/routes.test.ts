@@ -134,3 +134,27 @@ test('queues over HTTP: waiting workers hold up neither each other nor a shutdow
   await viewWhen(({ workers }) => workers.length > lines.length)
   await Promise.all([refusal(last, 503), server.close()])
 })
+
+test("queues over HTTP: names are in the queue's scope, with or without it", async (t) => {
+  const { put } = await serveQueue(t)
+  const { streams, policy } = await answer<QueueSummary>(
+    put({ stream: 'shop/new_emails', deadLetter: 'unsent' }),
+  )
+  deepStrictEqual([streams.length, policy.deadLetter], [1, 'shop/unsent'])
+  match((await refusal(put({ stream: 'other/new_emails' }), 400)).detail, /scope of its stream/)
+})
+
+test('queues over HTTP: workers keep their stream when a Kafka client adds another, and operators must choose', async (t) => {
+  const { call, server, store, receive, settle } = await serveQueue(t)
+  await store.stream('shop/added', { create: { metadata: true } }).write('other')
+  await (await server.broker()).queues.put({
+    scope: 'shop',
+    queue: 'sending',
+    stream: 'added',
+    mayAddStream: true,
+  })
+  await answer(call(EVENTS, { json: 'own' }))
+  const [job] = await receive()
+  await refusal(call(`${QUEUE}/skip`, { json: { job: '0:0' } }), 400)
+  deepStrictEqual([job?.value, await settle(job!, 'ack')], ['own', 'ok'])
+})

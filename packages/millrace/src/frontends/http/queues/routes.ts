@@ -3,10 +3,10 @@ import { anyOf } from '../../../base/concurrency/waiting.ts'
 import { JOB_STATUSES, redriveAll, type RedriveRequest } from '../../../protocol/admin/queue-operations.ts'
 import { jobView, queueSummary, queueView } from '../../../protocol/admin/queue-views.ts'
 import type { JobStatus, QueueDefinition, QueuePolicy } from '../../../protocol/admin/queues.ts'
-import { noQueue } from '../../../protocol/controller/queue-source.ts'
+import { noQueue, withScope } from '../../../protocol/controller/queue-source.ts'
 import { storedName } from '../../../protocol/names.ts'
 import { type RouteContext, signalOf } from '../context.ts'
-import { arrayOf, BOOLEAN, NAME, object, response, SCOPE, TEXT } from '../openapi.ts'
+import { arrayOf, BOOLEAN, EXPECTED, NAME, object, response, SCOPE, TEXT } from '../openapi.ts'
 import { END_OR_TIME, endOrTimeOf } from '../positions.ts'
 import { HttpError } from '../problems.ts'
 import type { Router } from '../rights.ts'
@@ -77,7 +77,12 @@ function addQueues(route: AddRoute, { queues }: RouteContext): void {
       description: 'An omitted setting stays as it is, or gets its default.',
       body: object(
         {
-          stream: { ...NAME, description: "A stream in the queue's scope, without the scope" },
+          stream: {
+            type: 'string',
+            pattern: '^([A-Za-z0-9.-]{1,255}/)?[A-Za-z0-9.-][A-Za-z0-9._-]{0,249}$',
+            [EXPECTED]: 'the name of a stream, such as emails or shop/emails',
+            description: "A stream in the queue's scope, with or without the scope",
+          },
           from: {
             ...END_OR_TIME,
             description: 'Where a new queue starts. The default is `head`, but a promoted mirror has none',
@@ -89,11 +94,18 @@ function addQueues(route: AddRoute, { queues }: RouteContext): void {
       response: { 201: response('Created', stored), 200: response('It existed', stored) },
     },
     async ({ caller, params: { scope, queue }, body: { stream, from, ...policy } }, reply) => {
+      const [streamScope, name] = withScope({ scope, queue }, stream).split('/')
+      if (streamScope !== scope)
+        throw new HttpError(
+          400,
+          `A queue belongs to the scope of its stream: ${streamScope}/${queue}, not ${scope}/${queue}`,
+        )
+      const { deadLetter } = policy
       const change = {
         scope,
         queue,
-        stream: storedName(stream),
-        policy,
+        stream: storedName(name!),
+        policy: deadLetter ? { ...policy, deadLetter: withScope({ scope, queue }, deadLetter) } : policy,
         from: from === undefined ? from : endOrTimeOf(from),
       }
       const { definition, created } = await (await queues(caller)).putQueue(change)

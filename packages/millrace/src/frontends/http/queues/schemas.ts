@@ -18,7 +18,8 @@ export interface InStream {
 export const IN_STREAM: Properties<InStream> = {
   stream: {
     ...NAME,
-    description: "The queue's stream, without the scope. Required if Kafka's clients have given it several",
+    description:
+      "The queue's stream, without the scope. If Kafka's clients have given it several, `receive` and `settle` use the first, and the others need this",
   },
 }
 
@@ -34,7 +35,10 @@ export const POLICY: Properties<QueuePolicy> = {
   attempts: integer(POLICY_RANGES.attempts, 'How often a job is delivered before it fails'),
   leaseMs: integer(POLICY_RANGES.leaseMs, 'How long a worker has to settle or renew a job'),
   backoffMs: integer(POLICY_RANGES.backoffMs, 'The delay before the second attempt. It then doubles'),
-  deadLetter: { ...orNull(TEXT), description: 'The `scope/stream` that receives failed jobs' },
+  deadLetter: {
+    ...orNull(TEXT),
+    description: "The stream that receives failed jobs. A name without a scope is in the queue's",
+  },
   keepFailed: { ...BOOLEAN, description: 'Without `deadLetter`: whether failed jobs stay in the queue' },
 }
 
@@ -71,7 +75,10 @@ export const QUEUE: Properties<QueueView> = {
   discarded: { ...COUNT, description: 'Failed jobs that were not kept' },
   lost: { ...COUNT, description: 'Events that were deleted before their jobs were finished' },
   problems: arrayOf(TEXT),
-  oldest: { ...JOB, description: 'The oldest job that is neither finished nor failed' },
+  oldest: {
+    ...JOB,
+    description: 'The oldest job that is due or was attempted. Without one, the oldest delayed job',
+  },
   workers: arrayOf(
     object({
       id: TEXT,

@@ -111,9 +111,10 @@ export async function openQueue(
     params: { scope, queue },
     query: { stream },
   }: FastifyRequest<{ Params: Params; Querystring: InStream }>,
+  how?: Parameters<typeof queueSource>[3],
 ): Promise<{ service: QueueService; source: QueueSource }> {
   const service = await queues(caller)
-  return { service, source: await queueSource(service, { scope, queue, stream }, '?stream=') }
+  return { service, source: await queueSource(service, { scope, queue, stream }, '?stream=', how) }
 }
 
 export function addWorkerRoutes(route: AddRoute, context: RouteContext): void {
@@ -127,7 +128,7 @@ export function addWorkerRoutes(route: AddRoute, context: RouteContext): void {
       const host = caller.remoteAddress?.host ?? ''
       const { worker: id = `http-${host}`, ...demand } = request.body
       const signal = anyOf(signalOf(reply), closing)
-      const { service, source } = await openQueue(context, request)
+      const { service, source } = await openQueue(context, request, { isWorker: true })
       // A request that waits must hold nothing that writers need.
       memory.holdBody(0, 0)
       const admitReply = <T>(take: () => Promise<T>): Promise<T> =>
@@ -162,7 +163,7 @@ export function addWorkerRoutes(route: AddRoute, context: RouteContext): void {
     'POST /api/queues/:scope/:queue/settle',
     SETTLE,
     async (request) => {
-      const { service, source } = await openQueue(context, request)
+      const { service, source } = await openQueue(context, request, { isWorker: true })
       return service.settleJobs({ ...source, jobs: request.body.jobs })
     },
   )

@@ -290,3 +290,28 @@ test(
     deepStrictEqual(await drain(queue), ['c'])
   }),
 )
+
+test(
+  'dead letters: those of an earlier stream of the name are rewritten once, and only on request',
+  withBroker(async ({ store }) => {
+    for (const name of ['shop/other', 'shop/jobs']) {
+      const earlier = store.stream(name, { key, create: { partitions: 3 } })
+      await earlier.writeAll(['a1', 'a2'])
+      await failAll(earlier.queue('work', { ordered: true, attempts: 1, deadLetter }))
+      await earlier.delete()
+    }
+    const stream = store.stream('shop/jobs', { key })
+    const queue = stream.queue('work', { attempts: 1, deadLetter })
+    await stream.write('new')
+    await failAll(queue)
+    await rejects(queue.redrive(), { code: 'conflict', message: /an earlier stream named shop\/jobs/ })
+    deepStrictEqual(await queue.redrive({ ifDeleted: 'rewrite' }), {
+      ...NONE,
+      requeued: 1,
+      rewritten: 2,
+      foreign: 2,
+    })
+    deepStrictEqual(await queue.redrive({ ifDeleted: 'rewrite' }), NONE)
+    deepStrictEqual(await drain(queue), ['new', 'a1', 'a2'])
+  }),
+)

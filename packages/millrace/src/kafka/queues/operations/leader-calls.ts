@@ -20,6 +20,7 @@ import type { Jobs } from '../jobs.ts'
 import type { QueueLeader, QueuePartition } from '../leader.ts'
 import type { PartitionQueue } from '../partition-queue.ts'
 import { findRecord, readCommitted } from '../records.ts'
+import { READ_AHEAD, unreadJob } from './unread.ts'
 
 /** A page ends early once its previews have needed this many bytes of the stream. */
 const LIST_BYTES = 16 * 1024 * 1024
@@ -86,8 +87,9 @@ export function operationCalls(broker: Broker): OperationCalls {
     async listJobs({ status, from, limit, mayRead, ...name }, signal) {
       const queue = await broker.queueLeader.open(name, signal)
       const { all, failed, cursor } = queue.jobs
-      const end = (status ?? 'waiting') === 'waiting' ? await offsetIn(queue, 'tail') : 0
+      const tail = status === 'active' || status === 'failed' ? 0 : await offsetIn(queue, 'tail')
       const unread = queue.report().next
+      const end = status === 'delayed' ? Math.min(tail, unread + READ_AHEAD.offsets) : tail
       const tracked: JobReport[] = []
       for (const job of (status === 'failed' ? failed : all).from(from))
         if (job.state.status === (status ?? job.state.status) && tracked.push(queue.reportOf(job)) > limit)
@@ -106,8 +108,9 @@ export function operationCalls(broker: Broker): OperationCalls {
       ) {
         if (isFull()) return { jobs, next: offset }
         const record = await reader.find(offset)
-        const report = { partition: name.partition, offset, status: 'waiting', attempt: 0 } as const
-        if (record !== undefined && cursor.skipped?.includes(offset) !== true)
+        if (record === undefined || cursor.skipped?.includes(offset) === true) continue
+        const report = unreadJob(queue, record)
+        if (report.status === (status ?? report.status))
           jobs.push(listed(report, mayRead ? record : undefined))
       }
       return { jobs }

@@ -1,6 +1,7 @@
 import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Queue } from '../../../client/queue/types.ts'
+import { queueView } from '../../../protocol/admin/queue-views.ts'
 import { withBroker } from '../../../testing/kafka/sim-broker.ts'
 
 const key = (value: string): string => value[0]!
@@ -95,5 +96,48 @@ test(
     deepStrictEqual(await drain(queue), ['c#1'])
     await queue.reset('head')
     deepStrictEqual(await drain(queue), ['a#1', 'b#1', 'c#1'])
+  }),
+)
+
+test(
+  'queue operations: a job is delayed before any worker has run, within the read-ahead',
+  withBroker(async ({ store, world, machine }) => {
+    const stream = store.stream('shop/jobs', { key })
+    const queue = stream.queue('work')
+    await queue.create()
+    await stream.write('now')
+    const notBefore = new Date(machine.host.clock.now() + 20_000)
+    await stream.writeAll(
+      Array.from({ length: 1004 }, () => 'later'),
+      { notBefore },
+    )
+    await queue.skip('0:1')
+    const { waiting, delayed } = await queue.info()
+    deepStrictEqual([waiting, delayed], [6, 998])
+    const listed = await Array.fromAsync(queue.jobs({ status: 'delayed' }))
+    deepStrictEqual([listed.length, listed[0]!.id, listed[0]!.due], [998, '0:2', notBefore])
+    deepStrictEqual(await Array.fromAsync(queue.jobs({ status: 'waiting' }), ({ id }) => id), ['0:0'])
+    await world.sleep(20_000)
+    strictEqual((await queue.info()).delayed, 0)
+  }),
+)
+
+test(
+  'queue operations: reminders in any partition do not hide the oldest job that is due',
+  withBroker(async ({ store, server, world, machine }) => {
+    const stream = store.stream('shop/jobs', { key, create: { partitions: 2 } })
+    const queue = stream.queue('work', { ordered: true })
+    await queue.create()
+    const oldest = async () =>
+      queueView(
+        await server.connectController().describeQueue({ scope: 'shop', queue: 'work', withEvents: true }),
+      ).oldest
+    await stream.writeAll(Array.from('abcdefgh'), { notBefore: new Date(machine.host.clock.now() + 1e8) })
+    strictEqual((await oldest())?.status, 'delayed')
+    await world.sleep(1000)
+    await stream.write('x')
+    strictEqual((await oldest())?.key, 'x')
+    await (await queue.receive())[0]!.retry({ delayMs: 60_000, error: 'Busy' })
+    strictEqual((await oldest())?.error, 'Busy')
   }),
 )

@@ -22,6 +22,9 @@ import type { Requeue, Requeued } from './leader-calls.ts'
 /** Well below the deadline of a call. */
 const CALL_MS = 5000
 
+/** Stands for every job of an earlier stream of the name. It is before any log start, so its event counts as deleted. */
+const OF_EARLIER_STREAM = { partition: 0, offset: -1 }
+
 interface Letter {
   readonly record: KafkaRecord
   /** Of its job. */
@@ -62,10 +65,15 @@ export async function redrive(
 
   async function onDeleted(letters: readonly Letter[]): Promise<void> {
     const name = `${topic.scope}/${topic.name}`
+    const { partition, offset } = letters[0]!
+    const reason =
+      offset === OF_EARLIER_STREAM.offset
+        ? `some dead letters are from an earlier stream named ${name}, whose queue may have sent them back already`
+        : `the event of job ${partition}:${offset} is no longer in ${name}`
     if (request.ifDeleted === undefined)
       throw rejection(
         'conflict',
-        `The redrive has stopped, because the event of job ${letters[0]!.partition}:${letters[0]!.offset} is no longer in ${name}. Repeat it with ifDeleted: 'rewrite' to append such events again for all readers, or with 'skip' to leave them in the dead-letter stream`,
+        `The redrive has stopped, because ${reason}. Repeat it with ifDeleted: 'rewrite' to append such events again for all readers, or with 'skip' to leave them in the dead-letter stream`,
       )
     counts[request.ifDeleted === 'skip' ? 'skipped' : 'rewritten'] += letters.length
     if (request.ifDeleted === 'skip') return
@@ -163,15 +171,16 @@ async function read(
   return { records, next: Math.min(next, end) }
 }
 
-/** Undefined unless this queue has written it. */
+/** Undefined unless this queue has written it, or the queue of its name in an earlier stream of the same name. */
 function letterOf({ topic, subscription }: Parts, record: KafkaRecord): Letter | undefined {
   const header = (name: string): string | undefined =>
     record.headers.findLast(({ key }) => key.toString() === name)?.value?.toString()
   const job = parseJobId(header(DEAD_LETTER_HEADERS.id))
-  const isOwn =
-    header(DEAD_LETTER_HEADERS.queue) === `${topic.scope}/${subscription.queue}` &&
-    header(DEAD_LETTER_HEADERS.incarnation) === incarnationOf(topic, subscription.id)
-  return isOwn && job !== undefined && job.partition < topic.partitions.length
-    ? { ...job, record }
-    : undefined
+  const incarnation = header(DEAD_LETTER_HEADERS.incarnation)
+  if (job === undefined || incarnation === undefined) return undefined
+  if (header(DEAD_LETTER_HEADERS.queue) !== `${topic.scope}/${subscription.queue}`) return undefined
+  if (incarnation === incarnationOf(topic, subscription.id))
+    return job.partition < topic.partitions.length ? { ...job, record } : undefined
+  const hasSameName = header(DEAD_LETTER_HEADERS.stream) === `${topic.scope}/${topic.name}`
+  return hasSameName && !incarnation.startsWith(`${topic.id}/`) ? { ...OF_EARLIER_STREAM, record } : undefined
 }
