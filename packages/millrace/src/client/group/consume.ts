@@ -170,9 +170,18 @@ export async function consume<T>(
       stream: event.stream,
       group: identity.name,
     }
-    const headers = letters.hasHeaders ? withDeadLetterHeaders(raw.headers, facts) : raw.headers
-    const kept = { key: raw.key ?? failure.key ?? null, headers, time, signal }
-    await (value === null ? letters.stream.remove(kept.key, kept) : letters.stream.write(value.bytes, kept))
+    const { stream: letterStream, hasHeaders } = letters
+    const write = (headers: EventOptions['headers']): Promise<void> => {
+      const kept = { key: raw.key ?? failure.key ?? null, headers, time, signal }
+      return value === null ? letterStream.remove(kept.key, kept) : letterStream.write(value.bytes, kept)
+    }
+    await write(hasHeaders ? withDeadLetterHeaders(raw.headers, facts) : raw.headers).catch(
+      (refusal: unknown) => {
+        // An event whose own headers leave no room for the facts must not stop the group.
+        if (!isMillraceError(refusal) || refusal.code !== 'event-too-large') throw refusal
+        return write(raw.headers)
+      },
+    )
     report({
       kind: 'event-dead-lettered',
       stream,
