@@ -259,7 +259,7 @@ export class Peers {
   #evictExited(peer: Peer): Promise<void> {
     return this.#evict(
       peer,
-      this.#isGone(peer) ? 'its process has ended' : 'it refuses the connections of most nodes',
+      this.#isGone(peer) ? 'it has exited or rejoined' : 'it refuses the connections of most nodes',
     )
   }
 

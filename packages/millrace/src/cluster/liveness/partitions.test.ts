@@ -205,7 +205,7 @@ test('refusals: one of two nodes is evicted at once if it ran on the same machin
       await world.sleep(1000)
       ok(
         cluster.events.some(
-          ({ node, event }) => node === 'a' && JSON.stringify(event).includes('its process has ended'),
+          ({ node, event }) => node === 'a' && JSON.stringify(event).includes('it has exited or rejoined'),
         ),
       )
     })
