@@ -8,6 +8,7 @@ import { digestOfToken, newToken, showTokenKey } from '../../access/tokens.ts'
 import { parseUsers } from '../../access/users.ts'
 import type { Stream } from '../../client/stream.ts'
 import { permissionOn } from '../../protocol/access/access-list.ts'
+import { longsOfUuid, parseUuid } from '../../protocol/uuid.ts'
 import { CLEANING_MS, DAY_MS } from '../combined/run.ts'
 import { SCOPE, scoped, Site } from '../combined/site.ts'
 import { collect } from '../harness/values.ts'
@@ -99,6 +100,9 @@ async function writeStreams(eu: Site): Promise<void> {
     await store.table('notes').put(state, transaction.id)
   }
   const streamInfo = { scope: SCOPE, stream: 'orders' }
+  const { high: highBits, low: lowBits } = longsOfUuid(parseUuid(await noted(eu, 'open')))
+  const txnId = { highBits, lowBits }
+  await controller.pingTransaction({ streamInfo, txnId, lease: BigInt(LEASE_MS), prepare: true })
   const config = await controller.getStreamConfiguration(streamInfo)
   await controller.updateStream({ ...config, timestampAggregationTimeout: BigInt(LEASE_MS) })
   await controller.noteTimestampFromWriter({
@@ -232,8 +236,9 @@ async function noted({ store }: Site, key: string): Promise<string> {
 }
 
 async function useStreams(eu: Site): Promise<object> {
-  const { store } = eu
+  const { store, controller } = eu
   const orders = eu.stream('orders')
+  const { transactions } = await controller.listUnfinishedTransactions({ scope: SCOPE, stream: 'orders' })
   await (await orders.openTransaction(await noted(eu, 'open'))).commit()
   await orders.writeAll(values(4), { idempotencyKey: 'once' })
   const unread: number[] = []
@@ -243,6 +248,7 @@ async function useStreams(eu: Site): Promise<object> {
   await using sum = store.state('sum', SUM)
   return {
     unread: unread.toSorted((one, other) => one - other).join(),
+    prepared: transactions.map(({ prepared }) => prepared),
     transaction: await orders.transactionStatus(await noted(eu, 'committed')),
     watermarks: await checkedWatermarks(store, scoped('orders')),
     recreated: (await eu.read('deleted', 'stream'))[0]!.position,
