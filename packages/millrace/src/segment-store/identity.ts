@@ -38,7 +38,7 @@ const MAGIC = 'MILLRACE'
  * written before that.
  */
 export const VERSION = 9
-/** The oldest format that this release opens. Until the first release, raise it together with `VERSION`. */
+/** The oldest format that this release opens. Earlier ones were never released. */
 export const VERSION_MIN = 9
 const BYTES = 36
 const CONTAINERS_MAX = 4096

@@ -1,4 +1,6 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
+import { readdirSync } from 'node:fs'
+import { join } from 'node:path'
 import { test } from 'node:test'
 import { GROUP_CODEC } from '../controller/group/record.ts'
 import { NAMES_CODEC } from '../controller/names/names.ts'
@@ -7,11 +9,13 @@ import { PAST_CODEC, STREAM_CODEC } from '../controller/stream/codec.ts'
 import { SUBSCRIBER_CODEC } from '../controller/stream/subscribers.ts'
 import { TRANSACTION_CODEC } from '../controller/transaction/record.ts'
 import { simulate } from '../testing/sim/simulate.ts'
-import { openIdentity } from '../segment-store/identity.ts'
+import { openIdentity, VERSION_MIN } from '../segment-store/identity.ts'
 
 /** If a record gets another version, earlier releases must refuse the whole store: raise `VERSION` in identity.ts, and then both here. */
 const RECORDS = { group: 1, names: 1, past: 1, scope: 1, stream: 4, subscriber: 1, transaction: 1 }
 const STORE = 9
+/** The format of the first release. */
+const FROZEN = 9
 
 test('formats: the store version covers the versions of all its records', async () => {
   const versions = {
@@ -34,4 +38,12 @@ test('formats: the store version covers the versions of all its records', async 
     await file.close()
     strictEqual(bytes.readUInt32BE(8), STORE)
   })
+})
+
+test('formats: every format since the first release is supported, and has a fixture', () => {
+  strictEqual(VERSION_MIN, FROZEN)
+  deepStrictEqual(
+    new Set(readdirSync(join(import.meta.dirname, '../testing/fixtures'))),
+    new Set(Array.from({ length: STORE - FROZEN + 1 }, (_, nth) => `v${FROZEN + nth}`)),
+  )
 })

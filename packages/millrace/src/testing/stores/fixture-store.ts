@@ -1,6 +1,6 @@
 /**
  * Stores checked into the repository, which every later version must be able to open. `npm run fixture` adds one when a
- * format version changes; one is deleted when `VERSION_MIN` passes it.
+ * format version changes.
  */
 import type { Host } from '../../base/host.ts'
 import type { Container } from '../../segment-store/container/container.ts'
