@@ -1,4 +1,4 @@
-import { deepStrictEqual, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { test } from 'node:test'
 import { blockingZstd, type ZstdBatch } from '../zstd.ts'
@@ -24,5 +24,19 @@ test('zstd: the worker thread answers concurrent batches, and a bad block fails 
     [frame, undefined, undefined],
     [undefined, undefined, text],
   ])
+  strictEqual(warnings.mock.callCount(), 0)
+})
+
+test('zstd: garbage does not accumulate in the worker thread', async (t) => {
+  const warnings = t.mock.method(process, 'emitWarning')
+  const text = Buffer.from(randomBytes(32_768).toString('hex'))
+  const input = Buffer.from(text)
+  const compress = (): Promise<unknown> =>
+    nodeZstd({ action: 'compress', blocks: [{ input: input.fill(text), outputBytesMax: input.length }] })
+  await compress()
+  const before = process.memoryUsage.rss()
+  for (let batch = 0; batch < 3000; batch++) await compress()
+  const grownMiB = (process.memoryUsage.rss() - before) / 2 ** 20
+  ok(grownMiB < 50, `${grownMiB} MiB`)
   strictEqual(warnings.mock.callCount(), 0)
 })

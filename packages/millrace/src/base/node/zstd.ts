@@ -24,6 +24,8 @@ parentPort.on('message', ({ action, options, memory, slots }) => {
 })`
 
 const SPARES_MAX = 4
+/** The worker keeps nothing. With V8's default limits, its garbage takes up to 100 MiB, which a quiet server reaches only after hours. */
+const HEAP_LIMITS = { maxYoungGenerationSizeMb: 1, maxOldGenerationSizeMb: 32 }
 
 interface Reply {
   readonly memory: ArrayBuffer
@@ -38,7 +40,13 @@ const spares: ArrayBuffer[] = []
 const waiting: { resolve(reply: Reply): void; reject(error: unknown): void }[] = []
 
 function start(): Worker {
-  const started = new Worker(SOURCE, { eval: true, execArgv: [], env: {}, name: 'zstd' })
+  const started = new Worker(SOURCE, {
+    eval: true,
+    execArgv: [],
+    env: {},
+    name: 'zstd',
+    resourceLimits: HEAP_LIMITS,
+  })
   started.on('message', (reply: Reply) => {
     waiting.shift()?.resolve(reply)
     if (waiting.length === 0) started.unref()
