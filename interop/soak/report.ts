@@ -20,7 +20,6 @@ const TITLES = {
 } as const
 export type Measure = keyof typeof TITLES
 const MEASURES = Object.keys(TITLES) as Measure[]
-const WITH_TARGET = new Set<Measure>(['rss', 'heap', 'descriptors', 'objects', 'stored'])
 
 /** A line of the samples. It has a measure with its values by series, or one of the other fields. */
 export interface Entry {
@@ -86,7 +85,15 @@ export function report(directory: string): { summary: string; grown: Growth[] } 
 /** The target applies to the bucket, and to our processes that are never restarted. A series without samples misses it. */
 export function growthsOf(entries: readonly Entry[]): Growth[] {
   const end = endOf(entries)
-  const lasting = new Set([survivorOf(entries), 'mirror', 'gateway', 'client', 'live', 'backups'])
+  const lasting = [survivorOf(entries), 'mirror', 'gateway', 'client']
+  const targets: Partial<Record<Measure, readonly (string | undefined)[]>> = {
+    rss: lasting,
+    heap: lasting,
+    descriptors: lasting,
+    objects: ['live', 'backups'],
+    // Journals, also in backups, follow the size of a stream's record. That grows for over an hour, until its history moves to a page.
+    stored: ['live/streams'],
+  }
   return MEASURES.flatMap((measure) =>
     seriesOf(entries, measure).map(([series, points]): Growth => {
       const meanFrom = (share: number): number => {
@@ -94,9 +101,8 @@ export function growthsOf(entries: readonly Entry[]): Growth[] {
         return within.reduce((sum, [, value]) => sum + value, 0) / within.length
       }
       const [third, last] = [meanFrom(0.5), meanFrom(0.75)]
-      const hasTarget = lasting.has(series) && WITH_TARGET.has(measure)
       const verdict = last <= third * GROWTH_MAX ? 'ok' : 'GROWS'
-      return { measure, series, third, last, verdict: hasTarget ? verdict : '' }
+      return { measure, series, third, last, verdict: targets[measure]?.includes(series) ? verdict : '' }
     }),
   )
 }
