@@ -20,6 +20,9 @@ export const QUEUES: Readonly<Record<string, (scene: Scene) => Promise<void>>> =
     await tab.go('queues')
     await tab.logIn('ada')
     await tab.see('mail/sending', / ago$/)
+    // The age must advance although the queue does not change.
+    const [age] = await tab.page.getByText(/ ago$/).allInnerTexts()
+    await tab.page.getByText(age!).waitFor({ state: 'detached' })
     await tab.audit('queues')
     await tab.go('streams/mail/emails/queues', 'Transactions')
     await tab.click('Truncate')

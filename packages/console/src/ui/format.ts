@@ -60,12 +60,6 @@ export const day = (when: number | string) => DAY.format(new Date(when))
 export const time = (when: number | string) =>
   day(when) === day(Date.now()) ? clock(when) : `${day(when)}, ${clock(when)}`
 
-/** `5 min ago` */
-export function ago(when: number | string): string {
-  const ms = Date.now() - new Date(when).getTime()
-  return ms < 1000 ? 'just now' : `${duration(ms)} ago`
-}
-
 /** `0.25–0.5` */
 export const keyRange = ({ low, high }: { low: number; high: number }) =>
   `${Number(low.toFixed(4))}–${Number(high.toFixed(4))}`

@@ -1,4 +1,5 @@
 /** The design system. Pages import it from here. */
+export * from './ago.tsx'
 export * from './amount.tsx'
 export * from './controls.tsx'
 export * from './dialog.tsx'

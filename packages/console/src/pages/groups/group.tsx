@@ -9,6 +9,7 @@ import {
   readerGroupOfId,
 } from '../../api/types.ts'
 import {
+  Ago,
   ActionDialog,
   Badge,
   Card,
@@ -186,7 +187,7 @@ const SEGMENT_COLUMNS: readonly Column<SegmentRow>[] = [
       ),
   },
   { label: 'Host', wide: true, cell: ({ reader }) => reader?.host ?? '–' },
-  { label: 'Last seen', wide: true, cell: ({ reader }) => (reader ? format.ago(reader.lastSeen) : '–') },
+  { label: 'Last seen', wide: true, cell: ({ reader }) => (reader ? <Ago when={reader.lastSeen} /> : '–') },
   { label: 'Segment', wide: true, cell: ({ segment }) => (segment ? format.segment(segment.id) : 'None') },
   {
     label: 'Keys',

@@ -2,6 +2,7 @@
 import { useGet } from '../../api/hooks.ts'
 import type { JobView, Listed } from '../../api/types.ts'
 import {
+  Ago,
   Badge,
   Button,
   Card,
@@ -42,7 +43,7 @@ export function JobFacts({ job }: { job: JobView }) {
             {id} {statusOf(job)}
           </>
         ),
-        Written: time && format.ago(time),
+        Written: time && <Ago when={time} />,
         Attempts: format.count(attempt),
         [job.status === 'active' ? 'Lease ends' : 'Due']: dueAt && format.time(dueAt),
         Worker: worker && (

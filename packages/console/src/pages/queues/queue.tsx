@@ -9,6 +9,7 @@ import {
   type WorkerView,
 } from '../../api/types.ts'
 import {
+  Ago,
   Badge,
   Button,
   Card,
@@ -200,7 +201,7 @@ const WORKER_COLUMNS: readonly Column<WorkerView>[] = [
     ),
   },
   { label: 'Host', cell: ({ host }) => <span className="wrapped">{host || '–'}</span> },
-  { label: 'Last seen', wide: true, cell: ({ lastSeen }) => format.ago(lastSeen) },
+  { label: 'Last seen', wide: true, cell: ({ lastSeen }) => <Ago when={lastSeen} /> },
   {
     label: 'Last job',
     wide: true,

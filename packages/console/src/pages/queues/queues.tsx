@@ -4,6 +4,7 @@ import { useGet } from '../../api/hooks.ts'
 import { call } from '../../api/http.ts'
 import type { Listed, QueueSummary, QueueView, StreamInfo } from '../../api/types.ts'
 import {
+  Ago,
   Badge,
   Card,
   type Column,
@@ -53,7 +54,7 @@ const COLUMNS: readonly Column<Row>[] = [
     label: 'Oldest job',
     numeric: true,
     wide: true,
-    cell: ({ oldest }) => (oldest?.time ? format.ago(oldest.time) : '–'),
+    cell: ({ oldest }) => (oldest?.time ? <Ago when={oldest.time} /> : '–'),
   },
 ]
 

@@ -1,6 +1,7 @@
 import { useActivity, useGet, useMay } from '../../api/hooks.ts'
 import { EXPIRY_OBSTACLES, type StreamInfo, type TopicInfo } from '../../api/types.ts'
 import {
+  Ago,
   Badge,
   Card,
   type Column,
@@ -186,7 +187,14 @@ function Summary({ stream }: { stream: StreamInfo }) {
   )
 }
 
-const when = (time?: string) => (time ? `${format.time(time)} (${format.ago(time)})` : 'None')
+const when = (time?: string) =>
+  time ? (
+    <>
+      {format.time(time)} (<Ago when={time} />)
+    </>
+  ) : (
+    'None'
+  )
 
 const PARTITIONS: readonly Column<TopicInfo['partitions'][number]>[] = [
   { label: 'Partition', cell: ({ partition }) => partition },
