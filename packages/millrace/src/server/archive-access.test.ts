@@ -63,7 +63,7 @@ test('chunks: a reader gets the live chunks of its stream, and nobody else does'
   ])
 
   await store.stream('shop/topic').create({ partitions: 1 })
-  await refusal(call('/api/streams/shop/topic/chunks', { as: 'admin' }), 501)
+  await refusal(call('/api/streams/shop/topic/chunks', { as: 'admin' }), 400)
   await refusal(call(`${path}?ttlMs=3600001`, { as: 'alice' }), 400)
   await refusal(call('/api/streams/shop/returns/chunks', { as: 'bob' }), 404)
   await refusal(call(path), 401)

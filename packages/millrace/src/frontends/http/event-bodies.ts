@@ -3,7 +3,6 @@ import { isUtf8 } from 'node:buffer'
 import type { FastifyRequest } from 'fastify'
 import { parsePointer, textAt } from '../../base/parsing/json-pointer.ts'
 import { byteOrderMarkBytes, oneLineJson } from '../../base/parsing/text.ts'
-import { isMillraceError } from '../../client/errors.ts'
 import {
   type EventRecord,
   isPlain,
@@ -221,15 +220,10 @@ export async function writeEvents(
     // A stream token cannot create streams, and its holder must learn that this one is missing.
     mustExist: request.caller?.identity?.isStreamToken === true,
   })
-  try {
-    // The client refuses events one by one. It would store the others, or abort their transaction.
-    if (isNeeded && ('transaction' in params || !events.every(needsMetadata)) && (await isPlain(stream)))
-      throw metadataUnsupported(stream.name)
-    await write(stream, events)
-  } catch (error) {
-    if (!isMillraceError(error) || error.code !== 'unsupported' || error.written !== undefined) throw error
-    throw new HttpError(400, error.message, error.code)
-  }
+  // The client refuses events one by one. It would store the others, or abort their transaction.
+  if (isNeeded && ('transaction' in params || !events.every(needsMetadata)) && (await isPlain(stream)))
+    throw metadataUnsupported(stream.name)
+  await write(stream, events)
   return { written: events.length }
 }
 

@@ -64,6 +64,7 @@ test('http filters: a plain stream needs a way to find its keys', async (t) => {
   const options = { key: 'User-1', until: 'tail' }
   deepStrictEqual(await valuesOf(web.stream('a/b', { key }).read(options)), [{ n: 1 }, { n: 4 }])
   await rejects(valuesOf(web.stream('a/b').read(options)), { code: 'unsupported' })
+  strictEqual((await refusal(http.call(`${EVENTS}?match-key=User-1`), 400)).code, 'unsupported')
 })
 
 test('http filters: a follower finds its key in every segment once Kafka uses the stream', async (t) => {

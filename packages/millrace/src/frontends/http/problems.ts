@@ -34,6 +34,8 @@ export class HttpError extends Error {
 const STATUSES: Readonly<Record<ErrorCode, number>> = {
   'invalid-argument': 400,
   encode: 400,
+  // Not 501: the client must change its request, and proxies and alerts take 5xx for a fault of the server.
+  unsupported: 400,
   unauthorized: 403,
   'not-found': 404,
   'stream-not-found': 404,
@@ -58,7 +60,6 @@ const STATUSES: Readonly<Record<ErrorCode, number>> = {
   'data-loss': 500,
   internal: 500,
   'unknown-outcome': 500,
-  unsupported: 501,
   untrusted: 502,
   'wrong-store': 502,
   closed: 503,

@@ -55,7 +55,7 @@ export function chunkRoutes(app: Router, { backend }: RouteContext): void {
       const metadata = new StreamMetadata(session.controller, { scope, stream })
       if ((await metadata.config(wait)).kind === 'topic')
         throw new HttpError(
-          501,
+          400,
           `${scope}/${stream} is a topic. Its archive holds Kafka's batches, not events. Read its events instead`,
           'unsupported',
         )
