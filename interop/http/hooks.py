@@ -32,9 +32,15 @@ def send(method, url, body=None):
     return response.json()
 
 
-def recreate():
+def delete_scope():
     admin.delete(API + "/mirrors/shop", timeout=60)
+    # A generated quota would outlive its scope.
+    admin.patch(API + "/scopes/shop", json={"quota": None}, timeout=60)
     admin.delete(API + "/scopes/shop?recursive=true", timeout=60)
+
+
+def recreate():
+    delete_scope()
     send("PUT", STREAM, {"scaling": {"segments": 1}, "retention": {"ageMs": 3600000}})
     try:
         send("POST", STREAM + "/events", {"total": 42})
@@ -54,8 +60,7 @@ def aim_at_site(case):
     """Gives the other server a stream, and this one a mirror of it unless the request creates that."""
     global is_fresh
     is_fresh = False
-    admin.delete(API + "/mirrors/shop", timeout=60)
-    admin.delete(API + "/scopes/shop?recursive=true", timeout=60)
+    delete_scope()
     for site in send("GET", API + "/sites")["items"]:
         admin.delete(API + "/sites/" + site["name"], timeout=60)
     send("PUT", API + "/sites/eu", {"uri": SITE})
