@@ -119,6 +119,8 @@ export const DATA: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
       await tab.see('Sampling', 'events are skipped')
       equal((await values(tab)).length, 100)
       await tab.audit('sampling')
+      // The search takes two requests, and would end before the click. So its second request gets no answer.
+      await tab.page.route(/match-text=nothing&from=(?!head)/, () => {}, { times: 1 })
       await tab.go('streams/data/flood/events?from=head&filter=nothing', 'Searching')
       await tab.click('Stop')
       await tab.click('Search on')

@@ -45,6 +45,7 @@ export interface Page extends Pick<Locator, 'getByRole' | 'getByLabel' | 'getByT
   on(event: 'console', listener: (message: { type(): string; text(): string }) => void): void
   on(event: 'pageerror', listener: (error: Error) => void): void
   on(event: 'request', listener: (request: { url(): string }) => void): void
+  route(url: RegExp, handler: () => void, options: { times: number }): Promise<unknown>
   context(): { clearCookies(): Promise<void> }
   url(): string
   setDefaultTimeout(ms: number): void
