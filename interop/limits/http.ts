@@ -72,9 +72,11 @@ async function largestRequests(target: Target, areReads: boolean): Promise<void>
   for (const [nth, route] of routes.entries())
     await target.step(route, async () => {
       // A change may delete or seal what the next route needs.
-      const { path, examples } = common ?? (await fill(target, `${SCOPE}-${nth}`, 1000))
+      const filled = common ?? (await fill(target, `${SCOPE}-${nth}`, 1000))
+      const names = namesFor(route, filled.examples)
+      const examples = { ...filled.examples, ...names }
       const { schema, bodyLimit = MIB } = served.get(route) ?? {}
-      const line = pathOf(route, { ...path, ...namesFor(route, path) })
+      const line = pathOf(route, { ...filled.path, ...names })
       const bodySchema = route.startsWith('POST /registry')
         ? REGISTRY_BODY
         : (schema?.body as Schema | undefined)
@@ -98,9 +100,11 @@ async function largestRequests(target: Target, areReads: boolean): Promise<void>
 }
 
 /** For the routes that refuse the usual resources. */
-function namesFor(route: string, { scope }: Examples): Examples {
+function namesFor(route: string, { scope, pointer }: Examples): Examples {
   if (route.includes('/v1/health')) return { id: 'GRPCServer' }
-
+  // A topic has no chunks of events.
+  if (route.endsWith('/chunks')) return { stream: 'v1' }
+  if (route.endsWith('/skip')) return { event: route.includes('/kafka-groups/') ? 'orders:0:0' : pointer! }
   if (route === 'PUT /api/users/:user') return { user: 'new' }
   if (route === 'DELETE /v1/scopes/:scopeName') return { scopeName: `${scope}-empty` }
   return route.startsWith('DELETE') ? { streamName: 'sealed' } : {}

@@ -124,5 +124,7 @@ function build(api: ApiName, values: Values, change: Change): object {
 function leafOf({ name, type, isArray }: FieldSchema, given: unknown, nth: number): unknown {
   if (/^(index|partition(s|Index|Indexes)?)$/.test(name)) return nth
   const value = given ?? (isArray ? (type === 'string' ? '' : nth) : undefined)
-  return typeof value === 'string' && nth > 0 ? `${nth}-${value}`.slice(0, STRING_BYTES_MAX) : value
+  return type === 'string' && typeof value === 'string' && nth > 0
+    ? `${nth}-${value}`.slice(0, STRING_BYTES_MAX)
+    : value
 }

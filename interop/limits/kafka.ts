@@ -11,6 +11,11 @@ import { Code } from '../../packages/millrace/src/protocol/kafka/errors.ts'
 import { APIS } from '../../packages/millrace/src/protocol/kafka/gen/messages.ts'
 import { batchOf } from '../../packages/millrace/src/testing/kafka/batches.ts'
 import { type KafkaClient, succeeded } from '../../packages/millrace/src/testing/kafka/client.ts'
+import {
+  ACK,
+  setShareOffsets,
+  ShareConsumer,
+} from '../../packages/millrace/src/testing/kafka/share-consumer.ts'
 import type { Case } from '../suite.ts'
 import { largeRequests, plainRequest, type Values, type Variant } from './kafka-requests.ts'
 import { type Target, type User, withTarget } from './target.ts'
@@ -32,6 +37,16 @@ const VALUES: Values = [
   [/[tT]ransactionalIds?$/, TRANSACTION],
   [/^DescribeAcls\.(resourceName|principal|host)Filter$/, null],
   [/^DescribeAcls\./, 1],
+  [/^CreateAcls\..*\.principal$/, 'User:outsider'],
+  [/^CreateAcls\..*\.host$/, '*'],
+  // LITERAL, READ and ALLOW.
+  [/^CreateAcls\..*\.(resourcePatternType|operation|permissionType)$/, 3],
+  [/^DescribeUserScramCredentials\.users$/, null],
+  [/^AlterUserScramCredentials\.deletions$/, []],
+  [/^AlterUserScramCredentials\..*\.name$/, 'new'],
+  [/^AlterUserScramCredentials\..*\.mechanism$/, 1],
+  [/\.iterations$/, 4096],
+  [/\.(salt|saltedPassword)$/, Buffer.alloc(32, 1)],
   [/\.(\w+sFilter|\w+Filters|configurationKeys|topics\.assignments)$/, null],
   [/\.topicPartitions$/, []],
   [/\.acks$/, -1],
@@ -60,7 +75,7 @@ export const kafkaCases: readonly Case[] = (Object.keys(API_RIGHTS) as ApiName[]
       // A deletion would leave nothing for the large requests.
       if (!/Delete|Leave/.test(api) && needsPermission(api))
         assert.deepEqual(
-          errorsOf(await sendPlain(target, api, values, 'owner')),
+          errorsOf(await sendPlain(target, api, values, 'otherUsers' in API_RIGHTS[api] ? 'admin' : 'owner')),
           [],
           `Add the fields of ${api} to VALUES`,
         )
@@ -73,8 +88,18 @@ function needsPermission(api: ApiName): boolean {
   return Object.values(API_RIGHTS[api]).some((value) => typeof value === 'string')
 }
 
-async function sendPlain(target: Target, api: ApiName, values: Values, user?: User): Promise<unknown> {
+/** Acknowledgements are only looked at within a share session, so this starts one for them. */
+async function connect(target: Target, api: ApiName, values: Values, user?: User): Promise<KafkaClient> {
   const client = await target.kafka(user)
+  if (/^Share(Fetch|Acknowledge)$/.test(api) && user !== undefined) {
+    const first: Values = [[/\.shareSessionEpoch$/, 0], [/\.acknowledgementBatches$/, []], ...values]
+    await client.request('ShareFetch', 2, plainRequest('ShareFetch', first))
+  }
+  return client
+}
+
+async function sendPlain(target: Target, api: ApiName, values: Values, user?: User): Promise<unknown> {
+  const client = await connect(target, api, values, user)
   return client.request(api, APIS[api].versions[1], plainRequest(api, values)).finally(() => client.close())
 }
 
@@ -99,7 +124,7 @@ async function sendAtOnce(target: Target, api: ApiName, variant: Variant, values
   )
   // A request that the decoder refuses would test nothing.
   decodeRequest(frame.subarray(4))
-  const clients = await Promise.all(SENDERS.map((user) => target.kafka(user)))
+  const clients = await Promise.all(SENDERS.map((user) => connect(target, api, values, user)))
   const responses = await Promise.all(clients.map((client) => client.exchange(frame).catch(() => undefined)))
   for (const client of clients) client.close()
   const sizes = responses.flatMap((one) => one?.length ?? [])
@@ -120,6 +145,7 @@ async function populate(client: KafkaClient, api: ApiName): Promise<Values> {
   const { topic, group, transactionalId } = API_RIGHTS[api]
   if ((topic ?? group ?? transactionalId) === undefined) return []
   await addTopic(client)
+  if (api.includes('Share')) return addShareGroup(client, api)
   return [...(await addTransaction(client)), ...(group === undefined ? [] : await addGroups(client))]
 }
 
@@ -182,6 +208,31 @@ async function addGroups(client: KafkaClient): Promise<Values> {
   return [
     [/\.memberId$/, memberId],
     [/\.generationId(OrMemberEpoch)?$/, generationId],
+  ]
+}
+
+async function addShareGroup(client: KafkaClient, api: ApiName): Promise<Values> {
+  await setShareOffsets(
+    client,
+    times(SIZE.partitions, () => 0),
+    TOPIC,
+  )
+  const group: Values = [
+    [/\.groupIds?$/, 'work'],
+    [/\.topicName$/, TOPIC],
+  ]
+  // Only a group without members can change its offsets.
+  if (/^(Alter|Delete)/.test(api)) return group
+  const members = times(SIZE.members, (nth) => new ShareConsumer(client, `member-${nth}`))
+  for (const member of members) await member.heartbeat(TOPIC)
+  return [
+    ...group,
+    [/\.memberId$/, 'member-0'],
+    [/\.topicId$/, (await members[0]!.heartbeat(TOPIC)).topicId],
+    [/\.shareSessionEpoch$/, 1],
+    [/\.(maxRecords|batchSize)$/, 2 ** 31 - 1],
+    [/\.acknowledgeTypes$/, ACK.release],
+    [/\.forgottenTopicsData$/, []],
   ]
 }
 
