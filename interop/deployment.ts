@@ -1,7 +1,9 @@
 /** What a case runs against: a single server, or with `--cluster` three nodes. */
+import { renameSync } from 'node:fs'
 import { join } from 'node:path'
+import { Child } from './child.ts'
 import { Cluster, type Storage } from './cluster/nodes.ts'
-import { freePorts, ServerProcess } from './server.ts'
+import { freePorts, MILLRACE, ServerProcess } from './server.ts'
 
 export interface DeploymentOptions {
   /** A new directory. */
@@ -23,6 +25,8 @@ export interface Deployment extends AsyncDisposable {
   readonly cluster?: Cluster
   /** The current processes. */
   servers(): readonly { readonly server: ServerProcess; readonly data: string }[]
+  /** Turns authentication on while it runs, with the users of this file. Each process follows within seconds. */
+  importUsers(file: string): Promise<void>
   /** Kills every process with SIGKILL, and starts it at the same address. Nodes get empty disks. */
   crash(): Promise<void>
   /** Sends SIGTERM. Rejects unless every exit status is 0. Disposing sends SIGKILL instead. */
@@ -70,6 +74,7 @@ export async function deployServer({
     uri: await server.ready,
     brokers: `127.0.0.1:${kafkaPort}`,
     servers: () => [{ server, data }],
+    importUsers: async (file) => renameSync(file, join(data, 'users')),
     // The store remembers its archive, so a restart needs no flag.
     crash: () => server.restart({ args }),
     stop: () => server.stop(),
@@ -93,6 +98,13 @@ export async function deployCluster(options: DeploymentOptions, servers: Storage
     brokers: cluster.brokers,
     cluster,
     servers: () => cluster.nodes,
+    importUsers: (file) =>
+      new Child({
+        name: 'millrace user import',
+        command: process.execPath,
+        args: [MILLRACE, 'user', 'import', file, ...settings.args],
+        env: { ...settings.env },
+      }).finish(60_000),
     async crash() {
       await cluster.kill()
       await cluster.startAll()

@@ -1,6 +1,6 @@
 /** Java's client with only the permissions that its work needs. */
 import assert from 'node:assert/strict'
-import { renameSync, writeFileSync } from 'node:fs'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { codecs, connect, type Store, type Stream } from 'millrace'
@@ -64,10 +64,8 @@ function withShop(scenario: (shop: Shop) => Promise<void>): Promise<void> {
       java: (user) => peers.use(new JavaPeer(uri, { login: `${user}:${user}` })),
       async lock() {
         const lines = Object.entries(USERS).map(([name, access]) => userLine(name, name, access))
-        for (const { data } of server.servers()) {
-          writeFileSync(join(data, 'users.next'), lines.join(''))
-          renameSync(join(data, 'users.next'), join(data, 'users'))
-        }
+        writeFileSync(join(directory, 'users'), lines.join(''))
+        await server.importUsers(join(directory, 'users'))
         const untilRefused = async (address: string): Promise<void> => {
           await using anonymous = await connect(address)
           for (const signal = AbortSignal.timeout(PATIENCE_MS); !signal.aborted; await sleep(100))
