@@ -53,6 +53,7 @@ export class Records<T> {
   readonly #codec: RecordCodec<T>
   readonly #cache: HeapCache<StoredRecord<T> | 'absent'>
   readonly #cachesAbsence: (key: RecordKey) => boolean
+  readonly #indexOf: ((key: RecordKey, record: T) => readonly IndexEntry[]) | undefined
   /** In-flight reads, shared by all callers. A write removes the read of its key, because the result may be stale. */
   readonly #reads = new Map<string, Promise<StoredRecord<T> | undefined>>()
 
@@ -63,6 +64,8 @@ export class Records<T> {
       cacheBytesMax: number
       /** Enables negative caching for a few hot keys. For client-chosen names it would only pollute the cache. */
       cachesAbsence?: (key: RecordKey) => boolean
+      /** The index entries that a record must have. */
+      indexOf?: (key: RecordKey, record: T) => readonly IndexEntry[]
     },
   ) {
     this.#segments = dependencies.segments
@@ -70,6 +73,7 @@ export class Records<T> {
     this.#codec = options.codec
     this.#cache = new HeapCache(options.cacheBytesMax)
     this.#cachesAbsence = options.cachesAbsence ?? ((): boolean => false)
+    this.#indexOf = options.indexOf
   }
 
   /** Undefined if the entry or its table does not exist. */
@@ -244,6 +248,9 @@ export class Records<T> {
     const [entry] = (await unlessMissing(this.#segments.readTable(key.table, [bytesOf(key)]))) ?? []
     if (entry === undefined) return undefined
     const { record, writeId } = decodeRecord(this.#codec, { key: key.key, value: entry.value })
+    // A crash may have left a change on one replica. The read has repaired the record, and this one repairs its index.
+    const indexKeys = this.#indexOf?.(key, record).map((one) => one.key) ?? []
+    if (indexKeys.length > 0) await unlessMissing(this.#segments.readTable(key.table, indexKeys))
     return { record, writeId, version: entry.version, bytes: entry.value.length }
   }
 

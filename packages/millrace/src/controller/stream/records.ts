@@ -69,7 +69,7 @@ export class StreamRecords implements RecordStore<StreamRecord> {
     this.#segments = dependencies.segments
     this.#containers = dependencies.containers
     const cacheBytesMax = options.cacheBytesMax / 2
-    this.#records = new Records(dependencies, { codec: STREAM_CODEC, cacheBytesMax })
+    this.#records = new Records(dependencies, { codec: STREAM_CODEC, cacheBytesMax, indexOf: entriesOf })
     this.#pages = new Records(dependencies, { codec: PAST_CODEC, cacheBytesMax })
   }
 
@@ -110,9 +110,7 @@ export class StreamRecords implements RecordStore<StreamRecord> {
   ): Promise<StoredRecord<StreamRecord> | undefined> {
     const before = expected?.record
     const paged = await this.#withPast(key, record)
-    // A crash may have left the entries of an unacknowledged change on one replica. Its completion or retry writes them again.
-    const isIndexed = before?.settings === record.settings && before.state.kind !== 'creating'
-    const index = entriesOf(key, record, isIndexed ? before : undefined)
+    const index = entriesOf(key, record, before)
     if (hasWork(record)) index.push(this.work.take(key))
     const stored = await this.#records.put(key, paged, expected, index).catch((error: unknown) => {
       const isRefused = error instanceof NoTableError || error instanceof ControllerError
