@@ -1,6 +1,7 @@
 import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { QUEUE_LIMITS } from '../../protocol/admin/queues.ts'
+import { isServerFault } from '../../testing/harness/events.ts'
 import { range } from '../../testing/harness/values.ts'
 import { withBroker } from '../../testing/kafka/sim-broker.ts'
 import { slowTest } from '../../testing/size.ts'
@@ -35,9 +36,13 @@ slowTest(
     deepStrictEqual(await queue.receive({ waitMs: 1000 }), [])
     await broker.restart()
     const { delayed, waiting, problems } = await queue.info()
-    deepStrictEqual([delayed, waiting], [QUEUE_LIMITS.jobs, 10])
+    deepStrictEqual([delayed, waiting], [QUEUE_LIMITS.jobs + 5, 5])
     match(problems.join(), /reached its limit of 100000 jobs/)
     await world.sleep(600_000)
+    // The problem also reaches the server's log.
+    const faults = broker.events.splice(0).filter(isServerFault)
+    ok(faults.length > 0)
+    for (const { error } of faults) match(String(error), /reached its limit of 100000 jobs/)
     const done: number[] = []
     await queue.consume(({ value }) => done.push(value), { concurrency: 1000, until: 'tail' })
     deepStrictEqual(
