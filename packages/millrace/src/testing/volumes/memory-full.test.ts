@@ -471,7 +471,7 @@ slowTest(
       const orders = store.stream<string>('greedy/orders', { key: null })
       await orders.create({ scaling: { segments: 50 } })
       const open: Transaction<string>[] = []
-      for (let number = 0; number < 6; number++) {
+      for (let number = 0; number < 8; number++) {
         const transaction = await orders.transaction()
         await transaction.write(`${number}`)
         open.push(transaction)
