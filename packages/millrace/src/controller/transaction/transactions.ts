@@ -604,8 +604,8 @@ export class Transactions {
   async close(): Promise<void> {
     this.#isClosed = true
     this.#deadlines.clear()
-    await this.#settler.close()
-    await this.#with.tasks.close()
+    // The tasks stop at once. A stuck commit ends only when the store's client closes, and they would report that as a failure.
+    await Promise.all([this.#settler.close(), this.#with.tasks.close()])
   }
 
   #requireCanBegin(name: { scope: string; stream: string }, record: StreamRecord): void {
