@@ -250,15 +250,18 @@ class Scenario {
   }
 
   #produce(name: string): Promise<void> {
-    const outcome = (): Outcome => ({ status: 'unknown' })
     return this.#using(name, async (router) => {
       for (let instance = 0; !this.#isOver; instance++) {
         const producer = this.#producer(router, null, 60_000)
         await producer.init()
         do {
-          const one = outcome()
-          await this.#send(producer, this.#anyPartition(), { sequence: `${name}/${instance}`, outcome: one })
-          one.status = 'committed'
+          // Only a batch is atomic. A backup may have the first batches of a send, and not the others.
+          const outcomes: Outcome[] = []
+          await this.#send(producer, this.#anyPartition(), `${name}/${instance}`, () => {
+            outcomes.push({ status: 'unknown' })
+            return outcomes.at(-1)!
+          })
+          for (const outcome of outcomes) outcome.status = 'committed'
           await this.#pause(150)
         } while (!this.#isOver && this.#world.random.chance(0.9))
       }
@@ -314,7 +317,7 @@ class Scenario {
 
   async #fill(producer: Producer, part: Part): Promise<boolean> {
     for (let left = this.#world.random.between(1, 3); left > 0; left--)
-      await this.#send(producer, this.#anyPartition(), part)
+      await this.#send(producer, this.#anyPartition(), part.sequence, () => part.outcome)
     return true
   }
 
@@ -335,11 +338,20 @@ class Scenario {
     return true
   }
 
-  #send(producer: Producer, where: TopicPartition, { sequence, outcome }: Part): Promise<void> {
+  #send(
+    producer: Producer,
+    where: TopicPartition,
+    sequence: string,
+    outcomeOfBatch: () => Outcome,
+  ): Promise<void> {
     const { random } = this.#world
-    const sent = { ...where, sequence: `${sequence}/${where.topic}-${where.partition}`, outcome }
-    const batch = (): Value[] =>
-      range(0, random.between(1, 3)).map(() => this.#newValue({ ...sent, key: `key-${random.integer(8)}` }))
+    const sent = { ...where, sequence: `${sequence}/${where.topic}-${where.partition}` }
+    const batch = (): Value[] => {
+      const outcome = outcomeOfBatch()
+      return range(0, random.between(1, 3)).map(() =>
+        this.#newValue({ ...sent, outcome, key: `key-${random.integer(8)}` }),
+      )
+    }
     return producer.send(where, range(0, random.pick([1, 1, 2, 5])).map(batch))
   }
 
