@@ -23,6 +23,8 @@ const CPU_TARGET = '125m'
 const WAIT_MS_TARGET = 5000
 const STEP = { everyMs: 2000, timeoutMs: 360_000 }
 const PROGRESS_MS = 15_000
+/** Java's reader cannot follow a second move of its group's state any sooner (pravega.md 92). */
+const ADDRESS_CACHE_MS = 25_000
 
 /** `storage` has the chart's values for a bucket. */
 export async function scaleAndUpgrade(directory: string, storage: object): Promise<void> {
@@ -94,6 +96,8 @@ export async function scaleAndUpgrade(directory: string, storage: object): Promi
   assert.match(logged, /millrace-2 has left the cluster/)
   assert.doesNotMatch(logged, /evicting/, 'a pod that is removed hands its containers over')
   await step('helm upgrade raises the minimum to three pods', 3, () => upgrade('replicas=3'))
+  // The upgrade begins with the pod that has just joined.
+  await sleep(ADDRESS_CACHE_MS)
   await step('helm upgrade replaces the image', 3, () => upgrade(`image.tag=${TAGS[1]}`))
   await assertTag(TAGS[1])
   await step('helm rollback restores it', 3, rollBack)
