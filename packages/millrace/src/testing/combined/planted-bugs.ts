@@ -24,7 +24,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     edits: [
       [
         'kafka/cleaner/cleaner.ts',
-        'await this.#limitSize()',
+        'await this.holdLock.run(() => this.#limitSize())',
         'if (!log.isCopy) await this.#deleteBefore(log.state.start)',
       ],
     ],
@@ -42,7 +42,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
   'a step does not list its transactions': {
     seed: 22,
     symptom: /torn: /,
-    edits: [['client/process/commit.ts', 'offset, transactions })', 'offset, transactions: [] })']],
+    edits: [['client/process/commit.ts', 'skipped, transactions })', 'skipped, transactions: [] })']],
   },
   'the mirror of a topic skips a gap': {
     seed: 24,

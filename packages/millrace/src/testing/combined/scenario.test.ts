@@ -1,4 +1,4 @@
-import { deepStrictEqual, doesNotMatch, match, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, doesNotMatch, match, ok, strictEqual } from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -66,6 +66,14 @@ test('simulation: all features work together', async () => {
 
 test('simulation: the model of all features imports nothing from the product', () => {
   doesNotMatch(readFileSync(join(import.meta.dirname, 'model.ts'), 'utf8'), /from '(?!node:)/)
+})
+
+test('simulation: each planted bug still applies to the source', () => {
+  for (const [file, from] of Object.values(COMBINED_BUGS).flatMap(({ edits }) => edits))
+    ok(
+      readFileSync(join(import.meta.dirname, '../..', file), 'utf8').includes(from),
+      `${file} no longer contains '${from}'. Update the planted bug`,
+    )
 })
 
 for (const [name, seed] of Object.entries(CASES))
