@@ -77,12 +77,15 @@ export async function fillChunk(
 export class ChunkBuffers {
   readonly #clock: Clock
   readonly #chunkBytes: number
+  readonly #closing: AbortSignal
   #free: Buffer[] = []
   #idle: Timer | undefined
 
-  constructor({ clock, chunkBytes }: { clock: Clock; chunkBytes: number }) {
+  constructor({ clock, chunkBytes, closing }: { clock: Clock; chunkBytes: number; closing: AbortSignal }) {
     this.#clock = clock
     this.#chunkBytes = chunkBytes
+    this.#closing = closing
+    closing.addEventListener('abort', () => this.#clear(), { once: true })
   }
 
   /** Undefined for a chunk of an unusual size. */
@@ -93,8 +96,14 @@ export class ChunkBuffers {
   }
 
   release(buffer: Buffer): void {
+    if (this.#closing.aborted) return
     this.#free.push(buffer)
     this.#idle?.cancel()
-    this.#idle = this.#clock.setTimer(REUSED.idleMs, () => (this.#free = []), { weak: true })
+    this.#idle = this.#clock.setTimer(REUSED.idleMs, () => this.#clear(), { weak: true })
+  }
+
+  #clear(): void {
+    this.#idle?.cancel()
+    this.#free = []
   }
 }
