@@ -90,7 +90,7 @@ async function run(directory: string): Promise<undefined> {
       'the clients end',
       Promise.all([topic.finish(), ...loads.map((load) => load.finish())]),
     )
-    await checkLoads(loads, where)
+    await checkLoads(loads, where, 1000)
     await cluster.stop()
   } catch (error) {
     console.log(`last output of the nodes:\n${cluster.lastOutput}`)

@@ -117,7 +117,7 @@ async function run(storageKind: keyof typeof SHORT, directory: string): Promise<
         console.log(`ok   ${title}: ${steps.join(', ')}`)
       }
     await forAll(loads, 'ends', (load) => load.finish())
-    await checkLoads(loads, where)
+    await checkLoads(loads, where, storageKind === 'minio' ? 1000 : 100)
   } catch (error) {
     console.log(`last output of the nodes:\n${cluster.lastOutput}`)
     throw error

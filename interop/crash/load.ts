@@ -117,15 +117,20 @@ class ProgramLoad implements Load {
   }
 }
 
-/** Checks what the finished programs have read, and that the stream has each acknowledged event once and in order. */
+/**
+ * Checks what the finished programs have read, and that the stream has each acknowledged event once and in order.
+ * A Java group reads it, with a checkpoint every `checkpointMs`. It hardly advances unless that is the time of several writes.
+ */
 export async function checkLoads(
   loads: readonly Load[],
   { controller, scope, stream }: Pick<LoadOptions, 'controller' | 'scope' | 'stream'>,
+  checkpointMs: number,
 ): Promise<void> {
   for (const load of loads) checkReader(load)
   const show = (line: string): void => console.log(line)
   const args = [controller, scope, stream, ...loads.map(({ log }) => log)]
-  await startJava('Check', args, { heapGiB: 4, onLine: show, onErrorLine: show }).finish(CHECK_MS_MAX)
+  const env = { JAVA_TOOL_OPTIONS: `-DcheckpointMs=${checkpointMs}` }
+  await startJava('Check', args, { env, heapGiB: 4, onLine: show, onErrorLine: show }).finish(CHECK_MS_MAX)
 }
 
 /** The reader that ran through the faults has got each acknowledged event of its program once, and in the order of its key. */
