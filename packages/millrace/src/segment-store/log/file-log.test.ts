@@ -410,6 +410,20 @@ test('log: recycles obsolete files, so their number is bounded', async () => {
   })
 })
 
+test('log: does not recycle a file that has grown for a large frame', async () => {
+  await simulate(10, async (world) => {
+    const store = new LogStore(1)
+    await store.open(world.node('a').host)
+    const container = store.container(0)
+    container.onCheckpointDue = () => void container.checkpoint()
+    await putDurably(container, { filler: 2_000_000 })
+    for (let nth = 0; nth < 600; nth++)
+      await putDurably(container, { lengths: [3000], drop: container.extents.slice(0, -3) })
+    const { fileBytes } = store.log.stats
+    ok(fileBytes <= 9 * 128 * 1024, `${fileBytes} bytes`)
+  })
+})
+
 test('log: a frame may be larger than a log file, and may have thousands of blocks', async () => {
   await simulate(11, async (world) => {
     const node = world.node('a')

@@ -24,6 +24,8 @@ import type { SpareFile } from './log-file.ts'
 import { freeBytesOf, removeIfThere } from './files.ts'
 
 const SPARES_MAX = 2
+/** In multiples of `fileBytesMax`. A recycled file never shrinks, so larger ones would keep the log above its local size. */
+const SPARE_SIZE_MAX = 4
 /** A file may be sparse only if this many would fit, so that it fills up long before the volume does. */
 const SPARSE_AMONG = 16
 const RETRY_MS = 500
@@ -138,11 +140,12 @@ export class FilePreparer {
     return file
   }
 
-  /** Keeps a freed file for recycling. Removes it if it is too small, there are enough spares, or space is short. */
+  /** Keeps a freed file for recycling. Removes it if it is too small or too large, there are enough spares, or space is short. */
   async release(spare: SpareFile): Promise<void> {
-    const isWelcome = spare.bytes >= this.#fileBytes / 2 && !this.#options.run.reserve.isShort
-    if (isWelcome && this.#spares.length < SPARES_MAX) this.#spares.push(spare)
-    else await removeIfThere(this.#options.run.disk, spare.path)
+    const { run, fileBytesMax } = this.#options
+    const fits = spare.bytes >= this.#fileBytes / 2 && spare.bytes <= SPARE_SIZE_MAX * fileBytesMax
+    if (fits && !run.reserve.isShort && this.#spares.length < SPARES_MAX) this.#spares.push(spare)
+    else await removeIfThere(run.disk, spare.path)
     this.onSpace()
   }
 
