@@ -162,12 +162,13 @@ test('delegation tokens: expire with the credentials they were issued for', asyn
   })
 })
 
-slowTest('delegation tokens: the last 10,000 verified tokens are cached', () => {
+slowTest('delegation tokens: verified tokens are cached, up to 20 MiB', () => {
   const tokens = tokensOf()
   const token = tokens.issue(ORDERS, alice)
   const claim = tokens.check(token)
   equal(tokens.check(token), claim)
-  for (let count = 0; count < 10_000; count++)
+  // Each takes more than 1 KiB.
+  for (let count = 0; count < 20 * 1024; count++)
     tokens.check(tokens.issue({ ...ORDERS, resource: `${ORDERS.resource}${count}` }, alice))
   notEqual(tokens.check(token), claim)
   equal(typeof tokens.check(token), 'object')
