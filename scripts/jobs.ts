@@ -23,7 +23,7 @@ export interface Result {
 }
 
 /** Only guards against hangs, so it is far above what any file needs on a slow machine. */
-const TIMEOUT_SECONDS = 20 * 60
+const TIMEOUT_SECONDS = (process.env['TEST_SIZE'] === 'full' ? 60 : 20) * 60
 /** One more than there are cores, because some tests mostly wait for timers and child processes. */
 export const CONCURRENCY: number = Math.min(availableParallelism() + 1, 16)
 const REPORT_RUNNING_MS = 60_000

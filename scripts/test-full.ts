@@ -1,6 +1,6 @@
 /**
  * `npm run test:full [PART...]`: runs the tests that are too slow for `npm test` or need more than Node. Without a name
- * it runs every part but the soak. Keep each other part under 30 minutes on two cores.
+ * it runs every part but the soak. Keep a new part under 30 minutes on two cores.
  */
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
