@@ -16,6 +16,7 @@ import { BucketMonitor } from './bucket-monitor.ts'
 import { SimCluster, type SimNodeSettings } from './sim-cluster.ts'
 import { isServerFault } from '../harness/events.ts'
 
+const PROBE_GRACE_MS = 60_000
 const ALARMS = ['corrupt-read', 'container-quarantined', 'store-failed']
 
 export interface BucketRequest {
@@ -35,6 +36,7 @@ export class CheckedCluster extends SimCluster {
   onChunk: (name: string, content: Buffer | undefined) => void = () => undefined
   /** Whether a node may report this error. */
   excuses: (error: Error & { code?: string }) => boolean = () => false
+  readonly #probes = new Map<string, { readonly machine: Host; readonly atMs: number }>()
   readonly #planted: Planted
   readonly #failure = deferred<never>()
 
@@ -174,10 +176,10 @@ export class CheckedCluster extends SimCluster {
       const obstacle = this.obstacles.get(node)?.(request, machine, signal)
       if (obstacle !== undefined) await orAborted(obstacle, signal)
     }
-    const ownProbes = new Set<string>()
+    const [world, probes] = [this.world, this.#probes]
     const obstructed = (store: ObjectStore): Partial<ObjectStore> => ({
       async create(name, pieces, wait) {
-        if (name.startsWith('probes/')) ownProbes.add(name)
+        if (name.startsWith('probes/')) probes.set(name, { machine, atMs: world.nowMs })
         const isEnd = pieces.length === 0 && name.startsWith('cluster/journals/')
         await pass({ kind: isEnd ? 'end' : 'create', name }, wait?.signal)
         return store.create(name, pieces, wait)
@@ -188,7 +190,8 @@ export class CheckedCluster extends SimCluster {
       },
       async remove(name, wait) {
         // `hurried` takes away the hour of grace that protects the probes of a starting node from a sweep.
-        if (name.startsWith('probes/') && !ownProbes.has(name)) return
+        const probe = probes.get(name)
+        if (probe && probe.machine !== machine && world.nowMs - probe.atMs < PROBE_GRACE_MS) return
         await pass({ kind: 'remove', name }, wait?.signal)
         return store.remove(name, wait)
       },
