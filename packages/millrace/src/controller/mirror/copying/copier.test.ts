@@ -247,6 +247,44 @@ test('rejoin: deletes events that the new source has truncated only with force',
     strictEqual(rejoined?.unreplicated?.events, 1)
   }))
 
+test('rejoin: a copy that ends at the fork follows a source that has deleted the segments before it', () =>
+  withPair(1, async ({ sites, eu, us, source, copy, create, caughtUp }) => {
+    await eu.store.site('us').add({ uri: us.uri })
+    await source.writeAll(values('a'))
+    await create()
+    await caughtUp()
+    await us.store.mirror('shop/orders').promote({ force: true })
+    await copy.truncate('tail')
+    await copy.write('after')
+    await eu.store.mirror('shop/orders').rejoin()
+    await sites.until(async () => (await eventsOf(source)).length === 21)
+  }))
+
+test('mirror: stops if it ends before a fork whose segments the source has deleted', async () => {
+  await simulate(1, async (world) => {
+    const sites = await SimSites.start(world, ['eu', 'us', 'asia'])
+    const streamAt = (site: string): Stream<string> => sites.at(site).store.stream('shop/orders')
+    const untilCopied = (site: string, events: number): Promise<void> =>
+      sites.until(async () => (await eventsOf(streamAt(site))).length === events)
+    await streamAt('eu').write('first')
+    for (const [site, from] of Object.entries({ us: 'eu', asia: 'us' })) {
+      await sites.at(site).controller.addSite({ site: from, uri: sites.at(from).uri })
+      await sites.at(site).controller.createMirror({ ...NAME, from })
+      await world.sleep(5000)
+    }
+    sites.cut('us', 'asia')
+    await streamAt('eu').write('missed')
+    await untilCopied('us', 2)
+    await sites.at('us').store.mirror('shop/orders').promote({ force: true })
+    await streamAt('us').truncate('tail')
+    sites.heal()
+    await world.sleep(60_000)
+    const [status] = await sites.at('asia').store.mirror('shop/orders').status()
+    match(status?.reason ?? '', /truncated beyond/)
+    strictEqual((await eventsOf(streamAt('asia'))).length, 1)
+  })
+})
+
 test('rejoin: saves what a source has stored since it was restored', async () => {
   for (const count of [10, 50])
     await withPair(1, async ({ sites, eu, us, source, create, caughtUp, stopped }) => {

@@ -10,7 +10,7 @@ import { parseRejection } from '../../../protocol/controller/rejection.ts'
 import type { Round, RoundSegment } from '../../../protocol/admin/mirror-rounds.ts'
 import type { MirrorStatus } from '../../../protocol/admin/mirrors.ts'
 import { isCompacted, partitionSegmentName } from '../../../protocol/kafka/topics.ts'
-import { scopedName, type StreamName } from '../../../protocol/names.ts'
+import { scopedName, segmentNameOfId, type StreamName } from '../../../protocol/names.ts'
 import { incarnationOf } from '../../expiry/mirror-ledger.ts'
 import { CALL_CONCURRENCY } from '../../limits.ts'
 import { currentEpoch, currentSegments, firstNumber } from '../../stream/history.ts'
@@ -308,7 +308,7 @@ export class Copier {
     const stored = this.#storedParts(round)
     this.#noteLag(stored, progress)
     void this.#probe(context, sinceEpoch, progress)
-    const gone = round.segments.filter(({ bytes }) => !bytes).map((one) => replica.nameOf(one))
+    const gone = this.#missedSegments(round, lengths)
     const hasGap =
       gone.length > 0 ||
       [...events, ...stored].some(({ segment, from }) => from > (lengths.get(segment) ?? 0))
@@ -493,6 +493,18 @@ export class Copier {
           ]
         : [],
     )
+  }
+
+  /** The segments that the source has deleted. A fork records final lengths, and so can prove that the mirror has all of one. */
+  #missedSegments({ segments, forks = [] }: Round, lengths: ReadonlyMap<string, number>): readonly string[] {
+    const { scope, stream } = this.replica.name
+    const missed = new Set(segments.filter(({ bytes }) => !bytes).map((one) => this.replica.nameOf(one)))
+    if (missed.size === 0) return []
+    for (const [id, length] of forks.flatMap((fork) => fork.lengths)) {
+      const segment = segmentNameOfId(scope, stream, BigInt(id))
+      if (lengths.get(segment) === length) missed.delete(segment)
+    }
+    return [...missed]
   }
 
   async #hasNewBase({ topic }: Round): Promise<boolean> {
