@@ -146,7 +146,7 @@ def aim(case, choice):
                 values[name] = ("head", "tail", EPOCH)[choice // 3 % 3]
             elif name == "target":
                 values[name] = "shop/orders"
-            elif name == "pointer":
+            elif name in ("pointer", "event"):
                 values[name] = send("GET", STREAM + "/events?limit=1&details=true")["pointer"]
             elif name == "receipt":
                 send("POST", STREAM + "/events", 1)
