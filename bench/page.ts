@@ -266,7 +266,7 @@ const SECTIONS: readonly Section[] = [
     part: 'history',
     title: 'History from the archive',
     about:
-      'A reader checks every event of a stream that is five times as large as the local log. The archive is MinIO.',
+      'A reader checks every event of a stream that is five times as large as the local log. The archive is MinIO. Both rates count uncompressed bytes, but the plain downloads do not decompress the chunks.',
     columns: ['Millrace', 'Plain downloads'],
     rows: [['reading events of 10 KiB in 16 segments', 'reading history', 'plain download']],
   },
