@@ -1,11 +1,12 @@
 import { deepStrictEqual, notStrictEqual, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
+import type { Caller } from '../access/caller.ts'
 import { identityOfToken, type Token, type User } from '../access/users.ts'
 import type { Identity } from '../protocol/access/identity.ts'
 import { serviceOf } from '../protocol/controller/service.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import type { World } from '../testing/sim/world.ts'
-import type { Backend, Caller } from './backend.ts'
+import type { Backend } from './backend.ts'
 import { Sessions } from './sessions.ts'
 
 /** `presented` lists the credentials of each controller call. */

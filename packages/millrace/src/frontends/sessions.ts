@@ -2,12 +2,13 @@
  * A front end serves its callers through our own client, which acts with their credentials. So batching, retries and
  * the table of rights are the same as for any other client. Callers with the same rights share one client.
  */
+import type { Caller } from '../access/caller.ts'
 import type { Timer } from '../base/host.ts'
 import { createStore, type Store, contextOf, type StoreParts } from '../client/store.ts'
 import { KeyHashes } from '../client/write/key-hashes.ts'
 import { SlabPool } from '../client/write/slabs.ts'
 import { callByName, type ControllerService, serviceOf } from '../protocol/controller/service.ts'
-import type { Backend, Caller } from './backend.ts'
+import type { Backend } from './backend.ts'
 
 /** Long, because each new client is a new writer, which the segment store remembers for weeks. */
 const IDLE_MS = 10 * 60_000

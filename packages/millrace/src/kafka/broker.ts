@@ -30,7 +30,7 @@ import { Queues } from './queues/queues.ts'
 import { Shards } from './shards.ts'
 import type { MemberConfigs } from './shares/group.ts'
 import { ShareSessions } from './shares/sessions.ts'
-import { isServed, type BrokerEnv, type Changes, unlessMoving, withTimeout } from './env.ts'
+import { isServed, type BrokerEnv, unlessMoving, withTimeout } from './env.ts'
 import { REFRESH_MS, type Topics } from './topics.ts'
 import { PortTraffic } from './traffic.ts'
 import {
@@ -125,8 +125,6 @@ export class Broker {
   readonly subscriptions: Subscriptions
   readonly transactions: Shards<TransactionCoordinator>
   readonly traffic: PortTraffic = new PortTraffic()
-  /** Set while a request with very many elements runs, and notified when it ends. See `Charges`. */
-  wideRequest: Changes | undefined
   /** The containers whose segments this broker has looked through. */
   readonly #adopted = new WeakSet<Container>()
   readonly #holds = new QueueHolds(this)

@@ -39,7 +39,7 @@ const NO_INPUT: Buffer = Buffer.alloc(0)
 const PARKED: ReadonlySet<ApiName> = new Set(['JoinGroup', 'SyncGroup'])
 
 export interface ConnectionParts
-  extends Pick<Session, 'broker' | 'backend' | 'settings' | 'listener' | 'address'> {
+  extends Pick<Session, 'broker' | 'backend' | 'settings' | 'wideRequests' | 'listener' | 'address'> {
   /** `reason` is undefined if the client has closed it. */
   onClosed(connection: KafkaConnection, reason: Error | undefined): void
 }
@@ -80,6 +80,7 @@ export class KafkaConnection {
       broker,
       backend,
       settings,
+      wideRequests: parts.wideRequests,
       flow,
       signal: this.#closed.signal,
       listener: parts.listener,

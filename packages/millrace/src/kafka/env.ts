@@ -40,6 +40,15 @@ export interface BrokerEnv {
   readonly onFailure: (failure: { rpc: string; error: unknown }) => void
 }
 
+export interface KafkaSettings {
+  /** The scope of clients whose user name does not name one. */
+  readonly scope: string
+  /** Whether a client's request for a missing topic creates it. */
+  readonly createsTopics: boolean
+  /** The partitions of a new topic, unless its creator chooses. */
+  readonly partitions: number
+}
+
 export interface BrokerAddress extends Address {
   readonly id: number
 }
@@ -104,6 +113,13 @@ export function unlessMoving(error: unknown): false {
 
 export function unknownTopic(name: string): KafkaError {
   return new KafkaError(Code.UNKNOWN_TOPIC_OR_PARTITION, `There is no such topic or partition: ${name}`)
+}
+
+export function collision(name: string): KafkaError {
+  return new KafkaError(
+    Code.INVALID_TOPIC_EXCEPTION,
+    `The topic ${name} differs from an existing one only in '.' and '_'`,
+  )
 }
 
 /** Wakes those who wait for the next change of something. */

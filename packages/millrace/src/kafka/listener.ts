@@ -9,9 +9,9 @@ import {
 } from '../base/host.ts'
 import type { MappedPort } from '../base/parsing/address.ts'
 import type { Backend } from '../frontends/backend.ts'
-import type { KafkaSettings } from './apis/call.ts'
 import type { Broker } from './broker.ts'
 import { type ConnectionParts, KafkaConnection } from './connection.ts'
+import type { KafkaSettings } from './env.ts'
 
 /** The port for Kafka's clients, and the settings of its broker. */
 export interface KafkaOptions
@@ -55,6 +55,7 @@ export async function listenForKafka(
     broker,
     backend,
     settings: settingsOf(options),
+    wideRequests: { running: undefined },
     onClosed(connection, reason) {
       connections.delete(connection)
       broker.traffic.connections--

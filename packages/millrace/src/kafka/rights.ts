@@ -1,6 +1,6 @@
 /** Checks one request against its entry in the table of rights. Only this module turns names into the resources whose rights count. */
+import type { Caller, CallerBackend } from '../access/caller.ts'
 import { assert } from '../base/assert.ts'
-import type { Backend, Caller } from '../frontends/backend.ts'
 import { creation } from '../protocol/access/call-rights.ts'
 import { accountOf, isAllowed } from '../protocol/access/identity.ts'
 import type { IdOperation } from '../protocol/access/kafka-acls.ts'
@@ -32,7 +32,7 @@ const CODES: Readonly<Record<Kind, Code>> = {
 }
 
 interface Client {
-  readonly backend: Pick<Backend, 'authorize' | 'audit' | 'requiresLogin'>
+  readonly backend: Pick<CallerBackend, 'authorize' | 'audit' | 'requiresLogin'>
   readonly caller: Caller
   readonly scope: string
 }

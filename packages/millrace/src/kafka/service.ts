@@ -1,7 +1,7 @@
 /** Implements `TopicService`. It checks `TOPIC_SERVICE_RIGHTS`, and calls the leaders and coordinators on all nodes. */
+import type { Caller, CallerBackend } from '../access/caller.ts'
 import { mapInParallel } from '../base/concurrency/queues.ts'
 import { type ErrorCode, MillraceError } from '../client/errors.ts'
-import type { Backend, Caller } from '../frontends/backend.ts'
 import { TOPIC_SERVICE_RIGHTS } from '../protocol/access/kafka-rights.ts'
 import { scopeResource } from '../protocol/access/resources.ts'
 import { decodeRecords, encodeBatch, type KafkaRecord } from '../protocol/kafka/batch.ts'
@@ -19,14 +19,12 @@ import type {
 import { mirrorProblem, streamOfTopic, type Topic, topicNameProblem } from '../protocol/kafka/topics.ts'
 import type { KafkaReset, OpenTransaction } from '../protocol/admin/resource-views.ts'
 import type { Envelope } from '../protocol/segment/envelope.ts'
-import type { KafkaSettings } from './apis/call.ts'
-import { collision } from './apis/metadata.ts'
 import type { Broker } from './broker.ts'
 import { checkGroupId, groupResource } from './groups/names.ts'
 import { firstRecord, parseRecordName, unfinishedOf } from './groups/unfinished.ts'
 import type { Commit } from './groups/offsets.ts'
 import { limitsOf } from './partition/limits.ts'
-import { unknownTopic } from './env.ts'
+import { collision, type KafkaSettings, unknownTopic } from './env.ts'
 import { DeniedError, Rights } from './rights.ts'
 
 const CALLS_AT_ONCE = 32
@@ -50,7 +48,7 @@ const ERROR_CODES: Readonly<Partial<Record<Code, ErrorCode>>> = {
 }
 
 export interface Client {
-  readonly backend: Pick<Backend, 'authorize' | 'audit' | 'requiresLogin' | 'controller' | 'findUser'>
+  readonly backend: CallerBackend
   readonly caller: Caller
   readonly settings: KafkaSettings
 }

@@ -5,9 +5,9 @@
  * seals and deletion, and because a committed offset carries its topic's id. The cache never says that a topic is missing.
  * Code that deletes data or opens a partition must use `describe` or `current`.
  */
+import type { Caller, CallerBackend } from '../access/caller.ts'
 import { HeapCache } from '../base/collections/lru.ts'
 import { within } from '../base/concurrency/waiting.ts'
-import type { Backend, Caller } from '../frontends/backend.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import { streamOfTopic, type Topic, topicNameProblem } from '../protocol/kafka/topics.ts'
 import { isGone, isMoving, type BrokerEnv } from './env.ts'
@@ -29,7 +29,7 @@ interface Cached {
 }
 
 interface Creator {
-  readonly backend: Pick<Backend, 'controller'>
+  readonly backend: Pick<CallerBackend, 'controller'>
   readonly caller: Caller
 }
 

@@ -1,8 +1,8 @@
 /** Answers the calls of `NodeService` on the controller's port. */
+import type { Caller } from '../access/caller.ts'
 import { type ErrorCode, isMillraceError } from '../client/errors.ts'
 import type { ClusterNode } from '../cluster/node.ts'
 import type { ReaderWatch } from '../controller/group/reader-watch.ts'
-import type { Caller } from '../frontends/backend.ts'
 import { EVERYTHING, groupResource } from '../protocol/access/resources.ts'
 import {
   type Activity,

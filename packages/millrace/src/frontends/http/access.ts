@@ -1,12 +1,12 @@
 /** Decides whether a request may proceed: by its origin, its host and its credentials. */
 import type { TLSSocket } from 'node:tls'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
+import type { Caller } from '../../access/caller.ts'
 import { ANONYMOUS, EVERYONE } from '../../admission/flow.ts'
 import { peerOf } from '../../base/node/tls.ts'
 import { isOriginOf, WebPages } from '../../base/web-pages.ts'
 import { accountOf } from '../../protocol/access/identity.ts'
 import { parseStreamToken } from '../../protocol/access/stream-token.ts'
-import type { Caller } from '../backend.ts'
 import { whenUnblocked } from './bodies.ts'
 import { type HttpOptions, transportOf } from './context.ts'
 import { HttpError } from './problems.ts'

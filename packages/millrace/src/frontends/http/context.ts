@@ -1,5 +1,6 @@
 /** What the routes get from the server, and what the hooks add to each request. */
 import type { FastifyReply, FastifyRequest } from 'fastify'
+import type { Caller } from '../../access/caller.ts'
 import type { FlowSocket } from '../../admission/flow-socket.ts'
 import type { Address, ServerTls } from '../../base/host.ts'
 import type { TaskName } from '../../base/concurrency/task-names.ts'
@@ -8,7 +9,7 @@ import type { Activity, ActivityQuery } from '../../protocol/admin/activity.ts'
 import type { ClusterStatus } from '../../protocol/admin/cluster-status.ts'
 import type { QueueService } from '../../protocol/controller/queues.ts'
 import type { TopicService } from '../../protocol/kafka/service.ts'
-import type { Backend, Caller } from '../backend.ts'
+import type { Backend } from '../backend.ts'
 import type { Session } from '../sessions.ts'
 
 /** Longer than the 60 s for which common load balancers keep an idle connection. */

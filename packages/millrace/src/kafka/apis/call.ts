@@ -1,11 +1,12 @@
 /** What the handler of an API gets besides its request, and how it turns failures into Kafka's codes. */
+import type { Caller } from '../../access/caller.ts'
 import type { Flow } from '../../admission/flow.ts'
 import type { Direction } from '../../admission/tenants.ts'
 import type { Address } from '../../base/host.ts'
 import { mapInParallel } from '../../base/concurrency/queues.ts'
 import { nextLoopIteration, orAborted } from '../../base/concurrency/waiting.ts'
 import { SegmentError } from '../../client/wire/segment-calls.ts'
-import type { Backend, Caller } from '../../frontends/backend.ts'
+import type { Backend } from '../../frontends/backend.ts'
 import { API_RIGHTS } from '../../protocol/access/kafka-rights.ts'
 import { parseRejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
@@ -15,24 +16,15 @@ import { LogError } from '../../segment-store/log/durable-log.ts'
 import type { Broker } from '../broker.ts'
 import { TruncatedError } from '../partition/entries.ts'
 import type { View } from '../partition/view.ts'
-import type { BrokerAddress } from '../env.ts'
+import type { BrokerAddress, KafkaSettings } from '../env.ts'
 import { Rights } from '../rights.ts'
-import type { Charges } from './charges.ts'
+import type { Charges, WideRequests } from './charges.ts'
 import type { FailedBatches } from './failed-batches.ts'
 
 /** The id of a server that is not a node of a cluster. */
 const SINGLE_BROKER_ID = 1
 /** See `Call.map`. */
 const ITEMS_AT_ONCE = 128
-
-export interface KafkaSettings {
-  /** The scope of clients whose user name does not name one. */
-  readonly scope: string
-  /** Whether a client's request for a missing topic creates it. */
-  readonly createsTopics: boolean
-  /** The partitions of a new topic, unless its creator chooses. */
-  readonly partitions: number
-}
 
 /** See `Login`. */
 export interface Sasl {
@@ -46,6 +38,7 @@ export interface Session {
   readonly broker: Broker
   readonly backend: Backend
   readonly settings: KafkaSettings
+  readonly wideRequests: WideRequests
   readonly flow: Flow
   /** Aborts when the connection has closed. */
   readonly signal: AbortSignal

@@ -17,7 +17,14 @@ const WIDE_ELEMENTS = 2500
 /** No handler gives up on an element sooner. */
 const TIMEOUT_MS_MIN = 900
 
+/** Shared by the connections of all Kafka ports. */
+export interface WideRequests {
+  /** Set while a request with more than `WIDE_ELEMENTS` runs, and notified when it ends. */
+  running: Changes | undefined
+}
+
 interface Connection {
+  readonly wideRequests: WideRequests
   readonly broker: Broker
   readonly flow: Flow
   readonly signal: AbortSignal
@@ -87,16 +94,17 @@ export class Charges {
   }
 
   #begin(): Promise<void> | undefined {
-    const { broker, signal } = this.#connection
+    const { wideRequests, signal } = this.#connection
     if (this.#elements > WIDE_ELEMENTS) {
-      const running = broker.wideRequest
+      const { running } = wideRequests
       if (running !== undefined) {
         this.park()
         return running.next(signal).then(() => this.#begin())
       }
-      const ended = (broker.wideRequest = new Changes())
+      const ended = new Changes()
+      wideRequests.running = ended
       this.#endTurn = () => {
-        broker.wideRequest = undefined
+        wideRequests.running = undefined
         ended.notify()
       }
     }

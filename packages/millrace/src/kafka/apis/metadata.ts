@@ -4,7 +4,7 @@ import { ControllerError } from '../../protocol/controller/service.ts'
 import { NO_UUID, type RequestOf } from '../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { streamOfTopic, type Topic, topicNameProblem } from '../../protocol/kafka/topics.ts'
-import { isMoving, unknownTopic } from '../env.ts'
+import { collision, isMoving, unknownTopic } from '../env.ts'
 import { noController } from '../topics.ts'
 import { clusterOperations, topicOperations } from './users/operations.ts'
 import type { Call, Handlers, Reply } from './call.ts'
@@ -137,13 +137,6 @@ export async function createTopic(
       if (!(error instanceof ControllerError) || error.code !== 'permission-denied') throw error
       throw new KafkaError(Code.TOPIC_AUTHORIZATION_FAILED, `There is no scope ${scope}. ${error.message}`)
     }),
-  )
-}
-
-export function collision(name: string): KafkaError {
-  return new KafkaError(
-    Code.INVALID_TOPIC_EXCEPTION,
-    `The topic ${name} differs from an existing one only in '.' and '_'`,
   )
 }
 

@@ -1,12 +1,12 @@
 /** Starts the controller of a server, or connects a node to its cluster's. Kafka's broker starts on demand. */
 import { hostname } from 'node:os'
+import type { Caller } from '../../access/caller.ts'
 import { type Address, showAddress } from '../../base/host.ts'
 import type { ServedController } from '../../cluster/controller.ts'
 import type { ClusterNode } from '../../cluster/node.ts'
 import { startLocalServer } from '../../controller/calls/local-server.ts'
 import type { Controller, ControllerEnv } from '../../controller/controller.ts'
 import { transactionLimits } from '../../controller/transaction/lifecycle.ts'
-import type { Caller } from '../../frontends/backend.ts'
 import type { KafkaAddress } from '../../cluster/roster.ts'
 import type { Broker } from '../../kafka/broker.ts'
 import { watchDeletions } from '../../protocol/access/deletions.ts'

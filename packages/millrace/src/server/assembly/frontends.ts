@@ -1,6 +1,7 @@
 /** Opens the Kafka and HTTP ports of a server. */
+import type { Caller } from '../../access/caller.ts'
 import type { ClusterNode } from '../../cluster/node.ts'
-import type { Caller, Backend } from '../../frontends/backend.ts'
+import type { Backend } from '../../frontends/backend.ts'
 import type { HttpNodes } from '../../frontends/http/context.ts'
 import type { ActivityQuery } from '../../protocol/admin/activity.ts'
 import type { TopicService } from '../../protocol/kafka/service.ts'

@@ -1,5 +1,5 @@
 /** Starts the metrics of a server, their reporters, and the activity that the console shows. */
-import type { Caller } from '../../frontends/backend.ts'
+import type { Caller } from '../../access/caller.ts'
 import type { Activity, ActivityQuery, FailingTask } from '../../protocol/admin/activity.ts'
 import type { ActivityService } from '../activity/service.ts'
 import type { Viewer } from '../activity/listing.ts'

@@ -2,6 +2,7 @@
  * The member of a reader group that stands in for an HTTP client between its calls. It has at most one batch
  * outstanding, and repeats that batch until it is acknowledged.
  */
+import type { Caller } from '../../../access/caller.ts'
 import { EVERYONE, type Flow } from '../../../admission/flow.ts'
 import type { Timer } from '../../../base/host.ts'
 import { orAborted } from '../../../base/concurrency/waiting.ts'
@@ -10,7 +11,7 @@ import type { GroupHandle } from '../../../client/group/group.ts'
 import type { RawEvent } from '../../../client/records.ts'
 import type { GroupReader } from '../../../client/read/reader.ts'
 import { accountOf } from '../../../protocol/access/identity.ts'
-import type { Backend, Caller } from '../../backend.ts'
+import type { Backend } from '../../backend.ts'
 import type { Session } from '../../sessions.ts'
 import { HttpError } from '../problems.ts'
 

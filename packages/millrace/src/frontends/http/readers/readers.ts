@@ -2,12 +2,13 @@
  * The readers of groups that stand in for HTTP clients. In a cluster, a reader's name decides which node has it, and the
  * other nodes forward its calls. A reader moves by joining its group on another node, which replaces the one with the same name.
  */
+import type { Caller } from '../../../access/caller.ts'
 import { readerReplaced } from '../../../client/errors.ts'
 import type { GroupHandle } from '../../../client/group/group.ts'
 import { rawStream, recordOf } from '../../../client/records.ts'
 import { routingKeyHash } from '../../../protocol/hash.ts'
 import { scopedName } from '../../../protocol/names.ts'
-import type { Backend, Caller } from '../../backend.ts'
+import type { Backend } from '../../backend.ts'
 import type { Sessions } from '../../sessions.ts'
 import type { HttpNodes } from '../context.ts'
 import { recordMembers } from '../event-bodies.ts'

@@ -1,4 +1,5 @@
 /** `/api/users`. */
+import type { Caller } from '../../../access/caller.ts'
 import type {
   Grant,
   NewPassword,
@@ -10,7 +11,6 @@ import type {
   UserInfo,
 } from '../../../protocol/admin/users.ts'
 import { ControllerError } from '../../../protocol/controller/service.ts'
-import type { Caller } from '../../backend.ts'
 import type { RouteContext } from '../context.ts'
 import { arrayOf, BOOLEAN, object, response, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
