@@ -6,7 +6,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { AUTHORITY, serverCertificate } from '../packages/millrace/src/testing/harness/certificates.ts'
+import { AUTHORITY, serverCertificate } from '../packages/millrace/src/test-support/harness/certificates.ts'
 import { Child, type ChildEvent, within } from './child.ts'
 
 export const MILLRACE: string = join(import.meta.dirname, '../packages/millrace/bin/millrace.js')

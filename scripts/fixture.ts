@@ -1,4 +1,4 @@
-/** `npm run fixture -- NAME`: writes a store and a deployment in the current formats to testing/fixtures/NAME. Later versions must be able to open them. */
+/** `npm run fixture -- NAME`: writes a store and a deployment in the current formats to test-support/fixtures/NAME. Later versions must be able to open them. */
 import { deepStrictEqual } from 'node:assert/strict'
 import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -7,20 +7,20 @@ import {
   PLACES,
   useDeployment,
   writeDeployment,
-} from '../packages/millrace/src/testing/formats/deployment.ts'
-import { loadSnapshot, takeSnapshot } from '../packages/millrace/src/testing/formats/snapshot.ts'
+} from '../packages/millrace/src/test-support/formats/deployment.ts'
+import { loadSnapshot, takeSnapshot } from '../packages/millrace/src/test-support/formats/snapshot.ts'
 import { simulate } from '../packages/millrace/src/testing/sim/simulate.ts'
 import {
   describeStore,
   openFixture,
   writeFixture,
-} from '../packages/millrace/src/testing/stores/fixture-store.ts'
+} from '../packages/millrace/src/test-support/stores/fixture-store.ts'
 
 /** Only what all these seeds agree on is frozen, so that a change of timing fails no test. */
 const SEEDS = 3
 
 const name = process.argv[2]
-const directory = join(import.meta.dirname, '../packages/millrace/src/testing/fixtures', name ?? '')
+const directory = join(import.meta.dirname, '../packages/millrace/src/test-support/fixtures', name ?? '')
 if (name === undefined || existsSync(directory)) {
   console.error(
     name === undefined

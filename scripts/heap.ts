@@ -12,9 +12,9 @@ import type { Host } from '../packages/millrace/src/base/host.ts'
 import { nodeHost } from '../packages/millrace/src/base/node/host.ts'
 import { connect } from '../packages/millrace/src/client/connect.ts'
 import { startServer } from '../packages/millrace/src/server/server.ts'
-import { wrapDisk, wrapFile } from '../packages/millrace/src/testing/disks/wrapped-disk.ts'
-import { EMPTY_FILES_MAX } from '../packages/millrace/src/testing/product/leak-check.ts'
-import { repeat } from '../packages/millrace/src/testing/product/repetition.ts'
+import { wrapDisk, wrapFile } from '../packages/millrace/src/test-support/disks/wrapped-disk.ts'
+import { EMPTY_FILES_MAX } from '../packages/millrace/src/test-support/product/leak-check.ts'
+import { repeat } from '../packages/millrace/src/test-support/product/repetition.ts'
 
 const FLAGS = [
   '--expose-gc',

@@ -68,8 +68,8 @@ async function packCheck(): Promise<void> {
   }
 }
 
-/** Files that must not be published. Of `testing/`, only the test store and its simulator are. */
-const UNPUBLISHED = /\.test\.|\/testing\/(?!index\.|test-store\/|sim\/)|\/fixtures\/|(?<!\.d)\.ts$/
+/** Files that must not be published. */
+const UNPUBLISHED = /\.test\.|\/test-support\/|(?<!\.d)\.ts$/
 
 /** Packs the package and checks the list of its files, and the links between its documents. Returns the path of the tarball. */
 function pack(directory: string): string {

@@ -8,52 +8,31 @@ const FILES = '**/*.{ts,tsx,js,md,java,py,rs}'
 /** Installed, built or generated. */
 const IGNORED = ['**/node_modules', '**/dist', '**/target', '**/gen']
 
-/** The layers that each layer may import, besides itself. See ARCHITECTURE.md. */
-const LAYERS: Readonly<Record<string, readonly string[]>> = {
-  base: [],
-  admission: ['base', 'protocol'],
-  protocol: ['base'],
-  access: ['base', 'protocol'],
-  schemas: ['base', 'protocol'],
-  'segment-store': ['base', 'protocol', 'admission'],
-  client: ['base', 'protocol', 'schemas'],
-  web: ['client'],
-  controller: ['base', 'protocol', 'client', 'schemas'],
-  frontends: ['base', 'protocol', 'access', 'admission', 'client', 'schemas'],
-  kafka: ['base', 'admission', 'protocol', 'access', 'segment-store', 'client', 'frontends'],
-  cluster: ['base', 'admission', 'protocol', 'access', 'segment-store', 'client', 'controller'],
-  server: [
-    'base',
-    'admission',
-    'frontends',
-    'protocol',
-    'access',
-    'segment-store',
-    'client',
-    'controller',
-    'cluster',
-    'kafka',
-    'schemas',
-  ],
-  gateway: ['base', 'protocol', 'client'],
-  cli: ['base', 'protocol', 'access', 'client', 'gateway', 'server', ''],
-  testing: [
-    'base',
-    'schemas',
-    'admission',
-    'frontends',
-    'protocol',
-    'access',
-    'segment-store',
-    'client',
-    'controller',
-    'cluster',
-    'kafka',
-    'server',
-    'cli',
-    '',
-  ],
-  '': ['base', 'protocol', 'access', 'segment-store', 'client', 'server'],
+/**
+ * The layers from the bottom up, each with the layers that it may import. A layer is a folder of `SOURCE`, and `.` stands for the
+ * files beside those folders. See ARCHITECTURE.md.
+ */
+const LAYERS: Readonly<Record<string, string>> = {
+  base: '',
+  protocol: 'base',
+  access: 'base protocol',
+  admission: 'base protocol',
+  schemas: 'base protocol',
+  client: 'base protocol schemas',
+  'segment-store': 'base protocol admission',
+  controller: 'base protocol schemas client',
+  broker: 'base protocol access admission client segment-store',
+  gateway: 'base protocol client',
+  web: 'client',
+  frontends: 'base protocol access admission schemas client',
+  'frontends/kafka': 'base protocol access admission client segment-store broker frontends',
+  cluster: 'base protocol access client segment-store controller',
+  server:
+    'base protocol access admission schemas client segment-store controller broker frontends frontends/kafka cluster',
+  maintenance: 'base protocol access client segment-store controller broker cluster server',
+  '.': 'base protocol access client segment-store server',
+  testing: 'base client server',
+  cli: 'base protocol access client gateway server maintenance .',
 }
 
 /** The parts of `controller/`. Each may import only those before it. */
@@ -70,8 +49,8 @@ const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
     /\/(grpc[a-z-]*|gen\/.*|schemas\/protobuf\/.*|schemas\/verdicts)\.(test\.)?(ts|js)$/,
   ],
   [/^hash-wasm$/, /\/kafka\//],
-  [/^re2js$/, /\/(kafka|schemas\/json)\//],
-  [/^ajv(\/|$)/, /\/(frontends\/http|schemas\/json|testing\/harness)\/|^bench\//],
+  [/^re2js$/, /\/(broker|schemas\/json)\//],
+  [/^ajv(\/|$)/, /\/(frontends\/http|schemas\/json|test-support\/harness)\/|^bench\//],
   [/^kafkajs$/, /\.test\.ts$|^interop\/|^bench\//],
   [/^zod$/, /\.test\.ts$/],
   [/^@platformatic\/kafka$/, /^interop\/kafka\/node\//],
@@ -80,19 +59,19 @@ const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [/^pino$/, /^packages\/millrace\/src\/(server|cli)\//],
   [/^commander$/, /^packages\/millrace\/src\/cli\//],
   [/^jose$/, /\/access\/(oidc|issuer-keys)\.ts$/],
-  [/^(fastify|@fastify\/swagger|ajv-formats)$/, /\/(frontends\/http|testing\/harness)\/|^bench\//],
+  [/^(fastify|@fastify\/swagger|ajv-formats)$/, /\/(frontends\/http|test-support\/harness)\/|^bench\//],
   [/^@opentelemetry\//, /^packages\/otlp\/|^examples\//],
   [/^@aws-sdk\//, /^packages\/s3\/|^interop\//],
   [/^(react|react-dom|@tanstack\/react-query|uplot)(\/|$)/, /^packages\/console\//],
   [/^(vitepress|typedoc|github-slugger)/, /^website\//],
   [/^rolldown$/, /^scripts\/(build|web-bundle)\.ts$/],
-  [/^(fast-check|snappyjs)$/, /\.test\.ts$|\/testing\//],
+  [/^(fast-check|snappyjs)$/, /\.test\.ts$|\/test-support\//],
 ]
 const NODE_ANYWHERE = /^node:(async_hooks|buffer|zlib|test|assert(\/strict)?)$/
 /** Passwords, tokens, file handles, compaction's key table and the GUIDs of schemas need it, and nothing in it depends on the machine. */
 const CRYPTO = 'node:crypto'
 const NODE_FILES =
-  /\/base\/node\/|\/flow-socket\.ts$|\/(grpc|http)\/|\/(node-|grpc)[a-z-]*\.ts$|\.test\.ts$|^packages\/millrace\/(bin\/|src\/(server|cli|testing)\/|src\/open\.ts)|^packages\/(?!millrace\/)|^(scripts|bench|interop|examples)\//
+  /\/base\/node\/|\/flow-socket\.ts$|\/(grpc|http)\/|\/(node-|grpc)[a-z-]*\.ts$|\.test\.ts$|^packages\/millrace\/(bin\/|src\/(server|cli|testing|test-support)\/|src\/(open|maintenance\/backup\/server\/run)\.ts)|^packages\/(?!millrace\/)|^(scripts|bench|interop|examples)\//
 
 /** Facts of docs/pravega.md, cited as `pravega.md 31` or `pravega.md 46, 47`. */
 const CITATION = /\bpravega\.md (\d+(?:, \d+)*)/g
@@ -126,7 +105,7 @@ function wordsOf(text: string): string {
 
 function layerOf(path: string): string {
   const rest = path.slice(SOURCE.length)
-  return rest.includes('/') ? (rest.split('/')[0] ?? '') : ''
+  return /^(frontends\/kafka|[^/]+)\//.exec(rest)?.[1] ?? '.'
 }
 
 function orderProblem(file: string, target: string): string | undefined {
@@ -143,7 +122,7 @@ function importProblem(file: string, specifier: string): string | undefined {
     if (NODE_ANYWHERE.test(specifier) || NODE_FILES.test(file)) return undefined
     if (
       specifier === CRYPTO &&
-      /\/src\/((access|gateway|controller\/registry)\/|kafka\/cleaner\/key-table\.ts)/.test(file)
+      /\/src\/((access|gateway|controller\/registry)\/|broker\/cleaner\/key-table\.ts)/.test(file)
     )
       return undefined
     return `imports ${specifier}, which only hosts and entry points may do`
@@ -171,9 +150,9 @@ function importProblem(file: string, specifier: string): string | undefined {
   if (!target.startsWith(SOURCE)) return undefined
   const from = layerOf(file)
   const to = layerOf(target)
-  if (file.endsWith('.test.ts')) return undefined
+  if (file.endsWith('.test.ts') || from === 'test-support') return undefined
   if (from === 'controller' && to === from) return orderProblem(file, target)
-  if (from === to || LAYERS[from]?.includes(to) === true) return undefined
+  if (from === to || LAYERS[from]?.split(' ').includes(to) === true) return undefined
   return `imports ${specifier}: ${from} may not depend on ${to}`
 }
 

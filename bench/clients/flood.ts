@@ -2,8 +2,8 @@
 import kafkajs from 'kafkajs'
 import { nodeHost } from '../../packages/millrace/src/base/node/host.ts'
 import { codecs, connect } from '../../packages/millrace/src/index.ts'
-import { range } from '../../packages/millrace/src/testing/harness/values.ts'
-import { Loads, type Send } from '../../packages/millrace/src/testing/tenants/loads.ts'
+import { range } from '../../packages/millrace/src/test-support/harness/values.ts'
+import { Loads, type Send } from '../../packages/millrace/src/test-support/tenants/loads.ts'
 
 const CLIENTS = 6
 const EVENT_BYTES = 64_000

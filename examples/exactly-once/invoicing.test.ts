@@ -2,7 +2,7 @@ import { deepEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { crashTest, testStore } from 'millrace/testing'
 import type { Store } from 'millrace'
-import { sized } from '../../packages/millrace/src/testing/size.ts'
+import { sized } from '../../packages/millrace/src/test-support/size.ts'
 import { faultsOf } from './invoices.ts'
 import { type Invoice, invoicesIn, ordersIn, work } from './invoicing.ts'
 

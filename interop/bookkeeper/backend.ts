@@ -29,12 +29,12 @@ import {
   membershipSuite,
   readJournal,
   withNodes,
-} from '../../packages/millrace/src/testing/acceptance/backend-suite.ts'
+} from '../../packages/millrace/src/test-support/acceptance/backend-suite.ts'
 import {
   AUTHORITY,
   clientCertificate,
   days,
-} from '../../packages/millrace/src/testing/harness/certificates.ts'
+} from '../../packages/millrace/src/test-support/harness/certificates.ts'
 import { endOnSignals } from '../child.ts'
 import { freePorts, withDirectory } from '../server.ts'
 import { eventually } from '../suite.ts'

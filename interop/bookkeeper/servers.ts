@@ -4,7 +4,10 @@ import { join } from 'node:path'
 import { makeDirectory, removeDirectory } from '../../bench/servers/directories.ts'
 import { fetchPravega, JARS } from '../../bench/servers/pravega.ts'
 import { START_MS_MAX, writeLines } from '../../bench/servers/target.ts'
-import { AUTHORITY, serverCertificate } from '../../packages/millrace/src/testing/harness/certificates.ts'
+import {
+  AUTHORITY,
+  serverCertificate,
+} from '../../packages/millrace/src/test-support/harness/certificates.ts'
 import { Child, within } from '../child.ts'
 import { freePorts } from '../server.ts'
 

@@ -3,7 +3,7 @@ import { deepStrictEqual, ok } from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import kafkajs from 'kafkajs'
 import { connect } from 'millrace'
-import { range, valuesOf } from '../../packages/millrace/src/testing/harness/values.ts'
+import { range, valuesOf } from '../../packages/millrace/src/test-support/harness/values.ts'
 import type { Cluster } from './nodes.ts'
 
 const TOPIC = 'numbers'

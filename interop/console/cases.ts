@@ -5,7 +5,7 @@ import { setTimeout } from 'node:timers/promises'
 import { codecs, type Store } from 'millrace'
 import { contextOf } from '../../packages/millrace/src/client/store.ts'
 import { longsOfUuid, parseUuid } from '../../packages/millrace/src/protocol/uuid.ts'
-import { range } from '../../packages/millrace/src/testing/harness/values.ts'
+import { range } from '../../packages/millrace/src/test-support/harness/values.ts'
 import { ServerProcess } from '../server.ts'
 import type { Tab } from './tab.ts'
 

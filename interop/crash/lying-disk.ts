@@ -1,6 +1,6 @@
 /** A planted bug for the crash test: a disk that skips its last fsync before a power cut. */
 import type { Disk } from '../../packages/millrace/src/base/host.ts'
-import { wrapDisk, wrapFile } from '../../packages/millrace/src/testing/disks/wrapped-disk.ts'
+import { wrapDisk, wrapFile } from '../../packages/millrace/src/test-support/disks/wrapped-disk.ts'
 
 export interface LyingDisk extends Disk {
   /**

@@ -2,7 +2,10 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { AUTHORITY, serverCertificate } from '../../packages/millrace/src/testing/harness/certificates.ts'
+import {
+  AUTHORITY,
+  serverCertificate,
+} from '../../packages/millrace/src/test-support/harness/certificates.ts'
 import { Child } from '../child.ts'
 import { needJava } from '../java.ts'
 

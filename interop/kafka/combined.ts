@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { codecs, type Stream } from 'millrace'
-import { valuesOf } from '../../packages/millrace/src/testing/harness/values.ts'
+import { valuesOf } from '../../packages/millrace/src/test-support/harness/values.ts'
 import { deployServer } from '../deployment.ts'
 import { eventually, until } from '../suite.ts'
 import { type Consumed, JAVA, Program } from './clients.ts'

@@ -4,9 +4,12 @@ import { randomUUID } from 'node:crypto'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { type ConnectOptions, connect, type Store } from 'millrace'
-import { AUTHORITY, serverCertificate } from '../../packages/millrace/src/testing/harness/certificates.ts'
-import { userLine } from '../../packages/millrace/src/testing/harness/users.ts'
-import { range, valuesOf } from '../../packages/millrace/src/testing/harness/values.ts'
+import {
+  AUTHORITY,
+  serverCertificate,
+} from '../../packages/millrace/src/test-support/harness/certificates.ts'
+import { userLine } from '../../packages/millrace/src/test-support/harness/users.ts'
+import { range, valuesOf } from '../../packages/millrace/src/test-support/harness/values.ts'
 import { guideValues } from '../deploy/chart.ts'
 import type { S3Server } from '../object-stores/servers.ts'
 import { eventually } from '../suite.ts'

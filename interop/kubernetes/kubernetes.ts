@@ -4,7 +4,10 @@ import { createPrivateKey, randomUUID } from 'node:crypto'
 import { appendFileSync, mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
-import { AUTHORITY, serverCertificate } from '../../packages/millrace/src/testing/harness/certificates.ts'
+import {
+  AUTHORITY,
+  serverCertificate,
+} from '../../packages/millrace/src/test-support/harness/certificates.ts'
 import { Child } from '../child.ts'
 import { eventually } from '../suite.ts'
 import { PAUSE_IMAGE } from './image.ts'

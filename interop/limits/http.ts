@@ -5,7 +5,11 @@ import { connect } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { READS_MAX } from '../../packages/millrace/src/frontends/http/routes/events.ts'
 import { ROUTE_RIGHTS } from '../../packages/millrace/src/protocol/access/route-rights.ts'
-import { pathOf, sendHead, servedRoutes } from '../../packages/millrace/src/testing/harness/http-routes.ts'
+import {
+  pathOf,
+  sendHead,
+  servedRoutes,
+} from '../../packages/millrace/src/test-support/harness/http-routes.ts'
 import type { Case } from '../suite.ts'
 import { bodiesOf, type Body, type Examples, queriesOf, type Schema } from './http-requests.ts'
 import { SCOPE, type Target, withTarget } from './target.ts'

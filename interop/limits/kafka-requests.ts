@@ -1,5 +1,5 @@
 /** Makes requests of any Kafka API from its schema: a plain one, and the largest ones that the listener accepts. */
-import { REQUEST_BYTES } from '../../packages/millrace/src/kafka/connection.ts'
+import { REQUEST_BYTES } from '../../packages/millrace/src/frontends/kafka/connection.ts'
 import {
   type ApiName,
   ELEMENTS_MAX,
@@ -9,7 +9,7 @@ import {
 } from '../../packages/millrace/src/protocol/kafka/codec.ts'
 import { APIS } from '../../packages/millrace/src/protocol/kafka/gen/messages.ts'
 import type { FieldSchema } from '../../packages/millrace/src/protocol/kafka/schema.ts'
-import { batchOf } from '../../packages/millrace/src/testing/kafka/batches.ts'
+import { batchOf } from '../../packages/millrace/src/test-support/kafka/batches.ts'
 
 /** The first pattern that matches `Api.path.of.field` gives a field its value. An array gets it as its element, unless it is null or an array. */
 export type Values = readonly (readonly [path: RegExp, value: unknown])[]

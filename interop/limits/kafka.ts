@@ -9,13 +9,13 @@ import {
 } from '../../packages/millrace/src/protocol/kafka/codec.ts'
 import { Code } from '../../packages/millrace/src/protocol/kafka/errors.ts'
 import { APIS } from '../../packages/millrace/src/protocol/kafka/gen/messages.ts'
-import { batchOf } from '../../packages/millrace/src/testing/kafka/batches.ts'
-import { type KafkaClient, succeeded } from '../../packages/millrace/src/testing/kafka/client.ts'
+import { batchOf } from '../../packages/millrace/src/test-support/kafka/batches.ts'
+import { type KafkaClient, succeeded } from '../../packages/millrace/src/test-support/kafka/client.ts'
 import {
   ACK,
   setShareOffsets,
   ShareConsumer,
-} from '../../packages/millrace/src/testing/kafka/share-consumer.ts'
+} from '../../packages/millrace/src/test-support/kafka/share-consumer.ts'
 import type { Case } from '../suite.ts'
 import { largeRequests, plainRequest, type Values, type Variant } from './kafka-requests.ts'
 import { type Target, type User, withTarget } from './target.ts'

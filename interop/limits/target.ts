@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from 'millrace'
 import { usageOf } from '../../bench/servers/process-usage.ts'
 import { nodeHost } from '../../packages/millrace/src/base/node/host.ts'
-import { KafkaClient, succeeded } from '../../packages/millrace/src/testing/kafka/client.ts'
+import { KafkaClient, succeeded } from '../../packages/millrace/src/test-support/kafka/client.ts'
 import { within } from '../child.ts'
 import { runMillrace, ServerProcess, withDirectory } from '../server.ts'
 

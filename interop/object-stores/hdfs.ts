@@ -7,8 +7,8 @@ import type { ObjectStore } from '../../packages/millrace/src/base/object-store.
 import {
   namesOf,
   objectStoreSuite,
-} from '../../packages/millrace/src/testing/acceptance/object-store-suite.ts'
-import { millrace } from '../../packages/millrace/src/testing/harness/command-line.ts'
+} from '../../packages/millrace/src/test-support/acceptance/object-store-suite.ts'
+import { millrace } from '../../packages/millrace/src/test-support/harness/command-line.ts'
 import { endOnSignals } from '../child.ts'
 import { needHadoop, startHdfs } from '../hadoop/cluster.ts'
 import { freePorts } from '../server.ts'

@@ -13,8 +13,8 @@ import { openObjectStore } from '../../packages/millrace/src/base/node/objects/o
 import {
   namesOf,
   objectStoreSuite,
-} from '../../packages/millrace/src/testing/acceptance/object-store-suite.ts'
-import { millrace } from '../../packages/millrace/src/testing/harness/command-line.ts'
+} from '../../packages/millrace/src/test-support/acceptance/object-store-suite.ts'
+import { millrace } from '../../packages/millrace/src/test-support/harness/command-line.ts'
 import { blocksOf } from '../../scripts/snippets.ts'
 import { endOnSignals } from '../child.ts'
 import { freePorts, withDirectory } from '../server.ts'

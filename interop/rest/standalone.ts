@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { jvm, settings, untilWorking } from '../../bench/servers/pravega.ts'
 import { LOCAL, writeLines } from '../../bench/servers/target.ts'
-import { basic, pravegaHash } from '../../packages/millrace/src/testing/harness/users.ts'
+import { basic, pravegaHash } from '../../packages/millrace/src/test-support/harness/users.ts'
 import { Child } from '../child.ts'
 import { freePorts } from '../server.ts'
 

@@ -1,6 +1,6 @@
 /** Measures reader groups on a log that takes 300 ms per write. The times are simulated, so the machine does not matter. */
 import { simulate } from '../../../packages/millrace/src/testing/sim/simulate.ts'
-import { joinReadLeave, withSlowLog } from '../../../packages/millrace/src/testing/streams/slow-log.ts'
+import { joinReadLeave, withSlowLog } from '../../../packages/millrace/src/test-support/streams/slow-log.ts'
 import type { Options } from '../../options.ts'
 import { type Results } from '../../results.ts'
 

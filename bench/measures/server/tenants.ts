@@ -4,7 +4,7 @@ import {
   Contention,
   guaranteeKept,
   shares,
-} from '../../../packages/millrace/src/testing/tenants/contention.ts'
+} from '../../../packages/millrace/src/test-support/tenants/contention.ts'
 import type { Results } from '../../results.ts'
 import { temporaryDirectory } from '../../servers/directories.ts'
 

@@ -5,7 +5,7 @@
 import { setTimeout } from 'node:timers/promises'
 import { connect, type Store, type Stream, type Transaction, type TransactionStatus } from 'millrace'
 import { inParallel } from '../../../packages/millrace/src/base/concurrency/queues.ts'
-import { range } from '../../../packages/millrace/src/testing/harness/values.ts'
+import { range } from '../../../packages/millrace/src/test-support/harness/values.ts'
 import { temporaryDirectory } from '../../servers/directories.ts'
 import { MillraceServer } from '../../servers/millrace.ts'
 import { freePorts } from '../../../interop/server.ts'

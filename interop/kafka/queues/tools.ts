@@ -1,6 +1,6 @@
 /** Kafka's tools for share groups, and the tests that franz-go runs against Kafka. */
 import assert from 'node:assert/strict'
-import { range } from '../../../packages/millrace/src/testing/harness/values.ts'
+import { range } from '../../../packages/millrace/src/test-support/harness/values.ts'
 import { Child } from '../../child.ts'
 import { startJava } from '../../java.ts'
 import { eventually, until } from '../../suite.ts'

@@ -4,8 +4,8 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { test } from 'node:test'
-import { directoryFor } from './testing/harness/directories.ts'
-import { slowTest } from './testing/size.ts'
+import { directoryFor } from './test-support/harness/directories.ts'
+import { slowTest } from './test-support/size.ts'
 import { open } from './index.ts'
 
 const PROGRAM = `

@@ -6,10 +6,10 @@ import { isMillraceError } from './client/errors.ts'
 import type { Store } from './client/store.ts'
 import { type Embedded, embed } from './embedded.ts'
 import { sleep } from './base/concurrency/waiting.ts'
-import { embeddedStore } from './testing/stores/embedded-store.ts'
+import { embeddedStore } from './test-support/stores/embedded-store.ts'
 import { simulate } from './testing/sim/simulate.ts'
 import type { SimNode, World } from './testing/sim/world.ts'
-import { sized, slowTest } from './testing/size.ts'
+import { sized, slowTest } from './test-support/size.ts'
 
 const unavailable = (error: unknown): boolean =>
   isMillraceError(error) && error.code === 'unavailable' && /must be reopened/.test(error.message)

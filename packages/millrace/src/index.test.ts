@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
-import { inDirectory } from './testing/harness/directories.ts'
+import { inDirectory } from './test-support/harness/directories.ts'
 
 const SOURCE: string = pathToFileURL(join(import.meta.dirname, '/')).href
 

@@ -7,8 +7,8 @@ import { test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
 import { connect } from './client/connect.ts'
 import { open } from './open.ts'
-import { millrace } from './testing/harness/command-line.ts'
-import { inDirectory } from './testing/harness/directories.ts'
+import { millrace } from './test-support/harness/command-line.ts'
+import { inDirectory } from './test-support/harness/directories.ts'
 
 /** A write checks that the data directory still exists, unless the last check was less than 100 ms ago. */
 const CHECK_INTERVAL_PASSED_MS = 200

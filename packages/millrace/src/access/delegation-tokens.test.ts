@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { nodeHost } from '../base/node/host.ts'
 import type { Right } from '../protocol/access/resources.ts'
 import { simulate } from '../testing/sim/simulate.ts'
-import { slowTest } from '../testing/size.ts'
+import { slowTest } from '../test-support/size.ts'
 import { DelegationTokens } from './delegation-tokens.ts'
 
 const MINUTE = 60_000

@@ -9,7 +9,7 @@ import {
 } from '../protocol/access/access-list.ts'
 import { type Grantable, union } from '../protocol/access/resources.ts'
 import type { Stream } from '../client/stream.ts'
-import { securedServer } from '../testing/harness/secured-server.ts'
+import { securedServer } from '../test-support/harness/secured-server.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import { entriesFor, grant, revoke, showGrants, shadowedEntries } from './grants.ts'
 

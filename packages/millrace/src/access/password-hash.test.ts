@@ -1,7 +1,7 @@
 import { equal, match } from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { test } from 'node:test'
-import { pravegaHash } from '../testing/harness/users.ts'
+import { pravegaHash } from '../test-support/harness/users.ts'
 import { hashPassword, parsePasswordHash } from './password-hash.ts'
 
 const random = { bytes: randomBytes }

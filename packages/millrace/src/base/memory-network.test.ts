@@ -1,6 +1,6 @@
 import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { networkSuite } from '../testing/acceptance/network-suite.ts'
+import { networkSuite } from '../test-support/acceptance/network-suite.ts'
 import { deferred } from './concurrency/deferred.ts'
 import type { Connection, Network } from './host.ts'
 import { memoryNetwork, overlayNetwork } from './memory-network.ts'

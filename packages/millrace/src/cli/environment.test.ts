@@ -13,9 +13,9 @@ import {
   type ReadyLine,
   serveProcess,
   withServer,
-} from '../testing/harness/command-line.ts'
-import { inDirectory } from '../testing/harness/directories.ts'
-import { slowTest } from '../testing/size.ts'
+} from '../test-support/harness/command-line.ts'
+import { inDirectory } from '../test-support/harness/directories.ts'
+import { slowTest } from '../test-support/size.ts'
 
 const PORTS = ['--controller-port', '0', '--segment-store-port', '0']
 

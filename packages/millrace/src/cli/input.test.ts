@@ -4,8 +4,8 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { parseUsers } from '../access/users.ts'
 import { readConfig } from '../server/config.ts'
-import { millrace, withServer } from '../testing/harness/command-line.ts'
-import { inDirectory } from '../testing/harness/directories.ts'
+import { millrace, withServer } from '../test-support/harness/command-line.ts'
+import { inDirectory } from '../test-support/harness/directories.ts'
 import { fieldSelector } from './commands/keys.ts'
 
 test(

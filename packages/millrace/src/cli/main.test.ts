@@ -3,9 +3,9 @@ import { spawnSync } from 'node:child_process'
 import { open, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { COMMAND, CommandProcess, serveProcess } from '../testing/harness/command-line.ts'
-import { inDirectory } from '../testing/harness/directories.ts'
-import { slowTest } from '../testing/size.ts'
+import { COMMAND, CommandProcess, serveProcess } from '../test-support/harness/command-line.ts'
+import { inDirectory } from '../test-support/harness/directories.ts'
+import { slowTest } from '../test-support/size.ts'
 
 test('cli: keeps the compile cache out of the shared temporary directory', () =>
   inDirectory(async (temporary) => {

@@ -9,9 +9,9 @@ import { nodeHost } from '../base/node/host.ts'
 import { connect } from '../client/connect.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import { type Server, type ServerOptions, startServer } from '../server/server.ts'
-import { CommandProcess, millrace } from '../testing/harness/command-line.ts'
-import { inDirectory } from '../testing/harness/directories.ts'
-import { loginsWith } from '../testing/harness/users.ts'
+import { CommandProcess, millrace } from '../test-support/harness/command-line.ts'
+import { inDirectory } from '../test-support/harness/directories.ts'
+import { loginsWith } from '../test-support/harness/users.ts'
 
 type Listen = Partial<NonNullable<ServerOptions['listen']>>
 

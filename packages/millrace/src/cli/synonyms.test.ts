@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok } from 'node:assert/strict'
 import { test } from 'node:test'
-import { millrace } from '../testing/harness/command-line.ts'
+import { millrace } from '../test-support/harness/command-line.ts'
 import { COMMANDS } from './run-command.ts'
 import { SYNONYMS, wordsOf } from './synonyms.ts'
 import type { Terminal } from './terminal.ts'

@@ -1,7 +1,7 @@
 import { deepStrictEqual, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
-import { failsWith, withClient } from '../testing/harness/client.ts'
-import { readAll } from '../testing/harness/values.ts'
+import { failsWith, withClient } from '../test-support/harness/client.ts'
+import { readAll } from '../test-support/harness/values.ts'
 import { codecs } from './codecs.ts'
 
 const TEXT = { key: null, codec: codecs.text }

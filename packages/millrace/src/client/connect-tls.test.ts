@@ -13,9 +13,14 @@ import { nodeHost } from '../base/node/host.ts'
 import { makeAuthority, makeCertificate } from '../base/node/certificates.ts'
 import type { LoginSource } from '../server/security/access-control.ts'
 import { type Server, startServer } from '../server/server.ts'
-import { AUTHORITY, clientCertificate, days, serverCertificate } from '../testing/harness/certificates.ts'
-import { failsWith } from '../testing/harness/client.ts'
-import { userLine } from '../testing/harness/users.ts'
+import {
+  AUTHORITY,
+  clientCertificate,
+  days,
+  serverCertificate,
+} from '../test-support/harness/certificates.ts'
+import { failsWith } from '../test-support/harness/client.ts'
+import { userLine } from '../test-support/harness/users.ts'
 import { connect } from './connect.ts'
 
 const CA = { ca: AUTHORITY.cert }

@@ -10,8 +10,8 @@ import { after, before, test } from 'node:test'
 import { inspect } from 'node:util'
 import { nodeHost } from '../base/node/host.ts'
 import { open } from '../open.ts'
-import { failsWith } from '../testing/harness/client.ts'
-import { type EmbeddedStore, embeddedStore } from '../testing/stores/embedded-store.ts'
+import { failsWith } from '../test-support/harness/client.ts'
+import { type EmbeddedStore, embeddedStore } from '../test-support/stores/embedded-store.ts'
 import { connect } from './connect.ts'
 
 let embedded: EmbeddedStore

@@ -4,14 +4,14 @@ import { inspect } from 'node:util'
 import { z } from 'zod'
 import { dateOf } from '../base/date.ts'
 import { pack } from '../protocol/segment/envelope.ts'
-import { failsWith } from '../testing/harness/client.ts'
+import { failsWith } from '../test-support/harness/client.ts'
 import { testStore } from '../testing/test-store/test-store.ts'
 import { codecs } from './codecs.ts'
 import type { StreamPolicy } from './metadata/policy.ts'
 import type { Event } from './read/events.ts'
 import { type Stream, StreamHandle } from './stream.ts'
 import { withHeaders } from './write/event-queue.ts'
-import { collect } from '../testing/harness/values.ts'
+import { collect } from '../test-support/harness/values.ts'
 
 const METADATA = { metadata: true, scaling: { segments: 1 } }
 const KINDS: Readonly<Record<string, StreamPolicy>> = { stream: METADATA, topic: { partitions: 1 } }

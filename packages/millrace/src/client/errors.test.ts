@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { NetworkError, TlsError } from '../base/host.ts'
 import { rejection } from '../protocol/controller/rejection.ts'
 import { ControllerError, type ControllerErrorCode } from '../protocol/controller/service.ts'
-import { failsWith, withClient } from '../testing/harness/client.ts'
+import { failsWith, withClient } from '../test-support/harness/client.ts'
 import {
   afterLostResponse,
   asMillraceError,

@@ -12,8 +12,8 @@ async function run(program: string): Promise<string> {
   const source = `
     import { nodeHost } from ${url('base/node/host.ts')}
     import { createStore } from ${url('client/store.ts')}
-    import { FakeController } from ${url('testing/fakes/controller.ts')}
-    import { FakeStore } from ${url('testing/fakes/store.ts')}
+    import { FakeController } from ${url('test-support/fakes/controller.ts')}
+    import { FakeStore } from ${url('test-support/fakes/store.ts')}
     import { memoryNetwork } from ${url('base/memory-network.ts')}
     const host = { ...nodeHost() }
     host.network = memoryNetwork(host.clock)

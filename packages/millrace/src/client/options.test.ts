@@ -1,6 +1,6 @@
 import { rejects, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import { failsWith, withClient } from '../testing/harness/client.ts'
+import { failsWith, withClient } from '../test-support/harness/client.ts'
 
 test(
   'options: rejects unknown options by name',

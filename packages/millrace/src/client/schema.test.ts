@@ -1,7 +1,7 @@
 import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import { failsWith, withClient } from '../testing/harness/client.ts'
-import { valuesOf } from '../testing/harness/values.ts'
+import { failsWith, withClient } from '../test-support/harness/client.ts'
+import { valuesOf } from '../test-support/harness/values.ts'
 import { isMillraceError, type MillraceError, type ValueIssue } from './errors.ts'
 import type { StandardSchemaResult, StandardSchemaV1 } from './schema.ts'
 

@@ -1,7 +1,7 @@
 import { deepStrictEqual, doesNotMatch, match, ok } from 'node:assert/strict'
 import { test } from 'node:test'
 import { simulate } from '../testing/sim/simulate.ts'
-import { embeddedStore } from '../testing/stores/embedded-store.ts'
+import { embeddedStore } from '../test-support/stores/embedded-store.ts'
 import { isMillraceError, type MillraceError } from './errors.ts'
 
 async function failureOf(call: () => Promise<unknown> | undefined): Promise<MillraceError> {

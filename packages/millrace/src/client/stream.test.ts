@@ -1,9 +1,9 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControllerError } from '../protocol/controller/service.ts'
-import { failsWith, type Order, order, withClient } from '../testing/harness/client.ts'
-import { idRange } from '../testing/harness/group.ts'
-import { slowTest } from '../testing/size.ts'
+import { failsWith, type Order, order, withClient } from '../test-support/harness/client.ts'
+import { idRange } from '../test-support/harness/group.ts'
+import { slowTest } from '../test-support/size.ts'
 import type { StreamPolicy } from './metadata/policy.ts'
 import type { Stream } from './stream.ts'
 

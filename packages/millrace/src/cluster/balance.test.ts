@@ -1,10 +1,10 @@
 import { deepStrictEqual, notStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { containerOf } from '../protocol/hash.ts'
-import { changed, rosterOf } from '../testing/cluster/rosters.ts'
-import { SimCluster } from '../testing/cluster/sim-cluster.ts'
+import { changed, rosterOf } from '../test-support/cluster/rosters.ts'
+import { SimCluster } from '../test-support/cluster/sim-cluster.ts'
 import { simulate } from '../testing/sim/simulate.ts'
-import { slowTest } from '../testing/size.ts'
+import { slowTest } from '../test-support/size.ts'
 import { Balancer } from './balance.ts'
 import { draining, moved, type Roster } from './roster.ts'
 

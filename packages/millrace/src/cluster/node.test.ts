@@ -2,12 +2,12 @@ import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/st
 import { test } from 'node:test'
 import { ObjectStoreError } from '../base/object-store.ts'
 import type { Store } from '../client/store.ts'
-import { onObjects } from '../testing/archive/archive-checks.ts'
-import { decodeChunk } from '../testing/archive/direct-reader.ts'
-import { SimCluster, type SimNodeSettings } from '../testing/cluster/sim-cluster.ts'
-import { serverCertificate } from '../testing/harness/certificates.ts'
+import { onObjects } from '../test-support/archive/archive-checks.ts'
+import { decodeChunk } from '../test-support/archive/direct-reader.ts'
+import { SimCluster, type SimNodeSettings } from '../test-support/cluster/sim-cluster.ts'
+import { serverCertificate } from '../test-support/harness/certificates.ts'
 import { simulate } from '../testing/sim/simulate.ts'
-import { sized } from '../testing/size.ts'
+import { sized } from '../test-support/size.ts'
 
 const MIB = 1024 * 1024
 

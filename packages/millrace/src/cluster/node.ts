@@ -26,7 +26,7 @@ import { collect } from '../segment-store/shared-log/collector.ts'
 import { Containers } from './containers.ts'
 import { ClusterController, type ControllerHost } from './controller.ts'
 import { IDENTITY_NAME, lockCluster, NO_LOGINS } from './identity.ts'
-import { Holds } from './maintenance/hold.ts'
+import { Holds } from './hold.ts'
 import { copyOfRunningError, isProofOfCopy, withLocation } from './copies/original.ts'
 import { runObjectCollector } from './copies/run-objects.ts'
 import { PARTITION_CHECK_MS, Partitions } from './liveness/partitions.ts'
@@ -45,7 +45,7 @@ import {
   type Member,
   type Roster,
 } from './roster.ts'
-import { SpareKeeper } from './repair/spares.ts'
+import { SpareKeeper } from './spares.ts'
 import { Routes } from './routes.ts'
 import { statusOf, Vitals } from './status.ts'
 import type { NodeUsers } from './users/node-users.ts'

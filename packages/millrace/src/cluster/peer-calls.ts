@@ -8,7 +8,7 @@ import type { SegmentGrowth, SegmentLoad } from '../protocol/segment/segment-loa
 import type { Arrivals, ArrivalsQuery } from '../protocol/admin/stream-history.ts'
 import type { StoredBytes, TenantDemand, TenantRules } from '../protocol/admin/tenants.ts'
 import type { JournalProgress } from '../segment-store/shared-log/shared-log.ts'
-import type { CutCalls } from './maintenance/hold.ts'
+import type { CutCalls } from './hold.ts'
 import type { Destination } from './peer-port.ts'
 import type { Roster } from './roster.ts'
 import type { UsersVersion } from './users/versions.ts'

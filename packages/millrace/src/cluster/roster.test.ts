@@ -1,7 +1,7 @@
 import { deepStrictEqual, ok, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { SimRandom } from '../testing/sim/sim-random.ts'
-import { changed, joined, rosterOf, sharesOf, withHandOvers } from '../testing/cluster/rosters.ts'
+import { changed, joined, rosterOf, sharesOf, withHandOvers } from '../test-support/cluster/rosters.ts'
 import {
   activated,
   admitted,

@@ -2,8 +2,8 @@
 import { ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Server } from '../server/server.ts'
-import { onObjects } from '../testing/archive/archive-checks.ts'
-import { SimCluster } from '../testing/cluster/sim-cluster.ts'
+import { onObjects } from '../test-support/archive/archive-checks.ts'
+import { SimCluster } from '../test-support/cluster/sim-cluster.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 
 /** The stall lasts from 58 s on, and includes the first survey of the archive, a minute after the start. */

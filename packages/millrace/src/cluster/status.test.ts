@@ -2,7 +2,7 @@ import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { CRC_LOADED } from '../protocol/kafka/batch.ts'
 import '../server/kafka.ts'
-import { SimCluster } from '../testing/cluster/sim-cluster.ts'
+import { SimCluster } from '../test-support/cluster/sim-cluster.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 
 test('cluster status: it shows the load, and names a silent node, a wrong clock and a failing bucket', async () => {

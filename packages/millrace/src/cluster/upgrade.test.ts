@@ -2,12 +2,12 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { VERSION } from '../segment-store/identity.ts'
-import { until } from '../testing/archive/archive-checks.ts'
-import { ENVELOPE_BYTES, headerOf, positionOf } from '../testing/cluster/bucket-monitor.ts'
-import { CheckedCluster } from '../testing/cluster/checked-cluster.ts'
-import { Numbers } from '../testing/cluster/races.ts'
+import { until } from '../test-support/archive/archive-checks.ts'
+import { ENVELOPE_BYTES, headerOf, positionOf } from '../test-support/cluster/bucket-monitor.ts'
+import { CheckedCluster } from '../test-support/cluster/checked-cluster.ts'
+import { Numbers } from '../test-support/cluster/races.ts'
 import { simulate } from '../testing/sim/simulate.ts'
-import { sized } from '../testing/size.ts'
+import { sized } from '../test-support/size.ts'
 
 const NEXT = VERSION + 1
 const OLD = {}

@@ -12,9 +12,9 @@ import {
   openController,
   streamConfig,
   streamInfo,
-} from '../testing/harness/controller.ts'
+} from '../test-support/harness/controller.ts'
 import { deferred } from '../base/concurrency/deferred.ts'
-import { FakeSegments } from '../testing/fakes/segments.ts'
+import { FakeSegments } from '../test-support/fakes/segments.ts'
 import { AdmissionControl } from '../admission/control.ts'
 import { nodeClock } from '../base/node/clock.ts'
 import { startGrpcServer } from '../frontends/grpc/grpc-server.ts'

@@ -5,7 +5,7 @@ import { type SegmentCalls, SegmentError } from '../client/wire/segment-calls.ts
 import { GroupRetention, RetentionType, TxnState } from '../protocol/controller/messages.ts'
 import { containerOf } from '../protocol/hash.ts'
 import { GrownSegments } from '../segment-store/load/growth.ts'
-import { type FakeCall, FakeSegments } from '../testing/fakes/segments.ts'
+import { type FakeCall, FakeSegments } from '../test-support/fakes/segments.ts'
 import {
   CONTAINERS,
   type ControllerFixture,
@@ -15,7 +15,7 @@ import {
   openController,
   streamConfig,
   streamInfo,
-} from '../testing/harness/controller.ts'
+} from '../test-support/harness/controller.ts'
 import { SimRandom } from '../testing/sim/sim-random.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import {
@@ -31,8 +31,8 @@ import {
   scale,
   segmentsOf,
   stateOf,
-} from '../testing/harness/transaction.ts'
-import { sized } from '../testing/size.ts'
+} from '../test-support/harness/transaction.ts'
+import { sized } from '../test-support/size.ts'
 import { StaleTables } from './records/stale-tables.ts'
 import { secondCopyOf, withReplication } from './records/replicated-tables.ts'
 import { TRANSACTIONS_TABLE } from './transaction/record.ts'

@@ -21,8 +21,8 @@ import {
   streamConfig,
   streamInfo,
   tableConfig,
-} from '../testing/harness/controller.ts'
-import { crashAt, FakeSegments, isChange } from '../testing/fakes/segments.ts'
+} from '../test-support/harness/controller.ts'
+import { crashAt, FakeSegments, isChange } from '../test-support/fakes/segments.ts'
 import {
   begin,
   ended,
@@ -30,8 +30,8 @@ import {
   type OpenTransaction,
   orders,
   request,
-} from '../testing/harness/transaction.ts'
-import { sized } from '../testing/size.ts'
+} from '../test-support/harness/transaction.ts'
+import { sized } from '../test-support/size.ts'
 import { decodeRecord, encodeRecord, type RecordCodec } from './records/codec.ts'
 import { inTwoHealthyTables } from './records/fallback-tables.ts'
 import { secondCopyOf } from './records/replicated-tables.ts'

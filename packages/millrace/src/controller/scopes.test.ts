@@ -11,8 +11,8 @@ import {
   ListInScopeStatus,
 } from '../protocol/controller/messages.ts'
 import type { ControllerService } from '../protocol/controller/service.ts'
-import { FakeSegments } from '../testing/fakes/segments.ts'
-import { groupConfig, openController, streamConfig, streamInfo } from '../testing/harness/controller.ts'
+import { FakeSegments } from '../test-support/fakes/segments.ts'
+import { groupConfig, openController, streamConfig, streamInfo } from '../test-support/harness/controller.ts'
 import { HIGHEST_TABLE } from './stream/tombstones.ts'
 
 type Page = { names: string[]; token: string }

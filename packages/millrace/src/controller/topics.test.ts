@@ -4,9 +4,9 @@ import { codecs } from '../client/codecs.ts'
 import { createStore } from '../client/store.ts'
 import { connectLocalController } from '../client/wire/local-controller.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
-import { range, readAll } from '../testing/harness/values.ts'
-import { succeeded } from '../testing/kafka/client.ts'
-import { type SimBroker, withBroker } from '../testing/kafka/sim-broker.ts'
+import { range, readAll } from '../test-support/harness/values.ts'
+import { succeeded } from '../test-support/kafka/client.ts'
+import { type SimBroker, withBroker } from '../test-support/kafka/sim-broker.ts'
 
 function streamOf({ store }: SimBroker) {
   return store.stream('default/t', { key: (value) => value, codec: codecs.text })

@@ -3,10 +3,10 @@ import { cpSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { nodeHost } from '../base/node/host.ts'
-import { directoryFor } from '../testing/harness/directories.ts'
-import { describeStore, openFixture } from '../testing/stores/fixture-store.ts'
+import { directoryFor } from '../test-support/harness/directories.ts'
+import { describeStore, openFixture } from '../test-support/stores/fixture-store.ts'
 
-const FIXTURES = join(import.meta.dirname, '../testing/fixtures')
+const FIXTURES = join(import.meta.dirname, '../test-support/fixtures')
 
 test('compatibility: a store of every supported format opens with all its data and accepts requests', async (t) => {
   const versions = readdirSync(FIXTURES)

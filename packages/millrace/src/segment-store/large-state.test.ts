@@ -1,10 +1,10 @@
 import { ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { LONG_MIN } from '../protocol/wire/commands.ts'
-import { wrapDisk } from '../testing/disks/wrapped-disk.ts'
+import { wrapDisk } from '../test-support/disks/wrapped-disk.ts'
 import { simulate } from '../testing/sim/simulate.ts'
-import { slowTest } from '../testing/size.ts'
-import { allDurable, appendTo } from '../testing/stores/segments.ts'
+import { slowTest } from '../test-support/size.ts'
+import { allDurable, appendTo } from '../test-support/stores/segments.ts'
 import { openSegmentStore } from './open-store.ts'
 
 const KB = 1024

@@ -1,8 +1,8 @@
 import { deepStrictEqual, match, ok, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
 import { simulate } from '../testing/sim/simulate.ts'
-import { sized, slowTest } from '../testing/size.ts'
-import { allDurable, appendTo, readAll } from '../testing/stores/segments.ts'
+import { sized, slowTest } from '../test-support/size.ts'
+import { allDurable, appendTo, readAll } from '../test-support/stores/segments.ts'
 import { openSegmentStore } from './open-store.ts'
 import type { SegmentStore } from './segment-store.ts'
 

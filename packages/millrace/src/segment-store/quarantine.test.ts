@@ -1,7 +1,7 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { simulate } from '../testing/sim/simulate.ts'
-import { allDurable, appendTo, readAll } from '../testing/stores/segments.ts'
+import { allDurable, appendTo, readAll } from '../test-support/stores/segments.ts'
 import { openSegmentStore } from './open-store.ts'
 import type { SegmentStore } from './segment-store.ts'
 

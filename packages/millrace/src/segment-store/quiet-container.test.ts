@@ -2,7 +2,7 @@ import { deepStrictEqual, ok } from 'node:assert/strict'
 import { test } from 'node:test'
 import { LONG_MIN } from '../protocol/wire/commands.ts'
 import { simulate } from '../testing/sim/simulate.ts'
-import { allDurable, appendTo } from '../testing/stores/segments.ts'
+import { allDurable, appendTo } from '../test-support/stores/segments.ts'
 import { openSegmentStore } from './open-store.ts'
 import type { SegmentStore } from './segment-store.ts'
 

@@ -3,15 +3,24 @@ import { test } from 'node:test'
 import { ObjectStoreError } from '../base/object-store.ts'
 import type { Diagnostic } from '../client/diagnostics.ts'
 import { embed } from '../embedded.ts'
-import { positionOfBlock } from '../testing/archive/direct-reader.ts'
-import { failsWith } from '../testing/harness/client.ts'
-import { range } from '../testing/harness/values.ts'
-import { sized, slowTest } from '../testing/size.ts'
+import { positionOfBlock } from '../test-support/archive/direct-reader.ts'
+import { failsWith } from '../test-support/harness/client.ts'
+import { range } from '../test-support/harness/values.ts'
+import { sized, slowTest } from '../test-support/size.ts'
 import type { World } from '../testing/sim/world.ts'
 import { simulate } from '../testing/sim/simulate.ts'
-import { chunksIn, eventOf, HOUR, KIB, play, reasonOf, start, URL } from '../testing/stores/archived-store.ts'
-import { backUp, restoreStore } from './maintenance/backup.ts'
-import { verify } from './maintenance/inspection.ts'
+import {
+  chunksIn,
+  eventOf,
+  HOUR,
+  KIB,
+  play,
+  reasonOf,
+  start,
+  URL,
+} from '../test-support/stores/archived-store.ts'
+import { backUp, restoreStore } from '../maintenance/backup/server/run.ts'
+import { verify } from '../maintenance/verify/server/run.ts'
 import { Metrics } from './monitoring/metrics.ts'
 
 const RESTORED = { data: 'restored' }

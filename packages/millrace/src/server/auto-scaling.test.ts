@@ -1,6 +1,6 @@
 import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { embeddedStore } from '../testing/stores/embedded-store.ts'
+import { embeddedStore } from '../test-support/stores/embedded-store.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import { Metrics } from './monitoring/metrics.ts'
 

@@ -2,7 +2,7 @@ import { deepStrictEqual, strictEqual, throws } from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
-import { directoryFor } from '../testing/harness/directories.ts'
+import { directoryFor } from '../test-support/harness/directories.ts'
 import { ConfigError, readConfig } from './config.ts'
 
 function configFile(t: TestContext, text: string): string {

@@ -43,7 +43,7 @@ test('formats: the store version covers the versions of all its records', async 
 test('formats: every format since the first release is supported, and has a fixture', () => {
   strictEqual(VERSION_MIN, FROZEN)
   deepStrictEqual(
-    new Set(readdirSync(join(import.meta.dirname, '../testing/fixtures'))),
+    new Set(readdirSync(join(import.meta.dirname, '../test-support/fixtures'))),
     new Set(Array.from({ length: STORE - FROZEN + 1 }, (_, nth) => `v${FROZEN + nth}`)),
   )
 })

@@ -3,17 +3,17 @@ import { createStore } from '../client/store.ts'
 import { connectLocalController } from '../client/wire/local-controller.ts'
 import type { ClusterNode } from '../cluster/node.ts'
 import type { Member } from '../cluster/roster.ts'
-import { Broker } from '../kafka/broker.ts'
-import type { BrokerAddress, BrokerEnv, Cluster } from '../kafka/env.ts'
+import { Broker } from '../broker/broker.ts'
+import type { BrokerAddress, BrokerEnv, Cluster } from '../broker/env.ts'
 import { CRC_LOADED } from '../protocol/kafka/batch.ts'
 import { CONTROLLER_ADDRESS } from './locate.ts'
 
 export { CRC_LOADED }
-export { figuresOf, groupFigures } from '../kafka/figures.ts'
-export { groupResource } from '../kafka/groups/names.ts'
-export { listenForKafka, settingsOf } from '../kafka/listener.ts'
-export { queueService } from '../kafka/queues/service.ts'
-export { topicService } from '../kafka/service.ts'
+export { figuresOf, groupFigures } from '../broker/figures.ts'
+export { groupResource } from '../broker/groups/names.ts'
+export { listenForKafka, settingsOf } from '../frontends/kafka/listener.ts'
+export { queueService } from '../broker/queues/service.ts'
+export { topicService } from '../broker/service.ts'
 
 export async function openBroker(
   env: Omit<BrokerEnv, 'cluster' | 'connect'>,

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { nodeHost } from '../base/node/host.ts'
 import { connectLocalController } from '../client/wire/local-controller.ts'
 import type { CallContext } from '../protocol/controller/service.ts'
-import { serveHttp } from '../testing/harness/http.ts'
+import { serveHttp } from '../test-support/harness/http.ts'
 
 const as = (user: string): CallContext => ({
   metadata: { authorization: `Basic ${btoa(`${user}:${user}`)}` },

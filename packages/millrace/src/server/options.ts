@@ -2,7 +2,7 @@
 import type { Address, Host, ServerTls } from '../base/host.ts'
 import type { ClusterOptions } from '../cluster/options.ts'
 import type { HttpOptions } from '../frontends/http/context.ts'
-import type { KafkaOptions } from '../kafka/listener.ts'
+import type { KafkaOptions } from '../frontends/kafka/listener.ts'
 import type { ArchiveOptions } from '../segment-store/archive/archive.ts'
 import type { SegmentStoreOptions } from '../segment-store/open-store.ts'
 import type { ControllerSettings } from './controller.ts'

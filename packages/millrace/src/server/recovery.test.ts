@@ -1,8 +1,8 @@
 import { deepStrictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeHost } from '../base/node/host.ts'
-import { inDirectory } from '../testing/harness/directories.ts'
-import { backUp, restoreStore } from './maintenance/backup.ts'
+import { inDirectory } from '../test-support/harness/directories.ts'
+import { backUp, restoreStore } from '../maintenance/backup/server/run.ts'
 import { startServer } from './server.ts'
 
 test('recovery: neither a closed store nor a restored one reports an unclean shutdown', () =>

@@ -4,10 +4,10 @@ import { toArray } from '../base/concurrency/queues.ts'
 import type { StreamPolicy } from '../client/metadata/policy.ts'
 import type { Stream } from '../client/stream.ts'
 import { retainedStreams } from '../controller/retention/retained-streams.ts'
-import { failsWith } from '../testing/harness/client.ts'
-import { valuesOf } from '../testing/harness/values.ts'
-import { succeeded } from '../testing/kafka/client.ts'
-import { type SimBroker, withBroker } from '../testing/kafka/sim-broker.ts'
+import { failsWith } from '../test-support/harness/client.ts'
+import { valuesOf } from '../test-support/harness/values.ts'
+import { succeeded } from '../test-support/kafka/client.ts'
+import { type SimBroker, withBroker } from '../test-support/kafka/sim-broker.ts'
 
 const MINUTE = 60_000
 const BY_AGE = { retention: { ageMs: MINUTE } }

@@ -1,7 +1,7 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
-import { answer, refusal, serveHttp, until } from '../testing/harness/http.ts'
-import { range, valuesOf } from '../testing/harness/values.ts'
+import { answer, refusal, serveHttp, until } from '../test-support/harness/http.ts'
+import { range, valuesOf } from '../test-support/harness/values.ts'
 import { type ConnectOptions, createStore, type Store } from './store.ts'
 
 const TERMS = { permission: 'read', ttlMs: 600_000 } as const

@@ -1,7 +1,7 @@
 import { deepStrictEqual, rejects, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { toArray } from '../base/concurrency/queues.ts'
-import { refusal, serveHttp } from '../testing/harness/http.ts'
+import { refusal, serveHttp } from '../test-support/harness/http.ts'
 import { connect } from './index.ts'
 
 const namesOf = async (streams: AsyncIterable<{ name: string }>): Promise<string[]> =>

@@ -3,8 +3,8 @@ import { once } from 'node:events'
 import { type AddressInfo, createConnection, createServer, type Socket } from 'node:net'
 import { test, type TestContext } from 'node:test'
 import { codecs as nodeCodecs } from '../client/codecs.ts'
-import { refusal, type ServedHttp, serveHttp } from '../testing/harness/http.ts'
-import { valuesOf } from '../testing/harness/values.ts'
+import { refusal, type ServedHttp, serveHttp } from '../test-support/harness/http.ts'
+import { valuesOf } from '../test-support/harness/values.ts'
 import {
   codecs,
   connect,

@@ -3,7 +3,7 @@ import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
-import { directoryFor } from '../../testing/harness/directories.ts'
+import { directoryFor } from '../../test-support/harness/directories.ts'
 import { connectionsMax } from './descriptors.ts'
 
 const PROGRAM = `

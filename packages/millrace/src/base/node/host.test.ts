@@ -1,10 +1,10 @@
 import { join } from 'node:path'
-import { clockSuite } from '../../testing/acceptance/clock-suite.ts'
-import { diskSuite } from '../../testing/acceptance/disk-suite.ts'
-import type { HostRunner } from '../../testing/acceptance/host-runner.ts'
-import { networkSuite } from '../../testing/acceptance/network-suite.ts'
-import { randomSuite } from '../../testing/acceptance/random-suite.ts'
-import { inDirectory } from '../../testing/harness/directories.ts'
+import { clockSuite } from '../../test-support/acceptance/clock-suite.ts'
+import { diskSuite } from '../../test-support/acceptance/disk-suite.ts'
+import type { HostRunner } from '../../test-support/acceptance/host-runner.ts'
+import { networkSuite } from '../../test-support/acceptance/network-suite.ts'
+import { randomSuite } from '../../test-support/acceptance/random-suite.ts'
+import { inDirectory } from '../../test-support/harness/directories.ts'
 import { nodeHost } from './host.ts'
 
 function runnerOn(hostName: string): HostRunner {

@@ -5,8 +5,8 @@ import { chown, mkdir, readdir, readFile, rm, symlink, writeFile } from 'node:fs
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { test, type TestContext } from 'node:test'
-import { directoryFor } from '../../testing/harness/directories.ts'
-import { sized } from '../../testing/size.ts'
+import { directoryFor } from '../../test-support/harness/directories.ts'
+import { sized } from '../../test-support/size.ts'
 import { lockDirectory } from './lock.ts'
 
 test('lock: can be taken immediately after its holder is killed', async (t) => {

@@ -5,7 +5,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { Worker } from 'node:worker_threads'
-import { directoryFor } from '../../testing/harness/directories.ts'
+import { directoryFor } from '../../test-support/harness/directories.ts'
 import { lockDirectory } from './lock.ts'
 import { nodeProcesses } from './processes.ts'
 

@@ -7,8 +7,13 @@ import { text } from 'node:stream/consumers'
 import { setImmediate, setTimeout as sleep } from 'node:timers/promises'
 import * as tls from 'node:tls'
 import { makeAuthority } from './certificates.ts'
-import { networkSuite } from '../../testing/acceptance/network-suite.ts'
-import { AUTHORITY, clientCertificate, days, serverCertificate } from '../../testing/harness/certificates.ts'
+import { networkSuite } from '../../test-support/acceptance/network-suite.ts'
+import {
+  AUTHORITY,
+  clientCertificate,
+  days,
+  serverCertificate,
+} from '../../test-support/harness/certificates.ts'
 import { deferred } from '../concurrency/deferred.ts'
 import type { Certificate, ClientTls, Connection, Listener, ServerTls } from '../host.ts'
 import { nodeHost } from './host.ts'

@@ -2,7 +2,7 @@ import { deepStrictEqual, doesNotMatch, match, strictEqual } from 'node:assert/s
 import { Readable } from 'node:stream'
 import { test } from 'node:test'
 import { connectController } from '../../client/wire/controller-client.ts'
-import { millrace, withServer } from '../../testing/harness/command-line.ts'
+import { millrace, withServer } from '../../test-support/harness/command-line.ts'
 import { tagOf } from '../../protocol/position.ts'
 
 const NOWHERE = ['--server', 'tcp://127.0.0.1:1']

@@ -4,8 +4,8 @@ import { Kafka, logLevel } from 'kafkajs'
 import { deferred } from '../../base/concurrency/deferred.ts'
 import { showAddress } from '../../base/host.ts'
 import { openDirectory } from '../../open.ts'
-import { millrace } from '../../testing/harness/command-line.ts'
-import { inDirectory } from '../../testing/harness/directories.ts'
+import { millrace } from '../../test-support/harness/command-line.ts'
+import { inDirectory } from '../../test-support/harness/directories.ts'
 
 /** Ages grow between two commands, and so does the width of their column. */
 const withoutAges = (text: string): string => text.replaceAll(/ +(\d+ seconds?|BEHIND)/g, ' AGE')

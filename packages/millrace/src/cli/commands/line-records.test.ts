@@ -6,7 +6,7 @@ import { rawStream, recordOf } from '../../client/records.ts'
 import { registryCodec } from '../../client/registry/codec.ts'
 import { contextOf, type Store } from '../../client/store.ts'
 import { pack } from '../../protocol/segment/envelope.ts'
-import { type Millrace, withServer } from '../../testing/harness/command-line.ts'
+import { type Millrace, withServer } from '../../test-support/harness/command-line.ts'
 
 async function output(run: Millrace, command: string, input = ''): Promise<string> {
   const { status, stdout, stderr } = await run(command.split(' '), { input })

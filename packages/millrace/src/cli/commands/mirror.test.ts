@@ -5,9 +5,9 @@ import { test } from 'node:test'
 import { nodeHost } from '../../base/node/host.ts'
 import { createStore } from '../../client/store.ts'
 import { startServer } from '../../server/server.ts'
-import { AUTHORITY, serverCertificate } from '../../testing/harness/certificates.ts'
-import { withServer } from '../../testing/harness/command-line.ts'
-import { inDirectory } from '../../testing/harness/directories.ts'
+import { AUTHORITY, serverCertificate } from '../../test-support/harness/certificates.ts'
+import { withServer } from '../../test-support/harness/command-line.ts'
+import { inDirectory } from '../../test-support/harness/directories.ts'
 
 test(
   'site and mirror commands: copy a stream from a TLS site, and promote it',

@@ -7,9 +7,9 @@ import { open } from '../../open.ts'
 import { VERSION_MIN } from '../../segment-store/identity.ts'
 import { decodeChecked, encodeChecked } from '../../segment-store/shared-log/checked-json.ts'
 import { startServer } from '../../server/server.ts'
-import { CLUSTER_ARCHIVE, SimCluster } from '../../testing/cluster/sim-cluster.ts'
-import { millrace } from '../../testing/harness/command-line.ts'
-import { directoryFor } from '../../testing/harness/directories.ts'
+import { CLUSTER_ARCHIVE, SimCluster } from '../../test-support/cluster/sim-cluster.ts'
+import { millrace } from '../../test-support/harness/command-line.ts'
+import { directoryFor } from '../../test-support/harness/directories.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 
 const OLD = VERSION_MIN - 1

@@ -1,7 +1,7 @@
 import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { connect } from '../../client/connect.ts'
-import { withServer } from '../../testing/harness/command-line.ts'
+import { withServer } from '../../test-support/harness/command-line.ts'
 
 test(
   'cli: read, write and group work on the name of an alias or a set',

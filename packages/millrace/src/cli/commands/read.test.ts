@@ -1,6 +1,6 @@
 import { match, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { withServer } from '../../testing/harness/command-line.ts'
+import { withServer } from '../../test-support/harness/command-line.ts'
 
 test(
   'read --last: prints the newest events, and follows without a gap',

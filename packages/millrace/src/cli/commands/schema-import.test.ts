@@ -5,8 +5,8 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { withServer } from '../../testing/harness/command-line.ts'
-import { inDirectory } from '../../testing/harness/directories.ts'
+import { withServer } from '../../test-support/harness/command-line.ts'
+import { inDirectory } from '../../test-support/harness/directories.ts'
 import { withController } from '../session.ts'
 
 const record = (name: string, type: string): string =>

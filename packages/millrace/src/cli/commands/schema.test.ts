@@ -2,8 +2,8 @@ import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { withServer } from '../../testing/harness/command-line.ts'
-import { inDirectory } from '../../testing/harness/directories.ts'
+import { withServer } from '../../test-support/harness/command-line.ts'
+import { inDirectory } from '../../test-support/harness/directories.ts'
 
 function saved(directory: string, name: string, text: string): string {
   writeFileSync(join(directory, name), text)

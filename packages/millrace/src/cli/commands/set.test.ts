@@ -1,6 +1,6 @@
 import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { withServer } from '../../testing/harness/command-line.ts'
+import { withServer } from '../../test-support/harness/command-line.ts'
 
 test(
   'set command: creates and reads a set, and asks before a limit deletes events',

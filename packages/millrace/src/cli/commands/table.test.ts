@@ -1,7 +1,7 @@
 import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { connect } from '../../client/connect.ts'
-import { withServer } from '../../testing/harness/command-line.ts'
+import { withServer } from '../../test-support/harness/command-line.ts'
 
 test(
   'table command: puts, gets, lists and deletes the entries that applications use',

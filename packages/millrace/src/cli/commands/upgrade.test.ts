@@ -4,11 +4,11 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { nodeHost } from '../../base/node/host.ts'
 import { VERSION } from '../../segment-store/identity.ts'
-import { upgradeStore } from '../../server/maintenance/upgrade.ts'
-import { millrace, serveProcess } from '../../testing/harness/command-line.ts'
-import { inDirectory } from '../../testing/harness/directories.ts'
+import { upgradeStore } from '../../maintenance/upgrade.ts'
+import { millrace, serveProcess } from '../../test-support/harness/command-line.ts'
+import { inDirectory } from '../../test-support/harness/directories.ts'
 
-const FIXTURE = join(import.meta.dirname, `../../testing/fixtures/v${VERSION}/store`)
+const FIXTURE = join(import.meta.dirname, `../../test-support/fixtures/v${VERSION}/store`)
 
 test('upgrade: a store keeps its format until --finish, and the previous release then refuses it', () =>
   inDirectory(async (data) => {

@@ -1,7 +1,7 @@
 /** `millrace upgrade`. */
 import { Command } from 'commander'
 import { nodeHost } from '../../base/node/host.ts'
-import { upgradeStore } from '../../server/maintenance/upgrade.ts'
+import { upgradeStore } from '../../maintenance/upgrade.ts'
 import { addDataOption } from '../data-option.ts'
 import { checkStore } from '../session.ts'
 import type { Terminal } from '../terminal.ts'

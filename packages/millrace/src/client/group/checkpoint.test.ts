@@ -7,8 +7,8 @@ import {
   UpdateSubscriberStatus,
 } from '../../protocol/controller/messages.ts'
 import { callByName, type RpcName, serviceOf } from '../../protocol/controller/service.ts'
-import { failsWith } from '../../testing/harness/client.ts'
-import { cutOf } from '../../testing/harness/controller.ts'
+import { failsWith } from '../../test-support/harness/client.ts'
+import { cutOf } from '../../test-support/harness/controller.ts'
 import {
   groupHarness,
   idRange,
@@ -18,9 +18,9 @@ import {
   run,
   sorted,
   NOTHING_LEFT,
-} from '../../testing/harness/group.ts'
+} from '../../test-support/harness/group.ts'
 import type { World } from '../../testing/sim/world.ts'
-import { slowTest } from '../../testing/size.ts'
+import { slowTest } from '../../test-support/size.ts'
 import { showCut } from '../read/cuts.ts'
 import type { Event } from '../read/events.ts'
 import { SEGMENTS_AT_ONCE } from '../read/segment-order.ts'

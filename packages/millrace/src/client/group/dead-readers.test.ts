@@ -10,8 +10,8 @@ import {
   run,
   sorted,
   NOTHING_LEFT,
-} from '../../testing/harness/group.ts'
-import { slowTest } from '../../testing/size.ts'
+} from '../../test-support/harness/group.ts'
+import { slowTest } from '../../test-support/size.ts'
 import type { Diagnostic } from '../diagnostics.ts'
 import type { Event } from '../read/events.ts'
 import { shownReader } from './reader/reader-id.ts'

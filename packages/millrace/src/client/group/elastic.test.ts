@@ -13,8 +13,8 @@ import {
   run,
   sorted,
   NOTHING_LEFT,
-} from '../../testing/harness/group.ts'
-import { sharesOf } from '../../testing/models/group-player.ts'
+} from '../../test-support/harness/group.ts'
+import { sharesOf } from '../../test-support/models/group-player.ts'
 import { showCut } from '../read/cuts.ts'
 
 /** The stream starts with one segment and has then been scaled to `segments`, so that it may also have fewer. */

@@ -1,13 +1,18 @@
 import { deepStrictEqual, notStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { deferred } from '../../base/concurrency/deferred.ts'
-import { aroundCalls, connect, CONTROLLER, CrashingServer } from '../../testing/product/crashing-server.ts'
+import {
+  aroundCalls,
+  connect,
+  CONTROLLER,
+  CrashingServer,
+} from '../../test-support/product/crashing-server.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { createStore, type Store } from '../store.ts'
 import type { Stream } from '../stream.ts'
 import { connectLocalController } from '../wire/local-controller.ts'
 import { isMillraceError } from '../errors.ts'
-import { failsWith } from '../../testing/harness/client.ts'
+import { failsWith } from '../../test-support/harness/client.ts'
 import {
   groupHarness,
   idRange,
@@ -17,8 +22,8 @@ import {
   run,
   sorted,
   NOTHING_LEFT,
-} from '../../testing/harness/group.ts'
-import { slowTest } from '../../testing/size.ts'
+} from '../../test-support/harness/group.ts'
+import { slowTest } from '../../test-support/size.ts'
 import { UUID_ZERO } from '../../protocol/uuid.ts'
 import type { Event } from '../read/events.ts'
 import { newGroupConfig } from './state/configuration.ts'

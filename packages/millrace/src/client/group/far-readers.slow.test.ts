@@ -1,7 +1,7 @@
 /** Large groups whose readers are far from the server, so that each learns late what the others have written. */
 import { deepStrictEqual, ok } from 'node:assert/strict'
 import { test } from 'node:test'
-import { groupHarness, idRange, sorted } from '../../testing/harness/group.ts'
+import { groupHarness, idRange, sorted } from '../../test-support/harness/group.ts'
 
 test(
   'group: thirty high-latency readers deliver each event once within two seconds, and close concurrently',

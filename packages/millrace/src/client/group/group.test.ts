@@ -1,8 +1,8 @@
 import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { offsetsOf } from '../../protocol/position.ts'
-import { sharesOf } from '../../testing/models/group-player.ts'
-import { failsWith } from '../../testing/harness/client.ts'
+import { sharesOf } from '../../test-support/models/group-player.ts'
+import { failsWith } from '../../test-support/harness/client.ts'
 import {
   groupHarness,
   idRange,
@@ -13,7 +13,7 @@ import {
   run,
   sorted,
   NOTHING_LEFT,
-} from '../../testing/harness/group.ts'
+} from '../../test-support/harness/group.ts'
 
 test(
   'group: a group remembers where it stopped, so the next read gets only new events',

@@ -1,7 +1,7 @@
 /** Programs that hand out the segments of a group to workers of their own, with the real controller and segment store. */
 import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import { failsWith } from '../../testing/harness/client.ts'
+import { failsWith } from '../../test-support/harness/client.ts'
 import {
   groupHarness,
   idRange,
@@ -10,8 +10,8 @@ import {
   type Order,
   perCustomer,
   sorted,
-} from '../../testing/harness/group.ts'
-import { slowTest } from '../../testing/size.ts'
+} from '../../test-support/harness/group.ts'
+import { slowTest } from '../../test-support/size.ts'
 import type { Stream } from '../stream.ts'
 import type { GroupSegmentsOptions } from './group.ts'
 import type { GroupSegment } from './handout.ts'

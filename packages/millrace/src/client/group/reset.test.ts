@@ -7,7 +7,7 @@ import {
   CrashingServer,
   type Planted,
   SEGMENT_STORE,
-} from '../../testing/product/crashing-server.ts'
+} from '../../test-support/product/crashing-server.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { connectLocalController } from '../wire/local-controller.ts'

@@ -2,9 +2,9 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { offsetsOf } from '../../protocol/position.ts'
-import { FakeController } from '../../testing/fakes/controller.ts'
-import { withGroups } from '../../testing/fakes/groups.ts'
-import { FakeStore } from '../../testing/fakes/store.ts'
+import { FakeController } from '../../test-support/fakes/controller.ts'
+import { withGroups } from '../../test-support/fakes/groups.ts'
+import { FakeStore } from '../../test-support/fakes/store.ts'
 import {
   idRange,
   idsOf,
@@ -13,7 +13,7 @@ import {
   perCustomer,
   run,
   NOTHING_LEFT,
-} from '../../testing/harness/group.ts'
+} from '../../test-support/harness/group.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { createStore, type Store } from '../store.ts'

@@ -1,10 +1,10 @@
 /** Reader groups where each write of the log takes 300 ms, as in a cluster on a bucket. */
 import { deepStrictEqual, ok } from 'node:assert/strict'
 import { test } from 'node:test'
-import { idRange, numbered, run, sorted } from '../../testing/harness/group.ts'
+import { idRange, numbered, run, sorted } from '../../test-support/harness/group.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { sized } from '../../testing/size.ts'
-import { joinReadLeave, type SlowLog, withSlowLog } from '../../testing/streams/slow-log.ts'
+import { sized } from '../../test-support/size.ts'
+import { joinReadLeave, type SlowLog, withSlowLog } from '../../test-support/streams/slow-log.ts'
 import { isMillraceError } from '../errors.ts'
 
 function onSlowLog(segments: number, scenario: (log: SlowLog) => Promise<void>): () => Promise<void> {

@@ -9,8 +9,8 @@ import {
   type Order,
   run,
   sorted,
-} from '../../testing/harness/group.ts'
-import { collect } from '../../testing/harness/values.ts'
+} from '../../test-support/harness/group.ts'
+import { collect } from '../../test-support/harness/values.ts'
 import { contextOf } from '../store.ts'
 import type { GroupHandle } from './group.ts'
 

@@ -1,10 +1,15 @@
 import { deepStrictEqual, ok } from 'node:assert/strict'
 import { test } from 'node:test'
-import { aroundCalls, connect, CrashingServer, SHORT_HISTORY } from '../../testing/product/crashing-server.ts'
-import { idRange, idsOf, numbered, type Order, sorted } from '../../testing/harness/group.ts'
+import {
+  aroundCalls,
+  connect,
+  CrashingServer,
+  SHORT_HISTORY,
+} from '../../test-support/product/crashing-server.ts'
+import { idRange, idsOf, numbered, type Order, sorted } from '../../test-support/harness/group.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
-import { slowTest } from '../../testing/size.ts'
+import { slowTest } from '../../test-support/size.ts'
 import { isMillraceError } from '../errors.ts'
 import type { Stream } from '../stream.ts'
 

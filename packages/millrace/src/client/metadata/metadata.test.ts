@@ -1,6 +1,6 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { withClient } from '../../testing/harness/client.ts'
+import { withClient } from '../../test-support/harness/client.ts'
 import { StreamMetadata } from './metadata.ts'
 
 for (const isSealed of [false, true])

@@ -1,7 +1,7 @@
 import { deepStrictEqual, ok } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { IndexQuery } from '../../protocol/segment/segment-index.ts'
-import { FakeStore } from '../../testing/fakes/store.ts'
+import { FakeStore } from '../../test-support/fakes/store.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { Locations } from '../wire/locations.ts'

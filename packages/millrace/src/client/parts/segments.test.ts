@@ -2,7 +2,7 @@
 import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControllerError, OR_FIRST_KNOWN } from '../../protocol/controller/service.ts'
-import { failsWith, withClient } from '../../testing/harness/client.ts'
+import { failsWith, withClient } from '../../test-support/harness/client.ts'
 import {
   groupHarness,
   idRange,
@@ -11,8 +11,8 @@ import {
   type Order,
   perCustomer,
   sorted,
-} from '../../testing/harness/group.ts'
-import { slowTest } from '../../testing/size.ts'
+} from '../../test-support/harness/group.ts'
+import { slowTest } from '../../test-support/size.ts'
 import type { StreamCut } from '../read/cuts.ts'
 import type { ReadOptions } from '../read/reader.ts'
 import type { Stream } from '../stream.ts'

@@ -1,7 +1,7 @@
 import { deepStrictEqual, ok, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
 import { codecs } from '../codecs.ts'
-import { withBroker } from '../../testing/kafka/sim-broker.ts'
+import { withBroker } from '../../test-support/kafka/sim-broker.ts'
 
 test(
   'queue: consume runs 50 jobs at a time on one segment, and renews their leases',

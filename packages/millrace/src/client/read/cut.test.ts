@@ -1,10 +1,10 @@
 import { deepStrictEqual, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import { connect, CrashingServer } from '../../testing/product/crashing-server.ts'
-import { failsWith } from '../../testing/harness/client.ts'
-import { groupHarness, idRange, idsOf, numbered, type Order, run } from '../../testing/harness/group.ts'
+import { connect, CrashingServer } from '../../test-support/product/crashing-server.ts'
+import { failsWith } from '../../test-support/harness/client.ts'
+import { groupHarness, idRange, idsOf, numbered, type Order, run } from '../../test-support/harness/group.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { slowTest } from '../../testing/size.ts'
+import { slowTest } from '../../test-support/size.ts'
 
 slowTest(
   'cut: resuming from a saved cut continues after the last event, whatever happens to the stream',

@@ -1,10 +1,10 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { embed } from '../../embedded.ts'
-import { valuesOf } from '../../testing/harness/values.ts'
+import { valuesOf } from '../../test-support/harness/values.ts'
 import { type TestStore, testStore } from '../../testing/index.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { sized, slowTest } from '../../testing/size.ts'
+import { sized, slowTest } from '../../test-support/size.ts'
 import type { Stream } from '../stream.ts'
 import type { Position } from './positions.ts'
 

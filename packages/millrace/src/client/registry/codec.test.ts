@@ -2,9 +2,9 @@ import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/s
 import { test } from 'node:test'
 import { z } from 'zod'
 import { codecs, isMillraceError, open, registryCodec, type Store } from '../../index.ts'
-import { failsWith } from '../../testing/harness/client.ts'
-import { inDirectory } from '../../testing/harness/directories.ts'
-import { valuesOf } from '../../testing/harness/values.ts'
+import { failsWith } from '../../test-support/harness/client.ts'
+import { inDirectory } from '../../test-support/harness/directories.ts'
+import { valuesOf } from '../../test-support/harness/values.ts'
 import { testStore } from '../../testing/index.ts'
 
 const Order = z.object({ id: z.number(), email: z.email() })

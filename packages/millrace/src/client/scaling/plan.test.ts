@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import type { KeyRange } from '../../protocol/key-range.ts'
 import { segmentNameOfId, showSegmentId } from '../../protocol/names.ts'
-import { failsWith } from '../../testing/harness/client.ts'
+import { failsWith } from '../../test-support/harness/client.ts'
 import { planScale, type ScaleTo } from './plan.ts'
 import type { Segment } from '../metadata/metadata.ts'
 

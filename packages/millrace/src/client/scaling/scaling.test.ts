@@ -1,10 +1,10 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControllerError } from '../../protocol/controller/service.ts'
-import type { FakeController } from '../../testing/fakes/controller.ts'
-import { failsWith, order, playClient, withClient } from '../../testing/harness/client.ts'
+import type { FakeController } from '../../test-support/fakes/controller.ts'
+import { failsWith, order, playClient, withClient } from '../../test-support/harness/client.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { sized } from '../../testing/size.ts'
+import { sized } from '../../test-support/size.ts'
 
 test(
   'scaling: a stream scales to a number of segments, and only if it does not have that number yet',

@@ -1,7 +1,7 @@
 import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControllerError } from '../../protocol/controller/service.ts'
-import { failsWith, order, withClient } from '../../testing/harness/client.ts'
+import { failsWith, order, withClient } from '../../test-support/harness/client.ts'
 import type { Topology } from '../metadata/topology.ts'
 
 /** For example `2: 1/1<0/0 3/2<2/1`: the epoch, then each segment with its predecessors. */

@@ -1,7 +1,7 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { Table as StoredTable } from '../../segment-store/state/table.ts'
-import { FAILOVERS, withThreeNodes } from '../../testing/cluster/failovers.ts'
+import { FAILOVERS, withThreeNodes } from '../../test-support/cluster/failovers.ts'
 import { testStore } from '../../testing/index.ts'
 import { codecs } from '../codecs.ts'
 import { TableSegment } from './table-segment.ts'

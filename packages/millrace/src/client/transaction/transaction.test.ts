@@ -9,10 +9,10 @@ import {
   order,
   playClient,
   withClient,
-} from '../../testing/harness/client.ts'
-import { groupHarness, numbered } from '../../testing/harness/group.ts'
+} from '../../test-support/harness/client.ts'
+import { groupHarness, numbered } from '../../test-support/harness/group.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { slowTest } from '../../testing/size.ts'
+import { slowTest } from '../../test-support/size.ts'
 import { isMillraceError } from '../errors.ts'
 
 const UNKNOWN_ID = '00000000-0000-0007-0000-00000000ffff'

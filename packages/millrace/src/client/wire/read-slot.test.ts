@@ -1,8 +1,8 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { type ClientHarness, playClient, withClient } from '../../testing/harness/client.ts'
+import { type ClientHarness, playClient, withClient } from '../../test-support/harness/client.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { sized } from '../../testing/size.ts'
+import { sized } from '../../test-support/size.ts'
 
 const SEGMENT = 'shop/numbers/0.#epoch.0'
 

@@ -1,7 +1,7 @@
 import { deepStrictEqual, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { deferred } from '../../base/concurrency/deferred.ts'
-import { failsWith, withClient } from '../../testing/harness/client.ts'
+import { failsWith, withClient } from '../../test-support/harness/client.ts'
 import { codecs } from '../codecs.ts'
 import type { Stream } from '../stream.ts'
 import type { Codec } from '../values.ts'

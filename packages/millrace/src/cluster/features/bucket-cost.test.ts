@@ -2,14 +2,14 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { sleep } from '../../base/concurrency/waiting.ts'
-import { onObjects } from '../../testing/archive/archive-checks.ts'
-import { SimCluster } from '../../testing/cluster/sim-cluster.ts'
-import { range } from '../../testing/harness/values.ts'
-import { Producer } from '../../testing/kafka/producer.ts'
-import { KAFKA_PORT as port, Router } from '../../testing/kafka/router.ts'
+import { onObjects } from '../../test-support/archive/archive-checks.ts'
+import { SimCluster } from '../../test-support/cluster/sim-cluster.ts'
+import { range } from '../../test-support/harness/values.ts'
+import { Producer } from '../../test-support/kafka/producer.ts'
+import { KAFKA_PORT as port, Router } from '../../test-support/kafka/router.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
-import { sized } from '../../testing/size.ts'
+import { sized } from '../../test-support/size.ts'
 
 const UPLOAD_MS = 60
 

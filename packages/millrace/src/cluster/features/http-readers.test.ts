@@ -8,8 +8,8 @@ import { nodeHost } from '../../base/node/host.ts'
 import type { Assignment } from '../../protocol/admin/resource-views.ts'
 import type { QueueView } from '../../protocol/admin/queue-views.ts'
 import { type Server, startServer } from '../../server/server.ts'
-import { userLine } from '../../testing/harness/users.ts'
-import { slowTest } from '../../testing/size.ts'
+import { userLine } from '../../test-support/harness/users.ts'
+import { slowTest } from '../../test-support/size.ts'
 
 interface Batch {
   readonly events: readonly { readonly value: number }[]

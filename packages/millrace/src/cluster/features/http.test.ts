@@ -12,8 +12,8 @@ import { nodeHost } from '../../base/node/host.ts'
 import { connect } from '../../index.ts'
 import type { StreamHistory } from '../../protocol/admin/stream-history.ts'
 import { type Server, startServer } from '../../server/server.ts'
-import { AUTHORITY, clientCertificate, serverCertificate } from '../../testing/harness/certificates.ts'
-import { userLine } from '../../testing/harness/users.ts'
+import { AUTHORITY, clientCertificate, serverCertificate } from '../../test-support/harness/certificates.ts'
+import { userLine } from '../../test-support/harness/users.ts'
 
 test('cluster: HTTP and gRPC work on any node with client certificates, also while the controller drains', async (t) => {
   const root = await mkdtemp(`${tmpdir()}/millrace-cluster-`)

@@ -2,7 +2,7 @@ import { deepStrictEqual, ok } from 'node:assert/strict'
 import { test } from 'node:test'
 import { Metrics } from '../../server/monitoring/metrics.ts'
 import type { Server } from '../../server/server.ts'
-import { FAILOVERS, withThreeNodes } from '../../testing/cluster/failovers.ts'
+import { FAILOVERS, withThreeNodes } from '../../test-support/cluster/failovers.ts'
 
 test('cluster: the metrics of the nodes add up to those of one server', () =>
   withThreeNodes(async ({ cluster, store, replaceController }) => {

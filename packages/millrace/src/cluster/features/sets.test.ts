@@ -1,6 +1,6 @@
 import { deepStrictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { FAILOVERS, withThreeNodes } from '../../testing/cluster/failovers.ts'
+import { FAILOVERS, withThreeNodes } from '../../test-support/cluster/failovers.ts'
 
 test('cluster: a stream joins the running group of its set although the controller fails at that moment', () =>
   withThreeNodes(async ({ world, store, replaceController }) => {

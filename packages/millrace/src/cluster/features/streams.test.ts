@@ -1,9 +1,9 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Stream } from '../../client/stream.ts'
-import { FAILOVERS, withThreeNodes } from '../../testing/cluster/failovers.ts'
-import { failsWith } from '../../testing/harness/client.ts'
-import { readAll } from '../../testing/harness/values.ts'
+import { FAILOVERS, withThreeNodes } from '../../test-support/cluster/failovers.ts'
+import { failsWith } from '../../test-support/harness/client.ts'
+import { readAll } from '../../test-support/harness/values.ts'
 
 const MIB = 1024 * 1024
 const WIDE = { key: String, create: { scaling: { segments: 6 } } }

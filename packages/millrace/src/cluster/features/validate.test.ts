@@ -1,8 +1,8 @@
 import { deepStrictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { MillraceError } from '../../client/errors.ts'
-import { FAILOVERS, withThreeNodes } from '../../testing/cluster/failovers.ts'
-import { readAll } from '../../testing/harness/values.ts'
+import { FAILOVERS, withThreeNodes } from '../../test-support/cluster/failovers.ts'
+import { readAll } from '../../test-support/harness/values.ts'
 
 test('cluster: through fail-overs, every valid event is stored once, and no invalid one', () =>
   withThreeNodes(async ({ world, controllerFor, store, replaceController }) => {

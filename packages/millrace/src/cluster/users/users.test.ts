@@ -1,22 +1,22 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { ObjectStoreError } from '../../base/object-store.ts'
-import { takeOverCluster } from '../../server/maintenance/take-over.ts'
-import { BACKUPS, backUpTo, restoreAs } from '../../testing/cluster/backups.ts'
+import { takeOverCluster } from '../../maintenance/take-over.ts'
+import { BACKUPS, backUpTo, restoreAs } from '../../test-support/cluster/backups.ts'
 import {
   adding,
   namesIn,
   playStoredUsers,
   removing,
   UsersCluster,
-} from '../../testing/cluster/stored-users.ts'
+} from '../../test-support/cluster/stored-users.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
-import { sized } from '../../testing/size.ts'
-import { openStorage, readCluster } from '../maintenance/storage.ts'
-import { repairCluster, type RepairOptions } from '../repair/repair.ts'
+import { sized } from '../../test-support/size.ts'
+import { openStorage, readCluster } from '../../maintenance/cluster/storage.ts'
+import { repairCluster, type RepairOptions } from '../../maintenance/repair/repair.ts'
 import { Rosters } from '../rosters.ts'
-import { clusterUsers } from './tool.ts'
+import { clusterUsers } from '../../maintenance/cluster/users.ts'
 import { commitEdit, type CommitParts, readVersion } from './versions.ts'
 
 const LIMITS = { limitMs: 3_600_000 }

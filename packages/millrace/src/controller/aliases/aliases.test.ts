@@ -13,7 +13,7 @@ import { splitSegmentId } from '../../protocol/names.ts'
 import { showUuid } from '../../protocol/uuid.ts'
 import type { Host } from '../../base/host.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { crashAt } from '../../testing/fakes/segments.ts'
+import { crashAt } from '../../test-support/fakes/segments.ts'
 import {
   type ControllerFixture,
   cutOf,
@@ -22,14 +22,14 @@ import {
   openController,
   streamConfig,
   streamInfo,
-} from '../../testing/harness/controller.ts'
+} from '../../test-support/harness/controller.ts'
 import {
   begin,
   type OpenTransaction,
   orders,
   request,
   segmentsOf,
-} from '../../testing/harness/transaction.ts'
+} from '../../test-support/harness/transaction.ts'
 import { Transactions } from '../transaction/transactions.ts'
 
 const alias = { scope: 'shop', alias: 'orders' }

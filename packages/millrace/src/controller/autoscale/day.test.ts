@@ -7,9 +7,9 @@ import {
   type LoadOf,
   type ScaleEvent,
   withHotKey,
-} from '../../testing/models/load.ts'
+} from '../../test-support/models/load.ts'
 import { SimRandom } from '../../testing/sim/sim-random.ts'
-import { sized } from '../../testing/size.ts'
+import { sized } from '../../test-support/size.ts'
 
 const TARGET = 5000
 const DAY = 86_400

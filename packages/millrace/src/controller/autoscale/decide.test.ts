@@ -10,9 +10,9 @@ import {
   type LoadOf,
   type ScaleEvent,
   withHotKey,
-} from '../../testing/models/load.ts'
+} from '../../test-support/models/load.ts'
 import { SimRandom } from '../../testing/sim/sim-random.ts'
-import { sized } from '../../testing/size.ts'
+import { sized } from '../../test-support/size.ts'
 import { decide } from './decide.ts'
 import { observe, type Sample } from './load-history.ts'
 import { autoScaleSettings } from './settings.ts'

@@ -1,7 +1,7 @@
 import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { SegmentError } from '../../client/wire/segment-calls.ts'
-import { FakeSegments } from '../../testing/fakes/segments.ts'
+import { FakeSegments } from '../../test-support/fakes/segments.ts'
 import { SimRandom } from '../../testing/sim/sim-random.ts'
 import { type RememberedStreams, rememberedStreams, SCALED_STREAMS_TABLES } from './remembered-streams.ts'
 

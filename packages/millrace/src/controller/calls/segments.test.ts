@@ -8,8 +8,8 @@ import {
   openController,
   streamConfig,
   streamInfo,
-} from '../../testing/harness/controller.ts'
-import { FakeSegments } from '../../testing/fakes/segments.ts'
+} from '../../test-support/harness/controller.ts'
+import { FakeSegments } from '../../test-support/fakes/segments.ts'
 
 const orders = streamInfo('shop/orders')
 

@@ -2,9 +2,9 @@ import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { retentionPolicyOf } from '../../client/metadata/policy.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
-import { failsWith } from '../../testing/harness/client.ts'
-import { streamConfig, streamInfo } from '../../testing/harness/controller.ts'
-import { withBroker } from '../../testing/kafka/sim-broker.ts'
+import { failsWith } from '../../test-support/harness/client.ts'
+import { streamConfig, streamInfo } from '../../test-support/harness/controller.ts'
+import { withBroker } from '../../test-support/kafka/sim-broker.ts'
 
 const NAME = 'shop/orders'
 const MERGE = { merge: true } as const

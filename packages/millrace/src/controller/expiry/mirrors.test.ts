@@ -1,9 +1,9 @@
 import { deepStrictEqual, match, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { StreamPolicy } from '../../protocol/admin/policy.ts'
-import { type SimSite, SimSites } from '../../testing/mirrors/sim-sites.ts'
+import { type SimSite, SimSites } from '../../test-support/mirrors/sim-sites.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { sized } from '../../testing/size.ts'
+import { sized } from '../../test-support/size.ts'
 
 const PERIOD_MS = 10_000
 const LONG = { expireAfterMs: 1e9 }

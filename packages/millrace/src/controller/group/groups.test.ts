@@ -18,7 +18,7 @@ import {
   openController,
   streamConfig,
   streamInfo,
-} from '../../testing/harness/controller.ts'
+} from '../../test-support/harness/controller.ts'
 
 const LONG_MAX = 2n ** 63n - 1n
 const OTHER_ID = '00000000-0000-0000-0000-000000000001'

@@ -19,9 +19,9 @@ import {
   type Order,
   run,
   sorted,
-} from '../../testing/harness/group.ts'
+} from '../../test-support/harness/group.ts'
 import type { World } from '../../testing/sim/world.ts'
-import { slowTest } from '../../testing/size.ts'
+import { slowTest } from '../../test-support/size.ts'
 import { ReaderWatch } from './reader-watch.ts'
 import { GroupReplicas } from './replicas.ts'
 

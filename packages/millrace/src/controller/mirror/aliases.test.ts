@@ -3,9 +3,9 @@ import { test } from 'node:test'
 import { toArray } from '../../base/concurrency/queues.ts'
 import { codecs } from '../../client/codecs.ts'
 import type { Identity } from '../../protocol/access/identity.ts'
-import { batchOf } from '../../testing/kafka/batches.ts'
-import { KafkaClient, succeeded } from '../../testing/kafka/client.ts'
-import { type SimSite, SimSites } from '../../testing/mirrors/sim-sites.ts'
+import { batchOf } from '../../test-support/kafka/batches.ts'
+import { KafkaClient, succeeded } from '../../test-support/kafka/client.ts'
+import { type SimSite, SimSites } from '../../test-support/mirrors/sim-sites.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 
 const [ALIAS, V1, V2, V3] = ['default/orders', 'default/v1', 'default/v2', 'default/v3'] as const

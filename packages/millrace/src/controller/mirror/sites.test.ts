@@ -1,10 +1,10 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Store } from '../../client/store.ts'
-import { securedServer } from '../../testing/harness/secured-server.ts'
-import { SimSites, type SitesOptions } from '../../testing/mirrors/sim-sites.ts'
+import { securedServer } from '../../test-support/harness/secured-server.ts'
+import { SimSites, type SitesOptions } from '../../test-support/mirrors/sim-sites.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { sized } from '../../testing/size.ts'
+import { sized } from '../../test-support/size.ts'
 
 /** Runs with sites that all know each other. */
 async function withSites(

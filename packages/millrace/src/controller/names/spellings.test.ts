@@ -8,9 +8,9 @@ import { streamResource } from '../../protocol/access/resources.ts'
 import { CreateStreamStatus } from '../../protocol/controller/messages.ts'
 import { parseEventPointer } from '../../protocol/event-pointer.ts'
 import { Code } from '../../protocol/kafka/errors.ts'
-import { answer, serveHttp } from '../../testing/harness/http.ts'
-import { securedServer } from '../../testing/harness/secured-server.ts'
-import { type SimBroker, withBroker } from '../../testing/kafka/sim-broker.ts'
+import { answer, serveHttp } from '../../test-support/harness/http.ts'
+import { securedServer } from '../../test-support/harness/secured-server.ts'
+import { type SimBroker, withBroker } from '../../test-support/kafka/sim-broker.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 
 async function errorOf({ client }: SimBroker, name: string): Promise<number> {

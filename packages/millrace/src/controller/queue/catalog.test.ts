@@ -2,10 +2,10 @@ import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/st
 import { test } from 'node:test'
 import { QUEUE_LIMITS, type QueueChange } from '../../protocol/admin/queues.ts'
 import type { Server } from '../../server/server.ts'
-import { securedServer } from '../../testing/harness/secured-server.ts'
-import { withBroker } from '../../testing/kafka/sim-broker.ts'
+import { securedServer } from '../../test-support/harness/secured-server.ts'
+import { withBroker } from '../../test-support/kafka/sim-broker.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { slowTest } from '../../testing/size.ts'
+import { slowTest } from '../../test-support/size.ts'
 
 const NAME = { scope: 'shop', queue: 'work' }
 

@@ -1,4 +1,4 @@
-/** Asks the leaders of a stream's partitions what their queues still need. kafka/queues/holds.ts answers, and says why that is safe. */
+/** Asks the leaders of a stream's partitions what their queues still need. broker/queues/holds.ts answers, and says why that is safe. */
 import { inParallel } from '../../base/concurrency/queues.ts'
 import { type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'

@@ -3,9 +3,9 @@ import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { toArray } from '../../base/concurrency/queues.ts'
 import type { Queue } from '../../client/queue/types.ts'
-import { type SimSite, SimSites, type SitesOptions } from '../../testing/mirrors/sim-sites.ts'
+import { type SimSite, SimSites, type SitesOptions } from '../../test-support/mirrors/sim-sites.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { sized, slowTest } from '../../testing/size.ts'
+import { sized, slowTest } from '../../test-support/size.ts'
 
 const NAME = 'shop/jobs'
 

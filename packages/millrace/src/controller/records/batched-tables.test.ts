@@ -1,7 +1,7 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SegmentError } from '../../client/wire/segment-calls.ts'
-import { FakeSegments } from '../../testing/fakes/segments.ts'
+import { FakeSegments } from '../../test-support/fakes/segments.ts'
 import { withBatching } from './batched-tables.ts'
 
 test('batching: concurrent calls share a request, and a conflict fails only its own call', async (t) => {

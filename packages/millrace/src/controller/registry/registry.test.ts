@@ -1,8 +1,12 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { COMPATIBILITY_LEVELS, type SchemaRequest } from '../../protocol/controller/registry.ts'
-import { crashAt, FakeSegments } from '../../testing/fakes/segments.ts'
-import { type ControllerFixture, openController, streamConfig } from '../../testing/harness/controller.ts'
+import { crashAt, FakeSegments } from '../../test-support/fakes/segments.ts'
+import {
+  type ControllerFixture,
+  openController,
+  streamConfig,
+} from '../../test-support/harness/controller.ts'
 
 const shop = { scope: 'shop' }
 const orders = { ...shop, subject: 'orders-value' }

@@ -1,7 +1,7 @@
 import { strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { type SegmentCalls, SegmentError } from '../../client/wire/segment-calls.ts'
-import { FakeSegments } from '../../testing/fakes/segments.ts'
+import { FakeSegments } from '../../test-support/fakes/segments.ts'
 import { eventAt } from './boundaries.ts'
 
 /** Ten events of 20 bytes with their headers. */

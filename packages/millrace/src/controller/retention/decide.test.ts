@@ -1,8 +1,8 @@
 import { deepStrictEqual, ok } from 'node:assert/strict'
 import { test } from 'node:test'
 import { type RetentionPolicy, RetentionType } from '../../protocol/controller/messages.ts'
-import { cutOf } from '../../testing/harness/controller.ts'
-import { scaled } from '../../testing/models/scaled-history.ts'
+import { cutOf } from '../../test-support/harness/controller.ts'
+import { scaled } from '../../test-support/models/scaled-history.ts'
 import { cutOf as cutOfFrontier, earlierOf, type Frontier, frontierOf } from '../stream/cut.ts'
 import { firstEpoch } from '../stream/history.ts'
 import {

@@ -1,9 +1,9 @@
 import { deepStrictEqual, ok } from 'node:assert/strict'
 import { test } from 'node:test'
 import { toArray } from '../../base/concurrency/queues.ts'
-import { range } from '../../testing/harness/values.ts'
+import { range } from '../../test-support/harness/values.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { embeddedStore } from '../../testing/stores/embedded-store.ts'
+import { embeddedStore } from '../../test-support/stores/embedded-store.ts'
 
 /** 1,000 bytes with its quotes and its header. */
 const EVENT = 'x'.repeat(990)

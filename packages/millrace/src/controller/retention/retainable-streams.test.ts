@@ -5,7 +5,7 @@ import { SEGMENTS_AT_ONCE } from '../../client/read/segment-order.ts'
 import { SegmentError } from '../../client/wire/segment-calls.ts'
 import { GroupRetention, RetentionType } from '../../protocol/controller/messages.ts'
 import { GrownSegments } from '../../segment-store/load/growth.ts'
-import { FakeSegments } from '../../testing/fakes/segments.ts'
+import { FakeSegments } from '../../test-support/fakes/segments.ts'
 import {
   cutOf,
   fixed,
@@ -13,7 +13,7 @@ import {
   openController,
   streamConfig,
   streamInfo,
-} from '../../testing/harness/controller.ts'
+} from '../../test-support/harness/controller.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 

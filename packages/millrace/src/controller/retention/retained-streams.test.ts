@@ -2,7 +2,7 @@ import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { SegmentError } from '../../client/wire/segment-calls.ts'
 import { containerOf } from '../../protocol/hash.ts'
-import { FakeSegments } from '../../testing/fakes/segments.ts'
+import { FakeSegments } from '../../test-support/fakes/segments.ts'
 import { SimRandom } from '../../testing/sim/sim-random.ts'
 import { RETAINED_STREAMS_TABLES, type RetainedStreams, retainedStreams } from './retained-streams.ts'
 

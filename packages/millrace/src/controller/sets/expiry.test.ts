@@ -11,7 +11,7 @@ import { StorePool } from '../../client/wire/store-pool.ts'
 import { STORE_ADDRESS } from '../../server/locate.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
-import { embeddedStore } from '../../testing/stores/embedded-store.ts'
+import { embeddedStore } from '../../test-support/stores/embedded-store.ts'
 import { readGroup } from '../mirror/groups/group-log.ts'
 
 const PERIOD_MS = 5000

@@ -2,12 +2,17 @@ import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Store } from '../../client/store.ts'
 import type { Stream } from '../../client/stream.ts'
-import { FakeSegments } from '../../testing/fakes/segments.ts'
-import { failsWith } from '../../testing/harness/client.ts'
-import { groupConfig, openController, streamConfig, streamInfo } from '../../testing/harness/controller.ts'
+import { FakeSegments } from '../../test-support/fakes/segments.ts'
+import { failsWith } from '../../test-support/harness/client.ts'
+import {
+  groupConfig,
+  openController,
+  streamConfig,
+  streamInfo,
+} from '../../test-support/harness/controller.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
-import { type EmbeddedStore, embeddedStore } from '../../testing/stores/embedded-store.ts'
+import { type EmbeddedStore, embeddedStore } from '../../test-support/stores/embedded-store.ts'
 import { StoredGroupLog } from '../group/stored-log.ts'
 
 const MINUTE = 60_000

@@ -4,7 +4,7 @@ import type { Store } from '../../client/store.ts'
 import type { Stream } from '../../client/stream.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
-import { type EmbeddedStore, embeddedStore } from '../../testing/stores/embedded-store.ts'
+import { type EmbeddedStore, embeddedStore } from '../../test-support/stores/embedded-store.ts'
 
 const GOLD = { tier: 'gold' }
 

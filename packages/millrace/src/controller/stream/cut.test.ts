@@ -2,9 +2,9 @@ import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { splitEvenly } from '../../protocol/key-range.ts'
-import { cutOf } from '../../testing/harness/controller.ts'
-import { drawScale, readingCuts, scaled } from '../../testing/models/scaled-history.ts'
-import { slowTest } from '../../testing/size.ts'
+import { cutOf } from '../../test-support/harness/controller.ts'
+import { drawScale, readingCuts, scaled } from '../../test-support/models/scaled-history.ts'
+import { slowTest } from '../../test-support/size.ts'
 import {
   cutOf as cutOfFrontier,
   earlierOf,

@@ -1,7 +1,7 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { eachOverlap, overlap, splitEvenly } from '../../protocol/key-range.ts'
-import { drawScale, scaled } from '../../testing/models/scaled-history.ts'
+import { drawScale, scaled } from '../../test-support/models/scaled-history.ts'
 import { SimRandom } from '../../testing/sim/sim-random.ts'
 import {
   currentSegments,

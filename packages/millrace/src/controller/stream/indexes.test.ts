@@ -6,8 +6,13 @@ import { SegmentError } from '../../client/wire/segment-calls.ts'
 import { groupPages, namePages, type Selection } from '../../protocol/controller/listing.ts'
 import { DeleteScopeStatus } from '../../protocol/controller/messages.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
-import type { FakeSegments } from '../../testing/fakes/segments.ts'
-import { groupConfig, openController, streamConfig, streamInfo } from '../../testing/harness/controller.ts'
+import type { FakeSegments } from '../../test-support/fakes/segments.ts'
+import {
+  groupConfig,
+  openController,
+  streamConfig,
+  streamInfo,
+} from '../../test-support/harness/controller.ts'
 
 const tagged = (name: string, ...tag: string[]) => streamConfig(`shop/${name}`, { tags: { tag } })
 

@@ -1,8 +1,8 @@
 import { deepStrictEqual, notDeepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { Code } from '../../protocol/kafka/errors.ts'
-import { KafkaClient } from '../../testing/kafka/client.ts'
-import { SimSites } from '../../testing/mirrors/sim-sites.ts'
+import { KafkaClient } from '../../test-support/kafka/client.ts'
+import { SimSites } from '../../test-support/mirrors/sim-sites.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 
 const NAME = { scope: 'default', stream: 's' }

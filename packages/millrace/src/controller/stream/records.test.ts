@@ -14,10 +14,10 @@ import {
   openController,
   streamConfig,
   streamInfo,
-} from '../../testing/harness/controller.ts'
-import { FakeSegments } from '../../testing/fakes/segments.ts'
-import { begin, ended, request } from '../../testing/harness/transaction.ts'
-import { sized, slowTest } from '../../testing/size.ts'
+} from '../../test-support/harness/controller.ts'
+import { FakeSegments } from '../../test-support/fakes/segments.ts'
+import { begin, ended, request } from '../../test-support/harness/transaction.ts'
+import { sized, slowTest } from '../../test-support/size.ts'
 import type { StreamRecord } from './lifecycle.ts'
 import { HISTORIES_TABLES, StreamRecords } from './records.ts'
 import {

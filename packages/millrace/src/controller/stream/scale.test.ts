@@ -15,9 +15,9 @@ import {
   openController,
   streamConfig,
   streamInfo,
-} from '../../testing/harness/controller.ts'
+} from '../../test-support/harness/controller.ts'
 import { deferred } from '../../base/concurrency/deferred.ts'
-import { FakeSegments, isChange } from '../../testing/fakes/segments.ts'
+import { FakeSegments, isChange } from '../../test-support/fakes/segments.ts'
 import { decodeRecord } from '../records/codec.ts'
 import type { StreamRecord } from './lifecycle.ts'
 import { STREAM_CODEC } from './codec.ts'

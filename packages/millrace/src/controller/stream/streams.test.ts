@@ -10,8 +10,8 @@ import {
 } from '../../protocol/controller/messages.ts'
 import { deferred } from '../../base/concurrency/deferred.ts'
 import { SEGMENT_NUMBER } from '../../protocol/controller/service.ts'
-import { FakeSegments } from '../../testing/fakes/segments.ts'
-import { begin, commit } from '../../testing/harness/transaction.ts'
+import { FakeSegments } from '../../test-support/fakes/segments.ts'
+import { begin, commit } from '../../test-support/harness/transaction.ts'
 import {
   type ControllerFixture,
   cutOf,
@@ -20,8 +20,8 @@ import {
   openController,
   streamConfig,
   streamInfo,
-} from '../../testing/harness/controller.ts'
-import { slowTest } from '../../testing/size.ts'
+} from '../../test-support/harness/controller.ts'
+import { slowTest } from '../../test-support/size.ts'
 
 const orders = streamInfo('shop/orders')
 const LONG_MAX = 2n ** 63n - 1n

@@ -5,7 +5,7 @@ import { nodeHost } from '../../base/node/host.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { GroupRetention, ScaleResponse } from '../../protocol/controller/messages.ts'
 import { splitEvenly } from '../../protocol/key-range.ts'
-import { FakeSegments } from '../../testing/fakes/segments.ts'
+import { FakeSegments } from '../../test-support/fakes/segments.ts'
 import {
   cutOf,
   fixed,
@@ -13,8 +13,8 @@ import {
   openController,
   streamConfig,
   streamInfo,
-} from '../../testing/harness/controller.ts'
-import { slowTest } from '../../testing/size.ts'
+} from '../../test-support/harness/controller.ts'
+import { slowTest } from '../../test-support/size.ts'
 import { StaleTables } from '../records/stale-tables.ts'
 import { firstEpoch } from './history.ts'
 import { Subscribers, type StreamSubscribers } from './subscribers.ts'

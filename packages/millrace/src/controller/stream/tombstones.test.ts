@@ -2,9 +2,9 @@ import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Host } from '../../base/host.ts'
 import { Tasks } from '../../base/concurrency/tasks.ts'
-import { FakeSegments } from '../../testing/fakes/segments.ts'
+import { FakeSegments } from '../../test-support/fakes/segments.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { slowTest } from '../../testing/size.ts'
+import { slowTest } from '../../test-support/size.ts'
 import { Tombstones, TOMBSTONES_TABLE } from './tombstones.ts'
 
 const DAY_MS = 24 * 3_600_000

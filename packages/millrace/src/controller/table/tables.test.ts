@@ -8,8 +8,8 @@ import {
   KeyValueTableConfigResponse,
 } from '../../protocol/controller/messages.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
-import type { FakeSegments } from '../../testing/fakes/segments.ts'
-import { type ControllerFixture, openController, tableConfig } from '../../testing/harness/controller.ts'
+import type { FakeSegments } from '../../test-support/fakes/segments.ts'
+import { type ControllerFixture, openController, tableConfig } from '../../test-support/harness/controller.ts'
 
 const shop = { scope: 'shop' }
 const prices = tableConfig('shop/prices', { partitionCount: 2, rolloverSizeBytes: 5n })

@@ -9,8 +9,8 @@ import { HELD_BYTES } from '../../protocol/segment/segment-attributes.ts'
 import { problemsOfServer } from '../../server/activity/problems.ts'
 import { Metrics } from '../../server/monitoring/metrics.ts'
 import { type Server, type ServerEvent, type ServerOptions, startServer } from '../../server/server.ts'
-import { SimCluster } from '../../testing/cluster/sim-cluster.ts'
-import { streamConfig } from '../../testing/harness/controller.ts'
+import { SimCluster } from '../../test-support/cluster/sim-cluster.ts'
+import { streamConfig } from '../../test-support/harness/controller.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 
 const KILOBYTE = 'x'.repeat(1000)

@@ -8,9 +8,9 @@ import {
   orders,
   type Service,
   stateOf,
-} from '../../testing/harness/transaction.ts'
-import { withBroker } from '../../testing/kafka/sim-broker.ts'
-import { SimSites } from '../../testing/mirrors/sim-sites.ts'
+} from '../../test-support/harness/transaction.ts'
+import { withBroker } from '../../test-support/kafka/sim-broker.ts'
+import { SimSites } from '../../test-support/mirrors/sim-sites.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { SourceTopics } from '../mirror/topics.ts'

@@ -3,10 +3,10 @@ import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { UpdateStreamStatus } from '../../protocol/controller/messages.ts'
 import { SegmentError } from '../../client/wire/segment-calls.ts'
-import { byEvents } from '../../testing/models/load.ts'
-import { openController, streamConfig } from '../../testing/harness/controller.ts'
+import { byEvents } from '../../test-support/models/load.ts'
+import { openController, streamConfig } from '../../test-support/harness/controller.ts'
 import { deferred } from '../../base/concurrency/deferred.ts'
-import { FakeSegments } from '../../testing/fakes/segments.ts'
+import { FakeSegments } from '../../test-support/fakes/segments.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import {
   abort,
@@ -21,8 +21,8 @@ import {
   segmentsOf,
   type Service,
   stateOf,
-} from '../../testing/harness/transaction.ts'
-import { slowTest } from '../../testing/size.ts'
+} from '../../test-support/harness/transaction.ts'
+import { slowTest } from '../../test-support/size.ts'
 
 const id = (number: bigint, epoch: bigint): bigint => (epoch << 32n) | number
 

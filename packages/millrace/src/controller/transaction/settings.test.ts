@@ -1,8 +1,8 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { FakeSegments } from '../../testing/fakes/segments.ts'
-import { type ControllerFixture, openController } from '../../testing/harness/controller.ts'
-import { begin, commit, openOrders, ping, stateOf } from '../../testing/harness/transaction.ts'
+import { FakeSegments } from '../../test-support/fakes/segments.ts'
+import { type ControllerFixture, openController } from '../../test-support/harness/controller.ts'
+import { begin, commit, openOrders, ping, stateOf } from '../../test-support/harness/transaction.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { ControllerOptions } from '../controller.ts'
 

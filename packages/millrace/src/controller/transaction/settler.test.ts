@@ -2,8 +2,8 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { SegmentError } from '../../client/wire/segment-calls.ts'
-import { FakeSegments } from '../../testing/fakes/segments.ts'
-import { type ControllerFixture, openController } from '../../testing/harness/controller.ts'
+import { FakeSegments } from '../../test-support/fakes/segments.ts'
+import { type ControllerFixture, openController } from '../../test-support/harness/controller.ts'
 import {
   abort,
   begin,
@@ -13,7 +13,7 @@ import {
   type OpenTransaction,
   orders,
   scale,
-} from '../../testing/harness/transaction.ts'
+} from '../../test-support/harness/transaction.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 

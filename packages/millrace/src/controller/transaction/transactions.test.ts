@@ -12,9 +12,9 @@ import {
   openController,
   streamConfig,
   streamInfo,
-} from '../../testing/harness/controller.ts'
+} from '../../test-support/harness/controller.ts'
 import { type Deferred, deferred } from '../../base/concurrency/deferred.ts'
-import { type FakeCall, FakeSegments, isChange } from '../../testing/fakes/segments.ts'
+import { type FakeCall, FakeSegments, isChange } from '../../test-support/fakes/segments.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import {
   abort,
@@ -31,8 +31,8 @@ import {
   segmentsOf,
   type Service,
   stateOf,
-} from '../../testing/harness/transaction.ts'
-import { slowTest } from '../../testing/size.ts'
+} from '../../test-support/harness/transaction.ts'
+import { slowTest } from '../../test-support/size.ts'
 import type { ControllerOptions } from '../controller.ts'
 
 function openWith(fake: FakeSegments, options: Partial<ControllerOptions>): ControllerFixture {

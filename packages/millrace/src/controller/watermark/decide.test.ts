@@ -1,6 +1,6 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { cutOf } from '../../testing/harness/controller.ts'
+import { cutOf } from '../../test-support/harness/controller.ts'
 import { firstEpoch, scaledHistory } from '../stream/history.ts'
 import { cutCovering, decideWatermark, isInvalidPosition, type NotedTime, positionOf } from './decide.ts'
 

@@ -6,12 +6,17 @@ import { connectLocalController } from '../../client/wire/local-controller.ts'
 import { createSegmentCalls } from '../../client/wire/segment-client.ts'
 import { RemoveWriterResponse, TimestampResponse } from '../../protocol/controller/messages.ts'
 import { decodeWatermark } from '../../protocol/serialization/watermark.ts'
-import { cutOf, fixed, openController, streamConfig } from '../../testing/harness/controller.ts'
-import { CONTROLLER, CrashingServer, connect, SEGMENT_STORE } from '../../testing/product/crashing-server.ts'
+import { cutOf, fixed, openController, streamConfig } from '../../test-support/harness/controller.ts'
+import {
+  CONTROLLER,
+  CrashingServer,
+  connect,
+  SEGMENT_STORE,
+} from '../../test-support/product/crashing-server.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
-import { sized } from '../../testing/size.ts'
-import { FakeSegments } from '../../testing/fakes/segments.ts'
+import { sized } from '../../test-support/size.ts'
+import { FakeSegments } from '../../test-support/fakes/segments.ts'
 import { positionOf } from './decide.ts'
 import { MarkLog } from './mark-log.ts'
 

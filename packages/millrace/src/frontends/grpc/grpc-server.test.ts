@@ -23,7 +23,12 @@ import {
 } from '../../protocol/controller/service.ts'
 import { RPC_NAMES } from '../../protocol/controller/calls.ts'
 import { GRPC_METHODS } from '../../protocol/controller/grpc-messages.ts'
-import { AUTHORITY, clientCertificate, days, serverCertificate } from '../../testing/harness/certificates.ts'
+import {
+  AUTHORITY,
+  clientCertificate,
+  days,
+  serverCertificate,
+} from '../../test-support/harness/certificates.ts'
 import { type GrpcServer, type GrpcServerOptions, startGrpcServer } from './grpc-server.ts'
 
 type Handler = (rpc: RpcName, request: object, context: CallContext) => Promise<object>

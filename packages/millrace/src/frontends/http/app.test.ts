@@ -2,7 +2,7 @@ import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
 import { test } from 'node:test'
-import { refusal, serveHttp, until } from '../../testing/harness/http.ts'
+import { refusal, serveHttp, until } from '../../test-support/harness/http.ts'
 
 const PATH = '/api/streams/shop/orders/events'
 

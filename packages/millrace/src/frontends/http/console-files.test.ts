@@ -4,8 +4,8 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { brotliCompressSync, gzipSync } from 'node:zlib'
 import { consoleUrlOf } from '../../server/console-url.ts'
-import { directoryFor } from '../../testing/harness/directories.ts'
-import { refusal, serveHttp } from '../../testing/harness/http.ts'
+import { directoryFor } from '../../test-support/harness/directories.ts'
+import { refusal, serveHttp } from '../../test-support/harness/http.ts'
 
 test('console: its files need no login, and have their types, encodings and caching', async (t) => {
   const root = directoryFor(t)

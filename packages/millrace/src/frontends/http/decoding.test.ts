@@ -1,7 +1,7 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { codecs } from '../../client/codecs.ts'
-import { answer, type ServedHttp, serveHttp } from '../../testing/harness/http.ts'
+import { answer, type ServedHttp, serveHttp } from '../../test-support/harness/http.ts'
 
 const EVENTS = '/api/streams/shop/orders/events'
 const AVRO = JSON.stringify({ type: 'record', name: 'Order', fields: [{ name: 'n', type: 'int' }] })

@@ -2,8 +2,8 @@ import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/st
 import { test } from 'node:test'
 import { contextOf } from '../../client/store.ts'
 import { pack } from '../../protocol/segment/envelope.ts'
-import { answer, refusal, type ServedHttp, serveHttp } from '../../testing/harness/http.ts'
-import { valuesOf } from '../../testing/harness/values.ts'
+import { answer, refusal, type ServedHttp, serveHttp } from '../../test-support/harness/http.ts'
+import { valuesOf } from '../../test-support/harness/values.ts'
 import { codecs, connect } from '../../web/index.ts'
 
 const NAME = 'shop/orders'

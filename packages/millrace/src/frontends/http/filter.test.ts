@@ -1,7 +1,7 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { answer, refusal, type ServedHttp, serveHttp } from '../../testing/harness/http.ts'
-import { range, valuesOf } from '../../testing/harness/values.ts'
+import { answer, refusal, type ServedHttp, serveHttp } from '../../test-support/harness/http.ts'
+import { range, valuesOf } from '../../test-support/harness/values.ts'
 import { connect } from '../../web/index.ts'
 
 const EVENTS = '/api/streams/a/b/events'

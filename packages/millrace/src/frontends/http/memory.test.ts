@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { TimeAccount } from '../../admission/scheduler.ts'
 import { deferred } from '../../base/concurrency/deferred.ts'
 import { showStreamCut } from '../../protocol/stream-cut.ts'
-import { answer, refusal, serveHttp, until } from '../../testing/harness/http.ts'
+import { answer, refusal, serveHttp, until } from '../../test-support/harness/http.ts'
 import { Decoder } from './decoding.ts'
 import { RequestMemory, VALUES_MAX } from './memory.ts'
 

@@ -1,7 +1,7 @@
 import { deepStrictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import fastify from 'fastify'
-import { watchResponses } from '../../testing/harness/http-responses.ts'
+import { watchResponses } from '../../test-support/harness/http-responses.ts'
 import { INTEGER, object, response } from './openapi.ts'
 
 test('openapi: the test harness reports a response that differs from its schema, or has none', async () => {

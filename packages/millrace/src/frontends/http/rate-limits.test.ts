@@ -1,6 +1,6 @@
 import { deepStrictEqual, match, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { answer, refusal, serveHttp } from '../../testing/harness/http.ts'
+import { answer, refusal, serveHttp } from '../../test-support/harness/http.ts'
 import { createStore } from '../../web/store.ts'
 
 const PATH = '/api/streams/shop/orders/events'

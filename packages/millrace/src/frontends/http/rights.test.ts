@@ -2,8 +2,8 @@ import { deepStrictEqual, doesNotMatch, match, ok, strictEqual } from 'node:asse
 import { test } from 'node:test'
 import { codecs } from '../../client/codecs.ts'
 import { ROUTE_RIGHTS } from '../../protocol/access/route-rights.ts'
-import { answer, refusal, serveHttp } from '../../testing/harness/http.ts'
-import { pathOf, sendHead, servedRoutes } from '../../testing/harness/http-routes.ts'
+import { answer, refusal, serveHttp } from '../../test-support/harness/http.ts'
+import { pathOf, sendHead, servedRoutes } from '../../test-support/harness/http-routes.ts'
 
 const ADMIN = 'prn::*,READ_UPDATE'
 const onStream = (name: string, permission: string): string => `prn::/scope:shop/stream:${name},${permission}`

@@ -1,4 +1,4 @@
-/** The permissions of Kafka's APIs, and of the calls by which HTTP and the command line use topics. `kafka/rights.ts` enforces them. */
+/** The permissions of Kafka's APIs, and of the calls by which HTTP and the command line use topics. `broker/rights.ts` enforces them. */
 import type { QueueService } from '../controller/queues.ts'
 import type { ApiName } from '../kafka/codec.ts'
 import type { TopicService } from '../kafka/service.ts'

@@ -1,9 +1,9 @@
 import { deepStrictEqual, equal, ok, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { batchOf } from '../../testing/kafka/batches.ts'
-import { changed, compressed, COMPRESSORS } from '../../testing/kafka/compressors.ts'
-import { sized } from '../../testing/size.ts'
+import { batchOf } from '../../test-support/kafka/batches.ts'
+import { changed, compressed, COMPRESSORS } from '../../test-support/kafka/compressors.ts'
+import { sized } from '../../test-support/size.ts'
 import {
   BATCH_HEADER_BYTES,
   batchOfEvents,

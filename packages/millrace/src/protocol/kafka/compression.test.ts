@@ -1,8 +1,8 @@
 import { deepStrictEqual, equal, ok, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { COMPRESSORS, snappyJava } from '../../testing/kafka/compressors.ts'
-import { sized } from '../../testing/size.ts'
+import { COMPRESSORS, snappyJava } from '../../test-support/kafka/compressors.ts'
+import { sized } from '../../test-support/size.ts'
 import { decompress, RECORDS_BYTES_MAX } from './compression.ts'
 import { Code, KafkaError } from './errors.ts'
 

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { Ajv2020 } from 'ajv/dist/2020.js'
 import fc from 'fast-check'
 import { z } from 'zod'
-import { sized } from '../../testing/size.ts'
+import { sized } from '../../test-support/size.ts'
 import { parse } from './index.ts'
 
 type Json = Record<string, unknown>

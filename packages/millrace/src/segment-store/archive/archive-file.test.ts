@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { openDirectory } from '../../open.ts'
-import { inDirectory } from '../../testing/harness/directories.ts'
+import { inDirectory } from '../../test-support/harness/directories.ts'
 
 test('archive: a copy of a quiet data directory only reads, and a renamed one stays the owner', () =>
   inDirectory(async (directory) => {

@@ -3,10 +3,10 @@ import { test } from 'node:test'
 import { sleep } from '../../base/concurrency/waiting.ts'
 import type { Host } from '../../base/host.ts'
 import { ObjectStoreError } from '../../base/object-store.ts'
-import { onObjects } from '../../testing/archive/archive-checks.ts'
-import { positionOfBlock } from '../../testing/archive/direct-reader.ts'
-import { failsWith } from '../../testing/harness/client.ts'
-import { range } from '../../testing/harness/values.ts'
+import { onObjects } from '../../test-support/archive/archive-checks.ts'
+import { positionOfBlock } from '../../test-support/archive/direct-reader.ts'
+import { failsWith } from '../../test-support/harness/client.ts'
+import { range } from '../../test-support/harness/values.ts'
 import {
   chunksIn,
   copyDirectory,
@@ -17,7 +17,7 @@ import {
   play,
   reasonOf,
   start,
-} from '../../testing/stores/archived-store.ts'
+} from '../../test-support/stores/archived-store.ts'
 import type { ArchiveParts } from './archive.ts'
 
 test('archive: serves more history than the log holds, also after a power cut and without the option', () =>

@@ -2,11 +2,11 @@ import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Store } from '../../client/store.ts'
 import type { Server } from '../../server/server.ts'
-import { SimCluster } from '../../testing/cluster/sim-cluster.ts'
-import { range } from '../../testing/harness/values.ts'
+import { SimCluster } from '../../test-support/cluster/sim-cluster.ts'
+import { range } from '../../test-support/harness/values.ts'
 import type { World } from '../../testing/sim/world.ts'
-import { sized, slowTest } from '../../testing/size.ts'
-import { chunksIn, eventOf, HOUR, KIB, play, start, URL } from '../../testing/stores/archived-store.ts'
+import { sized, slowTest } from '../../test-support/size.ts'
+import { chunksIn, eventOf, HOUR, KIB, play, start, URL } from '../../test-support/stores/archived-store.ts'
 
 const ARCHIVE = { chunkBytes: 1024 * KIB, localBytesMax: 4096 * KIB }
 

@@ -2,7 +2,7 @@ import { deepStrictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { createSegmentCalls } from '../../client/wire/segment-client.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { memoryStore } from '../../testing/stores/memory-store.ts'
+import { memoryStore } from '../../test-support/stores/memory-store.ts'
 import { startSegmentServer } from '../wire/segment-server.ts'
 
 test('pending: a lookup waits for the changes that it reveals, and not for other segments or new keys', async () => {

@@ -2,19 +2,19 @@ import { deepStrictEqual, match, ok, strictEqual, throws } from 'node:assert/str
 import { test } from 'node:test'
 import { crc32 } from 'node:zlib'
 import type { Host } from '../../base/host.ts'
-import { GatedDisk } from '../../testing/disks/gated-disk.ts'
-import { wrapDisk } from '../../testing/disks/wrapped-disk.ts'
+import { GatedDisk } from '../../test-support/disks/gated-disk.ts'
+import { wrapDisk } from '../../test-support/disks/wrapped-disk.ts'
 import {
   failsWith,
   LOG_DIRECTORY,
   LOG_STORE_ID,
   LogStore,
   putDurably,
-} from '../../testing/stores/log-store.ts'
+} from '../../test-support/stores/log-store.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { SimDisk } from '../../testing/sim/sim-disk.ts'
 import type { SimNode, World } from '../../testing/sim/world.ts'
-import { IS_FULL, sized, slowTest } from '../../testing/size.ts'
+import { IS_FULL, sized, slowTest } from '../../test-support/size.ts'
 import { LogError } from './durable-log.ts'
 import { readStart, withFile } from './files/files.ts'
 import { FrameScanner } from './recovery/frame-scanner.ts'

@@ -1,10 +1,10 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import type { ModelContainer } from '../../testing/models/log.ts'
+import type { ModelContainer } from '../../test-support/models/log.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
-import { sized, slowTest } from '../../testing/size.ts'
-import { LOG_DIRECTORY, LogStore, putDurably } from '../../testing/stores/log-store.ts'
+import { sized, slowTest } from '../../test-support/size.ts'
+import { LOG_DIRECTORY, LogStore, putDurably } from '../../test-support/stores/log-store.ts'
 import { logName } from './format/names.ts'
 
 const FILES_MAX = 8

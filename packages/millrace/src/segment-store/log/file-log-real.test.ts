@@ -2,8 +2,8 @@ import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { nodeHost } from '../../base/node/host.ts'
-import { directoryFor } from '../../testing/harness/directories.ts'
-import { LogStore, putDurably } from '../../testing/stores/log-store.ts'
+import { directoryFor } from '../../test-support/harness/directories.ts'
+import { LogStore, putDurably } from '../../test-support/stores/log-store.ts'
 
 test('log on a real disk: writes, reads, closes and reopens', async (t) => {
   const directory = join(directoryFor(t), 'data', 'log')

@@ -2,12 +2,18 @@ import { deepStrictEqual, ok, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { deferred } from '../../base/concurrency/deferred.ts'
 import type { Host } from '../../base/host.ts'
-import { GatedDisk } from '../../testing/disks/gated-disk.ts'
-import { wrapDisk, wrapFile } from '../../testing/disks/wrapped-disk.ts'
-import { durable, failsWith, LOG_DIRECTORY, LogStore, putDurably } from '../../testing/stores/log-store.ts'
+import { GatedDisk } from '../../test-support/disks/gated-disk.ts'
+import { wrapDisk, wrapFile } from '../../test-support/disks/wrapped-disk.ts'
+import {
+  durable,
+  failsWith,
+  LOG_DIRECTORY,
+  LogStore,
+  putDurably,
+} from '../../test-support/stores/log-store.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
-import { sized, slowTest } from '../../testing/size.ts'
+import { sized, slowTest } from '../../test-support/size.ts'
 import { openSegmentStore } from '../open-store.ts'
 import { LogError } from './durable-log.ts'
 

@@ -12,10 +12,10 @@ import {
   membershipSuite,
   type TestCluster,
   withNodes,
-} from '../../testing/acceptance/backend-suite.ts'
+} from '../../test-support/acceptance/backend-suite.ts'
 import type { BucketConditions } from '../../testing/sim/sim-objects.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { sized } from '../../testing/size.ts'
+import { sized } from '../../test-support/size.ts'
 import { Objects } from '../archive/objects.ts'
 import { bucketBackend } from './bucket.ts'
 

@@ -1,7 +1,7 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { SimRandom } from '../../testing/sim/sim-random.ts'
-import { slowTest } from '../../testing/size.ts'
+import { slowTest } from '../../test-support/size.ts'
 import { SparseIndex } from './sparse-index.ts'
 
 const SECOND = 1000

@@ -5,10 +5,10 @@ import type { TokenCheck } from '../../protocol/access/claims.ts'
 import { encodeMessage } from '../../protocol/wire/codec.ts'
 import { LONG_MIN } from '../../protocol/wire/commands.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
-import { WireClient } from '../../testing/harness/wire-client.ts'
+import { WireClient } from '../../test-support/harness/wire-client.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
-import { memoryStore } from '../../testing/stores/memory-store.ts'
+import { memoryStore } from '../../test-support/stores/memory-store.ts'
 import { type SegmentServer, startSegmentServer } from './segment-server.ts'
 
 test('full disk: with a megabyte in flight, small changes wait until the log knows that they fit', async () => {

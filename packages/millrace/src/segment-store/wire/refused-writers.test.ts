@@ -3,10 +3,10 @@ import { test } from 'node:test'
 import { memoryNetwork } from '../../base/memory-network.ts'
 import type { AnyMessage } from '../../protocol/wire/commands.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
-import { WireClient } from '../../testing/harness/wire-client.ts'
+import { WireClient } from '../../test-support/harness/wire-client.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { memoryStore } from '../../testing/stores/memory-store.ts'
-import { WRITER_ID } from '../../testing/stores/segments.ts'
+import { memoryStore } from '../../test-support/stores/memory-store.ts'
+import { WRITER_ID } from '../../test-support/stores/segments.ts'
 import { startSegmentServer } from './segment-server.ts'
 
 const head = { requestId: requestIdOf(1), segment: 'shop/orders/0.#epoch.0', delegationToken: '' }

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { createSegmentCalls } from '../../client/wire/segment-client.ts'
 import { FORM, Form } from '../../protocol/segment/segment-attributes.ts'
 import { LONG_MIN } from '../../protocol/wire/commands.ts'
-import { withBroker } from '../../testing/kafka/sim-broker.ts'
+import { withBroker } from '../../test-support/kafka/sim-broker.ts'
 import { serverOwnedReply } from './server-owned.ts'
 
 const HOME = 'default/t/0.#epoch.0'

@@ -1,7 +1,7 @@
 /** What the table of metrics reads its values from. It is gathered once per collection. */
 import { X509Certificate } from 'node:crypto'
 import type { AdmissionControl } from '../../admission/control.ts'
-import type { KafkaFigures } from '../../kafka/figures.ts'
+import type { KafkaFigures } from '../../broker/figures.ts'
 import { visitInSlices } from '../../base/concurrency/slices.ts'
 import { nextLoopIteration, within } from '../../base/concurrency/waiting.ts'
 import type { NameOverview } from '../../controller/name-overview.ts'

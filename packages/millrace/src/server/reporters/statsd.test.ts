@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { test } from 'node:test'
 import { nodeHost } from '../../base/node/host.ts'
 import { open } from '../../open.ts'
-import { directoryFor } from '../../testing/harness/directories.ts'
+import { directoryFor } from '../../test-support/harness/directories.ts'
 import type { MetricsExport } from './reporter.ts'
 import { datagramsOf, statsdReporter } from './statsd.ts'
 

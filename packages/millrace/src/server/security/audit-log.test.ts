@@ -2,7 +2,7 @@ import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { AuditEvent } from '../../access/guarded-calls.ts'
 import { deferred } from '../../base/concurrency/deferred.ts'
-import { embeddedStore } from '../../testing/stores/embedded-store.ts'
+import { embeddedStore } from '../../test-support/stores/embedded-store.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { AuditLog, auditStream, type AuditLine } from './audit-log.ts'
 

@@ -2,7 +2,7 @@ import { deepStrictEqual, match, rejects, strictEqual } from 'node:assert/strict
 import { test } from 'node:test'
 import type { Certificate, Host } from '../../base/host.ts'
 import { makeCertificate } from '../../base/node/certificates.ts'
-import { AUTHORITY } from '../../testing/harness/certificates.ts'
+import { AUTHORITY } from '../../test-support/harness/certificates.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { ConfigError } from '../config.ts'
 import { type TlsEvent, TlsFiles } from './tls-files.ts'

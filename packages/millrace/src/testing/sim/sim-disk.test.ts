@@ -1,7 +1,7 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Disk, File } from '../../base/host.ts'
-import { fails } from '../acceptance/disk-suite.ts'
+import { fails } from '../../test-support/acceptance/disk-suite.ts'
 import { simulate } from './simulate.ts'
 import type { SimNode, World } from './world.ts'
 

@@ -1,9 +1,9 @@
-import { clockSuite } from '../acceptance/clock-suite.ts'
-import { diskSuite } from '../acceptance/disk-suite.ts'
-import type { HostRunner } from '../acceptance/host-runner.ts'
-import { networkSuite } from '../acceptance/network-suite.ts'
-import { objectStoreSuite } from '../acceptance/object-store-suite.ts'
-import { randomSuite } from '../acceptance/random-suite.ts'
+import { clockSuite } from '../../test-support/acceptance/clock-suite.ts'
+import { diskSuite } from '../../test-support/acceptance/disk-suite.ts'
+import type { HostRunner } from '../../test-support/acceptance/host-runner.ts'
+import { networkSuite } from '../../test-support/acceptance/network-suite.ts'
+import { objectStoreSuite } from '../../test-support/acceptance/object-store-suite.ts'
+import { randomSuite } from '../../test-support/acceptance/random-suite.ts'
 import { simulate } from './simulate.ts'
 
 const run: HostRunner = async (scenario) => {

@@ -2,7 +2,7 @@ import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Store } from '../../client/store.ts'
 import { crashTest, testStore } from '../index.ts'
-import { sized } from '../size.ts'
+import { sized } from '../../test-support/size.ts'
 
 const jobsIn = (store: Store) =>
   store.stream<number>('shop/jobs', { key: (nth) => `${nth % 2}`, create: { metadata: true } })

@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
-import { namesOf } from '../../../testing/acceptance/object-store-suite.ts'
+import { namesOf } from '../../../test-support/acceptance/object-store-suite.ts'
 import type { ObjectStore, S3Settings } from '../../object-store.ts'
 import { openObjectStore } from './open.ts'
 

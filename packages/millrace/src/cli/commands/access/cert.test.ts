@@ -9,10 +9,10 @@ import { test } from 'node:test'
 import { connect as connectTls } from 'node:tls'
 import { connect } from '../../../client/connect.ts'
 import { encodeAcl } from '../../../protocol/access/kafka-acls.ts'
-import { millrace, serveProcess } from '../../../testing/harness/command-line.ts'
-import { inDirectory } from '../../../testing/harness/directories.ts'
-import { userLine } from '../../../testing/harness/users.ts'
-import { slowTest } from '../../../testing/size.ts'
+import { millrace, serveProcess } from '../../../test-support/harness/command-line.ts'
+import { inDirectory } from '../../../test-support/harness/directories.ts'
+import { userLine } from '../../../test-support/harness/users.ts'
+import { slowTest } from '../../../test-support/size.ts'
 
 test('cert: creates a CA and a certificate, and overwrites nothing', () =>
   inDirectory(async (directory) => {

@@ -3,10 +3,10 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { connect } from '../../../client/connect.ts'
-import { failsWith } from '../../../testing/harness/client.ts'
-import { millrace, serveProcess } from '../../../testing/harness/command-line.ts'
-import { inDirectory } from '../../../testing/harness/directories.ts'
-import { Issuer, webToken } from '../../../testing/harness/issuer.ts'
+import { failsWith } from '../../../test-support/harness/client.ts'
+import { millrace, serveProcess } from '../../../test-support/harness/command-line.ts'
+import { inDirectory } from '../../../test-support/harness/directories.ts'
+import { Issuer, webToken } from '../../../test-support/harness/issuer.ts'
 
 test('serve: an OIDC token has the permissions granted to its groups', () =>
   inDirectory(async (directory) => {

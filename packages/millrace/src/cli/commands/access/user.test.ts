@@ -12,9 +12,9 @@ import {
   millrace,
   type Outcome,
   type CommandOptions,
-} from '../../../testing/harness/command-line.ts'
-import { inDirectory } from '../../../testing/harness/directories.ts'
-import { basic, pravegaHash } from '../../../testing/harness/users.ts'
+} from '../../../test-support/harness/command-line.ts'
+import { inDirectory } from '../../../test-support/harness/directories.ts'
+import { basic, pravegaHash } from '../../../test-support/harness/users.ts'
 
 type Run = (args: string, commandOptions?: CommandOptions) => Promise<Outcome>
 

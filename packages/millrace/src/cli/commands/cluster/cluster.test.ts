@@ -4,9 +4,9 @@ import { test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
 import { open } from '../../../index.ts'
 import type { ClusterStatus } from '../../../protocol/admin/cluster-status.ts'
-import { millrace, serveProcess, withServer } from '../../../testing/harness/command-line.ts'
-import { inDirectory } from '../../../testing/harness/directories.ts'
-import { basic, userLine } from '../../../testing/harness/users.ts'
+import { millrace, serveProcess, withServer } from '../../../test-support/harness/command-line.ts'
+import { inDirectory } from '../../../test-support/harness/directories.ts'
+import { basic, userLine } from '../../../test-support/harness/users.ts'
 
 async function fails(args: readonly string[], status: number, message: RegExp): Promise<void> {
   const outcome = await millrace(args)

@@ -56,7 +56,7 @@ export function convertCommand(terminal: Terminal): Command {
           'Choose a back end: --cluster archive, or --cluster zk://HOST:PORT/ledgers',
         )
       if (!existsSync(join(data, 'moved'))) await checkStore(data)
-      const { convertStore } = await import('../../../server/maintenance/convert.ts')
+      const { convertStore } = await import('../../../maintenance/convert.ts')
       const converted = await withProgress(terminal, (watched) =>
         convertStore({
           ...watched,

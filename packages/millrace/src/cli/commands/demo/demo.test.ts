@@ -7,8 +7,8 @@ import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { deferred } from '../../../base/concurrency/deferred.ts'
 import type { GroupInfo } from '../../../protocol/kafka/service.ts'
-import { CommandProcess, millrace } from '../../../testing/harness/command-line.ts'
-import { slowTest } from '../../../testing/size.ts'
+import { CommandProcess, millrace } from '../../../test-support/harness/command-line.ts'
+import { slowTest } from '../../../test-support/size.ts'
 
 type Ready = Record<'console' | 'controller' | 'kafka' | 'data', string>
 

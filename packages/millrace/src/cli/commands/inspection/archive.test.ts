@@ -1,9 +1,9 @@
 import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { readdirSync } from 'node:fs'
 import { test } from 'node:test'
-import type { Latency } from '../../../server/maintenance/archive-check.ts'
-import { millrace } from '../../../testing/harness/command-line.ts'
-import { inDirectory } from '../../../testing/harness/directories.ts'
+import type { Latency } from '../../../maintenance/archive-check.ts'
+import { millrace } from '../../../test-support/harness/command-line.ts'
+import { inDirectory } from '../../../test-support/harness/directories.ts'
 
 test('archive test: prints the checks and the latencies, and leaves nothing behind', () =>
   inDirectory(async (directory) => {

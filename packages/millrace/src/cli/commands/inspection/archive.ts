@@ -1,6 +1,6 @@
 /** `millrace archive test`. */
 import { Command } from 'commander'
-import { checkArchive } from '../../../server/maintenance/archive-check.ts'
+import { checkArchive } from '../../../maintenance/archive-check.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import { showBytes, showTable } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'

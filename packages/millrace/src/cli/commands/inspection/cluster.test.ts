@@ -3,8 +3,8 @@ import { mkdir, rename, rm, writeFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { test } from 'node:test'
 import { open } from '../../../index.ts'
-import { millrace } from '../../../testing/harness/command-line.ts'
-import { inDirectory } from '../../../testing/harness/directories.ts'
+import { millrace } from '../../../test-support/harness/command-line.ts'
+import { inDirectory } from '../../../test-support/harness/directories.ts'
 
 const SEGMENT = 'shop/orders/0.#epoch.0'
 

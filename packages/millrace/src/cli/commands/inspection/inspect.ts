@@ -12,7 +12,7 @@ import {
   type StoreView,
   summarizeSegment,
   viewOf,
-} from '../../../server/maintenance/inspection.ts'
+} from '../../../maintenance/verify/server/run.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import { showTable } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'
@@ -245,7 +245,7 @@ type Backup = { error: Error } | { number: number; atMs: number; bytes: number; 
 async function backupsOf(terminal: Terminal, options: SourceOptions): Promise<Backup[]> {
   const backups = await reading<Backup[] | undefined>(terminal, options, {
     single: async ({ host, directory }) =>
-      (await import('../../../server/maintenance/backup.ts')).listStoreBackups(host, directory),
+      (await import('../../../maintenance/backup/server/run.ts')).listStoreBackups(host, directory),
     async cluster(source, { listBackups }) {
       if ('url' in source) return listBackups(source.host, source.url, source)
       throw new CommandError(Exit.usage, 'Pass the directory or URL of the backups as --data')

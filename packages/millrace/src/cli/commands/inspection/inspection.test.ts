@@ -4,9 +4,9 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
 import { open } from '../../../open.ts'
-import { millrace } from '../../../testing/harness/command-line.ts'
-import { inDirectory } from '../../../testing/harness/directories.ts'
-import { readAll } from '../../../testing/harness/values.ts'
+import { millrace } from '../../../test-support/harness/command-line.ts'
+import { inDirectory } from '../../../test-support/harness/directories.ts'
+import { readAll } from '../../../test-support/harness/values.ts'
 
 const SEGMENT = 'shop/orders/0.#epoch.0'
 

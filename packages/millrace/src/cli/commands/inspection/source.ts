@@ -4,8 +4,8 @@ import { join, resolve } from 'node:path'
 import type { Command } from 'commander'
 import { DiskError } from '../../../base/host.ts'
 import { ObjectStoreError } from '../../../base/object-store.ts'
-import type * as ClusterTools from '../../../server/maintenance/cluster-inspection.ts'
-import type { InspectionOptions } from '../../../server/maintenance/inspection.ts'
+import type * as ClusterTools from '../../../maintenance/cluster-inspection.ts'
+import type { InspectionOptions } from '../../../maintenance/verify/server/run.ts'
 import { addDataOption } from '../../data-option.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import { warnIfUnresponsive } from '../../session.ts'
@@ -53,7 +53,7 @@ export function reading<T>(terminal: Terminal, options: SourceOptions, readers: 
       isUrl ||
       (!isStore && ['store', 'cluster'].some((name) => existsSync(join(data, name))))
     ) {
-      const tools = await import('../../../server/maintenance/cluster-inspection.ts')
+      const tools = await import('../../../maintenance/cluster-inspection.ts')
       if (storage !== undefined) return readers.cluster({ ...common, ...storage }, tools)
       const url = isUrl ? data.replace(/\/$/, '') : resolve(data)
       if (await tools.isClusterBackup(common.host, url, watched))

@@ -1,12 +1,12 @@
 /** `millrace verify`. */
 import { Command } from 'commander'
-import type { Damage, Report } from '../../../server/maintenance/cluster-inspection.ts'
+import type { Damage, Report } from '../../../maintenance/cluster-inspection.ts'
 import {
   type InspectionOptions,
   type LostRange,
   type VerifiedArchive,
   verify,
-} from '../../../server/maintenance/inspection.ts'
+} from '../../../maintenance/verify/server/run.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import { showBytes, showCount, showTable } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'

@@ -2,7 +2,7 @@ import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from '../../../client/connect.ts'
-import { withServer } from '../../../testing/harness/command-line.ts'
+import { withServer } from '../../../test-support/harness/command-line.ts'
 
 test(
   'queue command: shows why work is stuck, and skips, retries, redrives and resets',

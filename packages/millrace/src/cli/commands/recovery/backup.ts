@@ -66,7 +66,7 @@ export function backupCommand(terminal: Terminal): Command {
       await checkStore(from)
       if (users !== undefined && !existsSync(users))
         throw new CommandError(Exit.notFound, `Users file ${users} not found. Nothing was backed up.`)
-      const { backUp } = await import('../../../server/maintenance/backup.ts')
+      const { backUp } = await import('../../../maintenance/backup/server/run.ts')
       const onCorruption = (error: Error): void => terminal.note(`Warning: ${error.message}`)
       const whileAsking = <T>(answer: Promise<T>): Promise<T> =>
         warnIfUnresponsive(from, answer, (text) => terminal.note(text))
@@ -111,7 +111,7 @@ async function backUpStorage(
   where: NamedStorage & { readonly to: string },
   options: Options,
 ): Promise<void> {
-  const { backUpCluster } = await import('../../../server/maintenance/cluster-backup.ts')
+  const { backUpCluster } = await import('../../../maintenance/cluster-backup.ts')
   const onWarning = (message: string): void => terminal.note(`Warning: ${message}`)
   const copied = await withProgress(terminal, (shown) =>
     backUpCluster({ host: hostOf(options), ...where, keep: options.keep, onWarning, ...shown }),

@@ -1,5 +1,5 @@
 /** Says what the loss of a chunk costs. */
-import type { ChunkCost } from '../../../server/maintenance/chunk-losses.ts'
+import type { ChunkCost } from '../../../maintenance/repair/chunk-losses.ts'
 import { showBytes } from '../../show.ts'
 import { withSegmentNumbers } from '../../../protocol/admin/segment-numbers.ts'
 

@@ -5,8 +5,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { nodeHost } from '../../../base/node/host.ts'
 import { connect, open } from '../../../index.ts'
 import { startServer } from '../../../server/server.ts'
-import { millrace } from '../../../testing/harness/command-line.ts'
-import { inDirectory } from '../../../testing/harness/directories.ts'
+import { millrace } from '../../../test-support/harness/command-line.ts'
+import { inDirectory } from '../../../test-support/harness/directories.ts'
 
 test('repair: lists the cost of a lost object, and a next command that works', () =>
   inDirectory(async (root) => {

@@ -8,8 +8,8 @@ import {
   rebuildChunks,
   withCluster,
   withDirectory,
-} from '../../../server/maintenance/chunk-losses.ts'
-import { repairCluster, type Repaired, repairStore } from '../../../server/maintenance/repair.ts'
+} from '../../../maintenance/repair/chunk-losses.ts'
+import { repairCluster, type Repaired, repairStore } from '../../../maintenance/repair/server.ts'
 import { addDataOption } from '../../data-option.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import { showCount } from '../../show.ts'

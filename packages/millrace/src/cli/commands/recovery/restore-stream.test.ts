@@ -3,9 +3,9 @@ import { glob, rm } from 'node:fs/promises'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { open } from '../../../index.ts'
-import { millrace, serveProcess } from '../../../testing/harness/command-line.ts'
-import { inDirectory } from '../../../testing/harness/directories.ts'
-import { slowTest } from '../../../testing/size.ts'
+import { millrace, serveProcess } from '../../../test-support/harness/command-line.ts'
+import { inDirectory } from '../../../test-support/harness/directories.ts'
+import { slowTest } from '../../../test-support/size.ts'
 
 async function run(line: string, status = 0, input = ''): Promise<string> {
   const { stdout, stderr, ...outcome } = await millrace(line.split(' '), { input })

@@ -3,9 +3,9 @@ import { readFile, rm, writeFile } from 'node:fs/promises'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { open } from '../../../index.ts'
-import { millrace } from '../../../testing/harness/command-line.ts'
-import { inDirectory } from '../../../testing/harness/directories.ts'
-import { userLine } from '../../../testing/harness/users.ts'
+import { millrace } from '../../../test-support/harness/command-line.ts'
+import { inDirectory } from '../../../test-support/harness/directories.ts'
+import { userLine } from '../../../test-support/harness/users.ts'
 
 async function run(args: readonly string[], status: number, output: RegExp): Promise<void> {
   const { stdout, stderr, ...outcome } = await millrace(args)

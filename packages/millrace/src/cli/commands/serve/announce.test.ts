@@ -3,9 +3,9 @@ import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
-import { CommandProcess, millrace, serveProcess } from '../../../testing/harness/command-line.ts'
+import { CommandProcess, millrace, serveProcess } from '../../../test-support/harness/command-line.ts'
 import { VERSION } from '../../../base/version.ts'
-import { inDirectory } from '../../../testing/harness/directories.ts'
+import { inDirectory } from '../../../test-support/harness/directories.ts'
 
 function logged({ stderr }: CommandProcess, message: RegExp): Record<string, unknown>[] {
   const lines = stderr.split('\n').filter((line) => line.startsWith('{'))

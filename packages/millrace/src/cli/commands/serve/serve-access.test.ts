@@ -9,11 +9,11 @@ import {
   millrace,
   type Outcome,
   serveProcess,
-} from '../../../testing/harness/command-line.ts'
-import { inDirectory } from '../../../testing/harness/directories.ts'
-import { basic, userLine } from '../../../testing/harness/users.ts'
-import { KafkaClient } from '../../../testing/kafka/client.ts'
-import { slowTest } from '../../../testing/size.ts'
+} from '../../../test-support/harness/command-line.ts'
+import { inDirectory } from '../../../test-support/harness/directories.ts'
+import { basic, userLine } from '../../../test-support/harness/users.ts'
+import { KafkaClient } from '../../../test-support/kafka/client.ts'
+import { slowTest } from '../../../test-support/size.ts'
 
 const OUTSIDE = ['--host', '0.0.0.0']
 

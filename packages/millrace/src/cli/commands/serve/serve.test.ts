@@ -7,9 +7,9 @@ import { Readable } from 'node:stream'
 import { test } from 'node:test'
 import { connect } from '../../../index.ts'
 import { open } from '../../../open.ts'
-import { CommandProcess, millrace, serveProcess } from '../../../testing/harness/command-line.ts'
-import { inDirectory } from '../../../testing/harness/directories.ts'
-import { slowTest } from '../../../testing/size.ts'
+import { CommandProcess, millrace, serveProcess } from '../../../test-support/harness/command-line.ts'
+import { inDirectory } from '../../../test-support/harness/directories.ts'
+import { slowTest } from '../../../test-support/size.ts'
 
 test('serve: --json prints addresses and startup time on one line, and SIGTERM exits with 0', () =>
   inDirectory(async (data) => {

@@ -13,8 +13,8 @@ import {
   JavaPlayer,
   offsetsOf,
   Player,
-} from '../../../testing/models/group-player.ts'
-import { ScalingModel } from '../../../testing/models/scaling.ts'
+} from '../../../test-support/models/group-player.ts'
+import { ScalingModel } from '../../../test-support/models/scaling.ts'
 import { removalOf } from './heartbeats.ts'
 import { markedReader } from './reader-id.ts'
 

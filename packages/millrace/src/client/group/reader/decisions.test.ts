@@ -10,7 +10,7 @@ import {
   Player,
   segmentOf,
   sharesOf,
-} from '../../../testing/models/group-player.ts'
+} from '../../../test-support/models/group-player.ts'
 import { nextDueMs } from './member.ts'
 import { Heartbeats } from './heartbeats.ts'
 import { markedReader } from './reader-id.ts'

@@ -2,7 +2,7 @@ import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import type { GroupUpdate } from '../../../protocol/reader-group/group-updates.ts'
-import { KnownRuns, newGroupState, segmentOf } from '../../../testing/models/group-player.ts'
+import { KnownRuns, newGroupState, segmentOf } from '../../../test-support/models/group-player.ts'
 import { Heartbeats, needsHeartbeats } from './heartbeats.ts'
 import { markedReader, shownReader } from './reader-id.ts'
 

@@ -2,7 +2,7 @@ import { deepStrictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { segmentIdOf } from '../../../protocol/names.ts'
 import { offsetsOf } from '../../../protocol/position.ts'
-import { groupHarness, idRange, idsOf, numbered, sorted } from '../../../testing/harness/group.ts'
+import { groupHarness, idRange, idsOf, numbered, sorted } from '../../../test-support/harness/group.ts'
 import { StreamMetadata } from '../../metadata/metadata.ts'
 import { boundsAt } from './reading-bounds.ts'
 

@@ -7,10 +7,10 @@ import { contextOf } from '../../../client/store.ts'
 import type { Stream } from '../../../client/stream.ts'
 import type { MirrorStatus } from '../../../protocol/admin/mirrors.ts'
 import { READ_ONLY } from '../../../protocol/segment/segment-attributes.ts'
-import { securedServer } from '../../../testing/harness/secured-server.ts'
-import { type SimSite, SimSites, type SitesOptions } from '../../../testing/mirrors/sim-sites.ts'
+import { securedServer } from '../../../test-support/harness/secured-server.ts'
+import { type SimSite, SimSites, type SitesOptions } from '../../../test-support/mirrors/sim-sites.ts'
 import { simulate } from '../../../testing/sim/simulate.ts'
-import { sized, slowTest } from '../../../testing/size.ts'
+import { sized, slowTest } from '../../../test-support/size.ts'
 
 const NAME = { scope: 'shop', stream: 'orders' }
 const FIRST = 'shop/orders/0.#epoch.0'

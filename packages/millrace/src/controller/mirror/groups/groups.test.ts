@@ -5,7 +5,7 @@ import { newGroupConfig, startingAt, toMessage } from '../../../client/group/sta
 import { contextOf } from '../../../client/store.ts'
 import type { Stream } from '../../../client/stream.ts'
 import { randomUuid } from '../../../protocol/uuid.ts'
-import { type SimSite, SimSites } from '../../../testing/mirrors/sim-sites.ts'
+import { type SimSite, SimSites } from '../../../test-support/mirrors/sim-sites.ts'
 import { simulate } from '../../../testing/sim/simulate.ts'
 import { GroupCopier, listGroups } from './groups.ts'
 

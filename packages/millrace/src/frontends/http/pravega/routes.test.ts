@@ -7,8 +7,8 @@ import { configOf } from '../../../client/metadata/policy.ts'
 import { contextOf } from '../../../client/store.ts'
 import { UUID_ZERO } from '../../../protocol/uuid.ts'
 import { LogError } from '../../../segment-store/log/durable-log.ts'
-import { type Call, refusal, type ServedHttp, serveHttp } from '../../../testing/harness/http.ts'
-import { slowTest } from '../../../testing/size.ts'
+import { type Call, refusal, type ServedHttp, serveHttp } from '../../../test-support/harness/http.ts'
+import { slowTest } from '../../../test-support/size.ts'
 
 const STREAMS = '/v1/scopes/shop/streams'
 const ORDERS = `${STREAMS}/orders`

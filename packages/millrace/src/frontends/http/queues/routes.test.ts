@@ -2,8 +2,14 @@ import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { JobView, QueueSummary, QueueView } from '../../../protocol/admin/queue-views.ts'
-import { answer, type Call, type HttpTestOptions, refusal, serveHttp } from '../../../testing/harness/http.ts'
-import { sized } from '../../../testing/size.ts'
+import {
+  answer,
+  type Call,
+  type HttpTestOptions,
+  refusal,
+  serveHttp,
+} from '../../../test-support/harness/http.ts'
+import { sized } from '../../../test-support/size.ts'
 
 const QUEUE = '/api/queues/shop/sending'
 const EVENTS = '/api/streams/shop/new_emails/events'

@@ -2,7 +2,7 @@ import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
 import type { Activity } from '../../../protocol/admin/activity.ts'
-import { answer, refusal, serveHttp } from '../../../testing/harness/http.ts'
+import { answer, refusal, serveHttp } from '../../../test-support/harness/http.ts'
 
 test("http activity: a user sees only what they may, and Kafka's reads count", async (t) => {
   const users = {

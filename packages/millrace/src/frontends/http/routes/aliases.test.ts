@@ -1,8 +1,8 @@
 import { deepStrictEqual, doesNotMatch, match, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { answer, refusal, serveHttp } from '../../../testing/harness/http.ts'
-import { slowTest } from '../../../testing/size.ts'
+import { answer, refusal, serveHttp } from '../../../test-support/harness/http.ts'
+import { slowTest } from '../../../test-support/size.ts'
 
 const PATH = '/api/aliases/shop/orders'
 

@@ -4,8 +4,8 @@ import { get, type IncomingMessage } from 'node:http'
 import { createInterface } from 'node:readline'
 import { test } from 'node:test'
 import { codecs } from '../../../client/codecs.ts'
-import { type Call, refusal, type ServedHttp, serveHttp, until } from '../../../testing/harness/http.ts'
-import { range } from '../../../testing/harness/values.ts'
+import { type Call, refusal, type ServedHttp, serveHttp, until } from '../../../test-support/harness/http.ts'
+import { range } from '../../../test-support/harness/values.ts'
 
 const PATH = '/api/streams/shop/orders/events'
 

@@ -10,8 +10,8 @@ import {
   refusal,
   type ServedHttp,
   serveHttp,
-} from '../../../testing/harness/http.ts'
-import { slowTest } from '../../../testing/size.ts'
+} from '../../../test-support/harness/http.ts'
+import { slowTest } from '../../../test-support/size.ts'
 
 const GROUP = '/api/groups/shop/billing'
 const DELETE = { method: 'DELETE' }

@@ -1,7 +1,7 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { MirrorStatus, SiteInfo } from '../../../protocol/admin/mirrors.ts'
-import { answer, refusal, serveHttp } from '../../../testing/harness/http.ts'
+import { answer, refusal, serveHttp } from '../../../test-support/harness/http.ts'
 
 test('http: sites and mirrors are created, listed and deleted', async (t) => {
   const [us, eu] = [await serveHttp(t), await serveHttp(t)]

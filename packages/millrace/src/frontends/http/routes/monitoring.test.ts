@@ -6,8 +6,12 @@ import type { Certificate } from '../../../base/host.ts'
 import { VERSION } from '../../../base/version.ts'
 import { Metrics } from '../../../server/monitoring/metrics.ts'
 import { LogError } from '../../../segment-store/log/durable-log.ts'
-import { AUTHORITY, clientCertificate, serverCertificate } from '../../../testing/harness/certificates.ts'
-import { refusal, serveHttp, until } from '../../../testing/harness/http.ts'
+import {
+  AUTHORITY,
+  clientCertificate,
+  serverCertificate,
+} from '../../../test-support/harness/certificates.ts'
+import { refusal, serveHttp, until } from '../../../test-support/harness/http.ts'
 
 test('probes: a running server is healthy and ready, even with a quarantined container', async (t) => {
   const { server, call } = await serveHttp(t)

@@ -1,7 +1,7 @@
 import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { Metrics } from '../../../server/monitoring/metrics.ts'
-import { answer, serveHttp } from '../../../testing/harness/http.ts'
+import { answer, serveHttp } from '../../../test-support/harness/http.ts'
 
 interface Line {
   readonly value: number

@@ -1,7 +1,7 @@
 import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import type { SchemaVersion } from '../../../protocol/admin/schemas.ts'
-import { answer, type HttpTestOptions, serveHttp } from '../../../testing/harness/http.ts'
+import { answer, type HttpTestOptions, serveHttp } from '../../../test-support/harness/http.ts'
 
 const record = (name: string, fields: object[] = []): { schema: string } => ({
   schema: JSON.stringify({ type: 'record', name, fields }),

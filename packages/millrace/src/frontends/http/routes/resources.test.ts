@@ -1,8 +1,8 @@
 import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { Transactions } from '../../../controller/transaction/transactions.ts'
-import { answer, type Call, refusal, type ServedHttp, serveHttp } from '../../../testing/harness/http.ts'
-import { slowTest } from '../../../testing/size.ts'
+import { answer, type Call, refusal, type ServedHttp, serveHttp } from '../../../test-support/harness/http.ts'
+import { slowTest } from '../../../test-support/size.ts'
 
 const PUT = { method: 'PUT' }
 const POST = { method: 'POST' }

@@ -1,6 +1,6 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { answer, refusal, serveHttp } from '../../../testing/harness/http.ts'
+import { answer, refusal, serveHttp } from '../../../test-support/harness/http.ts'
 
 const PATH = '/api/sets/shop/eu'
 

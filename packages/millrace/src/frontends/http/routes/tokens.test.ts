@@ -1,7 +1,7 @@
 import { doesNotMatch, match, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { inspect } from 'node:util'
-import { refusal, serveHttp } from '../../../testing/harness/http.ts'
+import { refusal, serveHttp } from '../../../test-support/harness/http.ts'
 
 const users = { shop: 'prn::/scope:shop/*,READ' }
 const json = { stream: 'shop/orders', permission: 'read', ttlMs: 60_000 } as const

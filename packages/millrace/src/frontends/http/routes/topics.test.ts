@@ -1,8 +1,8 @@
 import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { succeeded, KafkaClient } from '../../../testing/kafka/client.ts'
-import { batchOf } from '../../../testing/kafka/batches.ts'
-import { answer, refusal, type ServedHttp, serveHttp } from '../../../testing/harness/http.ts'
+import { succeeded, KafkaClient } from '../../../test-support/kafka/client.ts'
+import { batchOf } from '../../../test-support/kafka/batches.ts'
+import { answer, refusal, type ServedHttp, serveHttp } from '../../../test-support/harness/http.ts'
 import type { GroupInfo, TopicInfo } from '../../../protocol/kafka/service.ts'
 
 const TOPIC = '/api/topics/default/orders'

@@ -1,8 +1,8 @@
 import { deepEqual, doesNotMatch, equal, match } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { UserInfo } from '../../../protocol/admin/users.ts'
-import { answer, refusal, serveHttp } from '../../../testing/harness/http.ts'
-import { basic } from '../../../testing/harness/users.ts'
+import { answer, refusal, serveHttp } from '../../../test-support/harness/http.ts'
+import { basic } from '../../../test-support/harness/users.ts'
 
 const USERS = { admin: 'prn::*,READ_UPDATE', reader: 'prn::*,READ' }
 const EVENTS = '/api/streams/shop/orders/events'

@@ -4,7 +4,7 @@ import { get, type IncomingMessage } from 'node:http'
 import { buffer } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { gunzipSync, gzipSync } from 'node:zlib'
-import { answer, type Call, refusal, serveHttp, until } from '../../../testing/harness/http.ts'
+import { answer, type Call, refusal, serveHttp, until } from '../../../test-support/harness/http.ts'
 
 const MIB = 1024 * 1024
 const EVENTS = '/api/streams/shop/orders/events'

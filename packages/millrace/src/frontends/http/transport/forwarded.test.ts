@@ -4,9 +4,13 @@ import { Agent, get, type IncomingMessage } from 'node:http'
 import { get as getSecurely } from 'node:https'
 import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
-import { AUTHORITY, clientCertificate, serverCertificate } from '../../../testing/harness/certificates.ts'
-import { answer, refusal, type ServedHttp, serveHttp, statusOf } from '../../../testing/harness/http.ts'
-import { basic } from '../../../testing/harness/users.ts'
+import {
+  AUTHORITY,
+  clientCertificate,
+  serverCertificate,
+} from '../../../test-support/harness/certificates.ts'
+import { answer, refusal, type ServedHttp, serveHttp, statusOf } from '../../../test-support/harness/http.ts'
+import { basic } from '../../../test-support/harness/users.ts'
 import { NO_PASSWORD } from '../../../access/password-hash.ts'
 
 const ALL = 'prn::*,READ_UPDATE'

@@ -1,9 +1,9 @@
 import { strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Disk } from '../../../base/host.ts'
-import { wrapDisk, wrapFile } from '../../../testing/disks/wrapped-disk.ts'
+import { wrapDisk, wrapFile } from '../../../test-support/disks/wrapped-disk.ts'
 import { simulate } from '../../../testing/sim/simulate.ts'
-import { LogStore, putDurably } from '../../../testing/stores/log-store.ts'
+import { LogStore, putDurably } from '../../../test-support/stores/log-store.ts'
 
 const KIB = 1024
 

@@ -1,0 +1,439 @@
+/**
+ * The Kafka broker of one node, without its port: the partitions that it leads, and the groups and transactions that it
+ * coordinates. Nothing here checks rights.
+ */
+import { ByteBudget } from '../base/concurrency/byte-budget.ts'
+import { mapInParallel } from '../base/concurrency/queues.ts'
+import { FirstError } from '../base/concurrency/tasks.ts'
+import { Code, isKafkaError, KafkaError } from '../protocol/kafka/errors.ts'
+import { isBrokerSegment } from '../protocol/kafka/topics.ts'
+import type { OpenTransaction } from '../protocol/admin/resource-views.ts'
+import type { Container } from '../segment-store/container/container.ts'
+import { Aliases, type SwitchCalls } from './aliases.ts'
+import { GroupCoordinator, type GroupSummary } from './groups/coordinator.ts'
+import { Lags } from './groups/lags.ts'
+import type { MemberDescription } from './groups/membership.ts'
+import type { Commit } from './groups/offsets.ts'
+import { Subscriptions } from './groups/subscriptions.ts'
+import { type LeaderCalls, PartitionLeaders } from './native/leaders.ts'
+import { type MirrorCalls, Mirrors } from './mirrors.ts'
+import { batchedCalls } from './partition/batched-calls.ts'
+import type { Marker } from './partition/partition.ts'
+import { type PartitionName, Partitions } from './partition/partitions.ts'
+import { type RecordCalls, recordCalls } from './partition/records.ts'
+import type { ViewName } from './partition/view.ts'
+import { type HoldCalls, QueueHolds } from './queues/holds.ts'
+import { type QueueCalls, QueueLeader } from './queues/leader.ts'
+import { DeadLetters } from './queues/operations/dead-letters.ts'
+import { type OperationCalls, operationCalls } from './queues/operations/leader-calls.ts'
+import { Queues } from './queues/queues.ts'
+import { Shards } from './shards.ts'
+import type { MemberConfigs } from './groups/share.ts'
+import { ShareSessions } from './queues/share-sessions.ts'
+import { isServed, type BrokerEnv, unlessMoving, withTimeout } from './env.ts'
+import { REFRESH_MS, type Topics } from './topics.ts'
+import { PortTraffic } from './traffic.ts'
+import {
+  type Participant,
+  type ProducerId,
+  type Transactional,
+  TransactionCoordinator,
+} from './transactions.ts'
+
+export { groupResource } from './groups/names.ts'
+
+const MARKERS_BYTES_MAX = 32 * 1024 * 1024
+const TICK_MS = 1000
+/** Kafka's `log.cleaner.backoff.ms`. */
+const CLEAN_MS = 15_000
+/** Kafka's `offsets.retention.check.interval.ms`. */
+const CLEAN_GROUPS_MS = 10 * 60_000
+/** Limits for the end offsets of a group's partitions. The first use of a long stream can take much longer. */
+const END_OFFSETS = { waitMs: 2000, concurrency: 64 }
+
+export interface GroupOffset extends Pick<Commit, 'topic' | 'partition' | 'offset' | 'metadata'> {
+  /** The offset of the partition's next record. Undefined, like the lags, if its leader has not answered in time or it has no offsets yet. */
+  readonly endOffset: number | undefined
+  readonly lag: number | undefined
+  /** See `Lags`. */
+  readonly lagMs: number | undefined
+}
+
+export interface GroupDescription extends GroupSummary {
+  readonly members: readonly MemberDescription[]
+  /** The committed offsets, ordered by topic and partition. */
+  readonly offsets: readonly GroupOffset[]
+}
+
+interface GroupName {
+  readonly scope: string
+  readonly id: string
+}
+
+/** What brokers ask each other. A field may be added but never changed, and no field can hold bytes. */
+export interface BrokerCalls
+  extends RecordCalls,
+    SwitchCalls,
+    MirrorCalls,
+    LeaderCalls,
+    QueueCalls,
+    OperationCalls,
+    HoldCalls {
+  /** With `unreadFrom`, it also answers with the lag of a group that has committed this offset. */
+  endOffset(request: ViewName & { unreadFrom?: number }): Promise<{ offset: number; lagMs?: number }>
+  /** See `TransactionCoordinator.join`. */
+  joinTransaction(
+    request: Transactional &
+      ProducerId & { scope: string; participants: readonly Participant[]; mayAdd: boolean },
+  ): Promise<{ number: number }>
+  endInPartition(request: PartitionName & { marker: Marker }): Promise<object>
+  endInGroup(request: GroupName & { marker: Marker }): Promise<object>
+  listGroups(request: { scope: string; container: number }): Promise<{ groups: GroupSummary[] }>
+  describeGroup(request: GroupName): Promise<Omit<GroupDescription, 'offsets'> & { commits: Commit[] }>
+  deleteGroup(request: GroupName): Promise<object>
+  /** Rejects with UNKNOWN_MEMBER_ID if the group has members. */
+  resetGroup(request: GroupName & { commits: readonly Commit[] }): Promise<object>
+  /** See `GroupCoordinator.skip`. */
+  skipRecord(request: GroupName & { from: number | undefined; commit: Commit }): Promise<{ isMoved: boolean }>
+  /** With `changes`, it creates the share group. See `ShareGroup.configure`. */
+  shareConfigs(
+    request: GroupName & { changes: Readonly<Record<string, string | null>> | undefined },
+  ): Promise<{ configs: MemberConfigs }>
+  listTransactions(request: {
+    scope: string
+    container: number
+  }): Promise<{ transactions: OpenTransaction[] }>
+  /** See `TransactionCoordinator.abort`. */
+  abortTransaction(request: GroupName & { topics: readonly string[] }): Promise<object>
+}
+
+type RequestOf<N extends keyof BrokerCalls> = Parameters<BrokerCalls[N]>[0]
+type Served = { readonly response: object } | { readonly code: Code; readonly message: string }
+
+export class Broker {
+  readonly env: BrokerEnv
+  readonly topics: Topics
+  readonly partitions: Partitions
+  readonly aliases: Aliases = new Aliases(this)
+  readonly mirrors: Mirrors = new Mirrors(this)
+  readonly leaders: PartitionLeaders = new PartitionLeaders(this)
+  readonly deadLetters: DeadLetters = new DeadLetters(this)
+  readonly queueLeader: QueueLeader = new QueueLeader(this)
+  readonly queues: Queues = new Queues(this)
+  readonly shareSessions: ShareSessions = new ShareSessions()
+  readonly groups: Shards<GroupCoordinator>
+  readonly subscriptions: Subscriptions
+  readonly transactions: Shards<TransactionCoordinator>
+  readonly traffic: PortTraffic = new PortTraffic()
+  /** The containers whose segments this broker has looked through. */
+  readonly #adopted = new WeakSet<Container>()
+  readonly #holds = new QueueHolds(this)
+  readonly lags: Lags = new Lags()
+
+  constructor(given: BrokerEnv) {
+    const { host, store, tasks } = given
+    const env = { ...given, topics: batchedCalls(given.topics, host.clock) }
+    this.env = env
+    this.partitions = new Partitions(env, tasks.signal, (opened) => {
+      const { log } = opened
+      opened.cleaner.firstHeld = () => this.#holds.first(opened)
+      void this.mirrors.endInherited(opened)
+      // Their commits would succeed without the records in this partition.
+      if (log.hasAborted)
+        this.abortTransactionsIn(log.topic.scope, log.topic.name).catch((error: unknown) =>
+          log.report('aborting', error),
+        )
+    })
+    this.topics = this.partitions.topics
+    const parts = { host, time: store.time, topics: this.topics }
+    this.groups = new Shards(env, 'groups', (shard) => new GroupCoordinator(shard, parts))
+    this.subscriptions = new Subscriptions(this.topics, host.clock)
+    const send = this.#sendMarker.bind(this)
+    const markers = new ByteBudget({ bytesMax: MARKERS_BYTES_MAX })
+    this.transactions = new Shards(
+      env,
+      'transactions',
+      (shard) =>
+        new TransactionCoordinator(shard, {
+          host,
+          time: store.time,
+          timeoutMsMax: env.transactionMsMax,
+          tasks,
+          send,
+          markers,
+        }),
+    )
+    this.#tick()
+    // An embedded store has no sessions to expire, and should rarely wake its process.
+    const tickMs = env.hasPort || store.isNode ? TICK_MS : CLEAN_MS
+    tasks.every({ name: 'kafka-coordinator', part: 'tick' }, tickMs, () => this.#tick())
+    if (env.cluster !== undefined)
+      tasks.every({ name: 'kafka-coordinator', part: 'topics' }, REFRESH_MS, () => this.topics.refresh())
+    tasks.every({ name: 'kafka-cleaner' }, CLEAN_MS, () =>
+      this.partitions.clean(() => this.#holds.visitAll()),
+    )
+    if (env.isRescue) return
+    tasks.every({ name: 'kafka-coordinator', part: 'offsets' }, CLEAN_GROUPS_MS, async () => {
+      const errors = new FirstError()
+      for (const coordinator of this.groups.all())
+        await this.#cleanGroups(coordinator).catch(unlessMoving).catch(errors.keep)
+      errors.throwIfAny()
+    })
+  }
+
+  /** Calls the broker that has the container, once. Rejects with `KafkaError`, or with `ControllerError` if no node answers. */
+  async call<N extends keyof BrokerCalls>(
+    container: number,
+    name: N,
+    request: RequestOf<N>,
+    signal?: AbortSignal,
+  ): Promise<Awaited<ReturnType<BrokerCalls[N]>>> {
+    const { cluster, store } = this.env
+    const isHere = cluster === undefined || store.containers[container]!.failure === undefined
+    const served = (await (isHere
+      ? this.serve({ name, request }, signal)
+      : cluster.forward(container, { name, request }, signal))) as Served
+    if ('code' in served) throw new KafkaError(served.code, served.message)
+    return served.response as Awaited<ReturnType<BrokerCalls[N]>>
+  }
+
+  /** Answers `call`. */
+  async serve(call: object, signal?: AbortSignal): Promise<Served> {
+    const { name, request } = call as { name: keyof BrokerCalls; request: never }
+    try {
+      return { response: await this.#calls[name](request, signal) }
+    } catch (error) {
+      if (error instanceof KafkaError) return { code: error.code, message: error.message }
+      throw error
+    }
+  }
+
+  /** Resolves with the number of the producer's open transaction, once its coordinator has the participant. */
+  async joinTransaction(request: RequestOf<'joinTransaction'>, signal?: AbortSignal): Promise<number> {
+    const container = this.transactions.containerOf(request.scope, request.id)
+    return (await this.call(container, 'joinTransaction', request, signal)).number
+  }
+
+  /** The scope's groups on all nodes, ordered by id. Rejects like `call`. */
+  async listGroups(scope: string): Promise<GroupSummary[]> {
+    const lists = await Promise.all(
+      Array.from(this.groups.containersOf(scope), (container) =>
+        this.call(container, 'listGroups', { scope, container }),
+      ),
+    )
+    return lists.flatMap(({ groups }) => groups).toSorted((a, b) => (a.id < b.id ? -1 : 1))
+  }
+
+  /** The groups of all scopes that this node coordinates. It only reads memory. */
+  localGroups(): (GroupSummary & { readonly scope: string })[] {
+    return this.groups
+      .all()
+      .flatMap((own) => own.summaries().map((group) => ({ ...group, scope: own.scope })))
+  }
+
+  /** Rejects with GROUP_ID_NOT_FOUND, or like `call`. */
+  async describeGroup(scope: string, id: string): Promise<GroupDescription> {
+    const { commits, ...group } = await this.call(this.groups.containerOf(scope, id), 'describeGroup', {
+      scope,
+      id,
+    })
+    const ordered = commits.toSorted((a, b) =>
+      a.topic === b.topic ? a.partition - b.partition : a.topic < b.topic ? -1 : 1,
+    )
+    const offsets = await mapInParallel(
+      ordered,
+      END_OFFSETS.concurrency,
+      async ({ topic, partition, offset, metadata }) => {
+        const end = await this.callLeader('endOffset', {
+          scope,
+          topic,
+          partition,
+          ifFixed: true,
+          unreadFrom: offset,
+        }).catch(() => undefined)
+        return {
+          topic,
+          partition,
+          offset,
+          metadata,
+          endOffset: end?.offset,
+          lag: end && Math.max(0, end.offset - offset),
+          lagMs: end?.lagMs,
+        }
+      },
+    )
+    return { ...group, offsets }
+  }
+
+  /** Deletes its offsets too. Rejects with GROUP_ID_NOT_FOUND or NON_EMPTY_GROUP, or like `call`. */
+  async deleteGroup(scope: string, id: string): Promise<void> {
+    await this.call(this.groups.containerOf(scope, id), 'deleteGroup', { scope, id })
+  }
+
+  /** Aborts the open transactions that include the topic. A partition knows only the ids of producers, so all coordinators are asked. */
+  async abortTransactionsIn(scope: string, topic: string): Promise<void> {
+    for (const container of this.transactions.containersOf(scope)) {
+      const { transactions } = await this.call(container, 'listTransactions', { scope, container })
+      for (const { id, status, topics = [] } of transactions)
+        if (status === 'open' && topics.includes(topic))
+          // It fails if the transaction has just ended.
+          await this.call(container, 'abortTransaction', { scope, id, topics }).catch(() => undefined)
+    }
+  }
+
+  close(): void {
+    // Not awaited: on a full disk, the cleaner ends only when the store closes.
+    void this.env.tasks.close(new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, 'The server is stopping'))
+    this.groups.close()
+    this.transactions.close()
+  }
+
+  readonly #calls: BrokerCalls = {
+    ...recordCalls(this),
+    ...operationCalls(this),
+    ...this.aliases.calls,
+    ...this.mirrors.calls,
+    ...this.leaders.calls,
+    ...this.#holds.calls,
+    ...this.queueLeader.calls,
+
+    joinTransaction: async (request) => ({
+      number: await this.transactions.of(request.scope, request.id).join(request, request),
+    }),
+
+    endInPartition: async ({ marker, ...name }) => {
+      try {
+        await (await this.partitions.open(name)).end(marker)
+      } catch (error) {
+        if (!isKafkaError(error, Code.UNKNOWN_TOPIC_OR_PARTITION)) throw error
+      }
+      return {}
+    },
+
+    endInGroup: async ({ scope, id, marker }) => {
+      await this.groups.of(scope, id).endTransaction(id, marker)
+      return {}
+    },
+
+    endOffset: ({ unreadFrom, ...name }) =>
+      withTimeout(
+        this.env.host.clock,
+        { ms: END_OFFSETS.waitMs, code: Code.OFFSET_NOT_AVAILABLE },
+        async (signal) => {
+          const view = await this.aliases.open(name, signal)
+          await view.partition.follower.catchUp('all', signal)
+          await view.partition.log.durable()
+          const { end: offset, first, shift, earlier } = view
+          if (unreadFrom === undefined) return { offset }
+          const own = await this.lags.ageFrom(view.partition.log, Math.max(unreadFrom, first) - shift)
+          if (earlier === undefined || unreadFrom >= first) return { offset, lagMs: own }
+          const before = await this.callLeader('endOffset', { ...earlier, unreadFrom }, signal)
+          return { offset, lagMs: Math.max(own, before?.lagMs ?? 0) }
+        },
+      ),
+
+    listGroups: async ({ scope, container }) => ({
+      groups: (await Promise.all(this.groups.within(scope, container).map((own) => own.list()))).flat(),
+    }),
+
+    describeGroup: async ({ scope, id }) => {
+      const coordinator = this.groups.of(scope, id)
+      const group = await coordinator.inspect(id, (one) => ({
+        id,
+        ...one.summary(),
+        members: one.describeMembers(),
+      }))
+      if (group.type === 'share')
+        throw new KafkaError(Code.GROUP_ID_NOT_FOUND, `${id} is a share group. See the queue ${scope}/${id}`)
+      return {
+        ...group,
+        commits: (await coordinator.offsets(id)).filter(({ transaction }) => transaction === undefined),
+      }
+    },
+
+    deleteGroup: async ({ scope, id }) => {
+      await this.groups.of(scope, id).delete(id)
+      return {}
+    },
+
+    resetGroup: async ({ scope, id, commits }) => {
+      await this.groups.of(scope, id).commit(id, { generation: -1, memberId: '', instanceId: null }, commits)
+      return {}
+    },
+
+    skipRecord: async ({ scope, id, from, commit }) => ({
+      isMoved: await this.groups.of(scope, id).skip(id, from, commit),
+    }),
+
+    shareConfigs: async ({ scope, id, changes }) => {
+      const coordinator = this.groups.of(scope, id)
+      if (changes !== undefined) await coordinator.changeShareGroup(id, (group) => group.configure(changes))
+      return { configs: coordinator.isConsumerGroup(id) ? {} : { ...coordinator.shareGroup(id)?.configs } }
+    },
+
+    listTransactions: async ({ scope, container }) => ({
+      transactions: (
+        await Promise.all(this.transactions.within(scope, container).map((own) => own.unfinished()))
+      ).flat(),
+    }),
+
+    abortTransaction: async ({ scope, id, topics }) => {
+      await this.transactions.of(scope, id).abort(id, topics)
+      return {}
+    },
+  }
+
+  /** Like `call`, to the partition's leader. Resolves with undefined if there is no such partition. */
+  async callLeader<N extends keyof BrokerCalls>(
+    name: N,
+    request: RequestOf<N> & ViewName,
+    signal?: AbortSignal,
+  ): Promise<Awaited<ReturnType<BrokerCalls[N]>> | undefined> {
+    const { scope, partition } = request
+    let topic = await this.topics.find(scope, request.topic, partition)
+    // Only the controller can say that a topic is gone.
+    if (topic !== undefined && (request.left?.id ?? topic.id) !== topic.id)
+      topic = await this.topics.current(scope, request.topic)
+    if (topic?.partitions[partition] === undefined || (request.left?.id ?? topic.id) !== topic.id)
+      return undefined
+    return this.call(this.partitions.containerOf(topic, partition).id, name, request, signal)
+  }
+
+  async #cleanGroups(coordinator: GroupCoordinator): Promise<void> {
+    if (!coordinator.summaries({ withShares: true }).some(({ type }) => type === 'share'))
+      return coordinator.clean()
+    const { definitions } = await this.env.topics('listQueues', { scope: coordinator.scope })
+    await coordinator.clean(new Set(definitions.map(({ queue }) => queue)))
+  }
+
+  async #sendMarker(
+    scope: string,
+    participant: Participant,
+    marker: Marker,
+    signal: AbortSignal,
+  ): Promise<void> {
+    if ('group' in participant) {
+      const id = participant.group
+      await this.call(this.groups.containerOf(scope, id), 'endInGroup', { scope, id, marker }, signal)
+    } else await this.callLeader('endInPartition', { scope, ...participant, marker }, signal)
+  }
+
+  #tick(): void {
+    const { store } = this.env
+    for (const container of store.containers) {
+      if (this.#adopted.has(container) || !isServed(store, container)) continue
+      this.#adopted.add(container)
+      for (const { name } of container.segments) {
+        if (!isBrokerSegment(name)) continue
+        this.partitions.adopt(name)
+        this.groups.adopt(name)
+        this.transactions.adopt(name)
+      }
+    }
+    this.aliases.announceSwitches()
+    this.groups.dropEnded()
+    for (const coordinator of this.groups.all()) coordinator.expireMembers()
+    this.transactions.dropEnded()
+    for (const coordinator of this.transactions.all()) coordinator.expire()
+  }
+}

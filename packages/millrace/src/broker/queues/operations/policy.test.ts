@@ -1,0 +1,114 @@
+import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Identity } from '../../../protocol/access/identity.ts'
+import { Code } from '../../../protocol/kafka/errors.ts'
+import { securedServer } from '../../../test-support/harness/secured-server.ts'
+import { loginsWith } from '../../../test-support/harness/users.ts'
+import { configureGroup, setShareOffsets, ShareConsumer } from '../../../test-support/kafka/share-consumer.ts'
+import { withBroker } from '../../../test-support/kafka/sim-broker.ts'
+import { simulate } from '../../../testing/sim/simulate.ts'
+
+const NAME = { scope: 'default', queue: 'work' }
+const SOURCE = { ...NAME, stream: 'jobs' }
+const TO_EVE = { 'errors.deadletterqueue.topic.name': 'eve' }
+const deadLetter = 'default/eve'
+
+test('queue policy: a later stream gets a dead-letter stream only from a user who may read it', async () => {
+  await simulate(1, async (world) => {
+    const eve = 'prn::/scope:default/reader-group:*,READ;prn::/scope:default/stream:eve,READ_UPDATE'
+    const secured = await securedServer(world, { admin: 'prn::*,READ_UPDATE', eve })
+    const admin = secured.connect('admin')
+    await admin.stream(deadLetter).create({ metadata: true })
+    const jobs = admin.stream('default/jobs')
+    for (const queue of ['named', 'granted', 'removed'])
+      await secured.controllerFor('eve').putQueue({ ...NAME, queue, policy: { deadLetter } })
+    const denied = { code: 'unauthorized', message: /"eve" has set that/ }
+    await rejects(jobs.queue('named').create(), denied)
+    await jobs.queue('named', { deadLetter }).create()
+    secured.grant('eve', `${eve};prn::/scope:default/stream:jobs,READ`)
+    await jobs.queue('granted').create()
+    secured.grant('eve', undefined)
+    await rejects(jobs.queue('removed').create(), denied)
+    await secured.close()
+  })
+})
+
+test("queue policy: Kafka's clients cannot configure the jobs of a topic that they may not read", async () => {
+  const identityOf = (name: string): Identity => ({
+    name,
+    permissionOn: (resource) => (name === 'eve' && resource.endsWith(':jobs') ? undefined : 'update'),
+  })
+  const open = async () => ({
+    ...loginsWith(async (header) => identityOf(atob(header!.replace('Basic ', '')).split(':')[0]!)),
+    find: (name: string) => ({ identity: identityOf(name), credential: name }),
+  })
+  await withBroker(
+    async (broker) => {
+      const [admin, eve] = [broker.client, await broker.connect('eve')]
+      for (const [name, client] of Object.entries({ admin, eve })) {
+        await client.request('SaslHandshake', 1, { mechanism: 'PLAIN' })
+        await client.request('SaslAuthenticate', 2, { authBytes: Buffer.from(`\0${name}\0any`) })
+      }
+      await broker.createTopic('jobs')
+      await configureGroup(eve, TO_EVE)
+      const denied = { code: Code.TOPIC_AUTHORIZATION_FAILED }
+      await rejects(new ShareConsumer(admin, 'one').heartbeat(), denied)
+      await rejects(setShareOffsets(admin, [0]), denied)
+      await configureGroup(admin, TO_EVE)
+      await new ShareConsumer(admin, 'one').heartbeat()
+      await rejects(configureGroup(eve, { 'share.delivery.count.limit': '1' }), denied)
+    },
+    { listen: { logins: { open } } },
+  )()
+})
+
+test(
+  'queue policy: a change is refused if another one has overtaken its checks',
+  withBroker(async (broker) => {
+    await broker.createTopic('jobs')
+    const { queues } = await broker.server.broker()
+    const routing = {
+      ...NAME,
+      policy: { deadLetter },
+      approval: { deadLetter, streams: [], setBy: undefined },
+    }
+    await queues.put(routing)
+    await rejects(queues.put(SOURCE), /changed meanwhile/)
+    await queues.delete(NAME)
+    await rejects(queues.put({ ...SOURCE, mustExist: true }), /has no queue/)
+    await queues.put(SOURCE)
+    await rejects(queues.put(routing), /changed meanwhile/)
+  }),
+)
+
+test(
+  'queue policy: group configs that are set after the first consumer outlive the topic',
+  withBroker(async (broker) => {
+    await broker.createTopic('jobs')
+    await new ShareConsumer(broker.client, 'one').heartbeat()
+    await configureGroup(broker.client, TO_EVE)
+    await broker.store.stream('default/jobs').delete()
+    const { definitions } = await broker.server.connectController().listQueues(NAME)
+    strictEqual(definitions[0]?.policy.deadLetter, deadLetter)
+  }),
+)
+
+for (const use of ['putQueue', 'receiveJobs'] as const)
+  test(
+    `queue policy: after a native ${use}, a share group keeps failed jobs unless it is configured not to`,
+    withBroker(async (broker) => {
+      await broker.createTopic('jobs')
+      await new ShareConsumer(broker.client, 'one').heartbeat()
+      const service = broker.server.connectController()
+      const demand = { ...SOURCE, worker: { id: 'w', host: 'h' }, limit: 1, waitMs: 0, isIdle: true }
+      const work = () => service[use](demand)
+      const set = (value: string | null) => () =>
+        configureGroup(broker.client, { 'millrace.keep.failed': value })
+      const seen = []
+      for (const step of [set(null), work, set('false'), work, set(null)]) {
+        await step()
+        seen.push((await service.describeQueue(NAME)).policy.keepFailed)
+      }
+      deepStrictEqual(seen, [false, true, false, false, true])
+    }),
+  )

@@ -1,0 +1,114 @@
+/** The administrative APIs that a partition's leader answers. */
+import { orAborted } from '../../../../base/concurrency/waiting.ts'
+import { Code, isKafkaError, KafkaError } from '../../../../protocol/kafka/errors.ts'
+import { withTimeout } from '../../../../broker/env.ts'
+import type { Handlers } from '../call.ts'
+import { aliasRefusal } from './outcome.ts'
+
+const HIGH_WATERMARK = -1
+const WAIT_MS = { min: 1000, max: 60_000 }
+/** Partitions have no directories, and the server's paths are not a client's business. */
+const LOG_DIR = '/millrace'
+
+export const PARTITION_APIS: Handlers = {
+  async DeleteRecords({ topics, timeoutMs }, call) {
+    const { broker } = call
+    const timeout = {
+      ms: Math.min(Math.max(timeoutMs, WAIT_MS.min), WAIT_MS.max),
+      code: Code.REQUEST_TIMED_OUT,
+    }
+    const trim = async (topic: string, partition: number, asked: number, signal: AbortSignal) => {
+      const { log, follower, cleaner } = (await call.open(topic, partition, signal)).partition
+      if (log.topic.name !== topic) throw aliasRefusal(topic, log.topic.name)
+      if (!log.limits.isDeleting)
+        throw new KafkaError(Code.POLICY_VIOLATION, `The cleanup.policy of ${topic} does not include delete`)
+      await follower.catchUp('all', signal)
+      await log.durable()
+      const offset = asked === HIGH_WATERMARK ? log.visible.end : asked
+      if (offset < 0 || offset > log.visible.end)
+        throw new KafkaError(Code.OFFSET_OUT_OF_RANGE, `${log.name} ends at offset ${log.visible.end}`)
+      await orAborted(
+        call.audited('topic', topic, () => cleaner.deleteBefore(offset)),
+        signal,
+      )
+      return { lowWatermark: log.state.start }
+    }
+    const replies = await call.map(topics, async ({ name, partitions }) => {
+      const trimmed = await call.mapAll(partitions, async ({ partitionIndex, offset }) => ({
+        partitionIndex,
+        ...(await withTimeout(broker.env.host.clock, timeout, (signal) =>
+          trim(name, partitionIndex, offset, signal),
+        ).catch((error: unknown) => ({
+          lowWatermark: -1,
+          ...call.failure(error, Code.NOT_LEADER_OR_FOLLOWER),
+        }))),
+      }))
+      return { name, partitions: trimmed }
+    })
+    return { topics: replies }
+  },
+
+  /** Lists the partitions that this broker leads and that Kafka's clients have used. It opens none, as that reads the stream. */
+  async DescribeLogDirs({ topics: asked }, call) {
+    const wanted = asked && new Map(asked.map(({ topic, partitions }) => [topic, new Set(partitions)]))
+    const listed = [...call.broker.partitions.all()].filter(
+      ({ log: { topic, index, isOver } }) =>
+        !isOver &&
+        topic.scope === call.scope &&
+        (wanted === null || wanted.get(topic.name)?.has(index) === true) &&
+        call.may('topic', topic.name),
+    )
+    const byTopic = Map.groupBy(listed, ({ log }) => log.topic.name)
+    const topics = await call.map([...byTopic], async ([name, some]) => {
+      const sizes = some.map(({ log, cleaner }) =>
+        cleaner.size().then(
+          (partitionSize) => [{ partitionIndex: log.index, partitionSize }],
+          (error: unknown) => (log.report('measuring', error), []),
+        ),
+      )
+      return { name, partitions: (await Promise.all(sizes)).flat() }
+    })
+    return { results: [{ logDir: LOG_DIR, topics }] }
+  },
+
+  /** KIP-664. */
+  async DescribeProducers({ topics }, call) {
+    const { broker } = call
+    const timeout = { ms: WAIT_MS.max, code: Code.REQUEST_TIMED_OUT }
+    const describe = async (topic: string, partition: number, signal: AbortSignal) => {
+      const view = await call.open(topic, partition, signal).catch(unlessNotFixed)
+      if (view === undefined) return { activeProducers: [], errorMessage: null }
+      const { state } = view.partition.log
+      const activeProducers = Array.from(state.producers, ([producerId, { epoch, batches, atMs }]) => {
+        const [sequence = 0, count = 0, , timestamp] = batches.at(-1) ?? []
+        const open = state.open.get(producerId)
+        return {
+          producerId,
+          producerEpoch: epoch,
+          lastSequence: (sequence + count - 1) % 2 ** 31,
+          lastTimestamp: timestamp ?? Math.floor(broker.env.store.time.toWall(atMs)),
+          coordinatorEpoch: -1,
+          currentTxnStartOffset: open === undefined ? -1 : open.firstOffset + view.shift,
+        }
+      })
+      return { activeProducers, errorMessage: null }
+    }
+    const replies = await call.map(topics, async ({ name, partitionIndexes }) => {
+      const described = await call.mapAll(partitionIndexes, async (partitionIndex) => ({
+        partitionIndex,
+        ...(await withTimeout(broker.env.host.clock, timeout, (signal) =>
+          describe(name, partitionIndex, signal),
+        ).catch((error: unknown) => call.failure(error, Code.NOT_LEADER_OR_FOLLOWER))),
+      }))
+      return { name, partitions: described }
+    })
+    return { topics: replies }
+  },
+
+  /** There never are any, because a partition moves with its container and no data is copied. */
+  ListPartitionReassignments: async () => ({ errorMessage: null, topics: [] }),
+}
+
+function unlessNotFixed(error: unknown): undefined {
+  if (!isKafkaError(error, Code.OFFSET_NOT_AVAILABLE)) throw error
+}

@@ -1,0 +1,189 @@
+/** What the handler of an API gets besides its request, and how it turns failures into Kafka's codes. */
+import type { Caller } from '../../../access/caller.ts'
+import type { Flow } from '../../../admission/flow.ts'
+import type { Direction } from '../../../admission/tenants.ts'
+import type { Address } from '../../../base/host.ts'
+import { mapInParallel } from '../../../base/concurrency/queues.ts'
+import { nextLoopIteration, orAborted } from '../../../base/concurrency/waiting.ts'
+import { SegmentError } from '../../../client/wire/segment-calls.ts'
+import type { Backend } from '../../backend.ts'
+import { API_RIGHTS } from '../../../protocol/access/kafka-rights.ts'
+import { parseRejection } from '../../../protocol/controller/rejection.ts'
+import { ControllerError } from '../../../protocol/controller/service.ts'
+import type { ApiName, Draft, RequestHeader, RequestOf, ResponseOf } from '../../../protocol/kafka/codec.ts'
+import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
+import { LogError } from '../../../segment-store/log/durable-log.ts'
+import type { Broker } from '../../../broker/broker.ts'
+import { TruncatedError } from '../../../broker/partition/entries.ts'
+import type { View } from '../../../broker/partition/view.ts'
+import type { BrokerAddress, KafkaSettings } from '../../../broker/env.ts'
+import { Rights } from '../../../broker/rights.ts'
+import type { Charges, WideRequests } from './charges.ts'
+import type { FailedBatches } from './failed-batches.ts'
+
+/** The id of a server that is not a node of a cluster. */
+const SINGLE_BROKER_ID = 1
+/** See `Call.map`. */
+const ITEMS_AT_ONCE = 128
+
+/** See `Login`. */
+export interface Sasl {
+  handshake(mechanism: string, version: number): Reply<'SaslHandshake'>
+  authenticate(message: Buffer): Promise<Reply<'SaslAuthenticate'>>
+  whileChangingUsers(change: () => Promise<unknown>): Promise<void>
+}
+
+/** What lasts as long as a connection. */
+export interface Session {
+  readonly broker: Broker
+  readonly backend: Backend
+  readonly settings: KafkaSettings
+  readonly wideRequests: WideRequests
+  readonly flow: Flow
+  /** Aborts when the connection has closed. */
+  readonly signal: AbortSignal
+  /** The port that the client has connected to: 0 for `--kafka-port`, then each `--kafka-listener`. */
+  readonly listener: number
+  /** Where that port's clients reach a single server. */
+  readonly address: Address
+  /** Sets `scope` and `caller`. */
+  readonly sasl: () => Sasl
+  /** Reads and handles no further request for this long. */
+  mute(ms: number): void
+  scope: string
+  caller: Caller
+  readonly failedBatches: FailedBatches
+}
+
+/** A response that the next request of the connection does not wait for. Undefined sends none. */
+export class Pipelined<T> {
+  readonly response: Promise<T | undefined>
+
+  constructor(response: Promise<T | undefined>) {
+    this.response = response
+  }
+}
+
+export type Reply<N extends ApiName> = Draft<ResponseOf<N>>
+/** A handler that rejects closes the connection. */
+export type Handler<N extends ApiName> = (
+  request: RequestOf<N>,
+  call: Call,
+) => Promise<Reply<N> | Pipelined<Reply<N>>>
+export type Handlers = { readonly [N in ApiName]?: Handler<N> }
+
+export class Call extends Rights {
+  readonly session: Session
+  readonly broker: Broker
+  readonly api: ApiName
+  readonly version: number
+  readonly clientId: string
+  readonly charges: Charges
+  /** The items that `mapAll` has begun since it last yielded. */
+  #begun = 0
+  #iteration: Promise<void> | undefined
+
+  constructor(session: Session, { name, version, clientId }: RequestHeader, charges: Charges) {
+    super(session.broker.topics, session, `kafka ${name}`, API_RIGHTS[name])
+    this.charges = charges
+    this.session = session
+    this.broker = session.broker
+    this.api = name
+    this.version = version
+    this.clientId = clientId
+  }
+
+  /** Records the outcome of an administrative change in the audit log. Check the right first. */
+  async audited<T>(kind: 'topic' | 'group', name: string, change: () => Promise<T>): Promise<T> {
+    try {
+      const result = await change()
+      this.audit(kind, name, 'done')
+      return result
+    } catch (error) {
+      // The change may still complete on a node that has not answered.
+      const isUnknown = error instanceof ControllerError && error.code === 'unavailable'
+      this.audit(kind, name, isUnknown ? 'unknown' : 'failed')
+      throw error
+    }
+  }
+
+  /**
+   * Works on the items of a request concurrently, so that they share durable writes and lookups. At most `ITEMS_AT_ONCE` are in
+   * flight, or begin in one iteration of the event loop. The results have the order of the items.
+   */
+  map<T, R>(items: readonly T[], work: (item: T) => Promise<R>): Promise<R[]> {
+    let begun = 0
+    return mapInParallel(items, ITEMS_AT_ONCE, (item) =>
+      ++begun <= ITEMS_AT_ONCE ? work(item) : this.#nextIteration().then(() => work(item)),
+    )
+  }
+
+  /** Like `map`, but no item waits for another to end, so their timeouts do not add up. `work` must not reject. */
+  async mapAll<T, R>(items: readonly T[], work: (item: T) => Promise<R>): Promise<R[]> {
+    const results = []
+    for (const item of items) {
+      while (this.#begun >= ITEMS_AT_ONCE) await this.#nextIteration()
+      this.#begun++
+      results.push(work(item))
+    }
+    return Promise.all(results)
+  }
+
+  #nextIteration(): Promise<void> {
+    return (this.#iteration ??= nextLoopIteration(this.broker.env.host.clock).then(() => {
+      this.#iteration = undefined
+      this.#begun = 0
+    }))
+  }
+
+  /** Opens a partition of a topic or an alias, if the caller has the permission. Rejects like `Partitions.open`. */
+  async open(topic: string, partition: number, signal: AbortSignal): Promise<View> {
+    await orAborted(this.requireOnTopic(topic), signal)
+    const name = { scope: this.scope, topic, partition, ifFixed: !this.mayFixPartitions(topic) }
+    const view = await this.broker.aliases.open(name, signal)
+    this.requireOnStream(topic, view.partition.log.topic.stream)
+    return view
+  }
+
+  /** Returns `throttle_time_ms`. The response goes out at once, and the connection waits afterwards (KIP-219). */
+  throttle(direction: Direction): number {
+    const { tenants } = this.broker.env
+    const ms = tenants.isActive ? tenants.delayMs(this.scope, direction) : 0
+    if (ms === 0) return 0
+    tenants.countDelay(this.scope, direction, ms)
+    this.session.mute(ms)
+    return ms
+  }
+
+  brokers(): BrokerAddress[] {
+    return (
+      this.broker.env.cluster?.brokers(this.session.listener) ?? [
+        { id: SINGLE_BROKER_ID, ...this.session.address },
+      ]
+    )
+  }
+
+  /** Undefined while no node with the client's listener has the container. */
+  ownerOf(container: number): BrokerAddress | undefined {
+    const { cluster } = this.broker.env
+    return cluster === undefined ? this.brokers()[0] : cluster.ownerOf(container, this.session.listener)
+  }
+
+  /** `retriable` is the code for trouble of the server's own. It must make this API's clients try again. */
+  failure(error: unknown, retriable: Code): { errorCode: Code; errorMessage: string } {
+    const errorMessage = error instanceof Error ? error.message : String(error)
+    if (error instanceof KafkaError) return { errorCode: error.code, errorMessage }
+    const rejected = parseRejection(error)
+    if (rejected !== undefined && rejected.code !== 'not-found')
+      return { errorCode: Code.POLICY_VIOLATION, errorMessage: rejected.text }
+    const isDamage = error instanceof LogError && error.code === 'damaged'
+    if (isDamage && retriable === Code.NOT_LEADER_OR_FOLLOWER)
+      return { errorCode: Code.KAFKA_STORAGE_ERROR, errorMessage }
+    const isExpected =
+      error instanceof TruncatedError ||
+      this.session.signal.aborted ||
+      [ControllerError, SegmentError, LogError].some((kind) => error instanceof kind)
+    if (!isExpected) this.broker.env.onFailure({ rpc: `kafka ${this.api}`, error })
+    return { errorCode: retriable, errorMessage }
+  }
+}

@@ -1,0 +1,54 @@
+import { deepStrictEqual, match } from 'node:assert/strict'
+import { test } from 'node:test'
+import { Code } from '../../../protocol/kafka/errors.ts'
+import { range } from '../../../test-support/harness/values.ts'
+import { batchOf, type NewRecord } from '../../../test-support/kafka/batches.ts'
+import { withBroker } from '../../../test-support/kafka/sim-broker.ts'
+
+const CONFIGS = { 'cleanup.policy': 'compact', 'message.timestamp.before.max.ms': '60000' }
+
+test(
+  'produce: a refusal names the bad records, and the others can be sent again',
+  withBroker(async (broker) => {
+    const { client, machine } = broker
+    await broker.createTopic('t', 1, CONFIGS)
+    const good = { key: 'k', value: 'v' }
+    const [old, ahead] = [
+      { ...good, timestamp: 1 },
+      { ...good, timestamp: Math.floor(machine.host.clock.now()) + 7_200_000 },
+    ]
+    const large = { ...good, key: 'k'.repeat(70_000) }
+    const cases: [NewRecord, NewRecord, Code, RegExp][] = [
+      ['no key', 'no key', Code.INVALID_RECORD, /no key.*no key/],
+      [old, ahead, Code.INVALID_TIMESTAMP, /before\.max\.ms.*after\.max\.ms/],
+      ['no key', old, Code.INVALID_TIMESTAMP, /no key.*before\.max\.ms/],
+      [large, large, Code.INVALID_RECORD, /70000 bytes of key/],
+    ]
+    const producer = { producerId: 7, producerEpoch: 0, baseSequence: 0 }
+    await client.produce('t', [good])
+    for (const [first, second, code, reasons] of cases)
+      for (const gzip of [false, true]) {
+        const batch = batchOf([good, first, good, second], { ...producer, gzip })
+        const { errorCode, errorMessage, recordErrors } = await client.produce('t', batch)
+        deepStrictEqual([errorCode, recordErrors.map(({ batchIndex }) => batchIndex)], [code, [1, 3]])
+        match(errorMessage!, /^Record 1 /)
+        match(recordErrors.map((one) => one.batchIndexErrorMessage).join(), reasons)
+      }
+    await client.produce('t', batchOf([good, good], producer))
+    deepStrictEqual(await client.values('t'), ['v', 'v', 'v'])
+  }),
+)
+
+test(
+  'produce: the batches of a request share a limit on the records that are named',
+  withBroker(async (broker) => {
+    await broker.createTopic('t', 4, CONFIGS)
+    const records = batchOf(range(0, 3000).map(String))
+    const topicData = [{ name: 't', partitionData: range(0, 4).map((index) => ({ index, records })) }]
+    const { responses } = await broker.client.request('Produce', 12, { acks: -1, topicData })
+    deepStrictEqual(
+      responses[0]!.partitionResponses.map(({ recordErrors }) => recordErrors.length),
+      [2500, 2500, 2500, 2500],
+    )
+  }),
+)

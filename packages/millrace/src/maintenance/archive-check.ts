@@ -1,0 +1,93 @@
+/** Checks that an object store can be an archive, and measures its latencies. */
+import type { Host } from '../base/host.ts'
+import type { ObjectStore } from '../base/object-store.ts'
+import { Objects } from '../segment-store/archive/objects.ts'
+import { checkConditionalWrites, checkContents, requireOfStorage } from '../segment-store/archive/probe.ts'
+
+/** A store that checks first and writes later fails only some races. */
+const ROUNDS = 20
+const SIZES = [1024, 2 ** 20, 16 * 2 ** 20]
+/** Reads begin here, so that none of them is for a whole object. */
+const OFFSET = 1000
+
+export interface Latency {
+  readonly operation: 'put' | 'get'
+  readonly bytes: number
+  readonly p50Ms: number
+  readonly p99Ms: number
+}
+
+export interface CheckOptions {
+  readonly host: Host
+  readonly url: string
+  /** Requests for each latency. */
+  readonly samples: number
+  /** Takes effect between requests, since an aborted upload could still create its object later. */
+  readonly stop: AbortSignal
+  readonly onPassed: (check: string) => Promise<void>
+}
+
+/** Uses only names below `probes/`, and removes them even if it fails. Rejects with `ObjectStoreError`. */
+export async function checkArchive(options: CheckOptions): Promise<{ url: string; latencies: Latency[] }> {
+  const { host, stop, onPassed } = options
+  const store = await host.objectStores.open(options.url)
+  const created = new Set<string>()
+  const tracked: ObjectStore = {
+    ...store,
+    create(name, pieces, wait) {
+      stop.throwIfAborted()
+      created.add(name)
+      return store.create(name, pieces, wait)
+    },
+    async remove(name, wait) {
+      await store.remove(name, wait)
+      created.delete(name)
+    },
+  }
+  const objects = new Objects({
+    host,
+    store: tracked,
+    closing: new AbortController().signal,
+    failsFast: true,
+  })
+  const prefix = `probes/${host.random.bytes(8).toString('hex')}/`
+  try {
+    await checkConditionalWrites(objects, host.random, ROUNDS)
+    await onPassed('conditional writes')
+    await checkContents(objects, host.random)
+    await onPassed('ranges, listing and removal')
+    return { url: store.url, latencies: await measure(objects, prefix, options) }
+  } finally {
+    await Promise.allSettled([...created].map((name) => store.remove(name)))
+    store.close()
+  }
+}
+
+async function measure(objects: Objects, prefix: string, options: CheckOptions): Promise<Latency[]> {
+  const { host, samples, stop } = options
+  // Random, in case the storage compresses.
+  const content = Buffer.alloc(OFFSET + SIZES.at(-1)!, host.random.bytes(2 ** 20 + 1))
+  await objects.create(`${prefix}source`, [content])
+  const latencies: Latency[] = []
+  for (const operation of ['put', 'get'] as const)
+    for (const bytes of SIZES) {
+      const part = content.subarray(OFFSET, OFFSET + bytes)
+      const times: number[] = []
+      for (let sample = 0; sample < samples; sample++) {
+        stop.throwIfAborted()
+        const name = `${prefix}${bytes}-${sample}`
+        const startMs = host.clock.monotonicMs()
+        const result = await (operation === 'put'
+          ? objects.create(name, [part])
+          : objects.read(`${prefix}source`, { from: OFFSET, to: OFFSET + bytes }))
+        times.push(host.clock.monotonicMs() - startMs)
+        if (typeof result === 'string') await objects.remove(name)
+        else requireOfStorage(objects, result?.equals(part) === true, 'returns the wrong bytes for a range')
+      }
+      times.sort((a, b) => a - b)
+      const percentile = (share: number): number => Number(times[Math.ceil(share * samples) - 1]!.toFixed(2))
+      latencies.push({ operation, bytes, p50Ms: percentile(0.5), p99Ms: percentile(0.99) })
+    }
+  await objects.remove(`${prefix}source`)
+  return latencies
+}

@@ -1,0 +1,152 @@
+/** Backs up a running or stopped cluster. See docs/formats/backup.md. */
+import { assert } from '../../../base/assert.ts'
+import { ObjectStoreError } from '../../../base/object-store.ts'
+import type { OnProgress } from '../../../base/progress.ts'
+import type { Objects } from '../../../segment-store/archive/objects.ts'
+import { copyChunks } from '../chunks.ts'
+import { isDamage } from '../../../segment-store/shared-log/record.ts'
+import { lostRoster } from '../../../cluster/lost-roster.ts'
+import { takeCut } from '../../cluster/cut.ts'
+import { requireOriginal } from '../../cluster/peers.ts'
+import { openStorage, readCluster, type Storage, type StorageOptions } from '../../cluster/storage.ts'
+import { ClusterError } from '../../../cluster/options.ts'
+import { backedUp } from '../../../cluster/roster.ts'
+import { Rosters } from '../../../cluster/rosters.ts'
+import { readUsers } from '../../cluster/users.ts'
+import { copyLog } from './copy-log.ts'
+import { Destination } from './destination.ts'
+import { bytesOf, type Manifest } from './manifest.ts'
+import { openDestination } from './open.ts'
+
+const CUTS_MAX = 5
+
+export interface ClusterBackupOptions extends StorageOptions {
+  /** A directory, or the URL of an object store. It must be empty, or hold backups of this cluster. */
+  readonly to: string
+  /** The number of backups to keep, with this one. Default: as in the previous run, or 1. */
+  readonly keep?: number | undefined
+  readonly onProgress?: OnProgress | undefined
+  /** Called with a problem that does not affect the new backup. */
+  readonly onWarning?: ((message: string) => void) | undefined
+}
+
+export interface ClusterBackup {
+  /** The URLs of the source and the destination, without secrets. */
+  readonly archive: string
+  readonly backup: string
+  readonly number: number
+  /** The backup has all that was acknowledged before this time, by the clock of this process. */
+  readonly atMs: number
+  /** The size of its objects, and how much this run had to copy. */
+  readonly bytes: number
+  readonly copiedBytes: number
+  /** The name of the version of the stored users that it includes, if the cluster has any. */
+  readonly users: string | undefined
+}
+
+/**
+ * Rejects with `ClusterError` for a wrong source or destination, with `LogError` if the cluster has lost data, with
+ * `ObjectStoreError`, or as `takeCut` does. Earlier backups then stay, and the next run reuses what this one has copied.
+ */
+export async function backUpCluster(options: ClusterBackupOptions): Promise<ClusterBackup> {
+  const storage = await openStorage(options)
+  let objects: Objects | undefined
+  try {
+    objects = await openDestination(options.host, options.to, options)
+    return await backUp(storage, objects, options)
+  } finally {
+    objects?.store.close()
+    await storage.close()
+  }
+}
+
+async function backUp(
+  storage: Storage,
+  objects: Objects,
+  options: ClusterBackupOptions,
+): Promise<ClusterBackup> {
+  const { host, keep, onProgress = () => undefined, onWarning = () => undefined } = options
+  assert(keep === undefined || (Number.isInteger(keep) && keep >= 1), 'The new backup is always kept')
+  const [from, to] = [storage.objects.store, objects.store]
+  if (to.endpoint === from.endpoint && `${to.url}/`.startsWith(`${from.url}/`))
+    throw new ClusterError(
+      `${to.url} is in the cluster's archive, and would be lost with it. Choose another directory or prefix`,
+    )
+  const { roster } = await readCluster(storage)
+  // A copy has the original's instance, so its backup would replace newer ones.
+  await requireOriginal(storage, roster)
+  const lost = await lostRoster(storage, roster)
+  if (lost !== undefined) throw lost
+  const rosters = new Rosters(storage.backend.membership, roster)
+  onProgress('Reading the earlier backups', 0)
+  const destination = await Destination.open(objects, {
+    random: host.random,
+    keep,
+    readRoster: () => rosters.read(),
+    onWarning,
+  })
+  const manifest = await copy(storage, destination, onProgress)
+  const { number, cut } = manifest
+
+  const warnIfFails = (step: Promise<void>, consequence: string): Promise<void> =>
+    step.catch((error: unknown) => {
+      if (!(error instanceof ObjectStoreError)) throw error
+      onWarning(`Backup ${number} is complete, but ${consequence}: ${error.message}`)
+    })
+  await warnIfFails(destination.markCompleted(), 'the loss of its manifest would go unnoticed')
+  await warnIfFails(
+    rosters.change((next) => backedUp(next, cut.atMs)),
+    'the cluster could not record its time',
+  )
+  onProgress('Removing old backups', 0)
+  await warnIfFails(destination.prune(), 'unused objects stay until the next one')
+  return {
+    archive: from.url,
+    backup: to.url,
+    number,
+    atMs: cut.atMs,
+    bytes: bytesOf(manifest),
+    copiedBytes: destination.copiedBytes,
+    users: manifest.users?.name,
+  }
+}
+
+async function copy(storage: Storage, destination: Destination, onProgress: OnProgress): Promise<Manifest> {
+  for (let cuts = 0; cuts < CUTS_MAX; cuts++) {
+    onProgress('Taking a snapshot', 0)
+    const source = await takeCut(storage)
+    const { cut, objects, journals, signal } = source
+    try {
+      destination.refuseTruncated(cut)
+      // The roster of the cut was read before its time, and may lack the last change.
+      const users = await readUsers(storage, (await storage.backend.membership.read())!)
+      const copied = await copyLog(source, destination, onProgress).catch(async (error: unknown) => {
+        if (!isDamage(error) || !(await source.isOutdated())) throw error
+      })
+      if (copied === undefined) continue
+      await source.releaseJournals()
+      const chunks = await copyChunks({
+        from: objects,
+        to: destination.objects,
+        store: cut.identity.store,
+        chunks: copied.chunks,
+        signal,
+        onProgress,
+      })
+      destination.copiedBytes += chunks.copiedBytes
+      return await destination.commit({
+        format: cut.roster.format,
+        archive: objects.store.url,
+        cut,
+        pace: journals.pace,
+        users,
+        ...copied,
+      })
+    } finally {
+      await source.release()
+    }
+  }
+  throw new ClusterError(
+    `The nodes removed the objects of ${CUTS_MAX} snapshots before they were copied. Check the connection to their peer ports, and run the command again`,
+  )
+}

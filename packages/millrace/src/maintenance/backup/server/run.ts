@@ -1,0 +1,112 @@
+/** Backs up a store, even while another process has it open. */
+import { resolve, sep } from 'node:path'
+import { DiskError } from '../../../base/host.ts'
+import { deferred } from '../../../base/concurrency/deferred.ts'
+import { anyOf, sleep } from '../../../base/concurrency/waiting.ts'
+import { LogError } from '../../../segment-store/log/durable-log.ts'
+import { type CopiedStore, copyStore, type CopyStoreOptions } from './copy-store.ts'
+import { backupsOf, bytesOfBackup, readBackupManifest } from './backup-manifest.ts'
+import { requestHold } from '../../../server/directory/held-files.ts'
+import { type ServerOptions, startServer } from '../../../server/server.ts'
+import { JOIN_MS_MAX, RETRY_MS } from '../../../server/directory/socket-files.ts'
+
+export { restoreStore } from '../../restore/restore-store.ts'
+
+export type BackupOptions = Omit<CopyStoreOptions, 'held' | 'host' | 'onRead'> &
+  Pick<ServerOptions, 'host'> & {
+    /** Wraps the wait for the process that owns the store, which can be long. */
+    readonly whileAsking?: <T>(answer: Promise<T>) => Promise<T>
+  }
+
+/** Maximum restarts of a backup after the owning process exits or closes the store. */
+const TRIES_MAX = 5
+/** Delay before a restart, so that a server that requested the directory can take it first. */
+const LEAVE_MS = 1000
+
+/** Rejects like `copyStore`, or with `not-found` if there is no store. */
+export async function backUp(options: BackupOptions): Promise<CopiedStore> {
+  const { host, from, to, signal } = options
+  if (/^[a-z][a-z\d+.-]+:\//i.test(to))
+    throw new DiskError(
+      'exists',
+      to,
+      "A single server's backup needs the path of a directory, not a URL. Back up to a directory, and then copy that to the bucket. To restore or verify it, download it first",
+    )
+  if (`${resolve(to)}${sep}`.startsWith(`${resolve(from)}${sep}`))
+    throw new DiskError(
+      'exists',
+      to,
+      `${to} is inside the store being backed up. Choose another directory, preferably on another disk`,
+    )
+  let startMs = host.clock.monotonicMs()
+  for (let tries = 1; ; ) {
+    signal?.throwIfAborted()
+    try {
+      const answer = requestHold(host, from, signal)
+      const elsewhere = await (options.whileAsking?.(answer) ?? answer)
+      if (elsewhere === undefined) return await backUpAlone(options)
+      const { held, lost, noteProgress } = elsewhere
+      const onProgress: BackupOptions['onProgress'] = (progress) => {
+        noteProgress()
+        options.onProgress?.(progress)
+      }
+      return await copyStore({
+        ...options,
+        held,
+        users: options.users ?? elsewhere.users,
+        onProgress,
+        onRead: noteProgress,
+        signal: anyOf(signal, lost),
+      })
+    } catch (error) {
+      signal?.throwIfAborted()
+      const isOver = error instanceof LogError && error.code === 'closed'
+      if (isOver) startMs = host.clock.monotonicMs()
+      // The owning process is starting or closing.
+      const isHeld = error instanceof DiskError && error.code === 'locked' && error.path === from
+      const mayChange = isOver
+        ? tries++ < TRIES_MAX
+        : isHeld && host.clock.monotonicMs() - startMs <= JOIN_MS_MAX
+      if (!mayChange) throw error
+      await sleep(host.clock, isOver ? LEAVE_MS : RETRY_MS, signal)
+    }
+  }
+}
+
+/** The complete backups of a single server, oldest first. Undefined if the directory is not one of its backups. */
+export async function listStoreBackups(
+  { disk }: Pick<BackupOptions['host'], 'disk'>,
+  directory: string,
+): Promise<{ number: number; atMs: number; bytes: number; chunks: number | undefined }[] | undefined> {
+  const manifest = await readBackupManifest(disk, directory)
+  return (
+    manifest &&
+    backupsOf(manifest).map((backup) => ({
+      number: backup.number,
+      atMs: backup.atMs,
+      bytes: bytesOfBackup(backup),
+      chunks: backup.chunks?.count,
+    }))
+  )
+}
+
+/** Backs up a store that is not open. Other processes can join meanwhile, and a server can take over the directory. */
+async function backUpAlone(options: BackupOptions): Promise<CopiedStore> {
+  const { host, from, signal } = options
+  const closed = deferred<void>()
+  const asked = new AbortController()
+  const handOver = (): Promise<void> => {
+    asked.abort(new LogError('closed', `A server needs ${from}`))
+    return closed.promise
+  }
+  const server = await startServer({ host, data: from, mustExist: true, holder: 'a backup', handOver })
+  try {
+    return await copyStore({
+      ...options,
+      held: await server.store.holdFiles(),
+      signal: anyOf(signal, asked.signal),
+    })
+  } finally {
+    await server.close().finally(closed.resolve)
+  }
+}

@@ -1,0 +1,144 @@
+/** A cluster's archive and back end, as a tool opens them. Unlike a node, a tool gives up when an outage lasts. */
+import { anyOf } from '../../base/concurrency/waiting.ts'
+import type { Host } from '../../base/host.ts'
+import { ObjectStoreError } from '../../base/object-store.ts'
+import { type Objects, openObjects } from '../../segment-store/archive/objects.ts'
+import { tooOld, VERSION, VERSION_MIN } from '../../segment-store/identity.ts'
+import type { ClusterBackend } from '../../segment-store/shared-log/backend.ts'
+import { Checkpoints } from '../../segment-store/shared-log/checkpoints.ts'
+import { tooNew } from '../../segment-store/shared-log/record.ts'
+import { type ClusterIdentity, IDENTITY_NAME, readIdentity } from '../../cluster/identity.ts'
+import { kindOf, openBackend } from '../../cluster/open.ts'
+import { ClusterError, type ClusterOptions } from '../../cluster/options.ts'
+import type { Roster } from '../../cluster/roster.ts'
+
+/** The longest wait for one call to BookKeeper or ZooKeeper. */
+const CALL_MS_MAX = 60_000
+
+export interface StorageOptions {
+  readonly host: Host
+  readonly archive: string
+  readonly cluster: Omit<ClusterOptions, 'peer'>
+  readonly signal?: AbortSignal | undefined
+  /** A request has failed, and is retried. */
+  readonly onRetry?: ((error: Error) => void) | undefined
+}
+
+/** On both back ends, a lasting outage or a refusal rejects with `ObjectStoreError`. That is never evidence of a loss. */
+export interface Storage {
+  readonly host: Host
+  readonly kind: ClusterIdentity['backend']
+  readonly objects: Objects
+  readonly backend: ClusterBackend<Roster>
+  readonly checkpoints: Checkpoints
+  /** Aborts with the signal of the options, on `close`, and when BookKeeper stays away. */
+  readonly signal: AbortSignal
+  close(): Promise<void>
+}
+
+/** Writes no object, and also opens storage that has no cluster yet. */
+export async function openStorage(options: StorageOptions): Promise<Storage> {
+  const { host, cluster, onRetry } = options
+  const kind = kindOf(cluster)
+  const closing = new AbortController()
+  const signal = anyOf(options.signal, closing.signal)
+  const objects = await openObjects(host, options.archive, { signal, onRetry })
+  const { store } = objects
+  let problem: Error | undefined
+  const unreachable = (cause: Error | undefined): Error =>
+    new ObjectStoreError(
+      'unavailable',
+      `Cannot use ${cluster.backend}: ${cause?.message ?? 'it does not answer'}`,
+      { cause },
+    )
+  const limit = <T>(call: Promise<T>): Promise<T> => {
+    const timer = host.clock.setTimer(CALL_MS_MAX, () => closing.abort(unreachable(problem)))
+    return call.finally(() => timer.cancel())
+  }
+  const onRequest = ({ error }: { error?: Error }): void => error && onRetry?.((problem = error))
+  let backend: ClusterBackend<Roster> | undefined
+  const close = async (): Promise<void> => {
+    closing.abort(new ClusterError('The storage is closed'))
+    await backend?.close()
+    store.close()
+  }
+  try {
+    backend = await limit(
+      openBackend(host, { intervalMs: 0, ...cluster }, { objects, closing: signal, onRequest }),
+    )
+  } catch (error) {
+    await close()
+    throw problem === undefined
+      ? error
+      : new ObjectStoreError('unavailable', (error as Error).message, { cause: error })
+  }
+  const checkpoints = new Checkpoints(objects, VERSION)
+  return {
+    host,
+    kind,
+    objects,
+    backend: kind === 'archive' ? backend : limited(backend, limit),
+    checkpoints,
+    signal,
+    close,
+  }
+}
+
+/** Rejects with `ClusterError` if the storage has no cluster, or with `LogError` if its roster cannot be used. */
+export async function readCluster(storage: Storage): Promise<{ identity: ClusterIdentity; roster: Roster }> {
+  const { objects, backend, kind } = storage
+  const { url } = objects.store
+  const identity = await readIdentity(objects)
+  if (identity === undefined)
+    throw new ClusterError(
+      `${url} has no ${IDENTITY_NAME}. Check --archive. If it is the archive of a cluster, run \`millrace repair\``,
+    )
+  if (identity.backend !== kind)
+    throw new ClusterError(
+      `The cluster of ${url} keeps its log in ${kind === 'archive' ? 'BookKeeper. Use --cluster zk://HOST:PORT/ledgers' : 'the archive. Use --cluster archive'}`,
+    )
+  const roster = await backend.membership.read()
+  if (roster?.store !== identity.store)
+    throw new ClusterError(
+      `The back end does not have the roster of the cluster of ${url}. Check --cluster. If it is right, run \`millrace repair\``,
+    )
+  if (roster.format < VERSION_MIN) throw new ClusterError(tooOld(`The cluster of ${url}`, roster.format))
+  if (roster.format > VERSION) throw tooNew(`The cluster of ${url}`, roster.format, VERSION)
+  return { identity, roster }
+}
+
+/** Passes each call through `limit`, because a back end retries for ever. */
+function limited(
+  backend: ClusterBackend<Roster>,
+  limit: <T>(call: Promise<T>) => Promise<T>,
+): ClusterBackend<Roster> {
+  const { journals, membership } = backend
+  return {
+    close: () => backend.close(),
+    membership: {
+      read: () => limit(membership.read()),
+      propose: (...args) => limit(membership.propose(...args)),
+      lastIntact: () => limit(membership.lastIntact()),
+      replace: (next) => limit(membership.replace(next)),
+      isAlive: (...args) => limit(membership.isAlive(...args)),
+    },
+    journals: {
+      pace: journals.pace,
+      fence: (...args) => limit(journals.fence(...args)),
+      list: () => limit(journals.list()),
+      remove: (file) => limit(journals.remove(file)),
+      open(member) {
+        const writer = journals.open(member)
+        return { append: (...args) => limit(writer.append(...args)), close: () => writer.close() }
+      },
+      async *read(...args) {
+        const records = journals.read(...args)[Symbol.asyncIterator]()
+        try {
+          for (let next; (next = await limit(records.next())).done !== true; ) yield next.value
+        } finally {
+          await records.return?.()
+        }
+      },
+    },
+  }
+}

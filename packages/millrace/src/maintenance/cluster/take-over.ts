@@ -1,0 +1,158 @@
+/**
+ * Makes a copy of a cluster's archive usable. One write of the roster decides. The steps before it only fence the journals
+ * of members that do not run on this back end, so they can be repeated.
+ */
+import { sleep } from '../../base/concurrency/waiting.ts'
+import type { OnProgress } from '../../base/progress.ts'
+import { STREAMS_PREFIX } from '../../segment-store/archive/chunk-format.ts'
+import { listLosses } from '../../segment-store/archive/losses.ts'
+import { isComplete } from '../../segment-store/archive/pieces.ts'
+import { STORE_NAME } from '../../segment-store/archive/ownership.ts'
+import { checkStorage } from '../../segment-store/archive/probe.ts'
+import { chunksOf } from '../backup/chunks.ts'
+import { VERSION } from '../../segment-store/identity.ts'
+import { isDamage } from '../../segment-store/shared-log/record.ts'
+import type { Ended } from '../../segment-store/shared-log/replay.ts'
+import { findRunningMember, isListed, type OriginalParts } from '../../cluster/copies/original.ts'
+import { RunObject } from '../../cluster/copies/run-objects.ts'
+import type { ClusterIdentity } from '../../cluster/identity.ts'
+import { ClusterError } from '../../cluster/options.ts'
+import { evicted, type Member, nextRoster, type Roster } from '../../cluster/roster.ts'
+import { readUsers } from './users.ts'
+import { readContainers } from './contents.ts'
+import { identityIfIntact } from './peers.ts'
+import { readCluster, type Storage } from './storage.ts'
+
+/** ZooKeeper needs some seconds to notice a crash. */
+const ALIVE = { looks: 20, pauseMs: 1000 }
+
+export interface TakeOverOptions {
+  /** The archive only has a new address, and the old one is never used again. The cluster keeps its instance. */
+  readonly isMoved?: boolean | undefined
+  readonly onProgress?: OnProgress | undefined
+}
+
+export interface TakenOver {
+  readonly archive: string
+  readonly instance: string
+  /** The names of the members that were removed from the roster. */
+  readonly fenced: readonly string[]
+}
+
+/**
+ * After a failure or a crash, call it again. Rejects with `ClusterError` while a node uses this back end, or if a copy on
+ * BookKeeper is incomplete. Also rejects with `ObjectStoreError` or `LogError`.
+ */
+export async function takeOver(storage: Storage, options: TakeOverOptions = {}): Promise<TakenOver> {
+  const { host, objects, backend, kind } = storage
+  const { isMoved = false, onProgress } = options
+  const archive = objects.store.url
+  const runObject = new RunObject(host.random, objects)
+  for (;;) {
+    const { identity, roster } = await readCopy(storage)
+    onProgress?.('Looking for running nodes', 0)
+    await checkStorage(objects, host.random)
+    await requireStopped({ ...storage, identity, runObject }, roster, isMoved)
+    onProgress?.('Fencing the journals', 0)
+    const ended: Ended[] = []
+    for (const member of roster.members) {
+      const end = await backend.journals.fence(member.id)
+      if (end === 'alive') throw writingError(storage, member)
+      ended.push({ member: member.id, end })
+    }
+    const next = nextRoster(roster, (unchanged) => {
+      const emptied = ended.reduce((rest, one) => evicted(rest, one)!, unchanged)
+      const { backedUpMs: _, ...withoutBackup } = emptied
+      return {
+        ...(isMoved ? emptied : { ...withoutBackup, instance: host.random.bytes(8).toString('hex') }),
+        locations: [{ url: archive }],
+        runObject: runObject.name,
+        takenOverAt: unchanged.version,
+      }
+    })!
+    if (kind === 'bookkeeper') {
+      onProgress?.('Checking that the copy is complete', 0)
+      await requireComplete(storage, identity!, next)
+    }
+    await runObject.create({ again: true })
+    if (await backend.membership.propose(next))
+      return { archive, instance: next.instance, fenced: roster.members.map(({ name }) => name) }
+  }
+}
+
+/** `repair` refuses a copy, so a copy in a bucket must get here without its identity. */
+async function readCopy(
+  storage: Storage,
+): Promise<{ identity: ClusterIdentity | undefined; roster: Roster }> {
+  if (storage.kind === 'archive' && (await identityIfIntact(storage)) === undefined) {
+    const roster = await storage.backend.membership.read()
+    if (roster?.format === VERSION && !isListed(roster, storage.objects.store))
+      return { identity: undefined, roster }
+  }
+  return readCluster(storage)
+}
+
+async function requireStopped(
+  parts: Storage & OriginalParts,
+  roster: Roster,
+  isMoved: boolean,
+): Promise<void> {
+  const { host, kind, objects, backend, signal } = parts
+  const running = await findRunningMember(parts, roster)
+  if (running?.sharesBucket === true)
+    throw new ClusterError(
+      `The node ${running.member.name} is running on ${objects.store.url}, so there is nothing to take over. Check --archive`,
+    )
+  if (running !== undefined && kind === 'bookkeeper') throw writingError(parts, running.member)
+  if (running !== undefined && isMoved)
+    throw new ClusterError(
+      `The node ${running.member.name} still runs on the original archive. To move the archive, stop all nodes, and then copy it. To use a copy beside the original, leave out --moved`,
+    )
+  // A node that this process cannot reach may still be running.
+  for (let looks = 1; ; looks++) {
+    const areAlive = await Promise.all(roster.members.map(({ id }) => backend.membership.isAlive(id)))
+    const alive = roster.members[areAlive.indexOf(true)]
+    if (alive === undefined) return
+    if (kind === 'archive' || looks === ALIVE.looks) throw writingError(parts, alive)
+    await sleep(host.clock, ALIVE.pauseMs, signal)
+  }
+}
+
+function writingError({ kind, objects }: Storage, { name }: Member): ClusterError {
+  return new ClusterError(
+    kind === 'archive'
+      ? `The journal of the node ${name} still grows in ${objects.store.url}. Stop the replication into that archive, and any node that uses it. Then run the command again`
+      : `The node ${name} is still running. On BookKeeper, a copy shares its ledgers with the original, so a take-over moves the cluster. Stop all nodes, and bring the copy up to date. For a second cluster, use \`millrace restore\``,
+  )
+}
+
+/** Nodes on the copy will delete ledgers that the original needs, so there is no way back to it. */
+async function requireComplete(storage: Storage, identity: ClusterIdentity, roster: Roster): Promise<void> {
+  const { host, objects, backend, signal } = storage
+  const incomplete = (name: string, cause?: Error): ClusterError =>
+    new ClusterError(
+      `${objects.store.url} is an incomplete or outdated copy: ${name} is missing or corrupt. Copy all objects of the original archive again, and repeat the command. The original is still usable`,
+      { cause },
+    )
+  if ((await objects.read(STORE_NAME)) === undefined) throw incomplete(STORE_NAME)
+  await readUsers(storage, roster).catch((error: unknown) => {
+    throw isDamage(error) ? incomplete(error.path!, error) : error
+  })
+  const listed = await storage.checkpoints.list()
+  const checkpoints = roster.owners.map((_, id) => listed.get(id)?.at(-1))
+  const cut = { identity, roster, checkpoints, ended: roster.ended, atMs: host.clock.now() }
+  const sizes = new Map<string, number>()
+  await objects.list(STREAMS_PREFIX, ({ name, bytes }) => sizes.set(name, bytes))
+  const losses = await listLosses(objects)
+  for await (const { id, error, segments } of readContainers({
+    cut,
+    objects,
+    journals: backend.journals,
+    signal,
+  })) {
+    if (error !== undefined) throw incomplete(error.path ?? `the state of container ${id}`, error)
+    for (const { name, bytes } of chunksOf(segments))
+      if (sizes.get(name) !== bytes && !losses.has(name) && !(await isComplete(objects, name)))
+        throw incomplete(name)
+  }
+}

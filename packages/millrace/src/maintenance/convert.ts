@@ -1,0 +1,275 @@
+/**
+ * Turns the store of a single server into a cluster. See docs/formats/cluster.md.
+ *
+ * The file `moved` is the commit point. Before it exists, the directory is still a complete store, and a new attempt starts
+ * over under new names. Afterwards the directory is refused, and only idempotent steps remain.
+ */
+import { parseUsers } from '../access/users.ts'
+import { FileUserStorage } from '../access/users/file-storage.ts'
+import type { Host } from '../base/host.ts'
+import { sleep } from '../base/concurrency/waiting.ts'
+import { Tasks } from '../base/concurrency/tasks.ts'
+import {
+  type ClusterIdentity,
+  createIdentity,
+  firstRoster,
+  lockCluster,
+  readIdentity,
+} from '../cluster/identity.ts'
+import { openStorage } from './cluster/storage.ts'
+import { kindOf } from '../cluster/open.ts'
+import { ClusterError, type ClusterOptions } from '../cluster/options.ts'
+import type { Roster } from '../cluster/roster.ts'
+import { createVersion, firstVersion, markCommitted } from '../cluster/users/versions.ts'
+import { readArchiveFile, readOwnArchiveFile } from '../segment-store/archive/archive-file.ts'
+import { padded } from '../segment-store/archive/chunk-format.ts'
+import type { Objects } from '../segment-store/archive/objects.ts'
+import { checkIdentity, endRosters, Ownership } from '../segment-store/archive/ownership.ts'
+import {
+  ARCHIVE_NAME,
+  MOVED_NAME,
+  openIdentity,
+  publicIdOf,
+  readMoved,
+  refuseOtherFormat,
+  USERS_NAME,
+} from '../segment-store/identity.ts'
+import { replaceFile } from '../segment-store/log/files/files.ts'
+import { openSegmentStore } from '../segment-store/open-store.ts'
+import { type ClusterBackend, type MemberId, memberOfFile } from '../segment-store/shared-log/backend.ts'
+import { Checkpoints } from '../segment-store/shared-log/checkpoints.ts'
+import { exportStore } from './export/export-store.ts'
+import { journalSink } from './export/sinks.ts'
+import { fileLogSource } from './export/sources.ts'
+
+const HOLDER = 'millrace cluster convert'
+const ATTEMPTS = 'cluster/conversions/'
+const POLL_MS = 200
+
+export interface ConvertOptions {
+  readonly host: Host
+  readonly directory: string
+  /** Default: the archive that the store has. */
+  readonly archive?: string | undefined
+  readonly cluster: Pick<ClusterOptions, 'backend' | 'quorum' | 'tls'>
+  /** The path of the users file that the cluster stores. Default: the one in the directory, if it exists. */
+  readonly users?: string | undefined
+  /** The server had static users or an OIDC provider. */
+  readonly hasAuthentication?: boolean | undefined
+  readonly signal?: AbortSignal | undefined
+  /** `archive` uploads the events that are not archived yet. `journal` copies the bytes that cannot be archived. */
+  readonly onProgress?: (step: 'archive' | 'journal', doneBytes: number, totalBytes: number) => void
+  /** A request has failed, and is retried. */
+  readonly onRetry?: (error: Error) => void
+}
+
+export interface Converted {
+  readonly archive: string
+  readonly containers: number
+  /** Nodes without authentication are refused. */
+  readonly hasAuthentication: boolean
+}
+
+/** The content of the file `moved`. */
+interface Moved {
+  readonly archive: string
+  readonly cluster: string
+  readonly identity: Omit<ClusterIdentity, 'peers'>
+  /** The single server's public id. To clients and sites, the cluster is the same store. */
+  readonly instance: string
+  /** Wrote the journal. */
+  readonly member: MemberId
+  /** See `Roster.users`. */
+  readonly users?: string | undefined
+  readonly hasAuthentication: boolean
+}
+
+interface Parts extends ConvertOptions {
+  readonly archive: string
+  readonly signal: AbortSignal
+  readonly objects: Objects
+  readonly backend: ClusterBackend<Roster>
+}
+
+/**
+ * After a failure or a crash, call it again with the same options. Rejects with `ClusterError`, `ObjectStoreError`,
+ * `LogError`, or `DiskError` `locked` if the store is in use.
+ */
+export async function convertStore(options: ConvertOptions): Promise<Converted> {
+  const { host, directory, cluster } = options
+  const names = await host.disk.list(directory)
+  const target = { disk: host.disk, directory }
+  await refuseOtherFormat(target)
+  const known = names.includes(MOVED_NAME) ? await readMoved<Moved>(target) : undefined
+  const file =
+    options.archive === undefined && names.includes(ARCHIVE_NAME) ? await readArchiveFile(target) : undefined
+  const archive = options.archive ?? known?.archive ?? file?.url
+  if (archive === undefined)
+    throw new ClusterError(
+      `A cluster needs an archive that all its nodes reach, but the store in ${directory} has none. Add --archive URL`,
+    )
+  if (known !== undefined && (known.archive !== archive || known.cluster !== cluster.backend))
+    throw new ClusterError(
+      `The store in ${directory} has already moved to another cluster: --cluster ${known.cluster} --archive ${known.archive}`,
+    )
+  const objectStores = { open: (url: string) => host.objectStores.open(url, file?.s3) }
+  const storage = await openStorage({
+    ...options,
+    host: { ...host, objectStores },
+    archive,
+    cluster: { ...cluster, intervalMs: 0 },
+  })
+  try {
+    const parts = { ...options, ...storage, archive }
+    const moved = known ?? (await move(parts))
+    await finish(parts, moved)
+    return { archive, containers: moved.identity.containers, hasAuthentication: moved.hasAuthentication }
+  } finally {
+    await storage.close()
+  }
+}
+
+async function move(parts: Parts): Promise<Moved> {
+  const { host, directory, archive, cluster, objects, backend } = parts
+  const target = { disk: host.disk, directory }
+  if ((await backend.membership.read()) !== undefined) throw takenError(parts)
+  // Fails before the long steps. The users can still change until the directory is locked.
+  await readServerUsers(parts)
+  await archiveAll(parts)
+  const lock = await host.disk.lock(directory, HOLDER)
+  try {
+    const identity = await openIdentity(host, { directory, mustExist: true })
+    const ownership = new Ownership(parts, await readOwnArchiveFile(target), () => undefined)
+    await ownership.claim()
+    if (!ownership.isOwner) throw oldCopyError(parts)
+    const { store, term } = ownership.file
+    // A request of a killed attempt may still arrive, so no attempt reuses a name.
+    let member = 1
+    await objects.list(ATTEMPTS, () => member++)
+    while ((await objects.create(ATTEMPTS + padded(member, 10), [])) === 'exists') member++
+    await exportStore({
+      ...parts,
+      source: fileLogSource(target, identity),
+      sink: journalSink({
+        host,
+        format: identity.version,
+        member,
+        journals: backend.journals,
+        checkpoints: new Checkpoints(objects, identity.version),
+        number: term,
+      }),
+      onProgress: (doneBytes, totalBytes) => parts.onProgress?.('journal', doneBytes, totalBytes),
+    })
+    // BookKeeper keeps the last file of a journal that is not fenced.
+    const written = new Set((await backend.journals.list()).map(memberOfFile))
+    for (const one of written) if (one <= member) await backend.journals.fence(one)
+    const { containers, version: format } = identity
+    const text = await readServerUsers(parts)
+    const users = text === undefined ? undefined : firstVersion(text, host.random.bytes(8).toString('hex'))
+    if (users !== undefined) await createVersion(objects, users)
+    const moved: Moved = {
+      archive,
+      cluster: cluster.backend,
+      // The term after this directory's is that of the last roster of the single server.
+      identity: { store, containers, backend: kindOf(cluster), format, firstVersion: term + 2 },
+      instance: publicIdOf(identity),
+      member,
+      hasAuthentication: parts.hasAuthentication === true || users !== undefined,
+      users: users?.name,
+    }
+    await replaceFile(target, MOVED_NAME, [Buffer.from(`${JSON.stringify(moved)}\n`)])
+    return moved
+  } finally {
+    await lock.release()
+  }
+}
+
+async function readServerUsers({ host, directory, users }: Parts): Promise<string | undefined> {
+  const path = users ?? `${directory}/${USERS_NAME}`
+  const text = await new FileUserStorage(host, path).read()
+  if (text !== undefined) parseUsers(text, path)
+  else if (users !== undefined) throw new ClusterError(`Users file ${path} not found. Check --users`)
+  return text
+}
+
+/** Runs the store until its archive has all events that it can take. The archiver also finds old copies and lost chunks. */
+async function archiveAll(parts: Parts): Promise<void> {
+  const { host, directory, archive: url } = parts
+  const failed = new AbortController()
+  const store = await openSegmentStore({
+    host,
+    directory,
+    mustExist: true,
+    holder: HOLDER,
+    archive: { url },
+    onFailure: (error) => failed.abort(error),
+    tasks: new Tasks(host.clock, {
+      onEvent: (event) => event.kind === 'task-failed' && failed.abort(event.error),
+    }),
+    onArchive(event) {
+      if (event.kind === 'read-only') failed.abort(oldCopyError(parts))
+      else if (event.kind === 'failing' && event.error.code === 'unavailable') parts.onRetry?.(event.error)
+      else if (event.kind === 'failing') failed.abort(event.error)
+    },
+  })
+  try {
+    const archive = store.archive!
+    const { waitingBytes: totalBytes } = archive.stats()
+    archive.flush()
+    for (let isDone = false; !isDone; ) {
+      const quarantined = store.containers.find(({ failure }) => failure !== undefined)
+      if (quarantined !== undefined)
+        throw new ClusterError(
+          `Container ${quarantined.id} is quarantined, so the store cannot be converted. Run \`millrace verify --data ${directory}\`, and restore a backup`,
+        )
+      await sleep(host.clock, POLL_MS, parts.signal, failed.signal)
+      const { waitingBytes } = archive.stats()
+      parts.onProgress?.('archive', totalBytes - waitingBytes, totalBytes)
+      isDone = archive.isStarted && waitingBytes === 0
+    }
+  } finally {
+    await store.close()
+  }
+}
+
+/** No node starts before the identity exists, so that comes last. */
+async function finish(
+  parts: Parts,
+  { identity, instance, member, hasAuthentication, users }: Moved,
+): Promise<void> {
+  const { host, directory, objects, backend } = parts
+  // A killed attempt may have left the file `moved` undurable.
+  await host.disk.syncDirectory(directory)
+  await checkIdentity(objects, identity.store, (name) => objects.read(name))
+  if (!(await endRosters(objects, identity.firstVersion - 1))) {
+    await host.disk.remove(`${directory}/${MOVED_NAME}`)
+    throw oldCopyError(parts)
+  }
+  if ((await readIdentity(objects)) !== undefined) return
+  if (hasAuthentication) await lockCluster(objects)
+  // The roster tells the nodes that this back end is the one with the journal.
+  if ((await backend.membership.read()) === undefined)
+    await backend.membership.propose({
+      ...firstRoster(host, identity, objects.store.url),
+      instance,
+      lastMember: member,
+      ...(users !== undefined && { users }),
+    })
+  if ((await backend.membership.read())?.store !== identity.store) throw takenError(parts)
+  if (users !== undefined) await markCommitted(objects, users)
+  await createIdentity(objects, identity)
+}
+
+function takenError({ cluster, archive }: Parts): ClusterError {
+  return new ClusterError(
+    kindOf(cluster) === 'archive'
+      ? `${archive} already belongs to a cluster. Start nodes on it, or convert into an empty --archive`
+      : `${cluster.backend} already has a cluster. For a second cluster on one BookKeeper, add ?cluster=NAME to --cluster`,
+  )
+}
+
+function oldCopyError({ directory }: Parts): ClusterError {
+  return new ClusterError(
+    `${directory} is a restored backup or an old copy, and does not own its archive. If it is the one to keep, run \`millrace serve --data ${directory} --take-over\` once, and then convert it`,
+  )
+}

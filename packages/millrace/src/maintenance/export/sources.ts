@@ -1,0 +1,91 @@
+/** The logs from which a store can be exported. */
+import { firstIndexWhere } from '../../base/collections/binary-search.ts'
+import { type StoreIdentity, VERSION } from '../../segment-store/identity.ts'
+import { withoutWrites } from '../verify/server/snapshot.ts'
+import { BlockReader } from '../../segment-store/log/block-reader.ts'
+import {
+  type Block,
+  BLOCK_BYTES_MAX,
+  type FileNumber,
+  LogError,
+} from '../../segment-store/log/durable-log.ts'
+import type { DiskDirectory } from '../../segment-store/log/files/files.ts'
+import { LogFile } from '../../segment-store/log/files/log-file.ts'
+import { blockCrc } from '../../segment-store/log/format/block-crc.ts'
+import { type BlockKey, MemoryIndex, StoredIndex } from '../../segment-store/log/format/block-index.ts'
+import { readLog } from '../../segment-store/log/recovery/start.ts'
+import type { Journals } from '../../segment-store/shared-log/backend.ts'
+import { fileName } from '../../segment-store/shared-log/names.ts'
+import { readRecords } from '../../segment-store/shared-log/record.ts'
+import type { ExportSource } from './export-store.ts'
+
+const ignore = (): void => undefined
+
+/** The log in a single server's data directory, or in a snapshot of its backup. */
+export function fileLogSource(
+  { disk, directory }: DiskDirectory,
+  { storeId, containers }: StoreIdentity,
+): ExportSource {
+  const log = { disk: withoutWrites(disk), directory: `${directory}/log`, storeId, onCorruption: ignore }
+  const blockBuffer = (): Buffer => Buffer.allocUnsafeSlow(BLOCK_BYTES_MAX)
+  const reader = new BlockReader({ ...log, onFailure: ignore, blockBuffer })
+  const sizes = new Map<FileNumber, number>()
+  return {
+    batches: [[...Array(containers).keys()]],
+    async replay(_, recover) {
+      const found = await readLog({ ...log, recover })
+      for (const one of [...found.containers, found.unknown])
+        if (one?.corruption !== undefined) throw one.corruption
+      for (const { fileNumber, bytes } of found.files) sizes.set(fileNumber, bytes)
+    },
+    read(container, { file: fileNumber, extent, offset }) {
+      const file = new LogFile({ ...log, fileNumber, bytes: sizes.get(fileNumber) ?? 0, isSparse: true })
+      return reader.read(file, { container, extent, offset })
+    },
+    close: () => reader.close(new LogError('closed', 'The export has ended')),
+  }
+}
+
+/** Reads blocks from the journals of a cluster. It keeps the last file in memory, so it needs no scratch space. */
+export function journalBlocks(journals: Pick<Journals, 'read'>): Pick<ExportSource, 'read' | 'close'> {
+  let last: { file: FileNumber; find: Promise<(key: BlockKey) => Block> } | undefined
+  return {
+    async read(container, { file, extent, offset }) {
+      if (last?.file !== file) last = { file, find: loadFile(journals, file) }
+      return (await last.find)({ container, extent, offset })
+    },
+    close: async () => (last = undefined),
+  }
+}
+
+async function loadFile(
+  journals: Pick<Journals, 'read'>,
+  file: FileNumber,
+): Promise<(key: BlockKey) => Block> {
+  const records: { start: number; blocks: Buffer }[] = []
+  const added = new MemoryIndex()
+  let end = 0
+  // Damage matters only if it has hit a block that is needed.
+  for await (const { record } of readRecords({ journals, formatMax: VERSION }, { file, record: 0 })) {
+    if (record === undefined) continue
+    for (const { container, table, position } of record.frames) added.add(container, table, end + position)
+    records.push({ start: end, blocks: record.blocks })
+    end += record.blocks.length
+  }
+  const index = StoredIndex.of(added, { storeId: Buffer.alloc(16), fileNumber: file })
+  return (key) => {
+    const { container, extent } = key
+    const entry = index.find(key)
+    if (entry === undefined) throw corrupt(fileName(file))
+    const { offset, position, length, crc } = entry
+    const { start, blocks } =
+      records[firstIndexWhere(records.length, (nth) => records[nth]!.start > position) - 1]!
+    const block = { extent, offset, bytes: blocks.subarray(position - start, position - start + length) }
+    if (blockCrc(container, block) !== crc) throw corrupt(fileName(file))
+    return block
+  }
+}
+
+function corrupt(path: string): LogError {
+  return new LogError('damaged', `${path} is corrupt`, { path })
+}

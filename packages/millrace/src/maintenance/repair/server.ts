@@ -1,0 +1,90 @@
+/** Repairs the archive of a single server, which may be running. */
+import { DiskError } from '../../base/host.ts'
+import { ObjectStoreError } from '../../base/object-store.ts'
+import type { Damage } from '../verify/cluster/findings.ts'
+import type { Repaired, RepairOptions } from './repair.ts'
+import { readArchiveFile } from '../../segment-store/archive/archive-file.ts'
+import { parseChunkName } from '../../segment-store/archive/chunk-format.ts'
+import { listLosses } from '../../segment-store/archive/losses.ts'
+import { chunksUrlOf, readBackupManifest } from '../backup/server/backup-manifest.ts'
+import { putBackChunks, withObjects } from '../backup/chunks.ts'
+import { IDENTITY_NAME, readIdentity } from '../../segment-store/identity.ts'
+import { type InspectionOptions, verify } from '../verify/server/run.ts'
+
+export { repairCluster, type Repaired } from './repair.ts'
+
+type Options = InspectionOptions & RepairOptions
+
+/**
+ * Lists damaged local files too, but puts back only chunks. Rejects as `verify` does, with `DiskError` if `from` has no
+ * backup, and with `ObjectStoreError` if the archive is unreachable.
+ */
+export async function repairStore(options: Options): Promise<Repaired> {
+  const {
+    host: { disk },
+    directory,
+    from,
+    onProgress,
+  } = options
+  if (from?.includes('://'))
+    throw new DiskError(
+      'not-found',
+      from,
+      "A single server's backup can be read only from a directory. Download it, and pass the path as --from",
+    )
+  const backup = from === undefined ? undefined : await readBackupManifest(disk, from)
+  if (from !== undefined && backup === undefined)
+    throw new DiskError('not-found', from, `There is no backup of a single server in ${from}. Check --from`)
+  const { kind, problems, value } = await verify({
+    ...options,
+    onProgress: ({ doneBytes, totalBytes }) => onProgress?.('Verifying files', doneBytes, totalBytes),
+    onArchiveProgress: (...progress) => onProgress?.(...progress),
+  })
+  if (kind === 'backup')
+    throw new DiskError(
+      'exists',
+      directory,
+      `${directory} is a backup. Pass the store as --data, and the backup as --from`,
+    )
+  const archive = value?.archive
+  if (archive?.error !== undefined) throw new ObjectStoreError('unavailable', archive.error)
+  const damage = problems.map(({ path = directory, message, lost = [] }): Damage => {
+    const isChunk = archive !== undefined && path.startsWith(`${archive.url}/`)
+    const object = isChunk ? path.slice(archive.url.length + 1) : path
+    return {
+      object,
+      kind: isChunk ? 'chunk' : 'record',
+      problem: message.includes(' is missing') ? 'missing' : 'corrupt',
+      message,
+      lost,
+    }
+  })
+  const unchecked =
+    value === undefined ? ['The archive was not checked, because the store cannot be opened'] : []
+  const done = new Set(backup && archive && (await putBack(options, backup.storeId, damage)))
+  return {
+    repaired: Array.from(done, (object) => ({ object, how: 'put back' })),
+    damage: damage.filter(({ object }) => !done.has(object)),
+    unchecked,
+  }
+}
+
+async function putBack(options: Options, backupOf: string, damage: readonly Damage[]): Promise<string[]> {
+  const {
+    host: { disk },
+    directory,
+    onProgress,
+  } = options
+  const { url, s3, store, since } = await readArchiveFile({ disk, directory })
+  const { storeId } = await readIdentity({ disk, directory }, IDENTITY_NAME)
+  // After a restore, two stores can give one name to different chunks. They share only the older ones.
+  const sharedBelow = storeId.toString('hex') === backupOf ? Infinity : since
+  return withObjects(options, { url, s3 }, async (to) => {
+    const wanted = await listLosses(to)
+    for (const { kind, object } of damage) if (kind === 'chunk') wanted.add(object)
+    const names = [...wanted].filter((name) => parseChunkName(name)!.term < sharedBelow)
+    return withObjects(options, chunksUrlOf(options.from!), (from) =>
+      putBackChunks({ from, to, store, onProgress, onPartial: options.onPartial }, names),
+    )
+  })
+}

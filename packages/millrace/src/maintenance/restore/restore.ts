@@ -1,0 +1,146 @@
+/**
+ * Restores a backup by copying its chunks, and exporting the rest into a new log. The result is a new instance, which shares
+ * nothing with the original. See docs/formats/cluster.md.
+ */
+import type { OnProgress } from '../../base/progress.ts'
+import type { Objects } from '../../segment-store/archive/objects.ts'
+import { copyChunks } from '../backup/chunks.ts'
+import { restoreUsers } from './restore-store.ts'
+import { restoreInto } from './server-target.ts'
+import { exportStore, type OpenSink } from '../export/export-store.ts'
+import { fileLogSink } from '../export/sinks.ts'
+import { markBegun, writeIdentity } from '../../segment-store/identity.ts'
+import { LogError } from '../../segment-store/log/durable-log.ts'
+import { isDamage } from '../../segment-store/shared-log/record.ts'
+import { openStorage, type StorageOptions } from '../cluster/storage.ts'
+import { ClusterError } from '../../cluster/options.ts'
+import { type BackupChoice, type Restorable, withRestorable } from './restorable.ts'
+import { restoreIntoCluster } from './cluster-target.ts'
+
+export interface RestoreOptions extends BackupChoice {
+  readonly onProgress?: OnProgress | undefined
+}
+
+export type ClusterRestoreOptions = RestoreOptions & StorageOptions
+
+export interface ServerRestoreOptions extends RestoreOptions {
+  /** A new or empty data directory. */
+  readonly to: string
+  /** The URL of an empty archive. Required if the backup has chunks. */
+  readonly archive?: string | undefined
+  /**
+   * The text of the server's users file, if the backup has no users. It is then required if the cluster had authentication,
+   * unless `isInsecure` is set.
+   */
+  readonly users?: string | undefined
+  readonly isInsecure?: boolean | undefined
+}
+
+export interface Restored {
+  readonly number: number
+  /** Time of the backup, in milliseconds since 1970. The store has everything acknowledged before then. */
+  readonly atMs: number
+  /** Of the chunks, and of the events in the new log. */
+  readonly bytes: number
+  /** Whether the new store requires authentication. */
+  readonly hasAuthentication: boolean
+  /** Whether the backup had stored users, which the new store has now. */
+  readonly hasUsers: boolean
+}
+
+/**
+ * Restores either kind of backup into empty storage. After a failure or a crash, call it again with the same backup.
+ * Rejects with:
+ * - the signal's reason;
+ * - `ClusterError` if the storage is not empty;
+ * - `LogError`: `damaged` if the backup is incomplete or corrupt, `unknown-version` if its format is not supported;
+ * - `ObjectStoreError` or `DiskError` if storage fails, and like `openBackup` if there is no such backup.
+ */
+export function restoreToCluster(options: ClusterRestoreOptions): Promise<Restored> {
+  return withRestorable(options, async (backup) => {
+    const { number, atMs, users, hasAuthentication } = backup
+    const storage = await openStorage(options)
+    try {
+      const bytes = await restoreIntoCluster({ ...storage, url: options.cluster.backend }, backup, (sink) =>
+        copy(options, backup, storage.objects, sink),
+      )
+      return { number, atMs, bytes, hasAuthentication, hasUsers: users !== undefined }
+    } finally {
+      await storage.close()
+    }
+  })
+}
+
+/**
+ * Restores a cluster's backup into a single server. Rejects like `restoreToCluster`, but with `DiskError` `exists` if a
+ * target is not empty, and with `ClusterError` if `archive` or `users` is missing.
+ */
+export function restoreToServer(options: ServerRestoreOptions): Promise<Restored> {
+  const { host, from, to } = options
+  const target = { disk: host.disk, directory: to }
+  return withRestorable(options, async (backup) => {
+    const { number, atMs, containers, format: version, users = options.users } = backup
+    if (options.archive === undefined && (backup.archive?.chunks.length ?? 0) > 0)
+      throw new ClusterError(
+        `The backup in ${from} has chunks, so the new store needs an archive. Add --archive with an empty prefix or directory`,
+      )
+    if (backup.hasAuthentication && users === undefined && options.isInsecure !== true)
+      throw new ClusterError(
+        `The backup in ${from} is of a cluster that requires authentication, but it has no users. Pass the nodes' static users with --users. To restore a store without users, pass --insecure`,
+      )
+    return restoreInto({ ...options, original: backup }, async (objects) => {
+      const storeId = host.random.bytes(16)
+      const bytes = await copy(options, backup, objects, fileLogSink(host, to, storeId))
+      if (users !== undefined) await restoreUsers(host.disk, to, users)
+      await markBegun(target)
+      await writeIdentity(target, { storeId, containers, version })
+      return {
+        number,
+        atMs,
+        bytes,
+        hasAuthentication: users !== undefined,
+        hasUsers: backup.users !== undefined,
+      }
+    })
+  })
+}
+
+/** The log comes first. It is usually the smaller part, and no restore can do without it. */
+async function copy(
+  options: RestoreOptions,
+  backup: Restorable,
+  to: Objects | undefined,
+  sink: OpenSink,
+): Promise<number> {
+  const { host, from, signal, onProgress } = options
+  const { number, store, archive, log: source } = backup
+  const otherBackup = 'restore another backup into an empty target'
+  onProgress?.('Reading the backup', 0)
+  const logBytes = await exportStore({
+    host,
+    source,
+    sink,
+    signal,
+    onProgress: (...bytes) => onProgress?.('Copying the log', ...bytes),
+  }).catch((cause: unknown) => {
+    // The log's readers take a cancelled read for corruption.
+    signal?.throwIfAborted()
+    if (!isDamage(cause)) throw cause
+    // The remedy in the cause is that for a live store.
+    const { path } = cause
+    const problem = path === undefined ? cause.message : `${path} is missing or corrupt`
+    const message = `Backup ${number} in ${from} is damaged: ${problem}. Put back an intact copy and run the command again, or ${otherBackup}`
+    throw new LogError('damaged', message, { path: path ?? from, cause })
+  })
+  if (archive === undefined || to === undefined) return logBytes
+  const remedy = `Put back an intact copy and run the command again, or ${otherBackup}. As a last resort, restore what is intact with --damaged`
+  const { bytes } = await copyChunks({
+    ...options,
+    from: archive.objects,
+    to,
+    store,
+    chunks: archive.chunks,
+    remedy,
+  })
+  return logBytes + bytes
+}

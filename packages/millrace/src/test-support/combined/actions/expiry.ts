@@ -1,0 +1,53 @@
+/** Idle streams expire through crashes, and a feed that may not expire loses nothing. */
+import { fail } from 'node:assert/strict'
+import { isMillraceError } from '../../../client/errors.ts'
+import type { SimRandom } from '../../../testing/sim/sim-random.ts'
+import type { Run } from '../run.ts'
+
+const PERIOD_MS = 2000
+
+export async function expireStreams(run: Run, random: SimRandom): Promise<void> {
+  const { world, primary } = run
+  const feed = random.pick(run.feeds)
+  // The newest stream of an alias may not have reached the mirror.
+  const exempt = run
+    .sitesOf(feed)
+    .filter((site) =>
+      site === primary ? feed.isAlias || feed.at(site.name).protected.has(feed.target) : !feed.isAlias,
+    )
+    .map((site) => site.stream(feed.target))
+  const kind = run.has('topics') && random.chance(0.5) ? { partitions: 2 } : { scaling: { segments: 2 } }
+  // The feeds' scope may be over its quota.
+  const idle = primary.store.stream<string>('chats/idle', { create: { ...kind, expireAfterMs: PERIOD_MS } })
+  run.note(`expire ${idle.name}, but not ${exempt.length} copies of ${feed.target}`)
+  for (const stream of exempt) await stream.update({ expireAfterMs: PERIOD_MS / 2 })
+  await idle.write('first')
+  await world.sleep(PERIOD_MS - random.integer(20))
+  const sentMs = world.nowMs
+  const isWritten = await run.withCrash(random, 20, () =>
+    idle.write('last').then(() => true, unless('unknown-outcome')),
+  )
+  await run.eventually(async () => {
+    const info = await run.retry(() => idle.info().catch(unless('stream-not-found')))
+    if (info !== false) return `unexpired: ${idle.name} at ${primary.name}`
+    if (isWritten && world.nowMs < sentMs + PERIOD_MS) fail(`lost: the last write to ${idle.name}`)
+    return undefined
+  })
+  for (const stream of exempt) await stream.update({ expireAfterMs: null })
+  // A copy that was promoted before it has followed that change would expire.
+  await run.eventually(async () => {
+    for (const site of run.sitesOf(feed)) {
+      const info = await run.retry(() => site.stream(feed.target).info().catch(unless('stream-not-found')))
+      if (info && info.policy.expireAfterMs) return `still expiring: ${feed.target} at ${site.name}`
+    }
+    return undefined
+  })
+  run.count('a stream expires')
+}
+
+function unless(code: string): (error: unknown) => false {
+  return (error) => {
+    if (isMillraceError(error) && error.code === code) return false
+    throw error
+  }
+}

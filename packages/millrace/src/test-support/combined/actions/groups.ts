@@ -1,0 +1,86 @@
+/** Reader groups and Kafka's groups. Each visit joins, reads some records, commits and leaves. */
+import { ok } from 'node:assert/strict'
+import type { Value } from '../../kafka/history.ts'
+import type { SimRandom } from '../../../testing/sim/sim-random.ts'
+import { checkView } from '../checks.ts'
+import { checkVisit, type Feed, type Found } from '../model.ts'
+import { type Actions, type Group, type Run, SET } from '../run.ts'
+import { idOf, scoped, type Site } from '../site.ts'
+
+const GROUPS_MAX = 4
+
+export const GROUPS: Actions = {
+  'start a group': {
+    needs: ['groups'],
+    weight: 6,
+    when: (run) => run.groups.length < GROUPS_MAX,
+    async play(run, feed, random) {
+      const view = random.pick(feed.views)
+      const readsSet = view === 'stream' && run.has('sets') && random.chance(0.5)
+      const group: Group = {
+        name: `group-${run.nextId()}`,
+        view,
+        reads: readsSet ? SET : random.pick([feed.name, feed.name, feed.streams[0]!]),
+        feeds: readsSet ? run.feeds.filter(({ isAlias }) => !isAlias) : [feed],
+        home: random.chance(0.25) ? random.pick(run.sitesOf(feed)) : undefined,
+        progress: { delivered: new Set(), optional: new Set() },
+      }
+      run.groups.push(group)
+      await visit(run, group, limitOf(random))
+    },
+  },
+
+  'continue the groups': {
+    needs: ['groups'],
+    weight: 5,
+    when: (run) => run.groups.length > 0,
+    async play(run, _, random) {
+      for (const group of run.groups) if (random.chance(0.6)) await visit(run, group, limitOf(random))
+    },
+  },
+}
+
+function limitOf(random: SimRandom): number {
+  return random.pick([2, 10, Infinity])
+}
+
+export async function visit(run: Run, group: Group, limit: number): Promise<void> {
+  const { name, view, reads, feeds } = group
+  const site = group.home ?? run.primary
+  const look = async (feed: Feed): Promise<Found[]> => {
+    const found = await checkView(run, site, feed, view)
+    // A reader group follows a switch under any name, and Kafka's group only under the alias.
+    return view === 'topic' && reads !== feed.name ? site.read(reads, view) : found
+  }
+  run.note(`  ${name} reads the ${view} ${reads} at ${site.name}${group.home ? ', its home' : ''}`)
+  const before = limit === Infinity ? await Promise.all(feeds.map(look)) : []
+  const ids =
+    view === 'topic'
+      ? (await site.kafka.consume(name, reads, limit)).map(({ id }) => id)
+      : await read(site, group, limit)
+  run.note(`    and gets ${ids.length} records, of at most ${limit}`)
+  for (const id of ids)
+    ok(
+      feeds.some(({ records }) => records.has(id)),
+      `phantom: ${name} got record ${id}`,
+    )
+  if (ids.length > 0 && group.progress.delivered.size > 0)
+    run.count(`a group continues in a ${reads === SET ? 'set' : view}`)
+  for (const [nth, feed] of feeds.entries())
+    checkVisit(name, group.progress, feed, {
+      got: ids.filter((id) => feed.records.has(id)),
+      due: before[nth] ?? [],
+      present: await look(feed),
+      kept: feed.kept(site.name, view, run.world.nowMs),
+    })
+}
+
+async function read(site: Site, { name, reads }: Group, limit: number): Promise<number[]> {
+  const source = reads === SET ? site.store.set<Value>(scoped(SET)) : site.stream(reads)
+  const ids: number[] = []
+  for await (const event of source.group(name).reader({ until: 'tail', tombstones: true })) {
+    event.ack()
+    if (ids.push(idOf(event)) >= limit) break
+  }
+  return ids
+}

@@ -1,0 +1,301 @@
+/** Writers of both protocols, and the features that refuse their writes. */
+import { ok } from 'node:assert/strict'
+import { isMillraceError } from '../../../client/errors.ts'
+import type { Stream } from '../../../client/stream.ts'
+import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
+import { partitionOfKey } from '../../../protocol/kafka/partitioner.ts'
+import { range } from '../../harness/values.ts'
+import { succeeded } from '../../kafka/client.ts'
+import type { Value } from '../../kafka/history.ts'
+import { Producer } from '../../kafka/producer.ts'
+import type { SimRandom } from '../../../testing/sim/sim-random.ts'
+import { checkRefused, checkView, isRefusal } from '../checks.ts'
+import { positionOf } from '../kafka.ts'
+import { type Feed, metadataOf, type Outcome, type Written } from '../model.ts'
+import { type Actions, CLEANING_MS, type Run } from '../run.ts'
+import { SCOPE, type Site } from '../site.ts'
+
+/** A record that the model does not know. */
+export const STRAY: Value = { id: -1, key: 'stray', note: '' }
+
+/** At most this much is stored for one record, besides its value. */
+const OVERHEAD_BYTES = { plain: 8, metadata: 80, topic: 500 }
+const TRANSACTION_MS = 3000
+/** A timeout, a switch or a promotion has aborted the transaction. */
+const ABORTED: ReadonlySet<unknown> = new Set([
+  'txn-aborted',
+  Code.INVALID_PRODUCER_EPOCH,
+  Code.INVALID_TXN_STATE,
+  Code.PRODUCER_FENCED,
+  Code.TRANSACTION_ABORTABLE,
+])
+
+export const WRITES: Actions = {
+  write: {
+    needs: [],
+    weight: 5,
+    when: (_, feed) => !feed.isSealed,
+    play(run, feed, random) {
+      const pace = random.chance(0.15) ? { rounds: 8, pauseMs: 1000 } : { rounds: 4, pauseMs: 20 }
+      return run.withCrash(random, 2 * pace.pauseMs, () => write(run, feed, random, pace))
+    },
+  },
+
+  'write while the cleaners run': {
+    needs: [],
+    weight: 4,
+    when: (_, feed) => !feed.isSealed,
+    async play(run, feed, random) {
+      // Their timers become due while writes are in flight, or before the mirror has the last ones.
+      for (const half of ['first', 'second']) {
+        const writing = write(run, feed, random.fork(half), { rounds: 4, pauseMs: 1 })
+        await (random.chance(0.3) ? Promise.race([writing, run.world.sleep(random.between(5, 20))]) : writing)
+        await Promise.all([writing, run.suspend(CLEANING_MS / 2)])
+      }
+      await run.world.sleep(200)
+      if (feed.compaction !== undefined && random.chance(0.7)) await run.passTime(CLEANING_MS)
+    },
+  },
+
+  'first use by Kafka': {
+    needs: ['kafka'],
+    weight: 8,
+    when: (_, feed) => !feed.isTopic,
+    async play(run, feed) {
+      feed.isTopic = true
+      run.backup = undefined
+      await checkView(run, run.primary, feed, 'topic')
+    },
+  },
+
+  'write an invalid value': {
+    needs: ['validation'],
+    weight: 1,
+    play: (run, feed, random) =>
+      checkRefused(run, run.primary, feed, () => writeStray(run.primary, feed, random, 0.5)),
+  },
+
+  'exceed a quota': {
+    needs: ['quotas'],
+    weight: 1,
+    when: (_, feed) => !feed.isSealed,
+    async play(run, feed, random) {
+      const site = random.pick(run.sitesOf(feed))
+      const scope = site.store.scope(SCOPE)
+      run.note(`  at ${site.name}`)
+      await Promise.all([
+        write(run, feed, random, { rounds: 5, pauseMs: 500, mayBeRefused: site === run.primary }),
+        scope.update({ quota: { bytes: 1, graceMs: 0, writeBytesPerSecond: 20_000 } }),
+      ])
+      await scope.update({ quota: null })
+    },
+  },
+}
+
+interface Pace {
+  readonly rounds?: number
+  /** The mean time between two rounds. */
+  readonly pauseMs?: number
+  /** A writer then ends at its first refusal. */
+  readonly mayBeRefused?: boolean
+}
+
+/** Runs a writer of each kind that the features allow, all at once. */
+export async function write(run: Run, feed: Feed, random: SimRandom, pace: Pace = {}): Promise<void> {
+  if (feed.isSealed) return
+  const protocols = [
+    ...(run.has('client') ? (['client'] as const) : []),
+    ...(feed.isTopic ? (['kafka'] as const) : []),
+  ]
+  const writers = protocols.flatMap((protocol) =>
+    (run.has('transactions') ? [false, true] : [false]).map(
+      (isTransactional) => new Writer(run, feed, random, { protocol, isTransactional }),
+    ),
+  )
+  await Promise.all(writers.map((writer) => writer.play(pace)))
+}
+
+/** Writes a record that the model does not know, so the site must refuse it. */
+export async function writeStray(site: Site, feed: Feed, random: SimRandom, id = -1): Promise<void> {
+  const value = { ...STRAY, id }
+  if (!feed.isTopic || random.chance(0.5)) return site.stream(feed.name).write(value)
+  const where = { topic: feed.name, partition: 0 }
+  succeeded(
+    await site.kafka.call(where, (client) =>
+      client.produce(where, [{ key: value.key, value: JSON.stringify(value) }]),
+    ),
+  )
+}
+
+interface Kind {
+  readonly protocol: 'client' | 'kafka'
+  readonly isTransactional: boolean
+}
+
+class Writer {
+  readonly #run: Run
+  readonly #feed: Feed
+  readonly #site: Site
+  readonly #random: SimRandom
+  readonly #kind: Kind
+  readonly #name: string
+  /** The prefix of its keys, which no other writer uses at the same time. */
+  readonly #keys: string
+  readonly #inFlight: Written[] = []
+  #producer: Producer | undefined
+
+  constructor(run: Run, feed: Feed, random: SimRandom, kind: Kind) {
+    this.#run = run
+    this.#feed = feed
+    this.#site = run.primary
+    this.#kind = kind
+    this.#name = `${kind.protocol} ${kind.isTransactional ? 'transaction' : 'write'}`
+    this.#random = random.fork(this.#name)
+    // A topic has one order for each key, so the protocols take over each other's keys.
+    const side = random.fork('keys').chance(0.5) === (kind.protocol === 'client') ? 'left' : 'right'
+    this.#keys = feed.kind === 'topic' && !kind.isTransactional ? side : this.#name
+  }
+
+  async play({ rounds = 3, pauseMs = 20, mayBeRefused = false }: Pace): Promise<void> {
+    const { world } = this.#run
+    for (let round = 0; round < rounds; round++) {
+      await world.sleep(this.#random.exponential(pauseMs))
+      try {
+        await (this.#kind.protocol === 'client' ? this.#write() : this.#produce())
+      } catch (error) {
+        if (!isMillraceError(error) && !(error instanceof KafkaError)) throw error
+        this.#run.note(`  a ${this.#name} fails: ${error.message}`)
+        if (this.#kind.isTransactional && ABORTED.has(error.code)) return
+        ok(mayBeRefused && isRefusal(error), error)
+        return this.#run.count(`a write is refused with ${error.code}`)
+      } finally {
+        // Kafka's values, and all values of a topic, reach the stream only once the transactions before them have ended.
+        const delayMs =
+          (this.#kind.protocol === 'kafka' || this.#feed.kind === 'topic') && this.#run.has('transactions')
+            ? 2 * TRANSACTION_MS
+            : 0
+        for (const record of this.#inFlight.splice(0)) record.settledMs = world.nowMs + delayMs
+      }
+    }
+  }
+
+  async #write(): Promise<void> {
+    const stream = this.#site.stream(this.#feed.name)
+    if (!this.#kind.isTransactional) return this.#commit(this.#writeTo(stream, this.#values()))
+    const transaction = await stream.transaction()
+    const outcome: Outcome = { status: 'open' }
+    await this.#writeTo(transaction, this.#values(outcome))
+    if (this.#random.chance(0.25)) return transaction.abort()
+    outcome.status = 'unknown'
+    await this.#commit(transaction.commit())
+  }
+
+  async #writeTo(
+    target: Pick<Stream<Value>, 'write' | 'writeAll' | 'remove'>,
+    values: Value[],
+  ): Promise<void> {
+    if (this.#feed.kind === 'plain') return target.writeAll(values)
+    const writes = values.map((value) => {
+      const { headers, timeMs, isTombstone } = metadataOf(this.#feed.records.get(value.id)!)
+      const options = { headers, time: new Date(timeMs) }
+      return isTombstone ? target.remove(value.key, options) : target.write(value, options)
+    })
+    await Promise.allSettled(writes)
+    await Promise.all(writes)
+  }
+
+  async #produce(): Promise<void> {
+    const producer = (this.#producer ??= await this.#newProducer())
+    const topic = this.#feed.name
+    const partitions = await this.#site.kafka.partitionsOf(topic)
+    const send = (outcome?: Outcome): Promise<void> => {
+      const partition = this.#random.integer(partitions)
+      return producer.send({ topic, partition }, [this.#values(outcome, partition)])
+    }
+    if (!this.#kind.isTransactional) return this.#commit(send())
+    const outcome: Outcome = { status: 'open' }
+    await send(outcome)
+    await send(outcome)
+    // The producer dies, and leaves its transaction open.
+    if (this.#random.chance(0.1)) return void (this.#producer = undefined)
+    if (this.#random.chance(0.25)) return producer.end(false)
+    outcome.status = 'unknown'
+    await this.#commit(producer.end(true))
+  }
+
+  async #commit(request: Promise<unknown>): Promise<void> {
+    await request
+    for (const { outcome } of this.#inFlight) outcome.status = 'committed'
+    this.#run.count(this.#name)
+    if (this.#feed.kind === 'topic') this.#run.count(`${this.#name} in a topic`)
+    if (this.#inFlight.some(({ isTombstone }) => isTombstone))
+      this.#run.count(`${this.#kind.protocol} tombstone`)
+  }
+
+  async #newProducer(): Promise<Producer> {
+    const feed = this.#feed
+    const producer = new Producer(
+      {
+        world: this.#run.world,
+        router: this.#site.kafka,
+        history: {
+          place: (id, { partition }, offset) =>
+            feed.place('topic', { id, position: positionOf(partition, offset) }),
+        },
+      },
+      {
+        transactionalId: this.#kind.isTransactional ? feed.name : null,
+        timeoutMs: TRANSACTION_MS,
+        isVersion2: this.#random.chance(0.5),
+        recordOf(value) {
+          const { headers, timeMs: timestamp, isTombstone } = metadataOf(feed.records.get(value.id)!)
+          return { key: value.key, value: isTombstone ? null : JSON.stringify(value), headers, timestamp }
+        },
+      },
+    )
+    await producer.init()
+    return producer
+  }
+
+  /** A few keys change often, and others hardly ever. Kafka's producer asks for a key of one partition. */
+  #key(id: number, partition: number | undefined): Pick<Written, 'key' | 'partitions'> {
+    const { kind, compaction, partitions: counts } = this.#feed
+    const isGrowing = counts.length > 1
+    let number = this.#random.integer(this.#random.pick([3, 30]))
+    if (kind !== 'topic' || (isGrowing && partition !== undefined))
+      return { key: `${this.#name} ${partition ?? ''}.${number}`, partitions: undefined }
+    // Partitions are compacted one by one, so a compacted key must not move when the topic grows.
+    const suffix = compaction === undefined ? '' : isGrowing ? ` for ${id}` : ` of ${counts[0]}`
+    for (; ; number++) {
+      const key = `${this.#keys} ${number}${suffix}`
+      const partitions = counts.map((count) => partitionOfKey(Buffer.from(key), count))
+      if (partition === undefined || partitions.includes(partition)) return { key, partitions }
+    }
+  }
+
+  #values(transaction?: Outcome, partition?: number): Value[] {
+    const [random, feed] = [this.#random, this.#feed]
+    const { protocol } = this.#kind
+    const mayRemove = feed.kind !== 'plain' && this.#run.has('tombstones')
+    return range(0, random.between(1, 3)).map(() => {
+      const id = this.#run.nextId()
+      const { key, partitions } = this.#key(id, partition)
+      const value = { id, key, note: 'x'.repeat(random.integer(400)) }
+      const record: Written = {
+        id,
+        key,
+        protocol,
+        partitions,
+        isTombstone: mayRemove && random.chance(0.2),
+        bytes: OVERHEAD_BYTES[feed.kind] + JSON.stringify(value).length,
+        outcome: transaction ?? { status: 'unknown' },
+        streams: [feed.target],
+        sentMs: this.#run.world.nowMs,
+        settledMs: Infinity,
+      }
+      feed.add(record)
+      this.#inFlight.push(record)
+      return value
+    })
+  }
+}

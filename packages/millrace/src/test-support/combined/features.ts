@@ -1,0 +1,56 @@
+/** The features of one run. Each has its own draw, so a new feature leaves the others of every seed as they are. */
+import type { SimRandom } from '../../testing/sim/sim-random.ts'
+
+/** The chance of each feature, and the feature that it needs, which must come earlier. */
+const FEATURES = {
+  kafka: [0.8],
+  /** Our client writes. It is always on without `kafka`. */
+  client: [0.7],
+  /** The kinds of streams, besides plain ones. */
+  topics: [0.6],
+  metadata: [0.5],
+  cluster: [0.15],
+  /** The cluster stores users. */
+  users: [0.7, 'cluster'],
+  archive: [0.3],
+  scaling: [0.5],
+  'retention by age': [0.6],
+  'retention by size': [0.3],
+  truncation: [0.5],
+  sealing: [0.25],
+  protection: [0.15],
+  expiry: [0.3],
+  compaction: [0.5, 'kafka'],
+  'compact,delete': [0.6, 'compaction'],
+  tombstones: [0.5, 'compaction'],
+  transactions: [0.5],
+  aliases: [0.35],
+  sets: [0.25],
+  quotas: [0.25],
+  validation: [0.25],
+  groups: [0.6],
+  queues: [0.35],
+  process: [0.25],
+  mirrors: [0.75],
+  'retention at mirrors': [0.4, 'mirrors'],
+  'planned promotions': [0.7, 'mirrors'],
+  'forced promotions': [0.4, 'mirrors'],
+  outages: [0.6, 'mirrors'],
+  restores: [0.25],
+  crashes: [0.5],
+} as const
+
+export type Feature = keyof typeof FEATURES
+
+export const ALL_FEATURES = Object.keys(FEATURES) as readonly Feature[]
+
+export function drawFeatures(random: SimRandom): ReadonlySet<Feature> {
+  const features = new Set<Feature>()
+  for (const feature of ALL_FEATURES) {
+    const [chance, needs] = FEATURES[feature]
+    if (random.fork(feature).chance(chance) && (needs === undefined || features.has(needs)))
+      features.add(feature)
+  }
+  if (!features.has('kafka')) features.add('client')
+  return features
+}

@@ -1,0 +1,69 @@
+/**
+ * Losses that the `combined` scenario must detect. Their fixes are in private code, so each bug is an edit of the source as it
+ * is loaded: `PLANTED_BUG=NAME node --import THIS_FILE scripts/sim.ts combined`.
+ */
+import { ok } from 'node:assert/strict'
+import { registerHooks } from 'node:module'
+
+interface Bug {
+  readonly symptom: RegExp
+  /** A seed that has detected it. The search begins there. */
+  readonly seed: number
+  readonly edits: readonly (readonly [file: string, from: string, to: string])[]
+}
+
+export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
+  'a mirror drops the entries that its source has dropped': {
+    seed: 41,
+    symptom: /are lost/,
+    edits: [['controller/mirror/topics.ts', 'if (isCompacted(topic.configs)) {', '{']],
+  },
+  "a promotion repeats the former source's deletions": {
+    seed: 24,
+    symptom: /lost: the stream/,
+    edits: [
+      [
+        'broker/cleaner/cleaner.ts',
+        'await this.holdLock.run(() => this.#limitSize())',
+        'if (!log.isCopy) await this.#deleteBefore(log.state.start)',
+      ],
+    ],
+  },
+  'retention does not wait for a queue': {
+    seed: 11,
+    symptom: /skipped: queues/,
+    edits: [['broker/queues/holds.ts', 'return first\n', 'return undefined\n']],
+  },
+  'a queue starts over after a promotion': {
+    seed: 22,
+    symptom: /accepted: queues/,
+    edits: [['controller/queue/catalog.ts', 'record.term !== undefined', 'false']],
+  },
+  'a step does not list its transactions': {
+    seed: 22,
+    symptom: /torn: /,
+    edits: [['client/process/commit.ts', 'skipped, transactions })', 'skipped, transactions: [] })']],
+  },
+  'the mirror of a topic skips a gap': {
+    seed: 24,
+    symptom: /lost: the stream/,
+    edits: [
+      ['controller/mirror/copying/copier.ts', 'if (hasGap) throw', 'if (hasGap && !round.topic) throw'],
+    ],
+  },
+}
+
+const planted = process.env['PLANTED_BUG']
+if (planted !== undefined)
+  registerHooks({
+    load(url, context, next) {
+      const loaded = next(url, context)
+      for (const [file, from, to] of COMBINED_BUGS[planted]!.edits) {
+        if (!url.endsWith(`/src/${file}`)) continue
+        const source = Buffer.from(loaded.source as Uint8Array).toString()
+        ok(source.includes(from), `${file} no longer contains '${from}'. Update the planted bug`)
+        loaded.source = source.replace(from, to)
+      }
+      return loaded
+    },
+  })

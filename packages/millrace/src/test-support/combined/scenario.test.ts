@@ -1,0 +1,100 @@
+import { deepStrictEqual, doesNotMatch, match, ok, strictEqual } from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { simulate } from '../../testing/sim/simulate.ts'
+import { slowTest } from '../size.ts'
+import { ALL_FEATURES } from './features.ts'
+import { COMBINED_BUGS } from './planted-bugs.ts'
+import { ACTIONS, COMBINED, playCombined } from './scenario.ts'
+
+/** Cheap seeds that together cover every feature, action and effect. */
+const SEEDS = [4, 5, 22, 23, 41, 84]
+
+/** An action proves nothing unless these follow from it. */
+const EFFECTS = [
+  'client write',
+  'client transaction',
+  'kafka write',
+  'kafka transaction',
+  'client transaction in a topic',
+  'client tombstone',
+  'kafka tombstone',
+  'a write is refused with quota-exceeded',
+  'a record is deleted',
+  'a record is compacted in the stream',
+  'a record is compacted in the topic',
+  'a tombstone is compacted',
+  'a record is archived',
+  'a group continues in a stream',
+  'a group continues in a topic',
+  'a group continues in a set',
+  'a job runs in key order',
+  'a job outlasts retention',
+  'process() continues',
+  'work needs a start after a promotion',
+  'a mirror catches up',
+  'a mirror stops',
+  'a mirror keeps more than its source',
+  'a rejoin saves records',
+  'a destroyed cluster is restored',
+  'a stream expires',
+  'a user is added',
+  'a user is removed',
+  'crash during an action',
+]
+
+/** Seeds that have found a fault. A new action changes what a seed does, so also give a fault a test of its own if you can. */
+const CASES: Readonly<Record<string, number>> = {
+  'a group that has read lost events continues after a fail-back': 41,
+  "a mirror's cancelled call does not fail another call that waits for the same partition": 62,
+  'a topic is mirrored after four forced promotions': 213,
+  'a mirror stops if a restore has changed only the order log of its source': 10_055,
+  "a mirror that stops in the middle of a round still serves Kafka's consumers": 20_091,
+  'a crash after a promotion leaves no hold at the old source': 20_141,
+  "the next stream of a mirrored alias gets the mirror's retention, whichever part creates it": 20_019,
+}
+
+test('simulation: all features work together', async () => {
+  const missing = new Set([...ALL_FEATURES, ...Object.keys(ACTIONS), ...EFFECTS])
+  for (const seed of SEEDS)
+    for (const what of (await simulate(seed, playCombined, COMBINED)).value.counts.keys())
+      missing.delete(what)
+  deepStrictEqual([...missing], [], `No seed has covered: ${[...missing].join(', ')}. Add one that does`)
+})
+
+test('simulation: the model of all features imports nothing from the product', () => {
+  doesNotMatch(readFileSync(join(import.meta.dirname, 'model.ts'), 'utf8'), /from '(?!node:)/)
+})
+
+test('simulation: each planted bug still applies to the source', () => {
+  for (const [file, from] of Object.values(COMBINED_BUGS).flatMap(({ edits }) => edits))
+    ok(
+      readFileSync(join(import.meta.dirname, '../..', file), 'utf8').includes(from),
+      `${file} no longer contains '${from}'. Update the planted bug`,
+    )
+})
+
+for (const [name, seed] of Object.entries(CASES))
+  slowTest(`simulation: ${name}`, async () => void (await simulate(seed, playCombined, COMBINED)))
+
+slowTest('simulation: the combined scenario is deterministic', async () => {
+  const play = async (): Promise<string> => (await simulate(8, playCombined, COMBINED)).traceHash
+  strictEqual(await play(), await play())
+})
+
+for (const [name, { symptom, seed }] of Object.entries(COMBINED_BUGS))
+  slowTest(`simulation: detects the planted bug '${name}'`, () => {
+    const script = join(import.meta.dirname, '../../../../../scripts/sim.ts')
+    const args = [
+      '--import',
+      import.meta.resolve('./planted-bugs.ts'),
+      script,
+      'combined',
+      `--first=${seed}`,
+      '--minutes=8',
+    ]
+    const env = { ...process.env, PLANTED_BUG: name }
+    match(spawnSync(process.execPath, args, { env, encoding: 'utf8' }).stderr, symptom)
+  })

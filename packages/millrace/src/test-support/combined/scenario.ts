@@ -1,0 +1,136 @@
+/**
+ * Simulation: all features together. The seed chooses some features, and then actions that they allow. Between the actions,
+ * each site is compared with the model.
+ *
+ * To add a feature, name it in features.ts, and give it actions in actions/. If it lets a site delete records, add that rule to
+ * model.ts. Count its effects with `run.count`, and list them in scenario.test.ts.
+ */
+import { fail } from 'node:assert/strict'
+import { sleep } from '../../base/concurrency/waiting.ts'
+import type { SimRandom } from '../../testing/sim/sim-random.ts'
+import type { SimulationOptions } from '../../testing/sim/simulate.ts'
+import type { World } from '../../testing/sim/world.ts'
+import { DELETIONS } from './actions/deletions.ts'
+import { expireStreams } from './actions/expiry.ts'
+import { FAILURES } from './actions/failures.ts'
+import { GROUPS, visit } from './actions/groups.ts'
+import { catchUp, MIRRORS } from './actions/mirrors.ts'
+import { PROTECTION } from './actions/protection.ts'
+import { createFeeds, STREAMS } from './actions/streams.ts'
+import { changeUsers, checkUsers } from './actions/users.ts'
+import { finishWork, work } from './actions/work.ts'
+import { WRITES } from './actions/writes.ts'
+import { checkCopy, checkEvents, checkExpiry } from './checks.ts'
+import type { Feed } from './model.ts'
+import { type Action, type Actions, DAY_MS, HOUR_MS, Run } from './run.ts'
+
+export const ACTIONS: Actions = {
+  ...WRITES,
+  ...STREAMS,
+  ...DELETIONS,
+  ...GROUPS,
+  ...MIRRORS,
+  ...FAILURES,
+  ...PROTECTION,
+}
+export const COMBINED: SimulationOptions = { command: 'npm run sim -- combined', limitMs: 7 * DAY_MS }
+
+const STEPS = 30
+/** A step is stuck after the servers have run for this long, or after this many events of the simulator. */
+const STEP_SECONDS_MAX = 400
+const STEP_EVENTS_MAX = 200_000
+const LOG_LINES = 120
+
+/** Resolves with the number of records, and with how often each feature, action and effect has occurred. */
+export async function playCombined(
+  world: World,
+): Promise<{ records: number; counts: ReadonlyMap<string, number> }> {
+  const run = new Run(world)
+  try {
+    await watched(run, () => start(run))
+    for (let step = 0; step < STEPS; step++)
+      await watched(run, () => act(run, world.random.fork(`step ${step}`)))
+    await watched(run, () => finish(run))
+  } catch (error) {
+    const lines = [
+      String(error),
+      `Features: ${[...run.features].join(', ')}`,
+      'Last actions:',
+      ...run.log.slice(-LOG_LINES),
+    ]
+    throw new Error(lines.join('\n'), { cause: error })
+  }
+  return { records: run.feeds.reduce((sum, { records }) => sum + records.size, 0), counts: run.counts }
+}
+
+async function start(run: Run): Promise<void> {
+  run.world.network.conditions.refusesForKilled = true
+  for (const feature of run.features) run.count(feature)
+  for (const site of run.sites) {
+    run.note(`start ${site.name} on ${site.machines.join(' and ')}`)
+    await site.start()
+  }
+  await createFeeds(run, run.world.random.fork('feeds'))
+  // Most faults need a policy and some history, so those should not take up the steps.
+  for (const feed of run.feeds)
+    for (const name of ['retain by age', 'write'])
+      if (isPossible(run, feed, ACTIONS[name]!))
+        await play(run, feed, name, run.world.random.fork(`${name} ${feed.name}`))
+}
+
+async function act(run: Run, random: SimRandom): Promise<void> {
+  // Users concern no feed, so they change between the actions.
+  if (run.has('users') && random.fork('users').chance(0.3)) await changeUsers(run, random.fork('user'))
+  if (run.has('expiry') && random.fork('expiry').chance(0.07)) await expireStreams(run, random.fork('expire'))
+  for (const kind of ['queues', 'process'] as const)
+    if (run.has(kind) && random.fork(kind).chance(0.2)) await work(run, kind, random.fork(`work of ${kind}`))
+  const feed = random.pick(run.feeds)
+  // Each action draws for itself, so a new one changes only the steps that it wins.
+  const chosen = Object.entries(ACTIONS)
+    .filter(([, action]) => isPossible(run, feed, action))
+    .map(([name, { weight }]) => ({ name, draw: random.fork(name).exponential(1 / weight) }))
+    .reduce((best, one) => (one.draw < best.draw ? one : best))
+  await play(run, feed, chosen.name, random.fork('play'))
+  // A check opens partitions and waits for transactions, so some actions must follow each other without one.
+  if (random.chance(0.5)) for (const site of run.sitesOf(feed)) await checkCopy(run, site, feed)
+}
+
+function isPossible(run: Run, feed: Feed, action: Action): boolean {
+  return action.needs.every((feature) => run.has(feature)) && action.when?.(run, feed) !== false
+}
+
+async function play(run: Run, feed: Feed, name: string, random: SimRandom): Promise<void> {
+  run.note(`${name}: ${feed.name}`)
+  await ACTIONS[name]!.play(run, feed, random)
+  run.count(name)
+}
+
+async function finish(run: Run): Promise<void> {
+  const checkAll = async (): Promise<void> => {
+    if (run.isMirrored) await catchUp(run, ...run.feeds)
+    else for (const feed of run.feeds) await checkCopy(run, run.primary, feed)
+  }
+  run.note('finish')
+  await checkUsers(run)
+  await checkAll()
+  for (const group of run.groups) await visit(run, group, Infinity)
+  await finishWork(run)
+  await run.passTime(26 * HOUR_MS)
+  for (const feed of run.feeds) for (const site of run.sitesOf(feed)) await checkExpiry(run, site, feed)
+  await checkAll()
+  for (const site of run.sites) await site.close()
+}
+
+/** Clients retry for ever, so a step needs a limit. */
+async function watched(run: Run, step: () => Promise<void>): Promise<void> {
+  const { world, sites } = run
+  const { clock } = world.node('watchdog').host
+  const entriesMax = world.trace.entries + STEP_EVENTS_MAX
+  const done = step().then(() => true)
+  for (let seconds = 0; (await Promise.race([done, sleep(clock, 1000)])) !== true; seconds++)
+    if (seconds > STEP_SECONDS_MAX || world.trace.entries > entriesMax)
+      fail(
+        `stuck: the last obstacles of Kafka's clients were ${sites.map(({ kafka }) => kafka.obstacle).join(' and ')}`,
+      )
+  checkEvents(run)
+}

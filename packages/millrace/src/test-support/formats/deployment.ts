@@ -1,0 +1,316 @@
+/**
+ * Two sites that use every stored format: the cluster `eu`, and the server `us` with an archive. `npm run fixture` saves their
+ * buckets, directories and backups. A feature that stores something belongs in `writeDeployment`, and in `useDeployment`.
+ */
+import { hashPassword } from '../../access/password-hash.ts'
+import { newScramVerifier, scramPasswordHash } from '../../access/scram.ts'
+import { digestOfToken, newToken, showTokenKey } from '../../access/tokens.ts'
+import { parseUsers } from '../../access/users.ts'
+import type { Stream } from '../../client/stream.ts'
+import { permissionOn } from '../../protocol/access/access-list.ts'
+import { longsOfUuid, parseUuid } from '../../protocol/uuid.ts'
+import { CLEANING_MS, DAY_MS } from '../combined/run.ts'
+import { SCOPE, scoped, Site } from '../combined/site.ts'
+import { collect } from '../harness/values.ts'
+import type { Value } from '../kafka/history.ts'
+import { Producer } from '../kafka/producer.ts'
+import { checkedWatermarks } from '../mirrors/watermarks.ts'
+import type { World } from '../../testing/sim/world.ts'
+import { storedFields } from './fields.ts'
+import type { Places } from './snapshot.ts'
+
+export const PLACES: Places = {
+  buckets: ['s3://eu', 's3://us', 's3://backup'],
+  machine: 'us',
+  directories: ['data', 'backup'],
+}
+
+const LEASE_MS = 600_000
+const ARCHIVED = { archiveAfterMs: 0, keepLocalMs: 0 }
+const PRICES = { topic: 'prices', partition: 0 }
+const SUM = { initial: 0, apply: (sum: number, more: number): number => sum + more }
+
+function values(...ids: number[]): Value[] {
+  return ids.map((id) => ({ id, key: `key ${id % 3}`, note: '' }))
+}
+
+async function startSites(world: World): Promise<[eu: Site, us: Site]> {
+  world.network.conditions.rechunkChance = 0
+  const site = (name: string, isCluster: boolean): Site =>
+    new Site(world, name, { isCluster, hasUsers: isCluster, hasArchive: true, containers: 2 })
+  const sites: [Site, Site] = [site('eu', true), site('us', false)]
+  for (const one of sites) await one.start()
+  return sites
+}
+
+/** Ends with a crash of both sites, so that logs and journals are left to replay. Resolves with the stored fields. */
+export async function writeDeployment(world: World): Promise<string[]> {
+  const [eu, us] = await startSites(world)
+  await writeStreams(eu)
+  await writeTopic(world, eu)
+  await writeWork(eu)
+  await writeUsers(world, eu)
+  await eu.store.site('us').add({ uri: us.uri })
+  await us.store.site('eu').add({ uri: eu.uri })
+  for (const name of ['orders', 'prices', 'logs']) await us.mirror(name).create({ from: 'eu' })
+  await us.stream('forked').create({ tiering: ARCHIVED })
+  await us.stream('forked').writeAll(values(1))
+  await eu.mirror('forked').create({ from: 'us' })
+  await world.sleep(2 * CLEANING_MS)
+  await eu.mirror('forked').promote({ force: true })
+  // A stop saves checkpoints.
+  await us.server.close()
+  await us.crash()
+  await eu.crash()
+  await eu.stream('orders').writeAll(values(7))
+  await untilCopied(world, [eu, us], 'orders')
+  for (const site of [eu, us]) await site.backUp('backup')
+  const fields = storedFields(
+    [...eu.servers, us.server],
+    PLACES.buckets.map((url) => world.bucket(url)),
+  )
+  for (const node of world.nodes) node.crash()
+  world.node(PLACES.machine).restart()
+  return fields
+}
+
+async function writeStreams(eu: Site): Promise<void> {
+  const { store, controller } = eu
+  const orders = eu.stream('orders')
+  await orders.create({
+    scaling: { segments: 1 },
+    retention: { bytes: 1e9 },
+    tags: { team: 'shop' },
+    tiering: ARCHIVED,
+  })
+  await store.scope(SCOPE).update({ quota: { streams: 50 }, weight: 2 })
+  await orders.writeAll(values(1))
+  await orders.truncate('tail')
+  await orders.writeAll(values(2, 3))
+  await orders.group('readers', { keeps: 'unread' }).consume(() => undefined, { until: 'tail' })
+  await orders.scale(2)
+  await orders.writeAll(values(4), { idempotencyKey: 'once' })
+  for (const [state, id] of [
+    ['committed', 5],
+    ['open', 6],
+  ] as const) {
+    const transaction = await orders.transaction({ leaseMs: LEASE_MS })
+    await transaction.writeAll(values(id))
+    await (state === 'open' ? transaction.flush() : transaction.commit())
+    await store.table('notes').put(state, transaction.id)
+  }
+  const streamInfo = { scope: SCOPE, stream: 'orders' }
+  const { high: highBits, low: lowBits } = longsOfUuid(parseUuid(await noted(eu, 'open')))
+  const txnId = { highBits, lowBits }
+  await controller.pingTransaction({ streamInfo, txnId, lease: BigInt(LEASE_MS), prepare: true })
+  const config = await controller.getStreamConfiguration(streamInfo)
+  await controller.updateStream({ ...config, timestampAggregationTimeout: BigInt(LEASE_MS) })
+  await controller.noteTimestampFromWriter({
+    writer: 'slow',
+    timestamp: 42n,
+    position: { streamInfo, cut: new Map() },
+  })
+
+  for (const name of ['log-1', 'next', 'deleted']) await eu.stream(name).create({ expireAfterMs: DAY_MS })
+  await eu.stream('deleted').delete()
+  await store.set('logs').create({ prefix: 'log-', bytesMax: 1e9, policy: { retention: { bytes: 1e8 } } })
+  await store.alias('current').point('log-1')
+  await eu.stream('current').writeAll(values(1))
+  await store.alias('current').switch('next')
+  await eu.stream('current').writeAll(values(2))
+  await store.schemas('next').add({ schemaType: 'JSON', schema: '{"type":"object"}' })
+  await using sum = store.state('sum', SUM)
+  await sum.change(() => [20, 22])
+}
+
+async function producerAt(world: World, { kafka: router }: Site): Promise<Producer> {
+  const options = { transactionalId: 'pricing', timeoutMs: LEASE_MS, isVersion2: true }
+  const producer = new Producer({ world, router, history: { place: () => undefined } }, options)
+  await producer.init()
+  return producer
+}
+
+/** A compacted topic with a committed, an aborted and an open transaction, and a group. */
+async function writeTopic(world: World, eu: Site): Promise<void> {
+  await eu.kafka.createTopic('prices', 1, { 'cleanup.policy': 'compact', 'segment.ms': 1000 })
+  const producer = await producerAt(world, eu)
+  await producer.send(PRICES, [values(1, 2, 3), values(4, 5)])
+  await producer.end(true)
+  await eu.kafka.consume('consumers', 'prices', 4)
+  await producer.send(PRICES, [values(6)])
+  await producer.end(false)
+  await eu.stream('prices').writeAll(values(9), { headers: { by: 'hand' } })
+  await world.sleep(1500)
+  await producer.send(PRICES, [values(10)])
+}
+
+/** A queue with a finished, a failed, a delayed and a retried job, and a `process()` that has read them all. */
+async function writeWork(eu: Site): Promise<void> {
+  const jobs = eu.stream('jobs')
+  await jobs.create({ metadata: true })
+  await jobs.writeAll(values(1, 2, 3, 4), { headers: { trace: 'abc' }, time: new Date(42) })
+  const queue = jobs.queue('workers', { attempts: 7 })
+  for (let left = 4; left > 0; )
+    for (const job of await queue.receive({ limit: left })) {
+      const { id } = job.value
+      await (id === 1
+        ? job.ack()
+        : id === 2
+          ? job.reject({ error: 'invalid' })
+          : job.retry({ delayMs: id === 3 ? DAY_MS : 1000 }))
+      left--
+    }
+  await eu.stream('copies').create()
+  await countJobs(eu)
+}
+
+function countJobs(eu: Site): Promise<void> {
+  const copies = eu.stream('copies')
+  return eu
+    .stream('jobs')
+    .group('counter')
+    .process(
+      async ({ value }, step) => {
+        await step.update('jobs', (count = 0) => count + 1)
+        step.write(copies, value)
+      },
+      { table: eu.store.table<number>('counts'), until: 'tail' },
+    )
+}
+
+async function writeUsers(world: World, eu: Site): Promise<void> {
+  const { host } = world.node('operator')
+  const token = newToken(host.random)
+  const hash = await host.whileLoading!(hashPassword('secret', host.random))
+  const scram = newScramVerifier({ name: 'ada', password: 'secret' }, { iterations: 4096 }, host.random)
+  const lines = [
+    `ada:${hash}:prn::/scope:shop,READ;prn::scram=${scram.text}`,
+    `ada/app:${showTokenKey({ digest: digestOfToken(token)!, untilMs: Date.UTC(2100, 0) })}:prn::*,READ`,
+    'bob:$certificate:prn::/scope:shop=WRITE;prn::acl=shop/ALLOW/READ/TOPIC/PREFIXED/orders.',
+    '@billing:$group:prn::/scope:shop,READ_UPDATE',
+  ]
+  await eu.server.node!.users.update(() => `${lines.join('\n')}\n`)
+  await eu.store.table('notes').put('token', token)
+}
+
+async function idsIn(stream: Stream<Value>): Promise<string> {
+  const events = await collect(stream.read({ until: 'tail' }))
+  return events
+    .map(({ value }) => value.id)
+    .toSorted((one, other) => one - other)
+    .join()
+}
+
+async function untilCopied(world: World, [from, to]: readonly [Site, Site], name: string): Promise<void> {
+  const ids = await idsIn(from.stream(name))
+  while ((await idsIn(to.stream(name))) !== ids) await world.sleep(500)
+}
+
+/** Starts the sites on a snapshot, continues their work, and restores their backups. Resolves with all that it has seen. */
+export async function useDeployment(world: World): Promise<unknown> {
+  const sites = await startSites(world)
+  const [eu, us] = sites
+  const seen = {
+    stored: [await eventsAt(eu), await eventsAt(us)],
+    streams: await useStreams(eu),
+    topic: await useTopic(world, eu),
+    work: await useWork(eu),
+    users: await useUsers(world, eu),
+    mirrors: await useMirrors(world, eu, us),
+  }
+  for (const site of sites) await site.restore('backup')
+  const restored = [await eventsAt(eu), await eventsAt(us), eu.usersOfNodes[0]]
+  return JSON.parse(JSON.stringify({ ...seen, restored }))
+}
+
+async function eventsAt(site: Site): Promise<string[]> {
+  const lines: string[] = []
+  for (const name of ['orders', 'prices', 'forked', 'logs'])
+    for (const { id, position, metadata } of await site.read(name, 'stream'))
+      lines.push(`${name} ${id} at ${position} ${JSON.stringify(metadata)}`)
+  return lines.toSorted()
+}
+
+async function noted({ store }: Site, key: string): Promise<string> {
+  return (await store.table<string>('notes').get(key))!.value
+}
+
+async function useStreams(eu: Site): Promise<object> {
+  const { store, controller } = eu
+  const orders = eu.stream('orders')
+  const { transactions } = await controller.listUnfinishedTransactions({ scope: SCOPE, stream: 'orders' })
+  await (await orders.openTransaction(await noted(eu, 'open'))).commit()
+  await orders.writeAll(values(4), { idempotencyKey: 'once' })
+  const unread: number[] = []
+  await orders.group('readers').consume(({ value }) => unread.push(value.id), { until: 'tail' })
+  await eu.stream('deleted').create()
+  await eu.stream('deleted').writeAll(values(1))
+  await using sum = store.state('sum', SUM)
+  return {
+    unread: unread.toSorted((one, other) => one - other).join(),
+    prepared: transactions.map(({ prepared }) => prepared),
+    transaction: await orders.transactionStatus(await noted(eu, 'committed')),
+    watermarks: await checkedWatermarks(store, scoped('orders')),
+    recreated: (await eu.read('deleted', 'stream'))[0]!.position,
+    alias: await idsIn(eu.stream('current')),
+    schemas: (await store.schemas('next').list()).map(({ id, version, schema }) =>
+      [id, version, schema].join(),
+    ),
+    state: await sum.change(() => []),
+  }
+}
+
+async function useTopic(world: World, eu: Site): Promise<object> {
+  // This aborts the open transaction, which would hold the next one back.
+  const producer = await producerAt(world, eu)
+  const records = await eu.kafka.readAll('prices')
+  const unread = await eu.kafka.consume('consumers', 'prices', Infinity)
+  await producer.send(PRICES, [values(11)])
+  await producer.end(true)
+  while (unread.at(-1)?.id !== 11) unread.push(...(await eu.kafka.consume('consumers', 'prices', Infinity)))
+  return [records, unread].map((some) => some.map(({ id, offset }) => `${id} at ${offset}`).join())
+}
+
+async function useWork(eu: Site): Promise<object> {
+  const queue = eu.stream('jobs').queue('workers')
+  const jobs = await queue.receive({ limit: 10 })
+  const { delayed, failed } = await queue.info()
+  await eu.stream('jobs').writeAll(values(5))
+  await countJobs(eu)
+  return {
+    jobs: jobs.map(({ value, attempt, key, headers, time }) => ({
+      id: value.id,
+      attempt,
+      key,
+      headers,
+      time,
+    })),
+    delayed,
+    failed,
+    count: (await eu.store.table('counts').get('jobs'))?.value,
+    copies: await idsIn(eu.stream('copies')),
+  }
+}
+
+async function useUsers(world: World, eu: Site): Promise<object> {
+  const { byName, tokens, groups } = parseUsers(eu.usersOfNodes[0]!, 'users')
+  const { password, scram } = byName.get('ada')!
+  const checks = [password, scramPasswordHash('ada', scram!)].map((hash) => hash.matches('secret'))
+  return {
+    passwords: await world.node('operator').host.whileLoading!(Promise.all(checks)),
+    tokenUntilMs: tokens.get(digestOfToken(await noted(eu, 'token'))!)?.key.untilMs,
+    permissions: [...byName.values(), ...groups.values()].map(({ access }) =>
+      permissionOn(access, 'prn::/scope:shop'),
+    ),
+    acls: byName.get('bob')!.acls,
+  }
+}
+
+async function useMirrors(world: World, eu: Site, us: Site): Promise<object> {
+  const { state, term } = (await us.mirror('forked').status())[0]!
+  await us.mirror('forked').rejoin()
+  await eu.stream('forked').writeAll(values(2))
+  await untilCopied(world, [eu, us], 'forked')
+  await us.mirror('orders').promote()
+  return { fenced: { state, term }, promoted: await idsIn(us.stream('orders')) }
+}

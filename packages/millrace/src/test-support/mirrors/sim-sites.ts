@@ -1,0 +1,223 @@
+/** Several sites in one simulated world. Their links can be cut, and their servers killed. */
+import { fail } from 'node:assert/strict'
+import type { Host } from '../../base/host.ts'
+import { createStore, type Store } from '../../client/store.ts'
+import { connectLocalController } from '../../client/wire/local-controller.ts'
+import { restoreToCluster } from '../../maintenance/restore/restore.ts'
+import type { ControllerClient } from '../../protocol/controller/service.ts'
+import { copyStore } from '../../maintenance/backup/server/copy-store.ts'
+import { restoreStore } from '../../maintenance/restore/restore-store.ts'
+import { type Server, type ServerEvent, type ServerOptions, startServer } from '../../server/server.ts'
+import { backUpTo } from '../cluster/backups.ts'
+import { CLUSTER_ARCHIVE, SimCluster } from '../cluster/sim-cluster.ts'
+import type { World } from '../../testing/sim/world.ts'
+
+const PORTS = { controller: 9090, store: 12_345 }
+const POLL_MS = 50
+
+type Settings = Partial<Omit<ServerOptions, 'cluster' | 'listen'>> & {
+  readonly listen?: Partial<ServerOptions['listen']>
+}
+
+export interface SitesOptions {
+  /** The site that is a cluster of two nodes. The others are single servers. */
+  readonly cluster?: string
+  /** Overrides the options of a site's servers. */
+  readonly settings?: (site: string) => Settings
+}
+
+export class SimSites {
+  readonly world: World
+  readonly all: readonly SimSite[]
+
+  private constructor(world: World, all: readonly SimSite[]) {
+    this.world = world
+    this.all = all
+  }
+
+  /** Starts a store for each name. The stores do not know each other yet. */
+  static async start(world: World, names: readonly string[], options: SitesOptions = {}): Promise<SimSites> {
+    world.network.conditions.refusesForKilled = true
+    const all = names.map(
+      (name) => new SimSite(world, name, options.settings?.(name) ?? {}, name === options.cluster),
+    )
+    await Promise.all(all.map((site) => site.start()))
+    return new SimSites(world, all)
+  }
+
+  at(name: string): SimSite {
+    return this.all.find((site) => site.name === name) ?? fail(`There is no site ${name}`)
+  }
+
+  /** Holds back all traffic between the servers of two sites, until `heal`. Clients still reach their own site. */
+  cut(one: string, other: string): void {
+    this.world.network.partition(this.at(one).machines, this.at(other).machines)
+  }
+
+  heal(): void {
+    this.world.network.heal()
+  }
+
+  /** Polls until the condition holds. Fails after `limitMs` of simulated time. */
+  async until(condition: () => unknown, limitMs = 120_000, pollMs: number = POLL_MS): Promise<void> {
+    const endMs = this.world.nowMs + limitMs
+    while (!(await condition())) {
+      if (this.world.nowMs > endMs) fail(`Still not true after ${limitMs} ms: ${String(condition)}`)
+      await this.world.sleep(pollMs)
+    }
+  }
+
+  async close(): Promise<void> {
+    for (const site of this.all) await site.close()
+  }
+}
+
+export class SimSite {
+  readonly name: string
+  /** The address by which other sites know this one. */
+  readonly uri: string
+  /** The machines of its servers. */
+  readonly machines: readonly string[]
+  /** The calls of `store`. */
+  controller!: ControllerClient
+  /** A client on a machine of its own. It stays usable through crashes. A restore replaces it. */
+  store!: Store
+  /** What its servers have logged. */
+  readonly events: ServerEvent[] = []
+  readonly #world: World
+  readonly #settings: Settings
+  readonly #cluster: SimCluster | undefined
+  readonly #servers: Map<string, Server>
+  /** Serializes restarts. */
+  #restarted: Promise<void> = Promise.resolve()
+  #data = 'data'
+
+  constructor(world: World, name: string, settings: Settings, isCluster: boolean) {
+    this.name = name
+    this.uri = `tcp://${name}:${PORTS.controller}`
+    this.machines = isCluster ? [name, `${name}-2`] : [name]
+    this.#world = world
+    this.#settings = { containers: 2, onEvent: (event) => void this.events.push(event), ...settings }
+    this.#cluster = isCluster ? new SimCluster(world, this.#settings) : undefined
+    this.#servers = this.#cluster?.servers ?? new Map()
+    this.#connect()
+  }
+
+  /** The running server that has the controller. */
+  get server(): Server {
+    return this.#servers.get(this.#controllerMachine) ?? fail(`Site ${this.name} is down`)
+  }
+
+  /** Those that are running. */
+  get servers(): Server[] {
+    return [...this.#servers.values()]
+  }
+
+  /** Starts the servers that are not running. */
+  async start(): Promise<void> {
+    for (const machine of this.machines)
+      if (!this.#servers.has(machine))
+        this.#servers.set(machine, await (this.#cluster?.start(machine) ?? this.#serve()))
+  }
+
+  /** Kills the server that has the controller. With `power`, its disk may lose what was not fsynced. */
+  kill(options?: { power?: boolean }): void {
+    const machine = this.#controllerMachine
+    this.#servers.delete(machine)
+    this.#world.node(machine).crash(options)
+  }
+
+  /** Kills the server or cuts its power, and starts it again after `downMs`. */
+  crash(downMs = 0): Promise<void> {
+    this.#restarted = this.#restarted.then(async () => {
+      this.kill({ power: this.#world.random.chance(0.5) })
+      await this.#world.sleep(downMs)
+      await this.start()
+    })
+    return this.#restarted
+  }
+
+  /** Backs a single server up into a directory of its machine, or a cluster into a bucket. */
+  async backUp(to: string): Promise<void> {
+    if (this.#cluster !== undefined) return void (await backUpTo(this.#operator, `s3://${to}`, this.#archive))
+    const { host } = this.#world.node(this.name)
+    await copyStore({ host, from: this.#data, to, held: await this.server.store.holdFiles() })
+  }
+
+  /** Replaces the server by one on the restored backup, which takes the archive over. A cluster loses its archive first. */
+  async restore(from: string): Promise<void> {
+    const { archive } = this.#settings
+    await this.store.close()
+    if (this.#cluster !== undefined) return this.#restoreCluster(this.#cluster, from)
+    this.kill()
+    this.#data = `${from}-restored`
+    await restoreStore({
+      host: this.#world.node(this.name).restart(),
+      from,
+      to: this.#data,
+      withoutChunks: true,
+    })
+    this.#servers.set(this.name, await this.#serve({ archive: archive && { ...archive, takeOver: true } }))
+    this.#connect()
+  }
+
+  async close(): Promise<void> {
+    await this.#restarted
+    await this.store.close()
+    for (const server of this.#servers.values()) await server.close()
+    this.#servers.clear()
+  }
+
+  async #restoreCluster(cluster: SimCluster, from: string): Promise<void> {
+    const archive = this.#archive
+    for (const machine of this.machines) cluster.kill(machine)
+    // Their last requests are still in flight.
+    await this.#world.sleep(1000)
+    this.#world.bucket(archive).objects.clear()
+    await restoreToCluster({
+      host: this.#operator,
+      from: `s3://${from}`,
+      archive,
+      cluster: { backend: 'archive' },
+    })
+    await this.start()
+    this.#connect()
+  }
+
+  get #archive(): string {
+    return this.#settings.archive?.url ?? CLUSTER_ARCHIVE
+  }
+
+  get #operator(): Host {
+    return this.#world.node(`${this.name}-operator`).host
+  }
+
+  get #controllerMachine(): string {
+    return this.#cluster?.controllerNode ?? this.name
+  }
+
+  #connect(): void {
+    const { name } = this
+    const { host } = this.#world.node(`${name}-client`)
+    this.controller =
+      this.#cluster?.controller(host) ?? connectLocalController(host, { host: name, port: PORTS.controller })
+    this.store = createStore({ host, controller: this.controller })
+  }
+
+  #serve(own: Settings = {}): Promise<Server> {
+    const node = this.#world.node(this.name)
+    return startServer({
+      host: node.running ? node.host : node.restart(),
+      data: this.#data,
+      log: { fileBytesFirst: 64 * 1024, fileBytesMax: 1024 * 1024 },
+      ...this.#settings,
+      ...own,
+      listen: {
+        controller: { host: this.name, port: PORTS.controller },
+        segmentStore: { host: this.name, port: PORTS.store },
+        transport: 'local',
+        ...this.#settings.listen,
+      },
+    })
+  }
+}
