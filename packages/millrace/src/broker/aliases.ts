@@ -37,7 +37,7 @@ export interface SwitchCalls {
   >
 }
 
-interface Broker {
+interface Parts {
   readonly env: BrokerEnv
   readonly topics: Topics
   readonly partitions: Partitions
@@ -46,24 +46,24 @@ interface Broker {
 }
 
 export class Aliases {
-  readonly #broker: Broker
+  readonly #parts: Parts
   readonly #takingOver = new WeakMap<Partition, Promise<void>>()
   /** Partitions whose successors have been told to take over. */
   readonly #announced = new WeakSet<Partition>()
 
-  constructor(broker: Broker) {
-    this.#broker = broker
+  constructor(parts: Parts) {
+    this.#parts = parts
   }
 
   /** The fast path of `open`, for a topic's own name. */
   find(name: PartitionName): View | undefined {
-    const partition = this.#broker.partitions.find(name)
+    const partition = this.#parts.partitions.find(name)
     return partition && new View(partition)
   }
 
   /** Rejects like `Partitions.open`. */
   async open(name: ViewName, signal: AbortSignal): Promise<View> {
-    const { partitions, topics } = this.#broker
+    const { partitions, topics } = this.#parts
     const { scope, left } = name
     if (left !== undefined) {
       const partition = await partitions.open(name, signal)
@@ -97,7 +97,7 @@ export class Aliases {
 
   /** Call every second. The old stream may be deleted before any client uses the new one, so its leaders do not wait for that. */
   announceSwitches(): void {
-    for (const partition of this.#broker.partitions.all()) {
+    for (const partition of this.#parts.partitions.all()) {
       const { log, follower } = partition
       if (follower.continuedIn === undefined || this.#announced.has(partition) || log.isOver || log.isCopy)
         continue
@@ -112,20 +112,20 @@ export class Aliases {
 
   readonly calls: SwitchCalls = {
     takeOver: (name) =>
-      withTimeout(this.#broker.env.host.clock, READY, async (signal) => {
-        await this.#viewOf(await this.#broker.partitions.open(name, signal), Infinity, signal)
+      withTimeout(this.#parts.env.host.clock, READY, async (signal) => {
+        await this.#viewOf(await this.#parts.partitions.open(name, signal), Infinity, signal)
         return {}
       }),
 
     handOver: (request) =>
-      withTimeout(this.#broker.env.host.clock, READY, async (signal) => {
+      withTimeout(this.#parts.env.host.clock, READY, async (signal) => {
         const view = await this.open(request, signal)
         const { log, follower } = view.partition
         const { state } = log
         await follower.catchUp('all', signal)
         if (log.isCopy ? state.cursors.size + state.open.size > 0 : !follower.isSealed) throw notYet()
         while (state.open.size > 0) {
-          await this.#broker.abortTransactionsIn(log.topic.scope, log.topic.name)
+          await this.#parts.abortTransactionsIn(log.topic.scope, log.topic.name)
           if (state.open.size > 0) await sleep(log.env.host.clock, POLL_MS, signal)
         }
         await log.confirm()
@@ -133,7 +133,7 @@ export class Aliases {
         // This stream may have been sealed before it had carried everything over.
         if (earlier !== undefined && request.from < view.first) {
           const from = Math.max(request.from, state.switched!.carriedTo)
-          const handed = await this.#broker.callLeader('handOver', { ...earlier, from }, signal)
+          const handed = await this.#parts.callLeader('handOver', { ...earlier, from }, signal)
           if (handed !== undefined && 'held' in handed) return handed
         }
         const from = Math.max(request.from - shift, state.copiedTo)
@@ -182,7 +182,7 @@ export class Aliases {
       left: { id, switches: continues.earlier.length - 1 },
     }
     for (let from = switched.carriedTo; switched.shifts === undefined; ) {
-      const handed = (await this.#broker.callLeader('handOver', { ...old, from }, signal)) ?? {
+      const handed = (await this.#parts.callLeader('handOver', { ...old, from }, signal)) ?? {
         ends: [continues.earlier.length * UNKNOWN_END],
         producers: [],
       }
@@ -203,7 +203,7 @@ export class Aliases {
     const { scope } = log.topic
     const [next] = (await log.env.topics('describe', { scope, streams: [stream] })).topics
     if (next?.continues?.earlier[0]!.id === log.topic.id)
-      await this.#broker.callLeader('takeOver', { scope, topic: next.name, partition: log.index }, log.signal)
+      await this.#parts.callLeader('takeOver', { scope, topic: next.name, partition: log.index }, log.signal)
   }
 }
 

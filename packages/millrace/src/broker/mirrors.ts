@@ -42,7 +42,7 @@ export interface MirrorCalls {
   replaceOffsets(request: { scope: string; id: string; topicId: string; commits: Commit[] }): Promise<object>
 }
 
-interface Broker {
+interface Parts {
   readonly env: BrokerEnv
   readonly partitions: Partitions
   readonly groups: Shards<GroupCoordinator>
@@ -56,14 +56,14 @@ interface Broker {
 
 export class Mirrors implements MirroredTopics {
   readonly planRescue: MirroredTopics['planRescue'] = planRescue
-  readonly #broker: Broker
+  readonly #parts: Parts
 
-  constructor(broker: Broker) {
-    this.#broker = broker
+  constructor(parts: Parts) {
+    this.#parts = parts
   }
 
   async open(topic: Topic): Promise<void> {
-    await this.#atLeaders(topic, (leader, name) => this.#broker.call(leader, 'openForMirror', name))
+    await this.#atLeaders(topic, (leader, name) => this.#parts.call(leader, 'openForMirror', name))
   }
 
   async finishSwitch(alias: Topic): Promise<void> {
@@ -72,20 +72,20 @@ export class Mirrors implements MirroredTopics {
 
   /** A marker is written after all records of its transaction. So no marker may be written while the partitions are cut. */
   async cut(topic: Topic): Promise<PartitionCut[]> {
-    const broker = this.#broker
+    const broker = this.#parts
     const token = broker.env.host.random.integer(2 ** 31)
     await this.#atLeaders(topic, (leader, name) => broker.call(leader, 'holdMarkers', { ...name, token }))
     return this.#atLeaders(topic, (leader, name) => broker.call(leader, 'cutPartition', { ...name, token }))
   }
 
   async endTransactions(topic: Topic): Promise<void> {
-    await this.#atLeaders(topic, (leader, name) => this.#broker.call(leader, 'endTransactions', name))
+    await this.#atLeaders(topic, (leader, name) => this.#parts.call(leader, 'endTransactions', name))
   }
 
   async committedOffsets({ scope, id: topicId }: Topic): ReturnType<MirroredTopics['committedOffsets']> {
     const lists = await Promise.all(
-      Array.from(this.#broker.groups.containersOf(scope), (container) =>
-        this.#broker.call(container, 'committedOffsets', { scope, container, topicId }),
+      Array.from(this.#parts.groups.containersOf(scope), (container) =>
+        this.#parts.call(container, 'committedOffsets', { scope, container, topicId }),
       ),
     )
     return lists
@@ -98,7 +98,7 @@ export class Mirrors implements MirroredTopics {
     groups: readonly GroupOffsets[],
     sinceMs: number | 'replace',
   ): Promise<void> {
-    const broker = this.#broker
+    const broker = this.#parts
     const { scope, name, id: topicId } = topic
     const ends = await this.#ends(topic)
     await mapInParallel(groups, CALLS_AT_ONCE, ({ group: id, offsets }) => {
@@ -129,7 +129,7 @@ export class Mirrors implements MirroredTopics {
       for (let open; !log.isCopy && !log.isOver && (open = state.inherited()).length > 0; ) {
         const producers = open.map(([producerId]) => producerId)
         const others = await this.#atLeaders(log.topic, (leader, name) =>
-          this.#broker.call(leader, 'lastCommits', { ...name, producers }),
+          this.#parts.call(leader, 'lastCommits', { ...name, producers }),
         )
         for (const [nth, [producerId, { number }]] of open.entries()) {
           const commits = others.some(({ numbers }) => numbers[nth] === number)
@@ -168,7 +168,7 @@ export class Mirrors implements MirroredTopics {
         const { log } = partition
         partition.refuseTransactions(READY.ms)
         while (!log.isCopy && log.state.open.size > 0) {
-          await this.#broker.abortTransactionsIn(name.scope, name.topic)
+          await this.#parts.abortTransactionsIn(name.scope, name.topic)
           await sleep(log.env.host.clock, POLL_MS, signal)
         }
         await partition.copy()
@@ -183,17 +183,17 @@ export class Mirrors implements MirroredTopics {
       }),
 
     committedOffsets: async ({ scope, container, topicId }) => {
-      const coordinators = this.#broker.groups.within(scope, container)
+      const coordinators = this.#parts.groups.within(scope, container)
       return { groups: (await Promise.all(coordinators.map((own) => own.committedIn(topicId)))).flat() }
     },
 
     replaceOffsets: async ({ scope, id, topicId, commits }) => {
-      await this.#broker.groups.of(scope, id).replace(id, topicId, commits)
+      await this.#parts.groups.of(scope, id).replace(id, topicId, commits)
       return {}
     },
 
     copyOffsets: async ({ scope, id, commits, sinceMs }) => {
-      await this.#broker.groups.of(scope, id).copy(id, commits, sinceMs)
+      await this.#parts.groups.of(scope, id).copy(id, commits, sinceMs)
       return {}
     },
   }
@@ -202,7 +202,7 @@ export class Mirrors implements MirroredTopics {
   #ends(topic: Topic): Promise<{ offset: number }[]> {
     const { alias } = topic
     return this.#atLeaders(topic, (leader, partition) =>
-      this.#broker.call(leader, 'endOffset', {
+      this.#parts.call(leader, 'endOffset', {
         ...partition,
         ...(alias && { topic: alias.topic, left: { id: alias.id, switches: alias.switches } }),
       }),
@@ -212,7 +212,7 @@ export class Mirrors implements MirroredTopics {
   #atLeaders<T>(topic: Topic, call: (leader: number, name: PartitionName) => Promise<T>): Promise<T[]> {
     return Promise.all(
       topic.partitions.map((_, partition) =>
-        call(this.#broker.partitions.containerOf(topic, partition).id, {
+        call(this.#parts.partitions.containerOf(topic, partition).id, {
           scope: topic.scope,
           topic: topic.name,
           partition,
@@ -225,13 +225,13 @@ export class Mirrors implements MirroredTopics {
     name: PartitionName,
     work: (partition: Partition, signal: AbortSignal) => Promise<T>,
   ): Promise<T> {
-    return withTimeout(this.#broker.env.host.clock, READY, async (signal) =>
-      work(await this.#broker.partitions.open(name, signal), signal),
+    return withTimeout(this.#parts.env.host.clock, READY, async (signal) =>
+      work(await this.#parts.partitions.open(name, signal), signal),
     )
   }
 
   #opened(name: PartitionName): Partition {
-    const partition = this.#broker.partitions.find(name)
+    const partition = this.#parts.partitions.find(name)
     if (partition !== undefined) return partition
     throw new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, `${name.topic}-${name.partition} is not open`)
   }

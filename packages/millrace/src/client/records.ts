@@ -6,7 +6,7 @@ import { isMillraceError } from './errors.ts'
 import { parseSpelledName } from './metadata/stream-name.ts'
 import type { Event } from './read/events.ts'
 import { contextOf, type Store } from './store.ts'
-import { StreamHandle } from './stream.ts'
+import { StreamHandle } from './stream-handle.ts'
 import type { Codec } from './values.ts'
 
 /** A key that is already text stays text, which is what routing needs. */

@@ -10,7 +10,7 @@ import { succeeded } from '../test-support/kafka/client.ts'
 import { withBroker } from '../test-support/kafka/sim-broker.ts'
 import { EventWalker } from './read/event-walker.ts'
 import type { SegmentPart } from './read/reader.ts'
-import type { StreamHandle } from './stream.ts'
+import type { StreamHandle } from './stream-handle.ts'
 
 const until = 'tail'
 const EAGER_COMPACTION = { 'cleanup.policy': 'compact', 'segment.ms': '1', 'min.cleanable.dirty.ratio': '0' }

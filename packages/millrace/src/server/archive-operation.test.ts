@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { ObjectStoreError } from '../base/object-store.ts'
 import type { Diagnostic } from '../client/diagnostics.ts'
 import { embed } from '../embedded.ts'
+import { restoreStore } from '../maintenance/restore/restore-store.ts'
 import { positionOfBlock } from '../test-support/archive/direct-reader.ts'
 import { failsWith } from '../test-support/harness/client.ts'
 import { range } from '../test-support/harness/values.ts'
@@ -19,7 +20,7 @@ import {
   start,
   URL,
 } from '../test-support/stores/archived-store.ts'
-import { backUp, restoreStore } from '../maintenance/backup/server/run.ts'
+import { backUp } from '../maintenance/backup/server/run.ts'
 import { verify } from '../maintenance/verify/server/run.ts'
 import { Metrics } from './monitoring/metrics.ts'
 

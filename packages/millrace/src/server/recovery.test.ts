@@ -1,8 +1,9 @@
 import { deepStrictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { nodeHost } from '../base/node/host.ts'
+import { restoreStore } from '../maintenance/restore/restore-store.ts'
 import { inDirectory } from '../test-support/harness/directories.ts'
-import { backUp, restoreStore } from '../maintenance/backup/server/run.ts'
+import { backUp } from '../maintenance/backup/server/run.ts'
 import { startServer } from './server.ts'
 
 test('recovery: neither a closed store nor a restored one reports an unclean shutdown', () =>

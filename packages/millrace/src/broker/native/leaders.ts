@@ -44,7 +44,7 @@ export interface LeaderCalls {
 
 type Calls = LeaderCalls & HoldCalls
 
-interface Broker {
+interface Parts {
   readonly env: BrokerEnv
   readonly partitions: Partitions
   call<N extends keyof Calls>(
@@ -57,12 +57,12 @@ interface Broker {
 }
 
 export class PartitionLeaders implements Leaders, TopicLeaders {
-  readonly #broker: Broker
+  readonly #parts: Parts
   /** By order log. */
   readonly #names = new WeakMap<Segment, PartitionName>()
 
-  constructor(broker: Broker) {
-    this.#broker = broker
+  constructor(parts: Parts) {
+    this.#parts = parts
   }
 
   find(segment: Segment): Leader | undefined {
@@ -79,7 +79,7 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
   async commit(home: Segment, sources: readonly string[]): Promise<LeaderRefusal | undefined> {
     if (this.#isApart(home)) {
       // These are empty, because `prepare` has refused their appends.
-      const container = this.#broker.env.store.containerOf(home.name)
+      const container = this.#parts.env.store.containerOf(home.name)
       for (const name of sources)
         container.submit({ kind: 'delete', name, type: 'stream', mustBeEmpty: false })
       return undefined
@@ -91,7 +91,7 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
       return partition === undefined ? 'retry' : await partition.native.commit(sources)
     } catch (error) {
       // A server that is stopping waits for the commit, so that must not be repeated.
-      if (this.#broker.env.tasks.signal.aborted) throw error
+      if (this.#parts.env.tasks.signal.aborted) throw error
       return refusalOf(error)
     }
   }
@@ -101,7 +101,7 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
   }
 
   async queueHold(topic: Topic, partition: number, deletion: Deletion): Promise<PartitionHold | undefined> {
-    const broker = this.#broker
+    const broker = this.#parts
     const { signal } = broker.env.tasks
     const request = {
       scope: topic.scope,
@@ -126,7 +126,7 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
   }
 
   async drain(topic: Topic, { aborts }: { readonly aborts: boolean }): Promise<boolean> {
-    const { host, tasks } = this.#broker.env
+    const { host, tasks } = this.#parts.env
     const untilMs = host.clock.monotonicMs() + (aborts ? READY.ms : GROWTH_WAIT_MS)
     for (let admitted: string[] = []; ; ) {
       const ranges = await this.#held(topic, { admitted }).catch(asUnavailable)
@@ -137,15 +137,15 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
       // A transaction that is open in one partition may have to write to others before it can end.
       admitted = aborts || isEmpty ? [] : [...new Set(ranges.flatMap(({ open = [] }) => open))]
       if (isEmpty) continue
-      if (aborts) await this.#broker.abortTransactionsIn(topic.scope, topic.name).catch(asUnavailable)
+      if (aborts) await this.#parts.abortTransactionsIn(topic.scope, topic.name).catch(asUnavailable)
       await sleep(host.clock, POLL_MS, tasks.signal).catch(asUnavailable)
     }
   }
 
   readonly calls: LeaderCalls = {
     heldRange: (request) =>
-      withTimeout(this.#broker.env.host.clock, READY, async (signal) => {
-        const { log, native, follower } = await this.#broker.partitions.open(request, signal)
+      withTimeout(this.#parts.env.host.clock, READY, async (signal) => {
+        const { log, native, follower } = await this.#parts.partitions.open(request, signal)
         const open = request.fence && native.fence(request.fence.admitted)
         const range = follower.isSealed ? NOTHING : { from: log.state.copiedTo, to: log.state.heldTo }
         await orAborted(log.confirm(), signal)
@@ -154,7 +154,7 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
   }
 
   #held(topic: Topic, fence?: Fence): Promise<Held[]> {
-    const broker = this.#broker
+    const broker = this.#parts
     return mapInParallel([...topic.partitions.keys()], CALLS_AT_ONCE, (partition) =>
       broker
         .call(
@@ -177,14 +177,14 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
   }
 
   #opened(segment: Segment): Partition | undefined {
-    const { env, partitions } = this.#broker
+    const { env, partitions } = this.#parts
     const orderLog = env.store.containerOf(segment.name).find(orderLogOf(segment))
     const name = orderLog && this.#names.get(orderLog)
     return name && partitions.find(name)
   }
 
   #prepare(segment: Segment): Promise<LeaderRefusal | undefined> {
-    const { host } = this.#broker.env
+    const { host } = this.#parts.env
     const orderLog = orderLogOf(segment)
     const hasEnded = (): boolean => segment.sealed || segment.deleted
     return withTimeout(host.clock, READY, async (signal): Promise<LeaderRefusal | undefined> => {
@@ -205,7 +205,7 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
   async #open(orderLog: string): Promise<Partition> {
     const { topic, partition } = await this.#locate(orderLog)
     const name = { scope: topic.scope, topic: topic.name, partition }
-    const opened = await this.#broker.partitions.open(name)
+    const opened = await this.#parts.partitions.open(name)
     if (opened.log.entries.segment.name !== orderLog) throw unknownTopic(topic.name)
     this.#names.set(opened.log.entries.segment, name)
     return opened
@@ -213,13 +213,13 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
 
   /** A former mirror with another number of containers may have a home apart from its order log. */
   #isApart(segment: Segment): boolean {
-    const { store } = this.#broker.env
+    const { store } = this.#parts.env
     return store.containerOf(orderLogOf(segment)) !== store.containerOf(segment.name)
   }
 
   async #replaceHome(orderLog: string): Promise<void> {
     const { topic, partition } = await this.#locate(orderLog)
-    await this.#broker.env.topics('open', {
+    await this.#parts.env.topics('open', {
       scope: topic.scope,
       stream: topic.stream,
       id: topic.id,
@@ -228,7 +228,7 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
   }
 
   async #locate(orderLog: string): Promise<{ topic: Topic; partition: number }> {
-    const found = await this.#broker.partitions.locate(orderLog)
+    const found = await this.#parts.partitions.locate(orderLog)
     if (found === undefined) throw unknownTopic(orderLog)
     return found
   }

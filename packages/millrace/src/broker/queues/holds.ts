@@ -1,6 +1,6 @@
 /**
  * Keeps the events of unfinished and failed jobs. A hold is not stored: before retention or expiry deletes events, the controller
- * asks the leaders. It acts on their answers only while `Subscriptions.version` stays the same. A new queue raises that version,
+ * asks the leaders. It acts on their answers only while `StreamQueues.version` stays the same. A new queue raises that version,
  * and so does a queue that is about to move back.
  */
 import { within } from '../../base/concurrency/waiting.ts'
@@ -30,27 +30,27 @@ export interface HoldCalls {
   ): Promise<{ hold?: PartitionHold }>
 }
 
-interface Broker {
+interface Parts {
   readonly partitions: Partitions
   readonly queueLeader: QueueLeader
 }
 
 export class QueueHolds {
-  readonly #broker: Broker
+  readonly #parts: Parts
   /** In store time. */
   readonly #loadedMs = new WeakMap<PartitionQueue, number>()
 
-  constructor(broker: Broker) {
-    this.#broker = broker
+  constructor(parts: Parts) {
+    this.#parts = parts
   }
 
   /** Call periodically. It loads all queues of this node, so that leases expire and dead letters move without a worker. Never rejects. */
   async visitAll(): Promise<void> {
-    for (const partition of this.#broker.partitions.all()) {
+    for (const partition of this.#parts.partitions.all()) {
       const { log } = partition
       if (log.topic.queues === undefined || log.isOver || log.env.isRescue) continue
       await log.env.tasks.run(log.task('queues'), () => this.#holding(partition).catch(unlessMoving))
-      for (const queue of this.#broker.queueLeader.loadedOf(partition)) reportProblem(queue)
+      for (const queue of this.#parts.queueLeader.loadedOf(partition)) reportProblem(queue)
     }
   }
 
@@ -69,7 +69,7 @@ export class QueueHolds {
 
   readonly calls: HoldCalls = {
     queueHold: async ({ version, deletion, ...name }) => {
-      const partition = await this.#broker.partitions.open(name)
+      const partition = await this.#parts.partitions.open(name)
       const { log, follower, cleaner } = partition
       if ((log.topic.queues?.version ?? 0) < version) await follower.refresh.run()
       // Loading now applies that version, before an older answer of the controller can replace the topic.
@@ -101,7 +101,7 @@ export class QueueHolds {
     // The stream has stepped down, which has ended its queues.
     if (log.isCopy && all.length === 0) new QueueTable(log).removeAll((id) => id <= version)
     const shareGroups = new Set(all.flatMap(({ id, isShareGroup }) => (isShareGroup ? id : [])))
-    const queues = await this.#broker.queueLeader.allOf(partition)
+    const queues = await this.#parts.queueLeader.allOf(partition)
     return queues.filter(
       (queue) => !queue.signal.aborted && !(shareGroups.has(queue.id) && this.#isAbandoned(queue)),
     )

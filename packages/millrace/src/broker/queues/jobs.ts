@@ -368,7 +368,10 @@ export class Jobs {
     const { jobs } = this.#timerOf(dueMs)!
     assert(jobs[job.timerAt] === job, 'A job knows its place in its timer')
     const last = jobs.pop()!
-    if (last !== job) jobs[(last.timerAt = job.timerAt)] = last
+    if (last !== job) {
+      last.timerAt = job.timerAt
+      jobs[job.timerAt] = last
+    }
     if (jobs.length > 0) return
     this.#timers.delete(dueMs)
     this.#recentTimer = undefined

@@ -10,7 +10,7 @@ import type {
   ReceiveRequest,
   SettleResult,
   Subscription,
-  Subscriptions,
+  StreamQueues,
   Verdict,
 } from '../../protocol/admin/queues.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
@@ -39,7 +39,7 @@ const RELEASED_LEASES_MAX = 10_000
 
 export interface QueuePartition extends PartitionName {
   readonly queue: string
-  /** The leader first asks the controller, if its `Subscriptions` are older. */
+  /** The leader first asks the controller, if its `StreamQueues` are older. */
   readonly version?: number | undefined
 }
 
@@ -71,30 +71,30 @@ export interface QueueCalls {
   ): Promise<PartitionReport>
 }
 
-type Broker = RecordsBroker & { readonly partitions: Partitions } & Pick<QueueParts, 'deadLetters'>
+type Parts = RecordsBroker & { readonly partitions: Partitions } & Pick<QueueParts, 'deadLetters'>
 
 interface Loaded {
   readonly table: QueueTable
   readonly queues: Map<string, PartitionQueue>
   readonly loading: Mutex
   /** The newest that the partition has seen. The controller's answers can arrive out of order. */
-  subscriptions: Subscriptions
+  subscriptions: StreamQueues
 }
 
 export class QueueLeader {
-  readonly #broker: Broker
+  readonly #parts: Parts
   readonly #loaded = new WeakMap<Partition, Loaded>()
   readonly #cache = new RecordCache()
   readonly #taking = new ByteBudget({ bytesMax: TAKING_BYTES_MAX })
   readonly #released = new LruCache<string, true>(RELEASED_LEASES_MAX)
 
-  constructor(broker: Broker) {
-    this.#broker = broker
+  constructor(parts: Parts) {
+    this.#parts = parts
   }
 
   /** Rejects with GROUP_ID_NOT_FOUND, or like `Partitions.open`. */
   async open(name: QueuePartition, signal?: AbortSignal): Promise<PartitionQueue> {
-    const partition = await this.#broker.partitions.open({ ...name, ifFixed: true }, signal)
+    const partition = await this.#parts.partitions.open({ ...name, ifFixed: true }, signal)
     const { subscriptions, queues } = this.#current(partition)
     if (subscriptions.version < (name.version ?? 0) || !queues.has(name.queue))
       await orAborted(partition.follower.refresh.run(), signal)
@@ -177,7 +177,7 @@ export class QueueLeader {
   }
 
   async #offers(request: OfferRequest, signal: AbortSignal | undefined): Promise<PartitionOffer[]> {
-    const { clock } = this.#broker.env.host
+    const { clock } = this.#parts.env.host
     const untilMs = clock.monotonicMs() + request.waitMs
     const { scope, topic, version, worker, limit, isIdle, skipsIsolated, until } = request
     const ask = async (partition: number, catchUp: boolean) => {
@@ -208,7 +208,7 @@ export class QueueLeader {
   }
 
   async #catchUp(name: PartitionName, signal: AbortSignal | undefined): Promise<void> {
-    const { follower, log } = await this.#broker.partitions.open(name, signal)
+    const { follower, log } = await this.#parts.partitions.open(name, signal)
     await follower.catchUp('all', signal)
     if (log.visible.stable < log.state.stable) await log.durable()
   }
@@ -258,7 +258,7 @@ export class QueueLeader {
           if (find()?.id === id) table.write(id, [], { next, discarded: 0, lost: 0 })
           continue
         }
-        const parts = { partition, table, cache: this.#cache, deadLetters: this.#broker.deadLetters }
+        const parts = { partition, table, cache: this.#cache, deadLetters: this.#parts.deadLetters }
         queues.set(
           name,
           new PartitionQueue(parts, subscription, new Jobs(policy, stored.cursor, stored.pages)),
@@ -271,7 +271,7 @@ export class QueueLeader {
   /** Work on a long stream begins at its head before all its events have offsets. */
   async #firstOffset(partition: Partition, from: Subscription['from']): Promise<number> {
     const { log, cleaner } = partition
-    if (from !== 'head') return offsetOf(this.#broker, new View(partition), from, log.signal)
+    if (from !== 'head') return offsetOf(this.#parts, new View(partition), from, log.signal)
     await cleaner.trim()
     return log.state.start
   }

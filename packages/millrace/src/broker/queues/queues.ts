@@ -35,7 +35,7 @@ const RELEASING_MAX = 1000
 type QueueCalls = WorkerCalls & OperationCalls
 type PartitionCall = Exclude<keyof QueueCalls, 'offerJobs'>
 
-interface Broker {
+interface Parts {
   readonly env: BrokerEnv
   readonly topics: Topics
   readonly partitions: Partitions
@@ -57,32 +57,32 @@ interface Round {
 }
 
 export class Queues {
-  readonly #broker: Broker
+  readonly #parts: Parts
   /** By `scope/stream`. The cache of topics knows only their spelled names. */
   readonly #topicNames = new LruCache<string, string>(10_000)
   #releasing = 0
   #leaders: Leaders | undefined
 
-  constructor(broker: Broker) {
-    this.#broker = broker
+  constructor(parts: Parts) {
+    this.#parts = parts
   }
 
   /** See `QueueService.putQueue`. */
   async put(request: Parameters<QueueCatalog['putQueue']>[0]): ReturnType<QueueCatalog['putQueue']> {
-    const result = await this.#broker.env.topics('putQueue', request)
+    const result = await this.#parts.env.topics('putQueue', request)
     await this.report(result.definition, { catchUp: false })
     return result
   }
 
   /** Rejects with GROUP_ID_NOT_FOUND. */
   async definitionOf({ scope, queue }: QueueName): Promise<QueueDefinition> {
-    const [definition] = (await this.#broker.env.topics('listQueues', { scope, queue })).definitions
+    const [definition] = (await this.#parts.env.topics('listQueues', { scope, queue })).definitions
     if (definition !== undefined) return definition
     throw new KafkaError(Code.GROUP_ID_NOT_FOUND, `There is no queue ${scope}/${queue}`)
   }
 
   async delete(request: Parameters<QueueCatalog['deleteQueue']>[0]): Promise<boolean> {
-    const { definition } = await this.#broker.env.topics('deleteQueue', request)
+    const { definition } = await this.#parts.env.topics('deleteQueue', request)
     if (definition === undefined) return false
     // Asking makes the leaders drop the queue now. One that is moving learns of it when it loads the partition.
     await this.#inAllStreams(definition, (topic, partition) =>
@@ -138,7 +138,7 @@ export class Queues {
     const {
       host: { clock },
       tenants,
-    } = this.#broker.env
+    } = this.#parts.env
     const startMs = clock.monotonicMs()
     const leftOf = (ms: number): number => Math.max(0, Math.ceil(startMs + ms - clock.monotonicMs()))
     const abandoned = new Set<number>()
@@ -207,7 +207,7 @@ export class Queues {
     topic: Topic,
     request: { queue: string; partition: number; leases: string[] },
   ): Promise<void> {
-    const { host, tasks } = this.#broker.env
+    const { host, tasks } = this.#parts.env
     if (this.#releasing >= RELEASING_MAX) return
     this.#releasing++
     const backoff = new Backoff(host)
@@ -260,7 +260,7 @@ export class Queues {
     if (new Set(groups.map(([partition]) => this.#nodeOf(topic, partition))).size <= 1) await all
     else {
       // A slow node must not keep the worker from learning that its other leases are renewed.
-      const late = answered.promise.then(() => within(this.#broker.env.host.clock, SLOW_MS, () => all))
+      const late = answered.promise.then(() => within(this.#parts.env.host.clock, SLOW_MS, () => all))
       await Promise.race([all, late])
     }
     return [...results]
@@ -271,7 +271,7 @@ export class Queues {
     { scope, stream, queue, streamId }: QueueSource & Pick<ReceiveRequest, 'streamId'>,
     partition = 0,
   ): Promise<Topic> {
-    const { topics } = this.#broker
+    const { topics } = this.#parts
     const key = `${scope}/${stream}`
     const hasQueue = ({ id, alias, queues }: Topic): boolean =>
       id === (streamId ?? id) &&
@@ -295,7 +295,7 @@ export class Queues {
     request: Omit<Parameters<QueueCalls[N]>[0], 'scope' | 'topic'> & { partition: number },
     signal?: AbortSignal,
   ): Promise<Awaited<ReturnType<QueueCalls[N]>>> {
-    const broker = this.#broker
+    const broker = this.#parts
     const { id } = broker.partitions.containerOf(topic, request.partition)
     return broker.call(id, name, { ...request, ...nameOf(topic) } as never, signal)
   }
@@ -305,18 +305,18 @@ export class Queues {
     { scope, streams }: QueueDefinition,
     work: (topic: Topic, partition: number) => Promise<T>,
   ): Promise<T[]> {
-    const topics = [...(await this.#broker.topics.describe(scope, streams)).values()]
+    const topics = [...(await this.#parts.topics.describe(scope, streams)).values()]
     const all = topics.flatMap((topic) => topic.partitions.map((_, partition) => ({ topic, partition })))
     return mapInParallel(all, CALLS_AT_ONCE, ({ topic, partition }) => work(topic, partition))
   }
 
   #nodeOf(topic: Topic, partition: number): number {
-    const { env, partitions } = this.#broker
+    const { env, partitions } = this.#parts
     return env.cluster?.nodeOf(partitions.containerOf(topic, partition).id) ?? 0
   }
 
   #leadersOf(topic: Topic, request: ReceiveRequest, except: ReadonlySet<number>): Leader[] {
-    const broker = this.#broker
+    const broker = this.#parts
     const wanted = [...topic.partitions.keys()].filter((partition) => !except.has(partition))
     return Array.from(
       Map.groupBy(wanted, (partition) => this.#nodeOf(topic, partition)),
@@ -335,7 +335,7 @@ export class Queues {
   /** Begins at a random partition, so that none starves, and uses as few as it can. */
   async #take(topic: Topic, request: ReceiveRequest, round: Round): Promise<Received> {
     const { leaders, offers, abandoned } = round
-    const { random } = this.#broker.env.host
+    const { random } = this.#parts.env.host
     const { queue, worker, isIdle, until } = request
     const token = random.bytes(LEASE_BYTES)
     const lease = request.lease ?? token.toString('base64url')

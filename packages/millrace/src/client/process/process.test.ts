@@ -10,7 +10,7 @@ import { codecs } from '../codecs.ts'
 import { MillraceError } from '../errors.ts'
 import type { Event } from '../read/events.ts'
 import type { Store } from '../store.ts'
-import type { StreamHandle } from '../stream.ts'
+import type { StreamHandle } from '../stream-handle.ts'
 import type { Step } from './types.ts'
 
 const until = 'tail'

@@ -13,7 +13,7 @@ import { checkOptions } from '../options.ts'
 import type { EventForm } from '../read/events.ts'
 import { Committer } from './commit.ts'
 import { partsOf, type TableParts } from './handles.ts'
-import { Worker, type WorkerParts } from './worker.ts'
+import { StepRunner, type StepRunnerParts } from './step-runner.ts'
 
 /** After a stop, a commit in flight gets this long to finish, so that the group's saved position includes it. */
 const STOP_GRACE_MS = 5000
@@ -26,7 +26,7 @@ interface ProcessParts<T> {
   join(signal: AbortSignal): Promise<GroupSource>
 }
 
-type Call<T, V> = Pick<WorkerParts<T, V>, 'handler' | 'options' | 'table' | 'retries' | 'signal'>
+type Call<T, V> = Pick<StepRunnerParts<T, V>, 'handler' | 'options' | 'table' | 'retries' | 'signal'>
 
 export async function processGroup<T, V>(
   parts: ProcessParts<T>,
@@ -105,8 +105,8 @@ async function work<T, V>(parts: ProcessParts<T>, call: Call<T, V>, overdue: Abo
         'run' in (await context.controller.startProcessing({ ...request, fetched }, { signal }))
       const source = await parts.join(signal)
       try {
-        const worker = new Worker({ ...call, context, form, source, committer, isCurrent, mayProcess })
-        if ((await worker.run()) === 'finished') return
+        const runner = new StepRunner({ ...call, context, form, source, committer, isCurrent, mayProcess })
+        if ((await runner.run()) === 'finished') return
       } finally {
         // The table has the progress, even if the group cannot save it.
         await source.close().catch(() => undefined)

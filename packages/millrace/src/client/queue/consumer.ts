@@ -8,7 +8,7 @@ import type { Wait } from '../wire/segment-calls.ts'
 import type { Decision } from './leases.ts'
 import { Prefetch, PREFETCH_MS_MAX } from './prefetch.ts'
 import type { Job } from './types.ts'
-import { type Delivery, Worker, type WorkerParts } from './worker.ts'
+import { type Delivery, QueueWorker, type WorkerParts } from './worker.ts'
 
 /** How long a worker that stops waits for a server that is down. */
 const FLUSH_MS_MAX = 5000
@@ -25,7 +25,7 @@ interface ConsumerOptions<T> extends Wait {
 export class Consumer<T> {
   readonly #context: StoreContext
   readonly #options: ConsumerOptions<T>
-  readonly #worker: Worker<T>
+  readonly #worker: QueueWorker<T>
   readonly #failing = new AbortController()
   readonly #stop: AbortSignal
   readonly #prefetch = new Prefetch()
@@ -43,7 +43,7 @@ export class Consumer<T> {
   constructor(parts: WorkerParts<T>, options: ConsumerOptions<T>) {
     this.#context = parts.context
     this.#options = options
-    this.#worker = new Worker(parts, { renews: true })
+    this.#worker = new QueueWorker(parts, { renews: true })
     this.#stop = anyOf(options.signal, parts.context.queueWorkers.stopping, this.#failing.signal)
   }
 

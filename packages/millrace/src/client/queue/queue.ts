@@ -20,7 +20,7 @@ import type { Wait } from '../wire/segment-calls.ts'
 import { Consumer } from './consumer.ts'
 import { explainOutage, QueueAdmin } from './operations.ts'
 import type { Job, Queue, QueueConsumeOptions, QueueInfo, QueueOptions, ReceiveOptions } from './types.ts'
-import { Worker, type WorkerParts } from './worker.ts'
+import { QueueWorker, type WorkerParts } from './worker.ts'
 
 interface QueueParts<T> extends WorkerParts<T> {
   /** Creates a missing stream, unless its options forbid that. */
@@ -34,7 +34,7 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
   readonly #creating = new Mutex()
   /** The stream in which this handle has opened the queue. Creating it there again would repeat all its work. */
   #streamId: string | undefined
-  #receiver: Worker<T> | undefined
+  #receiver: QueueWorker<T> | undefined
 
   constructor(parts: QueueParts<T>, options: QueueOptions) {
     super(parts)
@@ -74,7 +74,7 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
       if (typeof waitMs !== 'number' || !(waitMs >= 0))
         throw invalidArgument(`waitMs must be 0 or more, not ${waitMs}`)
       const streamId = await this.#ensure({ signal })
-      const worker = (this.#receiver ??= new Worker(this.#parts, { renews: false }))
+      const worker = (this.#receiver ??= new QueueWorker(this.#parts, { renews: false }))
       const { clock } = this.#parts.context.host
       const untilMs = clock.monotonicMs() + waitMs
       try {

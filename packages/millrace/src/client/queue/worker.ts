@@ -29,7 +29,7 @@ export interface Delivery<T> extends Omit<Received, 'jobs'> {
   readonly jobs: readonly { readonly job: Job<T>; readonly lease: Lease }[]
 }
 
-export class Worker<T> {
+export class QueueWorker<T> {
   readonly leases: Leases
   readonly #parts: WorkerParts<T>
   readonly #name: WorkerName

@@ -2,7 +2,7 @@ import { deepStrictEqual, notStrictEqual, ok, rejects, strictEqual } from 'node:
 import { test } from 'node:test'
 import type { Host } from '../../base/host.ts'
 import { ObjectStoreError } from '../../base/object-store.ts'
-import { takeOverCluster } from '../../maintenance/take-over.ts'
+import { takeOverCluster } from '../../maintenance/cluster/take-over.ts'
 import { onObjects } from '../../test-support/archive/archive-checks.ts'
 import { CLUSTER_ARCHIVE, SimCluster } from '../../test-support/cluster/sim-cluster.ts'
 import { readAll } from '../../test-support/harness/values.ts'

@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
-import { takeOverCluster } from '../../maintenance/take-over.ts'
+import { takeOverCluster } from '../../maintenance/cluster/take-over.ts'
 import { until } from '../../test-support/archive/archive-checks.ts'
 import { storageOn } from '../../test-support/cluster/cuts.ts'
 import { BACKUP, CONTAINERS, DamagedCluster } from '../../test-support/cluster/losses.ts'

@@ -1,7 +1,7 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { ObjectStoreError } from '../../base/object-store.ts'
-import { takeOverCluster } from '../../maintenance/take-over.ts'
+import { takeOverCluster } from '../../maintenance/cluster/take-over.ts'
 import { BACKUPS, backUpTo, restoreAs } from '../../test-support/cluster/backups.ts'
 import {
   adding,

@@ -52,17 +52,17 @@ interface Parts {
 const TARGETS_MAX = 1000
 
 export class Aliases {
-  readonly #with: Parts
+  readonly #parts: Parts
 
   constructor(parts: Parts) {
-    this.#with = parts
+    this.#parts = parts
   }
 
   readonly calls: AliasCalls = {
     pointAlias: (change) => this.#change(change, (open, record) => this.#point(open, record, change)),
 
     switchAlias: async (change) => {
-      const { transactions, clock } = this.#with
+      const { transactions, clock } = this.#parts
       for (const untilMs = clock.monotonicMs() + PREPARED_WAIT_MS; ; ) {
         const alias = await this.#change(change, (open, record) => this.#switch(open, record, change))
         if (alias.target === change.target) return alias
@@ -74,7 +74,7 @@ export class Aliases {
     },
 
     deleteAlias: async ({ scope, alias }) => {
-      const { scopes, names } = this.#with
+      const { scopes, names } = this.#parts
       const open = await scopes.open(scope)
       if (open === undefined) return { wasDeleted: false }
       return names.withLock(open, async () => {
@@ -85,7 +85,7 @@ export class Aliases {
     },
 
     listAliases: async ({ scope, alias }) => {
-      const open = await this.#with.scopes.open(scope)
+      const open = await this.#parts.scopes.open(scope)
       const all = open === undefined ? [] : await this.list(open, alias)
       return {
         aliases: all.map(({ name, target, streams, spelling }) => ({
@@ -101,19 +101,19 @@ export class Aliases {
 
   /** Sorted by name. With `only`, at most the alias of that name. */
   async list(open: ScopeTable, only?: string): Promise<(AliasInfo & AliasRecord)[]> {
-    const found = [...(await this.#with.names.all(open)).byName]
+    const found = [...(await this.#parts.names.all(open)).byName]
       .flatMap(([name, record]) =>
         record.kind === 'alias' && name === (only ?? name) ? [{ name, record }] : [],
       )
       .toSorted((one, other) => (one.name < other.name ? -1 : 1))
     return mapInParallel(found, CALL_CONCURRENCY, async ({ name, record }) => {
-      const streams = await toArray(chainOf(this.#with.streams, open, record.first))
+      const streams = await toArray(chainOf(this.#parts.streams, open, record.first))
       return { ...record, name, target: streams.at(-1)!, streams }
     })
   }
 
   async rolesOf(open: ScopeTable, stream: string, { continuedIn }: StreamRecord): Promise<NamedRoles> {
-    const using = await this.#with.names.aliasesOf(open, stream)
+    const using = await this.#parts.names.aliasesOf(open, stream)
     const pointing = continuedIn === undefined ? using[0] : undefined
     const passing = using.find(({ first }) => first !== stream)
     return {
@@ -129,7 +129,7 @@ export class Aliases {
     event: StreamEvent,
     end: () => Promise<StreamOutcome>,
   ): Promise<StreamOutcome> {
-    const { names, streams } = this.#with
+    const { names, streams } = this.#parts
     return names.withSharedLock(open, async () => {
       const wasTarget = event.kind === 'delete' && (await names.all(open)).targets.includes(stream)
       const record = wasTarget ? await streams.read(open, stream) : undefined
@@ -156,7 +156,7 @@ export class Aliases {
 
   /** Rejects if the stream is an old one of an alias, and a group is still in it. */
   async requirePassed(open: ScopeTable, stream: string): Promise<void> {
-    const { names, streams, groupWithin } = this.#with
+    const { names, streams, groupWithin } = this.#parts
     const isOld =
       (await streams.peek(open, stream))?.continuedIn && (await names.aliasesOf(open, stream)).length > 0
     const group = isOld ? await groupWithin(open, stream) : undefined
@@ -169,7 +169,7 @@ export class Aliases {
 
   /** Ends the holds that switches have passed on, for mirrors that will never get beyond this stream: all, or only one. */
   async releaseLater(open: ScopeTable, stream: string, only?: string): Promise<void> {
-    const { streams } = this.#with
+    const { streams } = this.#parts
     for (const next of (await toArray(chainOf(streams, open, stream))).slice(1))
       await streams.subscribers(open, { stream: next }, (subscribers) => subscribers.removeInherited(only))
   }
@@ -184,7 +184,7 @@ export class Aliases {
     wanted: readonly RoundAlias[],
     kept: readonly string[],
   ): Promise<void> {
-    const { names, streams } = this.#with
+    const { names, streams } = this.#parts
     const differences = async (): Promise<Map<string, AliasRecord | undefined>> => {
       const { mirror, continuedIn } = (await streams.peek(open, stream)) ?? {}
       const changes = new Map<string, AliasRecord | undefined>()
@@ -219,7 +219,7 @@ export class Aliases {
 
   /** Repeats the switch of a mirror's source. The mirror must have all its events, and the next stream their successors. */
   copySwitch(open: ScopeTable, stream: string, continuedIn: Continuation): Promise<void> {
-    const { names, streams } = this.#with
+    const { names, streams } = this.#parts
     return names.withLock(open, async () => {
       const targets = await this.#targetsWith(open, stream, continuedIn.stream)
       await names.change(open, (all) => ({ ...all, targets }))
@@ -235,7 +235,7 @@ export class Aliases {
 
   /** Gives a restored stream back to those of its `saved` aliases that now begin at `next`, which continues it. */
   prepend(open: ScopeTable, stream: string, next: string, saved: readonly RoundAlias[]): Promise<void> {
-    const { names, streams } = this.#with
+    const { names, streams } = this.#parts
     return names.withLock(open, async () => {
       const targets = await this.#targetsWith(open, stream, next)
       const earlier = await streamsBefore(streams, open, next)
@@ -254,7 +254,7 @@ export class Aliases {
 
   async #mirrorBehind(open: ScopeTable, alias: string): Promise<StreamRecord['mirror']> {
     const [found] = await this.list(open, alias)
-    return found && (await this.#with.streams.peek(open, found.target))?.mirror
+    return found && (await this.#parts.streams.peek(open, found.target))?.mirror
   }
 
   /** The mirror's next round would bring the alias back. */
@@ -276,9 +276,9 @@ export class Aliases {
     if (problem !== undefined) throw new ControllerError('invalid-argument', problem)
     if (typeof (ifTarget ?? '') !== 'string')
       throw new ControllerError('invalid-argument', 'ifTarget must be the name of a stream, or null')
-    const open = await this.#with.scopes.open(scope)
+    const open = await this.#parts.scopes.open(scope)
     if (open === undefined) throw rejection('not-found', `Scope ${scope} does not exist`)
-    return this.#with.names.withLock(open, async () => {
+    return this.#parts.names.withLock(open, async () => {
       await change(open, (await this.list(open, alias))[0])
       const [after] = await this.list(open, alias)
       if (after === undefined) throw rejection('not-found', `Scope ${scope} was deleted during the call`)
@@ -305,12 +305,12 @@ export class Aliases {
     const former = [...earlier].filter((stream) => stream !== target).slice(0, FORMER_MAX)
     const spelled = spellingField(alias, shownName(alias, (before ?? change).spelling))
     const record = { kind: 'alias', first: target, deleted: 0, former, ...spelled } as const
-    await this.#with.names.put(open, alias, record, await this.#targetsWith(open, target))
+    await this.#parts.names.put(open, alias, record, await this.#targetsWith(open, target))
   }
 
   /** Leaves the alias as it is while its target has a prepared transaction. */
   async #switch(open: ScopeTable, before: AliasInfo | undefined, change: AliasChange): Promise<void> {
-    const { names, streams, transactions } = this.#with
+    const { names, streams, transactions } = this.#parts
     const { scope, alias, target, ifTarget } = change
     if (before === undefined)
       throw rejection(
@@ -334,7 +334,7 @@ export class Aliases {
     const [other] = await streamsBefore(streams, open, target)
     if (other !== undefined)
       throw rejection('conflict', `${scope}/${target} already continues ${scope}/${other}. Use a new stream`)
-    await requireNoCommonSet(this.#with, open, { earlier: before.streams, target })
+    await requireNoCommonSet(this.#parts, open, { earlier: before.streams, target })
     for (let attempt = 0; attempt < CONFLICTS_MAX; attempt++) {
       const outcome = await transactions.switchStream(open, from, async (commits) => {
         const targets = await this.#targetsWith(open, target)
@@ -360,7 +360,7 @@ export class Aliases {
     stream: string,
     { from, old, commits }: { from: string; old: StreamRecord; commits: number },
   ): Promise<Continuation> {
-    const { streams, clock } = this.#with
+    const { streams, clock } = this.#parts
     // A commit after a scale adds two epochs.
     const epochs = (old.continues?.epochs ?? 0) + currentEpoch(old) + 2 * commits
     let continuation: Continuation | undefined
@@ -395,22 +395,22 @@ export class Aliases {
 
   async #requireUsable(open: ScopeTable, target: string, change: 'point' | 'switchTo'): Promise<void> {
     const name = `${open.scope}/${target}`
-    const other = await this.#with.names.find(open, target)
+    const other = await this.#parts.names.find(open, target)
     if (other !== undefined)
       throw new ControllerError(
         'invalid-argument',
         `The target of an alias must be a stream, not the ${other.kind} ${name}`,
       )
-    const record = await this.#with.streams.read(open, target)
+    const record = await this.#parts.streams.read(open, target)
     if (record === undefined) throw rejection('not-found', `Stream ${name} does not exist`)
-    await this.#with.streams.requireAllowed(open, target, change)
+    await this.#parts.streams.requireAllowed(open, target, change)
     if (record.settings.tags.includes(STATE_TAG))
       throw new ControllerError('invalid-argument', `${name} is a shared state, which cannot have an alias`)
   }
 
   async #targetsWith(open: ScopeTable, ...added: string[]): Promise<readonly string[]> {
     const targets = [
-      ...(await this.#with.names.all(open)).targets.filter((one) => !added.includes(one)),
+      ...(await this.#parts.names.all(open)).targets.filter((one) => !added.includes(one)),
       ...added,
     ]
     if (targets.length <= TARGETS_MAX) return targets

@@ -15,7 +15,7 @@ import {
   runKey,
   type RunName,
 } from '../../protocol/steps.ts'
-import type { GroupRecord, Run } from '../group/record.ts'
+import type { GroupRecord, ProcessingRun } from '../group/record.ts'
 import { endRunsIn, skipInRun } from '../group/runs.ts'
 import { readGroup } from '../mirror/groups/group-log.ts'
 import { unlessCorrupt } from '../records/fallback-tables.ts'
@@ -33,7 +33,7 @@ interface Parts {
   readonly random: Random
 }
 
-type Moves = Pick<Run, 'promoted' | 'demoted'>
+type Moves = Pick<ProcessingRun, 'promoted' | 'demoted'>
 
 export function processingCalls(
   parts: Parts,
@@ -86,7 +86,7 @@ export function processingCalls(
 async function currentRun(
   parts: Parts,
   { scope, readerGroup, generation }: RunName,
-): Promise<Run | undefined> {
+): Promise<ProcessingRun | undefined> {
   const open = await parts.scopes.open(scope)
   const { config, run } = (open && (await parts.scopes.groups.record(open, readerGroup))) ?? {}
   if (!config || !run || Number(run.generation) !== generation) return undefined
@@ -104,7 +104,7 @@ async function runOf(
   open: ScopeTable,
   { config, run }: GroupRecord,
   request: ProcessingRequest,
-): Promise<Run | 'stale' | 'no-table'> {
+): Promise<ProcessingRun | 'stale' | 'no-table'> {
   const { scope, readerGroup, table, groupId, fetched } = request
   const { generation } = config
   if (Number(generation) !== request.generation || !isSameId(config.readerGroupId, groupId)) return 'stale'

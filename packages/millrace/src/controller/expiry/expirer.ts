@@ -94,7 +94,7 @@ const OVERDUE_WAIT_MS = 1000
 const OBSTACLE_MS_MAX = 24 * 3_600_000
 
 export class Expirer implements ExpiryHooks {
-  readonly #with: Parts
+  readonly #parts: Parts
   readonly #schedule: Schedule
   /** By `scope/stream`. A stream that is `expiring` without an attempt was interrupted, and stays. */
   readonly #attempts = new Map<string, Attempt>()
@@ -103,29 +103,29 @@ export class Expirer implements ExpiryHooks {
   readonly #caughtUp = new AbortController()
 
   constructor(parts: Parts) {
-    this.#with = parts
+    this.#parts = parts
     this.#schedule = new Schedule(parts, (check) => this.#run(check))
   }
 
   /** Until then, streams are scheduled, but none is deleted. */
   start(): void {
-    this.#startedMs = Math.ceil(this.#with.time.now())
+    this.#startedMs = Math.ceil(this.#parts.time.now())
     this.#schedule.start({ isEmpty: this.#isUnused(), onCaughtUp: () => this.#caughtUp.abort() })
   }
 
   /** Waits briefly for the checks that were due at the start. A store that is only ever open for a moment would finish none. */
   async finishOverdue(): Promise<void> {
-    if (!this.#isUnused()) await pause(this.#with.clock, OVERDUE_WAIT_MS, this.#caughtUp.signal)
+    if (!this.#isUnused()) await pause(this.#parts.clock, OVERDUE_WAIT_MS, this.#caughtUp.signal)
   }
 
   #isUnused(): boolean {
-    const { hasTable = (): boolean => true } = this.#with
+    const { hasTable = (): boolean => true } = this.#parts
     return !withFallbacks(EXPIRING_TABLE).some((table) => hasTable(table))
   }
 
   /** Asks for the state of a transaction. After the answer `committed`, its stream stays for at least half a period. */
   async keepIfCommitted<State>(name: StreamName, ask: () => Promise<State>): Promise<State> {
-    const { scopes, streams, time } = this.#with
+    const { scopes, streams, time } = this.#parts
     const state = await ask()
     const open = state === 'committed' ? await scopes.find(name.scope) : undefined
     if (open === undefined) return state
@@ -142,16 +142,16 @@ export class Expirer implements ExpiryHooks {
   }
 
   close(): Promise<void> {
-    return this.#with.tasks.close()
+    return this.#parts.tasks.close()
   }
 
   async prepare(at: Located, before: StreamRecord | undefined, changed: StreamRecord): Promise<StreamRecord> {
     const next = await this.#withTruncatedWrites(at, changed)
     const periodMs = periodInForce(next)
     if (periodMs === undefined) return next.expiry === undefined ? next : { ...next, expiry: undefined }
-    const nowMs = Math.ceil(this.#with.time.now())
+    const nowMs = Math.ceil(this.#parts.time.now())
     const running = before !== undefined && periodInForce(before) === periodMs ? next.expiry : undefined
-    const expiry = running ?? { sinceMs: nowMs, dueMs: nowMs + periodMs, storeId: this.#with.storeId }
+    const expiry = running ?? { sinceMs: nowMs, dueMs: nowMs + periodMs, storeId: this.#parts.storeId }
     // The check comes first, so that a crash cannot leave a stream without one.
     if (expiry.dueMs !== before?.expiry?.dueMs) await this.#schedule.add({ ...at, dueMs: expiry.dueMs })
     return { ...next, expiry }
@@ -167,11 +167,11 @@ export class Expirer implements ExpiryHooks {
     if (attempt === undefined) return false
     this.#attempts.delete(nameOf(at))
     try {
-      const worker = new SegmentWorker(this.#with.segments)
-      const fences = await this.#with.streams.ask(at, at.stream, { record, question: eachFence })
+      const worker = new SegmentWorker(this.#parts.segments)
+      const fences = await this.#parts.streams.ask(at, at.stream, { record, question: eachFence })
       await inParallel(fences, CALL_CONCURRENCY, (work) => worker.do(at, record.settings, work))
       const leftMs = await this.#msLeft(at, record)
-      const sinceAskedMs = attempt.askedMs === undefined ? 0 : this.#with.time.ageOf(attempt.askedMs)
+      const sinceAskedMs = attempt.askedMs === undefined ? 0 : this.#parts.time.ageOf(attempt.askedMs)
       return (
         leftMs <= Math.min(0, periodInForce(record)! - sinceAskedMs) &&
         isDeepStrictEqual(await this.#logLengths(at, record), attempt.logLengths) &&
@@ -184,11 +184,11 @@ export class Expirer implements ExpiryHooks {
   }
 
   announce(at: Located, record: StreamRecord, subscribers: readonly string[]): Promise<void> {
-    return this.#with.ledger.addExpired(at, record, subscribers)
+    return this.#parts.ledger.addExpired(at, record, subscribers)
   }
 
   async #run(check: Check): Promise<void> {
-    const { scopes, streams, tasks } = this.#with
+    const { scopes, streams, tasks } = this.#parts
     const open = await scopes.find(check.scope)
     if (open === undefined) return this.#schedule.remove(check)
     const at = { ...open, stream: check.stream }
@@ -206,14 +206,14 @@ export class Expirer implements ExpiryHooks {
   /** Resolves with undefined if it has deleted the stream. */
   async #expire(at: Located, record: StreamRecord): Promise<Delay | undefined> {
     // The backup lacks the writes that came after it. The restore was no later than this start.
-    if (record.expiry!.storeId !== this.#with.storeId) {
+    if (record.expiry!.storeId !== this.#parts.storeId) {
       await this.#restart(at, this.#startedMs)
       return AGAIN
     }
     const leftMs = await this.#msLeft(at, record)
-    if (leftMs > 0) return { inMs: this.#with.time.soonest(leftMs) }
-    const askedMs = record.queues && this.#with.time.now()
-    const queued = await this.#with.findQueueHold(at, record, 'tail')
+    if (leftMs > 0) return { inMs: this.#parts.time.soonest(leftMs) }
+    const askedMs = record.queues && this.#parts.time.now()
+    const queued = await this.#parts.findQueueHold(at, record, 'tail')
     if (queued?.failure !== undefined) throw queued.failure
     if (queued !== undefined && queued.queue === undefined) return AGAIN
     const attempt = { askedMs, logLengths: await this.#logLengths(at, record) }
@@ -223,7 +223,7 @@ export class Expirer implements ExpiryHooks {
       (await this.#delete(at, record, attempt))
     if (outcome === 'changed') return AGAIN
     if (outcome === 'deleted') {
-      this.#with.onExpired?.({ scope: at.scope, stream: at.stream })
+      this.#parts.onExpired?.({ scope: at.scope, stream: at.stream })
       return undefined
     }
     // A stopped group can hold a million streams, so their checks must become rare.
@@ -232,10 +232,10 @@ export class Expirer implements ExpiryHooks {
   }
 
   async #findObstacle(at: Located, record: StreamRecord): Promise<ExpiryObstacle | undefined> {
-    const { streams, transactions, sets, heldIn } = this.#with
+    const { streams, transactions, sets, heldIn } = this.#parts
     // The record is all that remembers the remaining steps of a promotion.
     if ((record.fencing ?? record.promotesNext) !== undefined) return 'mirror'
-    // The other roles that refuse have no checks.
+    // Mirrors and protected streams are never scheduled, so this refusal comes from an alias or a set.
     if ((await streams.refusalOf(at, at.stream, 'expire')) !== undefined)
       return (await sets.writingTo(at, at.stream)) === undefined ? 'alias' : 'set'
     if (transactions.firstEpoch(at) !== Infinity) return 'transaction'
@@ -254,7 +254,7 @@ export class Expirer implements ExpiryHooks {
     record: StreamRecord,
     attempt: Attempt,
   ): Promise<'deleted' | 'changed' | 'alias'> {
-    const { streams, transactions, aliases } = this.#with
+    const { streams, transactions, aliases } = this.#parts
     const { stream } = at
     const segmentNumber = firstNumber(record)
     const changed = refuse('conflict', 'The stream has changed since its check')
@@ -284,7 +284,7 @@ export class Expirer implements ExpiryHooks {
   }
 
   async #restart(at: Located, fromMs: number): Promise<void> {
-    const { streams, storeId } = this.#with
+    const { streams, storeId } = this.#parts
     const to = (now: StreamRecord): StreamChange => {
       const expiry = now.expiry && { ...now.expiry, storeId, sinceMs: Math.max(now.expiry.sinceMs, fromMs) }
       return { record: { ...now, expiry } }
@@ -293,19 +293,19 @@ export class Expirer implements ExpiryHooks {
   }
 
   async #postpone(at: Located, check: Check, { inMs, obstacle, queue }: Delay): Promise<void> {
-    const dueMs = Math.max(Math.ceil(this.#with.time.now() + inMs), check.dueMs + 1)
+    const dueMs = Math.max(Math.ceil(this.#parts.time.now() + inMs), check.dueMs + 1)
     const to = (now: StreamRecord): StreamChange => ({
       record:
         now.expiry?.dueMs === check.dueMs
           ? { ...now, expiry: { ...now.expiry, dueMs, obstacle, queue } }
           : now,
     })
-    await this.#with.streams.apply(at, at.stream, { kind: 'change', as: 'progress', to })
+    await this.#parts.streams.apply(at, at.stream, { kind: 'change', as: 'progress', to })
   }
 
   #removeIfStale(at: Located, dueMs: number): Promise<void> {
-    return this.#with.streams.hold(at, at.stream, async (record) => {
-      if (record?.expiry === undefined) this.#with.tasks.clear(taskOf(at))
+    return this.#parts.streams.hold(at, at.stream, async (record) => {
+      if (record?.expiry === undefined) this.#parts.tasks.clear(taskOf(at))
       if (record?.expiry?.dueMs !== dueMs) await this.#schedule.remove({ ...at, dueMs })
     })
   }
@@ -322,13 +322,13 @@ export class Expirer implements ExpiryHooks {
     const idleMs = leastOf(await this.#askEach(at, ids, 'idle', unlessCorrupt))
     return {
       ...next,
-      expiry: { ...expiry, sinceMs: Math.max(expiry.sinceMs, this.#with.time.now() - idleMs) },
+      expiry: { ...expiry, sinceMs: Math.max(expiry.sinceMs, this.#parts.time.now() - idleMs) },
     }
   }
 
   /** Negative once the period is over. Rejects if a segment is corrupt, because that may have the last write. */
   async #msLeft(at: Located, record: StreamRecord): Promise<number> {
-    const { streams, time } = this.#with
+    const { streams, time } = this.#parts
     const retained = await streams.ask(at, at.stream, { record, question: retainedSegments })
     const ids = retained.map(({ id }) => id)
     const ages = [time.ageOf(record.expiry!.sinceMs), ...(await this.#askEach(at, ids, 'idle'))]
@@ -343,14 +343,14 @@ export class Expirer implements ExpiryHooks {
     guard = (answer: Promise<number | undefined>): Promise<number | undefined> => answer,
   ): Promise<number[]> {
     const answers = await mapInParallel(ids, CALL_CONCURRENCY, (id) =>
-      guard(unlessMissing(this.#with.segments.ask(segmentNameOfId(scope, stream, id), { about, value: 0 }))),
+      guard(unlessMissing(this.#parts.segments.ask(segmentNameOfId(scope, stream, id), { about, value: 0 }))),
     )
     return answers.filter((answer) => answer !== undefined)
   }
 
   /** The mirror of a scope has read nothing of a stream that it has not found yet. */
   async #readByAll(at: Located): Promise<ReadByAll> {
-    const { streams, ledger } = this.#with
+    const { streams, ledger } = this.#parts
     const holders = at.stream.endsWith(UNREPLICATED_SUFFIX) ? [] : await ledger.holdersOf(at.scope)
     const names = holders.length === 0 ? [] : await streams.subscribers(at, at, (all) => all.names())
     const isFound = holders.every((holder) => names.includes(MIRROR_SUBSCRIBER + holder))
@@ -367,7 +367,7 @@ export class Expirer implements ExpiryHooks {
       return after.map(({ id }) => ({ id, offset: Math.max(0, offsets.get(id) ?? 0) }))
     }
     const unread = await mapInParallel(
-      await this.#with.streams.ask(at, at.stream, { record, question }),
+      await this.#parts.streams.ask(at, at.stream, { record, question }),
       CALL_CONCURRENCY,
       async ({ id, offset }) => offset < (await this.#lengthOf(segmentNameOfId(at.scope, at.stream, id))),
     )
@@ -381,7 +381,7 @@ export class Expirer implements ExpiryHooks {
   }
 
   async #lengthOf(segment: string): Promise<number> {
-    return (await unlessMissing(this.#with.segments.segmentState(segment)))?.writeOffset ?? 0
+    return (await unlessMissing(this.#parts.segments.segmentState(segment)))?.writeOffset ?? 0
   }
 }
 

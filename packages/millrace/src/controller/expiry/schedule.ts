@@ -34,7 +34,7 @@ const PAUSE_MS_MAX = 60_000
 const RETRIES = { delayMsMin: 200, delayMsMax: 30_000, growth: 2 }
 
 export class Schedule {
-  readonly #with: Parts
+  readonly #parts: Parts
   readonly #run: (check: Check) => Promise<void>
   /** False before `start`, and while checks run. */
   #isWaiting = false
@@ -43,7 +43,7 @@ export class Schedule {
 
   /** `run` must remove its check, or reject. */
   constructor(parts: Parts, run: (check: Check) => Promise<void>) {
-    this.#with = parts
+    this.#parts = parts
     this.#run = run
     parts.tasks.signal.addEventListener('abort', () => this.#timer?.cancel(), { once: true })
   }
@@ -56,7 +56,7 @@ export class Schedule {
   }
 
   async add(check: Check): Promise<void> {
-    const { segments } = this.#with
+    const { segments } = this.#parts
     const updates = [{ key: keyOf(check), value: VALUE, condition: 'any' as const }]
     while (
       (await unlessMissing(untilKnown(() => segments.updateTable(EXPIRING_TABLE, updates)))) === undefined
@@ -69,11 +69,11 @@ export class Schedule {
 
   async remove(check: Check): Promise<void> {
     const keys = [{ key: keyOf(check), condition: 'any' as const }]
-    await unlessMissing(untilKnown(() => this.#with.segments.removeFromTable(EXPIRING_TABLE, keys)))
+    await unlessMissing(untilKnown(() => this.#parts.segments.removeFromTable(EXPIRING_TABLE, keys)))
   }
 
   #wait(): void {
-    const { clock, time, tasks } = this.#with
+    const { clock, time, tasks } = this.#parts
     this.#isWaiting = true
     this.#timer?.cancel()
     if (this.#nextMs === Infinity || tasks.signal.aborted) return
@@ -84,13 +84,13 @@ export class Schedule {
 
   async #runDue(): Promise<void> {
     this.#isWaiting = false
-    await this.#with.tasks.retry({ name: 'expiry' }, RETRIES, () => this.#runPages())
+    await this.#parts.tasks.retry({ name: 'expiry' }, RETRIES, () => this.#runPages())
     this.#wait()
   }
 
   /** A check that fails does not block the later ones. */
   async #runPages(): Promise<void> {
-    const { segments, time, tasks } = this.#with
+    const { segments, time, tasks } = this.#parts
     const [errors, nowMs] = [new FirstError(), time.now()]
     this.#nextMs = Infinity
     for (let fromKey = Buffer.of(0); !tasks.signal.aborted; ) {

@@ -9,7 +9,7 @@ import { groupStreamOf, parseScopedName, scopedName, type StreamName } from '../
 import {
   type GroupRecord,
   type Joined,
-  type Run,
+  type ProcessingRun,
   subscribedMembers,
   subscriptionsOf,
   updateGroup,
@@ -110,7 +110,7 @@ export class Groups {
   startRun(
     scope: ScopeTable,
     group: string,
-    choose: (record: GroupRecord) => Promise<Run | 'stale' | 'no-table'>,
+    choose: (record: GroupRecord) => Promise<ProcessingRun | 'stale' | 'no-table'>,
   ): Promise<ProcessingResponse> {
     return this.#workflow.change<ProcessingResponse>(keyOf(scope, group), async (record) => {
       if (record === undefined) return { answer: { retry: 'stale' } }

@@ -21,11 +21,11 @@ export interface GroupRecord {
   /** Only for the group of a set. */
   readonly joined?: Joined | undefined
   /** The latest run of `group.process()`. It has ended if it is of an earlier generation. */
-  readonly run?: Run | undefined
+  readonly run?: ProcessingRun | undefined
 }
 
 /** The processing of one generation of a group, and the table that has its progress. */
-export interface Run {
+export interface ProcessingRun {
   readonly id: string
   readonly generation: bigint
   /** `scope/table`, or empty for the group's hidden table. */

@@ -17,11 +17,11 @@ import { CONFLICTS_MAX } from '../limits.ts'
 import { unlessCorrupt } from '../records/fallback-tables.ts'
 import { untilKnown } from '../records/records.ts'
 import type { Transactions } from '../transaction/transactions.ts'
-import type { Run } from './record.ts'
+import type { ProcessingRun } from './record.ts'
 
 const PAGE_ENTRIES = 1000
 
-export async function beginRun(segments: SegmentCalls, { id, table, segment }: Run): Promise<void> {
+export async function beginRun(segments: SegmentCalls, { id, table, segment }: ProcessingRun): Promise<void> {
   if (table === '') await segments.createTable(segment)
   const entry = { key: runKey(id), value: Buffer.from(FIRST_INPUT), condition: 'absent' } as const
   await unlessMissing(untilKnown(() => segments.updateTable(segment, [entry]))).catch((error: unknown) => {
@@ -32,7 +32,7 @@ export async function beginRun(segments: SegmentCalls, { id, table, segment }: R
 /** A step and a skip write the same entry conditionally, so only one of them gets the event. */
 export async function skipInRun(
   segments: SegmentCalls,
-  { id, segment }: Run,
+  { id, segment }: ProcessingRun,
   { input, offset, endOffset }: SkipInRunRequest,
 ): Promise<SkipOutcome> {
   const key = progressKey(id, input)
@@ -58,7 +58,7 @@ export async function skipInRun(
 export async function endRun(
   segments: SegmentCalls,
   transactions: Transactions,
-  run: Pick<Run, 'id' | 'segment'>,
+  run: Pick<ProcessingRun, 'id' | 'segment'>,
 ): Promise<void> {
   const { id, segment } = run
   const remove = (keys: readonly Buffer[]): Promise<void> =>

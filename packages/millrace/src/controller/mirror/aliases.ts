@@ -100,18 +100,18 @@ interface Parts extends MirrorParts {
 
 /** The mirror's side. */
 export class AliasCopies implements CopierHooks {
-  readonly #with: Parts
+  readonly #parts: Parts
   /** The aliases of each mirror's last round. */
   readonly #wanted = new WeakMap<Replica, readonly RoundAlias[]>()
 
   constructor(parts: Parts) {
-    this.#with = parts
+    this.#parts = parts
   }
 
   /** Programs that use such a name here would read the wrong stream. A client may have created it by accident. */
   async periodic({ open, replica }: CopyContext): Promise<void> {
     for (const { name } of this.#wanted.get(replica) ?? [])
-      if ((await this.#with.streams.peek(open, name)) !== undefined)
+      if ((await this.#parts.streams.peek(open, name)) !== undefined)
         throw new Error(
           `Cannot copy the alias ${scopedName(open.scope, name)}: a stream here has that name. Delete that stream`,
         )
@@ -121,14 +121,14 @@ export class AliasCopies implements CopierHooks {
     const { continues } = round
     if (continues === undefined || isDeepStrictEqual(continues, record.continues)) return
     for (let waitedMs = 0; ; waitedMs += SWITCH_WAIT.pollMs) {
-      const before = await unfinishedBefore(this.#with, open, round)
+      const before = await unfinishedBefore(this.#parts, open, round)
       // A first copy may take hours, and a stopped mirror never gets there. Both prevent a planned promotion.
       if (before?.isComplete !== true || before.stop || before.continuesIn !== undefined) break
       if (waitedMs >= SWITCH_WAIT.ms)
         throw new Error(
           `The stream continues ${scopedName(open.scope, continues.stream)}, whose last events have not arrived`,
         )
-      await sleep(this.#with.host.clock, SWITCH_WAIT.pollMs, signal)
+      await sleep(this.#parts.host.clock, SWITCH_WAIT.pollMs, signal)
     }
     await replica.change((now) => ({ ...now, continues }))
   }
@@ -139,15 +139,15 @@ export class AliasCopies implements CopierHooks {
     this.#wanted.set(context.replica, aliases ?? [])
     // A successor that has not taken over yet may lack the newest aliases of this site.
     if (round.isPartial || record.continuedIn !== undefined || record.mirror.successor !== undefined) return
-    if (continues !== undefined) await finishSwitch(this.#with, open, continues.stream)
-    if (aliases !== undefined && (await unfinishedBefore(this.#with, open, round)) === undefined)
-      await this.#with.aliases.copy(open, name.stream, aliases, await this.#moving(context, aliases))
+    if (continues !== undefined) await finishSwitch(this.#parts, open, continues.stream)
+    if (aliases !== undefined && (await unfinishedBefore(this.#parts, open, round)) === undefined)
+      await this.#parts.aliases.copy(open, name.stream, aliases, await this.#moving(context, aliases))
     await this.#followSwitch(context, round)
   }
 
   /** The aliases that the source has pointed at a stream which is being copied. Their names must not become free meanwhile. */
   async #moving({ open, name, record }: CopyContext, wanted: readonly RoundAlias[]): Promise<string[]> {
-    const { names, streams, sites, rules } = this.#with
+    const { names, streams, sites, rules } = this.#parts
     const { scope } = open
     const moving: string[] = []
     for (const { name: alias } of await names.aliasesOf(open, name.stream)) {
@@ -167,12 +167,12 @@ export class AliasCopies implements CopierHooks {
   ): Promise<void> {
     if (continuedIn === undefined || topic?.cuts.every(({ isFinal }) => isFinal) === false) return
     if (record.mirror.continuesIn === undefined) await replica.update({ continuesIn: continuedIn })
-    await finishSwitch(this.#with, open, name.stream)
+    await finishSwitch(this.#parts, open, name.stream)
     if ((await replica.record()).continuedIn !== undefined) return
-    const next = (await this.#with.streams.peek(open, continuedIn.stream))?.mirror
+    const next = (await this.#parts.streams.peek(open, continuedIn.stream))?.mirror
     try {
       if (next?.stop !== undefined) throw new Error('Its mirror has stopped')
-      if (next === undefined) await this.#with.copiers().create(open, continuedIn.stream, record.mirror)
+      if (next === undefined) await this.#parts.copiers().create(open, continuedIn.stream, record.mirror)
     } catch (cause) {
       throw new Error(
         `The source continues in ${scopedName(open.scope, continuedIn.stream)}. ${reasonOf(cause)}`,

@@ -23,13 +23,13 @@ export class Mirroring {
   readonly sites: Sites
   readonly copiers: Copiers
   readonly calls: MirrorService
-  readonly #with: MirrorParts
+  readonly #parts: MirrorParts
   readonly #failover: Failover
   readonly #rules: Rules
   #resumed: Promise<void> | undefined
 
   constructor(parts: MirrorParts) {
-    this.#with = parts
+    this.#parts = parts
     const sites = (this.sites = new Sites(parts))
     const groupCopies = new GroupCopies(parts)
     const topicCopies = new TopicCopies(parts)
@@ -129,12 +129,12 @@ export class Mirroring {
   async close(): Promise<void> {
     await this.#rules.close()
     await this.copiers.close()
-    await this.#with.tasks.close()
+    await this.#parts.tasks.close()
     await this.sites.close()
   }
 
   async #resumeStreams(): Promise<void> {
-    const { scopes, streams } = this.#with
+    const { scopes, streams } = this.#parts
     const found: [ScopeTable, string][] = []
     for await (const open of scopes.everyScope())
       for await (const page of streams.everyRecord(open, { index: WITH_SITE }))

@@ -85,14 +85,14 @@ const FENCE_WAIT_MS = 3000
 const STEP_DOWN_WAIT_MS = 5000
 
 export class Failover implements CopierHooks {
-  readonly #with: Parts
+  readonly #parts: Parts
 
   constructor(parts: Parts) {
-    this.#with = parts
+    this.#parts = parts
   }
 
   readonly beforeRound: NonNullable<CopierHooks['beforeRound']> = async ({ open, name, record }, round) => {
-    if ((await divergence(this.#with, { open, stream: name.stream }, { record, round })).hasForked)
+    if ((await divergence(this.#parts, { open, stream: name.stream }, { record, round })).hasForked)
       throw new SourceLost(
         'forked',
         'has continued without some of these events. Run `millrace mirror rejoin`',
@@ -109,7 +109,7 @@ export class Failover implements CopierHooks {
   }
 
   readonly afterRound: NonNullable<CopierHooks['afterRound']> = async ({ open, name, record }, round) => {
-    const { tasks, copiers } = this.#with
+    const { tasks, copiers } = this.#parts
     const subject = scopedName(name.scope, name.stream)
     const task = { name: 'promotion', subject, isObsolete: () => !copiers().isRunning(subject) } as const
     if (!this.#isHandedOver(record, round)) return tasks.clear(task)
@@ -129,12 +129,12 @@ export class Failover implements CopierHooks {
    * next. The promotion of the first one decides that of all. Repeating it after a success changes nothing.
    */
   async promote(open: ScopeTable, stream: string, { force }: { force: boolean }): Promise<Promoted[]> {
-    const { streams } = this.#with
+    const { streams } = this.#parts
     // The source may have been switched a moment ago.
     if (!force && (await streams.peek(open, stream))?.continuedIn === undefined)
-      await this.#with.copiers().paused(open, stream, async (copier) => copier && this.catchUp(copier))
+      await this.#parts.copiers().paused(open, stream, async (copier) => copier && this.catchUp(copier))
     const before = (await streams.peek(open, stream))?.continues?.stream
-    if (before !== undefined) await finishSwitch(this.#with, open, before)
+    if (before !== undefined) await finishSwitch(this.#parts, open, before)
     const first = (await streamsBefore(streams, open, stream)).at(-1) ?? stream
     const chain = await toArray(chainOf(streams, open, first))
     for (const later of chain.slice(1)) await this.#requirePromotable(open, later, force)
@@ -161,7 +161,7 @@ export class Failover implements CopierHooks {
 
   /** Finishes the promotion of linked streams in the background, if it was interrupted after this one. */
   promoteNext(open: ScopeTable, stream: string): void {
-    const { tasks, scopes, streams } = this.#with
+    const { tasks, scopes, streams } = this.#parts
     const task = { name: 'promotion', subject: scopedName(open.scope, stream), part: 'next' } as const
     void tasks.retry(task, RETRIES, async () => {
       const isDeleted = (await scopes.open(open.scope))?.table !== open.table
@@ -179,9 +179,9 @@ export class Failover implements CopierHooks {
 
   /** A later stream of a switch must refuse before an earlier one is promoted. */
   #requirePromotable(open: ScopeTable, stream: string, force: boolean): Promise<void> {
-    return this.#with.copiers().paused(open, stream, async (copier) => {
+    return this.#parts.copiers().paused(open, stream, async (copier) => {
       if (copier === undefined) return
-      await this.#with.streams.requireAllowed(open, stream, 'promote')
+      await this.#parts.streams.requireAllowed(open, stream, 'promote')
       if (force || (await copier.replica.record()).continuedIn !== undefined) return
       await this.#askToStepDown(copier, await this.#prepare(copier), { dryRun: true })
     })
@@ -189,19 +189,19 @@ export class Failover implements CopierHooks {
 
   #promote(open: ScopeTable, stream: string, force: boolean): Promise<Promoted> {
     const name = scopedName(open.scope, stream)
-    return this.#with.copiers().paused(open, stream, async (copier) => {
+    return this.#parts.copiers().paused(open, stream, async (copier) => {
       if (copier === undefined) {
-        const { term, fencing } = (await this.#with.streams.read(open, stream)) ?? {}
+        const { term, fencing } = (await this.#parts.streams.read(open, stream)) ?? {}
         if (term === undefined) throw rejection('not-found', `There is no mirror ${name}`)
         return { name, term, fencing: fencing && this.#outcomeOf(this.#tryFence(open, stream)) }
       }
-      await this.#with.streams.requireAllowed(open, stream, 'promote')
+      await this.#parts.streams.requireAllowed(open, stream, 'promote')
       if ((await copier.replica.record()).mirror.isRestore)
         throw rejection(
           'conflict',
           `${name} is being restored. To finish, run \`millrace stream restore ${name} --from ${copier.site}\``,
         )
-      await finishSwitch(this.#with, open, stream)
+      await finishSwitch(this.#parts, open, stream)
       return { name, ...(await (force ? this.#force(copier) : this.#handOver(copier))) }
     })
   }
@@ -209,7 +209,7 @@ export class Failover implements CopierHooks {
   /** At the source: finishes commits, aborts open transactions, and becomes a mirror of the caller. Unless forced, prepared ones refuse. */
   async stepDown(request: StepDownRequest, call?: CallContext): Promise<StepDownResponse> {
     const { scope, stream, successor, term, forced } = request
-    const { scopes, streams, sites } = this.#with
+    const { scopes, streams, sites } = this.#parts
     if (!Number.isSafeInteger(term))
       throw new ControllerError('invalid-argument', '`term` must be an integer')
     const groups = checkGroups(request.groups)
@@ -227,7 +227,7 @@ export class Failover implements CopierHooks {
       ...(!forced && { successor, originId: successor }),
       ...((forced || !known) && { stop: { code: 'forked', reason } }),
     }
-    const response = await this.#with.copiers().paused(open, stream, async (): Promise<StepDownResponse> => {
+    const response = await this.#parts.copiers().paused(open, stream, async (): Promise<StepDownResponse> => {
       const record = await streams.read(open, stream)
       if (record === undefined || (forced && forced.createdAtMs !== record.createdAtMs))
         return { refusal: 'it was deleted', ...(record && !record.mirror && { isReplaced: true }) }
@@ -241,7 +241,7 @@ export class Failover implements CopierHooks {
         if (forced ? own >= term : own + 1 !== term)
           return { refusal: `its term is ${own}`, isWritable: true }
         if (forced) {
-          await new SourceTopics(this.#with).endTransactions({ scope, stream })
+          await new SourceTopics(this.#parts).endTransactions({ scope, stream })
           await this.#demote(open, stream, { term, mirror })
         } else {
           const outcome = await this.#stepDownAsPlanned(open, request, mirror)
@@ -262,10 +262,10 @@ export class Failover implements CopierHooks {
     { scope, stream, term, dryRun }: StepDownRequest,
     mirror: MirrorRecord,
   ): Promise<StreamOutcome> {
-    const { transactions, watermarks } = this.#with
+    const { transactions, watermarks } = this.#parts
     const name = { scope, stream }
     const steps: EndSteps = {
-      beforeAborts: () => new SourceTopics(this.#with).endTransactions(name),
+      beforeAborts: () => new SourceTopics(this.#parts).endTransactions(name),
       // Commits note times too, and the successor gets no notes.
       afterCommits: () => watermarks.flush(name),
     }
@@ -278,7 +278,7 @@ export class Failover implements CopierHooks {
 
   /** The new source ends its hold on this site's retention itself, but not if it restarts first. */
   #dropHold(open: ScopeTable, stream: string, successor: string): Promise<void> {
-    return this.#with.streams.subscribers(open, { stream }, (all) =>
+    return this.#parts.streams.subscribers(open, { stream }, (all) =>
       all.remove(MIRROR_SUBSCRIBER + successor),
     )
   }
@@ -290,7 +290,7 @@ export class Failover implements CopierHooks {
     { createdAtMs, continuedIn }: NonNullable<StepDownRequest['forced']>,
     call: CallContext | undefined,
   ): Promise<void> {
-    const { streams, copiers } = this.#with
+    const { streams, copiers } = this.#parts
     const fenced = await streams.read(open, stream)
     if (fenced?.createdAtMs !== createdAtMs || fenced.mirror?.stop?.code !== 'forked') return
     if (isDeepStrictEqual(continuedIn, fenced.continuedIn)) return
@@ -307,7 +307,7 @@ export class Failover implements CopierHooks {
             'permission-denied',
             `Permission denied: user "${call.identity.name}" needs \`update\` on the streams that continue ${scopedName(open.scope, stream)}`,
           )
-        await new SourceTopics(this.#with).endTransactions({ scope: open.scope, stream: next })
+        await new SourceTopics(this.#parts).endTransactions({ scope: open.scope, stream: next })
         await this.#demote(open, next, { mirror })
       })
   }
@@ -318,17 +318,21 @@ export class Failover implements CopierHooks {
    */
   fence(open: ScopeTable, stream: string): Promise<Fencing> {
     const first = deferred<Fencing>()
-    void this.#with.tasks.retry({ name: 'fencing', subject: scopedName(open.scope, stream) }, RETRIES, () => {
-      const attempt = this.#tryFence(open, stream)
-      attempt.then(first.resolve, first.reject)
-      return attempt
-    })
+    void this.#parts.tasks.retry(
+      { name: 'fencing', subject: scopedName(open.scope, stream) },
+      RETRIES,
+      () => {
+        const attempt = this.#tryFence(open, stream)
+        attempt.then(first.resolve, first.reject)
+        return attempt
+      },
+    )
     return this.#outcomeOf(first.promise)
   }
 
   /** Rejects if it must be repeated. */
   async #tryFence(open: ScopeTable, stream: string): Promise<Fencing> {
-    const { sites, scopes, streams, storeId } = this.#with
+    const { sites, scopes, streams, storeId } = this.#parts
     const isDeleted = (await scopes.open(open.scope))?.table !== open.table
     const record = isDeleted ? undefined : await streams.read(open, stream)
     if (record?.fencing === undefined) return {}
@@ -359,7 +363,7 @@ export class Failover implements CopierHooks {
   }
 
   #outcomeOf(attempt: Promise<Fencing>): Promise<Fencing> {
-    const { host, closing } = this.#with
+    const { host, closing } = this.#parts
     const late = (): Error => new Error(`It has not answered within ${FENCE_WAIT_MS / 1000} s`)
     const unfenced = (error: unknown): Fencing => ({
       isFenced: false,
@@ -374,7 +378,7 @@ export class Failover implements CopierHooks {
 
   /** Also rejoins the streams that switches have linked to this one, as far as the site has those switches. */
   async rejoin(open: ScopeTable, stream: string, options: RejoinOptions): Promise<Rejoining[]> {
-    const { streams, sites } = this.#with
+    const { streams, sites } = this.#parts
     const first = (await streamsBefore(streams, open, stream)).at(-1) ?? stream
     const rejoined: Rejoining[] = []
     // Listed first, because a stream that begins again loses its link.
@@ -396,7 +400,7 @@ export class Failover implements CopierHooks {
     mirror: MirrorRecord | undefined,
     { from }: RejoinOptions,
   ): Promise<string> {
-    const all = await this.#with.sites.list()
+    const all = await this.#parts.sites.list()
     const site = from ?? (all.length === 1 ? all[0] : all.find((one) => one.name === mirror?.site))?.name
     if (site !== undefined) return site
     throw rejection('conflict', `To rejoin ${name}, name the promoted site with \`from\` or --from`)
@@ -404,9 +408,9 @@ export class Failover implements CopierHooks {
 
   /** Makes the stream a mirror of a site. Events that the site lacks are saved before anything is deleted. */
   rejoinOne(open: ScopeTable, stream: string, { from, force }: RejoinOptions): Promise<Rejoining> {
-    const { segments, streams, sites } = this.#with
+    const { segments, streams, sites } = this.#parts
     const name = scopedName(open.scope, stream)
-    return this.#with.copiers().paused(open, stream, async () => {
+    return this.#parts.copiers().paused(open, stream, async () => {
       const read = (): Promise<StreamRecord> => streams.describe(open, { scope: open.scope, stream })
       const before = await read()
       const site = await this.#siteToRejoin(name, before.mirror, { from })
@@ -426,7 +430,7 @@ export class Failover implements CopierHooks {
       const theirs = (await sites.connect(site)).context.segments
       const differences = async (): Promise<Divergence> =>
         divergence(
-          this.#with,
+          this.#parts,
           { open, stream },
           {
             record: await read(),
@@ -453,7 +457,7 @@ export class Failover implements CopierHooks {
         reason: 'The rejoin is unfinished. Run `millrace mirror rejoin` again',
       } as const
       // A commit that was acknowledged may still lack its markers.
-      if (!before.mirror) await new SourceTopics(this.#with).endTransactions({ scope: open.scope, stream })
+      if (!before.mirror) await new SourceTopics(this.#parts).endTransactions({ scope: open.scope, stream })
       await this.#demote(open, stream, { mirror: { ...mirror, stop } })
       const found = await differences()
       const { hasForked, hasOlder } = found
@@ -469,23 +473,23 @@ export class Failover implements CopierHooks {
           'conflict',
           `${name} has older events that site ${site} has truncated, and rejoining would delete them. Save the ones that you need, then run \`millrace mirror rejoin --force\``,
         )
-      const { events, isExact } = await unreplicated(this.#with, { open, stream }, found)
+      const { events, isExact } = await unreplicated(this.#parts, { open, stream }, found)
       if (!isExact && force !== true)
         throw rejection(
           'conflict',
           `After a compaction or a switch, ${name} cannot tell which of its last events site ${site} has too. Run \`millrace mirror rejoin --force\` to save all of them in ${name}${UNREPLICATED_SUFFIX}`,
         )
-      while (rescue === undefined ? events.length > 0 : !(await finishRescue(this.#with, rescue))) {
+      while (rescue === undefined ? events.length > 0 : !(await finishRescue(this.#parts, rescue))) {
         await this.#change(open, stream, (now) => ({
           ...now,
           mirror: { ...mirror, stop, rescue: undefined },
         }))
-        const staged = await stageRescue(this.#with, { open, stream }, events)
+        const staged = await stageRescue(this.#parts, { open, stream }, events)
         await this.#change(open, stream, (now) => ({ ...now, mirror: { ...mirror, stop, rescue: staged } }))
         rescue = staged
       }
       // The name is never free, or a writer would create a new stream under it.
-      const restart = beginningOf(round, { stream: name, containers: this.#with.containers })
+      const restart = beginningOf(round, { stream: name, containers: this.#parts.containers })
       await this.#change(open, stream, (now) => ({
         ...now,
         state: { kind: 'deleting' },
@@ -501,13 +505,13 @@ export class Failover implements CopierHooks {
 
   /** The steps of a planned promotion that change nothing at the source. */
   async #prepare(copier: Copier): Promise<Round> {
-    const { storeId, closing } = this.#with
+    const { storeId, closing } = this.#parts
     const { replica, site } = copier
     // Catching up first keeps the time without a writable site short.
     const round = await this.catchUp(copier)
-    if (round.successor !== storeId) await requireSameAliases(this.#with, replica, round)
+    if (round.successor !== storeId) await requireSameAliases(this.#parts, replica, round)
     // If this failed only after the source has stepped down, no site would be writable.
-    await this.#with.copyGroups(copier, { isFinal: false }).catch((error: unknown) => {
+    await this.#parts.copyGroups(copier, { isFinal: false }).catch((error: unknown) => {
       closing.throwIfAborted()
       const text = parseRejection(error)?.text ?? (error as Error).message
       throw rejection('unavailable', `Cannot copy the groups from site ${site}: ${text}`)
@@ -516,7 +520,7 @@ export class Failover implements CopierHooks {
   }
 
   async #handOver(copier: Copier): Promise<Omit<Promotion, 'name'>> {
-    const { sites, storeId } = this.#with
+    const { sites, storeId } = this.#parts
     const { replica, site } = copier
     let round = await this.#prepare(copier)
     const { connection } = await copier.context()
@@ -542,7 +546,7 @@ export class Failover implements CopierHooks {
     round: Round,
     options?: Pick<StepDownRequest, 'dryRun'>,
   ): Promise<StepDownResponse> {
-    const { sites, storeId } = this.#with
+    const { sites, storeId } = this.#parts
     const term = (round.term ?? 0) + (round.successor === storeId ? 0 : 1)
     const { groups } = (await replica.record()).mirror
     const request = { ...replica.name, successor: storeId, term, groups, ...options }
@@ -554,9 +558,9 @@ export class Failover implements CopierHooks {
 
   /** Copies all that the source has, and waits for the other stream of a switch. */
   async catchUp(copier: Copier): Promise<Round> {
-    const { host, closing } = this.#with
+    const { host, closing } = this.#parts
     const { replica, site } = copier
-    await this.#with.streams.requireAllowed(replica.open, replica.name.stream, 'promote')
+    await this.#parts.streams.requireAllowed(replica.open, replica.name.stream, 'promote')
     for (const endMs = host.clock.monotonicMs() + SWITCH_WAIT.ms; ; ) {
       const round = await copier.round().catch(() => {
         closing.throwIfAborted()
@@ -570,7 +574,7 @@ export class Failover implements CopierHooks {
       const next = (await replica.record()).continuedIn === undefined ? round.continuedIn : undefined
       const awaited = round.isPartial
         ? replica.name
-        : (await unfinishedBefore(this.#with, replica.open, round))
+        : (await unfinishedBefore(this.#parts, replica.open, round))
           ? round.continues
           : next
       if (awaited === undefined) return round
@@ -585,14 +589,14 @@ export class Failover implements CopierHooks {
 
   #isHandedOver({ mirror, continuedIn }: MirroredRecord, round: Round): boolean {
     if (round.continuedIn !== undefined && continuedIn === undefined) return false
-    return !round.isPartial && (mirror.isMigrating ? round.isSealed : round.successor === this.#with.storeId)
+    return !round.isPartial && (mirror.isMigrating ? round.isSealed : round.successor === this.#parts.storeId)
   }
 
   async #takeOver(copier: Copier, { term = 1 }: Round): Promise<number> {
-    await this.#with.copyGroups(copier, { isFinal: true })
+    await this.#parts.copyGroups(copier, { isFinal: true })
     await copier.replica.change(
       (record) =>
-        withHomesInPlace(asSource({ ...record, term }, { force: false }), this.#with.host.clock.now()),
+        withHomesInPlace(asSource({ ...record, term }, { force: false }), this.#parts.host.clock.now()),
       'promote',
     )
     return term
@@ -609,7 +613,7 @@ export class Failover implements CopierHooks {
     }))
     const fenced = this.fence(replica.open, replica.name.stream)
     // The promotion is decided, and a partition that fails to open here opens with its first request.
-    await new TopicCopies(this.#with).open(replica.name).catch(() => undefined)
+    await new TopicCopies(this.#parts).open(replica.name).catch(() => undefined)
     // A mirror that has never caught up may lack events of any age.
     const missingMs = caughtUpAtMs === undefined ? undefined : Math.max(lagMs ?? 0, lastContactAgoMs ?? 0)
     return { term, source: 'unchanged', missingBytes, missingMs, fencing: fenced }
@@ -624,7 +628,7 @@ export class Failover implements CopierHooks {
     reason: string,
     finish: (record: StreamRecord) => StreamRecord,
   ): Promise<number> {
-    const { host, segments, streams } = this.#with
+    const { host, segments, streams } = this.#parts
     await replica.change((now) => {
       const { mirror, ...record } = withoutLaterPartitions(now)
       if (mirror.stop?.code === 'promoting' || record.state.kind === 'sealed') return now
@@ -683,7 +687,7 @@ export class Failover implements CopierHooks {
     requireDone(
       open,
       stream,
-      await this.#with.transactions.endStream(open, stream, demotion(fields, 'progress')),
+      await this.#parts.transactions.endStream(open, stream, demotion(fields, 'progress')),
     )
   }
 
@@ -693,7 +697,7 @@ export class Failover implements CopierHooks {
       as: 'progress',
       to: (record: StreamRecord) => ({ record: to(record) }),
     } as const
-    if ((await this.#with.streams.apply(open, stream, event)) !== 'done') throw deleted(open, stream)
+    if ((await this.#parts.streams.apply(open, stream, event)) !== 'done') throw deleted(open, stream)
   }
 }
 

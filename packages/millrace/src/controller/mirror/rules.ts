@@ -49,12 +49,12 @@ const POLL_MS = 2000
 const RELEASE_RETRIES = { delayMsMin: 1000, delayMsMax: 60_000, growth: 2 }
 
 export class Rules {
-  readonly #with: Parts
+  readonly #parts: Parts
   readonly #records: Records<readonly Rule[]>
   readonly #running = new Map<string, Running>()
 
   constructor(parts: Parts) {
-    this.#with = parts
+    this.#parts = parts
     this.#records = new Records(
       { segments: parts.segments, random: parts.host.random },
       { codec: plainCodec('rules of mirrors'), cacheBytesMax: RECORD_CACHE_BYTES / 16 },
@@ -93,7 +93,7 @@ export class Rules {
 
   /** Whether the rule of a scope or a set selects this mirror. */
   async covers(open: ScopeTable, stream: string, { mirror, settings }: MirroredRecord): Promise<boolean> {
-    const sets = await setsOf(this.#with.names, open)
+    const sets = await setsOf(this.#parts.names, open)
     return (await this.all()).some((rule) => {
       if (rule.table !== open.table || rule.site !== mirror.site) return false
       const set = rule.kind === 'set' ? sets.get(rule.stream!) : undefined
@@ -121,7 +121,7 @@ export class Rules {
 
   /** The streams that the rule selects at its site. It leaves out the site's mirrors that have stopped, or whose streams exist here. */
   async selected(rule: Rule): Promise<string[]> {
-    const { sites, streams } = this.#with
+    const { sites, streams } = this.#parts
     const { scope, stream, site, kind } = rule
     const isMillrace = (await sites.connect(site)).info.kind === 'millrace'
     const [all, mirrors] = await sites.ask(site, (controller, signal) =>
@@ -153,9 +153,9 @@ export class Rules {
     signal?: AbortSignal,
   ): Promise<Map<string, string>> {
     const failed = new Map<string, string>()
-    if (followsExpiry(rule)) await this.#with.reviewExpired(rule)
+    if (followsExpiry(rule)) await this.#parts.reviewExpired(rule)
     await inParallel(names, STREAMS_AT_ONCE, async (stream) => {
-      const record = await this.#with.streams.peek(rule, stream)
+      const record = await this.#parts.streams.peek(rule, stream)
       if (followsExpiry(rule) && record?.mirror && isSourceGone(record.mirror))
         failed.set(
           stream,
@@ -163,7 +163,7 @@ export class Rules {
         )
       // A stream with a term was promoted here.
       if (record?.mirror !== undefined || record?.term !== undefined || signal?.aborted === true) return
-      await this.#with.create(rule, stream).catch((error: unknown) => {
+      await this.#parts.create(rule, stream).catch((error: unknown) => {
         // It may have expired since it was listed.
         if (!followsExpiry(rule) || parseRejection(error)?.code !== 'not-found')
           failed.set(stream, reasonOf(error))
@@ -175,7 +175,7 @@ export class Rules {
 
   /** Creates the rule's sets with the same selection, because groups read by their names. Their limits are the source's own. */
   async #copySets(rule: Rule): Promise<void> {
-    const { sites, names, streams, service } = this.#with
+    const { sites, names, streams, service } = this.#parts
     const { scope, stream, site, kind } = rule
     const listed =
       kind === 'scope' && (await sites.connect(site)).info.kind === 'millrace'
@@ -231,7 +231,7 @@ export class Rules {
 
   /** Never rejects. */
   async #run(running: Running): Promise<void> {
-    const { host, scopes, closing } = this.#with
+    const { host, scopes, closing } = this.#parts
     const { rule } = running
     const signal = anyOf(running.ending.signal, closing)
     while (!signal.aborted) {
@@ -257,7 +257,7 @@ export class Rules {
   /** Keeps the streams of a scope from expiring before the rule has found them, or ends that. */
   async #hold({ kind, site, scope }: Rule, isHeld: boolean): Promise<void> {
     if (kind !== 'scope') return
-    const { sites } = this.#with
+    const { sites } = this.#parts
     const { info, holder } = await sites.connect(site)
     if (info.kind !== 'millrace') return
     await sites.ask(site, (at, signal) =>
@@ -271,7 +271,7 @@ export class Rules {
   /** Retries while the site is known. A new rule holds the scope again with its next poll. */
   #release(rule: Rule): void {
     const task = { name: 'mirror-release', subject: keyOf(rule), part: `rule ${rule.site}` } as const
-    void this.#with.tasks.retry(task, RELEASE_RETRIES, async () => {
+    void this.#parts.tasks.retry(task, RELEASE_RETRIES, async () => {
       if ((await this.find(rule))?.site === rule.site) return
       await this.#hold(rule, false).catch((error: unknown) => {
         if (parseRejection(error)?.code !== 'not-found') throw error

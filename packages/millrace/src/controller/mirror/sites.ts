@@ -38,12 +38,12 @@ const KEY = { table: SITES_TABLE, key: 'sites' }
 const ANSWER_MS_MAX = 10_000
 
 export class Sites {
-  readonly #with: MirrorParts
+  readonly #parts: MirrorParts
   readonly #records: Records<readonly SiteRecord[]>
   readonly #connections = new Map<string, Promise<SiteConnection>>()
 
   constructor(parts: MirrorParts) {
-    this.#with = parts
+    this.#parts = parts
     this.#records = new Records(
       { segments: parts.segments, random: parts.host.random },
       { codec: plainCodec('sites'), cacheBytesMax: RECORD_CACHE_BYTES / 16 },
@@ -54,7 +54,7 @@ export class Sites {
   async list(): Promise<SiteInfo[]> {
     return (await this.#all()).map((site) => ({
       ...infoOf(site),
-      ...(site.addedBy !== this.#with.storeId && { isSuspended: true }),
+      ...(site.addedBy !== this.#parts.storeId && { isSuspended: true }),
     }))
   }
 
@@ -74,16 +74,16 @@ export class Sites {
     if (problem !== undefined) throw new ControllerError('invalid-argument', problem)
     const settings = { name, uri: address.shown, ca, credentials }
     const storeId = await this.#identify(settings)
-    if (storeId === this.#with.storeId)
+    if (storeId === this.#parts.storeId)
       throw rejection(
         'conflict',
         `${address.shown} is this store, or a copy of it. A site must be another store`,
       )
-    const holder = (await this.#all()).find((one) => one.name === name)?.holder ?? this.#with.storeId
+    const holder = (await this.#all()).find((one) => one.name === name)?.holder ?? this.#parts.storeId
     const site: SiteRecord = {
       ...settings,
       holder,
-      addedBy: this.#with.storeId,
+      addedBy: this.#parts.storeId,
       kind: storeId === undefined ? 'pravega' : 'millrace',
       storeId,
     }
@@ -117,10 +117,10 @@ export class Sites {
    */
   async connect(name: string): Promise<SiteConnection> {
     const site = (await this.#all()).find((one) => one.name === name)
-    this.#with.closing.throwIfAborted()
+    this.#parts.closing.throwIfAborted()
     if (site === undefined)
       throw rejection('not-found', `There is no site ${name}. Add it with \`millrace site add\``)
-    if (site.addedBy !== this.#with.storeId)
+    if (site.addedBy !== this.#parts.storeId)
       throw rejection(
         'unavailable',
         `Site ${name} is suspended, because this store is a restored backup or a copy. If it replaces the original, run \`millrace site add ${name} ${site.uri}\` again`,
@@ -164,9 +164,9 @@ export class Sites {
   async #dial({ uri, ca, credentials }: SiteSettings): Promise<Store> {
     const { addresses, isSecure } = parseControllerUri(uri)
     const tls = ca === undefined ? undefined : { ca }
-    const host: Host = isSecure ? withTls(this.#with.host, tls) : this.#with.host
+    const host: Host = isSecure ? withTls(this.#parts.host, tls) : this.#parts.host
     const reached =
-      this.#with.transport === 'local'
+      this.#parts.transport === 'local'
         ? connectLocalController(host, addresses[0]!)
         : await connectController({ uri, tls })
     try {
@@ -194,7 +194,7 @@ export class Sites {
   }
 
   async #ask<T>(site: Pick<SiteInfo, 'name' | 'uri'>, work: (signal: AbortSignal) => Promise<T>): Promise<T> {
-    const { host, closing } = this.#with
+    const { host, closing } = this.#parts
     const late = (): Error => new ControllerError('unavailable', `No answer within ${ANSWER_MS_MAX / 1000} s`)
     try {
       return await withDeadline(host.clock, { ms: ANSWER_MS_MAX, error: late, signal: closing }, work)

@@ -42,15 +42,15 @@ import type { Part } from './copying/transfer.ts'
 
 /** The source's side. Each method does nothing for a stream that is no topic, and so loads no broker for it. */
 export class SourceTopics {
-  readonly #with: MirrorParts
+  readonly #parts: MirrorParts
 
   constructor(parts: MirrorParts) {
-    this.#with = parts
+    this.#parts = parts
   }
 
   /** Call before `cut`, without the stream's lock. */
   open(name: StreamName): Promise<void> {
-    return withTopic(this.#with, name, async (broker, topic, { mirror }) => {
+    return withTopic(this.#parts, name, async (broker, topic, { mirror }) => {
       if (mirror?.isComplete !== false) await broker.open(topic)
     })
   }
@@ -62,7 +62,7 @@ export class SourceTopics {
     const { retentionPolicy, hasDefaultAge } = record.settings
     const retention = isCompacted(configs) ? textOfMessage({ retentionPolicy, hasDefaultAge }) : undefined
     try {
-      const cuts = await (await this.#with.topics()).cut(topicOf(name, record))
+      const cuts = await (await this.#parts.topics()).cut(topicOf(name, record))
       return { configs, partitions: layout.partitions, continues, forcedTerm, retention, cuts }
     } catch (error) {
       if (error instanceof KafkaError) return 'retry'
@@ -72,7 +72,7 @@ export class SourceTopics {
 
   /** Call before the stream turns read-only. A commit that was acknowledged may still lack its markers. */
   endTransactions(name: StreamName): Promise<void> {
-    return withTopic(this.#with, name, (broker, topic) => broker.endTransactions(topic))
+    return withTopic(this.#parts, name, (broker, topic) => broker.endTransactions(topic))
   }
 
   /** See `MirrorSourceService.getTopicOffsets`. */
@@ -80,7 +80,7 @@ export class SourceTopics {
     const groups: GroupOffsets[] = []
     const list = async (broker: MirroredTopics, topic: Topic): Promise<void> => {
       await broker.open(topic)
-      for (const named of await withAliases(this.#with, topic)) {
+      for (const named of await withAliases(this.#parts, topic)) {
         await broker.finishSwitch(named)
         for (const { resource, ...group } of await broker.committedOffsets(named))
           if (
@@ -90,19 +90,19 @@ export class SourceTopics {
             groups.push(group)
       }
     }
-    await withTopic(this.#with, name, list, { evenIfUnused: true })
+    await withTopic(this.#parts, name, list, { evenIfUnused: true })
     return { groups }
   }
 }
 
 /** The mirror's side. */
 export class TopicCopies implements CopierHooks {
-  readonly #with: MirrorParts
+  readonly #parts: MirrorParts
   /** By order log, the cut whose cleaning was last repeated. */
   readonly #cleaned = new WeakMap<Replica, Map<string, string>>()
 
   constructor(parts: MirrorParts) {
-    this.#with = parts
+    this.#parts = parts
   }
 
   async beforeRound(context: CopyContext, { topic, settings }: Round): Promise<Part[]> {
@@ -124,7 +124,7 @@ export class TopicCopies implements CopierHooks {
 
   /** Only a compacted topic drops the entries that its source has dropped. Any other follows its own head. */
   async afterRound(context: CopyContext, { topic, isPartial }: Round): Promise<void> {
-    const { segments } = this.#with
+    const { segments } = this.#parts
     const { replica } = context
     if (topic === undefined || isPartial) return
     const cleaned = this.#cleaned.get(replica) ?? new Map<string, string>()
@@ -153,9 +153,9 @@ export class TopicCopies implements CopierHooks {
         wanted === true || wanted.includes(group) || wanted.includes(scopedName(name.scope, group)),
     )
     if (chosen.length === 0) return
-    await withTopic(this.#with, name, async (broker, topic) => {
+    await withTopic(this.#parts, name, async (broker, topic) => {
       // After a switch, the mirror of the next stream copies the alias's offsets.
-      for (const named of record.continuedIn ? [topic] : await withAliases(this.#with, topic)) {
+      for (const named of record.continuedIn ? [topic] : await withAliases(this.#parts, topic)) {
         const own = chosen.filter(({ topicId }) => topicId === named.id)
         if (own.length > 0) await broker.copyOffsets(named, own, sinceMs)
       }
@@ -164,7 +164,7 @@ export class TopicCopies implements CopierHooks {
 
   /** Call after a promotion, so that the partitions end their transactions without waiting for a client. */
   open(name: StreamName): Promise<void> {
-    return withTopic(this.#with, name, (broker, topic) => broker.open(topic))
+    return withTopic(this.#parts, name, (broker, topic) => broker.open(topic))
   }
 
   async #askForTopic({ name, record, replica, connection, signal }: CopyContext): Promise<void> {
@@ -179,7 +179,7 @@ export class TopicCopies implements CopierHooks {
     source: TopicRound,
     { wasCompacted }: Round['settings'],
   ): Promise<void> {
-    const { segments, streams, containers, host } = this.#with
+    const { segments, streams, containers, host } = this.#parts
     const { partitions } = source
     // After a forced promotion elsewhere, this site's order logs may have entries that the source lacks. Those of a
     // topic are its only copy, and `divergence` has checked them against the fork.

@@ -54,12 +54,12 @@ interface Parts {
 }
 
 export class Names {
-  readonly #with: Parts
+  readonly #parts: Parts
   /** Whether a scope has the entry, for the scopes that were looked at. */
   readonly #hasEntry = new Map<string, boolean>()
 
   constructor(parts: Parts) {
-    this.#with = parts
+    this.#parts = parts
   }
 
   /** False if the scope is known to have no alias and no set. */
@@ -69,7 +69,7 @@ export class Names {
 
   async all(open: ScopeTable): Promise<ScopeNames> {
     if (!this.mayHaveAny(open.scope)) return NONE
-    const found = await this.#with.records.get(keyOf(open))
+    const found = await this.#parts.records.get(keyOf(open))
     // A write during the read has set the newer value.
     if (!this.#hasEntry.has(open.scope)) this.#hasEntry.set(open.scope, found !== undefined)
     return found?.record ?? NONE
@@ -89,7 +89,7 @@ export class Names {
   ): Promise<(AliasRecord & { name: string; switches: number })[]> {
     const { byName, targets } = await this.all(open)
     if (!targets.includes(stream)) return []
-    const chain = [stream, ...(await streamsBefore(this.#with.streams, open, stream))]
+    const chain = [stream, ...(await streamsBefore(this.#parts.streams, open, stream))]
     const found = []
     for (const [name, record] of byName)
       if (record.kind === 'alias' && chain.includes(record.first))
@@ -99,12 +99,12 @@ export class Names {
 
   /** Serializes the changes of a scope's names. Take it before the lock of any stream. */
   withLock<T>(open: ScopeTable, work: () => Promise<T>): Promise<T> {
-    return this.#with.queue.run(idOf(keyOf(open)), work)
+    return this.#parts.queue.run(idOf(keyOf(open)), work)
   }
 
   /** Keeps `withLock` out, but runs beside other calls of this method. */
   withSharedLock<T>(open: ScopeTable, work: () => Promise<T>): Promise<T> {
-    return this.#with.queue.runShared(idOf(keyOf(open)), work)
+    return this.#parts.queue.runShared(idOf(keyOf(open)), work)
   }
 
   /**
@@ -115,7 +115,7 @@ export class Names {
     const problem = userNameProblem('stream', name)
     if (problem !== undefined) throw new ControllerError('invalid-argument', problem)
     // Creating a stream looks for a record under the same lock.
-    return this.#with.streams.hold(open, name, (stream) =>
+    return this.#parts.streams.hold(open, name, (stream) =>
       this.change(open, (names) => {
         const kind = stream === undefined ? (names.byName.get(name)?.kind ?? record.kind) : 'stream'
         if (kind !== record.kind)
@@ -137,7 +137,7 @@ export class Names {
 
   /** Compare-and-set: `change` runs again after a conflict. Writes nothing if it returns its argument. */
   async change(open: ScopeTable, change: (names: ScopeNames) => ScopeNames): Promise<void> {
-    const { records } = this.#with
+    const { records } = this.#parts
     for (;;) {
       const found = await records.get(keyOf(open))
       const next = change(found?.record ?? NONE)
@@ -149,7 +149,7 @@ export class Names {
 
   /** For a scope that is being deleted. */
   async removeAll(open: ScopeTable): Promise<void> {
-    if (this.mayHaveAny(open.scope)) await this.#with.records.drop(keyOf(open))
+    if (this.mayHaveAny(open.scope)) await this.#parts.records.drop(keyOf(open))
     this.#hasEntry.delete(open.scope)
   }
 }

@@ -59,21 +59,21 @@ interface Parts {
 type Addition = CatalogChange & { readonly stream: string; readonly policy: QueuePolicy }
 
 export class Catalog {
-  readonly #with: Parts
+  readonly #parts: Parts
 
   constructor(parts: Parts) {
-    this.#with = parts
+    this.#parts = parts
   }
 
   readonly calls: QueueCatalog = {
     putQueue: async (request) => {
       const open = await this.#open(request.scope)
       if (open === undefined) throw rejection('not-found', `There is no scope ${request.scope}`)
-      return this.#with.locks.run(idOf(keyOf(open, request.queue)), () => this.#put(open, request))
+      return this.#parts.locks.run(idOf(keyOf(open, request.queue)), () => this.#put(open, request))
     },
 
     listQueues: async ({ scope, queue }) => {
-      const { records } = this.#with
+      const { records } = this.#parts
       const open = await this.#open(scope)
       const found: (QueueDefinition | undefined)[] = []
       if (open === undefined) return { definitions: [] }
@@ -89,7 +89,7 @@ export class Catalog {
     },
 
     deleteQueue: async ({ scope, queue, stream }) => {
-      const { records, locks } = this.#with
+      const { records, locks } = this.#parts
       const open = await this.#open(scope)
       if (open === undefined) return { definition: undefined }
       const key = keyOf(open, queue)
@@ -111,7 +111,7 @@ export class Catalog {
   /** A step of deleting a scope. It removes the records without a subscription, and resolves with whether there was one. */
   async removeUnused(open: ScopeTable): Promise<boolean> {
     let hasRemoved = false
-    const { records } = this.#with
+    const { records } = this.#parts
     for await (const page of records.list(open.table, PREFIX))
       for (const { key, ...stored } of page) {
         const definition = await this.#definitionOf(open, key.slice(PREFIX.length), stored.record)
@@ -122,7 +122,7 @@ export class Catalog {
   }
 
   async #put(open: ScopeTable, request: CatalogChange): ReturnType<QueueCatalog['putQueue']> {
-    const { records, streams } = this.#with
+    const { records, streams } = this.#parts
     const { scope, queue, stream, mayAddStream = false } = request
     const key = keyOf(open, queue)
     const stored = await records.get(key)
@@ -170,7 +170,7 @@ export class Catalog {
 
   /** Checks a new subscription before anything is written. Resolves with the step that begins it. */
   async #prepare(open: ScopeTable, added: Addition): Promise<() => Promise<void>> {
-    const { streams, containers } = this.#with
+    const { streams, containers } = this.#parts
     const { scope, stream, queue, policy, from = 'head', mayAddStream } = added
     const name = `${scope}/${stream}`
     const checked = await this.#streamToRead(open, stream)
@@ -180,7 +180,7 @@ export class Catalog {
     if (
       policy.ordered &&
       from !== 'tail' &&
-      (await hasEarlierLayout(this.#with, { ...open, stream }, checked))
+      (await hasEarlierLayout(this.#parts, { ...open, stream }, checked))
     )
       throw rejection(
         'conflict',
@@ -220,7 +220,7 @@ export class Catalog {
   }
 
   async #streamToRead(open: ScopeTable, stream: string): Promise<StreamRecord> {
-    const { streams, names } = this.#with
+    const { streams, names } = this.#parts
     const name = `${open.scope}/${stream}`
     const problem = isInternalName(stream) ? 'It is internal' : topicNameProblem(stream)
     if (problem !== undefined)
@@ -248,12 +248,12 @@ export class Catalog {
         record: isDeepStrictEqual(all, subscriptionsOf(record)) ? record : withSubscriptions(record, all),
       }
     }
-    const outcome = await this.#with.streams.apply(open, stream, { kind: 'change', as: 'progress', to })
+    const outcome = await this.#parts.streams.apply(open, stream, { kind: 'change', as: 'progress', to })
     if (typeof outcome === 'object') throw rejectionOf(outcome)
   }
 
   async #unlist(key: RecordKey, stream: string): Promise<void> {
-    const { records } = this.#with
+    const { records } = this.#parts
     for (let stored; (stored = await records.get(key))?.record.streams.includes(stream); ) {
       const { record } = stored!
       const streams = record.streams.filter((one) => one !== stream)
@@ -270,14 +270,14 @@ export class Catalog {
     if (record === undefined) return undefined
     const streams: string[] = []
     for (const stream of record.streams)
-      if (subscriptionOf(await this.#with.streams.read(open, stream), queue)) streams.push(stream)
+      if (subscriptionOf(await this.#parts.streams.read(open, stream), queue)) streams.push(stream)
     return streams.length > 0 || record.isStandalone
       ? { scope: open.scope, queue, policy: record.policy, streams }
       : undefined
   }
 
   async #open(scope: string): Promise<ScopeTable | undefined> {
-    return scope === SYSTEM_SCOPE ? undefined : this.#with.scopes.open(scope)
+    return scope === SYSTEM_SCOPE ? undefined : this.#parts.scopes.open(scope)
   }
 }
 

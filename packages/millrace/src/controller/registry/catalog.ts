@@ -72,7 +72,7 @@ export class Catalog {
   readonly #entryVersions = new Map<string, StoredRecord<AnyRecord>['version']>()
   readonly #open: ScopeTable
   readonly #records: Records<AnyRecord>
-  readonly #with: CatalogParts
+  readonly #parts: CatalogParts
   #all: readonly VersionInfo[] | undefined
   /** A write has failed, so the table may differ from what is in memory. */
   isStale = false
@@ -80,7 +80,7 @@ export class Catalog {
   constructor(open: ScopeTable, records: Records<AnyRecord>, parts: CatalogParts) {
     this.#open = open
     this.#records = records
-    this.#with = parts
+    this.#parts = parts
   }
 
   /** With the soft-deleted ones. Without `subject`, those of all subjects. */
@@ -130,7 +130,7 @@ export class Catalog {
 
   /** Rejects if the scope's quota, its share of the memory or the disk, has no room for this many bytes in two replicas. */
   grow(bytes: number, work: () => Promise<void>): Promise<void> {
-    return this.#with.streams.reserveWhile({ ...this.#open, key: HEAD_KEY }, (reserve) => {
+    return this.#parts.streams.reserveWhile({ ...this.#open, key: HEAD_KEY }, (reserve) => {
       reserve(Math.ceil((2 * bytes) / NEW_SEGMENT_BYTES), 'data')
       return work()
     })
@@ -185,12 +185,12 @@ export class Catalog {
 }
 
 export class Catalogs {
-  readonly #with: CatalogParts
+  readonly #parts: CatalogParts
   readonly #records: Records<AnyRecord>
   readonly #byTable = new Map<string, Catalog>()
 
   constructor(parts: CatalogParts) {
-    this.#with = parts
+    this.#parts = parts
     this.#records = new Records(
       { segments: parts.segments, random: parts.host.random },
       { codec: plainCodec<AnyRecord>('schema registry'), cacheBytesMax: RECORD_CACHE_BYTES / 8 },
@@ -199,17 +199,17 @@ export class Catalogs {
 
   /** A scope that does not exist has an empty registry. */
   async read(open: ScopeTable | undefined): Promise<Catalog> {
-    if (open === undefined) return new Catalog({ scope: '', table: '' }, this.#records, this.#with)
+    if (open === undefined) return new Catalog({ scope: '', table: '' }, this.#records, this.#parts)
     const known = this.#byTable.get(open.table)
     return known?.isStale === false ? known : this.change(open, async (catalog) => catalog)
   }
 
   /** The changes of one scope run one at a time. */
   change<T>(open: ScopeTable, work: (catalog: Catalog) => Promise<T>): Promise<T> {
-    return this.#with.queue.run(idOf({ table: open.table, key: HEAD_KEY }), async () => {
+    return this.#parts.queue.run(idOf({ table: open.table, key: HEAD_KEY }), async () => {
       const known = this.#byTable.get(open.table)
       if (known?.isStale === false) return work(known)
-      const catalog = new Catalog(open, this.#records, this.#with)
+      const catalog = new Catalog(open, this.#records, this.#parts)
       this.#records.forgetTable(open.table)
       for await (const page of this.#records.list(open.table, HEAD_KEY))
         for (const entry of page) catalog.apply(entry.key, entry)
@@ -221,7 +221,7 @@ export class Catalogs {
   /** The registry goes last, because a scope survives its deletion if a stream was created meanwhile. */
   removeIfAlone(open: ScopeTable): Promise<boolean> {
     return this.change(open, async (catalog) => {
-      for await (const entries of pagesOf(this.#with.segments, open.table))
+      for await (const entries of pagesOf(this.#parts.segments, open.table))
         if (entries.some(({ key }) => !key.toString().startsWith(HEAD_KEY))) return false
       await catalog.removeAll()
       this.#byTable.delete(open.table)

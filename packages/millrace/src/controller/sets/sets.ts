@@ -76,12 +76,12 @@ interface Applying {
 const RETRIES = { delayMsMin: 100, delayMsMax: 30_000, growth: 2 }
 
 export class Sets {
-  readonly #with: Parts
+  readonly #parts: Parts
   /** For the scopes with work in progress, by table. */
   readonly #applying = new Map<string, Applying>()
 
   constructor(parts: Parts) {
-    this.#with = parts
+    this.#parts = parts
   }
 
   readonly calls: SetCalls = {
@@ -89,7 +89,7 @@ export class Sets {
       const problem = userNameProblem('stream', set)
       if (problem !== undefined) throw new ControllerError('invalid-argument', problem)
       const settings = updated({}, given)
-      const open = await this.#with.scopes.open(scope)
+      const open = await this.#parts.scopes.open(scope)
       if (open === undefined && dryRun === true) return { created: true, streams: [], deletesBytes: 0 }
       let created = false
       const change = await this.#change({ scope, set, dryRun, call }, (before) => {
@@ -105,7 +105,7 @@ export class Sets {
       ),
 
     deleteSet: async (name) => {
-      const { names, streams } = this.#with
+      const { names, streams } = this.#parts
       const open = await this.#open(name.scope)
       await names.withLock(open, async () => {
         if (!(await setsOf(names, open)).has(name.set)) noSet(name)
@@ -117,26 +117,26 @@ export class Sets {
 
     describeSet: async (name) => {
       const open = await this.#open(name.scope)
-      const settings = (await setsOf(this.#with.names, open)).get(name.set) ?? noSet(name)
-      const members = await membersOf(this.#with.streams, open, settings)
+      const settings = (await setsOf(this.#parts.names, open)).get(name.set) ?? noSet(name)
+      const members = await membersOf(this.#parts.streams, open, settings)
       const streams = members.map(({ stream }) => scopedName(name.scope, stream))
       return { name: scopedName(name.scope, name.set), ...settings, streams }
     },
 
     mayGroupRead: async ({ scope, readerGroup, stream }) => ({
-      mayRead: await mayGroupRead(this.#with, await this.#open(scope), { group: readerGroup, stream }),
+      mayRead: await mayGroupRead(this.#parts, await this.#open(scope), { group: readerGroup, stream }),
     }),
 
     listSets: async ({ scope }) => {
-      const open = await this.#with.scopes.open(scope)
-      const sets = open === undefined ? [] : [...(await setsOf(this.#with.names, open)).keys()]
+      const open = await this.#parts.scopes.open(scope)
+      const sets = open === undefined ? [] : [...(await setsOf(this.#parts.names, open)).keys()]
       return { sets: sets.toSorted().map((set) => scopedName(scope, set)) }
     },
   }
 
   /** The record of a new or reconfigured stream with the policy of its set. */
   async withPolicy(open: ScopeTable, stream: string, record: StreamRecord): Promise<StreamRecord> {
-    const found = governing(await setsOf(this.#with.names, open), { open, stream, record })
+    const found = governing(await setsOf(this.#parts.names, open), { open, stream, record })
     return found === undefined ? record : withRetention(record, found.set)
   }
 
@@ -147,7 +147,7 @@ export class Sets {
     tags: readonly string[],
   ): Promise<bigint | undefined> {
     let ms = 0
-    for (const set of (await setsOf(this.#with.names, open)).values())
+    for (const set of (await setsOf(this.#parts.names, open)).values())
       if (selects(set, stream, tags)) ms = Math.max(ms, set.expireAfterMs ?? 0)
     return ms > 0 ? BigInt(ms) : undefined
   }
@@ -160,7 +160,7 @@ export class Sets {
     { scope, stream }: StreamName,
     call: CallContext | undefined,
   ): Promise<TagCheck | undefined> {
-    const { scopes, names, streams } = this.#with
+    const { scopes, names, streams } = this.#parts
     const identity = call?.identity
     const open = identity && (await scopes.open(scope))
     if (identity === undefined || open === undefined) return undefined
@@ -185,7 +185,7 @@ export class Sets {
 
   async rolesOf(open: ScopeTable, stream: string, record: StreamRecord): Promise<NamedRoles> {
     const setTarget = await this.writingTo(open, stream)
-    for (const [name, set] of await setsOf(this.#with.names, open))
+    for (const [name, set] of await setsOf(this.#parts.names, open))
       if (
         set.policy &&
         selects(set, stream, record.settings.tags) &&
@@ -197,7 +197,7 @@ export class Sets {
 
   /** A set whose writes go to the stream, or through it to a later stream of a switch. */
   async writingTo(open: ScopeTable, stream: string): Promise<string | undefined> {
-    const { names, streams } = this.#with
+    const { names, streams } = this.#parts
     for (const [name, set] of await setsOf(names, open)) {
       if (set.writesTo === undefined) continue
       const first = await membersAmong(streams, open, { set, candidates: [set.writesTo] })
@@ -209,18 +209,18 @@ export class Sets {
 
   /** See `releaseFinished`. */
   releaseFinished(member: Member): Promise<void> {
-    return releaseFinished(this.#with, member)
+    return releaseFinished(this.#parts, member)
   }
 
   /** Call when a stream was created or reconfigured. Without `tags`, the outcome of the write is unknown. */
   onChange(open: ScopeTable, stream: string, tags: readonly string[] | undefined): void {
-    if (isInternalName(stream) || !this.#with.names.mayHaveAny(open.scope)) return
+    if (isInternalName(stream) || !this.#parts.names.mayHaveAny(open.scope)) return
     const isMember = (set: SetSettings): boolean => tags === undefined || selects(set, stream, tags)
-    const check = setsOf(this.#with.names, open).then(
+    const check = setsOf(this.#parts.names, open).then(
       (sets) => [...sets.values()].some(isMember),
       () => true,
     )
-    void this.#with.tasks.track(
+    void this.#parts.tasks.track(
       check.then((mayBe) => (mayBe ? this.#follow(open, tags && stream) : undefined)),
     )
   }
@@ -231,28 +231,28 @@ export class Sets {
     config: ReaderGroupConfiguration,
     how: 'create' | 'reset',
   ): Promise<Joined | undefined> {
-    return joinedAtStart(this.#with, open, { config, isReset: how === 'reset' })
+    return joinedAtStart(this.#parts, open, { config, isReset: how === 'reset' })
   }
 
   /** See `groupWithin`. */
   groupWithin(open: ScopeTable, stream: string): Promise<string | undefined> {
-    return groupWithin(this.#with, open, stream)
+    return groupWithin(this.#parts, open, stream)
   }
 
   /** Brings a group up to date with its set, if it reads one. */
   async refreshGroup(open: ScopeTable, group: string): Promise<void> {
-    if ((await setsOf(this.#with.names, open)).size === 0) return
+    if ((await setsOf(this.#parts.names, open)).size === 0) return
     let isDone = false
     try {
-      isDone = await joinMembers(this.#with, open, group)
+      isDone = await joinMembers(this.#parts, open, group)
     } finally {
       if (!isDone) void this.#follow(open)
     }
   }
 
   async sizeOf({ scope, set }: SetName): Promise<SetSize | undefined> {
-    const open = await this.#with.scopes.open(scope)
-    const settings = open && (await setsOf(this.#with.names, open)).get(set)
+    const open = await this.#parts.scopes.open(scope)
+    const settings = open && (await setsOf(this.#parts.names, open)).get(set)
     if (settings?.bytesMax === undefined) return undefined
     return {
       bytes: settings.bytesMax,
@@ -262,7 +262,7 @@ export class Sets {
 
   /** Does what an earlier controller has left undone. */
   async resume(): Promise<void> {
-    const { scopes, names } = this.#with
+    const { scopes, names } = this.#parts
     for await (const open of scopes.everyScope()) {
       // A scope that fails is retried in the background, so that it does not hold up the others.
       const mayHaveSets = await unlessCorrupt(setsOf(names, open)).then(
@@ -275,11 +275,11 @@ export class Sets {
 
   /** Call after `closing` has aborted. */
   async close(): Promise<void> {
-    await this.#with.tasks.close()
+    await this.#parts.tasks.close()
   }
 
   async #open(scope: string): Promise<ScopeTable> {
-    const open = await this.#with.scopes.open(scope)
+    const open = await this.#parts.scopes.open(scope)
     if (open === undefined) throw rejection('not-found', `Scope ${scope} does not exist`)
     return open
   }
@@ -288,7 +288,7 @@ export class Sets {
     { scope, set, dryRun, call }: SetName & { dryRun: boolean | undefined; call: CallContext | undefined },
     change: (before: SetSettings | undefined) => SetSettings,
   ): Promise<SetChange> {
-    const { names, streams } = this.#with
+    const { names, streams } = this.#parts
     const open = await this.#open(scope)
     const result = await names.withLock(open, async () => {
       const sets = await setsOf(names, open)
@@ -316,7 +316,7 @@ export class Sets {
         return found === undefined ? member : { ...member, record: withRetention(member.record, found.set) }
       })
       const hasLimit = settings.policy !== undefined || bytesMax !== undefined
-      const deletesBytes = hasLimit ? await bytesBeyond(this.#with, limited, bytesMax) : 0
+      const deletesBytes = hasLimit ? await bytesBeyond(this.#parts, limited, bytesMax) : 0
       if (dryRun !== true && settings !== before) {
         const earlier = new Set([before?.writesTo, ...((await names.find(open, set))?.former ?? [])])
         const former = [...earlier].flatMap((one) => (one === undefined || one === writesTo ? [] : one))
@@ -336,7 +336,7 @@ export class Sets {
 
   /** Resolves after one attempt, and repeats an incomplete one in the background. Never rejects. */
   async #follow(open: ScopeTable, onlyStream?: string): Promise<void> {
-    const { tasks } = this.#with
+    const { tasks } = this.#parts
     const task = { name: 'sets', subject: open.scope, part: open.table } as const
     const work: Applying = this.#applying.get(open.table) ?? {
       runs: new CoalescedRuns(async () => {
@@ -371,13 +371,13 @@ export class Sets {
 
   /** Resolves with false if something is left to do. One group or member that fails does not hold up the others. */
   async #apply(open: ScopeTable, candidates: readonly string[] | undefined): Promise<boolean> {
-    const { scopes, names, streams } = this.#with
+    const { scopes, names, streams } = this.#parts
     if ((await scopes.open(open.scope))?.table !== open.table) return true
     const sets = await setsOf(names, open)
     if (sets.size === 0) return true
     const steps: (() => Promise<unknown>)[] = []
     for (const [set, settings] of sets) {
-      if (settings.bytesMax !== undefined) this.#with.watchSize({ scope: open.scope, set })
+      if (settings.bytesMax !== undefined) this.#parts.watchSize({ scope: open.scope, set })
       if ((await streams.peek(open, markStreamOf(set))) === undefined)
         steps.push(() => this.#addMarks(open, set))
       if (settings.policy === undefined) continue
@@ -392,13 +392,13 @@ export class Sets {
     for await (const group of scopes.groups.list(open))
       steps.push(async () => {
         const isAffected =
-          candidates === undefined || (await lacksAny(this.#with, open, { group, candidates }))
-        return !isAffected || joinMembers(this.#with, open, group)
+          candidates === undefined || (await lacksAny(this.#parts, open, { group, candidates }))
+        return !isAffected || joinMembers(this.#parts, open, group)
       })
     let isDone = true
     const errors = new FirstError()
     await inParallel(steps, CALL_CONCURRENCY, async (step) => {
-      if (this.#with.closing.aborted || (await step().catch(errors.keep)) === false) isDone = false
+      if (this.#parts.closing.aborted || (await step().catch(errors.keep)) === false) isDone = false
     })
     errors.throwIfAny()
     return isDone
@@ -406,7 +406,7 @@ export class Sets {
 
   /** Java's readers open the watermarks of every name in their group's configuration. Those of a set stay empty. */
   #addMarks(open: ScopeTable, set: string): Promise<void> {
-    const { names, streams } = this.#with
+    const { names, streams } = this.#parts
     return names.withSharedLock(open, async () => {
       if ((await setsOf(names, open)).has(set))
         await streams.createInternal(open, markStreamOf(set), { rolloverSizeBytes: 0n })

@@ -32,7 +32,7 @@ import { ScaleType } from '../../protocol/controller/messages.ts'
 import type { Continuation, Continues } from '../../protocol/admin/aliases.ts'
 import type { Fork } from '../../protocol/admin/mirror-rounds.ts'
 import type { ExpiryObstacle, StreamKind } from '../../protocol/admin/policy.ts'
-import type { Subscriptions } from '../../protocol/admin/queues.ts'
+import type { StreamQueues } from '../../protocol/admin/queues.ts'
 import { showSegmentId } from '../../protocol/names.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import { isCompacted, isDeleting } from '../../protocol/kafka/topics.ts'
@@ -170,7 +170,7 @@ export interface StreamRecord extends History {
   /** Present for the kind `topic`, and for another stream once Kafka's clients have used it. */
   readonly topic?: TopicRecord
   /** Absent if the stream has never had a queue. It is never mirrored. */
-  readonly queues?: Subscriptions
+  readonly queues?: StreamQueues
   /** Set when the switch of an alias seals the stream. */
   readonly continuedIn?: Continuation
   /** The latest switch to this stream. It was only begun unless that stream's `continuedIn` agrees. */

@@ -47,7 +47,7 @@ interface Dependencies {
 }
 
 export class IdempotencyKeys {
-  readonly #with: Dependencies
+  readonly #parts: Dependencies
   readonly #limits: TransactionLimits
   /** Serializes the changes of each table. Not the controller's queue, whose callers can cancel their turn. */
   readonly #changes = new KeyedQueue()
@@ -55,19 +55,19 @@ export class IdempotencyKeys {
   #isSweepDue = false
 
   constructor(dependencies: Dependencies, limits: TransactionLimits) {
-    this.#with = dependencies
+    this.#parts = dependencies
     this.#limits = limits
   }
 
   /** Expires the keys that an earlier controller left, in the background. */
   resume(): void {
-    if (this.#with.hasTable?.(INDEX) === true) void this.#sweepIn(0)
+    if (this.#parts.hasTable?.(INDEX) === true) void this.#sweepIn(0)
   }
 
   /** Undefined if the key is unknown or has expired. */
   async digestOf(stream: StreamIncarnation, key: string): Promise<string | undefined> {
     const [entry] =
-      (await unlessMissing(this.#with.segments.readTable(tableOf(stream), [entryKey(key)]))) ?? []
+      (await unlessMissing(this.#parts.segments.readTable(tableOf(stream), [entryKey(key)]))) ?? []
     return this.#unlessOld(entry)?.digest
   }
 
@@ -85,11 +85,11 @@ export class IdempotencyKeys {
   /** Deletes the keys of a deleted stream. If this fails or is never called, they expire. */
   async forget(stream: StreamIncarnation): Promise<void> {
     const table = tableOf(stream)
-    if (this.#with.hasTable?.(table) === true) await this.#changes.run(table, () => this.#delete(table))
+    if (this.#parts.hasTable?.(table) === true) await this.#changes.run(table, () => this.#delete(table))
   }
 
   async #put(table: string, keys: readonly Idempotency[]): Promise<void> {
-    const { segments, time } = this.#with
+    const { segments, time } = this.#parts
     const read = segments.readTable(table, [COUNT, ...keys.map(({ key }) => entryKey(key))])
     const [count, ...present] = (await unlessMissing(read)) ?? []
     if (count === undefined) await this.#create(table)
@@ -103,25 +103,25 @@ export class IdempotencyKeys {
 
   /** Indexes the table first, so that a crash cannot leak it. */
   async #create(table: string): Promise<void> {
-    const { segments } = this.#with
+    const { segments } = this.#parts
     const entry = { key: Buffer.from(table), value: Buffer.from('{}'), condition: 'any' } as const
     await unlessCorrupt(segments.createTable(INDEX).then(() => segments.updateTable(INDEX, [entry])))
     await segments.createTable(table)
   }
 
   async #delete(table: string): Promise<void> {
-    const { segments } = this.#with
+    const { segments } = this.#parts
     await segments.deleteTable(table)
     await segments.removeFromTable(INDEX, [{ key: Buffer.from(table), condition: 'any' }])
   }
 
   /** Removes the oldest keys while they are beyond a limit. Resolves with whether any key is left. */
   async #expire(table: string): Promise<boolean> {
-    const { segments } = this.#with
+    const { segments } = this.#parts
     const [count] = (await unlessMissing(segments.readTable(table, [COUNT]))) ?? []
     if (count === undefined) return false
     const firstKept = decode(COUNT_CODEC, count) - this.#limits.keysMax
-    while (!this.#with.tasks.signal.aborted) {
+    while (!this.#parts.tasks.signal.aborted) {
       const { entries } = await segments.listTable(table, { count: PAGE_KEYS })
       const keys = entries.filter(({ key }) => !key.equals(COUNT))
       if (keys.length === 0) return false
@@ -137,14 +137,14 @@ export class IdempotencyKeys {
 
   #unlessOld(entry: TableEntry | undefined): StoredKey | undefined {
     const stored = entry && decode(KEY_CODEC, entry)
-    return stored !== undefined && this.#with.time.ageOf(stored.atMs) <= this.#limits.keysKeptMs
+    return stored !== undefined && this.#parts.time.ageOf(stored.atMs) <= this.#limits.keysKeptMs
       ? stored
       : undefined
   }
 
   /** Sweeps for as long as there are keys. */
   async #sweepIn(firstMs: number): Promise<void> {
-    const { tasks } = this.#with
+    const { tasks } = this.#parts
     this.#isSweepDue = true
     if (this.#isSweeping) return
     this.#isSweeping = true
@@ -160,9 +160,9 @@ export class IdempotencyKeys {
 
   async #sweep(): Promise<void> {
     const errors = new FirstError()
-    for await (const page of pagesOf(this.#with.segments, INDEX))
+    for await (const page of pagesOf(this.#parts.segments, INDEX))
       for (const { key } of page) {
-        if (this.#with.tasks.signal.aborted) return
+        if (this.#parts.tasks.signal.aborted) return
         const table = key.toString()
         const sweep = async (): Promise<void> => {
           if (await this.#expire(table)) this.#isSweepDue = true

@@ -54,7 +54,7 @@ const RETRY_MS_FIRST = 100
 const RETRY_MS_MAX = 3000
 
 export class TransactionSettler {
-  readonly #with: Dependencies
+  readonly #parts: Dependencies
   readonly #runs: Readonly<Record<Kind, Map<StreamTransactions, Promise<Failure | undefined>>>> = {
     commit: new Map(),
     'blocked-commit': new Map(),
@@ -72,7 +72,7 @@ export class TransactionSettler {
   #isClosed = false
 
   constructor(dependencies: Dependencies) {
-    this.#with = dependencies
+    this.#parts = dependencies
   }
 
   /** Starts all work of the stream that is not waiting for a retry. */
@@ -182,10 +182,10 @@ export class TransactionSettler {
       const hurry = new AbortController()
       this.#lingering.set(stream, hurry)
       // The timer keeps the process alive. Otherwise the next process would find these transactions still committing.
-      await pause(this.#with.clock, LINGER_MS, hurry.signal)
+      await pause(this.#parts.clock, LINGER_MS, hurry.signal)
       this.#lingering.delete(stream)
     }
-    await this.#with.finish(stream, stream.nextMerged(), 'committed')
+    await this.#parts.finish(stream, stream.nextMerged(), 'committed')
   }
 
   #retryLater(stream: StreamTransactions, kind: Kind, error: unknown): void {
@@ -199,15 +199,15 @@ export class TransactionSettler {
       if (hasWork(stream, kind)) this.wake(stream)
       else this.#forgetRetry(stream, kind)
     }
-    retry.timer = this.#with.clock.setTimer(delayMs, again, { weak: true })
+    retry.timer = this.#parts.clock.setTimer(delayMs, again, { weak: true })
     this.#retries[kind].set(stream, retry)
     // The leaders of topics stop before the controller does.
-    if (!this.#with.closing.aborted) this.#with.tasks.fail(taskOf(stream, kind), error)
+    if (!this.#parts.closing.aborted) this.#parts.tasks.fail(taskOf(stream, kind), error)
   }
 
   #forgetRetry(stream: StreamTransactions, kind: Kind): void {
     this.#retries[kind].get(stream)?.timer?.cancel()
-    if (this.#retries[kind].delete(stream)) this.#with.tasks.clear(taskOf(stream, kind))
+    if (this.#retries[kind].delete(stream)) this.#parts.tasks.clear(taskOf(stream, kind))
   }
 
   async #commitNext(stream: StreamTransactions, most?: number): Promise<void> {
@@ -251,7 +251,7 @@ export class TransactionSettler {
       if (batch === undefined) return undefined
       const { epoch, transactions } = batch
       for (const transaction of transactions) transaction.isMerging = true
-      this.#with.onCommit(stream)
+      this.#parts.onCommit(stream)
       const idsOf = (some: readonly Transaction[]): readonly string[] => some.map(({ id }) => uuidHex(id))
       return {
         epoch,
@@ -261,7 +261,7 @@ export class TransactionSettler {
         isDeleting: stream.isDeleting,
       }
     }
-    const outcome = open === undefined ? 'missing' : await this.#with.streams.commit(open, stream.name, take)
+    const outcome = open === undefined ? 'missing' : await this.#parts.streams.commit(open, stream.name, take)
     const transactions = batch?.transactions ?? []
     if (outcome === 'merged') stream.markMerged(transactions)
     if (stream.hasBatchOfMerged) this.#stopLingering(stream)
@@ -275,7 +275,7 @@ export class TransactionSettler {
     const dropped = transactions.map(({ id, writtenTo }) => {
       return { epoch: epochOfTransaction(id), id: uuidHex(id), writtenTo }
     })
-    if (open !== undefined) await this.#with.streams.drop(open, stream.name, dropped)
+    if (open !== undefined) await this.#parts.streams.drop(open, stream.name, dropped)
     // Wait for earlier commits, because outcomes are listed in stored order. A failed cleanup must not block aborts.
     const last = stream.lastMerged
     const cleanups = this.#runs['cleanup']
@@ -283,11 +283,11 @@ export class TransactionSettler {
       this.#stopLingering(stream)
       await cleanups.get(stream)
     }
-    await this.#with.finish(stream, transactions, 'aborted')
+    await this.#parts.finish(stream, transactions, 'aborted')
   }
 
   async #openScope(stream: StreamTransactions): Promise<ScopeTable | undefined> {
-    stream.openScope ??= await this.#with.findScope(stream.scope)
+    stream.openScope ??= await this.#parts.findScope(stream.scope)
     return stream.openScope
   }
 }

@@ -121,7 +121,7 @@ const STALL_MS_MIN = 1000
 const GRACE_MS = 5000
 
 export class Transactions {
-  readonly #with: Dependencies
+  readonly #parts: Dependencies
   readonly #limits: TransactionLimits
   readonly #records: Records<TransactionRecord>
   readonly #numbers: TransactionNumbers
@@ -143,7 +143,7 @@ export class Transactions {
 
   constructor(dependencies: Dependencies, limits: TransactionLimits) {
     const { segments, clock, time, random, tasks } = dependencies
-    this.#with = dependencies
+    this.#parts = dependencies
     this.#limits = limits
     // No cache: this class keeps the transactions themselves.
     this.#records = new Records({ segments, random }, { codec: TRANSACTION_CODEC, cacheBytesMax: 0 })
@@ -177,10 +177,10 @@ export class Transactions {
     this.#deadlines.clear()
     try {
       // Create it eagerly, because a replicated table cannot be created while a container is corrupt.
-      await this.#with.segments.createTable(TRANSACTIONS_TABLE)
+      await this.#parts.segments.createTable(TRANSACTIONS_TABLE)
       for await (const page of this.#records.list(TRANSACTIONS_TABLE, '')) {
         // A crash may have left a decision on one replica only. Reading by key repairs that, and listing does not.
-        await this.#with.segments.readTable(
+        await this.#parts.segments.readTable(
           TRANSACTIONS_TABLE,
           page.map(({ key }) => Buffer.from(key)),
         )
@@ -212,9 +212,9 @@ export class Transactions {
    * lock, so the caller must not have it.
    */
   pauseForGrowth<T>(name: { scope: string; stream: string }, grow: () => Promise<T>): Promise<T> {
-    const { clock, streams, closing } = this.#with
+    const { clock, streams, closing } = this.#parts
     return this.#withEndLock(name, async () => {
-      const open = await this.#with.findScope(name.scope)
+      const open = await this.#parts.findScope(name.scope)
       const record = open && (await streams.peek(open, name.stream))
       const untilMs = clock.monotonicMs() + (record?.settings.kind === 'topic' ? GROWTH_WAIT_MS : 0)
       while (this.mayCommit(name) && clock.monotonicMs() < untilMs && !closing.aborted)
@@ -252,7 +252,7 @@ export class Transactions {
     { key, digest }: Idempotency,
   ): Promise<UsedKey | undefined> {
     const name = { scope: scope.scope, stream }
-    const record = await this.#with.streams.describe(scope, name)
+    const record = await this.#parts.streams.describe(scope, name)
     // Memory first: a key that leaves it is in the table by then.
     const unfinished = this.#byStream.get(scopedName(name.scope, stream))?.withKey(key) ?? []
     const holder = unfinished.find((one) => ['committing', 'committed'].includes(stateOf(one)))
@@ -277,7 +277,7 @@ export class Transactions {
         `Stream ${scope.scope}/${streamName} holds watermarks and does not accept transactions`,
       )
     const key = { scope: scope.scope, table: TRANSACTIONS_TABLE, key: streamName }
-    return this.#with.streams.reserveWhile(key, (reserve) => {
+    return this.#parts.streams.reserveWhile(key, (reserve) => {
       reserve(1)
       return this.#begin(scope, streamName, terms)
     })
@@ -288,7 +288,7 @@ export class Transactions {
     const number = await this.#numbers.next()
     // Wait for a seal, delete or growth in progress, whose outcome decides whether and where the transaction can write.
     const { record, transaction } = await this.#withEndLock(name, async () => {
-      const record = await this.#with.streams.describe(scope, name)
+      const record = await this.#parts.streams.describe(scope, name)
       this.#requireCanBegin(name, record)
       const stream = this.#ofStream(name)
       stream.openScope = scope
@@ -302,7 +302,7 @@ export class Transactions {
     })
     await this.#withLock(nameOf(transaction), async () => {
       try {
-        const createdAtMs = this.#with.time.now()
+        const createdAtMs = this.#parts.time.now()
         transaction.stored = await this.#putNew(nameOf(transaction), { state: 'open', createdAtMs, ...terms })
       } catch (error) {
         this.#drop(transaction)
@@ -321,7 +321,7 @@ export class Transactions {
   async createSegment(segment: string): Promise<void> {
     const named = parseTransactionSegment(segment)
     if (named === undefined) return
-    const { queue } = this.#with
+    const { queue } = this.#parts
     const lockKey = lockKeyOf({ scope: named.scope, stream: named.stream, id: named.transaction })
     // Run several concurrently, since each waits for the disk. Serialize duplicates, because a failed attempt could
     // undo the other's update of `writtenTo`.
@@ -333,18 +333,18 @@ export class Transactions {
     const { scope, stream, transaction: id } = named
     const found = await this.#find({ scope, stream, id })
     if (typeof found !== 'object' || stateOf(found) !== 'open') return
-    const open = await this.#with.findScope(scope)
-    const record = open === undefined ? undefined : await this.#with.streams.peek(open, stream)
+    const open = await this.#parts.findScope(scope)
+    const record = open === undefined ? undefined : await this.#parts.streams.peek(open, stream)
     if (open === undefined || record === undefined) return
     const question = (known: StreamRecord): StreamSegment | undefined =>
       findSegment(known, segmentIdOf(named))
-    const parent = await this.#with.streams.ask(open, stream, { record, question })
+    const parent = await this.#parts.streams.ask(open, stream, { record, question })
     if (parent === undefined || !isInEpoch(parent, epochOfTransaction(id))) return
     const isFirst = found.writtenTo?.has(parent.id) === false
     found.writtenTo?.add(parent.id)
     try {
       const tiering = transactionAttributesOf(record, parent)
-      await this.#with.segments.createSegment(segment, { ...segmentOptions(record.settings), tiering })
+      await this.#parts.segments.createSegment(segment, { ...segmentOptions(record.settings), tiering })
     } catch (error) {
       // The corrupt container holds at most an empty segment, which must not block the commit.
       if (isFirst && isSegmentError(error, 'data-loss')) found.writtenTo?.delete(parent.id)
@@ -357,7 +357,7 @@ export class Transactions {
     if (found === undefined) return 'unknown'
     if (typeof found === 'string')
       return answerPing({ state: found, executionLeftMs: 0 }, leaseMs, this.#limits)
-    const now = this.#with.clock.monotonicMs()
+    const now = this.#parts.clock.monotonicMs()
     const state = stateOf(found)
     const answer = answerPing({ state, executionLeftMs: found.executionEndMs - now }, leaseMs, this.#limits)
     if (answer !== 'ok') return answer
@@ -368,7 +368,7 @@ export class Transactions {
 
   /** Durably protects an open transaction from seals, switches and planned promotions. Waits for one in progress, which aborts it. */
   prepare(name: TransactionName): Promise<void> {
-    return this.#with.queue.runShared(prepareKeyOf(name), () =>
+    return this.#parts.queue.runShared(prepareKeyOf(name), () =>
       this.#withLock(name, async () => {
         const found = await this.#find(name)
         if (typeof found !== 'object' || stateOf(found) !== 'open' || found.stored?.record.isPrepared) return
@@ -381,7 +381,7 @@ export class Transactions {
   /** Undefined unless an open transaction is prepared. `action` completes "Cannot ...". */
   refusalIfPrepared(name: StreamName, action: string): Refused | undefined {
     const [oldest] = this.#prepared(name)
-      .map(({ id, stored }) => ({ id, ageMs: this.#with.time.ageOf(stored!.record.createdAtMs) }))
+      .map(({ id, stored }) => ({ id, ageMs: this.#parts.time.ageOf(stored!.record.createdAtMs) }))
       .toSorted((one, other) => other.ageMs - one.ageMs)
     if (oldest === undefined) return undefined
     return refuse(
@@ -404,17 +404,17 @@ export class Transactions {
     waitMs: number,
     attempt: () => Promise<StreamOutcome>,
   ): Promise<StreamOutcome> {
-    for (const untilMs = this.#with.clock.monotonicMs() + waitMs; ; ) {
+    for (const untilMs = this.#parts.clock.monotonicMs() + waitMs; ; ) {
       const outcome = await attempt()
       const isPrepared = typeof outcome === 'object' && outcome.refused.code === 'prepared'
-      if (!isPrepared || this.#with.clock.monotonicMs() >= untilMs) return outcome
+      if (!isPrepared || this.#parts.clock.monotonicMs() >= untilMs) return outcome
       await this.untilNonePrepared(name, untilMs)
     }
   }
 
   /** Also resolves at `untilMs` of the monotonic clock. Rejects when the server stops. */
   async untilNonePrepared(name: StreamName, untilMs: number): Promise<void> {
-    const { clock, closing } = this.#with
+    const { clock, closing } = this.#parts
     while (this.#prepared(name).length > 0 && clock.monotonicMs() < untilMs) {
       await pause(clock, POLL_MS, closing)
       closing.throwIfAborted()
@@ -447,7 +447,7 @@ export class Transactions {
     if (typeof found !== 'object') return found
     const { stream } = found
     if (stateOf(found) !== 'open' && this.#settler.isBusy(stream))
-      await stream.untilEnded(found, this.#with.clock)
+      await stream.untilEnded(found, this.#parts.clock)
     const state = stateOf(found)
     const corruption = state === 'committing' ? this.#settler.corruptionOf(found) : undefined
     if (corruption !== undefined) throw corruption
@@ -459,7 +459,7 @@ export class Transactions {
     scope: ScopeTable | undefined,
     name: { scope: string; stream: string },
   ): Promise<readonly OpenTransaction[]> {
-    const { streams, time, clock } = this.#with
+    const { streams, time, clock } = this.#parts
     await streams.describe(scope, name)
     const all = this.#byStream.get(scopedName(name.scope, name.stream))?.unfinished.values() ?? []
     return [...all]
@@ -481,7 +481,7 @@ export class Transactions {
     scope: ScopeTable | undefined,
     name: { scope: string; stream: string },
   ): Promise<readonly FinishedTransaction[]> {
-    const record = await this.#with.streams.describe(scope, name)
+    const record = await this.#parts.streams.describe(scope, name)
     assert(scope !== undefined, 'A stream that is described is in a scope')
     const stream = this.#byStream.get(scopedName(name.scope, name.stream))
     // A commit that was reported to a client must appear in the list.
@@ -522,11 +522,11 @@ export class Transactions {
   }
 
   #whileEnding<T>(name: StreamName, work: () => Promise<T>): Promise<T> {
-    return this.#withEndLock(name, () => this.#with.queue.run(prepareKeyOf(name), work))
+    return this.#withEndLock(name, () => this.#parts.queue.run(prepareKeyOf(name), work))
   }
 
   async #refusalOf(scope: ScopeTable, stream: string, event: StreamEnd): Promise<Refused | undefined> {
-    const refusal = await this.#with.streams.refusalOf(scope, stream, event)
+    const refusal = await this.#parts.streams.refusalOf(scope, stream, event)
     const isFencing = event.kind === 'change' && event.as === 'progress'
     if (refusal !== undefined || event.kind === 'delete' || isFencing) return refusal
     const action = event.kind === 'seal' ? 'seal the stream' : 'hand over the stream'
@@ -547,7 +547,7 @@ export class Transactions {
     stream.isDeleting = event.kind === 'delete'
     try {
       // The transactions belong to the current incarnation. Do not abort them for a call aimed at an earlier one.
-      const record = await this.#with.streams.peek(scope, streamName)
+      const record = await this.#parts.streams.peek(scope, streamName)
       if (record !== undefined && !matchesIncarnation(record, event)) return 'missing'
       const refusal = stream.unfinished.size > 0 && (await this.#refusalOf(scope, streamName, event))
       if (refusal) return refusal
@@ -560,7 +560,7 @@ export class Transactions {
         await this.#settler.settle(stream)
       }
       await steps?.afterCommits?.()
-      const end = (): Promise<StreamOutcome> => this.#with.streams.end(scope, streamName, event)
+      const end = (): Promise<StreamOutcome> => this.#parts.streams.end(scope, streamName, event)
       return await (event.kind === 'delete' ? this.deleteStream(scope, streamName, end) : end())
     } finally {
       stream.isEnding = false
@@ -577,7 +577,7 @@ export class Transactions {
     stream: string,
     remove: () => Promise<StreamOutcome>,
   ): Promise<StreamOutcome> {
-    const record = await this.#with.streams.peek(scope, stream)
+    const record = await this.#parts.streams.peek(scope, stream)
     const outcome = await remove()
     // Whatever remains after a failure expires.
     if (outcome === 'done' && record !== undefined)
@@ -605,7 +605,7 @@ export class Transactions {
     this.#isClosed = true
     this.#deadlines.clear()
     // The tasks stop at once. A stuck commit ends only when the store's client closes, and they would report that as a failure.
-    await Promise.all([this.#settler.close(), this.#with.tasks.close()])
+    await Promise.all([this.#settler.close(), this.#parts.tasks.close()])
   }
 
   #requireCanBegin(name: { scope: string; stream: string }, record: StreamRecord): void {
@@ -628,8 +628,8 @@ export class Transactions {
 
   /** Reading the stream finishes a change that an earlier controller began. */
   async #settleStream({ scope, name }: StreamTransactions): Promise<void> {
-    const open = await this.#with.findScope(scope)
-    if (open !== undefined) await this.#with.streams.read(open, name)
+    const open = await this.#parts.findScope(scope)
+    if (open !== undefined) await this.#parts.streams.read(open, name)
   }
 
   async #putNew(name: TransactionName, record: TransactionRecord): Promise<StoredRecord<TransactionRecord>> {
@@ -648,7 +648,7 @@ export class Transactions {
     const found = await this.#find(name)
     const key = typeof found === 'object' ? idempotencyOf(found)?.key : undefined
     if (typeof found !== 'object' || key === undefined) return this.#apply(name, event, noted)
-    return this.#with.queue.run(`key\0${scopedName(name.scope, name.stream)}\0${key}`, async () => {
+    return this.#parts.queue.run(`key\0${scopedName(name.scope, name.stream)}\0${key}`, async () => {
       const isLate = event === 'commit' && stateOf(found) === 'open' && !(await this.#clearKey(found, key))
       if (isLate) await this.#apply(name, 'abort')
       return this.#apply(name, event, noted)
@@ -666,8 +666,8 @@ export class Transactions {
       this.#apply(nameOf(other), 'abort'),
     )
     if (outcomes.some((outcome) => typeof outcome === 'object')) return false
-    const open = stream.openScope ?? (await this.#with.findScope(stream.scope))
-    const record = open && (await this.#with.streams.peek(open, stream.name))
+    const open = stream.openScope ?? (await this.#parts.findScope(stream.scope))
+    const record = open && (await this.#parts.streams.peek(open, stream.name))
     if (open === undefined || record === undefined) return false
     return (await this.#keys.digestOf(incarnationOf(open, stream.name, record), key)) === undefined
   }
@@ -685,7 +685,7 @@ export class Transactions {
           typeof found === 'object' && (next === 'committing' || next === 'aborting'),
           'Only an open transaction changes its state',
         )
-        const state = (await outcomeOfStep(this.#with.segments, found)) ?? next
+        const state = (await outcomeOfStep(this.#parts.segments, found)) ?? next
         if (await this.#record(found, state, noted)) return state === next ? 'done' : { refused: state }
       }
       throw new ControllerError(
@@ -742,7 +742,7 @@ export class Transactions {
 
   /** Aborts transactions whose lease has expired. */
   async #expire(due: readonly Transaction[]): Promise<void> {
-    const now = this.#with.clock.monotonicMs()
+    const now = this.#parts.clock.monotonicMs()
     // Only leases get a grace period. A ping cannot extend the execution limit, and a store that is opened only briefly
     // would otherwise never enforce it.
     const renewable = new Set(due.filter(({ executionEndMs }) => executionEndMs > now))
@@ -759,9 +759,9 @@ export class Transactions {
         const { scope, stream } = nameOf(transaction)
         const isObsolete = (): boolean => stateOf(transaction) !== 'open'
         const subject = scopedName(scope, stream)
-        this.#with.tasks.fail({ name: 'transactions', subject, part: 'expiry', isObsolete }, error)
+        this.#parts.tasks.fail({ name: 'transactions', subject, part: 'expiry', isObsolete }, error)
         if (stateOf(transaction) === 'open')
-          this.#deadlines.set(transaction, this.#with.clock.monotonicMs() + EXPIRY_RETRY_MS)
+          this.#deadlines.set(transaction, this.#parts.clock.monotonicMs() + EXPIRY_RETRY_MS)
       }
     })
   }
@@ -771,9 +771,9 @@ export class Transactions {
     const { scope, stream, id } = name
     const known = this.#byStream.get(scopedName(scope, stream))?.unfinished.get(id)
     if (known !== undefined) return known
-    const open = await this.#with.findScope(scope)
+    const open = await this.#parts.findScope(scope)
     if (open === undefined) return undefined
-    const record = await this.#with.streams.peek(open, stream)
+    const record = await this.#parts.streams.peek(open, stream)
     if (record === undefined) return undefined
     const incarnation = incarnationOf(open, stream, record)
     const ended = this.#finished.known(incarnation, id)
@@ -801,7 +801,7 @@ export class Transactions {
     // In-flight calls can get here after `close` has cleared the deadlines.
     if (this.#isClosed) return
     // Never shorten a lease: several clients may share the transaction, and each relies on its own.
-    const endMs = Math.max(this.#with.clock.monotonicMs() + leaseMs, transaction.dueMs)
+    const endMs = Math.max(this.#parts.clock.monotonicMs() + leaseMs, transaction.dueMs)
     this.#deadlines.set(transaction, Math.min(endMs, transaction.executionEndMs))
   }
 
@@ -812,7 +812,7 @@ export class Transactions {
     const { id, stored } = of
     const isResumed = stored !== undefined
     const writtenTo = isResumed ? undefined : new Set<bigint>()
-    const { clock, time } = this.#with
+    const { clock, time } = this.#parts
     const ageMs = stored === undefined ? 0 : time.ageOf(stored.record.createdAtMs)
     const executionEndMs = clock.monotonicMs() + this.#limits.executionMsMax - ageMs
     const unscheduled = { dueMs: 0, heapIndex: -1 }
@@ -825,13 +825,13 @@ export class Transactions {
     transactions: readonly Transaction[],
     state: FinishedState,
   ): Promise<void> {
-    const open = stream.openScope ?? (await this.#with.findScope(stream.scope))
-    const record = open === undefined ? undefined : await this.#with.streams.peek(open, stream.name)
+    const open = stream.openScope ?? (await this.#parts.findScope(stream.scope))
+    const record = open === undefined ? undefined : await this.#parts.streams.peek(open, stream.name)
     // Before the records are removed, so that the next controller repeats this after a crash.
     const times =
       state === 'committed' ? transactions.flatMap(({ stored }) => stored?.record.noted ?? []) : []
     if (record !== undefined && times.length > 0)
-      await this.#with.noteTimes({ scope: stream.scope, stream: stream.name }, times)
+      await this.#parts.noteTimes({ scope: stream.scope, stream: stream.name }, times)
     const used = state === 'committed' ? transactions.flatMap((one) => idempotencyOf(one) ?? []) : []
     if (open !== undefined && record !== undefined && used.length > 0)
       await this.#keys.add(incarnationOf(open, stream.name, record), used)
@@ -845,7 +845,7 @@ export class Transactions {
     const keys = transactions.map((transaction) => {
       return { key: Buffer.from(transactionKey(nameOf(transaction)).key), condition: 'any' as const }
     })
-    await untilKnown(() => this.#with.segments.removeFromTable(TRANSACTIONS_TABLE, keys))
+    await untilKnown(() => this.#parts.segments.removeFromTable(TRANSACTIONS_TABLE, keys))
     for (const transaction of transactions) this.#drop(transaction)
     this.#dropIfEmpty(stream)
   }
@@ -860,7 +860,7 @@ export class Transactions {
     const key = scopedName(name.scope, name.stream)
     let stream = this.#byStream.get(key)
     if (stream === undefined) {
-      stream = new StreamTransactions(name, (bytes) => this.#with.memory.add(name.scope, bytes))
+      stream = new StreamTransactions(name, (bytes) => this.#parts.memory.add(name.scope, bytes))
       this.#byStream.set(key, stream)
     }
     return stream
@@ -874,12 +874,12 @@ export class Transactions {
 
   /** Serializes opening a transaction with sealing or deleting its stream, so that none escapes being aborted. */
   #withEndLock<T>({ scope, stream }: { scope: string; stream: string }, work: () => Promise<T>): Promise<T> {
-    return this.#with.queue.run(`end\0${scopedName(scope, stream)}`, work)
+    return this.#parts.queue.run(`end\0${scopedName(scope, stream)}`, work)
   }
 
   /** Serializes the changes of a transaction, so that a commit waits until its creation is complete. */
   #withLock<T>(name: TransactionName, work: () => Promise<T>): Promise<T> {
-    return this.#with.queue.run(lockKeyOf(name), work)
+    return this.#parts.queue.run(lockKeyOf(name), work)
   }
 }
 

@@ -71,13 +71,13 @@ interface TimedStream extends Incarnation {
 }
 
 export class Watermarks {
-  readonly #with: Dependencies
+  readonly #parts: Dependencies
   readonly #streams = new Map<string, TimedStream>()
   readonly #rounds = new KeyedQueue()
   #table: Promise<WriterRecords> | undefined
 
   constructor(dependencies: Dependencies) {
-    this.#with = dependencies
+    this.#parts = dependencies
   }
 
   /** The number of writers with a record. */
@@ -87,12 +87,12 @@ export class Watermarks {
 
   /** Continues with the writers of an earlier controller. */
   async resume(): Promise<void> {
-    if (WRITER_TABLES.some((table) => this.#with.hasTable?.(table) ?? false)) await this.#load()
+    if (WRITER_TABLES.some((table) => this.#parts.hasTable?.(table) ?? false)) await this.#load()
   }
 
   /** Resolves once the note is durable. Rejects with `not-found` if there is no such stream. */
   async note(name: StreamName, note: Note): Promise<'noted' | 'invalid-time' | 'invalid-position'> {
-    const { streams, findScope, memory, volume } = this.#with
+    const { streams, findScope, memory, volume } = this.#parts
     const open = await findScope(name.scope)
     const found = await streams.describe(open, name)
     if (found.mirror !== undefined)
@@ -135,13 +135,13 @@ export class Watermarks {
     for (const { writer, time } of times) if (time >= (latest.get(writer) ?? time)) latest.set(writer, time)
     await inParallel([...latest], CALL_CONCURRENCY, async ([writer, time]) => {
       await this.note(name, { writer, time, position: undefined })
-    }).catch((error: unknown) => this.#with.onFailure({ rpc: 'noteTimestampFromWriter', error }))
+    }).catch((error: unknown) => this.#parts.onFailure({ rpc: 'noteTimestampFromWriter', error }))
   }
 
   /** Stops waiting for a writer. Resolves with false if the stream has no such writer. */
   async remove(name: StreamName, writer: string): Promise<boolean> {
-    const open = await this.#with.findScope(name.scope)
-    const found = open && (await this.#with.streams.read(open, name.stream))
+    const open = await this.#parts.findScope(name.scope)
+    const found = open && (await this.#parts.streams.read(open, name.stream))
     if (found === undefined) return false
     const table = await this.#load()
     const known = this.#writerOf({ ...name, firstNumber: firstNumber(found) }, writer)
@@ -151,7 +151,7 @@ export class Watermarks {
 
   /** Writes the watermarks that the notes so far allow. Reports failures instead of rejecting, so that they stop no promotion. */
   async flush(name: StreamName): Promise<void> {
-    const { findScope, streams, onFailure } = this.#with
+    const { findScope, streams, onFailure } = this.#parts
     try {
       await this.resume()
       const table = await this.#table
@@ -168,11 +168,11 @@ export class Watermarks {
 
   /** Resolves when the rounds in flight have ended. */
   async close(): Promise<void> {
-    await this.#with.tasks.close()
+    await this.#parts.tasks.close()
   }
 
   #load(): Promise<WriterRecords> {
-    this.#table ??= WriterRecords.load(this.#with.segments).then(
+    this.#table ??= WriterRecords.load(this.#parts.segments).then(
       ({ table, all }) => {
         // The first round is immediate, or a store that is opened only briefly would never get a watermark.
         for (const record of all) this.#set(table, { record, silentMs: -RECONNECT_MS, isStored: true }, 0)
@@ -210,7 +210,7 @@ export class Watermarks {
       log: undefined,
       hasForgotten: true,
     }
-    this.#with.memory.add(scope, bytesOf(writer) - bytesOf(stream.writers.get(record.writer)))
+    this.#parts.memory.add(scope, bytesOf(writer) - bytesOf(stream.writers.get(record.writer)))
     stream.writers.set(record.writer, writer)
     if (known !== undefined) return
     this.#streams.set(keyOfIncarnation(stream), stream)
@@ -218,7 +218,7 @@ export class Watermarks {
   }
 
   async #runRounds(table: WriterRecords, stream: TimedStream, firstRoundMs: number): Promise<void> {
-    const { tasks } = this.#with
+    const { tasks } = this.#parts
     for (let delayMs = firstRoundMs; stream.writers.size > 0; delayMs = ROUND_MS) {
       await tasks.pause(delayMs)
       if (tasks.signal.aborted) return
@@ -229,7 +229,7 @@ export class Watermarks {
   }
 
   #runRound(table: WriterRecords, stream: TimedStream, elapsedMs: number): Promise<void> {
-    const { tasks, volume } = this.#with
+    const { tasks, volume } = this.#parts
     const round = async (): Promise<void> => this.#forget(table, stream, await this.#round(stream, elapsedMs))
     return this.#rounds.run(keyOfIncarnation(stream), async () => {
       if (volume.isDiskFull || tasks.signal.aborted || stream.writers.size === 0) return
@@ -239,7 +239,7 @@ export class Watermarks {
 
   /** Writes a watermark if one is due. Returns the writers to forget. */
   async #round(stream: TimedStream, elapsedMs: number): Promise<readonly Writer[]> {
-    const { streams, segments, findScope } = this.#with
+    const { streams, segments, findScope } = this.#parts
     const open = await findScope(stream.scope)
     // In this order, the mark stream cannot belong to a later incarnation, and the history has every writer's segments.
     const marks = open && (await openMarks(streams, open, stream.stream))
@@ -300,7 +300,7 @@ export class Watermarks {
     record: StreamRecord,
     writers: readonly Writer[],
   ): Promise<boolean> {
-    const held = await this.#with.heldIn(stream, record).catch((error: unknown) => {
+    const held = await this.#parts.heldIn(stream, record).catch((error: unknown) => {
       // A leader is moving.
       if (error instanceof ControllerError && error.code === 'unavailable') return undefined
       throw error
@@ -310,7 +310,7 @@ export class Watermarks {
     if (stream.waiting?.writers.length !== writers.length) stream.waiting = undefined
     const awaited = (stream.waiting ??= { writers, held }).held
     if (awaited.some(({ to }, nth) => held[nth]!.from < Math.min(to, held[nth]!.to))) return false
-    const latest = await this.#with.streams.read(open, stream.stream)
+    const latest = await this.#parts.streams.read(open, stream.stream)
     return latest !== undefined && currentEpoch(latest) === currentEpoch(record)
   }
 
@@ -319,7 +319,7 @@ export class Watermarks {
     for (const writer of unchanged) {
       stream.writers.delete(writer.record.writer)
       stream.hasForgotten = true
-      this.#with.memory.add(stream.scope, -bytesOf(writer))
+      this.#parts.memory.add(stream.scope, -bytesOf(writer))
     }
     await table.remove(
       unchanged.map(({ record }) => record),
@@ -329,7 +329,7 @@ export class Watermarks {
 
   async #tailOf({ scope, stream }: StreamName, record: StreamRecord): Promise<CutMap> {
     const ends = await mapInParallel(currentSegments(record), CALL_CONCURRENCY, async ({ id }) => {
-      const state = await unlessMissing(knownState(this.#with.segments, segmentNameOfId(scope, stream, id)))
+      const state = await unlessMissing(knownState(this.#parts.segments, segmentNameOfId(scope, stream, id)))
       return [id, state?.writeOffset ?? 0] as const
     })
     return new Map(ends)

@@ -10,7 +10,7 @@ import {
   type NewRecord,
   recordStream,
 } from '../../client/records.ts'
-import type { StreamHandle } from '../../client/stream.ts'
+import type { StreamHandle } from '../../client/stream-handle.ts'
 import { metadataUnsupported } from '../../client/write/event-metadata.ts'
 import { EVENT_BYTES_MAX } from '../../protocol/limits.ts'
 import { scopedName } from '../../protocol/names.ts'

@@ -14,8 +14,8 @@ import type { Roster } from '../../cluster/roster.ts'
 /** More take more memory, and fewer read each journal more often. */
 const CONTAINERS_AT_ONCE = 8
 
-/** A state of the cluster that a crash of all nodes at one instant could have left. */
-export interface Cut {
+/** A consistent cut: a state of the cluster that a crash of all nodes at one instant could have left. */
+export interface ClusterSnapshot {
   readonly identity: Omit<ClusterIdentity, 'peers'>
   readonly roster: Roster
   readonly atMs: number
@@ -26,7 +26,7 @@ export interface Cut {
 }
 
 export interface CutSource extends Pick<ReplayParts, 'onSkipped'> {
-  readonly cut: Cut
+  readonly cut: ClusterSnapshot
   /** Has the checkpoints, the chunks, `lost/` and `cluster/locked`, by their names in the archive. */
   readonly objects: Objects
   readonly journals: Pick<Journals, 'read' | 'pace'>
@@ -64,14 +64,17 @@ export function replayCut(
 }
 
 /** The journals of a cut that have lost their last records, as an earlier cut of the same instance proves. */
-export function truncatedSince(earlier: Cut, { ended }: Cut): Ended[] {
+export function truncatedSince(earlier: ClusterSnapshot, { ended }: ClusterSnapshot): Ended[] {
   return ended.filter(({ member, end }) =>
     earlier.ended.some((one) => one.member === member && isBefore(end, one.end)),
   )
 }
 
 /** The containers to replay together. Those of one owner share a journal. */
-export function batchesOf({ roster }: Cut, ids: Iterable<number> = roster.owners.keys()): number[][] {
+export function batchesOf(
+  { roster }: ClusterSnapshot,
+  ids: Iterable<number> = roster.owners.keys(),
+): number[][] {
   const batches: number[][] = []
   for (const owned of Map.groupBy(ids, (id) => roster.owners[id]!.member).values())
     while (owned.length > 0) batches.push(owned.splice(0, CONTAINERS_AT_ONCE))

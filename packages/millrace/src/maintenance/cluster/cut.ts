@@ -11,7 +11,7 @@ import { copyOfRunningError, isProofOfCopy } from '../../cluster/copies/original
 import type { ClusterIdentity } from '../../cluster/identity.ts'
 import { requireStoredRoster } from '../../cluster/lost-roster.ts'
 import type { Member, Roster } from '../../cluster/roster.ts'
-import type { Cut, CutSource } from './contents.ts'
+import type { ClusterSnapshot, CutSource } from './contents.ts'
 import { type CutCalls, type Held, PAUSE_MS } from '../../cluster/hold.ts'
 import { connectPeers, requireOriginal, type ToolPeers } from './peers.ts'
 import { readCluster, type Storage } from './storage.ts'
@@ -69,7 +69,7 @@ export async function takeCut(storage: Storage): Promise<HeldCut> {
 }
 
 /** The collector removes a replaced checkpoint before the files that it needs. */
-export async function isOutdated({ checkpoints }: Storage, cut: Cut): Promise<boolean> {
+export async function isOutdated({ checkpoints }: Storage, cut: ClusterSnapshot): Promise<boolean> {
   const listed = await checkpoints.list()
   return cut.checkpoints.some((id) => {
     const oldest = id && listed.get(id.container)?.[0]
@@ -78,7 +78,7 @@ export async function isOutdated({ checkpoints }: Storage, cut: Cut): Promise<bo
 }
 
 /** Here and below, a string is the reason why the attempt has failed. */
-async function attempt(storage: Storage, nodes: Nodes): Promise<Omit<Cut, 'identity'> | string> {
+async function attempt(storage: Storage, nodes: Nodes): Promise<Omit<ClusterSnapshot, 'identity'> | string> {
   const { host, backend, objects } = storage
   const before = (await backend.membership.read())!
   const owners = before.members.filter(({ id }) => before.owners.some(({ member }) => member === id))

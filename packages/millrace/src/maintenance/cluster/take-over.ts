@@ -21,7 +21,7 @@ import { evicted, type Member, nextRoster, type Roster } from '../../cluster/ros
 import { readUsers } from './users.ts'
 import { readContainers } from './contents.ts'
 import { identityIfIntact } from './peers.ts'
-import { readCluster, type Storage } from './storage.ts'
+import { openStorage, readCluster, type Storage, type StorageOptions } from './storage.ts'
 
 /** ZooKeeper needs some seconds to notice a crash. */
 const ALIVE = { looks: 20, pauseMs: 1000 }
@@ -43,7 +43,16 @@ export interface TakenOver {
  * After a failure or a crash, call it again. Rejects with `ClusterError` while a node uses this back end, or if a copy on
  * BookKeeper is incomplete. Also rejects with `ObjectStoreError` or `LogError`.
  */
-export async function takeOver(storage: Storage, options: TakeOverOptions = {}): Promise<TakenOver> {
+export async function takeOverCluster(options: StorageOptions & TakeOverOptions): Promise<TakenOver> {
+  const storage = await openStorage(options)
+  try {
+    return await takeOver(storage, options)
+  } finally {
+    await storage.close()
+  }
+}
+
+async function takeOver(storage: Storage, options: TakeOverOptions): Promise<TakenOver> {
   const { host, objects, backend, kind } = storage
   const { isMoved = false, onProgress } = options
   const archive = objects.store.url

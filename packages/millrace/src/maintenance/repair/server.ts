@@ -11,8 +11,6 @@ import { putBackChunks, withObjects } from '../backup/chunks.ts'
 import { IDENTITY_NAME, readIdentity } from '../../segment-store/identity.ts'
 import { type InspectionOptions, verify } from '../verify/server/run.ts'
 
-export { repairCluster, type Repaired } from './repair.ts'
-
 type Options = InspectionOptions & RepairOptions
 
 /**

@@ -110,7 +110,7 @@ export interface Subscription {
   readonly isShareGroup?: true
 }
 
-export interface Subscriptions {
+export interface StreamQueues {
   /** Rises with each change, so a leader can tell a deleted queue from one that it has not heard of yet. See also `fenceHolds`. */
   readonly version: number
   readonly all: readonly Subscription[]

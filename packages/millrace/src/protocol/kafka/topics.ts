@@ -1,6 +1,6 @@
 /** A topic is a stream. These are the names that connect the two, and what a broker asks the controller about topics. */
 import type { StreamKind } from '../admin/policy.ts'
-import type { QueueCatalog, Subscriptions } from '../admin/queues.ts'
+import type { QueueCatalog, StreamQueues } from '../admin/queues.ts'
 import type { KeyRange } from '../key-range.ts'
 import { type StreamName, userStreamOf } from '../names.ts'
 
@@ -77,7 +77,7 @@ export interface Topic extends StreamName {
   readonly hasPendingCut?: true
   readonly continues?: Continuation
   /** Absent if the stream has never had a queue. */
-  readonly queues?: Subscriptions
+  readonly queues?: StreamQueues
   /** The site from which the stream is mirrored. */
   readonly mirrorOf?: string
   /** The mirror has stopped, so what a partition lacks will not arrive. */

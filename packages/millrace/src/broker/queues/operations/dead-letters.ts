@@ -25,25 +25,25 @@ const REFUSALS_MAX = 1000
 /** A write that takes longer is a problem. It is not given up, because the client would still store it. */
 const SLOW_MS = 30_000
 
-interface Broker {
+interface Parts {
   readonly env: BrokerEnv
   readonly topics: Topics
 }
 
 export class DeadLetters {
-  readonly #broker: Broker
+  readonly #parts: Parts
   readonly #running = new WeakSet<PartitionQueue>()
   /** One batch is in flight for each dead-letter stream, which bounds the memory while that is unreachable. */
   readonly #turns = new KeyedQueue()
   #store: Store | undefined
 
-  constructor(broker: Broker) {
-    this.#broker = broker
+  constructor(parts: Parts) {
+    this.#parts = parts
   }
 
-  /** It has all rights. */
+  /** An internal client that bypasses authorization. */
   get store(): Store {
-    const { tasks, connect } = this.#broker.env
+    const { tasks, connect } = this.#parts.env
     tasks.signal.throwIfAborted()
     if (this.#store === undefined) tasks.signal.addEventListener('abort', () => void this.#store?.close())
     return (this.#store ??= connect())
@@ -51,7 +51,7 @@ export class DeadLetters {
 
   /** Call after each change of a queue. */
   moveFailed(queue: PartitionQueue): void {
-    const { tasks, isRescue } = this.#broker.env
+    const { tasks, isRescue } = this.#parts.env
     if (!hasLetters(queue) || this.#running.has(queue) || isRescue === true || tasks.signal.aborted) return
     this.#running.add(queue)
     void tasks
@@ -64,14 +64,14 @@ export class DeadLetters {
 
   /** Why failed jobs stay in the queue. */
   problemOf(queue: PartitionQueue): string | undefined {
-    return (this.#broker.env.tasks.failureOf(taskOf(queue))?.error as Error | undefined)?.message
+    return (this.#parts.env.tasks.failureOf(taskOf(queue))?.error as Error | undefined)?.message
   }
 
   /** Asks the controller. Undefined if there is no such stream. */
   async find(name: string): Promise<Topic | undefined> {
     const { scope, stream } = parseSpelledName(name)
     try {
-      return (await this.#broker.topics.describe(scope, [stream])).values().next().value
+      return (await this.#parts.topics.describe(scope, [stream])).values().next().value
     } catch (error) {
       if (!isGone(error)) throw error
       return undefined
@@ -121,7 +121,7 @@ export class DeadLetters {
 
   /** An event that the stream refuses holds up only the later dead letters of its key, and only in an ordered queue. */
   async #moveAll(queue: PartitionQueue): Promise<boolean> {
-    const { host, tasks } = this.#broker.env
+    const { host, tasks } = this.#parts.env
     const name = queue.jobs.policy.deadLetter!
     const problem = (reason: string): Error =>
       new Error(

@@ -66,9 +66,9 @@ export interface OperationCalls {
   requeueJobs(request: QueuePartition & Requeue): Promise<Requeued>
 }
 
-type Broker = RecordsBroker & { readonly partitions: Partitions; readonly queueLeader: QueueLeader }
+type Parts = RecordsBroker & { readonly partitions: Partitions; readonly queueLeader: QueueLeader }
 
-export function operationCalls(broker: Broker): OperationCalls {
+export function operationCalls(broker: Parts): OperationCalls {
   async function changing<T>(
     name: QueuePartition,
     change: (queue: PartitionQueue) => T | Promise<T>,

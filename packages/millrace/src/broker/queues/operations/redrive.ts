@@ -27,7 +27,7 @@ const OF_EARLIER_STREAM = { partition: 0, offset: -1 }
 
 interface Letter {
   readonly record: KafkaRecord
-  /** Of its job. */
+  /** The partition of the job that failed, not of its dead letter. */
   readonly partition: number
   readonly offset: number
 }

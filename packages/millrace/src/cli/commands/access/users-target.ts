@@ -102,7 +102,7 @@ export async function withUsers<T>(
 ): Promise<T> {
   const { data, users } = options
   if (options.storage !== undefined) {
-    const { clusterUsers } = await import('../../../maintenance/cluster-users.ts')
+    const { clusterUsers } = await import('../../../maintenance/cluster/users.ts')
     const stored = clusterUsers({
       ...options.storage,
       host: hostOf(options),

@@ -38,7 +38,7 @@ export function takeOverCommand(terminal: Terminal): Command {
           : `Make ${storage.archive} a separate cluster with a new id?`,
         options.yes === true,
       )
-      const { takeOverCluster } = await import('../../../maintenance/take-over.ts')
+      const { takeOverCluster } = await import('../../../maintenance/cluster/take-over.ts')
       const result = await withProgress(terminal, (watched) =>
         takeOverCluster({ ...storage, ...watched, host: hostOf(options), isMoved }),
       )

@@ -18,6 +18,9 @@ import { showTable } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'
 import { addSourceOptions, reading, type SourceOptions } from './source.ts'
 
+/** A single server's store does not need this code. */
+const clusterView = () => import('../../../maintenance/verify/cluster/view.ts')
+
 const HELP = `
 Prints the internals of a store, a cluster or a backup. It works while the store is in use.
 
@@ -50,7 +53,7 @@ export function inspectCommand(terminal: Terminal): Command {
           (await inspect(source, (snapshot) => use(viewOf(snapshot, source)))).problems.map(
             ({ message }) => message,
           ),
-        cluster: (source, { inspectCluster }) => inspectCluster(source, use),
+        cluster: async (source) => (await clusterView()).inspectCluster(source, use),
       })
       if (problems.length > 0) throw new CommandError(Exit.failed, problems.join('\n'))
     })
@@ -197,7 +200,7 @@ async function usersOf(terminal: Terminal, options: SourceOptions): Promise<stri
           'A single server keeps its users in a file. For a cluster, pass --cluster and --archive',
         ),
       ),
-    cluster: (source, { readStoredUsers }) => readStoredUsers(source),
+    cluster: async (source) => (await clusterView()).readStoredUsers(source),
   })
   if (text === undefined) throw new CommandError(Exit.notFound, 'The cluster has no stored users')
   return text
@@ -212,7 +215,7 @@ async function rosterOf(terminal: Terminal, options: SourceOptions): Promise<Row
           'Only a cluster and its backups have a roster. Pass --cluster and --archive',
         ),
       ),
-    cluster: (source, { readRoster }) => readRoster(source),
+    cluster: async (source) => (await clusterView()).readRoster(source),
   })
   if (options.json === true) return { ...roster }
   const { members, owners, ended, saved, ...rest } = roster
@@ -246,7 +249,8 @@ async function backupsOf(terminal: Terminal, options: SourceOptions): Promise<Ba
   const backups = await reading<Backup[] | undefined>(terminal, options, {
     single: async ({ host, directory }) =>
       (await import('../../../maintenance/backup/server/run.ts')).listStoreBackups(host, directory),
-    async cluster(source, { listBackups }) {
+    async cluster(source) {
+      const { listBackups } = await import('../../../maintenance/backup/cluster/open.ts')
       if ('url' in source) return listBackups(source.host, source.url, source)
       throw new CommandError(Exit.usage, 'Pass the directory or URL of the backups as --data')
     },

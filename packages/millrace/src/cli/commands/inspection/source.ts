@@ -4,7 +4,7 @@ import { join, resolve } from 'node:path'
 import type { Command } from 'commander'
 import { DiskError } from '../../../base/host.ts'
 import { ObjectStoreError } from '../../../base/object-store.ts'
-import type * as ClusterTools from '../../../maintenance/cluster-inspection.ts'
+import type { ClusterSource } from '../../../maintenance/verify/cluster/view.ts'
 import type { InspectionOptions } from '../../../maintenance/verify/server/run.ts'
 import { addDataOption } from '../../data-option.ts'
 import { CommandError, Exit } from '../../exit.ts'
@@ -24,7 +24,7 @@ export interface SourceOptions extends StorageFlags {
 /** Each is for a store of its kind, and for its backups. */
 export interface Readers<T> {
   single(source: InspectionOptions & Watched): Promise<T>
-  cluster(source: ClusterTools.ClusterSource, tools: typeof ClusterTools): Promise<T>
+  cluster(source: ClusterSource): Promise<T>
 }
 
 export function addSourceOptions(command: Command): Command {
@@ -53,11 +53,10 @@ export function reading<T>(terminal: Terminal, options: SourceOptions, readers: 
       isUrl ||
       (!isStore && ['store', 'cluster'].some((name) => existsSync(join(data, name))))
     ) {
-      const tools = await import('../../../maintenance/cluster-inspection.ts')
-      if (storage !== undefined) return readers.cluster({ ...common, ...storage }, tools)
+      if (storage !== undefined) return readers.cluster({ ...common, ...storage })
       const url = isUrl ? data.replace(/\/$/, '') : resolve(data)
-      if (await tools.isClusterBackup(common.host, url, watched))
-        return readers.cluster({ ...common, url }, tools)
+      const { isClusterBackup } = await import('../../../maintenance/backup/cluster/open.ts')
+      if (await isClusterBackup(common.host, url, watched)) return readers.cluster({ ...common, url })
       if (isUrl || hasCluster)
         throw new CommandError(
           Exit.notFound,

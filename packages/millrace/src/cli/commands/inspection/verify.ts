@@ -1,6 +1,7 @@
 /** `millrace verify`. */
 import { Command } from 'commander'
-import type { Damage, Report } from '../../../maintenance/cluster-inspection.ts'
+import type { Damage, Report } from '../../../maintenance/verify/cluster/findings.ts'
+import type { ClusterSource } from '../../../maintenance/verify/cluster/view.ts'
 import {
   type InspectionOptions,
   type LostRange,
@@ -11,7 +12,7 @@ import { CommandError, Exit } from '../../exit.ts'
 import { showBytes, showCount, showTable } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'
 import type { Watched } from '../recovery/progress.ts'
-import { addSourceOptions, type Readers, reading, type SourceOptions } from './source.ts'
+import { addSourceOptions, reading, type SourceOptions } from './source.ts'
 import { withSegmentNumbers } from '../../../protocol/admin/segment-numbers.ts'
 
 const HELP = `
@@ -71,7 +72,7 @@ export function verifyCommand(terminal: Terminal): Command {
       const options = data === undefined ? flags : { ...flags, data, hasDataFlag: true }
       const outcome = await reading(terminal, options, {
         single: (source) => verifySingle(source, options),
-        cluster: (...args) => verifyClustered(options, ...args),
+        cluster: (source) => verifyClustered(options, source),
       })
       const { problems, dataLost, archive, unchecked = [] } = outcome.result
       const isCorrupt = problems.length > 0 || dataLost
@@ -162,14 +163,12 @@ async function verifySingle(source: InspectionOptions & Watched, options: Option
   }
 }
 
-async function verifyClustered(
-  options: Options,
-  ...[source, tools]: Parameters<Readers<Outcome>['cluster']>
-): Promise<Outcome> {
+async function verifyClustered(options: Options, source: ClusterSource): Promise<Outcome> {
   if (options.local)
     throw new CommandError(Exit.usage, 'A cluster has no local files. To download no chunks, pass --quick')
   if ('url' in source) {
-    const { backups, ...report } = await tools.verifyBackups({ ...source, isQuick: options.quick })
+    const { verifyBackups } = await import('../../../maintenance/verify/cluster/verify-backups.ts')
+    const { backups, ...report } = await verifyBackups({ ...source, isQuick: options.quick })
     return {
       source: `${backups.length > 1 ? 'backups' : 'backup'} in ${report.url}`,
       remedy: BACKUP_REMEDY,
@@ -180,7 +179,8 @@ async function verifyClustered(
       result: { kind: 'backup', ...resultOf(report), backups },
     }
   }
-  const report = await tools.verifyCluster({ ...source, isQuick: options.quick })
+  const { verifyCluster } = await import('../../../maintenance/verify/cluster/verify.ts')
+  const report = await verifyCluster({ ...source, isQuick: options.quick })
   return {
     source: `cluster in ${report.url}`,
     remedy: `Found ${showCount(report.damage.length, 'damaged object')}. To see what can be done, run \`millrace repair\` with the same --cluster and --archive.`,

@@ -111,7 +111,7 @@ async function backUpStorage(
   where: NamedStorage & { readonly to: string },
   options: Options,
 ): Promise<void> {
-  const { backUpCluster } = await import('../../../maintenance/cluster-backup.ts')
+  const { backUpCluster } = await import('../../../maintenance/backup/cluster/backup.ts')
   const onWarning = (message: string): void => terminal.note(`Warning: ${message}`)
   const copied = await withProgress(terminal, (shown) =>
     backUpCluster({ host: hostOf(options), ...where, keep: options.keep, onWarning, ...shown }),

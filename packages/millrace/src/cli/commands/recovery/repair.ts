@@ -9,7 +9,8 @@ import {
   withCluster,
   withDirectory,
 } from '../../../maintenance/repair/chunk-losses.ts'
-import { repairCluster, type Repaired, repairStore } from '../../../maintenance/repair/server.ts'
+import { repairCluster, type Repaired } from '../../../maintenance/repair/repair.ts'
+import { repairStore } from '../../../maintenance/repair/server.ts'
 import { addDataOption } from '../../data-option.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import { showCount } from '../../show.ts'

@@ -5,7 +5,7 @@ import { Command, Option } from 'commander'
 import { textOfFile } from '../../../base/parsing/text.ts'
 import { archiveUrlOf } from '../../../server/archive-url.ts'
 import { readConfig, SETTINGS } from '../../../server/config.ts'
-import type { Restored, RestoreOptions } from '../../../maintenance/restore.ts'
+import type { Restored, RestoreOptions } from '../../../maintenance/restore/restore.ts'
 import { addDataOption } from '../../data-option.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import { showBytes } from '../../show.ts'
@@ -76,7 +76,7 @@ export function restoreCommand(terminal: Terminal): Command {
     .action(async (from: string, options: Options) => {
       const storage = storageOf(options)
       const host = hostOf(options)
-      const { isClusterBackup } = await import('../../../maintenance/restore.ts')
+      const { isClusterBackup } = await import('../../../maintenance/backup/cluster/open.ts')
       let warnings = 0
       const warn = (error: Error): void => {
         warnings++
@@ -113,7 +113,7 @@ export function restoreCommand(terminal: Terminal): Command {
 }
 
 async function toCluster(common: RestoreOptions, options: Options, storage: NamedStorage): Promise<Outcome> {
-  const { restoreToCluster } = await import('../../../maintenance/restore.ts')
+  const { restoreToCluster } = await import('../../../maintenance/restore/restore.ts')
   const { archive } = storage
   const { backend } = storage.cluster
   const restored = await restoreToCluster({ ...common, ...storage })
@@ -133,7 +133,7 @@ async function toCluster(common: RestoreOptions, options: Options, storage: Name
 }
 
 async function clusterToServer(common: RestoreOptions, options: Options): Promise<Outcome> {
-  const { restoreToServer } = await import('../../../maintenance/restore.ts')
+  const { restoreToServer } = await import('../../../maintenance/restore/restore.ts')
   const { data, insecure: isInsecure } = options
   const archive = archiveOf(options)
   const text = options.users === undefined ? undefined : await readReplacementUsers(options.users)
@@ -158,7 +158,7 @@ async function readReplacementUsers(path: string): Promise<string> {
 }
 
 async function serverToServer(common: RestoreOptions, options: Options): Promise<Outcome> {
-  const { restoreStore } = await import('../../../maintenance/restore.ts')
+  const { restoreStore } = await import('../../../maintenance/restore/restore-store.ts')
   const { data } = options
   const restored = await restoreStore({
     ...common,

@@ -78,7 +78,7 @@ const SAVE_MS = 60_000
 
 export class Copier {
   readonly replica: Replica
-  readonly #with: CopierParts
+  readonly #parts: CopierParts
   #record: MirroredRecord
   #loops: { readonly stop: AbortController; readonly ended: Promise<unknown> } | undefined
   /** The last round that was copied in full, and its cut unless it was partial. */
@@ -97,7 +97,7 @@ export class Copier {
   readonly #startedMs: number
 
   constructor(parts: CopierParts, open: ScopeTable, stream: string, record: MirroredRecord) {
-    this.#with = parts
+    this.#parts = parts
     this.#record = record
     this.replica = new Replica(parts, open, stream)
     const nowMs = parts.host.clock.now()
@@ -131,7 +131,7 @@ export class Copier {
     const upstream = this.#last?.isStalled
       ? `The source is itself a mirror, and is failing or stopped. See its status at site ${mirror.site}`
       : undefined
-    const promotion = this.#with.tasks.failureOf({ name: 'promotion', subject: scopedName(scope, stream) })
+    const promotion = this.#parts.tasks.failureOf({ name: 'promotion', subject: scopedName(scope, stream) })
     const takeOver = promotion && `Cannot finish the promotion: ${messageOf(promotion.error)}`
     const failure = this.#failure ?? silence ?? takeOver ?? upstream ?? this.#periodicFailure
     const reason = mirror.stop?.reason ?? failure
@@ -159,7 +159,7 @@ export class Copier {
     if (record.mirror.stop !== undefined || this.#loops !== undefined) return
     this.replica.forgetLengths()
     const stop = new AbortController()
-    const signal = anyOf(stop.signal, this.#with.closing)
+    const signal = anyOf(stop.signal, this.#parts.closing)
     const ended = Promise.all([this.#follow(signal).finally(() => stop.abort()), this.#tend(signal)])
     this.#loops = { stop, ended }
   }
@@ -171,7 +171,7 @@ export class Copier {
     this.#loops = undefined
   }
 
-  async context(signal: AbortSignal = this.#with.closing): Promise<CopyContext> {
+  async context(signal: AbortSignal = this.#parts.closing): Promise<CopyContext> {
     const { open, name } = this.replica
     const record = await this.replica.record()
     return {
@@ -180,12 +180,12 @@ export class Copier {
       record,
       signal,
       replica: this.replica,
-      ...(await this.#with.connect(record.mirror.site, name)),
+      ...(await this.#parts.connect(record.mirror.site, name)),
     }
   }
 
   /** Copies what the source has now. Rejects with `SourceLost` after it has recorded the stop. */
-  async round({ signal = this.#with.closing, waits = false }: RoundOptions = {}): Promise<Round> {
+  async round({ signal = this.#parts.closing, waits = false }: RoundOptions = {}): Promise<Round> {
     const attempt = new AbortController()
     try {
       const round = await this.#round(anyOf(signal, attempt.signal), waits)
@@ -202,7 +202,7 @@ export class Copier {
         await this.replica.settle()
         await this.replica.update({ stop: { code: error.code, reason } })
         this.#record = await this.replica.record()
-        if (!isExpired) this.#with.onFailure(new Error(`A mirror has stopped: ${reason}`))
+        if (!isExpired) this.#parts.onFailure(new Error(`A mirror has stopped: ${reason}`))
       }
       throw error
     } finally {
@@ -211,7 +211,7 @@ export class Copier {
   }
 
   async #follow(signal: AbortSignal): Promise<void> {
-    const { host, tasks, onEnd } = this.#with
+    const { host, tasks, onEnd } = this.#parts
     const task = this.#task('rounds', () => signal.aborted || this.#failure === undefined)
     const backoff = new Backoff(host, RETRIES)
     while (!signal.aborted) {
@@ -236,7 +236,7 @@ export class Copier {
 
   /** Moves the hold on the source's retention, and runs the periodic hooks. */
   async #tend(signal: AbortSignal): Promise<void> {
-    const { host, tasks } = this.#with
+    const { host, tasks } = this.#parts
     const task = this.#task('periodic', () => signal.aborted)
     const fail = (error: unknown): void => {
       if (!signal.aborted) this.#periodicFailure = messageOf(error)
@@ -253,7 +253,7 @@ export class Copier {
         const hold = cut ?? (context.record.mirror.isComplete ? undefined : 'head')
         if (hold !== undefined && !isDeepStrictEqual(hold, held)) await context.source.hold(hold, { signal })
         held = hold
-        if (cut !== undefined) for (const hook of this.#with.hooks) await hook.periodic?.(context, cut)
+        if (cut !== undefined) for (const hook of this.#parts.hooks) await hook.periodic?.(context, cut)
         this.#periodicFailure = undefined
         tasks.clear(task)
       } catch (error) {
@@ -270,7 +270,7 @@ export class Copier {
 
   async #round(signal: AbortSignal, waits: boolean): Promise<Round> {
     const { replica } = this
-    const { segments, hooks } = this.#with
+    const { segments, hooks } = this.#parts
     await replica.settle()
     const context = await this.context(signal)
     const { record, source, budget } = context
@@ -358,7 +358,7 @@ export class Copier {
 
   async #noteCaughtUp(takenMs: number): Promise<void> {
     this.#caughtUpMs = takenMs
-    const caughtUpAtMs = Math.floor(this.#with.host.clock.now() - (this.#nowMs - takenMs))
+    const caughtUpAtMs = Math.floor(this.#parts.host.clock.now() - (this.#nowMs - takenMs))
     if (Math.abs(caughtUpAtMs - (this.#record.mirror.caughtUpAtMs ?? -Infinity)) >= SAVE_MS)
       await this.replica.update({ caughtUpAtMs })
   }
@@ -447,9 +447,9 @@ export class Copier {
           `it has compacted the part of ${segment} that would show whether it has the mirror's records`,
         )
       // A source that was restored may have grown beyond its earlier length again.
-      const start = (await unlessMissing(this.#with.segments.segmentState(segment)))?.startOffset ?? length
+      const start = (await unlessMissing(this.#parts.segments.segmentState(segment)))?.startOffset ?? length
       const shared = { segment, from: Math.max(from, start), to: length }
-      if (!(await endsAlike([this.#with.segments, source.segments], shared, signal)))
+      if (!(await endsAlike([this.#parts.segments, source.segments], shared, signal)))
         throw restored(`${segment} has other bytes before offset ${length}`)
     })
     if (round.topic !== undefined || record.topic?.layout === undefined) this.#compared = { run: round.run }
@@ -463,7 +463,7 @@ export class Copier {
   ): Promise<void> {
     for (;;) {
       const copied = this.#copiedBytes
-      await pause(this.#with.host.clock, PROBE_MS, signal, { weak: true })
+      await pause(this.#parts.host.clock, PROBE_MS, signal, { weak: true })
       if (signal.aborted) return
       // The round itself reports failures, and silence shows in the status.
       const round = await source.round({ sinceEpoch }, { signal }).catch(() => undefined)
@@ -531,7 +531,7 @@ export class Copier {
   }
 
   get #nowMs(): number {
-    return this.#with.host.clock.monotonicMs()
+    return this.#parts.host.clock.monotonicMs()
   }
 }
 

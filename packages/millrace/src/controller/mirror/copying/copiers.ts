@@ -36,7 +36,7 @@ const READ_MS_MAX = 60_000
 const RELEASE_RETRIES = { delayMsMin: 1000, delayMsMax: 60_000, growth: 2 }
 
 export class Copiers {
-  readonly #with: Parts & CopierParts
+  readonly #parts: Parts & CopierParts
   /** By `scope/stream`, also the stopped ones. */
   readonly #copiers = new Map<string, Copier>()
   /** Those whose source has expired, and whose copy has stayed. */
@@ -44,7 +44,7 @@ export class Copiers {
   readonly #budgets = new Map<string, ByteBudget>()
 
   constructor(parts: Parts) {
-    this.#with = {
+    this.#parts = {
       ...parts,
       connect: (site, name) => this.#connect(site, name),
       onEnd: ({ replica: { open, name } }) => {
@@ -86,7 +86,7 @@ export class Copiers {
     stream: string,
     { site, groups, isRestore, isKept }: Pick<MirrorRecord, 'site' | 'groups' | 'isRestore' | 'isKept'>,
   ): Promise<'created' | 'exists'> {
-    const { streams, closing } = this.#with
+    const { streams, closing } = this.#parts
     const name = scopedName(open.scope, stream)
     const taken = rejection(
       'conflict',
@@ -109,7 +109,7 @@ export class Copiers {
           )
         })
         // Two sites may mirror each other's scope. A stream that has just expired here must not come back as a mirror.
-        if (!isKept && !isRestore && round.isMirror && round.originId === this.#with.storeId)
+        if (!isKept && !isRestore && round.isMirror && round.originId === this.#parts.storeId)
           throw rejection('not-found', `Site ${site} has only a copy of ${name}, which was deleted here`)
         const { scalingPolicy, tags, validate, kind, wasCompacted, isProtected } = round.settings
         // After a switch, this site's policy for the alias goes on in the new stream.
@@ -129,7 +129,7 @@ export class Copiers {
           ...(own?.tiering && { tiering: own.tiering }),
         }
         const fields = {
-          ...beginningOf(round, { stream: name, containers: this.#with.containers }),
+          ...beginningOf(round, { stream: name, containers: this.#parts.containers }),
           mirror: {
             site,
             groups,
@@ -176,7 +176,7 @@ export class Copiers {
   }
 
   async #delete(open: ScopeTable, stream: string): Promise<boolean> {
-    const { streams, transactions, aliases } = this.#with
+    const { streams, transactions, aliases } = this.#parts
     if ((await streams.peek(open, stream))?.mirror === undefined) return false
     const event = { kind: 'delete', force: true, as: 'deleteMirror' } as const
     const outcome = await aliases.endStream(open, stream, event, () =>
@@ -188,7 +188,7 @@ export class Copiers {
 
   /** Deletes the copy of an expired stream, if it only exists as a part of a scope or a set. */
   async #followExpiry(copier: Copier, record: MirroredRecord): Promise<void> {
-    const { streams, tasks, isSelected } = this.#with
+    const { streams, tasks, isSelected } = this.#parts
     const { open, name } = copier.replica
     const subject = scopedName(name.scope, name.stream)
     const isObsolete = (): boolean => this.#copiers.get(subject) !== copier
@@ -201,12 +201,12 @@ export class Copiers {
     })
     if (isObsolete() || this.#kept.has(copier)) return
     this.#kept.add(copier)
-    this.#with.onFailure(new Error(`A mirror has stopped: ${record.mirror.stop!.reason}`))
+    this.#parts.onFailure(new Error(`A mirror has stopped: ${record.mirror.stop!.reason}`))
     void this.#release(copier)
   }
 
   #locked<T>(open: ScopeTable, stream: string, work: () => Promise<T>): Promise<T> {
-    return this.#with.queue.run(`copier\0${scopedName(open.scope, stream)}`, work)
+    return this.#parts.queue.run(`copier\0${scopedName(open.scope, stream)}`, work)
   }
 
   #halted<T>(open: ScopeTable, stream: string, work: () => Promise<T>): Promise<T> {
@@ -239,14 +239,14 @@ export class Copiers {
     stream: string,
   ): Promise<{ copier: Copier; record: MirroredRecord } | undefined> {
     const name = scopedName(open.scope, stream)
-    const found = await this.#with.streams.peek(open, stream)
+    const found = await this.#parts.streams.peek(open, stream)
     const record = found?.mirror && found.state.kind !== 'deleting' ? (found as MirroredRecord) : undefined
     const known = this.#copiers.get(name)
     if (record && known?.isOf(open, record)) return { copier: known, record }
     await known?.halt()
     this.#copiers.delete(name)
     if (known !== undefined) this.#kept.delete(known)
-    const copier = record && new Copier(this.#with, open, stream, record)
+    const copier = record && new Copier(this.#parts, open, stream, record)
     if (copier !== undefined) this.#copiers.set(name, copier)
     if (known !== undefined) void this.#release(known)
     return record && copier && { copier, record }
@@ -254,7 +254,7 @@ export class Copiers {
 
   /** Ends the hold on the source's retention, unless a running mirror needs it. Retries while the site is known. */
   #release({ site, replica: { name } }: Copier): Promise<void> {
-    const { tasks, closing } = this.#with
+    const { tasks, closing } = this.#parts
     const subject = scopedName(name.scope, name.stream)
     const isObsolete = (): boolean => this.#copiers.get(subject)?.site === site && this.isRunning(subject)
     return tasks.retry(
@@ -271,9 +271,9 @@ export class Copiers {
   }
 
   async #connect(site: string, name: StreamName): ReturnType<CopierParts['connect']> {
-    const { sites, host } = this.#with
+    const { sites, host } = this.#parts
     const connection = await sites.connect(site)
-    const source = this.#with.sourceOf(connection, name)
+    const source = this.#parts.sourceOf(connection, name)
     const budget = this.#budgets.get(site) ?? new ByteBudget({ bytesMax: SITE_BYTES_MAX })
     this.#budgets.set(site, budget)
     const timed = <T>(ms: number, wait: Wait | undefined, call: (wait: Wait) => Promise<T>): Promise<T> => {

@@ -41,12 +41,12 @@ const TRANSFERS_MAX = 256
 export class Replica {
   readonly open: ScopeTable
   readonly name: StreamName
-  readonly #with: MirrorParts
+  readonly #parts: MirrorParts
   /** Lengths of open and hidden segments. They are never greater than the true ones. */
   readonly #lengths = new Map<string, number>()
 
   constructor(parts: MirrorParts, open: ScopeTable, stream: string) {
-    this.#with = parts
+    this.#parts = parts
     this.open = open
     this.name = { scope: open.scope, stream }
   }
@@ -56,7 +56,7 @@ export class Replica {
   }
 
   async record(): Promise<MirroredRecord> {
-    return this.#mirrored(await this.#with.streams.read(this.open, this.name.stream))
+    return this.#mirrored(await this.#parts.streams.read(this.open, this.name.stream))
   }
 
   /** `to` runs under the stream's lock, and returns its argument to change nothing. */
@@ -64,7 +64,7 @@ export class Replica {
     to: (record: MirroredRecord) => StreamRecord,
     as: 'progress' | 'promote' = 'progress',
   ): Promise<void> {
-    const outcome = await this.#with.streams.apply(this.open, this.name.stream, {
+    const outcome = await this.#parts.streams.apply(this.open, this.name.stream, {
       kind: 'change',
       as,
       to: (record) => ({ record: to(this.#mirrored(record)) }),
@@ -91,24 +91,24 @@ export class Replica {
   /** Creates an order log or a base, unless it exists. */
   async createHidden(segment: string): Promise<void> {
     const tiering = firstAttributesOf(segmentSettingsOf(await this.record()))
-    await this.#with.segments.createSegment(segment, { tiering })
+    await this.#parts.segments.createSegment(segment, { tiering })
   }
 
   /** Names the last snapshot of an order log, and with it the current base. */
   async setSnapshot(log: string, value: number): Promise<void> {
-    const { segments } = this.#with
+    const { segments } = this.#parts
     const expected = await segments.attribute(log, SNAPSHOT_ATTRIBUTE)
     if (expected === undefined || expected < value)
       await segments.updateAttribute(log, { attributeId: SNAPSHOT_ATTRIBUTE, value, expected })
   }
 
   async hasBase(segment: string, id: number): Promise<boolean> {
-    return (await unlessMissing(this.#with.segments.attribute(segment, BASE_ID_ATTRIBUTE))) === id
+    return (await unlessMissing(this.#parts.segments.attribute(segment, BASE_ID_ATTRIBUTE))) === id
   }
 
   /** Truncates the mirror to its source's head. */
   async adoptHead(head: Round['head']): Promise<void> {
-    const isBehind = await this.#with.streams.ask(this.open, this.name.stream, {
+    const isBehind = await this.#parts.streams.ask(this.open, this.name.stream, {
       record: await this.record(),
       question: (record) => truncatedTo(record, head) !== record,
     })
@@ -130,7 +130,7 @@ export class Replica {
 
   /** Collects the parts in transaction segments. One write of the record then decides that all of them are merged. */
   async stage(route: Route, wanted: readonly Part[], changes: Changes): Promise<void> {
-    const { segments, host } = this.#with
+    const { segments, host } = this.#parts
     const parts = await this.missing(wanted)
     const id = uuidHex(randomUuid(host.random))
     const staged = {
@@ -163,7 +163,7 @@ export class Replica {
   async settle(): Promise<void> {
     const { staged } = (await this.record()).mirror
     if (staged === undefined) return
-    const { segments, transactions } = this.#with
+    const { segments, transactions } = this.#parts
     let failure: Error | undefined
     if (staged.filled !== undefined) {
       transactions.noteCommit(this.name)
@@ -204,7 +204,7 @@ export class Replica {
       if (currentEpoch(before) < epoch.epoch) {
         const replaced = replacedIn(before).map((segment) => this.nameOf(segment))
         // Sealed at its present length, such a segment would hide from its readers that events are missing.
-        for (const name of replaced) if (gone.includes(name)) await this.#with.segments.deleteSegment(name)
+        for (const name of replaced) if (gone.includes(name)) await this.#parts.segments.deleteSegment(name)
         await this.change((record) => {
           if (currentEpoch(record) >= epoch.epoch) return record
           const seal = new Set(replacedIn(record).map((segment) => newSegment(segment).id))
@@ -237,7 +237,7 @@ export class Replica {
         (await route.source.ask(segment, { about: 'offset', value: part.from }, { signal })) ??
         0
       const skip = { offset: part.from, batches: [], skip: { events } }
-      if (!(await this.#with.segments.copy(segment, skip))) throw new Error(`${segment} has grown meanwhile`)
+      if (!(await this.#parts.segments.copy(segment, skip))) throw new Error(`${segment} has grown meanwhile`)
     }
     const large = await transfer(route, rest)
     this.#lengths.set(segment, large?.from ?? to)
@@ -245,7 +245,7 @@ export class Replica {
   }
 
   async #merge(part: Part, id: string): Promise<void> {
-    const { segments } = this.#with
+    const { segments } = this.#parts
     const { segment: target, from, to, baseId, firstOffset, snapshot } = part
     const staging = stagingOf(part, id)
     if (baseId !== undefined && (await this.hasBase(target, baseId))) return
@@ -283,7 +283,7 @@ export class Replica {
   }
 
   async #storedLength(segment: string): Promise<number | undefined> {
-    return (await unlessMissing(this.#with.segments.segmentState(segment)))?.writeOffset
+    return (await unlessMissing(this.#parts.segments.segmentState(segment)))?.writeOffset
   }
 
   #mirrored(record: StreamRecord | undefined): MirroredRecord {

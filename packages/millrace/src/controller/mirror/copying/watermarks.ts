@@ -30,17 +30,17 @@ interface Parts extends MirrorParts {
 }
 
 export class WatermarkCopies implements CopierHooks {
-  readonly #with: Parts
+  readonly #parts: Parts
   /** The next offset in the source's mark segment. A restore or a fork changes `source`, and with it the offsets. */
   readonly #progress = new WeakMap<Replica, { readonly source: string; readonly offset: number }>()
 
   constructor(parts: Parts) {
-    this.#with = parts
+    this.#parts = parts
   }
 
   async afterRound(context: CopyContext, { marks, isPartial, run, term, forks }: Round): Promise<void> {
     if (marks === undefined || isPartial) return
-    const { tasks, isRunning } = this.#with
+    const { tasks, isRunning } = this.#parts
     const { replica, name, budget, signal } = context
     const source = [marks.segment, run, term, forks?.at(-1)?.id].join()
     const known = this.#progress.get(replica)
@@ -69,9 +69,9 @@ export class WatermarkCopies implements CopierHooks {
   async #copy(context: CopyContext, marks: SegmentRange, offset: number | undefined): Promise<number> {
     const { open, name, record, source, signal } = context
     const { segment, to: until } = marks
-    const own = markSegmentOf(name, await openMarks(this.#with.streams, open, name.stream))
+    const own = markSegmentOf(name, await openMarks(this.#parts.streams, open, name.stream))
     if (own === undefined) return until
-    const log = await MarkLog.open(this.#with.segments, own)
+    const log = await MarkLog.open(this.#parts.segments, own)
     let from = offset ?? (log.last && (await offsetAfter(context, marks, log.last))) ?? marks.from
     for (let isAhead = false; from < until && !isAhead; ) {
       const later: Watermark[] = []

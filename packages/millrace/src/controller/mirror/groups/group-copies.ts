@@ -12,12 +12,12 @@ import type { MirrorParts } from '../parts.ts'
 const COPY_MS_MAX = 60_000
 
 export class GroupCopies implements CopierHooks {
-  readonly #with: MirrorParts
+  readonly #parts: MirrorParts
   /** By `scope/stream`, only those that wait for data. */
   readonly #waiting = new Map<string, GroupCopier>()
 
   constructor(parts: MirrorParts) {
-    this.#with = parts
+    this.#parts = parts
   }
 
   periodic(context: CopyContext): Promise<void> {
@@ -38,7 +38,7 @@ export class GroupCopies implements CopierHooks {
     const reason = `The reader groups of site ${site} were not copied within ${COPY_MS_MAX / 1000} s`
     const deadline = { ms: COPY_MS_MAX, error: () => new Error(reason), signal, weak: true }
     try {
-      await withDeadline(this.#with.host.clock, deadline, (limit) =>
+      await withDeadline(this.#parts.host.clock, deadline, (limit) =>
         copier.copy({ source: connection.context, groups, isFinal, isMigrating, signal: limit }),
       )
     } finally {
@@ -47,7 +47,7 @@ export class GroupCopies implements CopierHooks {
   }
 
   #target(): GroupTarget {
-    const { scopes, streams, names, segments, queue, service } = this.#with
+    const { scopes, streams, names, segments, queue, service } = this.#parts
     return {
       controller: service(),
       segments,

@@ -65,14 +65,14 @@ function isWhole({ future, ranges }: Part): boolean {
 }
 
 class GroupRestore {
-  readonly #with: GroupParts
+  readonly #parts: GroupParts
   readonly #context: CopyContext
   readonly #linked: Linked
   readonly #metadata: StreamMetadata
 
   constructor(parts: GroupParts, context: CopyContext, linked: Linked) {
     this.#linked = linked
-    this.#with = parts
+    this.#parts = parts
     this.#context = context
     this.#metadata = new StreamMetadata(parts.service(), context.name)
   }
@@ -90,7 +90,7 @@ class GroupRestore {
     })
     // A mirror leaves its groups to the next stream of a switch, but that one may never be restored.
     const { continuedIn: _, ...unlinked } = record
-    await this.#with.groupCopies.copy(
+    await this.#parts.groupCopies.copy(
       { ...context, record: { ...unlinked, mirror: { ...record.mirror, groups } } },
       { isFinal: true },
     )
@@ -100,7 +100,7 @@ class GroupRestore {
   async move(open: ScopeTable, group: string): Promise<boolean> {
     const { stream } = this.#metadata
     const name = scopedName(open.scope, group)
-    const { config, joined } = (await this.#with.scopes.groups.record(open, group)) ?? {}
+    const { config, joined } = (await this.#parts.scopes.groups.record(open, group)) ?? {}
     const { name: own, record } = this.#context
     if (!config?.startingStreamCuts.some(({ streamInfo }) => streamInfo.scope === own.scope)) return false
     const hasJoined = open.scope === own.scope && joined?.get(own.stream) === firstNumber(record)
@@ -130,14 +130,14 @@ class GroupRestore {
         ranges: new Map([...others.ranges, ...part.ranges]),
         endSegments: state.endSegments,
       }
-      if (await new StoredGroupLog(this.#with.segments, segment, end).replace(next)) return isMoved
+      if (await new StoredGroupLog(this.#parts.segments, segment, end).replace(next)) return isMoved
     }
     throw rejection('conflict', `The group ${name} keeps changing. Stop its readers, and restore again`)
   }
 
   #fetch(name: string): Promise<Group | undefined> {
     return fetchGroup(
-      { controller: this.#with.service(), segments: this.#with.segments },
+      { controller: this.#parts.service(), segments: this.#parts.segments },
       name,
       this.#context,
     )
@@ -151,7 +151,7 @@ class GroupRestore {
     const named = state.config.startingStreamCuts
     // It is in another stream of a switch.
     if (reading.some((stream) => !named.has(stream))) return false
-    const aliases = await this.#with.names.aliasesOf(open, name.stream)
+    const aliases = await this.#parts.names.aliasesOf(open, name.stream)
     return [name.stream, ...aliases.map((alias) => alias.name)].some((one) =>
       named.has(scopedName(name.scope, one)),
     )
@@ -164,7 +164,7 @@ class GroupRestore {
   async #hasLostPosition(state: GroupState, { readsSet }: { readonly readsSet: boolean }): Promise<boolean> {
     const { open, name, record } = this.#context
     const mayBeRecreated =
-      (await this.#with.streams.lastIncarnation(open, name.stream)) !== firstNumber(record)
+      (await this.#parts.streams.lastIncarnation(open, name.stream)) !== firstNumber(record)
     if ((readsSet || mayBeRecreated) && !isWhole(partOf(state, this.#linked.all))) return true
     return [...state.readable(), ...(state.lastCompleted === undefined ? [] : [state.lastCompleted])]
       .filter((segment) => streamOfSegment(segment) === this.#metadata.stream)
@@ -205,7 +205,7 @@ class GroupRestore {
       }
     const clamped = await mapInParallel(offsets, CALL_CONCURRENCY, async ([segment, offset]) => {
       // A missing segment was truncated before the backup.
-      const found = await unlessMissing(this.#with.segments.segmentState(segment, { signal }))
+      const found = await unlessMissing(this.#parts.segments.segmentState(segment, { signal }))
       return [segment, Math.min(offset, found?.writeOffset ?? offset)] as const
     })
     return { unassigned: new Map(clamped), future: new Map([...part.future].filter(isKept)), ranges }

@@ -52,11 +52,11 @@ function isHolder(id: unknown): id is string {
 
 export class Rounds {
   readonly topics: SourceTopics
-  readonly #with: Parts
+  readonly #parts: Parts
   readonly #run: string
 
   constructor(parts: Parts) {
-    this.#with = parts
+    this.#parts = parts
     this.topics = new SourceTopics(parts)
     this.#run = uuidHex(randomUuid(parts.host.random))
   }
@@ -65,7 +65,7 @@ export class Rounds {
     getMirrorRound: async (request, call) => {
       const found = await this.#next(request, call)
       if (await this.#hasExpired(request, found.round)) return { isExpired: true }
-      const loss = found.round && request.findsLoss && (await findLoss(this.#with, request, call?.signal))
+      const loss = found.round && request.findsLoss && (await findLoss(this.#parts, request, call?.signal))
       return loss ? { ...found, loss } : found
     },
     getTopicOffsets: ({ scope, stream }, call) => this.topics.offsets({ scope, stream }, call),
@@ -73,7 +73,7 @@ export class Rounds {
     holdScopeForMirror: async ({ scope, holder, isHeld }) => {
       if (!isHolder(holder) || typeof isHeld !== 'boolean')
         throw new ControllerError('invalid-argument', 'A hold needs the id of a store, and `isHeld`')
-      const { scopes, ledger } = this.#with
+      const { scopes, ledger } = this.#parts
       if (!isHeld || (await scopes.open(scope))) await ledger.holdScope(scope, holder, isHeld)
       return {}
     },
@@ -84,16 +84,16 @@ export class Rounds {
     const isCopied = (one: Round | Incarnation): boolean =>
       one.createdAtMs === copied.createdAtMs && one.firstNumber === copied.firstNumber
     if (now !== undefined && isCopied(now)) return false
-    const expired = await this.#with.ledger.findExpired(name, holder)
+    const expired = await this.#parts.ledger.findExpired(name, holder)
     if (expired === undefined || !isCopied(expired)) return false
     // After a fork or a restore, the copy may have events that the expired stream never had.
-    const originId = expired.originId ?? this.#with.storeId
+    const originId = expired.originId ?? this.#parts.storeId
     return expired.term === copied.term && (copied.originId ?? originId) === originId
   }
 
   async #next(request: StreamName & RoundRequest, call?: CallContext): Promise<{ round?: Round }> {
     const { scope, stream, sinceEpoch = 0, unless } = request
-    const { host, scopes, streams, segments, closing } = this.#with
+    const { host, scopes, streams, segments, closing } = this.#parts
     if (!Number.isSafeInteger(sinceEpoch))
       throw new ControllerError('invalid-argument', '`sinceEpoch` must be an integer')
     const signal = anyOf(closing, call?.signal)
@@ -128,7 +128,7 @@ export class Rounds {
     { sinceEpoch, marks }: { sinceEpoch: number; marks: Round['marks'] },
   ): Promise<Round | 'committing'> {
     const name = { scope: open.scope, stream }
-    const { segments, transactions } = this.#with
+    const { segments, transactions } = this.#parts
     const current = currentEpoch(record)
     const first = Math.min(Math.max(sinceEpoch, firstKnownEpoch(record)), current)
     const bound = Math.min(current, first + EPOCHS_MAX)
@@ -175,14 +175,14 @@ export class Rounds {
     const partitions = kind === 'topic' ? record.topic?.layout?.partitions : undefined
     const round: Round = {
       // After the lengths: a round with events from after a switch must know of that switch.
-      ...(await describeSwitches(this.#with, { open, stream }, record)),
+      ...(await describeSwitches(this.#parts, { open, stream }, record)),
       createdAtMs: record.createdAtMs,
       firstNumber: firstNumber(record),
       term: record.term,
-      originId: isWritable ? this.#with.storeId : record.mirror.originId,
+      originId: isWritable ? this.#parts.storeId : record.mirror.originId,
       forks: record.forks,
       isMirror: record.mirror !== undefined,
-      isStalled: record.mirror && this.#with.isStalled(scopedName(name.scope, name.stream)),
+      isStalled: record.mirror && this.#parts.isStalled(scopedName(name.scope, name.stream)),
       successor: record.mirror?.successor,
       epochs,
       segments: measured,
@@ -210,13 +210,13 @@ export class Rounds {
   }
 
   async #hold({ scope, stream, holder, cut }: HoldRequest): Promise<object> {
-    const { scopes, streams } = this.#with
+    const { scopes, streams } = this.#parts
     const isEntry = (entry: unknown): boolean =>
       Array.isArray(entry) && /^\d{1,19}$/.test(String(entry[0])) && Number.isSafeInteger(entry[1])
     const isCut = Array.isArray(cut) && cut.length <= SEGMENTS_MAX && cut.every(isEntry)
     if (!isHolder(holder) || !(isCut || cut === 'head' || cut === 'none'))
       throw new ControllerError('invalid-argument', 'A hold needs the id of a store, and a cut')
-    if (cut === 'none') await this.#with.ledger.removeExpired({ scope, stream }, holder)
+    if (cut === 'none') await this.#parts.ledger.removeExpired({ scope, stream }, holder)
     const open = await scopes.open(scope)
     if (open === undefined) return {}
     const name = MIRROR_SUBSCRIBER + holder
@@ -228,7 +228,7 @@ export class Rounds {
         streams.requireForCut(scope),
       )
     })
-    if (cut === 'none') await this.#with.aliases.releaseLater(open, stream, name)
+    if (cut === 'none') await this.#parts.aliases.releaseLater(open, stream, name)
     return {}
   }
 }

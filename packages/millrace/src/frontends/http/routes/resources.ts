@@ -1,7 +1,7 @@
 /** What the routes of scopes, streams, groups, transactions and tables share: their declaration, and paging. */
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { rawStream } from '../../../client/records.ts'
-import type { StreamHandle } from '../../../client/stream.ts'
+import type { StreamHandle } from '../../../client/stream-handle.ts'
 import type { Route } from '../../../protocol/access/route-rights.ts'
 import { groupPages, namePages, scopePages, type Selection } from '../../../protocol/controller/listing.ts'
 import type { ControllerService } from '../../../protocol/controller/service.ts'

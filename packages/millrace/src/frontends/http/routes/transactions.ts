@@ -5,7 +5,7 @@
 import type { FastifyRequest } from 'fastify'
 import { KeyedQueue } from '../../../base/concurrency/queues.ts'
 import { isMillraceError, txnAborted, txnCommitted, txnNotFound } from '../../../client/errors.ts'
-import { StreamHandle } from '../../../client/stream.ts'
+import { StreamHandle } from '../../../client/stream-handle.ts'
 import {
   beginTransaction,
   type TransactionCalls,

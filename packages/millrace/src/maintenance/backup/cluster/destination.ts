@@ -8,7 +8,7 @@ import { lostName } from '../../../segment-store/archive/losses.ts'
 import type { Objects } from '../../../segment-store/archive/objects.ts'
 import { checkStorage } from '../../../segment-store/archive/probe.ts'
 import { truncationError } from '../../../segment-store/shared-log/names.ts'
-import { type Cut, truncatedSince } from '../../cluster/contents.ts'
+import { type ClusterSnapshot, truncatedSince } from '../../cluster/contents.ts'
 import type { Roster } from '../../../cluster/roster.ts'
 import { ClusterError } from '../../../cluster/options.ts'
 import {
@@ -44,7 +44,7 @@ export class Destination {
   #keptFrom = 1
   #keptMax = 1
   /** Of the newest intact manifest. */
-  #lastCut: Cut | undefined
+  #lastCut: ClusterSnapshot | undefined
   /** The objects that the destination had before the cut, and that no kept backup names. */
   readonly #unused = new Set<string>()
   /** The sizes of the objects below `cluster/`. */
@@ -103,7 +103,7 @@ export class Destination {
   }
 
   /** Throws `LogError` if the last backup has records that the cut has lost. Pruning would delete their only copy. */
-  refuseTruncated(cut: Cut): void {
+  refuseTruncated(cut: ClusterSnapshot): void {
     const [lost] = truncatedSince(this.#lastCut ?? cut, cut)
     if (lost !== undefined) throw truncationError(lost.end, `the last backup in ${this.objects.store.url}`)
   }

@@ -9,7 +9,7 @@ import { tooOld, VERSION, VERSION_MIN } from '../../../segment-store/identity.ts
 import { type FileNumber, LogError } from '../../../segment-store/log/durable-log.ts'
 import type { Pace } from '../../../segment-store/shared-log/backend.ts'
 import { fileName } from '../../../segment-store/shared-log/names.ts'
-import type { Cut } from '../../cluster/contents.ts'
+import type { ClusterSnapshot } from '../../cluster/contents.ts'
 import type { UsersVersion } from '../../../cluster/users/versions.ts'
 
 export const MANIFESTS = 'backups/'
@@ -27,7 +27,7 @@ export interface Manifest {
   readonly keep: number
   /** The URL of the cluster's archive, for messages. */
   readonly archive: string
-  readonly cut: Cut
+  readonly cut: ClusterSnapshot
   readonly pace: Pace
   /** The stored users, as of the cut or a moment later. */
   readonly users?: UsersVersion | undefined

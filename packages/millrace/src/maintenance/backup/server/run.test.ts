@@ -13,7 +13,8 @@ import { openSegmentStore } from '../../../segment-store/open-store.ts'
 import { wrapDisk } from '../../../test-support/disks/wrapped-disk.ts'
 import { allDurable, appendTo } from '../../../test-support/stores/segments.ts'
 import { shareFiles } from '../../../server/directory/held-files.ts'
-import { backUp, restoreStore } from './run.ts'
+import { restoreStore } from '../../restore/restore-store.ts'
+import { backUp } from './run.ts'
 
 const LOG = { fileBytesFirst: 256 * 1024, fileBytesMax: 1024 * 1024 }
 

@@ -10,8 +10,6 @@ import { requestHold } from '../../../server/directory/held-files.ts'
 import { type ServerOptions, startServer } from '../../../server/server.ts'
 import { JOIN_MS_MAX, RETRY_MS } from '../../../server/directory/socket-files.ts'
 
-export { restoreStore } from '../../restore/restore-store.ts'
-
 export type BackupOptions = Omit<CopyStoreOptions, 'held' | 'host' | 'onRead'> &
   Pick<ServerOptions, 'host'> & {
     /** Wraps the wait for the process that owns the store, which can be long. */

@@ -12,7 +12,12 @@ import type { FileNumber } from '../../../segment-store/log/durable-log.ts'
 import { checkpointName } from '../../../segment-store/shared-log/checkpoints.ts'
 import { isDamage } from '../../../segment-store/shared-log/record.ts'
 import { locate } from '../../../segment-store/state/merged-runs.ts'
-import { type Cut, type CutSource, type ReadContainer, readContainers } from '../../cluster/contents.ts'
+import {
+  type ClusterSnapshot,
+  type CutSource,
+  type ReadContainer,
+  readContainers,
+} from '../../cluster/contents.ts'
 import { damaged, damageOf, type Findings } from './findings.ts'
 import { JournalFile, type RecordFault, replayedFiles } from './journal-file.ts'
 import type { CheckedCut } from './listed-cut.ts'
@@ -122,7 +127,7 @@ export function checkContainer(
 }
 
 /** A lost checkpoint for which an older one and its journal stand in. */
-function bypassedCheckpoint({ roster, checkpoints }: Cut, container: number): string | undefined {
+function bypassedCheckpoint({ roster, checkpoints }: ClusterSnapshot, container: number): string | undefined {
   const [saved, used] = [roster.saved?.[container], checkpoints[container]!]
   return saved?.term === used.term && saved.number > used.number
     ? checkpointName({ ...saved, container })

@@ -8,7 +8,7 @@ import { readEntry, ENTRY_BYTES } from '../../../segment-store/log/format/frame.
 import { isBefore, memberOfFile } from '../../../segment-store/shared-log/backend.ts'
 import { fileName, recordName } from '../../../segment-store/shared-log/names.ts'
 import { type ReadRecord, readRecords } from '../../../segment-store/shared-log/record.ts'
-import type { Cut, CutSource, ReadContainer } from '../../cluster/contents.ts'
+import type { ClusterSnapshot, CutSource, ReadContainer } from '../../cluster/contents.ts'
 
 export interface RecordFault {
   readonly record: number
@@ -35,7 +35,10 @@ export function recordsOf({ cut, journals }: CutSource, file: FileNumber): Async
 }
 
 /** The files that the container replays. */
-export function* replayedFiles({ ended }: Cut, { from }: Pick<ReadContainer, 'from'>): Generator<FileNumber> {
+export function* replayedFiles(
+  { ended }: ClusterSnapshot,
+  { from }: Pick<ReadContainer, 'from'>,
+): Generator<FileNumber> {
   const end = from && ended.find(({ member }) => member === memberOfFile(from.file))?.end
   if (end !== undefined)
     for (let at = from!; isBefore(at, end); at = { file: at.file + 1, record: 0 }) yield at.file

@@ -43,7 +43,7 @@ const OF_ONE_EVENT: readonly ErrorCode[] = [
   'unauthorized',
 ]
 
-export interface WorkerParts<T, V> {
+export interface StepRunnerParts<T, V> {
   readonly context: StoreContext
   readonly form: EventForm<T>
   readonly table: TableParts<V> | undefined
@@ -65,8 +65,8 @@ type Handled = { readonly count: number } & (
   | { readonly kind: 'failed'; readonly error: unknown }
 )
 
-export class Worker<T, V> {
-  readonly #parts: WorkerParts<T, V>
+export class StepRunner<T, V> {
+  readonly #parts: StepRunnerParts<T, V>
   readonly #search: CrashSearch
   /** The most events in the next step. */
   #limit = 1
@@ -76,7 +76,7 @@ export class Worker<T, V> {
   /** The event of an abandoned call of the handler. It is handled again once that call has ended, first in its step. */
   #slow: { readonly input: Input<T>; isRunning(): boolean } | undefined
 
-  constructor(parts: WorkerParts<T, V>) {
+  constructor(parts: StepRunnerParts<T, V>) {
     this.#parts = parts
     this.#search = new CrashSearch(parts.source.stalls)
   }

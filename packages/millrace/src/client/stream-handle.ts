@@ -1,0 +1,794 @@
+/** The `Stream` handle that `store.stream` returns. It does no I/O until it is used. */
+import { orAborted } from '../base/concurrency/waiting.ts'
+import { type SpelledName, streamOfSegment } from '../protocol/names.ts'
+import type { IndexQuery } from '../protocol/segment/segment-index.ts'
+import { StreamChanges } from './metadata/changes.ts'
+import type { Stream } from './stream.ts'
+import { Completion } from './write/completion.ts'
+import { showCut, showCuts, showPravegaCuts, type StreamCut } from './read/cuts.ts'
+import { type Position, writtenPosition } from './read/positions.ts'
+import { seek, type SeekOptions } from './read/seek.ts'
+import { asMillraceError, invalidArgument, isMillraceError, MillraceError, partlyWritten } from './errors.ts'
+import {
+  EVENT_OPTIONS,
+  EventPusher,
+  isCollection,
+  removalOf,
+  TOMBSTONE,
+  type WriteOptions,
+} from './write/event-pusher.ts'
+import { type EventOptions, needsEnvelope } from './write/event-metadata.ts'
+import { KindGuard } from './write/kind-guard.ts'
+import type { EventForm } from './read/events.ts'
+import { checkedGroupName, type Group, GroupHandle, type GroupOptions } from './group/group.ts'
+import { movementOf, partsAfter } from './group/lag.ts'
+import { checkPolicy } from './metadata/policy.ts'
+import type { PolicyPatch } from './metadata/policy-patch.ts'
+import {
+  type EventSource,
+  type ReadOptions,
+  skipsCorrupt,
+  StreamEventReader,
+  type StreamReader,
+  type TombstonesOption,
+} from './read/reader.ts'
+import type { ScaleTo } from './scaling/plan.ts'
+import { scaleStream } from './scaling/scaling.ts'
+import type { StreamOptions } from './stream-options.ts'
+import { unlessMissing, type Wait } from './wire/segment-calls.ts'
+import type { ConnectionParts, OnHeld } from './wire/segment-connection.ts'
+import { Meter } from './stats.ts'
+import { openPool, type StoreContext } from './store-context.ts'
+import { describeStream, type StreamInfo } from './metadata/info.ts'
+import { listSegments, PARTS_MAX, type SegmentInfo, type SegmentsOptions } from './parts/segments.ts'
+import { findSplits, parseParts } from './parts/splits.ts'
+import { SplitsSource } from './parts/splits-source.ts'
+import { type Gap, StreamSource } from './read/stream-source.ts'
+import type { EventSink } from './write/event-sink.ts'
+import type { Source } from './write/segment-writer.ts'
+import { StreamWriter } from './write/stream-writer.ts'
+import { type Cut, type Cuts, StreamMetadata } from './metadata/metadata.ts'
+import { createAtSites } from './metadata/mirror.ts'
+import { laterStreams, resolve } from './metadata/resolve.ts'
+import type { Topology } from './metadata/topology.ts'
+import { watchTopology } from './scaling/watch.ts'
+import {
+  newTransaction,
+  reopenTransaction,
+  type Transaction,
+  type TransactionOptions,
+  type TransactionParts,
+} from './transaction/transaction.ts'
+import { transactionCalls, type TransactionStatus } from './transaction/calls.ts'
+import { streamForm } from './values.ts'
+import { withRegistry } from './registry/codec.ts'
+import { EventWriter, type Writer } from './write/writer.ts'
+import { eventTimeOf, type TimeOwner, WriterTime } from './time/writer-time.ts'
+import { checkOptions, checkWriteAll, hasPlainKey } from './options.ts'
+import { QueueHandle } from './queue/queue.ts'
+import type { Queue, QueueOptions } from './queue/types.ts'
+import { writeOnce } from './transaction/idempotent-write.ts'
+import { writeIfTail } from './write/if-tail.ts'
+import { codecs } from './codecs.ts'
+import { keptOptions } from './write/held-writes.ts'
+import { WantedKey } from './find/key.ts'
+import { startOfLast } from './find/last.ts'
+import type { OutputParts } from './process/handles.ts'
+
+const WRITE_OPTIONS = { ...EVENT_OPTIONS, idempotencyKey: true, ifTail: true, signal: true } as const
+const NO_OPTIONS = {}
+const BYTES_MAX = 16 * 1024 * 1024
+
+/**
+ * The creation policy for each shared sink. All handles of a stream write through one sink, to keep their events in
+ * order. If the stream is missing, the first pending write that is allowed to create it supplies the policy.
+ */
+const creations = new WeakMap<EventSink, Creation & { readonly completion: Completion }>()
+
+/** What decides the policy of a missing stream. */
+interface Creation {
+  readonly create: StreamOptions<unknown>['create']
+  readonly guard: KindGuard
+  readonly needsMetadata?: boolean
+}
+
+interface Hooks<T> extends Pick<EventForm<T>, 'optionsOf' | 'onMalformed'> {
+  /** The `create` policy is not the user's, so an existing stream need not have its kind. */
+  readonly acceptsAnyKind?: boolean
+}
+
+/** The writer behind each sink. */
+const writers = new WeakMap<EventSink, StreamWriter>()
+
+function isAtomic({ idempotencyKey, ifTail }: WriteOptions): boolean {
+  return idempotencyKey !== undefined || ifTail !== undefined
+}
+
+export class StreamHandle<T> implements Stream<T> {
+  readonly name: string
+  readonly #context: StoreContext
+  readonly #metadata: StreamMetadata
+  readonly #form: EventForm<T>
+  readonly #pusher: EventPusher<T>
+  readonly #create: Creation['create']
+  readonly #newGuard: () => KindGuard
+  #guard: KindGuard
+  /** Registering a schema creates the stream before the held writes reach a sink. */
+  #holdsMetadata = false
+  #hasQueue = false
+  readonly #isAskedToCreate: boolean
+  readonly #rethrow = (error: unknown): never => {
+    throw asMillraceError(error, this.name)
+  }
+  readonly #onGap = (gap: Gap): void =>
+    this.#context.report({ kind: 'events-missed', stream: streamOfSegment(gap.segment), ...gap })
+
+  /** `hooks` are for front ends. See records.ts. */
+  constructor(context: StoreContext, name: SpelledName, options: StreamOptions<T>, hooks: Hooks<T> = {}) {
+    checkOptions('stream()', options, {
+      key: true,
+      schema: true,
+      register: true,
+      codec: true,
+      time: true,
+      create: true,
+    })
+    if (typeof options.key !== 'function' && options.key !== null && options.key !== undefined)
+      throw invalidArgument(
+        'The `key` option must be a function that returns the routing key of a value, or null',
+      )
+    if (options.create !== undefined && options.create !== false) checkPolicy(options.create)
+    this.#context = context
+    this.#metadata = new StreamMetadata(context.controller, name)
+    this.name = this.#metadata.stream
+    const ensureStream = (): Promise<unknown> =>
+      this.#call(() =>
+        this.#orCreate(
+          () => this.#metadata.writable({}),
+          {},
+          () => ({ needsMetadata: this.#holdsMetadata }),
+        ),
+      )
+    const bound = withRegistry({ controller: context.controller, name, ensureStream }, options)
+    this.#form = {
+      stream: this.name,
+      values: streamForm(this.name, bound, context.closing),
+      keyOf: options.key,
+      optionsOf: hooks.optionsOf,
+      onMalformed: hooks.onMalformed,
+      timeOf: options.time === undefined ? undefined : eventTimeOf(options.time, this.name),
+    }
+    this.#pusher = this.#newPusher((ms) => this.#sharedTime().advance(ms))
+    this.#create = options.create
+    const required = hooks.acceptsAnyKind === true || options.create === false ? undefined : options.create
+    this.#newGuard = () => new KindGuard(this.name, required)
+    this.#guard = this.#newGuard()
+    this.#isAskedToCreate = typeof options.create === 'object'
+  }
+
+  write(value: T, options: Wait & WriteOptions = NO_OPTIONS): Promise<void> {
+    const { heldWrites } = this.#context
+    const { values: form } = this.#form
+    if (!heldWrites.mustHold(this.name, form)) return this.#write(value, options)
+    return this.#call(() => {
+      checkOptions('write()', options, WRITE_OPTIONS)
+      const kept = keptOptions(options)
+      this.#onHold(value, kept)
+      return heldWrites.hold(this.name, form, { value, signal: kept.signal }, (one) => this.#write(one, kept))
+    })
+  }
+
+  writeAll(values: Iterable<T>, options: Wait & WriteOptions = {}): Promise<void> {
+    const { heldWrites } = this.#context
+    const { values: form } = this.#form
+    if (!heldWrites.mustHold(this.name, form)) return this.#writeAll(values, options)
+    return this.#call(() => {
+      checkWriteAll(values, options, WRITE_OPTIONS)
+      const kept = keptOptions(options)
+      const value = isCollection(values) || isAtomic(kept) ? [...values] : values
+      this.#onHold(value, kept)
+      return heldWrites.hold(this.name, form, { value, signal: kept.signal }, (all) =>
+        this.#writeAll(all, kept),
+      )
+    })
+  }
+
+  remove(key: string | Uint8Array | null, options: Wait & WriteOptions = {}): Promise<void> {
+    return this.#call(() => this.write(TOMBSTONE as T, removalOf(key, options)))
+  }
+
+  #onHold(value: unknown, { headers, time, notBefore }: EventOptions): void {
+    this.#holdsMetadata ||=
+      value === TOMBSTONE ||
+      (time ?? notBefore) !== undefined ||
+      Object.values(headers ?? {}).some((one) => one !== undefined)
+  }
+
+  /** Not through `#call`, which would take several more promises for each event. */
+  #write(value: T, options: Wait & WriteOptions): Promise<void> {
+    try {
+      return this.#push(value, options).catch(this.#rethrow)
+    } catch (error) {
+      return Promise.reject(asMillraceError(error, this.name))
+    }
+  }
+
+  #push(value: T, options: Wait & WriteOptions): Promise<void> {
+    if (options !== NO_OPTIONS && !hasPlainKey(options)) checkOptions('write()', options, WRITE_OPTIONS)
+    const { signal } = options
+    signal?.throwIfAborted()
+    if (isAtomic(options)) return this.#writeAtomically([value], options)
+    const completion = new Completion(undefined, this.#guard)
+    const release = this.#holdTime(completion)
+    let queued: Promise<void> | undefined
+    try {
+      queued = this.#pusher.pushInOrder(this.#sharedSink(completion), value, options, completion)
+    } finally {
+      if (queued === undefined) release?.()
+    }
+    if (queued !== undefined) return queued.finally(release).then(() => orAborted(completion.done(), signal))
+    return signal === undefined ? completion.done() : orAborted(completion.done(), signal)
+  }
+
+  #writeAll(values: Iterable<T>, options: Wait & WriteOptions): Promise<void> {
+    return this.#call(async () => {
+      checkWriteAll(values, options, WRITE_OPTIONS)
+      const { signal } = options
+      signal?.throwIfAborted()
+      if (isAtomic(options)) return await this.#writeAtomically(values, options)
+      const completion = new Completion(undefined, this.#guard)
+      const release = this.#holdTime(completion)
+      try {
+        if (isCollection(values))
+          await this.#pusher.pushAllInOrder(this.#sharedSink(completion), values, options, completion)
+        else await this.#pushOneByOne(values, options, completion)
+        await orAborted(completion.done(), signal)
+      } catch (error) {
+        // The number of stored events is known only once all of them have settled.
+        const written = await orAborted(completion.stored(), signal)
+        const failure = asMillraceError(completion.error ?? error, this.name)
+        if (written === 0 || !isMillraceError(failure)) throw failure
+        // After other failures, more events may be stored than were acknowledged.
+        const isExact =
+          failure.retryable || failure.code === 'invalid-value' || completion.error === undefined
+        throw isExact ? partlyWritten(failure, this.name, written) : failure
+      } finally {
+        release?.()
+      }
+    })
+  }
+
+  async #writeAtomically(values: Iterable<T>, options: Wait & WriteOptions): Promise<void> {
+    const { idempotencyKey, ifTail, signal } = options
+    if (idempotencyKey !== undefined && ifTail !== undefined)
+      throw invalidArgument(
+        'A write cannot combine idempotencyKey with ifTail. Repeating a write with the same ifTail never stores it twice',
+      )
+    const events = this.#pusher.encodeAll(values, options)
+    const time = this.#form.timeOf === undefined ? undefined : this.#sharedTime()
+    const release = time?.hold()
+    try {
+      if (idempotencyKey !== undefined) {
+        const write = (): Promise<void> => writeOnce(this.#transactions, events, { idempotencyKey, signal })
+        const needsMetadata = events.some(({ metadata }) => needsEnvelope(metadata))
+        // The abort of an unfinished transaction may wait for the server, and continues in the background.
+        await orAborted(this.stepParts.orCreate(write, { signal }, needsMetadata), signal)
+      } else if (ifTail !== undefined)
+        await writeIfTail(
+          {
+            context: this.#context,
+            metadata: this.#metadata,
+            guard: this.#guard,
+            spreads: this.#form.keyOf === null,
+          },
+          events,
+          { ifTail, signal },
+        )
+      for (const { timeMs } of events) if (timeMs !== undefined) time?.advance(timeMs)
+    } finally {
+      release?.()
+    }
+  }
+
+  async #pushOneByOne(
+    values: Iterable<T>,
+    given: Wait & EventOptions,
+    completion: Completion,
+  ): Promise<void> {
+    const options = { ...given, waitsForCapacity: true }
+    let sink = this.#sharedSink(completion)
+    for (const value of values) {
+      // The pool may have closed the sink while it was idle.
+      if (sink.closed) sink = this.#sharedSink(completion)
+      const queued = this.#pusher.pushInOrder(sink, value, options, completion)
+      if (queued !== undefined) await queued
+      if (completion.error !== undefined) break
+    }
+  }
+
+  writer(options: { bytesMax?: number | undefined } = {}): Writer<T> {
+    this.#context.closing.throwIfAborted()
+    checkOptions('writer()', options, { bytesMax: true })
+    const { bytesMax = BYTES_MAX } = options
+    if (!Number.isSafeInteger(bytesMax) || bytesMax < 1)
+      throw invalidArgument(`bytesMax must be a positive integer, not ${bytesMax}`)
+    const { open, sharedSinks, writerTimes } = this.#context
+    const source = sharedSinks.takeSource()
+    const meter = new Meter(this.#context.writes)
+    const guard = this.#newGuard()
+    const sink = this.#newSink(bytesMax, source, meter, guard)
+    const pusher = this.#newPusher((ms) => made.advanceTime(ms))
+    const timeKey = Symbol('writer')
+    const made: EventWriter<T> = new EventWriter({
+      stream: this.name,
+      sink,
+      guard,
+      onHold: (value, options) => this.#onHold(value, options),
+      meter,
+      values: this.#form.values,
+      heldWrites: this.#context.heldWrites,
+      push: (value, options, completion) => pusher.push(sink, value, options, completion),
+      newTime: (flush) => this.#newTime(timeKey, { flush }),
+      onClosed: () => {
+        open.delete(made)
+        writerTimes.delete(timeKey)
+        sharedSinks.releaseSource(source)
+      },
+    })
+    open.add(made)
+    return made
+  }
+
+  read(options: ReadOptions & Partial<TombstonesOption> = {}): StreamReader<T> {
+    this.#context.closing.throwIfAborted()
+    checkOptions('read()', options, {
+      from: true,
+      until: true,
+      last: true,
+      key: true,
+      segments: true,
+      onDecodeError: true,
+      onDamage: true,
+      tombstones: true,
+      signal: true,
+    })
+    if (options.segments !== undefined) return this.#readParts(options, options.segments)
+    const { clock } = this.#context.host
+    const askedMs = clock.monotonicMs()
+    const from = writtenPosition(options.from ?? 'head', clock.now())
+    const { last } = options
+    if (last !== undefined && (!Number.isSafeInteger(last) || last < 0))
+      throw invalidArgument(`last must be an integer of 0 or more, not ${last}`)
+    const key = this.#wantedKey(options)
+    let source: StreamSource | undefined
+    const open = async (signal: AbortSignal, meter: Meter): Promise<EventSource> => {
+      source = await this.#open(options, { signal, askedMs, meter })
+      return source
+    }
+    return new StreamEventReader({ context: this.#context, form: this.#form, options, key, open }, () => {
+      const position = source?.position
+      if (position !== undefined) return showCuts(position)
+      if (from !== 'tail' && last === undefined) return from
+      throw invalidArgument(
+        `This reader has not resolved the tail of ${this.name} yet. To know its start position, pass from: await stream.cut('tail')`,
+      )
+    })
+  }
+
+  /** For front ends, which pass whole batches on without decoding each event. Not part of the public API. */
+  source(
+    options: ReadOptions & Partial<TombstonesOption> & { readonly signal: AbortSignal },
+    bytesMax: number,
+    onHeld?: OnHeld,
+  ): Promise<StreamSource> {
+    const askedMs = this.#context.host.clock.monotonicMs()
+    return this.#call(() => this.#open(options, { signal: options.signal, askedMs, bytesMax, onHeld }))
+  }
+
+  /** For front ends. Not part of the public API. */
+  askIndex(segment: string, question: IndexQuery, wait: Wait): Promise<number | undefined> {
+    return this.#call(() => unlessMissing(this.#context.segments.ask(segment, question, wait)))
+  }
+
+  /** What `truncate` would delete, and where. For front ends. Not part of the public API. */
+  previewTruncate(at: Position, wait: Wait): Promise<{ events: number; bytes: number; cut: StreamCut }> {
+    return this.#call(async () => {
+      const parts = { context: this.#context, metadata: this.#metadata }
+      await this.#metadata.writable(wait)
+      const cut = await this.#cutOf(at, { ...wait, deletes: true })
+      if (!(await this.#metadata.coversAllKeys(cut, wait)))
+        throw invalidArgument(`Cannot truncate ${this.name}: the cut is invalid`)
+      const before = await partsAfter(parts, { cut: await this.#metadata.head(wait) }, wait)
+      const after = await partsAfter(parts, { cut }, wait)
+      const { skipped: events, skippedBytes: bytes } = await movementOf(parts, { before, after }, wait)
+      return { events, bytes, cut: showCut(this.#metadata.info, cut) }
+    })
+  }
+
+  segments(options: SegmentsOptions = {}): Promise<readonly SegmentInfo[]> {
+    return this.#call(async () => {
+      checkOptions('segments()', options, { from: true, until: true, parts: true, signal: true })
+      const { parts, signal } = options
+      if (parts !== undefined && (!Number.isInteger(parts) || parts < 1 || parts > PARTS_MAX))
+        throw invalidArgument(`parts must be an integer from 1 to ${PARTS_MAX}, not ${parts}`)
+      const from = await this.#orCreateIfAsked(() => this.#seek(options.from ?? 'head', { signal }), {
+        signal,
+      })
+      const until = await this.#seek(options.until ?? 'tail', { signal, breaks: new Map() })
+      const connections = this.#connections()
+      try {
+        return await listSegments(
+          { ...connections, metadata: this.#metadata, segments: this.#context.segments, onGap: this.#onGap },
+          { from, until, count: parts },
+          { signal },
+        )
+      } finally {
+        connections.pool.close()
+      }
+    })
+  }
+
+  group(name: string, options: GroupOptions = {}): Group<T> {
+    this.#context.closing.throwIfAborted()
+    checkOptions('group()', options, { from: true, keeps: true })
+    const { from, keeps } = options
+    if (keeps !== undefined && keeps !== 'unread' && keeps !== 'unreleased')
+      throw invalidArgument(`keeps must be 'unread' or 'unreleased', not '${String(keeps)}'`)
+    const identity = {
+      context: this.#context,
+      metadata: this.#metadata,
+      name: checkedGroupName(this.#metadata.info.scope, name),
+    }
+    return new GroupHandle({
+      identity,
+      form: this.#form,
+      from,
+      keeps,
+      orCreate: (call) => this.#orCreateIfAsked(call),
+      openOther: (other, create) =>
+        new StreamHandle(this.#context, other, { codec: codecs.bytes, create }, { acceptsAnyKind: true }),
+    })
+  }
+
+  queue(name: string, options: QueueOptions = {}): Queue<T> {
+    this.#context.closing.throwIfAborted()
+    checkedGroupName(this.#metadata.info.scope, name)
+    this.#hasQueue = true
+    const source = { ...this.#metadata.info, queue: name }
+    const ensureStream = (wait: Wait) => this.#orCreate(() => this.#metadata.config(wait), wait)
+    return new QueueHandle({ context: this.#context, form: this.#form, source, ensureStream }, options)
+  }
+
+  transaction(options: TransactionOptions = {}): Promise<Transaction<T>> {
+    const begin = (): Promise<Transaction<T>> => newTransaction(this.#transactions, options)
+    return this.#call(() => this.#orCreate(() => this.#ifKindFits(begin, options), options))
+  }
+
+  openTransaction(id: string, options: TransactionOptions = {}): Promise<Transaction<T>> {
+    return this.#call(() =>
+      this.#ifKindFits(() => reopenTransaction(this.#transactions, id, options), options),
+    )
+  }
+
+  transactionStatus(id: string, options: Wait = {}): Promise<TransactionStatus> {
+    return this.#call(() => transactionCalls(this.#transactions.calls, id).status(options))
+  }
+
+  cut(at: Position, options: Parameters<Stream<T>['cut']>[1] = {}): Promise<StreamCut> {
+    return this.#call(async () => {
+      const { signal, format } = options
+      if (format !== undefined && format !== 'pravega')
+        throw invalidArgument(`format must be 'pravega' or omitted, not '${String(format)}'`)
+      const show = format === undefined ? showCuts : showPravegaCuts
+      return show(await this.#orCreateIfAsked(() => this.#seek(at, { signal }), options))
+    })
+  }
+
+  scale(to: ScaleTo, options: Wait = {}): Promise<Topology> {
+    const { host, controller } = this.#context
+    const parts = { host, controller, metadata: this.#metadata }
+    return this.#call(async () => {
+      await this.#createIfAsked(options)
+      return scaleStream(parts, to, options)
+    })
+  }
+
+  watch(options: Wait = {}): AsyncIterable<Topology> {
+    const { host, closing } = this.#context
+    return watchTopology({ host, closing, metadata: this.#metadata }, options)
+  }
+
+  create(
+    policy: Parameters<Stream<T>['create']>[0] = this.#create === false ? {} : (this.#create ?? {}),
+  ): Promise<boolean> {
+    return this.#call(async () => {
+      if (policy?.sites !== undefined) {
+        const { sites, ...own } = policy
+        return createAtSites(
+          this.#context.controller,
+          { ...this.#metadata.info, spelling: this.#metadata.spelling },
+          sites,
+          (name) => new StreamHandle(this.#context, name, { key: null }).create(own),
+        )
+      }
+      checkPolicy(policy)
+      return this.#changes.create(policy)
+    })
+  }
+
+  update(policy: PolicyPatch, options: { readonly merge?: boolean } = {}): Promise<void> {
+    return this.#call(async () => {
+      checkOptions('update()', options, { merge: true })
+      checkPolicy(policy)
+      await this.#context.updates.run(this.name, async () => {
+        await this.#createIfAsked({})
+        await this.#changes.update({ policy, merge: options.merge })
+      })
+    })
+  }
+
+  info(options: Wait = {}): Promise<StreamInfo> {
+    return this.#call(async () => {
+      let metadata = this.#metadata
+      const { kind, streams } = await resolve(metadata, options)
+      if (kind === 'alias')
+        metadata = metadata.of((await laterStreams(metadata.of(streams[0]!), options)).at(-1) ?? streams[0]!)
+      if (kind === 'set')
+        throw invalidArgument(`${this.name} is a set. Ask for the info of one of its streams`)
+      return describeStream(this.#context.segments, metadata, options)
+    })
+  }
+
+  truncate(before: Position): Promise<void> {
+    return this.#call(async () => {
+      const cut = await this.#cutOf(before, { deletes: true, mayBeBeyond: true })
+      await this.#metadata.unlessReplaced(cut, this.#changes.truncate(cut), {})
+    })
+  }
+
+  seal(): Promise<void> {
+    return this.#call(() => this.#changes.seal())
+  }
+
+  delete(): Promise<void> {
+    const forget = async (): Promise<void> => {
+      const { writerTimes } = this.#context
+      // A recreated stream must not inherit this one's kind or event time.
+      this.#guard = this.#newGuard()
+      const time = writerTimes.get(this.name)
+      writerTimes.delete(this.name)
+      await time?.close()
+    }
+    return this.#call(() => this.#changes.delete(forget))
+  }
+
+  /** For front ends, whose clients renew leases themselves. */
+  static transactionsOf<V>(stream: Stream<V>): TransactionParts<V> {
+    return (stream as StreamHandle<V>).#transactions
+  }
+
+  get stepParts(): OutputParts<T> {
+    const orCreate: OutputParts['orCreate'] = (call, wait, needsMetadata) =>
+      this.#orCreate(
+        () => this.#ifKindFits(call, wait),
+        wait,
+        () => ({ needsMetadata }),
+      )
+    return { ...this.#transactions, orCreate }
+  }
+
+  get #changes(): StreamChanges {
+    return new StreamChanges(this.#context.controller, this.#metadata)
+  }
+
+  get #transactions(): TransactionParts<T> {
+    const { host, controller, controllerOnce, closing } = this.#context
+    const calls = { host, controller, controllerOnce, closing, metadata: this.#metadata }
+    return { context: this.#context, form: this.#form, calls, sharedTime: () => this.#sharedTime() }
+  }
+
+  #newPusher(onTime: (ms: number) => void): EventPusher<T> {
+    const { keyHashes, host } = this.#context
+    return new EventPusher(this.#form, keyHashes, () => host.random.ratio(), onTime)
+  }
+
+  /** All handles of a stream count as one writer for their `write` calls and transactions. */
+  #sharedTime(): WriterTime {
+    const { writerTimes } = this.#context
+    return (
+      writerTimes.get(this.name) ?? this.#newTime(this.name, { onIdle: () => writerTimes.delete(this.name) })
+    )
+  }
+
+  #newTime(key: string | symbol, owner: TimeOwner): WriterTime {
+    const time = new WriterTime(this.#context, this.#metadata, owner)
+    this.#context.writerTimes.set(key, time)
+    return time
+  }
+
+  /** Delays the shared time until the returned function is called and the completion's events have settled. */
+  #holdTime(completion: Completion): (() => void) | undefined {
+    if (this.#form.timeOf === undefined) return undefined
+    this.#context.closing.throwIfAborted()
+    const release = this.#sharedTime().hold()
+    return () => void completion.stored().then(release)
+  }
+
+  #sharedSink(completion: Completion): EventSink {
+    this.#context.closing.throwIfAborted()
+    const sink = this.#context.sharedSinks.get(this.name, (source) => this.#newSink(BYTES_MAX, source))
+    // A call is not an open writer: it goes where an alias points now.
+    if (!this.#metadata.isStream) writers.get(sink)?.resolveAgain()
+    const first = creations.get(sink)
+    if (first === undefined || first.create === false || first.completion.settled)
+      creations.set(sink, { create: this.#create, guard: this.#guard, completion })
+    return sink
+  }
+
+  #newSink(
+    bytesMax: number,
+    source: Source,
+    meter: Meter = this.#context.writes,
+    guard: KindGuard = this.#guard,
+  ): EventSink {
+    const { host, locations, slabs, appendPool } = this.#context
+    const writer: StreamWriter = new StreamWriter(
+      { host, locations, slabs, pool: appendPool, source, meter },
+      this.#metadata,
+      {
+        bytesMax,
+        orCreate: (call) =>
+          this.#orCreate(call, {}, () => ({
+            guard,
+            ...creations.get(sink),
+            needsMetadata: sink.needsEnvelopes,
+          })),
+        onClosed: () => this.#context.sinks.delete(sink),
+      },
+    )
+    const { sink } = writer
+    writers.set(sink, writer)
+    this.#context.sinks.add(sink)
+    return sink
+  }
+
+  #wantedKey({ key }: ReadOptions): WantedKey | undefined {
+    return key === undefined
+      ? undefined
+      : new WantedKey(key, { isDerived: typeof this.#form.keyOf === 'function' })
+  }
+
+  async #open(
+    options: ReadOptions & Partial<TombstonesOption>,
+    {
+      signal,
+      askedMs,
+      bytesMax,
+      meter,
+      onHeld,
+    }: {
+      signal: AbortSignal
+      askedMs: number
+      bytesMax?: number
+      meter?: Meter
+      onHeld?: OnHeld | undefined
+    },
+  ): Promise<StreamSource> {
+    let from = await this.#orCreateIfAsked(() => this.#seek(options.from ?? 'head', { signal, askedMs }), {
+      signal,
+    })
+    const until =
+      options.until === undefined
+        ? undefined
+        : await this.#seek(options.until, { signal, breaks: new Map(), askedMs })
+    const kind = await this.#metadata.kindOf([...from.keys()], { signal })
+    const common = { key: this.#wantedKey(options), bytesMax, skipCorrupt: skipsCorrupt(options) }
+    if (options.last !== undefined) {
+      if (kind === 'set')
+        throw invalidArgument(`${this.name} is a set. Ask for the last events of one of its streams`)
+      const range = { from, until: until ?? (await this.#seek('tail', { signal })), count: options.last }
+      const [connections, tombstones] = [this.#connections(), options.tombstones === true]
+      const search = {
+        ...common,
+        connections,
+        segments: this.#context.segments,
+        form: this.#form,
+        tombstones,
+        signal,
+      }
+      from = await startOfLast(search, this.#metadata, range).finally(() => connections.pool.close())
+    }
+    return new StreamSource({ ...this.#connections(meter), onHeld }, this.#metadata, {
+      ...common,
+      kind,
+      from,
+      until,
+      onGap: this.#onGap,
+    })
+  }
+
+  #readParts(options: ReadOptions, segments: NonNullable<ReadOptions['segments']>): StreamReader<T> {
+    if (options.from !== undefined || options.until !== undefined)
+      throw invalidArgument(
+        'read() cannot combine `segments` with `from` or `until`. Pass the positions to stream.segments() instead',
+      )
+    if ((options.last ?? options.key) !== undefined)
+      throw invalidArgument('read() cannot combine `segments` with `last` or `key`')
+    const asked = parseParts(segments)
+    const open = async (signal: AbortSignal, meter: Meter): Promise<EventSource> => {
+      const metadata = this.#metadata
+      const splits = await findSplits({ metadata, segments: this.#context.segments }, asked, { signal })
+      const skipCorrupt = skipsCorrupt(options)
+      return new SplitsSource(this.#connections(meter), { splits, skipCorrupt, onGap: this.#onGap })
+    }
+    return new StreamEventReader({ context: this.#context, form: this.#form, options, open }, () => {
+      throw invalidArgument('cut() is not available on a reader of `segments`')
+    })
+  }
+
+  /** A dedicated pool, so that bulk reads do not delay other calls. */
+  #connections(meter?: Meter): ConnectionParts {
+    const { host, locations, sharedReads } = this.#context
+    return { host, locations, pool: openPool(this.#context), meter, sharedReads: meter && sharedReads }
+  }
+
+  #seek(position: Position, options: SeekOptions): Promise<Cuts> {
+    return seek({ context: this.#context, metadata: this.#metadata }, position, options)
+  }
+
+  /** Rejects `invalid-argument` for an alias or a set. */
+  async #cutOf(position: Position, options: SeekOptions): Promise<Cut> {
+    return this.#metadata.ownCut(await this.#seek(position, options))
+  }
+
+  /** Runs before a change instead of wrapping it, so that a concurrent delete is not undone. */
+  async #createIfAsked(wait: Wait): Promise<void> {
+    if (this.#isAskedToCreate) await this.#orCreate(() => this.#metadata.config(wait), wait)
+  }
+
+  #orCreateIfAsked<R>(call: () => Promise<R>, wait: Wait = {}): Promise<R> {
+    return this.#isAskedToCreate ? this.#orCreate(call, wait) : call()
+  }
+
+  /** For transactions, whose events do not pass the handle's sinks. */
+  async #ifKindFits<R>(call: () => Promise<R>, { signal }: Wait): Promise<R> {
+    const metadata = this.#metadata
+    const [first] = this.#guard.acceptsAll ? [] : await metadata.current({ signal })
+    const conflict = first && this.#guard.refusalOf(first.kind, metadata.ofSegment(first.name) === metadata)
+    if (conflict !== undefined) throw conflict
+    return call()
+  }
+
+  /**
+   * If the stream is missing, creates it and retries the call, unless the options forbid that. `ofWrites` describes the
+   * writes that wait for the stream by then.
+   */
+  async #orCreate<R>(call: () => Promise<R>, wait: Wait, ofWrites?: () => Partial<Creation>): Promise<R> {
+    try {
+      return await call()
+    } catch (error) {
+      const isMissing = error instanceof MillraceError && error.code === 'stream-not-found'
+      const creation = { create: this.#create, guard: this.#guard, ...ofWrites?.() }
+      let create = creation.create ?? creation.guard.defaultPolicy(creation.needsMetadata === true)
+      if (!isMissing || create === false) throw error
+      if (this.#hasQueue) create = { metadata: true, ...create }
+      try {
+        await orAborted(this.#changes.create(create), wait.signal)
+      } catch (failure) {
+        if (ofWrites === undefined || !isMillraceError(failure) || failure.code !== 'conflict') throw failure
+        // Another client has just created another kind. Each write decides whether it accepts that.
+        await this.#metadata.current(wait).catch(() => Promise.reject(failure))
+      }
+      return call()
+    }
+  }
+
+  /** Converts lower-layer errors to `MillraceError`. */
+  async #call<R>(call: () => Promise<R>): Promise<R> {
+    try {
+      return await call()
+    } catch (error) {
+      throw asMillraceError(error, this.name)
+    }
+  }
+}

@@ -1,2 +1,0 @@
-/** What `millrace user` and `millrace token` run on a cluster's storage. */
-export { clusterUsers } from './cluster/users.ts'
