@@ -5,7 +5,6 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { COMMAND, CommandProcess, serveProcess } from '../test-support/harness/command-line.ts'
 import { inDirectory } from '../test-support/harness/directories.ts'
-import { slowTest } from '../test-support/size.ts'
 
 test('cli: keeps the compile cache out of the shared temporary directory', () =>
   inDirectory(async (temporary) => {
@@ -22,7 +21,7 @@ test('cli: does not treat a directory as empty input', () =>
     deepStrictEqual([status, String(stderr).includes('it is a directory')], [1, true])
   }))
 
-slowTest('cli: a short write to a file fails the command, and the group redelivers those events', () =>
+test('cli: a short write to a file fails the command, and the group redelivers those events', () =>
   inDirectory(async (directory) => {
     const { server, ready } = await serveProcess(join(directory, 'data'))
     await using _ = server
@@ -36,8 +35,7 @@ slowTest('cli: a short write to a file fails the command, and the group redelive
     strictEqual(run(`seq 1000 | ${millrace} write shop/orders`).status, 0)
     strictEqual(run(`ulimit -f 1; ${millrace} read shop/orders --group export > part`).status, 1)
     strictEqual(run(`${millrace} read shop/orders --group export | tail -n 1`).stdout, '1000\n')
-  }),
-)
+  }))
 
 test('cli: rejects an empty path, which usually comes from an unset variable', () =>
   inDirectory(async (directory) => {

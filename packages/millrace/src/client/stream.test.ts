@@ -3,7 +3,6 @@ import { test } from 'node:test'
 import { ControllerError } from '../protocol/controller/service.ts'
 import { failsWith, type Order, order, withClient } from '../test-support/harness/client.ts'
 import { idRange } from '../test-support/harness/group.ts'
-import { slowTest } from '../test-support/size.ts'
 import type { StreamPolicy } from './metadata/policy.ts'
 import type { Stream } from './stream.ts'
 
@@ -104,7 +103,7 @@ test(
 )
 
 for (const signal of [undefined, new AbortController().signal])
-  slowTest(
+  test(
     `stream: arrays can be modified after writeAll is called, and stay in order during an outage${signal ? ', with a signal' : ''}`,
     withClient(async ({ orders, stored, world }) => {
       await orders.write(order(0))

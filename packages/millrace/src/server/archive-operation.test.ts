@@ -7,7 +7,7 @@ import { restoreStore } from '../maintenance/restore/restore-store.ts'
 import { positionOfBlock } from '../test-support/archive/direct-reader.ts'
 import { failsWith } from '../test-support/harness/client.ts'
 import { range } from '../test-support/harness/values.ts'
-import { sized, slowTest } from '../test-support/size.ts'
+import { sized } from '../test-support/size.ts'
 import type { World } from '../testing/sim/world.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import {
@@ -37,7 +37,7 @@ async function startNextDay(
   return running
 }
 
-slowTest('backup: a restored store reads the archive, and changes it only after it has taken over', () =>
+test('backup: a restored store reads the archive, and changes it only after it has taken over', () =>
   play(async (world, bucket) => {
     const { host } = world.node('a')
     const first = await start(world)
@@ -73,8 +73,7 @@ slowTest('backup: a restored store reads the archive, and changes it only after 
     await again.write(500, 700)
     deepStrictEqual([await again.read(), reasonOf(again)], [range(0, 700), ''])
     await again.close()
-  }),
-)
+  }))
 
 test('backup: a restored store reads the chunk that has replaced a small one, and keeps it while it needs it', () =>
   play(async (world, bucket) => {

@@ -6,7 +6,6 @@ import type { Stream } from '../../client/stream.ts'
 import type { StreamPolicy } from '../../protocol/admin/policy.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { type SimBroker, withBroker } from '../../test-support/kafka/sim-broker.ts'
-import { slowTest } from '../../test-support/size.ts'
 import { QueueHolds } from './holds.ts'
 
 const SOURCE = { scope: 'default', stream: 'jobs', queue: 'work' }
@@ -163,7 +162,7 @@ test(
   }),
 )
 
-slowTest(
+test(
   "queue holds: a share group stops holding after 7 days without a worker, and our own queue doesn't",
   withBroker(async (broker) => {
     const names = ['abandoned', 'used', 'adopted']

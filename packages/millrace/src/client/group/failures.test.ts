@@ -289,7 +289,7 @@ test(
   }),
 )
 
-slowTest(
+test(
   'group: a process that stalled while opening a group does not restart it after others have read the new stream',
   groupHarness(1, async ({ orders, ordersOf, client, world }) => {
     await orders.writeAll(numbered(0, 1))

@@ -11,7 +11,6 @@ import {
   perCustomer,
   sorted,
 } from '../../test-support/harness/group.ts'
-import { slowTest } from '../../test-support/size.ts'
 import type { Stream } from '../stream.ts'
 import type { GroupSegmentsOptions } from './group.ts'
 import type { GroupSegment } from './handout.ts'
@@ -101,7 +100,7 @@ test(
   }),
 )
 
-slowTest(
+test(
   'group segments: loses nothing and redelivers nothing acknowledged while coordinators die and the stream scales',
   groupHarness(2, async ({ client, ordersOf, orders, world }) => {
     const { random } = world

@@ -56,29 +56,26 @@ async function atEachAnswer(scenario: (scene: Scene) => Promise<void>): Promise<
   ok(nth > 3)
 }
 
-slowTest(
-  'metadata: the checkpoint of a finished group does not skip events of a concurrently recreated stream',
-  () =>
-    atEachAnswer(async ({ orders, counted, interrupt }) => {
-      await orders.writeAll(numbered(0, 10))
-      await orders.seal()
-      const group = counted.group('billing')
-      await idsOf(group.reader())
-      const { cuts } = await interrupt(
-        () => group.checkpoint(),
-        async () => {
-          await orders.delete()
-          await orders.create()
-          await orders.writeAll(numbered(100, 110))
-        },
-      )
-      await idsOf(orders.read({ from: cuts['shop/orders']!, until: 'tail' })).then(
-        (ids) => deepStrictEqual(sorted(ids), idRange(100, 110)),
-        // It was taken before.
-        (error: unknown) => ok(isMillraceError(error) && error.code === 'stream-not-found'),
-      )
-    }),
-)
+test('metadata: the checkpoint of a finished group does not skip events of a concurrently recreated stream', () =>
+  atEachAnswer(async ({ orders, counted, interrupt }) => {
+    await orders.writeAll(numbered(0, 10))
+    await orders.seal()
+    const group = counted.group('billing')
+    await idsOf(group.reader())
+    const { cuts } = await interrupt(
+      () => group.checkpoint(),
+      async () => {
+        await orders.delete()
+        await orders.create()
+        await orders.writeAll(numbered(100, 110))
+      },
+    )
+    await idsOf(orders.read({ from: cuts['shop/orders']!, until: 'tail' })).then(
+      (ids) => deepStrictEqual(sorted(ids), idRange(100, 110)),
+      // It was taken before.
+      (error: unknown) => ok(isMillraceError(error) && error.code === 'stream-not-found'),
+    )
+  }))
 
 slowTest(
   'metadata: a reader in a forgotten segment continues although the stream forgets more meanwhile',
@@ -119,7 +116,7 @@ test('metadata: the checkpoint of a finished group does not skip events of a rec
     deepStrictEqual(sorted(await idsOf(group.reader({ until: 'tail' }))), idRange(100, 110))
   }))
 
-slowTest('metadata: the cut for a time is right although the stream forgets its head meanwhile', () =>
+test('metadata: the cut for a time is right although the stream forgets its head meanwhile', () =>
   atEachAnswer(async ({ world, orders, counted, interrupt }) => {
     await orders.create({ scaling: { segments: 1 } })
     for (let scale = 0; scale < 4; scale++) await orders.scale(2 - (scale % 2))
@@ -135,8 +132,7 @@ slowTest('metadata: the cut for a time is right although the stream forgets its 
       },
     )
     deepStrictEqual(await idsOf(orders.read({ until })), idRange(1, 5))
-  }),
-)
+  }))
 
 test('metadata: an update of the scaling undoes no other change that is made meanwhile', () =>
   atEachAnswer(async ({ orders, counted, interrupt }) => {

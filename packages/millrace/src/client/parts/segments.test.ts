@@ -12,7 +12,6 @@ import {
   perCustomer,
   sorted,
 } from '../../test-support/harness/group.ts'
-import { slowTest } from '../../test-support/size.ts'
 import type { StreamCut } from '../read/cuts.ts'
 import type { ReadOptions } from '../read/reader.ts'
 import type { Stream } from '../stream.ts'
@@ -29,7 +28,7 @@ async function readByWorkers(orders: Stream<Order>, list: readonly SegmentInfo[]
   return seen
 }
 
-slowTest(
+test(
   'segments: workers that divide the splits of one segment read each event once',
   groupHarness(1, async ({ orders, world }) => {
     for (let written = 0; written < 200; written += 10) {

@@ -281,7 +281,7 @@ test('process: reads and writes through aliases that are switched', async () => 
   deepStrictEqual([await copied(store), await copied(store, 'shop/out-2')], [[1, 2], [2]])
 })
 
-slowTest('process: reads a set, and forgets the progress of its deleted members', async () => {
+test('process: reads a set, and forgets the progress of its deleted members', async () => {
   await simulate(1, async (world) => {
     const secured = await securedServer(world, { admin: 'prn::*,READ_UPDATE' })
     const store = secured.connect('admin')
@@ -307,7 +307,7 @@ slowTest('process: reads a set, and forgets the progress of its deleted members'
   })
 })
 
-slowTest('process: copies the keys and tombstones of a compacted topic', async () => {
+test('process: copies the keys and tombstones of a compacted topic', async () => {
   await using store = await testStore()
   const [input, output] = ['in', 'out'].map((name) =>
     store.stream<number>(`shop/${name}`, { create: { compact: true } }),

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { range, valuesOf } from '../../test-support/harness/values.ts'
 import { SimSites } from '../../test-support/mirrors/sim-sites.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { sized, slowTest } from '../../test-support/size.ts'
+import { sized } from '../../test-support/size.ts'
 import { crashTest } from '../../testing/test-store/crash-test.ts'
 import { isMillraceError } from '../errors.ts'
 import { contextOf, type Store } from '../store.ts'
@@ -62,55 +62,52 @@ test('process: two workers keep two outputs and a table exact through kills, pow
     },
   ))
 
-for (const seed of range(1, 13))
-  slowTest(
-    `process: steps survive aborts, rivals, scales and node crashes around the commit point (seed ${seed})`,
-    async () => {
-      await simulate(seed, async (world) => {
-        const sites = await SimSites.start(world, ['eu'], { cluster: 'eu' })
-        const site = sites.at('eu')
-        const { store } = site
-        const { segments, controller } = contextOf(store)
-        await streamOf(store, 'audit').create({ partitions: 2 })
-        const supervised = (): Promise<void> =>
-          work(store, 'worker').catch((error: unknown) => {
-            if (
-              !isMillraceError(error) ||
-              !['reader-replaced', 'unavailable', 'unknown-outcome'].includes(error.code)
-            )
-              throw error
-            return supervised()
-          })
-        const faults = [
-          supervised,
-          () => site.crash(1000),
-          () => streamOf(store, 'bills').scale(world.random.pick([1, 2, 3])),
-          async () => {
-            const stream = world.random.pick(OUTPUTS)
-            for (const { id } of (await controller.listUnfinishedTransactions({ scope: 'shop', stream }))
-              .transactions)
-              await streamOf(store, stream)
-                .openTransaction(id)
-                .then((one) => one.abort())
-                .catch(() => undefined)
-          },
-        ]
-        const changeTable = segments.changeTable.bind(segments)
-        let faultsLeft = 0
-        const disturb = async (): Promise<unknown> =>
-          world.random.ratio() < 0.4 && faultsLeft-- > 0 && world.random.pick(faults)()
-        segments.changeTable = async (...call) => {
-          await disturb()
-          await changeTable(...call)
-          await disturb()
-        }
-        for (const count of range(1, ROUNDS + 1)) {
-          await order(store, count)
-          faultsLeft = 5
-          if (count % 2 === 0) await supervised()
-        }
-        await check(store)
-        await sites.close()
-      })
-    },
-  )
+for (const seed of range(1, sized(2, 13)))
+  test(`process: steps survive aborts, rivals, scales and node crashes around the commit point (seed ${seed})`, async () => {
+    await simulate(seed, async (world) => {
+      const sites = await SimSites.start(world, ['eu'], { cluster: 'eu' })
+      const site = sites.at('eu')
+      const { store } = site
+      const { segments, controller } = contextOf(store)
+      await streamOf(store, 'audit').create({ partitions: 2 })
+      const supervised = (): Promise<void> =>
+        work(store, 'worker').catch((error: unknown) => {
+          if (
+            !isMillraceError(error) ||
+            !['reader-replaced', 'unavailable', 'unknown-outcome'].includes(error.code)
+          )
+            throw error
+          return supervised()
+        })
+      const faults = [
+        supervised,
+        () => site.crash(1000),
+        () => streamOf(store, 'bills').scale(world.random.pick([1, 2, 3])),
+        async () => {
+          const stream = world.random.pick(OUTPUTS)
+          for (const { id } of (await controller.listUnfinishedTransactions({ scope: 'shop', stream }))
+            .transactions)
+            await streamOf(store, stream)
+              .openTransaction(id)
+              .then((one) => one.abort())
+              .catch(() => undefined)
+        },
+      ]
+      const changeTable = segments.changeTable.bind(segments)
+      let faultsLeft = 0
+      const disturb = async (): Promise<unknown> =>
+        world.random.ratio() < 0.4 && faultsLeft-- > 0 && world.random.pick(faults)()
+      segments.changeTable = async (...call) => {
+        await disturb()
+        await changeTable(...call)
+        await disturb()
+      }
+      for (const count of range(1, ROUNDS + 1)) {
+        await order(store, count)
+        faultsLeft = 5
+        if (count % 2 === 0) await supervised()
+      }
+      await check(store)
+      await sites.close()
+    })
+  })

@@ -4,9 +4,8 @@ import { connect, CrashingServer } from '../../test-support/product/crashing-ser
 import { failsWith } from '../../test-support/harness/client.ts'
 import { groupHarness, idRange, idsOf, numbered, type Order, run } from '../../test-support/harness/group.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { slowTest } from '../../test-support/size.ts'
 
-slowTest(
+test(
   'cut: resuming from a saved cut continues after the last event, whatever happens to the stream',
   groupHarness(1, async ({ orders, world }) => {
     const { random } = world
@@ -158,7 +157,7 @@ test(
   }),
 )
 
-slowTest(
+test(
   'cut: commit reports an event acknowledged while the reader was leaving the group',
   groupHarness(1, async ({ orders, world, ordersOf }) => {
     await orders.writeAll(numbered(0, 3))

@@ -4,7 +4,7 @@ import { embed } from '../../embedded.ts'
 import { valuesOf } from '../../test-support/harness/values.ts'
 import { type TestStore, testStore } from '../../testing/index.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { sized, slowTest } from '../../test-support/size.ts'
+import { sized } from '../../test-support/size.ts'
 import type { Stream } from '../stream.ts'
 import type { Position } from './positions.ts'
 
@@ -109,7 +109,7 @@ test('positions: a future or invalid time is rejected with a helpful message', a
   await rejects(stream.truncate(5 as unknown as Position), { code })
 })
 
-slowTest('positions: an age means the same events, whichever clock is wrong', async () => {
+test('positions: an age means the same events, whichever clock is wrong', async () => {
   const cases = [
     { client: 10 * MINUTE, server: 0 },
     { client: -10 * MINUTE, server: 0 },

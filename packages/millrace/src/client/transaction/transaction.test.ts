@@ -12,7 +12,6 @@ import {
 } from '../../test-support/harness/client.ts'
 import { groupHarness, numbered } from '../../test-support/harness/group.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { slowTest } from '../../test-support/size.ts'
 import { isMillraceError } from '../errors.ts'
 
 const UNKNOWN_ID = '00000000-0000-0007-0000-00000000ffff'
@@ -429,7 +428,7 @@ test(
   }),
 )
 
-slowTest(
+test(
   'transaction: a long list may be emptied after the call of writeAll, and later writes come after it',
   withClient(async ({ orders, stored }) => {
     const long = 'x'.repeat(1024 * 1024)
@@ -444,7 +443,7 @@ slowTest(
   }),
 )
 
-slowTest(
+test(
   'transaction: a commit that does not await a writeAll waits for all its values, or fails with it',
   withClient(async ({ orders, controller, stored }) => {
     const long = 'x'.repeat(1024 * 1024)

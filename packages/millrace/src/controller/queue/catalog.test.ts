@@ -5,7 +5,6 @@ import type { Server } from '../../server/server.ts'
 import { securedServer } from '../../test-support/harness/secured-server.ts'
 import { withBroker } from '../../test-support/kafka/sim-broker.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { slowTest } from '../../test-support/size.ts'
 
 const NAME = { scope: 'shop', queue: 'work' }
 
@@ -63,7 +62,7 @@ test(
   }),
 )
 
-slowTest(
+test(
   'queue catalog: a stream accepts both its spellings, one spelling of a queue, and a limited number of queues',
   withBroker(async ({ store, server }) => {
     const controller = server.connectController()

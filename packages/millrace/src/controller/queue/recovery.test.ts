@@ -5,7 +5,7 @@ import { toArray } from '../../base/concurrency/queues.ts'
 import type { Queue } from '../../client/queue/types.ts'
 import { type SimSite, SimSites, type SitesOptions } from '../../test-support/mirrors/sim-sites.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { sized, slowTest } from '../../test-support/size.ts'
+import { sized } from '../../test-support/size.ts'
 
 const NAME = 'shop/jobs'
 
@@ -84,42 +84,39 @@ for (const [kind, options] of Object.entries({ server: {}, cluster: { cluster: '
       deepStrictEqual(await drain(streamAt(eu).queue('work')), ['waiting'])
     }))
 
-for (let seed = 1; seed <= 30; seed++)
-  slowTest(
-    `queue recovery: retention deletes all finished jobs and no others, through scales and crashes (seed ${seed})`,
-    () =>
-      play(['eu'], { seed, ...(seed % 3 === 0 && { cluster: 'eu' }) }, async (sites) => {
-        const { world } = sites
-        const eu = sites.at('eu')
-        const isTopic = seed % 2 === 0
-        const stream = streamAt(eu)
-        await stream.create({
-          ...(isTopic ? { partitions: 2 } : { scaling: { segments: 2 } }),
-          retention: { ageMs: 1000 },
-        })
-        const queue = stream.queue('work', { attempts: Infinity })
-        await queue.create()
-        const unfinished = new Set<string>()
-        for (let round = 0; round < 8; round++) {
-          const values = Array.from({ length: 6 }, (_, nth) => `${round}.${nth}`)
-          await stream.writeAll(values)
-          for (const value of values) unfinished.add(value)
-          if (world.random.chance(0.4))
-            await stream.update(
-              isTopic ? { partitions: 3 + round } : { scaling: { segments: 2 + world.random.integer(4) } },
-            )
-          for (const job of await queue.receive({ limit: 1 + world.random.integer(12) }))
-            if (world.random.chance(0.15)) await job.retry({ delayMs: 15_000 })
-            else await job.ack().then(() => unfinished.delete(job.value))
-          if (world.random.chance(0.3)) await eu.crash()
-          await world.sleep(world.random.integer(15_000))
-        }
-        await stream.seal()
-        await world.sleep(15_000)
-        deepStrictEqual(new Set(await drain(queue)), unfinished)
-        const { partitions } = await eu.controller.describeQueue({ scope: 'shop', queue: 'work' })
-        ok(partitions.every(({ lost }) => lost === 0))
-        await world.sleep(30_000)
-        strictEqual((await toArray(stream.read({ until: 'tail' }))).length, 0)
-      }),
-  )
+for (let seed = 1; seed <= sized(2, 30); seed++)
+  test(`queue recovery: retention deletes all finished jobs and no others, through scales and crashes (seed ${seed})`, () =>
+    play(['eu'], { seed, ...(seed % 3 === 0 && { cluster: 'eu' }) }, async (sites) => {
+      const { world } = sites
+      const eu = sites.at('eu')
+      const isTopic = seed % 2 === 0
+      const stream = streamAt(eu)
+      await stream.create({
+        ...(isTopic ? { partitions: 2 } : { scaling: { segments: 2 } }),
+        retention: { ageMs: 1000 },
+      })
+      const queue = stream.queue('work', { attempts: Infinity })
+      await queue.create()
+      const unfinished = new Set<string>()
+      for (let round = 0; round < 8; round++) {
+        const values = Array.from({ length: 6 }, (_, nth) => `${round}.${nth}`)
+        await stream.writeAll(values)
+        for (const value of values) unfinished.add(value)
+        if (world.random.chance(0.4))
+          await stream.update(
+            isTopic ? { partitions: 3 + round } : { scaling: { segments: 2 + world.random.integer(4) } },
+          )
+        for (const job of await queue.receive({ limit: 1 + world.random.integer(12) }))
+          if (world.random.chance(0.15)) await job.retry({ delayMs: 15_000 })
+          else await job.ack().then(() => unfinished.delete(job.value))
+        if (world.random.chance(0.3)) await eu.crash()
+        await world.sleep(world.random.integer(15_000))
+      }
+      await stream.seal()
+      await world.sleep(15_000)
+      deepStrictEqual(new Set(await drain(queue)), unfinished)
+      const { partitions } = await eu.controller.describeQueue({ scope: 'shop', queue: 'work' })
+      ok(partitions.every(({ lost }) => lost === 0))
+      await world.sleep(30_000)
+      strictEqual((await toArray(stream.read({ until: 'tail' }))).length, 0)
+    }))

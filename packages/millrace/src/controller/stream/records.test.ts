@@ -339,53 +339,50 @@ slowTest('stream records: a stream with the most segments can replace all of the
   deepStrictEqual(failures, [])
 })
 
-slowTest(
-  'stream records: truncation forgets old epochs once they have no open transaction, and says so when a client asks for them',
-  async () => {
-    const stream = await openOrders()
-    const controller = openController(stream.fake)
-    const transaction = await begin(controller)
-    const record = await scaleOften(stream, 6000)
-    await controller.close()
+test('stream records: truncation forgets old epochs once they have no open transaction, and says so when a client asks for them', async () => {
+  const stream = await openOrders()
+  const controller = openController(stream.fake)
+  const transaction = await begin(controller)
+  const record = await scaleOften(stream, 6000)
+  await controller.close()
 
-    const { service, failures } = openController(stream.fake)
-    const first = { streamInfo: orders, segmentId: 0n }
-    const last = currentSegments(record).map(({ id }) => id)
-    for (const id of last) {
-      await stream.fake.connect().createSegment(segmentNameOfId('shop', 'orders', id))
-      stream.fake.append(segmentNameOfId('shop', 'orders', id), 100)
-    }
-    const truncateTo = async (offset: number): Promise<void> => {
-      const cut = new Map(last.map((id) => [id, offset]))
-      const { status } = await service.truncateStream({ streamInfo: orders, cut })
-      strictEqual(status, UpdateStreamStatus.SUCCESS)
-    }
-    await truncateTo(1)
-    await truncateTo(2)
-    strictEqual((await service.getSegmentsImmediatelyFollowing(first)).segments.length, 2)
-    strictEqual((await service.commitTransaction(request(transaction))).status, 0)
-    await ended({ service }, transaction)
-    // Waits until the record of the transaction is removed.
-    await service.listCompletedTransactions({ streamInfo: orders })
-    await truncateTo(3)
-    await rejects(service.getSegmentsImmediatelyFollowing(first), { code: 'out-of-range' })
-    await rejects(service.getEpochSegments({ streamInfo: orders, epoch: 0 }), { code: 'not-found' })
+  const { service, failures } = openController(stream.fake)
+  const first = { streamInfo: orders, segmentId: 0n }
+  const last = currentSegments(record).map(({ id }) => id)
+  for (const id of last) {
+    await stream.fake.connect().createSegment(segmentNameOfId('shop', 'orders', id))
+    stream.fake.append(segmentNameOfId('shop', 'orders', id), 100)
+  }
+  const truncateTo = async (offset: number): Promise<void> => {
+    const cut = new Map(last.map((id) => [id, offset]))
+    const { status } = await service.truncateStream({ streamInfo: orders, cut })
+    strictEqual(status, UpdateStreamStatus.SUCCESS)
+  }
+  await truncateTo(1)
+  await truncateTo(2)
+  strictEqual((await service.getSegmentsImmediatelyFollowing(first)).segments.length, 2)
+  strictEqual((await service.commitTransaction(request(transaction))).status, 0)
+  await ended({ service }, transaction)
+  // Waits until the record of the transaction is removed.
+  await service.listCompletedTransactions({ streamInfo: orders })
+  await truncateTo(3)
+  await rejects(service.getSegmentsImmediatelyFollowing(first), { code: 'out-of-range' })
+  await rejects(service.getEpochSegments({ streamInfo: orders, epoch: 0 }), { code: 'not-found' })
 
-    // A reader with this position goes on at the head of the stream.
-    const old = new Map([[0n, 5]])
-    deepStrictEqual(await service.isStreamCutValid({ streamInfo: orders, cut: old }), { response: true })
-    const { segments } = await service.getSegmentsBetween({ streamInfo: orders, from: old, to: new Map() })
-    const between = new Set(segments.map(({ segmentId }) => segmentId))
-    for (const id of last) ok(between.has(id))
-    // A truncation never goes back.
-    const { status } = await service.truncateStream({ streamInfo: orders, cut: new Map([[0n, 0]]) })
-    strictEqual(status, UpdateStreamStatus.FAILURE)
-    const { record: stored } = (await recordsOver(stream.fake).get(stream.key))!
-    strictEqual(stored.past.length, 8)
-    strictEqual(firstNumber(stored), 0)
-    deepStrictEqual(failures, [])
-  },
-)
+  // A reader with this position goes on at the head of the stream.
+  const old = new Map([[0n, 5]])
+  deepStrictEqual(await service.isStreamCutValid({ streamInfo: orders, cut: old }), { response: true })
+  const { segments } = await service.getSegmentsBetween({ streamInfo: orders, from: old, to: new Map() })
+  const between = new Set(segments.map(({ segmentId }) => segmentId))
+  for (const id of last) ok(between.has(id))
+  // A truncation never goes back.
+  const { status } = await service.truncateStream({ streamInfo: orders, cut: new Map([[0n, 0]]) })
+  strictEqual(status, UpdateStreamStatus.FAILURE)
+  const { record: stored } = (await recordsOver(stream.fake).get(stream.key))!
+  strictEqual(stored.past.length, 8)
+  strictEqual(firstNumber(stored), 0)
+  deepStrictEqual(failures, [])
+})
 
 test('stream records: a stream that scaled very often works and is deleted completely', async () => {
   const scales = sized(6000, 100_000)

@@ -67,15 +67,14 @@ test('cut: starts again if a container is adopted after its checkpoint was chose
     strictEqual(await writes.countIn(await takeCut(storage)), 16)
   }))
 
-slowTest('cut: running nodes that the tool cannot reach are named, and not fenced', () =>
+test('cut: running nodes that the tool cannot reach are named, and not fenced', () =>
   play(async ({ world, servers }, _, storage) => {
     for (const name of 'ab') world.network.block('tool', name)
     await rejects(takeCut(storage), { code: 'unavailable', message: /the node a does not answer at a:9091/ })
     for (const { node } of servers.values()) strictEqual(node!.counts.rejoins, 0)
-  }),
-)
+  }))
 
-slowTest('cut: its objects stay while the tool renews the hold, and go when the hold expires', () =>
+test('cut: its objects stay while the tool renews the hold, and go when the hold expires', () =>
   play(async (cluster, writes, storage) => {
     const { world } = cluster
     const cut = await takeCut(storage)
@@ -87,8 +86,7 @@ slowTest('cut: its objects stay while the tool renews the hold, and go when the 
     world.network.block('tool', 'b')
     await world.sleep(HOLD_MS + 10_000)
     ok(await cut.isOutdated())
-  }),
-)
+  }))
 
 test('cut: a tool that dies during the pause delays a write by less than a second', (t) =>
   play(async ({ world }, writes, storage) => {

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import type { ModelContainer } from '../../test-support/models/log.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
-import { sized, slowTest } from '../../test-support/size.ts'
+import { sized } from '../../test-support/size.ts'
 import { LOG_DIRECTORY, LogStore, putDurably } from '../../test-support/stores/log-store.ts'
 import { logName } from './format/names.ts'
 
@@ -177,38 +177,35 @@ test('quarantine: a failed container recovers although replay starts in a later 
   })
 })
 
-slowTest(
-  'quarantine: a repaired container stays quarantined until its checkpoint fits, while the others run',
-  async () => {
-    await simulate('no room', async (world) => {
-      const node = world.node('a')
-      const { disk } = node
-      const store = logStore(2)
-      const [busy, large] = store.containers as [ModelContainer, ModelContainer]
-      large.onCheckpointDue = () => undefined
-      await store.open(node.host)
-      // Its checkpoint is larger than the 60 KiB below plus two spare files of 128 KiB, which recovery removes.
-      for (let nth = 0; nth < 56; nth++)
-        await putDurably(large, { lengths: Array.from({ length: 3000 }, () => 1) })
-      await putDurably(busy)
-      await world.sleep(500)
-      const repair = disk.losePage(`${LOG_DIRECTORY}/${logName(large.fileOf(2))}`, 4096)
-      await restart(world, store)
-      await churn(busy)
-      await world.sleep(500)
-      await store.log.close()
-      // The reserve is in use.
-      await node.host.disk.remove(`${LOG_DIRECTORY}/reserve`)
-      disk.capacityBytes = disk.usedBytes + 60 * 1024
-      repair()
-      for (const capacity of [disk.capacityBytes, Infinity]) {
-        disk.capacityBytes = capacity
-        node.crash()
-        await store.open(node.restart())
-        deepStrictEqual(store.damaged, capacity === Infinity ? [] : [large.id])
-        await busy.verify()
-      }
-      await large.verify()
-    })
-  },
-)
+test('quarantine: a repaired container stays quarantined until its checkpoint fits, while the others run', async () => {
+  await simulate('no room', async (world) => {
+    const node = world.node('a')
+    const { disk } = node
+    const store = logStore(2)
+    const [busy, large] = store.containers as [ModelContainer, ModelContainer]
+    large.onCheckpointDue = () => undefined
+    await store.open(node.host)
+    // Its checkpoint is larger than the 60 KiB below plus two spare files of 128 KiB, which recovery removes.
+    for (let nth = 0; nth < 56; nth++)
+      await putDurably(large, { lengths: Array.from({ length: 3000 }, () => 1) })
+    await putDurably(busy)
+    await world.sleep(500)
+    const repair = disk.losePage(`${LOG_DIRECTORY}/${logName(large.fileOf(2))}`, 4096)
+    await restart(world, store)
+    await churn(busy)
+    await world.sleep(500)
+    await store.log.close()
+    // The reserve is in use.
+    await node.host.disk.remove(`${LOG_DIRECTORY}/reserve`)
+    disk.capacityBytes = disk.usedBytes + 60 * 1024
+    repair()
+    for (const capacity of [disk.capacityBytes, Infinity]) {
+      disk.capacityBytes = capacity
+      node.crash()
+      await store.open(node.restart())
+      deepStrictEqual(store.damaged, capacity === Infinity ? [] : [large.id])
+      await busy.verify()
+    }
+    await large.verify()
+  })
+})

@@ -432,26 +432,23 @@ test('state: a writer is remembered for two weeks after its last append, then ex
   deepStrictEqual(known[30]!.includes(busy), true)
 })
 
-slowTest(
-  'state: a writer is remembered for two weeks even if its generation fills right after its append',
-  () => {
-    const day = 24 * 3_600_000
-    const store = new Store()
-    const a = store.create('a')
-    const idOf = (number: number): string => `${number}`.padStart(16)
-    for (let number = 0; number < WRITERS_PER_GENERATION_MAX + 10; number++) a.writers.set(idOf(number), 1)
-    const probes = [0, WRITERS_PER_GENERATION_MAX - 1, WRITERS_PER_GENERATION_MAX + 9].map(idOf)
-    for (const today of [14, 27]) {
-      store.state.forgetWriters(timeAt(today * day))
-      deepStrictEqual(
-        probes.map((id) => a.writers.get(id)),
-        [1, 1, 1],
-      )
-    }
-    for (const today of [28, 42]) store.state.forgetWriters(timeAt(today * day))
-    strictEqual(a.writers.size, 0)
-  },
-)
+test('state: a writer is remembered for two weeks even if its generation fills right after its append', () => {
+  const day = 24 * 3_600_000
+  const store = new Store()
+  const a = store.create('a')
+  const idOf = (number: number): string => `${number}`.padStart(16)
+  for (let number = 0; number < WRITERS_PER_GENERATION_MAX + 10; number++) a.writers.set(idOf(number), 1)
+  const probes = [0, WRITERS_PER_GENERATION_MAX - 1, WRITERS_PER_GENERATION_MAX + 9].map(idOf)
+  for (const today of [14, 27]) {
+    store.state.forgetWriters(timeAt(today * day))
+    deepStrictEqual(
+      probes.map((id) => a.writers.get(id)),
+      [1, 1, 1],
+    )
+  }
+  for (const today of [28, 42]) store.state.forgetWriters(timeAt(today * day))
+  strictEqual(a.writers.size, 0)
+})
 
 test('state: writers of only large events count as writers, also for a deleted segment', () => {
   const store = new Store()

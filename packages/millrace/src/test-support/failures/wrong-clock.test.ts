@@ -81,48 +81,45 @@ test('wrong clock: a transaction stays open across a restart that steps the cloc
 })
 
 for (const end of ['closed', 'closed on a full volume', 'killed'] as const)
-  slowTest(
-    `wrong clock: an idle store that is ${end} after a one-year clock step keeps recent events`,
-    async () => {
-      await simulate(
-        end,
-        async (world) => {
-          const node = world.node('server')
-          const open = async (): Promise<Store> =>
-            (await embed({ host: node.host, data: 'data' }, undefined)).store
-          const create = { retention: { ageMs: 7 * DAY_MS } }
-          const first = await open()
-          await first.stream('shop/orders', { key: null, create }).write('young')
-          await world.sleep(9 * HOUR_MS)
-          if (end === 'closed on a full volume') {
-            node.disk.capacityBytes = node.disk.usedBytes
-            const filler = first.stream('shop/orders', { key: null })
-            await rejects(
-              async () => {
-                for (;;) await filler.write('x'.repeat(100_000))
-              },
-              { code: 'disk-full' },
-            )
-            await world.sleep(60_000)
-          }
+  test(`wrong clock: an idle store that is ${end} after a one-year clock step keeps recent events`, async () => {
+    await simulate(
+      end,
+      async (world) => {
+        const node = world.node('server')
+        const open = async (): Promise<Store> =>
+          (await embed({ host: node.host, data: 'data' }, undefined)).store
+        const create = { retention: { ageMs: 7 * DAY_MS } }
+        const first = await open()
+        await first.stream('shop/orders', { key: null, create }).write('young')
+        await world.sleep(9 * HOUR_MS)
+        if (end === 'closed on a full volume') {
+          node.disk.capacityBytes = node.disk.usedBytes
+          const filler = first.stream('shop/orders', { key: null })
+          await rejects(
+            async () => {
+              for (;;) await filler.write('x'.repeat(100_000))
+            },
+            { code: 'disk-full' },
+          )
+          await world.sleep(60_000)
+        }
+        node.shiftClock(365 * DAY_MS)
+        if (end !== 'killed') await first.close()
+        else {
+          await world.sleep(HOUR_MS / 10)
+          node.crash()
+          node.restart()
           node.shiftClock(365 * DAY_MS)
-          if (end !== 'killed') await first.close()
-          else {
-            await world.sleep(HOUR_MS / 10)
-            node.crash()
-            node.restart()
-            node.shiftClock(365 * DAY_MS)
-          }
-          node.disk.capacityBytes = Number.POSITIVE_INFINITY
-          const second = await open()
-          await world.sleep(2 * HOUR_MS)
-          ok((await second.stream('shop/orders', { key: null }).info()).events > 0)
-          await second.close()
-        },
-        { limitMs: DAY_MS },
-      )
-    },
-  )
+        }
+        node.disk.capacityBytes = Number.POSITIVE_INFINITY
+        const second = await open()
+        await world.sleep(2 * HOUR_MS)
+        ok((await second.stream('shop/orders', { key: null }).info()).events > 0)
+        await second.close()
+      },
+      { limitMs: DAY_MS },
+    )
+  })
 
 slowTest(
   'wrong clock: stream history is eventually pruned on a machine that runs only briefly each day, for reads',

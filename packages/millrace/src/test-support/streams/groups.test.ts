@@ -1,7 +1,7 @@
 import { ok } from 'node:assert/strict'
 import { test } from 'node:test'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { sized, slowTest } from '../size.ts'
+import { sized } from '../size.ts'
 import { groups } from './groups.ts'
 
 test('simulation: a group delivers every event in order under reader churn, and redelivers only those of killed readers', async () => {
@@ -11,6 +11,6 @@ test('simulation: a group delivers every event in order under reader churn, and 
   ok(read > sized(50, 2000), `${read} events in all`)
 })
 
-slowTest('simulation: a CPU-bound reader keeps its position when the server loses power', async () => {
+test('simulation: a CPU-bound reader keeps its position when the server loses power', async () => {
   await simulate(68, groups, { command: 'npm run sim -- groups' })
 })

@@ -298,30 +298,27 @@ slowTest(
   },
 )
 
-slowTest(
-  'full disk: a reset that is recorded but too large to apply is not reported as refused',
-  async () => {
-    await simulate('wide reset', async (world) => {
-      const node = world.node('server')
-      const { server, store } = await openOn(node)
-      const orders = store.stream<string>('shop/orders', { key: String })
-      await orders.create({ scaling: { segments: 3000 } })
-      await orders.write('skipped')
-      const group = orders.group('billing')
-      await group.create()
-      const other = streamOf(store, 'other')
-      for (let i = 0; i < 400; i++) await other.write('x'.repeat(50_000))
-      node.disk.capacityBytes = node.disk.usedBytes
-      await fillCompletely(world, other)
-      for (const _ of ['first', 'again']) await rejects(group.reset('tail'), { code: 'unknown-outcome' })
-      await other.delete()
-      await world.sleep(2000)
-      strictEqual((await group.lag()).bytes, 0)
-      await store.close()
-      await server.close()
-    })
-  },
-)
+test('full disk: a reset that is recorded but too large to apply is not reported as refused', async () => {
+  await simulate('wide reset', async (world) => {
+    const node = world.node('server')
+    const { server, store } = await openOn(node)
+    const orders = store.stream<string>('shop/orders', { key: String })
+    await orders.create({ scaling: { segments: 3000 } })
+    await orders.write('skipped')
+    const group = orders.group('billing')
+    await group.create()
+    const other = streamOf(store, 'other')
+    for (let i = 0; i < 400; i++) await other.write('x'.repeat(50_000))
+    node.disk.capacityBytes = node.disk.usedBytes
+    await fillCompletely(world, other)
+    for (const _ of ['first', 'again']) await rejects(group.reset('tail'), { code: 'unknown-outcome' })
+    await other.delete()
+    await world.sleep(2000)
+    strictEqual((await group.lag()).bytes, 0)
+    await store.close()
+    await server.close()
+  })
+})
 
 test('full disk: concurrently created wide streams leave space for a truncation', async () => {
   await simulate(

@@ -76,29 +76,26 @@ test('serve: a new store on a public address requires authentication, and prints
     ok(!server.stderr.includes(admin['password']!) && !JSON.stringify(lines).includes('guess'))
   }))
 
-slowTest(
-  'serve: reads the admin password from a file, and --insecure leaves a server open until it has users',
-  () =>
-    inDirectory(async (directory) => {
-      const secret = join(directory, 'secret')
-      await writeFile(secret, 'open sesame\n')
-      const locked = join(directory, 'locked')
-      const file = ['--admin-password-file', secret]
-      const first = await serveProcess(locked, [...OUTSIDE, ...file])
-      strictEqual(first.ready.event, 'ready')
-      await first.server.end('SIGTERM')
-      const both = await millrace(['serve', '--data', locked, '--insecure'])
-      strictEqual(both.status, 2)
-      match(both.stderr, /has users, so --insecure has no effect/)
+test('serve: reads the admin password from a file, and --insecure leaves a server open until it has users', () =>
+  inDirectory(async (directory) => {
+    const secret = join(directory, 'secret')
+    await writeFile(secret, 'open sesame\n')
+    const locked = join(directory, 'locked')
+    const file = ['--admin-password-file', secret]
+    const first = await serveProcess(locked, [...OUTSIDE, ...file])
+    strictEqual(first.ready.event, 'ready')
+    await first.server.end('SIGTERM')
+    const both = await millrace(['serve', '--data', locked, '--insecure'])
+    strictEqual(both.status, 2)
+    match(both.stderr, /has users, so --insecure has no effect/)
 
-      const open = await serveProcess(join(directory, 'open'), [...OUTSIDE, '--insecure'])
-      await using _ = open.server
-      const write = ['write', 'demo/x', ...reach(open.ready.controller)]
-      strictEqual((await millrace(write, { input: '1\n' })).status, 0)
-      await millrace(['user', 'add', 'alice', '--generate', '--data', join(directory, 'open')])
-      strictEqual((await millrace(write, { input: '2\n' })).status, 1)
-    }),
-)
+    const open = await serveProcess(join(directory, 'open'), [...OUTSIDE, '--insecure'])
+    await using _ = open.server
+    const write = ['write', 'demo/x', ...reach(open.ready.controller)]
+    strictEqual((await millrace(write, { input: '1\n' })).status, 0)
+    await millrace(['user', 'add', 'alice', '--generate', '--data', join(directory, 'open')])
+    strictEqual((await millrace(write, { input: '2\n' })).status, 1)
+  }))
 
 test('serve: a credential in the wrong place reaches neither a log nor an error message', () =>
   inDirectory(async (directory) => {
@@ -149,7 +146,7 @@ test('serve: loads neither the client, nor the logger until there is something t
     doesNotMatch(server.stderr, /loads .*(pino|client\/store)/)
   }))
 
-slowTest('serve: loads access control only once a valid users file appears', () =>
+test('serve: loads access control only once a valid users file appears', () =>
   inDirectory(async (directory) => {
     const data = join(directory, 'data')
     const { server, ready } = await serveProcess(data, [], TELLS_LOADS)
@@ -169,8 +166,7 @@ slowTest('serve: loads access control only once a valid users file appears', () 
     await writeFile(join(data, 'users'), 'alice:$certificate:\n')
     await logged(/users file reloaded/)
     match((await write()).stderr, /Authentication required/)
-  }),
-)
+  }))
 
 test('serve: audits changes even without users', () =>
   inDirectory(async (directory) => {
@@ -206,7 +202,7 @@ slowTest('serve: an audit log and a reporter that fail are problems', () =>
   }),
 )
 
-slowTest('serve: a store without users gets an admin when it is first served beyond loopback', () =>
+test('serve: a store without users gets an admin when it is first served beyond loopback', () =>
   inDirectory(async (directory) => {
     const data = join(directory, 'data')
     const first = await serveProcess(data)
@@ -216,8 +212,7 @@ slowTest('serve: a store without users gets an admin when it is first served bey
     const locked = await serveProcess(data, OUTSIDE)
     deepStrictEqual(locked.ready.event, 'admin-added')
     await locked.server.end('SIGKILL')
-  }),
-)
+  }))
 
 test('backup: includes the users, wherever the server keeps them, and the restored store requires a login', () =>
   inDirectory(async (directory) => {

@@ -170,7 +170,7 @@ test('serve: after kill -9 the next server starts immediately with all acknowled
     strictEqual(stdout, input)
   }))
 
-slowTest('serve: a restart under load loses and duplicates nothing', () =>
+test('serve: a restart under load loses and duplicates nothing', () =>
   inDirectory(async (data) => {
     const first = await serveProcess(data)
     const lines = numbers(40_000)
@@ -204,8 +204,7 @@ slowTest('serve: a restart under load loses and duplicates nothing', () =>
       await first.server.end('SIGKILL')
       await second?.server.end('SIGKILL')
     }
-  }),
-)
+  }))
 
 slowTest('serve: read exits with 0 on a closed pipe and on SIGINT', () =>
   inDirectory(async (data) => {

@@ -102,7 +102,7 @@ async function play(scenario: (scene: Scene) => Promise<void>, seed = 1): Promis
   })
 }
 
-slowTest('stream restore: process() needs a reset, because its progress can be beyond the backup', () =>
+test('stream restore: process() needs a reset, because its progress can be beyond the backup', () =>
   play(async (scene) => {
     const seen: { id: number }[] = []
     const group = scene.stream().group('steps')
@@ -121,8 +121,7 @@ slowTest('stream restore: process() needs a reset, because its progress can be b
       await run()
     }
     deepStrictEqual(sorted(seen), range(0, 6))
-  }),
-)
+  }))
 
 /** Archives the events 0 to 9, and accepts the loss of their chunks. */
 async function loseChunks(scene: Scene, policy: StreamPolicy): Promise<void> {
@@ -138,7 +137,7 @@ async function loseChunks(scene: Scene, policy: StreamPolicy): Promise<void> {
 }
 
 for (const [kind, policy] of Object.entries(KINDS).filter(([, { compact }]) => !compact))
-  slowTest(`repair: the queue of ${kind} continues after an accepted loss, and releases its hold`, () =>
+  test(`repair: the queue of ${kind} continues after an accepted loss, and releases its hold`, () =>
     play(async (scene) => {
       await scene.stream().create({ ...policy, tiering: { archiveAfterMs: 500, keepLocalMs: 0 } })
       const queue = scene.stream().queue('work')
@@ -153,8 +152,7 @@ for (const [kind, policy] of Object.entries(KINDS).filter(([, { compact }]) => !
       deepStrictEqual(sorted(done).slice(-4), range(10, 14))
       await scene.world.sleep(310_000)
       deepStrictEqual(await scene.events(), [])
-    }),
-  )
+    }))
 
 test('stream restore: a queue does not come back, and a new one needs a start', () =>
   play(async (scene) => {

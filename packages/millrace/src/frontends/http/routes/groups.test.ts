@@ -1,5 +1,5 @@
 import { deepStrictEqual, notStrictEqual, ok, strictEqual } from 'node:assert/strict'
-import { type TestContext, test } from 'node:test'
+import { test, type TestContext } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Lag } from '../../../client/group/lag.ts'
 import type { Assignment } from '../../../protocol/admin/resource-views.ts'
@@ -101,7 +101,7 @@ test('polling: after the timeout, a reader of another protocol gets what was not
   await refusal(ack(lost), 409)
 })
 
-slowTest('polling: two readers share the segments, and each key stays in order across a scale', async (t) => {
+test('polling: two readers share the segments, and each key stays in order across a scale', async (t) => {
   const { poll, store } = await serveGroup(t, [])
   const orders = store.stream<number>('shop/orders', { key: (value) => String(value % 20) })
   const numbers = Array.from({ length: 300 }, (_, index) => index)
@@ -141,7 +141,7 @@ test('polling: a reset discards the batch, and a closed reader releases its memo
   deepStrictEqual((await answer<{ lag: Lag }>(call(GROUP))).lag.readers, [])
 })
 
-slowTest('polling: a reader delivers nothing of a deleted group to its namesake', async (t) => {
+test('polling: a reader delivers nothing of a deleted group to its namesake', async (t) => {
   const { poll, call, orders } = await serveGroup(t, [1])
   await poll()
   await answer(call('/api/scopes/shop?recursive=true', DELETE))

@@ -170,7 +170,7 @@ test('cluster backup: the chunks of a stream that is deleted meanwhile stay unti
     ok(![...scene.stored.keys()].some((name) => name.startsWith('streams/')))
   }))
 
-slowTest('cluster backup: takes a new cut if it has lost its hold', () =>
+test('cluster backup: takes a new cut if it has lost its hold', () =>
   play(async (scene) => {
     const finish = await scene.backUpUntil('create', 'cluster/')
     scene.world.network.block('slow', 'c')
@@ -181,8 +181,7 @@ slowTest('cluster backup: takes a new cut if it has lost its hold', () =>
     scene.world.network.heal()
     await finish()
     deepStrictEqual((await scene.check()).counts, [66])
-  }),
-)
+  }))
 
 slowTest(
   'cluster backup: a killed run leaves the earlier backups complete, and the next one finishes',
@@ -218,7 +217,7 @@ test('cluster backup: an interrupted first run cannot be restored, and its copie
     deepStrictEqual(await scene.check(), { counts: [6], unused: [] })
   }))
 
-slowTest('cluster backup: a run that is overtaken fails, even if its number is free again', () =>
+test('cluster backup: a run that is overtaken fails, even if its number is free again', () =>
   play(async (scene) => {
     for (const others of [1, 2]) {
       const finish = await scene.backUpUntil('create', 'backups/')
@@ -227,10 +226,9 @@ slowTest('cluster backup: a run that is overtaken fails, even if its number is f
       await rejects(finish(), /Another backup to s3:\/\/backups has finished/)
       deepStrictEqual((await scene.check()).counts, [scene.writes.acknowledged])
     }
-  }),
-)
+  }))
 
-slowTest('cluster backup: slow pruning spares later backups', () =>
+test('cluster backup: slow pruning spares later backups', () =>
   play(async (scene) => {
     await scene.backUp()
     await scene.writes.write(40)
@@ -239,8 +237,7 @@ slowTest('cluster backup: slow pruning spares later backups', () =>
     await scene.backUp({ keep: 3 })
     await finish()
     deepStrictEqual(await scene.check(), { counts: [46, 51], unused: [] })
-  }),
-)
+  }))
 
 test('cluster backup: a wrong source or destination is refused untouched', () =>
   play(async (scene) => {
@@ -316,31 +313,28 @@ test('cluster backup: a lost heartbeat does not stop it', () =>
     deepStrictEqual(await scene.check(), { counts: [6], unused: [] })
   }))
 
-slowTest(
-  'cluster backup: damage in the destination is named, and the next run replaces what is missing or short',
-  () =>
-    play(async (scene) => {
-      const { stored } = scene
-      await scene.backUp()
-      const { manifest, journals } = await scene.open()
-      const { file } = manifest.files[0]!
-      flipLastBit(stored, fileName(file))
-      await rejects(toArray(journals.read({ file, record: 0 })), { code: 'damaged', path: fileName(file) })
-      for (const { name } of objectsOf(manifest)) stored.set(name, stored.get(name)!.subarray(1))
-      stored.delete(manifest.chunks[0]!.name)
-      stored.delete('store')
-      await scene.backUp()
-      deepStrictEqual(await scene.check(), { counts: [6], unused: [] })
+test('cluster backup: damage in the destination is named, and the next run replaces what is missing or short', () =>
+  play(async (scene) => {
+    const { stored } = scene
+    await scene.backUp()
+    const { manifest, journals } = await scene.open()
+    const { file } = manifest.files[0]!
+    flipLastBit(stored, fileName(file))
+    await rejects(toArray(journals.read({ file, record: 0 })), { code: 'damaged', path: fileName(file) })
+    for (const { name } of objectsOf(manifest)) stored.set(name, stored.get(name)!.subarray(1))
+    stored.delete(manifest.chunks[0]!.name)
+    stored.delete('store')
+    await scene.backUp()
+    deepStrictEqual(await scene.check(), { counts: [6], unused: [] })
 
-      const putBack = flipLastBit(stored, manifestName(2))
-      await rejects(scene.open(), { code: 'damaged', path: manifestName(2) })
-      await scene.writes.write(40)
-      await scene.backUp({ keep: 2 })
-      match(scene.warnings.join(), /backup 2 cannot be restored/)
-      putBack()
-      deepStrictEqual(await scene.check(), { counts: [6, 46], unused: [] })
-    }),
-)
+    const putBack = flipLastBit(stored, manifestName(2))
+    await rejects(scene.open(), { code: 'damaged', path: manifestName(2) })
+    await scene.writes.write(40)
+    await scene.backUp({ keep: 2 })
+    match(scene.warnings.join(), /backup 2 cannot be restored/)
+    putBack()
+    deepStrictEqual(await scene.check(), { counts: [6, 46], unused: [] })
+  }))
 
 test('cluster backup: an older one never stands in for one whose manifest is lost', () =>
   play(async (scene) => {
