@@ -1,0 +1,105 @@
+/** `npm run counts`: fails if an operation does more work than counts.json records. See bench/README.md. */
+import { execFileSync } from 'node:child_process'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { parseArgs } from 'node:util'
+import { type Counts, SCENARIOS } from './scenarios.ts'
+
+interface Saved {
+  readonly node: string
+  readonly counts: Record<string, Partial<Counts>>
+}
+
+const FILE = join(import.meta.dirname, 'counts.json')
+/** The share by which a count may exceed the saved one. */
+const TOLERANCES: Counts = { modules: 0.02, calls: 0.03, allocatedBytes: 0.05, logWrites: 0.03 }
+const KINDS = Object.keys(TOLERANCES) as (keyof Counts)[]
+/** Compiled code allocates less, and V8 would size the heap by the machine's memory. */
+const NODE_FLAGS = [
+  '--no-opt',
+  '--no-maglev',
+  '--no-sparkplug',
+  '--no-flush-bytecode',
+  '--max-old-space-size=2048',
+  '--min-semi-space-size=64',
+  '--max-semi-space-size=64',
+]
+
+function count(scenario: string, ...flags: string[]): Counts {
+  const directory = mkdtempSync(join(tmpdir(), 'millrace-counts-'))
+  try {
+    const args = [...NODE_FLAGS, join(import.meta.dirname, 'count.ts'), scenario, directory, ...flags]
+    // Without variables, no compile cache or preloaded module changes the counts.
+    return JSON.parse(
+      execFileSync(process.execPath, args, { env: {}, encoding: 'utf8', timeout: 300_000 }),
+    ) as Counts
+  } finally {
+    rmSync(directory, { recursive: true, force: true })
+  }
+}
+
+function kindsOf(scenario: string): (keyof Counts)[] {
+  return KINDS.filter((kind) => !SCENARIOS[scenario]!.unstable?.includes(kind))
+}
+
+/** Prints a line for each count, and returns the kinds that have risen too far in any run. */
+function compare(scenario: string, runs: readonly Counts[], saved: Saved): (keyof Counts)[] {
+  return kindsOf(scenario).filter((kind) => {
+    const before = saved.counts[scenario]?.[kind] ?? 0
+    const values = runs.map((counts) => counts[kind])
+    const [least, most] = [Math.min(...values), Math.max(...values)]
+    const hasRisen = most > before * (1 + TOLERANCES[kind])
+    const verdict = hasRisen ? 'RISEN' : most < before * (1 - TOLERANCES[kind]) ? 'lower' : 'ok'
+    const now = least === most ? most : `${least} to ${most}`
+    console.log(
+      `${verdict.padEnd(6)} ${scenario.padEnd(11)} ${kind.padEnd(15)} ${`${before}`.padStart(9)} -> ${now}`,
+    )
+    return hasRisen
+  })
+}
+
+/** Returns why the command fails, if it does. */
+function main(): string | undefined {
+  const { values: options, positionals } = parseArgs({
+    allowPositionals: true,
+    options: {
+      save: { type: 'boolean' },
+      planted: { type: 'boolean' },
+      runs: { type: 'string', default: '1' },
+    },
+  })
+  const all = Object.keys(SCENARIOS)
+  if (!/^[1-9]\d*$/.test(options.runs) || positionals.some((name) => !all.includes(name)))
+    return `Usage: npm run counts -- [--save] [--planted] [--runs N] [SCENARIO...]\nScenarios: ${all.join(', ')}`
+  const saved = JSON.parse(readFileSync(FILE, 'utf8')) as Saved
+  const { node } = process.versions
+  if (node !== saved.node && !(options.save && positionals.length === 0))
+    return `The counts are those of Node ${saved.node}, but this is ${node}. If package.json pins a new Node, run npm run counts -- --save`
+
+  if (options.planted) {
+    console.log('With a planted regression, every count must rise:')
+    const risen = compare('write', [count('write', '--planted')], saved)
+    return risen.length === KINDS.length
+      ? undefined
+      : 'A count has missed the regression. If it has fallen since it was saved, save it again'
+  }
+  let hasRisen = false
+  for (const scenario of positionals.length > 0 ? positionals : all) {
+    const runs = Array.from({ length: Number(options.runs) }, () => count(scenario))
+    if (compare(scenario, runs, saved).length > 0) hasRisen = true
+    saved.counts[scenario] = Object.fromEntries(
+      kindsOf(scenario).map((kind) => [kind, Math.max(...runs.map((counts) => counts[kind]))]),
+    )
+  }
+  if (options.save) writeFileSync(FILE, `${JSON.stringify({ ...saved, node }, undefined, 2)}\n`)
+  else if (hasRisen)
+    return 'An operation does more work than before. If a feature needs that, run npm run counts -- --save SCENARIO, and commit counts.json alone, with the reason'
+  return undefined
+}
+
+const failure = main()
+if (failure !== undefined) {
+  console.error(failure)
+  process.exitCode = 1
+}

@@ -1,0 +1,99 @@
+/** The work that `npm run counts` counts. Each scenario imports the product itself, so that only its own modules are loaded. */
+import { ok, strictEqual } from 'node:assert/strict'
+import { join } from 'node:path'
+import type { OpenOptions, OpenStore } from 'millrace'
+
+export interface Counts {
+  /** The files that the process has loaded, including those of dependencies. */
+  modules: number
+  /** The calls of functions in those files. */
+  calls: number
+  /** In the JavaScript heap. The contents of buffers are outside it. */
+  allocatedBytes: number
+  /** The writes of frames to the log. Each is an fsync. */
+  logWrites: number
+}
+
+export interface Scenario {
+  /** How often the operation runs before it is counted, and while it is counted. */
+  readonly runs: { readonly warmUp: number; readonly counted: number }
+  /** Counts that depend on the machine. */
+  readonly unstable?: readonly (keyof Counts)[]
+  /** Gets an empty directory, and returns the operation. */
+  prepare(directory: string): Promise<(nth: number) => Promise<unknown>>
+}
+
+const EVENT = { customer: 'ada', note: 'x'.repeat(70) }
+const KEYED = { key: (event: typeof EVENT) => event.customer }
+const RECORDS_PER_FETCH = 100
+
+async function open(directory: string, options?: OpenOptions): Promise<OpenStore> {
+  return (await import('millrace')).open(directory, options)
+}
+
+const openWriteAndRead: Scenario['prepare'] = async (directory) => async (nth) => {
+  const store = await open(join(directory, `${nth}`))
+  const stream = store.stream('shop/orders', KEYED)
+  await stream.write(EVENT)
+  strictEqual((await Array.fromAsync(stream.read({ until: 'tail' }))).length, 1)
+  await store.close()
+}
+
+export const SCENARIOS: Readonly<Record<string, Scenario>> = {
+  // What the import allocates depends on the checkout's path and on the length of comments.
+  'first open': { runs: { warmUp: 0, counted: 1 }, unstable: ['allocatedBytes'], prepare: openWriteAndRead },
+  open: { runs: { warmUp: 2, counted: 5 }, prepare: openWriteAndRead },
+  write: {
+    runs: { warmUp: 100, counted: 500 },
+    async prepare(directory) {
+      const stream = (await open(directory)).stream('shop/orders', KEYED)
+      return () => stream.write(EVENT)
+    },
+  },
+  'new stream': {
+    runs: { warmUp: 20, counted: 50 },
+    async prepare(directory) {
+      const store = await open(directory)
+      return (nth) => store.stream(`shop/orders-${nth}`, KEYED).write(EVENT)
+    },
+  },
+  job: {
+    runs: { warmUp: 50, counted: 200 },
+    async prepare(directory) {
+      const stream = (await open(directory)).stream('shop/emails', { ...KEYED, create: { metadata: true } })
+      const queue = stream.queue('sending')
+      return async () => {
+        await stream.write(EVENT)
+        const [job] = await queue.receive()
+        await job!.ack()
+      }
+    },
+  },
+  fetch: {
+    runs: { warmUp: 50, counted: 200 },
+    async prepare(directory) {
+      const { nodeHost } = await import('../../packages/millrace/src/base/node/host.ts')
+      const { KafkaClient, succeeded } = await import(
+        '../../packages/millrace/src/test-support/kafka/client.ts'
+      )
+      const { encodeRequest } = await import('../../packages/millrace/src/protocol/kafka/codec.ts')
+      const { kafkaBrokers } = await open(directory, { listen: { kafkaPort: 0 } })
+      const [host = '', port] = kafkaBrokers[0]!.split(':')
+      const client = await KafkaClient.connect(nodeHost(), { host, port: Number(port) })
+      await client.request('Metadata', 12, { topics: [{ name: 'orders' }], allowAutoTopicCreation: true })
+      const batch = Array.from({ length: 10 }, () => ({ key: EVENT.customer, value: JSON.stringify(EVENT) }))
+      for (let sent = 0; sent < RECORDS_PER_FETCH; sent += batch.length)
+        succeeded(await client.produce('orders', batch))
+      // The client neither encodes nor decodes while it is counted, because its work would hide the server's.
+      const partitions = [{ partition: 0, fetchOffset: 0, partitionMaxBytes: 1024 * 1024 }]
+      const request = Buffer.concat(
+        encodeRequest(
+          { name: 'Fetch', version: 12, correlationId: 0, clientId: 'counts' },
+          { topics: [{ topic: 'orders', partitions }] },
+        ),
+      )
+      return async () =>
+        ok((await client.exchange(request)).length > RECORDS_PER_FETCH * batch[0]!.value.length)
+    },
+  },
+}
