@@ -3,7 +3,11 @@ import { type Job, runJobs } from './jobs.ts'
 
 export const CHECKS: readonly Job[] = [
   { names: ['lint'], command: 'oxlint', args: ['--type-aware', '--deny-warnings'] },
-  { names: ['types'], command: 'tsc', args: ['-p', '.'] },
+  {
+    names: ['types'],
+    command: 'tsc',
+    args: ['-p', '.', '--incremental', '--tsBuildInfoFile', '.cache/types.tsbuildinfo'],
+  },
   { names: ['console types'], command: 'tsc', args: ['-p', 'packages/console'] },
   { names: ['format'], command: 'biome', args: ['format', '.'] },
   { names: ['tidy'], command: process.execPath, args: ['scripts/tidy.ts'] },

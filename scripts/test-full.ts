@@ -7,15 +7,17 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { ROOT } from './jobs.ts'
 import type { PeerName } from './peers.ts'
-import { isSlow, testFiles } from './test.ts'
+import { isSlow, testFiles } from './test-sets.ts'
 
 interface Part {
   readonly about: string
   readonly peers: readonly PeerName[]
   /** Each step is a script and its arguments. */
   readonly steps: readonly (readonly string[])[]
-  /** It runs only when it is named, and gets the options that follow its name. */
+  /** It runs only when it is named. */
   readonly isOnRequest?: true
+  /** Its steps get the options that follow its name. */
+  readonly takesOptions?: true
 }
 
 const CRASH = 'interop/crash/run.ts'
@@ -35,9 +37,10 @@ const KAFKA_PEERS: readonly PeerName[] = [
 
 const PARTS: Readonly<Record<string, Part>> = {
   simulations: {
-    about: 'the tests of npm test with all their seeds and sizes, and the slow tests',
+    about: 'all seeds and sizes, the slow tests and the planted bugs. Takes --shard I/N',
     peers: [],
     steps: [['scripts/test.ts', ...testFiles().filter((file) => isSlow(file) || isSized(file))]],
+    takesOptions: true,
   },
   explore: {
     about: 'the simulation of all features together, on new seeds for 20 minutes',
@@ -266,6 +269,7 @@ const PARTS: Readonly<Record<string, Part>> = {
     peers: ['pravega-java', 'kafka-java', 'minio', 'nftables'],
     steps: [['interop/soak/run.ts']],
     isOnRequest: true,
+    takesOptions: true,
   },
 }
 
@@ -273,9 +277,9 @@ function isSized(file: string): boolean {
   return /^import .*\/size\.ts'$/m.test(readFileSync(join(ROOT, file), 'utf8'))
 }
 
-function runPart({ peers, steps, isOnRequest }: Part, options: readonly string[]): boolean {
+function runPart({ peers, steps, takesOptions }: Part, options: readonly string[]): boolean {
   if (peers.length > 0 && !runStep(['scripts/peers.ts', ...peers])) return false
-  return steps.map((step) => runStep(isOnRequest ? [...step, ...options] : step)).every((passed) => passed)
+  return steps.map((step) => runStep(takesOptions ? [...step, ...options] : step)).every((passed) => passed)
 }
 
 function runStep(args: readonly string[]): boolean {
@@ -296,7 +300,7 @@ function main(args: readonly string[]): number {
     console.log(usage())
     return 0
   }
-  const at = args.findIndex((arg, nth) => arg.startsWith('--') && PARTS[args[nth - 1] ?? '']?.isOnRequest)
+  const at = args.findIndex((arg, nth) => arg.startsWith('--') && PARTS[args[nth - 1] ?? '']?.takesOptions)
   const named = at < 0 ? args : args.slice(0, at)
   const unknown = named.find((name) => !Object.hasOwn(PARTS, name))
   if (unknown !== undefined) {

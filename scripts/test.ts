@@ -1,42 +1,57 @@
-/**
- * `npm test [-- FILE...]`: runs the checks and every test file except `*.slow.test.ts`. With files or glob patterns, it
- * runs only those test files.
- */
-import { globSync, readFileSync } from 'node:fs'
+/** `npm test`: runs the checks and test files. test-sets.ts says which files are short, long and slow. */
+import { readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
+import { parseArgs } from 'node:util'
 import { CHECKS } from './check.ts'
 import { CONCURRENCY, type Job, NEXT_FILE, ROOT, runJobs } from './jobs.ts'
+import { filesOf, isSlow, longFiles, recordLongFiles, shardOf, shortFiles, testFiles } from './test-sets.ts'
 
-const PATTERNS = [
-  'packages/*/src/**/*.test.ts',
-  '{scripts,bench,examples}/**/*.test.ts',
-  'interop/soak/*.test.ts',
-]
+const USAGE = `Usage: npm test -- [--long | --record | PATH...] [--shard I/N]
+
+Without arguments, it runs the checks and the short test files.
+  --long       the long test files
+  --record     both sets, and then rewrites scripts/long-tests.txt
+  PATH         a test file, a folder or a glob pattern, also relative to packages/millrace/src
+  --shard I/N  only the Ith of N parts`
+const OPTIONS = { long: { type: 'boolean' }, record: { type: 'boolean' }, shard: { type: 'string' } } as const
 const FILES_PER_PROCESS = 50
 /** Tests that use the real process, its heap or its network, or that have hooks for the whole file. */
 const NEEDS_OWN_PROCESS =
   /'node:(child_process|diagnostics_channel|http2?|https|net|tls|v8|vm)'|\bprocess\.\w|(?<![.\w])mock\.|\.mock\.timers|^(before|after)\w*\(/m
 
-/** Paths are relative to the repository. */
-export function testFiles(): string[] {
-  return globSync(PATTERNS, { cwd: ROOT, exclude: ['**/node_modules', '**/target'] }).toSorted()
+interface Selection {
+  readonly checks: readonly Job[]
+  readonly files: readonly string[]
+  readonly set: 'short' | 'long' | 'record' | 'paths'
 }
 
-/** Files that only `npm run test:full` runs. */
-export function isSlow(file: string): boolean {
-  return file.endsWith('.slow.test.ts')
-}
-
-async function main(patterns: readonly string[]): Promise<boolean> {
-  const unmatched = patterns.find((pattern) => globSync(pattern, { cwd: ROOT }).length === 0)
-  if (unmatched !== undefined) {
-    console.error(`No file matches ${unmatched}`)
-    return false
+/** Throws if the arguments are invalid. */
+function select(args: string[]): Selection {
+  const { values, positionals: paths } = parseArgs({ args, options: OPTIONS, allowPositionals: true })
+  const { long, record, shard = '1/1' } = values
+  if ([long, record, paths.length].filter(Boolean).length > 1 || (record && shard !== '1/1'))
+    throw new Error('These arguments cannot be combined')
+  const named = (path: string): string[] => {
+    const found = filesOf(path, { withSlow: process.env['TEST_SIZE'] === 'full' })
+    if (found.length === 0) throw new Error(`No test file matches ${path}`)
+    return found
   }
-  const isAll = patterns.length === 0
-  const files = isAll ? testFiles().filter((file) => !isSlow(file)) : globSync([...patterns], { cwd: ROOT })
+  const sets = {
+    short: shortFiles,
+    long: longFiles,
+    record: () => testFiles().filter((file) => !isSlow(file)),
+    paths: () => [...new Set(paths.flatMap(named))],
+  }
+  const set = long ? 'long' : record ? 'record' : paths.length > 0 ? 'paths' : 'short'
+  const files = shardOf(sets[set](), shard)
+  if (files === undefined) throw new Error(`--shard must be like 1/3, not '${shard}'`)
+  return { set, files, checks: set === 'short' ? shardOf(CHECKS, shard)! : [] }
+}
+
+async function run({ checks, files, set }: Selection): Promise<boolean> {
   const started = performance.now()
-  const { results, outputs } = await runJobs([...(isAll ? CHECKS : []), ...testJobs(files)])
+  const { results, outputs } = await runJobs([...checks, ...testJobs(files)])
+  if (set === 'record') recordLongFiles(results)
 
   if (results.length > 10) {
     console.log('\nSlowest:')
@@ -54,6 +69,10 @@ async function main(patterns: readonly string[]): Promise<boolean> {
   // A file that crashes, or a failed check, reports no failed test.
   const failures = Math.max(count('fail') + count('cancelled'), failed.length)
   console.log(`\n${files.length} files in ${((performance.now() - started) / 1000).toFixed(0)} s`)
+  if (set === 'short')
+    console.log(
+      `${longFiles().length} long files were left out. Run them with npm test -- --long, or npm test -- FOLDER`,
+    )
   console.log(`${passed} passed, ${failures} failed`)
   return failures === 0 && passed > 0
 }
@@ -80,4 +99,11 @@ function testJobs(files: readonly string[]): Job[] {
     }))
 }
 
-if (import.meta.main && !(await main(process.argv.slice(2)))) process.exitCode = 1
+let selection: Selection
+try {
+  selection = select(process.argv.slice(2))
+} catch (error) {
+  console.error(`${(error as Error).message}\n\n${USAGE}`)
+  process.exit(2)
+}
+if (!(await run(selection))) process.exitCode = 1

@@ -24,6 +24,27 @@ jobs:
       - run: npm ci
       - run: npm run test:full explore
 
+  # All seeds and sizes, the slow tests and the planted bugs.
+  simulations:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        shard: [1, 2, 3]
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 24
+          cache: npm
+      - name: Allow the user namespaces in which tests fill disks
+        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - run: npm ci
+      - run: npm run test:full -- simulations --shard ${{ matrix.shard }}/${{ strategy.job-total }}
+
   audit:
     runs-on: ubuntu-24.04
     timeout-minutes: 10

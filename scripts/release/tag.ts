@@ -20,7 +20,8 @@ function release(version: string): void {
   setVersion(ROOT, version)
   const date = new Date().toISOString().slice(0, 10)
   writeFileSync(CHANGELOG, changes.replace('## Unreleased', `## ${version}, ${date}`))
-  for (const step of ['release:build', 'test', 'test:full']) run('npm', 'run', step)
+  for (const step of ['release:build', 'test', 'test -- --long', 'test:full'])
+    run('npm', 'run', ...step.split(' '))
   // From now on, upgrades and downgrades are tested against this release.
   writeFileSync(PREVIOUS_VERSION, `v${version}\n`)
   run('git', 'commit', '--all', '--message', `Version ${version}`)
