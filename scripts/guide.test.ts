@@ -140,5 +140,23 @@ test('docs: the Kafka reference has the served APIs with their versions, and eve
 })
 
 test('docs: no link is dead', () => {
-  deepStrictEqual(deadLinks(ROOT, ['*.md', 'docs/**/*.md', 'examples/**/*.md', 'bench/*.md']), [])
+  deepStrictEqual(
+    deadLinks(ROOT, [
+      '*.md',
+      'docs/**/*.md',
+      'examples/**/*.md',
+      'bench/*.md',
+      'packages/*/{,src/**/}README.md',
+    ]),
+    [],
+  )
+})
+
+test('docs: the README of each layer lists its files and folders', () => {
+  const cwd = join(ROOT, 'packages/millrace/src')
+  const unlisted = globSync('*/*', { cwd, exclude: ['**/*.test.ts', '**/README.md'] }).filter(
+    (path) =>
+      !RegExp(`\\]\\(${basename(path)}/?\\)`).test(readFileSync(join(cwd, path, '../README.md'), 'utf8')),
+  )
+  deepStrictEqual(unlisted, [])
 })

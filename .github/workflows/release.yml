@@ -1,4 +1,4 @@
-# Publishes a tag of `npm run release:tag`. CONTRIBUTING.md lists what to set up first.
+# Publishes a tag of `npm run release:tag`. docs/releasing.md lists what to set up first.
 # Jobs that run the repository's code cannot publish. Jobs that publish only upload files, each to one service.
 name: Release
 

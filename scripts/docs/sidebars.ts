@@ -23,6 +23,8 @@ const ABOUT = [
 const CONTRIBUTE = [
   'CONTRIBUTING.md',
   'ARCHITECTURE.md',
+  'docs/dependencies.md',
+  'docs/releasing.md',
   'interop/README.md',
   'connectors/README.md',
   'docs/pravega.md',
