@@ -81,6 +81,36 @@ export const SHORT: Cases = {
     await tab.see('Password')
   },
 
+  async 'routes: a name may contain the special characters of a URL'({ tab, store, api }) {
+    const subjects = ['a/b', 'a#b?c', 'a%2Fb', '100%/b']
+    await store.stream('routes/orders').create()
+    for (const subject of subjects)
+      await api('POST', `../registry/routes/subjects/${encodeURIComponent(subject)}/versions`, {
+        schema: '"int"',
+      })
+    await enter(tab, 'schemas')
+    for (const subject of subjects) {
+      await tab.go(`schemas/routes/${encodeURIComponent(subject)}`, 'Compatibility')
+      deepStrictEqual(await tab.page.locator('h1').allInnerTexts(), [subject])
+      await tab.see('1 version')
+      await tab.go('streams', 'shop/orders')
+    }
+  },
+
+  async 'routes: a parameter keeps its text, belongs to its page, and adds nothing to the history'({ tab }) {
+    const filter = '%41/#?&+'
+    const route = () => tab.page.evaluate('location.search + location.hash')
+    await enter(tab, 'groups', 'shop/billing')
+    await tab.click('Streams', 'link')
+    await tab.fill({ 'Search streams': filter })
+    equal(await route(), `#/streams?filter=${encodeURIComponent(filter)}`)
+    await tab.page.evaluate('history.back()')
+    await tab.see('shop/billing')
+    equal(await route(), '#/groups')
+    await tab.page.evaluate('history.forward()')
+    equal(await tab.page.getByLabel('Search streams').inputValue(), filter)
+  },
+
   async 'events: HTML, binary and 8 MiB are shown as what they are'({ tab, store }) {
     const stream = store.stream('odd/events', { key: () => 'one', codec: codecs.bytes })
     await stream.writeAll([

@@ -34,6 +34,7 @@ export interface Locator {
   hover(options: { position: { x: number; y: number } }): Promise<void>
   focus(): Promise<void>
   fill(text: string): Promise<void>
+  inputValue(): Promise<string>
   selectOption(value: string): Promise<unknown>
   count(): Promise<number>
   allInnerTexts(): Promise<string[]>

@@ -1,4 +1,8 @@
-/** Routes are in the URL's fragment, as `#/streams/shop/orders?span=1h`, so the server needs to know none of them. */
+/**
+ * Routes are in the URL's fragment, as `#/streams/shop/orders?span=1h`, so the server needs to know none of them.
+ * wouter 3.13 fails the `routes` cases of interop/console: it confuses the names `a/b` and `a%2Fb`, and moves parameters
+ * out of the fragment.
+ */
 import { useSyncExternalStore } from 'react'
 
 function subscribe(listener: () => void): () => void {
