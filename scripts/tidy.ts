@@ -62,7 +62,7 @@ const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [/^(fastify|@fastify\/swagger|ajv-formats)$/, /\/(frontends\/http|test-support\/harness)\/|^bench\//],
   [/^@opentelemetry\//, /^packages\/otlp\/|^examples\//],
   [/^@aws-sdk\//, /^packages\/s3\/|^interop\//],
-  [/^(react|react-dom|@tanstack\/react-query|uplot)(\/|$)/, /^packages\/console\//],
+  [/^(react|react-dom|@tanstack\/react-query|uplot|diff)(\/|$)/, /^packages\/console\//],
   [/^(vitepress|typedoc|github-slugger)/, /^website\//],
   [/^rolldown$/, /^scripts\/(build|web-bundle)\.ts$/],
   [/^(fast-check|snappyjs)$/, /\.test\.ts$|\/test-support\//],
