@@ -7,7 +7,7 @@ import { cpSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from
 import { dirname, isAbsolute, join, posix } from 'node:path'
 import { build as rolldown } from 'rolldown'
 import { buildConsole, CONSOLE } from './build-console.ts'
-import { consoleLicences, licences } from './licences.ts'
+import { bundledLicences, licences } from './licences.ts'
 import { webBundle } from './web-bundle.ts'
 
 const ROOT = join(import.meta.dirname, '..')
@@ -99,7 +99,7 @@ export async function build(): Promise<void> {
     'README.md',
   ))
     writeFileSync(join(PACKAGE, file), forUsers(readFileSync(join(ROOT, file), 'utf8')))
-  writeFileSync(join(PACKAGE, 'LICENSES.md'), licences(ROOT, 'millrace') + consoleLicences(ROOT))
+  writeFileSync(join(PACKAGE, 'LICENSES.md'), licences(ROOT, 'millrace') + bundledLicences(ROOT))
   writeFileSync(join(PACKAGE, 'package.json'), `${JSON.stringify(publishedManifest(), undefined, 2)}\n`)
   for (const { folder, built } of OPTIONAL_PACKAGES) await buildOptional(folder, built)
 }
@@ -144,7 +144,8 @@ async function bundle(format: 'esm' | 'cjs', entries: readonly string[], directo
     platform: 'node',
     input: Object.fromEntries(entries.map((name) => [name, join(COMPILED, `${name}.js`)])),
     cwd: COMPILED,
-    external: isPackage,
+    // `millrace/web` contains its parser, which has no CommonJS build for Jest to load.
+    external: (specifier) => isPackage(specifier) && specifier !== 'eventsource-parser',
     output: {
       format,
       dir: join(PACKAGE, directory),
@@ -175,6 +176,7 @@ function publishedManifest(): object {
   })
   return {
     ...manifest,
+    devDependencies: undefined,
     exports: Object.fromEntries(exports) as object,
     // For tools that ignore `exports`, such as TypeScript 5 with `"module": "commonjs"`.
     main: './dist/cjs/index.js',

@@ -31,15 +31,20 @@ export function licences(root: string, folder: string): string {
   ].join('\n')
 }
 
-/** The console's build contains the code of its libraries, so the package must contain their licences. */
-export function consoleLicences(root: string): string {
-  const sections = packagesOf(root, 'console', ({ devDependencies = {} }) =>
-    Object.keys(devDependencies).filter((name) => !TOOLS.test(name)),
-  ).map(
+/** The builds of the console and of `millrace/web` contain their libraries, so the package must contain their licences. */
+export function bundledLicences(root: string): string {
+  const packages = ['console', 'millrace'].flatMap((folder) =>
+    packagesOf(root, folder, ({ devDependencies = {} }) =>
+      Object.keys(devDependencies).filter((name) => !TOOLS.test(name)),
+    ),
+  )
+  const sections = packages.map(
     ({ name, version, path }) =>
       `### ${name} ${version}\n\n\`\`\`text\n${readFileSync(join(root, path, 'LICENSE'), 'utf8').trim()}\n\`\`\`\n`,
   )
-  return ['', '## Libraries in the console', '', ...sections.toSorted()].join('\n')
+  return ['', '## Libraries in the console and in millrace/web', '', ...new Set(sections.toSorted())].join(
+    '\n',
+  )
 }
 
 /** The packages that `direct` names, and all that they depend on. */

@@ -63,6 +63,7 @@ const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [/^@opentelemetry\//, /^packages\/otlp\/|^examples\//],
   [/^@aws-sdk\//, /^packages\/s3\/|^interop\//],
   [/^(react|react-dom|@tanstack\/react-query|uplot|diff)(\/|$)/, /^packages\/console\//],
+  [/^eventsource-parser(\/|$)/, /^packages\/(console|millrace\/src\/web)\/|\.test\.ts$/],
   [/^(vitepress|typedoc|github-slugger)/, /^website\//],
   [/^rolldown$/, /^scripts\/(build|web-bundle)\.ts$/],
   [/^(fast-check|snappyjs)$/, /\.test\.ts$|\/test-support\//],

@@ -3,6 +3,7 @@ import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { once } from 'node:events'
 import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
+import { EventSourceParserStream } from 'eventsource-parser/stream'
 import type { Store } from 'millrace'
 import { testStore } from 'millrace/testing'
 import { chatServer } from './server.ts'
@@ -19,15 +20,14 @@ async function start(store: Store) {
       fetch(url, { method: 'POST', headers: { 'idempotency-key': id }, body }),
     async read(from: string, lastText: string) {
       const { body } = await fetch(`${url}?from=${from}`)
-      let received = ''
-      for await (const chunk of body!.pipeThrough(new TextDecoderStream())) {
-        received += chunk
-        if (received.includes(`"${lastText}"\n\n`)) break
+      const messages = body!.pipeThrough(new TextDecoderStream()).pipeThrough(new EventSourceParserStream())
+      const received = []
+      for await (const { id, data } of messages) {
+        const text = JSON.parse(data) as string
+        received.push({ position: id, text })
+        if (text === lastText) break
       }
-      return [...received.matchAll(/id: (.*)\ndata: "(.*)"/g)].map(([, position, text]) => ({
-        position,
-        text,
-      }))
+      return received
     },
     async [Symbol.asyncDispose]() {
       server.close().closeAllConnections()

@@ -2,6 +2,7 @@
  * Carries many reads in one `POST /api/follow`, because a browser opens only six connections to a server. When the reads
  * change, a new request with all their positions replaces the old one. So any node can answer it.
  */
+import { createParser } from 'eventsource-parser'
 import { isMillraceError, MillraceError } from '../client/millrace-error.ts'
 import { type Attempt, errorOf, type Transport } from './transport.ts'
 
@@ -16,8 +17,8 @@ const HEADERS = { accept: 'text/event-stream', 'content-type': 'application/json
 
 /** A server-sent event (HTML standard, section 9.2). */
 export interface Message {
-  id?: string
-  event?: string
+  id?: string | undefined
+  event?: string | undefined
   data?: string
 }
 
@@ -180,20 +181,21 @@ function errorFor({ stream }: Subscriber, error: unknown): unknown {
 async function* messagesOf(response: Response, attempt: Attempt): AsyncGenerator<Message, void> {
   const reader = response.body!.getReader()
   const decoder = new TextDecoder()
-  let message: Message = {}
-  for (let rest = ''; ; ) {
+  const messages: Message[] = []
+  const parser = createParser({
+    onComment: () => messages.push({}),
+    // A start position has no data, so only `onId` reports it.
+    onId: (id) => messages.push({ id }),
+    onEvent(message) {
+      // `onId` has just reported this id. A read must not move to a position before it has the event.
+      if (message.id !== undefined) messages.pop()
+      messages.push(message)
+    },
+  })
+  for (;;) {
     const { done, value } = await attempt.receive(reader.read())
     if (done) return
-    // Splits only the new text, because a line can have megabytes.
-    const lines = decoder.decode(value as Uint8Array, { stream: true }).split('\n')
-    lines[0] = rest + lines[0]
-    rest = lines.pop()!
-    for (const line of lines) {
-      const [prefix, field] = /^(id|event|data): /.exec(line) ?? []
-      if (prefix !== undefined) message[field as keyof Message] = line.slice(prefix.length)
-      if (line !== '') continue
-      yield message
-      message = {}
-    }
+    parser.feed(decoder.decode(value as Uint8Array, { stream: true }))
+    yield* messages.splice(0)
   }
 }

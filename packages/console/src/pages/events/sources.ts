@@ -1,4 +1,5 @@
 /** Reads a stream's events, or a topic's records, behind one interface. */
+import { createParser, type EventSourceMessage } from 'eventsource-parser'
 import { ApiError, call, type Query, send } from '../../api/http.ts'
 import type { TopicInfo } from '../../api/types.ts'
 import { fromBase64 } from './bytes.ts'
@@ -139,22 +140,39 @@ function itemOf(line: Line): Item {
   return { ...contentOf(line), id, place: segmentOf(id), position, arrivedMs: msOf(line.arrivedAt) }
 }
 
-/** Yields the complete lines of each chunk. */
-async function* linesOf(response: Response): AsyncGenerator<string[]> {
+async function* chunksOf(response: Response): AsyncGenerator<string> {
   const reader = response.body!.pipeThrough(new TextDecoderStream()).getReader()
   try {
-    for (let rest = ''; ; ) {
+    for (;;) {
       const { value } = await reader.read().catch(() => {
         throw new ApiError(0, 'away', 'The connection was lost.')
       })
       if (value === undefined) return
-      const lines = value.split('\n')
-      lines[0] = rest + lines[0]
-      rest = lines.pop()!
-      for (let at = 0; at < lines.length; at += 500) yield lines.slice(at, at + 500)
+      yield value
     }
   } finally {
     reader.cancel().catch(() => undefined)
+  }
+}
+
+/** Yields the complete lines of each chunk of NDJSON, each as the data of a message. */
+async function* linesOf(response: Response): AsyncGenerator<EventSourceMessage[]> {
+  let rest = ''
+  for await (const chunk of chunksOf(response)) {
+    const lines = chunk.split('\n')
+    lines[0] = rest + lines[0]
+    rest = lines.pop()!
+    for (let at = 0; at < lines.length; at += 500) yield lines.slice(at, at + 500).map((data) => ({ data }))
+  }
+}
+
+/** Yields the complete server-sent events of each chunk. */
+async function* messagesOf(response: Response): AsyncGenerator<EventSourceMessage[]> {
+  const messages: EventSourceMessage[] = []
+  const parser = createParser({ onEvent: (message) => messages.push(message) })
+  for await (const chunk of chunksOf(response)) {
+    parser.feed(chunk)
+    yield messages.splice(0)
   }
 }
 
@@ -179,11 +197,11 @@ export function eventSource(stream: string): Source {
     cursor.from = response.headers.get('millrace-position') ?? cursor.from
     let [count, isEnded] = [0, false]
     const items: Item[] = []
-    for await (const lines of linesOf(response)) {
-      for (const text of lines) {
-        isEnded ||= text === 'event: end'
-        if (!/^(data: )?\{"/.test(text)) continue
-        const item = itemOf(parseExactly(text.slice(text.indexOf('{'))))
+    for await (const messages of follows ? messagesOf(response) : linesOf(response)) {
+      for (const { event, data } of messages) {
+        isEnded ||= event === 'end'
+        if (!data.startsWith('{"')) continue
+        const item = itemOf(parseExactly(data))
         const { position } = item
         items.push({ ...item, ack: position === undefined ? undefined : () => void (cursor.from = position) })
         count++
@@ -199,7 +217,7 @@ export function eventSource(stream: string): Source {
     const query = { ...PREVIEW, ...filter, from: cursor.from, limit, scanBytes: SCAN_BYTES, details: true }
     const items: Item[] = []
     for await (const lines of linesOf(await send('GET', `streams/${stream}/events`, { query, signal })))
-      for (const line of lines.map(parseExactly<Line>)) {
+      for (const line of lines.map(({ data }) => parseExactly<Line>(data))) {
         if (line.progress === undefined) {
           items.push(itemOf(line))
           continue

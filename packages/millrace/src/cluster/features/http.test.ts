@@ -3,10 +3,10 @@ import { mkdtemp, rm, stat, writeFile } from 'node:fs/promises'
 import type { IncomingMessage } from 'node:http'
 import { Agent, request } from 'node:https'
 import { tmpdir } from 'node:os'
-import { createInterface } from 'node:readline'
 import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
+import { EventSourceParserStream } from 'eventsource-parser/stream'
 import { openLogins } from '../../access/logins.ts'
 import { nodeHost } from '../../base/node/host.ts'
 import { connect } from '../../index.ts'
@@ -73,8 +73,10 @@ test('cluster: HTTP and gRPC work on any node with client certificates, also whi
   await orders.create({ scaling: { segments: 8 }, tiering: { archiveAfterMs: 0 } })
   await orders.group('billing').create()
   await orders.write(0)
-  const follower = createInterface(await send(b, `${events}?from=head`, undefined, 'text/event-stream'))
-  const lines = follower[Symbol.asyncIterator]()
+  const follower = await send(b, `${events}?from=head`, undefined, 'text/event-stream')
+  const messages = ReadableStream.from<string>(follower.setEncoding('utf8'))
+    .pipeThrough(new EventSourceParserStream())
+    .getReader()
   const reader = '/api/groups/shop/billing/readers/first'
   type Batch = { events: { value: number }[]; receipt?: string }
   let batch = await call<Batch>(c, `${reader}/poll`, {})
@@ -144,12 +146,10 @@ test('cluster: HTTP and gRPC work on any node with client certificates, also whi
 
   const [followed, polled] = [new Set<string>(), new Set<number>()]
   while (followed.size < count) {
-    const line = (await lines.next()).value as string
-    if (!line.startsWith('data:')) continue
-    ok(!followed.has(line), line)
-    followed.add(line)
+    const { data } = (await messages.read()).value!
+    ok(!followed.has(data), data)
+    followed.add(data)
   }
-  follower.close()
   for (
     ;
     polled.size < count;

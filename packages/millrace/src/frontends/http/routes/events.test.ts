@@ -1,8 +1,8 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { once } from 'node:events'
 import { get, type IncomingMessage } from 'node:http'
-import { createInterface } from 'node:readline'
 import { test } from 'node:test'
+import { createParser } from 'eventsource-parser'
 import { codecs } from '../../../client/codecs.ts'
 import { type Call, refusal, type ServedHttp, serveHttp, until } from '../../../test-support/harness/http.ts'
 import { range } from '../../../test-support/harness/values.ts'
@@ -44,16 +44,17 @@ async function follow({ url }: ServedHttp, query = '', headers = {}) {
   const [response] = (await once(request, 'response')) as [IncomingMessage]
   strictEqual(response.statusCode, 200)
   const seen = { id: '', events: [] as Line[], others: [] as [string, { status?: number; code?: string }][] }
-  let type = ''
-  const lines = createInterface({ input: response }).on('error', () => undefined)
-  lines.on('line', (line) => {
-    const [, field, value = ''] = /^(\w*): (.*)$/s.exec(line) ?? []
-    if (field === 'id') seen.id = value
-    if (field === 'event') type = value
-    if (field !== 'data') return
-    if (type === '') seen.events.push(JSON.parse(value) as Line)
-    else seen.others.push([type, JSON.parse(value) as object])
+  const parser = createParser({
+    onId: (id) => (seen.id = id),
+    onEvent({ event, data }) {
+      if (event === undefined) seen.events.push(JSON.parse(data) as Line)
+      else seen.others.push([event, JSON.parse(data) as object])
+    },
   })
+  response
+    .setEncoding('utf8')
+    .on('data', (text: string) => parser.feed(text))
+    .on('error', () => undefined)
   return Object.assign(seen, { response, ended: new Promise((resolve) => response.once('close', resolve)) })
 }
 
