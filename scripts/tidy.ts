@@ -46,7 +46,7 @@ const CONTROLLER_ORDER =
 const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [
     /^@grpc\/|^@bufbuild\//,
-    /\/(grpc[a-z-]*|gen\/.*|schemas\/protobuf\/.*|schemas\/verdicts)\.(test\.)?(ts|js)$/,
+    /\/(grpc[a-z-]*|gen\/.*|schemas\/protobuf\/.*|schemas\/verdicts)\.(test\.)?(ts|js)$|^packages\/bookkeeper\/src\/(protobuf|ledgers)\.ts$/,
   ],
   [/^hash-wasm$/, /\/kafka\//],
   [/^re2js$/, /\/(broker|schemas\/json)\//],

@@ -1,8 +1,9 @@
 /** BookKeeper's ledgers: their metadata in ZooKeeper, reading, and recovery. Every bookie of an ensemble has all entries. */
 import { dirname } from 'node:path/posix'
+import { BinaryWriter } from '@bufbuild/protobuf/wire'
 import { type Bookie, Bookies, type Entry, LAST_ENTRY } from './bookies.ts'
 import { type Context, Unavailable } from './context.ts'
-import { encode, type Fields, Message, varint } from './protobuf.ts'
+import { encode, type Fields, Message } from './protobuf.ts'
 import type { Change, ZooKeeper } from './zookeeper.ts'
 
 const METADATA_START = Buffer.from('BookieMetadataFormatVersion\t3\n')
@@ -79,7 +80,7 @@ export class Ledger {
 
   #encode(changes: Fields): Buffer {
     const bytes = this.#metadata.with(changes)
-    return Buffer.concat([METADATA_START, varint(bytes.length), bytes])
+    return Buffer.concat([METADATA_START, new BinaryWriter().bytes(bytes).finish()])
   }
 }
 
