@@ -71,7 +71,8 @@ export const SCHEMAS: Readonly<Record<string, (scene: Scene) => Promise<void>>> 
     await tab.fill({ Filter: '/stars=5' })
     await tab.see('1 of 5 events matched')
 
-    tab.expected = /status of 404/
+    // A request that the page sends during the logout gets 401.
+    tab.expected = /status of 40[14]/
     await tab.click('Log out')
     await tab.go('streams/shop/orders/schema')
     await tab.logIn('ben')
