@@ -5,6 +5,8 @@ import { connectGrpcController } from '../client/wire/grpc-controller.ts'
 import { ScaleResponse } from '../protocol/controller/messages.ts'
 import { CALL_ID, type CallContext, type ControllerService } from '../protocol/controller/service.ts'
 import { RPC_NAMES } from '../protocol/controller/calls.ts'
+import type { MirroredTopics } from '../protocol/kafka/mirrors.ts'
+import type { Topic } from '../protocol/kafka/topics.ts'
 import {
   cutOf,
   fixed,
@@ -171,6 +173,28 @@ test('controller: queued calls are released when their callers cancel', async ()
   gate.open()
   deepStrictEqual(await creation, { status: 0 })
   deepStrictEqual(await service.checkStreamExists(orders), { exists: true })
+})
+
+test("controller: a mirror's cancelled call does not cancel the opening of a partition, which other requests share", async () => {
+  const fake = new FakeSegments()
+  const caller = new AbortController()
+  const opened = deferred<{ topic: Topic }>()
+  // Not a simulation, because its timers do not carry the caller from the mirror's call to the broker's.
+  const broker: Partial<MirroredTopics> = {
+    async open({ id }) {
+      caller.abort(new Error('enough'))
+      await topics('open', { ...orders, id, partition: 0 }).then(opened.resolve, opened.reject)
+    },
+    finishSwitch: async () => undefined,
+    committedOffsets: async () => [],
+  }
+  const { service, topics } = openController(fake, fake.connect(), {
+    sites: { storeId: 'eu', transport: 'local', topics: async () => broker as MirroredTopics },
+  })
+  await service.createScope({ scope: 'shop' })
+  await service.createStream(streamConfig('shop/orders'))
+  await rejects(service.getTopicOffsets(orders, { signal: caller.signal }), { code: 'cancelled' })
+  ok((await opened.promise).topic.isFixed)
 })
 
 test('controller: a closing controller refuses new calls and waits for current ones', async () => {

@@ -45,17 +45,6 @@ const EFFECTS = [
   'crash during an action',
 ]
 
-/** Seeds that have found a fault. A new action changes what a seed does, so also give a fault a test of its own if you can. */
-const CASES: Readonly<Record<string, number>> = {
-  'a group that has read lost events continues after a fail-back': 41,
-  "a mirror's cancelled call does not fail another call that waits for the same partition": 62,
-  'a topic is mirrored after four forced promotions': 213,
-  'a mirror stops if a restore has changed only the order log of its source': 10_055,
-  "a mirror that stops in the middle of a round still serves Kafka's consumers": 20_091,
-  'a crash after a promotion leaves no hold at the old source': 20_141,
-  "the next stream of a mirrored alias gets the mirror's retention, whichever part creates it": 20_019,
-}
-
 test('simulation: all features work together', async () => {
   const missing = new Set([...ALL_FEATURES, ...Object.keys(ACTIONS), ...EFFECTS])
   for (const seed of SEEDS)
@@ -75,9 +64,6 @@ test('simulation: each planted bug still applies to the source', () => {
       `${file} no longer contains '${from}'. Update the planted bug`,
     )
 })
-
-for (const [name, seed] of Object.entries(CASES))
-  slowTest(`simulation: ${name}`, async () => void (await simulate(seed, playCombined, COMBINED)))
 
 slowTest('simulation: the combined scenario is deterministic', async () => {
   const play = async (): Promise<string> => (await simulate(8, playCombined, COMBINED)).traceHash

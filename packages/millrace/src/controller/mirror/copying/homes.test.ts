@@ -11,6 +11,7 @@ import { Producer } from '../../../test-support/kafka/producer.ts'
 import { KAFKA_PORT } from '../../../test-support/kafka/router.ts'
 import { type SimSite, SimSites } from '../../../test-support/mirrors/sim-sites.ts'
 import { simulate } from '../../../testing/sim/simulate.ts'
+import { Replica } from './replica.ts'
 
 const NAME = 'default/t'
 const RESCUED = `${NAME}.unreplicated`
@@ -43,6 +44,15 @@ class Site {
 
   async values(name = NAME): Promise<unknown[]> {
     return (await this.events(name)).map(({ value }) => value)
+  }
+
+  /** The values that Kafka's consumers get. */
+  async consume(): Promise<unknown[]> {
+    const { values } = await this.kafka.call(FIRST, async (client) => ({
+      errorCode: 0,
+      values: await client.values('t'),
+    }))
+    return values
   }
 
   async produce(records: NewRecord[], options?: BatchOptions): Promise<void> {
@@ -365,6 +375,50 @@ test('compacted mirror: stops and keeps its records if a restored source has com
     deepStrictEqual(await us.values(), ['kept'])
   }))
 
+test('mirrored topic: stops if a restore has changed only the order log of its source', () =>
+  withSites({ partitions: 1 }, async (_, eu, us) => {
+    await eu.produce(['kept'])
+    await eu.sim.backUp('backup')
+    await eu.abort()
+    await us.until('following')
+    await eu.sim.restore('backup')
+    await us.sim.store.site('eu').add({ uri: eu.sim.uri })
+    match((await us.until('stopped')).reason!, /was restored.*#kafka\.log/)
+    deepStrictEqual(await us.values(), ['kept'])
+  }))
+
+test("mirrored topic: serves Kafka's consumers if it stops before its order log has a snapshot", (t) =>
+  withSites({ partitions: 1 }, async (sites, eu, us) => {
+    await us.mirror.delete()
+    await eu.produce(['deleted'])
+    await eu.stream().truncate('tail')
+    // The source keeps its entries for a mirror that was there a moment ago.
+    await sites.world.sleep(11_000)
+    await eu.clean()
+    await eu.produce(['kept'])
+    const { mock } = t.mock.method(Replica.prototype, 'setSnapshot', () =>
+      Promise.reject(new Error('The round ends early')),
+    )
+    await us.mirror.create({ from: 'eu' })
+    await sites.until(() => mock.callCount() > 0)
+    await eu.stream().delete()
+    await us.until('stopped')
+    deepStrictEqual(await us.consume(), ['kept'])
+  }))
+
+test("compacted mirror: serves Kafka's consumers if it stops without its base", () =>
+  withSites({ partitions: 1, compact: true }, async (_, eu, us) => {
+    // The last record stays in the order log.
+    await eu.compact('a1', 'a2', 'b1')
+    await us.until('following')
+    await eu.stream().delete()
+    await us.until('stopped')
+    // A round that replaces a base deletes the old one first.
+    const name = `${NAME}/0.#epoch.0#kafka.base0`
+    us.sim.server.store.containerOf(name).submit({ kind: 'delete', name, type: 'stream', mustBeEmpty: false })
+    deepStrictEqual(await us.consume(), ['b1'])
+  }))
+
 // The source compacts twice, so its new base has the name of the mirror's present one.
 for (const step of ['the round is being staged', 'the base is replaced', 'the entries are merged'] as const)
   test(`compacted mirror: a crash and a forced promotion leave a whole topic once ${step}`, () =>
@@ -394,11 +448,7 @@ for (const step of ['the round is being staged', 'the base is replaced', 'the en
       await us.produce([{ key: 'd', value: 'd1' }])
       const values = await us.values()
       ok(['a1,b1,c1,d1', 'b1,a3,c3,d1'].includes(values.join()), values.join())
-      const consumed = await us.kafka.call(FIRST, async (client) => ({
-        errorCode: 0,
-        values: await client.values('t'),
-      }))
-      deepStrictEqual(consumed.values, values)
+      deepStrictEqual(await us.consume(), values)
     }))
 
 test('mirrored topic: its own retention frees the order log while the source is idle', () =>
