@@ -4,6 +4,7 @@ import { Histogram } from '../base/collections/histogram.ts'
 import type { Host } from '../base/host.ts'
 import type { ObjectStore } from '../base/object-store.ts'
 import type { Tasks } from '../base/concurrency/tasks.ts'
+import { FormatGate } from '../protocol/store-format.ts'
 import { Archive } from '../segment-store/archive/archive.ts'
 import {
   FIRST_GRACE_MS,
@@ -273,6 +274,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
       host,
       directory,
       identity: storeIdentity,
+      format: new FormatGate(() => rosters.current.format),
       lock,
       log,
       containers,

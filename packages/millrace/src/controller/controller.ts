@@ -25,6 +25,7 @@ import type { HeldRange, TopicCall, TopicLeaders } from '../protocol/kafka/topic
 import type { StreamName } from '../protocol/names.ts'
 import type { MirrorStatus } from '../protocol/admin/mirrors.ts'
 import type { ScopeUsage } from '../protocol/admin/tenants.ts'
+import { FormatGate } from '../protocol/store-format.ts'
 import { type AutoScaleEvent, AutoScaler, type LoadSource } from './autoscale/auto-scaler.ts'
 import { rememberedStreams } from './autoscale/remembered-streams.ts'
 import { scalableStreams } from './autoscale/scalable-streams.ts'
@@ -99,6 +100,8 @@ export interface ControllerOptions extends Endpoints {
   readonly segments: SegmentCalls
   /** How many containers the store has. */
   readonly containers: number
+  /** Default: the newest format. */
+  readonly format?: FormatGate
   /** Gets the failures of background work. */
   readonly tasks: Tasks
   /** Reports failures of calls that the caller did not cause, and corruption found at startup. */
@@ -504,6 +507,7 @@ function assemble(
 } {
   const { host, containers, tasks, closing, memory = NO_LIMIT, volume = NEVER_FULL } = options
   const { random, clock } = host
+  const format = options.format ?? new FormatGate(() => Infinity)
   const time = options.time ?? wallTime(clock)
   const stale = new StaleTables({ segments: options.segments, random, containers })
   const throttled = withThrottledWrites(options.segments, () => volume.isDiskFull)
@@ -518,6 +522,7 @@ function assemble(
   const tombstones = new Tombstones({ ...batched, clock, tasks }, { cacheBytesMax: cacheBytesMax / 16 })
   const postponed = new PostponedWork({ ...stored, clock })
   const streams: Streams = new Streams({
+    format,
     containers,
     segments,
     clock,

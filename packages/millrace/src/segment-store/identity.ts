@@ -34,10 +34,9 @@ const MAGIC = 'MILLRACE'
  * Raise this for any change that earlier versions cannot read: to files, operations, checkpoints or controller records.
  * Earlier versions then refuse the store untouched, instead of mistaking the new data for corruption.
  *
- * A store keeps its version until `millrace upgrade --finish`, and new formats must not be
- * written before that.
+ * A store keeps its version until `millrace upgrade --finish`. `FormatGate` says what it may write until then.
  */
-export const VERSION = 9
+export const VERSION = 10
 /** The oldest format that this release opens. Earlier ones were never released. */
 export const VERSION_MIN = 9
 const BYTES = 36

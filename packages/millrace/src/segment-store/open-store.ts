@@ -1,5 +1,6 @@
 /** Opens the store in a directory: locks it, reads its identity, and recovers its containers from the log. */
 import { budgetOf } from '../admission/budget.ts'
+import { FormatGate } from '../protocol/store-format.ts'
 import type { ArchiveEvent, ArchiveOptions, OpenedArchive } from './archive/archive.ts'
 import { inBackground } from './background.ts'
 import type { Host } from '../base/host.ts'
@@ -146,7 +147,8 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
         tasks: options.tasks,
         onEvent,
       })
-    store = new SegmentStore({ ...shared, archive, host, directory, identity, lock, log, containers })
+    const format = new FormatGate(() => identity.version)
+    store = new SegmentStore({ ...shared, archive, host, directory, identity, format, lock, log, containers })
     if (names.includes(BACKED_UP_NAME)) store.backedUpMs = await readBackedUpMs(disk, directory)
     await markBegun({ disk: host.disk, directory })
     // Otherwise processes that exit before the log rolls over would accumulate files. This comes last, so that startup

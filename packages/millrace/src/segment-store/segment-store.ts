@@ -9,6 +9,7 @@ import { nextLoopIteration, within } from '../base/concurrency/waiting.ts'
 import { containerOf } from '../protocol/hash.ts'
 import { tableOfStream } from '../protocol/names.ts'
 import { TABLE_ID } from '../protocol/segment/segment-attributes.ts'
+import type { FormatGate } from '../protocol/store-format.ts'
 import type { BlockCache, CacheCounts } from './container/block-cache.ts'
 import type { Archive } from './archive/archive.ts'
 import { Compaction } from './container/compaction.ts'
@@ -60,6 +61,7 @@ export interface SegmentStoreParts {
   readonly time: StoreTime
   readonly directory: string
   readonly identity: StoreIdentity
+  readonly format: FormatGate
   readonly lock: Lock
   readonly log: DurableLog
   readonly cache: BlockCache
@@ -136,6 +138,10 @@ export class SegmentStore {
   /** See `publicIdOf`. */
   get publicId(): string {
     return publicIdOf(this.#parts.identity)
+  }
+
+  get format(): FormatGate {
+    return this.#parts.format
   }
 
   containerOf(segment: string): Container {

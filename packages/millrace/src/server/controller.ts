@@ -94,6 +94,7 @@ export function startController(parts: {
     containers: store.containers.length,
     onFailure: (failure) => onEvent({ kind: 'call-failed', ...failure }),
     time: store.time,
+    format: store.format,
     hasArchive: store.archive !== undefined,
     sites: {
       storeId: store.publicId,

@@ -14,6 +14,7 @@ import {
   SUBSCRIBERS_SUFFIX,
 } from '../../protocol/names.ts'
 import { FirstError } from '../../base/concurrency/tasks.ts'
+import type { FormatGate } from '../../protocol/store-format.ts'
 import { unlessCorrupt } from '../records/fallback-tables.ts'
 import { firstNames } from '../records/listing.ts'
 import { type KeyedQueue, inParallel } from '../../base/concurrency/queues.ts'
@@ -132,6 +133,7 @@ type NamedRolesOf = (scope: ScopeTable, stream: string, record: StreamRecord) =>
 type RemoveQueues = (scope: ScopeTable, stream: string, record: StreamRecord) => Promise<void>
 
 export class Streams {
+  readonly format: FormatGate
   readonly #segments: SegmentWorker
   readonly #clock: Clock
   readonly #containers: number
@@ -159,6 +161,7 @@ export class Streams {
   constructor(dependencies: {
     segments: SegmentCalls
     containers: number
+    format: FormatGate
     clock: Clock
     queue: KeyedQueue
     records: StreamRecords
@@ -187,6 +190,7 @@ export class Streams {
     const { segments, clock, queue, records, tombstones } = dependencies
     this.#segments = new SegmentWorker(segments)
     this.#clock = clock
+    this.format = dependencies.format
     this.#containers = dependencies.containers
     this.#records = records
     this.#tombstones = tombstones

@@ -9,6 +9,7 @@ const CODES = [
   'no-capacity',
   'unavailable',
   'read-only',
+  'unsupported',
 ] as const
 
 export type RejectionCode = (typeof CODES)[number]

@@ -4,9 +4,11 @@ import type { Host } from '../../base/host.ts'
 import { createStore, type Store } from '../../client/store.ts'
 import { connectLocalController } from '../../client/wire/local-controller.ts'
 import { restoreToCluster } from '../../maintenance/restore/restore.ts'
+import { upgradeStore } from '../../maintenance/upgrade.ts'
 import type { ControllerClient } from '../../protocol/controller/service.ts'
 import { copyStore } from '../../maintenance/backup/server/copy-store.ts'
 import { restoreStore } from '../../maintenance/restore/restore-store.ts'
+import { VERSION, writeIdentity } from '../../segment-store/identity.ts'
 import { type Server, type ServerEvent, type ServerOptions, startServer } from '../../server/server.ts'
 import { backUpTo } from '../cluster/backups.ts'
 import { CLUSTER_ARCHIVE, SimCluster } from '../cluster/sim-cluster.ts'
@@ -17,6 +19,8 @@ const POLL_MS = 50
 
 type Settings = Partial<Omit<ServerOptions, 'cluster' | 'listen'>> & {
   readonly listen?: Partial<ServerOptions['listen']>
+  /** The format of the new store, until `finishUpgrade`. Default: the newest. */
+  readonly format?: number | undefined
 }
 
 export interface SitesOptions {
@@ -91,8 +95,11 @@ export class SimSite {
   /** Serializes restarts. */
   #restarted: Promise<void> = Promise.resolve()
   #data = 'data'
+  #isNew = true
+  #format: number | undefined
 
-  constructor(world: World, name: string, settings: Settings, isCluster: boolean) {
+  constructor(world: World, name: string, { format, ...settings }: Settings, isCluster: boolean) {
+    this.#format = format
     this.name = name
     this.uri = `tcp://${name}:${PORTS.controller}`
     this.machines = isCluster ? [name, `${name}-2`] : [name]
@@ -117,7 +124,24 @@ export class SimSite {
   async start(): Promise<void> {
     for (const machine of this.machines)
       if (!this.#servers.has(machine))
-        this.#servers.set(machine, await (this.#cluster?.start(machine) ?? this.#serve()))
+        this.#servers.set(
+          machine,
+          await (this.#cluster?.start(machine, { cluster: { formatMax: this.#format } }) ?? this.#serve()),
+        )
+  }
+
+  /** Restarts the servers in the newest format. */
+  async finishUpgrade(): Promise<void> {
+    this.#format = undefined
+    for (const machine of this.machines) {
+      await this.#servers.get(machine)!.close()
+      this.#servers.delete(machine)
+      if (this.#cluster === undefined)
+        await upgradeStore({ host: this.#world.node(machine).host, directory: this.#data, finish: true })
+      await this.start()
+    }
+    while (this.servers.some(({ node }) => node !== undefined && node.roster.format < VERSION))
+      await this.#world.sleep(POLL_MS)
   }
 
   /** Kills the server that has the controller. With `power`, its disk may lose what was not fsynced. */
@@ -204,10 +228,21 @@ export class SimSite {
     this.store = createStore({ host, controller: this.controller })
   }
 
-  #serve(own: Settings = {}): Promise<Server> {
+  async #serve(own: Settings = {}): Promise<Server> {
     const node = this.#world.node(this.name)
+    const host = node.running ? node.host : node.restart()
+    if (this.#isNew && this.#format !== undefined) {
+      const identity = {
+        storeId: host.random.bytes(16),
+        containers: this.#settings.containers!,
+        version: this.#format,
+      }
+      await host.disk.makeDirectory(this.#data)
+      await writeIdentity({ disk: host.disk, directory: this.#data }, identity)
+    }
+    this.#isNew = false
     return startServer({
-      host: node.running ? node.host : node.restart(),
+      host,
       data: this.#data,
       log: { fileBytesFirst: 64 * 1024, fileBytesMax: 1024 * 1024 },
       ...this.#settings,

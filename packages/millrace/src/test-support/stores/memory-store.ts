@@ -2,6 +2,7 @@
 import { budgetOf } from '../../admission/budget.ts'
 import { AdmissionControl } from '../../admission/control.ts'
 import type { Host } from '../../base/host.ts'
+import { FormatGate } from '../../protocol/store-format.ts'
 import { BlockCache } from '../../segment-store/container/block-cache.ts'
 import { Container } from '../../segment-store/container/container.ts'
 import { VERSION } from '../../segment-store/identity.ts'
@@ -50,6 +51,7 @@ export function memoryStore(
     time,
     directory: 'memory',
     identity: { storeId: Buffer.alloc(16), containers: count, version: VERSION },
+    format: new FormatGate(() => VERSION),
     lock,
     log,
     cache,
