@@ -273,8 +273,9 @@ const PARTS: Readonly<Record<string, Part>> = {
   },
 }
 
+/** Whether the file takes its sizes from size.ts, directly or through a helper. */
 function isSized(file: string): boolean {
-  return /^import .*\/size\.ts'$/m.test(readFileSync(join(ROOT, file), 'utf8'))
+  return /^import .*\/(size|cluster\/liveness)\.ts'$/m.test(readFileSync(join(ROOT, file), 'utf8'))
 }
 
 function runPart({ peers, steps, takesOptions }: Part, options: readonly string[]): boolean {

@@ -76,6 +76,7 @@ export const SCHEMAS: Readonly<Record<string, (scene: Scene) => Promise<void>>> 
     await tab.click('Log out')
     await tab.go('streams/shop/orders/schema')
     await tab.logIn('ben')
+    tab.expected = /status of 404/
     await tab.see('No versions', 'BACKWARD', 'Off. Any event')
     equal(await tab.page.getByRole('button', { name: 'Change validation' }).count(), 0)
   },

@@ -1,5 +1,5 @@
 /** What needs no real server. interop/bookkeeper/backend.ts has the rest. */
-import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { LogError } from '../../millrace/src/segment-store/log/durable-log.ts'
 import * as backend from '../../millrace/src/segment-store/shared-log/backend.ts'
@@ -87,4 +87,10 @@ test('bookkeeper: changed metadata keeps unknown fields exactly', () => {
   const before = new Message(Buffer.concat([encode({ 4: -1, 5: 1 }), unknown]))
   strictEqual(before.number(4), -1)
   deepStrictEqual(before.with({ 4: 300, 5: 3 }), Buffer.concat([unknown, Buffer.from('20ac022803', 'hex')]))
+})
+
+test('protobuf: a message that cannot be encoded leaves nothing in the next one', () => {
+  const clean = encode({ 1: 1 })
+  throws(() => encode({ 1: 2, 2: 0.5 }))
+  deepStrictEqual(encode({ 1: 1 }), clean)
 })

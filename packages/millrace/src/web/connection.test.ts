@@ -2,6 +2,7 @@ import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/st
 import { test, type TestContext } from 'node:test'
 import { answer, refusal, serveHttp, until } from '../test-support/harness/http.ts'
 import { range, valuesOf } from '../test-support/harness/values.ts'
+import { messagesOf } from './connection.ts'
 import { type ConnectOptions, createStore, type Store } from './store.ts'
 
 const TERMS = { permission: 'read', ttlMs: 600_000 } as const
@@ -144,4 +145,17 @@ test("web: a scope's rate limit and a revocation affect only their own streams",
   await receive('later')
   ok(!/secret|delayed/.test(text))
   await reader.cancel()
+})
+
+test('web: a position never arrives without its event, and a heartbeat is a message', async () => {
+  const response = new Response('id: start\n\n:\n\nid: one\ndata: 1\n\nid: torn\ndata: 2\n')
+  const messages = await Array.fromAsync(messagesOf(response, { receive: (work) => work }))
+  deepStrictEqual(
+    messages.map(({ id, data }) => [id, data]),
+    [
+      ['start', undefined],
+      [undefined, undefined],
+      ['one', '1'],
+    ],
+  )
 })

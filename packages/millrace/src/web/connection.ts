@@ -178,7 +178,10 @@ function errorFor({ stream }: Subscriber, error: unknown): unknown {
 }
 
 /** A heartbeat is an empty message. An incomplete message at the end is dropped. */
-async function* messagesOf(response: Response, attempt: Attempt): AsyncGenerator<Message, void> {
+export async function* messagesOf(
+  response: Response,
+  attempt: Pick<Attempt, 'receive'>,
+): AsyncGenerator<Message, void> {
   const reader = response.body!.getReader()
   const decoder = new TextDecoder()
   const messages: Message[] = []
