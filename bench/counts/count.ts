@@ -11,7 +11,7 @@ const VOLUME_BYTES = 100 * 1024 ** 3
 const HARNESS = /\/(bench|testing|test-support)\/[^/]+\/[^/]+$/
 
 const [name = '', directory = '', flag] = process.argv.slice(2)
-let logWrites = 0
+const total = { logWrites: 0, diskCalls: 0, timers: 0 }
 const modules = new Set<string>()
 
 /** Group commit depends on how long a write takes. So each call of the disk takes one iteration of the event loop. */
@@ -21,6 +21,7 @@ function patchDisk(): void {
   )) {
     const blocking = Reflect.get(fs, `${call}Sync`) as (...args: unknown[]) => unknown
     Reflect.set(fs, call, (...args: unknown[]) => {
+      total.diskCalls++
       const done = args.pop() as (error: unknown, result?: unknown) => void
       try {
         setImmediate(done, null, blocking(...args))
@@ -49,6 +50,7 @@ async function patchHost(): Promise<void> {
   clock.setTimer = (delayMs, callback, options) => {
     const dueMs = elapsedMs + Math.ceil(delayMs)
     const fire = (): void => {
+      total.timers++
       elapsedMs = Math.max(elapsedMs, dueMs)
       callback()
     }
@@ -58,20 +60,24 @@ async function patchHost(): Promise<void> {
   const { LogFile } = await import('../../packages/millrace/src/segment-store/log/files/log-file.ts')
   const { writeDurable } = LogFile.prototype
   LogFile.prototype.writeDurable = function (...args) {
-    logWrites++
+    total.logWrites++
     return writeDurable.apply(this, args)
   }
 }
 
-/** A regression of every count: the store loads the broker, and every tenth write is repeated. */
+/** A regression of every count: the store loads the broker, and every tenth write is repeated after a pause. */
 async function plantRegression(): Promise<void> {
   await import('../../packages/millrace/src/broker/broker.ts')
   const { StreamHandle } = await import('../../packages/millrace/src/client/stream-handle.ts')
   const { write } = StreamHandle.prototype
+  const { sleep } = await import('../../packages/millrace/src/base/concurrency/waiting.ts')
+  const { nodeClock } = await import('../../packages/millrace/src/base/node/clock.ts')
   let writes = 0
   StreamHandle.prototype.write = function (...args) {
     const written = write.apply(this, args)
-    return ++writes % 10 === 0 ? written.then(() => write.apply(this, args)) : written
+    return ++writes % 10 === 0
+      ? written.then(() => sleep(nodeClock, 1)).then(() => write.apply(this, args))
+      : written
   }
 }
 
@@ -109,7 +115,7 @@ const { runs, prepare } = SCENARIOS[name]!
 const operation = await prepare(directory)
 for (let nth = 0; nth < runs.warmUp; nth++) await operation(nth)
 if (runs.warmUp > 0) await takeCalls(session)
-logWrites = 0
+Object.assign(total, { logWrites: 0, diskCalls: 0, timers: 0 })
 const allocatedBytes = await allocatedBy(async () => {
   for (let nth = 0; nth < runs.counted; nth++) await operation(runs.warmUp + nth)
 })
@@ -117,6 +123,8 @@ const counts: Counts = {
   calls: Math.round((await takeCalls(session)) / runs.counted),
   modules: modules.size,
   allocatedBytes: Math.round(allocatedBytes / runs.counted),
-  logWrites: logWrites / runs.counted,
+  logWrites: total.logWrites / runs.counted,
+  diskCalls: total.diskCalls / runs.counted,
+  timers: total.timers / runs.counted,
 }
 process.stdout.write(JSON.stringify(counts), () => process.exit())

@@ -13,7 +13,14 @@ interface Saved {
 
 const FILE = join(import.meta.dirname, 'counts.json')
 /** The share by which a count may exceed the saved one. */
-const TOLERANCES: Counts = { modules: 0.02, calls: 0.03, allocatedBytes: 0.05, logWrites: 0.03 }
+const TOLERANCES: Counts = {
+  modules: 0.02,
+  calls: 0.03,
+  allocatedBytes: 0.05,
+  logWrites: 0.03,
+  diskCalls: 0.03,
+  timers: 0.03,
+}
 const KINDS = Object.keys(TOLERANCES) as (keyof Counts)[]
 /** Compiled code allocates less, and V8 would size the heap by the machine's memory. */
 const NODE_FLAGS = [

@@ -12,6 +12,10 @@ export interface Counts {
   allocatedBytes: number
   /** The writes of frames to the log. Each is an fsync. */
   logWrites: number
+  /** The store's reads, writes, fsyncs and other calls of the file system. */
+  diskCalls: number
+  /** The timers that have fired. The operation has probably waited for them. */
+  timers: number
 }
 
 export interface Scenario {
