@@ -170,7 +170,8 @@ export class Tenants {
   /** Why writes to a scope, or to a segment in it, are refused with `quota-exceeded`. Undefined if they are not. */
   refusalOf(name: string, kind: StoredKind = 'data'): string | undefined {
     const user = this.#rules.size === 0 ? undefined : userPartsOf(name)
-    return user && this.#rules.get(user.scope)?.refusals?.[kind]
+    const rules = user && this.#rules.get(user.scope)
+    return rules?.exempt?.includes(user!.stream) ? undefined : rules?.refusals?.[kind]
   }
 
   limitsReads(scope: string): boolean {

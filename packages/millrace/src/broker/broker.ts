@@ -136,7 +136,6 @@ export class Broker {
     this.env = env
     this.partitions = new Partitions(env, tasks.signal, (opened) => {
       const { log } = opened
-      opened.cleaner.firstHeld = () => this.#holds.first(opened)
       void this.mirrors.endInherited(opened)
       // Their commits would succeed without the records in this partition.
       if (log.hasAborted)

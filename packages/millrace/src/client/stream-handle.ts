@@ -9,6 +9,7 @@ import { showCut, showCuts, showPravegaCuts, type StreamCut } from './read/cuts.
 import { type Position, writtenPosition } from './read/positions.ts'
 import { seek, type SeekOptions } from './read/seek.ts'
 import { asMillraceError, invalidArgument, isMillraceError, MillraceError, partlyWritten } from './errors.ts'
+import { DelayLimit } from './write/delay-limit.ts'
 import {
   EVENT_OPTIONS,
   EventPusher,
@@ -106,6 +107,8 @@ function isAtomic({ idempotencyKey, ifTail }: WriteOptions): boolean {
 
 export class StreamHandle<T> implements Stream<T> {
   readonly name: string
+  /** For front ends, which pass `notBefore` as a header. Not part of the public API. */
+  readonly delayLimit: DelayLimit
   readonly #context: StoreContext
   readonly #metadata: StreamMetadata
   readonly #form: EventForm<T>
@@ -160,6 +163,7 @@ export class StreamHandle<T> implements Stream<T> {
     }
     this.#pusher = this.#newPusher((ms) => this.#sharedTime().advance(ms))
     this.#create = options.create
+    this.delayLimit = new DelayLimit(context, this.#metadata, options.create)
     const required = hooks.acceptsAnyKind === true || options.create === false ? undefined : options.create
     this.#newGuard = () => new KindGuard(this.name, required)
     this.#guard = this.#newGuard()
@@ -168,7 +172,7 @@ export class StreamHandle<T> implements Stream<T> {
 
   write(value: T, options: Wait & WriteOptions = NO_OPTIONS): Promise<void> {
     const { heldWrites } = this.#context
-    const { values: form } = this.#form
+    const form = this.delayLimit.formFor(this.#form.values, options)
     if (!heldWrites.mustHold(this.name, form)) return this.#write(value, options)
     return this.#call(() => {
       checkOptions('write()', options, WRITE_OPTIONS)
@@ -180,7 +184,7 @@ export class StreamHandle<T> implements Stream<T> {
 
   writeAll(values: Iterable<T>, options: Wait & WriteOptions = {}): Promise<void> {
     const { heldWrites } = this.#context
-    const { values: form } = this.#form
+    const form = this.delayLimit.formFor(this.#form.values, options)
     if (!heldWrites.mustHold(this.name, form)) return this.#writeAll(values, options)
     return this.#call(() => {
       checkWriteAll(values, options, WRITE_OPTIONS)
@@ -327,6 +331,7 @@ export class StreamHandle<T> implements Stream<T> {
       meter,
       values: this.#form.values,
       heldWrites: this.#context.heldWrites,
+      delayLimit: this.delayLimit,
       push: (value, options, completion) => pusher.push(sink, value, options, completion),
       newTime: (flush) => this.#newTime(timeKey, { flush }),
       onClosed: () => {
@@ -584,7 +589,13 @@ export class StreamHandle<T> implements Stream<T> {
   get #transactions(): TransactionParts<T> {
     const { host, controller, controllerOnce, closing } = this.#context
     const calls = { host, controller, controllerOnce, closing, metadata: this.#metadata }
-    return { context: this.#context, form: this.#form, calls, sharedTime: () => this.#sharedTime() }
+    return {
+      context: this.#context,
+      form: this.#form,
+      delayLimit: this.delayLimit,
+      calls,
+      sharedTime: () => this.#sharedTime(),
+    }
   }
 
   #newPusher(onTime: (ms: number) => void): EventPusher<T> {

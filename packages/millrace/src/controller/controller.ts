@@ -59,6 +59,7 @@ import { scopeCalls } from './calls/scopes.ts'
 import { withReplication } from './records/replicated-tables.ts'
 import { unlessCorrupt } from './records/fallback-tables.ts'
 import { type LazyRegistry, lazyRegistry } from './registry/lazy.ts'
+import { Holds } from './retention/holds.ts'
 import { retainableStreams } from './retention/retainable-streams.ts'
 import { retainedStreams } from './retention/retained-streams.ts'
 import { type GrowthSource, Retainer, type RetentionEvent } from './retention/retainer.ts'
@@ -271,6 +272,7 @@ export function createController(options: ControllerOptions): Controller {
   const topics = {
     ...assembled.queues.calls,
     ...topicCalls({
+      holds: assembled.holds,
       aliases,
       scopes,
       streams,
@@ -498,6 +500,7 @@ function assemble(
   watermarks: Watermarks
   retainer: Retainer | undefined
   expirer: Expirer
+  holds: Holds
   resolver: ResolverParts
   aliases: Aliases
   sets: Sets
@@ -534,6 +537,7 @@ function assemble(
     tombstones,
     postponed,
     subscribers: new Subscribers(stored, {
+      clock,
       cacheBytesMax: cacheBytesMax / 16,
       stale,
       isMissing: (table) => options.mayHaveCorruption?.() === false && options.hasTable?.(table) === false,
@@ -664,7 +668,20 @@ function assemble(
     clock,
     groupWithin: (open, stream) => sets.groupWithin(open, stream),
   })
+  const ledger = new MirrorLedger(batched)
+  const holds = new Holds({
+    streams,
+    segments,
+    findQueueHold: queueHolds({ streams, segments, leaders: options.leaders }),
+    releaseFinished: (at, record) => sets.releaseFinished({ open: at, stream: at.stream, record }),
+    takesWritesOfSet: async (at) => (await sets.writingTo(at, at.stream)) !== undefined,
+    hasTransactions: async (at, record) =>
+      transactions.firstEpoch(at) !== Infinity ||
+      (record.topic?.layout !== undefined && (await heldIn(at, record)).some(({ from, to }) => from < to)),
+    mirrorsOfScope: (at) => ledger.holdersOf(at),
+  })
   const sets: Sets = new Sets({
+    holds,
     tasks: tasks.child({ signal: closing }),
     host,
     closing,
@@ -691,23 +708,15 @@ function assemble(
     scopes,
     streams,
   })
-  const findQueueHold = queueHolds({ streams, segments, leaders: options.leaders })
-  const retainer = retainerOf(
-    { ...options, time },
-    { scopes, streams, transactions, segments, findQueueHold },
-    sets,
-  )
-  const shared = { aliases, scopes, streams, transactions, registry, ledger: new MirrorLedger(batched) }
+  const retainer = retainerOf({ ...options, time }, { scopes, streams, transactions, segments, holds }, sets)
+  const shared = { aliases, scopes, streams, transactions, registry, ledger, holds }
   const expirer = new Expirer({
     ...options,
     storeId: options.sites?.storeId ?? '',
     ...shared,
-    sets,
     segments,
     clock,
     time,
-    heldIn,
-    findQueueHold,
     tasks: tasks.child({ signal: closing }),
   })
   const mirrors = lazyMirrors({

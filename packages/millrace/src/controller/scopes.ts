@@ -307,7 +307,7 @@ export class Scopes {
     const deleteAll = (streams: readonly string[]): Promise<void> => {
       this.#closing.throwIfAborted()
       return inParallel(streams, DELETE_CONCURRENCY, async (stream) => {
-        await this.#transactions.endStream(open, stream, { kind: 'delete', force: true })
+        await this.#transactions.endStream(open, stream, { kind: 'delete', force: true, permit: 'deletion' })
       })
     }
     const some: string[] = []

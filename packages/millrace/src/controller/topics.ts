@@ -36,9 +36,19 @@ import {
 import { settingsOf } from './requests.ts'
 import { CALL_CONCURRENCY, TOPICS_LISTED_MAX } from './limits.ts'
 import type { AliasRecord } from './names/names.ts'
-import { applyCut, planCut, retainedPart } from './retention/requested-cuts.ts'
+import { type Holds, showHolder } from './retention/holds.ts'
+import {
+  advanced,
+  applyOffsets,
+  hasReached,
+  laterOffsets,
+  releasedOffsets,
+  retainedPart,
+  wantedOffsets,
+  withPendingCut,
+} from './retention/requested-cuts.ts'
 import type { Scopes } from './scopes.ts'
-import { segmentsBetween, tailFrontier } from './stream/cut.ts'
+import { cutOf, segmentsBetween, tailFrontier } from './stream/cut.ts'
 import {
   currentEpoch,
   currentSegments,
@@ -67,6 +77,7 @@ const KIND_NAMES = { plain: 'a plain stream', metadata: 'a stream with metadata'
 export interface TopicParts {
   readonly scopes: Pick<Scopes, 'open'>
   readonly streams: Streams
+  readonly holds: Holds
   readonly aliases: { list(open: ScopeTable, only?: string): Promise<(AliasInfo & AliasRecord)[]> }
   readonly segments: SegmentCalls
   readonly clock: Clock
@@ -101,7 +112,12 @@ export function topicCalls(parts: TopicParts): Omit<TopicCalls, keyof QueueCatal
       as,
       to: (record) => to(checked(key, record)),
     })
-    if (typeof outcome === 'object') throw new ControllerError('failed-precondition', outcome.refused.reason)
+    // After `kept`, a holder has just appeared or moved back, and a retry asks it.
+    if (typeof outcome === 'object')
+      throw new ControllerError(
+        outcome.refused.code === 'kept' ? 'unavailable' : 'failed-precondition',
+        outcome.refused.reason,
+      )
     return { topic: await ask(key, (record) => topicOf(key, record)) }
   }
 
@@ -282,14 +298,44 @@ export function topicCalls(parts: TopicParts): Omit<TopicCalls, keyof QueueCatal
         }
       }),
 
-    async truncate({ offsets, ...key }) {
-      const held = await streams.readByAll(await scopeOf(key.scope), key.stream, 'readByMirrors')
+    async truncate({ offsets, excess, ...key }) {
+      const at = { ...(await scopeOf(key.scope)), stream: key.stream }
       const nameOf = (id: bigint): string => segmentNameOfId(key.scope, key.stream, id)
-      const plan = await planCut({ segments, nameOf, ask: (question) => ask(key, question) }, offsets, held)
-      const { topic } = await change(key, 'truncate', (record) =>
-        applyCut(record, plan, parts.inUseSince(key)),
+      const stream = {
+        segments,
+        nameOf,
+        ask: <T>(question: (record: StreamRecord) => T) => ask(key, question),
+      }
+      const { pendingCut } = checked(key, await streams.read(at, at.stream))
+      const wanted = await wantedOffsets(stream, excess?.offsets ?? laterOffsets(pendingCut, offsets))
+      const [record, cut] = await ask(key, (known) => [known, advanced(known, wanted)] as const)
+      const { released, holder, failure, permit } = await parts.holds.mayDelete(
+        at,
+        record,
+        cut,
+        excess ? 'retention' : 'deleteRecords',
       )
-      return { isDone: !topic.hasPendingCut }
+      // The holders were not asked about a segment that still waited for its predecessors.
+      const allowed = await releasedOffsets(
+        stream,
+        new Map([...wanted].filter(([id]) => cut.has(id))),
+        released,
+      )
+      await change(key, 'truncate', (now) => {
+        if (excess !== undefined && Number(now.topic?.configs['retention.bytes']) !== excess.bytes)
+          return { record: now }
+        const moved = applyOffsets(now, allowed, { permit, inUseSince: parts.inUseSince(key) })
+        return excess === undefined ? withPendingCut(now, moved, wanted) : moved
+      })
+      if (excess === undefined) return { isDone: await ask(key, (now) => now.pendingCut === undefined) }
+      if (failure !== undefined) throw failure
+      return {
+        isDone: false,
+        excess: {
+          isGone: await ask(key, (now) => hasReached(now, wanted)),
+          heldBy: holder && showHolder(holder),
+        },
+      }
     },
 
     async earlierLayout(key) {
@@ -306,9 +352,12 @@ export function topicCalls(parts: TopicParts): Omit<TopicCalls, keyof QueueCatal
       return {}
     },
 
-    mirrors: async ({ scope, stream }) => ({
-      hasHold: (await streams.readByAll(await scopeOf(scope), stream, 'readByMirrors')) !== 'no-subscribers',
-    }),
+    async mirrors(key) {
+      const at = { ...(await scopeOf(key.scope)), stream: key.stream }
+      const [record, head] = await ask(key, (known) => [known, cutOf(headOf(known))] as const)
+      const { released } = await parts.holds.mayDelete(at, record, head, 'deleteRecords')
+      return { hasHold: released !== 'no-subscribers' }
+    },
   }
 }
 

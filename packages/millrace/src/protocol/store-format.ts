@@ -6,7 +6,7 @@ import { rejection } from './controller/rejection.ts'
 
 /** Each addition with its first format, and its name in a refusal. */
 const ADDITIONS = {
-  deadLetterStreams: [10, 'Marking a dead-letter stream'],
+  mirroredMarks: [10, 'Marking a stream that has had a mirror'],
   exactMembers: [10, 'A set with a list of members'],
   scheduledTimes: [10, "Storing a job's date"],
   spellings: [10, 'Storing the spelling of a name'],

@@ -801,7 +801,7 @@ test(
     await broker.world.sleep(9 * MINUTE)
     strictEqual(tasks.failing().length, 0)
     await broker.world.sleep(2 * MINUTE)
-    match(failingTaskOf(tasks.failing()[0]!).reason!, /with DeleteRecords.*delete it$/)
+    match(failingTaskOf(tasks.failing()[0]!).reason!, /must go first. Delete those with DeleteRecords/)
     // The harness would take the expected reports for faults.
     broker.events.length = 0
     await deleteRecords(broker, 1)

@@ -6,6 +6,7 @@ import { assert } from '../../base/assert.ts'
 import { Mutex } from '../../base/concurrency/mutex.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import type { Excess } from '../../protocol/kafka/topics.ts'
 import {
   batchBytesOf,
   type EntryLog,
@@ -29,14 +30,7 @@ const TRAILING_BYTES_MIN = 4096
 /** A deletion that has waited for this long is reported as failing. */
 const PENDING_MS_MAX = 10 * 60_000
 
-export interface HeldOffset {
-  readonly queue: string
-  readonly offset: number
-}
-
 export class Cleaner {
-  /** What `retention.bytes` must keep for queues. */
-  firstHeld: () => Promise<HeldOffset | undefined> = async () => undefined
   /** No queue moves back while another holds this. */
   readonly holdLock: Mutex = new Mutex()
   readonly #log: OrderLog
@@ -52,8 +46,12 @@ export class Cleaner {
   #requestedTo = 0
   /** Since when the controller has had a cut that it cannot apply yet. */
   #pendingSinceMs: number | undefined
-  /** The queue that keeps the partition above `retention.bytes`, and since when it has needed that offset. */
-  #held: (HeldOffset & { readonly sinceMs: number }) | undefined
+  /** What is beyond `retention.bytes`, until the controller has deleted it. Finding it again would read more in each round. */
+  #excess: (Excess & { readonly offset: number; readonly inputs: string }) | undefined
+  /** The events before this offset were beyond `retention.bytes`, and are gone. */
+  #excessTo = 0
+  /** What keeps the partition above `retention.bytes`, and since when the log start has not moved. */
+  #held: { readonly by: string | undefined; readonly start: number; readonly sinceMs: number } | undefined
   #isCompacting = false
 
   constructor(log: OrderLog) {
@@ -81,8 +79,17 @@ export class Cleaner {
 
   /** For DeleteRecords. Records that are still held have no events to truncate, and are only hidden. */
   async deleteBefore(offset: number): Promise<void> {
-    this.#log.requireWritable()
-    await this.#deleteBefore(offset)
+    const log = this.#log
+    log.requireWritable()
+    const { state } = log
+    const copied = Math.min(offset, state.copiedTo)
+    if (copied > this.#requestedTo) {
+      await log.durable()
+      await this.#request(await this.whileTrimmed(() => cutBefore(log, copied)))
+      this.#requestedTo = copied
+    }
+    state.start = Math.max(state.start, offset)
+    await this.trim()
   }
 
   /** Call periodically. After its work, it also rejects if a deletion has waited for long. */
@@ -95,7 +102,7 @@ export class Cleaner {
     if (this.#isReplica) return
     if (log.limits.isDeleting) {
       if (this.#pendingSinceMs !== undefined) await this.#request(new Map())
-      await this.holdLock.run(() => this.#limitSize())
+      await this.#limitSize()
     }
     if (!log.isCopy && !log.env.store.isDiskFull && (await this.#turns.run(() => this.#compactor.isDue())))
       await this.#compact()
@@ -111,7 +118,9 @@ export class Cleaner {
     )
       throw new ControllerError(
         'failed-precondition',
-        `${log.name} exceeds retention.bytes, because the queue ${this.#held!.queue} still needs offset ${this.#held!.offset}. Finish or skip that job, or delete the queue`,
+        this.#held!.by === undefined
+          ? `${log.name} exceeds retention.bytes, because records from before it was added must go first. Delete those with DeleteRecords or retention.ms`
+          : `${log.name} exceeds retention.bytes, because ${this.#held!.by} still needs its oldest records. Let that catch up, or delete it`,
       )
   }
 
@@ -132,19 +141,6 @@ export class Cleaner {
     return this.#log.isCopy && this.#log.limits.compaction !== undefined
   }
 
-  async #deleteBefore(offset: number): Promise<void> {
-    const log = this.#log
-    const { state } = log
-    const copied = Math.min(offset, state.copiedTo)
-    if (copied > this.#requestedTo) {
-      await log.durable()
-      await this.#request(await this.whileTrimmed(() => cutBefore(log, copied)))
-      this.#requestedTo = copied
-    }
-    state.start = Math.max(state.start, offset)
-    await this.trim()
-  }
-
   async #request(offsets: ReadonlyMap<bigint, number>): Promise<void> {
     const { scope, stream, id } = this.#log.topic
     // The controller may store the request, and its answer be lost.
@@ -160,24 +156,44 @@ export class Cleaner {
       : (this.#pendingSinceMs ?? this.#log.env.host.clock.monotonicMs())
   }
 
+  /** It holds no lock while the controller decides, because the controller asks this partition's queues. */
   async #limitSize(): Promise<void> {
-    const { state, limits, visible } = this.#log
-    const { bytes } = limits.retention
+    const log = this.#log
+    const { state, visible, env } = log
+    const { bytes } = log.limits.retention
     const inputs = [bytes, state.size, state.copiedTo, visible.stable].join()
     const before = this.#held
     this.#held = undefined
     if (state.size < bytes || inputs === this.#checked.size) return
-    const offset = await this.#turns.run(() => this.#offsetKeeping(Math.max(bytes, 1)))
-    if (offset > this.#requestedTo && (await this.#currentLimits()).retention.bytes !== bytes) return
-    const wanted = Math.min(offset, visible.stable, state.copiedTo)
-    const held = await this.firstHeld()
-    await this.#deleteBefore(Math.min(wanted, held?.offset ?? wanted))
-    if (held === undefined || Math.max(held.offset, state.start) >= wanted) this.#checked.size = inputs
-    else
+    const isEarlier = this.#excess?.bytes === bytes
+    if (!isEarlier) {
+      const wanted = await this.#turns.run(() => this.#offsetKeeping(Math.max(bytes, 1)))
+      const offset = Math.min(wanted, visible.stable, state.copiedTo)
+      if (offset <= this.#excessTo) return void (this.#checked.size = inputs)
+      this.#excess = { bytes, offset, inputs, offsets: await this.whileTrimmed(() => cutBefore(log, offset)) }
+    }
+    const asked = this.#excess!
+    const { scope, stream, id } = log.topic
+    const { excess } = await env.topics('truncate', {
+      scope,
+      stream,
+      id,
+      offsets: new Map(),
+      excess: { bytes, offsets: asked.offsets },
+    })
+    if (excess?.isGone) {
+      this.#excess = undefined
+      this.#excessTo = Math.max(this.#excessTo, asked.offset)
+      this.#checked.size = asked.inputs
+    }
+    await this.trim()
+    if (excess?.isGone === false)
       this.#held = {
-        ...held,
-        sinceMs: before?.offset === held.offset ? before.sinceMs : this.#log.env.host.clock.monotonicMs(),
+        by: excess.heldBy,
+        start: state.start,
+        sinceMs: before?.start === state.start ? before.sinceMs : env.host.clock.monotonicMs(),
       }
+    else if (excess !== undefined && isEarlier) await this.#limitSize()
   }
 
   /** The offset of the last batch from which on the partition has that many bytes. */
@@ -204,9 +220,18 @@ export class Cleaner {
       await log.durable()
       if (!(await this.#inLog.advance())) await this.#hideExpired(copiedTo)
     }
+    if (this.#excessTo > state.start && !isInBase) await this.#hideExcess()
     if (!this.#isCompacting && !this.#isReplica)
       await this.#drop(isInBase ? 0 : Math.min(state.start, copiedTo, log.visible.stable))
     if (state.start > this.#storedStart) await this.#commit([])
+  }
+
+  /** Records without events, such as aborted ones, do not follow the head. */
+  async #hideExcess(): Promise<void> {
+    const { state, entries } = this.#log
+    const { neededFrom } = this.#inLog
+    const [first] = neededFrom < entries.segment.durableLength ? await entries.read(neededFrom, 0) : []
+    state.start = Math.max(state.start, Math.min(this.#excessTo, first?.offset ?? Infinity))
   }
 
   /** The stream's policy cannot expire records without events, such as aborted ones. */

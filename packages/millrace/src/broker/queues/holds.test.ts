@@ -1,4 +1,4 @@
-import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { toArray } from '../../base/concurrency/queues.ts'
 import type { Queue } from '../../client/queue/types.ts'
@@ -96,7 +96,7 @@ test(
     await broker.world.sleep(11 * MINUTE_MS)
     strictEqual(await kept(stream), 'bcd')
     const { tasks } = (await broker.server.broker()).env
-    match(String(tasks.failing()[0]?.error), /the queue work still needs offset 1/)
+    match(String(tasks.failing()[0]?.error), /the queue work still needs its oldest records/)
     await finish(queue, 3)
     await broker.world.sleep(MINUTE_MS)
     deepStrictEqual([await kept(stream), tasks.failing()], ['d', []])
@@ -105,46 +105,41 @@ test(
 )
 
 test(
-  'queue holds: a stream expires only after its last job, and takes its queue with it',
+  'queue holds: a stream expires only after its queue is deleted',
   withBroker(async (broker) => {
     const { stream, queue } = await setUp(broker, { expireAfterMs: 10_000 })
-    await finish(queue, 3)
+    await finish(queue, 4)
     await broker.restart()
     await broker.world.sleep(MINUTE_MS)
     const { expiryBlockedBy, heldByQueue } = await stream.info()
     deepStrictEqual([expiryBlockedBy, heldByQueue], ['queue', 'work'])
-    await finish(queue, 1)
+    await queue.delete()
     await broker.world.sleep(MINUTE_MS)
     ok(broker.events.some(({ kind }) => kind === 'expired'))
-    await rejects(broker.server.connectController().describeQueue(SOURCE), /no queue/)
   }),
 )
 
-for (const [what, policy] of Object.entries({
-  retention: { retention: { ageMs: 20_000 } },
-  expiry: { expireAfterMs: 20_000 },
+for (const [change, make] of Object.entries({
+  'a new queue': (stream: Stream<string>) => stream.queue('late').create(),
+  'a reset': (stream: Stream<string>) => stream.queue('work').reset('head'),
 }))
-  for (const [change, make] of Object.entries({
-    'a new queue': (stream: Stream<string>) => stream.queue('late').create(),
-    'a reset': (stream: Stream<string>) => stream.queue('work').reset('head'),
-  }))
-    test(
-      `queue holds: ${what} does not act on an answer from before ${change}`,
-      withBroker(async (broker) => {
-        const { stream, queue } = await setUp(broker, policy)
-        await finish(queue, 4)
-        const { leaders } = await broker.server.broker()
-        const ask = leaders.queueHold.bind(leaders)
-        leaders.queueHold = async (...call) => {
-          leaders.queueHold = ask
-          const answer = await ask(...call)
-          await make(stream)
-          return answer
-        }
-        await broker.world.sleep(MINUTE_MS)
-        strictEqual(await kept(stream), 'abcd')
-      }),
-    )
+  test(
+    `queue holds: retention does not act on an answer from before ${change}`,
+    withBroker(async (broker) => {
+      const { stream, queue } = await setUp(broker, { retention: { ageMs: 20_000 } })
+      await finish(queue, 4)
+      const { leaders } = await broker.server.broker()
+      const ask = leaders.queueHold.bind(leaders)
+      leaders.queueHold = async (...call) => {
+        leaders.queueHold = ask
+        const answer = await ask(...call)
+        await make(stream)
+        return answer
+      }
+      await broker.world.sleep(MINUTE_MS)
+      strictEqual(await kept(stream), 'abcd')
+    }),
+  )
 
 test(
   'queue holds: a leader that does not answer keeps its events',

@@ -1,11 +1,10 @@
 /**
- * Keeps the events of unfinished and failed jobs. A hold is not stored: before retention or expiry deletes events, the controller
+ * Keeps the events of unfinished and failed jobs. A hold is not stored: before retention deletes events, the controller
  * asks the leaders. It acts on their answers only while `StreamQueues.version` stays the same. A new queue raises that version,
  * and so does a queue that is about to move back.
  */
 import { within } from '../../base/concurrency/waiting.ts'
 import type { Deletion, PartitionHold } from '../../protocol/kafka/topics.ts'
-import type { HeldOffset } from '../cleaner/cleaner.ts'
 import { cutBefore } from '../cleaner/places.ts'
 import { unlessMoving } from '../env.ts'
 import type { Partition } from '../partition/partition.ts'
@@ -55,7 +54,7 @@ export class QueueHolds {
   }
 
   /** The lowest offset that a queue needs. Call it in `Cleaner.holdLock`. No crash can make a queue need a lower one. */
-  async first(partition: Partition): Promise<HeldOffset | undefined> {
+  async first(partition: Partition): Promise<{ queue: string; offset: number } | undefined> {
     const queues = await this.#holding(partition)
     const [first] = queues
       .map(({ name, jobs }) => ({
@@ -129,8 +128,8 @@ function reportProblem(queue: PartitionQueue): void {
 }
 
 /**
- * Runs a change that may make a queue need finished events again. Retention and expiry
- * then keep every event that `change` has found after the log start.
+ * Runs a change that may make a queue need finished events again. Retention
+ * then keeps every event that `change` has found after the log start.
  */
 export function movingBack<T>({ log, cleaner }: Partition, change: () => Promise<T>): Promise<T> {
   const { scope, stream, id } = log.topic

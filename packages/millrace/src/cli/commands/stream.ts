@@ -325,9 +325,7 @@ function showInfo(info: StreamInfo, failing: readonly FailingTask[] = []): strin
       ? []
       : nextDeletion(info, Date.now())),
     ...(policy.expireAfterMs ? [['expires', showExpiry(policy.expireAfterMs, info.expiryBlockedBy)]] : []),
-    ...(info.heldByQueue
-      ? [['held by', `the queue ${JSON.stringify(info.heldByQueue)}, which has unfinished or failed jobs`]]
-      : []),
+    ...(info.heldByQueue ? [['held by', `the queue ${JSON.stringify(info.heldByQueue)}`]] : []),
     ...failing.map((task) => ['failing', showFailure(task)]),
     ...((policy.tiering ?? tiers) === undefined
       ? []

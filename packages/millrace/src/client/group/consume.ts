@@ -1,6 +1,7 @@
 /** `group.consume()`: a reader loop with retries and a dead-letter stream. */
 import { Backoff, orAborted, throwIfAborted } from '../../base/concurrency/waiting.ts'
 import { errorText, withDeadLetterHeaders } from '../../protocol/admin/queue-operations.ts'
+import { DEAD_LETTER_TAG } from '../../protocol/admin/queues.ts'
 import { scopedName, type StreamName } from '../../protocol/names.ts'
 import { decodeFailed, invalidArgument, isMillraceError } from '../errors.ts'
 import { parseSpelledName } from '../metadata/stream-name.ts'
@@ -204,7 +205,10 @@ async function openDeadLetters(
   )
   let hasHeaders = config === undefined || config.kind !== undefined
   if (config === undefined)
-    await orAborted(openOther(target, {}).create({ metadata: true }), wait.signal).catch((error: unknown) => {
+    await orAborted(
+      openOther(target, {}).create({ metadata: true, tags: { [DEAD_LETTER_TAG]: '' } }),
+      wait.signal,
+    ).catch((error: unknown) => {
       // Pravega's server has only plain streams.
       if (!isMillraceError(error) || error.code !== 'unsupported') throw error
       hasHeaders = false

@@ -50,7 +50,7 @@ export interface StreamInfo {
   readonly lastWriteAt: Date | undefined
   /** Why a stream with `expireAfterMs` is not deleted, as of the server's last check. Absent if that found no obstacle. */
   readonly expiryBlockedBy?: ExpiryObstacle
-  /** The queue whose unfinished or failed jobs hold back retention or expiry, as of the server's last check. */
+  /** The queue whose unfinished or failed jobs hold back retention, or that keeps the stream from expiring, as of the server's last check. */
   readonly heldByQueue?: string
   /**
    * Ids of segments in corrupt containers; normally empty. They accept no writes, and `bytes` and `events` count only

@@ -16,6 +16,7 @@ import {
   txnNotFound,
 } from '../errors.ts'
 import { checkOptions, checkWriteAll, hasPlainKey } from '../options.ts'
+import type { DelayLimit } from '../write/delay-limit.ts'
 import { EVENT_OPTIONS, EventPusher, isCollection, removalOf, TOMBSTONE } from '../write/event-pusher.ts'
 import type { EventOptions } from '../write/event-metadata.ts'
 import type { EventForm } from '../read/events.ts'
@@ -110,6 +111,7 @@ const BYTES_MAX = 16 * 1024 * 1024
 const LEAVE_MS_MAX = 5000
 
 export interface TransactionParts<T> {
+  readonly delayLimit: DelayLimit
   readonly context: StoreContext
   readonly calls: TransactionCallsParts
   readonly form: EventForm<T>
@@ -197,6 +199,7 @@ export class TransactionHandle<T> implements Transaction<T> {
   readonly #calls: TransactionCalls
   readonly #pusher: EventPusher<T>
   readonly #values: ValueForm<T>
+  readonly #delayLimit: DelayLimit
   readonly #sink: EventSink
   readonly #lease: LeaseKeeper | undefined
   /** Registered with the store, which closes it when the store itself is closed. */
@@ -218,7 +221,7 @@ export class TransactionHandle<T> implements Transaction<T> {
   #time: { readonly shared: WriterTime; readonly release: () => void; latestMs: number } | undefined
 
   constructor(
-    { context, form, sharedTime }: TransactionParts<T>,
+    { delayLimit, context, form, sharedTime }: TransactionParts<T>,
     { calls, segments, leaseMs, isNew, keylessHash }: TransactionState,
   ) {
     context.closing.throwIfAborted()
@@ -227,6 +230,7 @@ export class TransactionHandle<T> implements Transaction<T> {
     this.#context = context
     this.#calls = calls
     this.#values = form.values
+    this.#delayLimit = delayLimit
     // As in Pravega, events without a key all go to one segment, which keeps them in order.
     const keyless = keylessHash ?? routingKeyHash(this.id)
     const onTime = (ms: number): void => {
@@ -277,7 +281,7 @@ export class TransactionHandle<T> implements Transaction<T> {
     await this.write(TOMBSTONE as T, removalOf(key, options))
   }
 
-  #unlessRefused<V, O extends Wait>(
+  #unlessRefused<V, O extends Wait & EventOptions>(
     value: V,
     start: (value: V, options: O) => Promise<void>,
     options: O,
@@ -285,9 +289,10 @@ export class TransactionHandle<T> implements Transaction<T> {
     const signal = (options as O | null)?.signal
     const { heldWrites } = this.#context
     const write = (): Promise<void> => {
-      if (!heldWrites.mustHold(this, this.#values)) return start(value, options)
+      const form = this.#delayLimit.formFor(this.#values, options)
+      if (!heldWrites.mustHold(this, form)) return start(value, options)
       const kept = keptOptions(options)
-      return heldWrites.hold(this, this.#values, { value, signal }, (copy) =>
+      return heldWrites.hold(this, form, { value, signal }, (copy) =>
         this.#sink.closed ? Promise.reject(this.#refusal ?? storeClosed()) : start(copy, kept),
       )
     }

@@ -6,7 +6,7 @@ import type { Wait } from '../wire/segment-calls.ts'
 
 /** What orders writes among each other: a stream's name for its `write` calls, or a writer or transaction. */
 type Order = string | object
-type Form = Pick<ValueForm<unknown>, 'preparation'>
+export type Form = Pick<ValueForm<unknown>, 'preparation'>
 
 export class HeldWrites {
   /** Resolves when the last held write has started or failed. */

@@ -4,10 +4,11 @@ import { orAborted } from '../../base/concurrency/waiting.ts'
 import { Completion } from './completion.ts'
 import { asMillraceError, invalidArgument, isMillraceError, storeClosed } from '../errors.ts'
 import { checkOptions, hasPlainKey } from '../options.ts'
+import type { DelayLimit } from './delay-limit.ts'
 import { EVENT_OPTIONS } from './event-pusher.ts'
 import type { EventOptions } from './event-metadata.ts'
 import type { EventSink } from './event-sink.ts'
-import { type HeldWrites, keptOptions } from './held-writes.ts'
+import { type Form, type HeldWrites, keptOptions } from './held-writes.ts'
 import type { KindGuard } from './kind-guard.ts'
 import type { ValueForm } from '../values.ts'
 import type { Meter, WriterStats } from '../stats.ts'
@@ -70,6 +71,7 @@ export interface EventWriterParts<T> {
   readonly guard: KindGuard
   readonly meter: Meter
   readonly values: ValueForm<T>
+  readonly delayLimit: DelayLimit
   readonly heldWrites: HeldWrites
   /** Pushes a value into the sink. Throws if the value is not valid. */
   readonly push: (value: T, options: EventOptions | undefined, completion: Completion) => void
@@ -109,18 +111,20 @@ export class EventWriter<T> implements Writer<T> {
     if (this.#closed !== undefined) return (this.#closed = quietly(storeClosed()))
     if (this.#failure !== undefined) return quietly(asMillraceError(this.#failure, this.#parts.stream))
     if (options !== undefined && !hasPlainKey(options)) checkOptions('push()', options, EVENT_OPTIONS)
-    if (this.#parts.heldWrites.mustHold(this, this.#parts.values))
-      return this.#hold(value, keptOptions(options ?? {}))
+    const { values, delayLimit } = this.#parts
+    const form = options === undefined ? values : delayLimit.formFor(values, options)
+    if (this.#parts.heldWrites.mustHold(this, form))
+      return this.#hold(form, value, keptOptions(options ?? {}))
     this.#parts.push(value, options, this.#pushed)
     return this.#parts.sink.capacity
   }
 
-  #hold(value: T, options: EventOptions): Promise<void> {
+  #hold(form: Form, value: T, options: EventOptions): Promise<void> {
     const { heldWrites, values, sink, push, stream } = this.#parts
     values.check(value)
     this.#parts.onHold(value, options)
     const completion = this.#pushed
-    const held = heldWrites.hold(this, values, { value }, (copy) => {
+    const held = heldWrites.hold(this, form, { value }, (copy) => {
       try {
         if (this.#failure !== undefined || sink.closed) throw this.#failure ?? storeClosed()
         push(copy, options, completion)

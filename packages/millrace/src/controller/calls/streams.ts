@@ -2,6 +2,7 @@
 import type { Clock } from '../../base/host.ts'
 import { checkPolicy } from '../../client/metadata/policy.ts'
 import { type PolicyUpdate, updatedConfig } from '../../client/metadata/policy-patch.ts'
+import { DEAD_LETTER_TAG } from '../../protocol/admin/queues.ts'
 import {
   CreateStreamStatus,
   type CutMap,
@@ -163,7 +164,7 @@ export function streamCalls(
   ): Promise<UpdateStreamStatus> {
     const inUseSince = (): number => transactions.firstEpoch(name)
     const outcome = await change(name, call, (open, stream, which) =>
-      streams.truncate(open, stream, { ...which, cut, inUseSince }),
+      streams.truncate(open, stream, { ...which, cut, inUseSince, permit: 'truncation' }),
     )
     return { status: updateStatus(outcome) }
   }
@@ -208,7 +209,10 @@ export function streamCalls(
       const { spelling } = config
       const asked = { ...supportedSettingsOf(config), ...spellingField(stream, spelling) }
       const isOwn =
-        asked.retentionPolicy !== undefined || config.hasUnlimitedRetention || isInternalName(stream)
+        asked.retentionPolicy !== undefined ||
+        config.hasUnlimitedRetention ||
+        isInternalName(stream) ||
+        asked.tags.includes(DEAD_LETTER_TAG)
       const settings = isOwn
         ? asked
         : { ...asked, retentionPolicy: retentionOfNew, hasDefaultAge: true as const }
@@ -307,8 +311,8 @@ export function streamCalls(
       const outcome = await change(streamInfo, call, (open, stream, which) => {
         const event =
           call?.metadata?.[WITHOUT_SEAL] === 'true'
-            ? ({ ...which, kind: 'delete', force: true, as: 'sealAndDelete' } as const)
-            : ({ ...which, kind: 'delete', force: false } as const)
+            ? ({ ...which, kind: 'delete', force: true, permit: 'deletion', as: 'sealAndDelete' } as const)
+            : ({ ...which, kind: 'delete', force: false, permit: 'deletion' } as const)
         return aliases.endStream(open, stream, event, () =>
           event.force
             ? transactions.endStream(open, stream, event)

@@ -17,35 +17,31 @@ import { pause } from '../../base/concurrency/waiting.ts'
 import { isDeepStrictEqual } from '../../base/equal.ts'
 import type { Clock } from '../../base/host.ts'
 import { type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
-import { UNREPLICATED_SUFFIX } from '../../protocol/admin/mirrors.ts'
 import type { ExpiryObstacle } from '../../protocol/admin/policy.ts'
 import { parseRejection } from '../../protocol/controller/rejection.ts'
-import { type HeldRange, partitionSegmentName } from '../../protocol/kafka/topics.ts'
+import { partitionSegmentName } from '../../protocol/kafka/topics.ts'
 import { scopedName, segmentNameOfId, type StreamName } from '../../protocol/names.ts'
 import type { Aliases } from '../aliases/aliases.ts'
 import { retryDelayMs } from '../autoscale/settings.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import { unlessCorrupt, withFallbacks } from '../records/fallback-tables.ts'
+import type { Holds, Located, Verdict } from '../retention/holds.ts'
 import type { Scopes } from '../scopes.ts'
-import type { Sets } from '../sets/sets.ts'
-import { cutOf, laterOf, segmentsBetween, tailFrontier } from '../stream/cut.ts'
 import { EXPIRING_TABLE, type ExpiryHooks, periodInForce } from '../stream/expiry.ts'
 import { firstNumber } from '../stream/history.ts'
 import {
   eachFence,
   type ExpiryRecord,
-  headOf,
   isSealed,
   obsoleteIds,
+  type Permit,
   retainedSegments,
   type StreamChange,
   type StreamRecord,
 } from '../stream/lifecycle.ts'
-import { type FindQueueHold, haveSameQueues } from '../stream/queues.ts'
 import { refuse } from '../stream/refusal.ts'
 import { SegmentWorker } from '../stream/segment-worker.ts'
-import type { ScopeTable, StreamOutcome, Streams } from '../stream/streams.ts'
-import { MIRROR_SUBSCRIBER, type ReadByAll } from '../stream/subscribers.ts'
+import type { StreamOutcome, Streams } from '../stream/streams.ts'
 import type { Transactions } from '../transaction/transactions.ts'
 import type { MirrorLedger } from './mirror-ledger.ts'
 import { type Check, Schedule } from './schedule.ts'
@@ -60,18 +56,13 @@ interface Parts {
   readonly scopes: Pick<Scopes, 'find'>
   readonly streams: Streams
   readonly ledger: MirrorLedger
-  readonly transactions: Pick<Transactions, 'firstEpoch' | 'deleteUnlessInUse'>
+  readonly transactions: Pick<Transactions, 'deleteUnlessInUse'>
   readonly aliases: Pick<Aliases, 'endStream'>
-  readonly sets: Pick<Sets, 'writingTo' | 'releaseFinished'>
-  /** See `TopicLeaders.held`. It may need the stream's lock. */
-  readonly heldIn: (name: StreamName, record: StreamRecord) => Promise<readonly HeldRange[]>
-  readonly findQueueHold: FindQueueHold
+  readonly holds: Holds
   /** See `ControllerOptions`. */
   readonly hasTable?: ((table: string) => boolean) | undefined
   readonly onExpired?: (name: StreamName) => void
 }
-
-type Located = ScopeTable & StreamName
 
 /** When to check a stream again. */
 interface Delay {
@@ -84,8 +75,7 @@ interface Delay {
 interface Attempt {
   /** The lengths of the order logs, from before they were found to have no open transaction. */
   readonly logLengths: readonly number[]
-  /** In store time: when the stream's queues were asked, if it has any. Their answers do not cover a later write. */
-  readonly askedMs: number | undefined
+  readonly permit: Verdict['permit']
   failure?: { readonly error: unknown }
 }
 
@@ -162,24 +152,22 @@ export class Expirer implements ExpiryHooks {
     await this.#removeIfStale(at, dueMs).catch(() => undefined)
   }
 
-  async confirm(at: Located, record: StreamRecord, readByAll: () => Promise<ReadByAll>): Promise<boolean> {
+  async confirm(at: Located, record: StreamRecord): Promise<Permit | undefined> {
     const attempt = this.#attempts.get(nameOf(at))
-    if (attempt === undefined) return false
+    if (attempt === undefined) return undefined
     this.#attempts.delete(nameOf(at))
     try {
       const worker = new SegmentWorker(this.#parts.segments)
       const fences = await this.#parts.streams.ask(at, at.stream, { record, question: eachFence })
       await inParallel(fences, CALL_CONCURRENCY, (work) => worker.do(at, record.settings, work))
-      const leftMs = await this.#msLeft(at, record)
-      const sinceAskedMs = attempt.askedMs === undefined ? 0 : this.#parts.time.ageOf(attempt.askedMs)
-      return (
-        leftMs <= Math.min(0, periodInForce(record)! - sinceAskedMs) &&
+      const isConfirmed =
+        (await this.#msLeft(at, record)) <= 0 &&
         isDeepStrictEqual(await this.#logLengths(at, record), attempt.logLengths) &&
-        !(await this.#hasUnread(at, record, await readByAll()))
-      )
+        (await attempt.permit.allows(record, undefined))
+      return isConfirmed ? attempt.permit : undefined
     } catch (error) {
       attempt.failure = { error }
-      return false
+      return undefined
     }
   }
 
@@ -212,15 +200,10 @@ export class Expirer implements ExpiryHooks {
     }
     const leftMs = await this.#msLeft(at, record)
     if (leftMs > 0) return { inMs: this.#parts.time.soonest(leftMs) }
-    const askedMs = record.queues && this.#parts.time.now()
-    const queued = await this.#parts.findQueueHold(at, record, 'tail')
-    if (queued?.failure !== undefined) throw queued.failure
-    if (queued !== undefined && queued.queue === undefined) return AGAIN
-    const attempt = { askedMs, logLengths: await this.#logLengths(at, record) }
-    const outcome =
-      (await this.#findObstacle(at, record)) ??
-      (queued && 'queue') ??
-      (await this.#delete(at, record, attempt))
+    const logLengths = await this.#logLengths(at, record)
+    const { holder, failure, permit } = await this.#parts.holds.mayDelete(at, record, 'stream', 'expiry')
+    if (failure !== undefined) throw failure
+    const outcome = holder?.kind ?? (await this.#delete(at, record, { logLengths, permit }))
     if (outcome === 'changed') return AGAIN
     if (outcome === 'deleted') {
       this.#parts.onExpired?.({ scope: at.scope, stream: at.stream })
@@ -228,25 +211,11 @@ export class Expirer implements ExpiryHooks {
     }
     // A stopped group can hold a million streams, so their checks must become rare.
     const inMs = Math.max(AGAIN.inMs, periodInForce(record)! / 100, -leftMs / 2)
-    return { inMs: Math.min(inMs, OBSTACLE_MS_MAX), obstacle: outcome, queue: queued?.queue }
-  }
-
-  async #findObstacle(at: Located, record: StreamRecord): Promise<ExpiryObstacle | undefined> {
-    const { streams, transactions, sets, heldIn } = this.#parts
-    // The record is all that remembers the remaining steps of a promotion.
-    if ((record.fencing ?? record.promotesNext) !== undefined) return 'mirror'
-    // Mirrors and protected streams are never scheduled, so this refusal comes from an alias or a set.
-    if ((await streams.refusalOf(at, at.stream, 'expire')) !== undefined)
-      return (await sets.writingTo(at, at.stream)) === undefined ? 'alias' : 'set'
-    if (transactions.firstEpoch(at) !== Infinity) return 'transaction'
-    const hasUnread = async (): Promise<boolean> => this.#hasUnread(at, record, await this.#readByAll(at))
-    if (await hasUnread()) {
-      if (!isSealed(record)) return 'unread'
-      await sets.releaseFinished({ open: at, stream: at.stream, record })
-      if (await hasUnread()) return 'unread'
+    return {
+      inMs: Math.min(inMs, OBSTACLE_MS_MAX),
+      obstacle: outcome,
+      queue: outcome === 'queue' ? holder?.name : undefined,
     }
-    const held = record.topic?.layout === undefined ? [] : await heldIn(at, record)
-    return held.some(({ from, to }) => from < to) ? 'transaction' : undefined
   }
 
   async #delete(
@@ -259,7 +228,7 @@ export class Expirer implements ExpiryHooks {
     const segmentNumber = firstNumber(record)
     const changed = refuse('conflict', 'The stream has changed since its check')
     const to = (now: StreamRecord): StreamChange => {
-      if (now.expiry?.dueMs !== record.expiry!.dueMs || !haveSameQueues(now, record)) return changed
+      if (now.expiry?.dueMs !== record.expiry!.dueMs) return changed
       this.#attempts.set(nameOf(at), attempt)
       const state = { kind: 'expiring', ...(isSealed(now) && { isSealed: true as const }) } as const
       return { record: { ...now, state, fence: (now.fence ?? 0) + 1 } }
@@ -271,7 +240,13 @@ export class Expirer implements ExpiryHooks {
       return after !== undefined && firstNumber(after) === segmentNumber ? changed : outcome
     }
     try {
-      const event = { kind: 'delete', force: true, as: 'expire', segmentNumber } as const
+      const event = {
+        kind: 'delete',
+        force: true,
+        as: 'expire',
+        segmentNumber,
+        permit: attempt.permit,
+      } as const
       const end = (): Promise<StreamOutcome> => transactions.deleteUnlessInUse(at, stream, remove)
       return (await aliases.endStream(at, stream, event, end)) === 'done' ? 'deleted' : 'changed'
     } catch (error) {
@@ -346,32 +321,6 @@ export class Expirer implements ExpiryHooks {
       guard(unlessMissing(this.#parts.segments.ask(segmentNameOfId(scope, stream, id), { about, value: 0 }))),
     )
     return answers.filter((answer) => answer !== undefined)
-  }
-
-  /** The mirror of a scope has read nothing of a stream that it has not found yet. */
-  async #readByAll(at: Located): Promise<ReadByAll> {
-    const { streams, ledger } = this.#parts
-    const holders = at.stream.endsWith(UNREPLICATED_SUFFIX) ? [] : await ledger.holdersOf(at.scope)
-    const names = holders.length === 0 ? [] : await streams.subscribers(at, at, (all) => all.names())
-    const isFound = holders.every((holder) => names.includes(MIRROR_SUBSCRIBER + holder))
-    return isFound ? streams.readByAll(at, at.stream) : 'nothing'
-  }
-
-  /** Whether a subscriber, such as a group or a mirror, still needs events. */
-  async #hasUnread(at: Located, record: StreamRecord, read: ReadByAll): Promise<boolean> {
-    if (read === 'no-subscribers') return false
-    const question = (known: StreamRecord): { id: bigint; offset: number }[] => {
-      const from = read === 'nothing' ? headOf(known) : laterOf(headOf(known), read)
-      const offsets = cutOf(from)
-      const after = segmentsBetween(known, { from, to: tailFrontier(known) })
-      return after.map(({ id }) => ({ id, offset: Math.max(0, offsets.get(id) ?? 0) }))
-    }
-    const unread = await mapInParallel(
-      await this.#parts.streams.ask(at, at.stream, { record, question }),
-      CALL_CONCURRENCY,
-      async ({ id, offset }) => offset < (await this.#lengthOf(segmentNameOfId(at.scope, at.stream, id))),
-    )
-    return unread.includes(true)
   }
 
   #logLengths(name: StreamName, { topic }: StreamRecord): Promise<number[]> {

@@ -5,6 +5,7 @@
 import type { Random } from '../../base/host.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import type { Incarnation } from '../../protocol/admin/mirror-rounds.ts'
+import { UNREPLICATED_SUFFIX } from '../../protocol/admin/mirrors.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import type { StreamName } from '../../protocol/names.ts'
 import { RECORD_CACHE_BYTES } from '../limits.ts'
@@ -18,7 +19,7 @@ import { MIRROR_SUBSCRIBER } from '../stream/subscribers.ts'
 const TABLE = '_system/_tables/mirror-ledger'
 const HOLDERS_MAX = 100
 
-/** A corrupt table counts as empty, so mirrors then keep their copies. */
+/** While the table is corrupt, no stream with events expires, and mirrors keep their copies. */
 export class MirrorLedger {
   readonly #holders: Records<readonly string[]>
   readonly #expired: Records<Incarnation>
@@ -29,13 +30,14 @@ export class MirrorLedger {
     this.#expired = new Records(stored, { codec: plainCodec('expired stream'), cacheBytesMax })
   }
 
-  /** The stores that mirror the whole scope. */
-  async holdersOf(scope: string): Promise<readonly string[]> {
-    return (await unlessCorrupt(this.#holders.get({ table: TABLE, key: scope })))?.record ?? []
+  /** The stores that copy the stream as a part of its scope. Rejects if the table is corrupt. */
+  async holdersOf({ scope, stream }: { scope: string; stream?: string }): Promise<readonly string[]> {
+    if (stream?.endsWith(UNREPLICATED_SUFFIX)) return []
+    return (await this.#holders.get({ table: TABLE, key: scope }))?.record ?? []
   }
 
   async holdScope(scope: string, holder: string, isHeld: boolean): Promise<void> {
-    if ((await this.holdersOf(scope)).includes(holder) === isHeld) return
+    if (((await unlessCorrupt(this.holdersOf({ scope }))) ?? []).includes(holder) === isHeld) return
     await unlessCorrupt(
       this.#holders.update({ table: TABLE, key: scope }, (all = []) => {
         const others = all.filter((one) => one !== holder)

@@ -236,7 +236,11 @@ export class Groups {
       case 'deleting':
         await this.#unsubscribe(key, [...subscriptionsOf(config), ...subscribedMembers(record)])
         if (run !== undefined) await deleteHiddenTable(this.#segments, key)
-        await this.#transactions.endStream(key, stateStream, { kind: 'delete', force: true })
+        await this.#transactions.endStream(key, stateStream, {
+          kind: 'delete',
+          force: true,
+          permit: 'deletion',
+        })
         return undefined
       default:
         return unreachable(state)

@@ -19,6 +19,7 @@ import {
 } from '../../protocol/admin/mirrors.ts'
 import { scopedName, segmentNameOfId } from '../../protocol/names.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
+import { showHolder } from '../retention/holds.ts'
 import { periodOf } from '../stream/expiry.ts'
 import {
   currentEpoch,
@@ -29,6 +30,8 @@ import {
 } from '../stream/history.ts'
 import {
   changeStream,
+  deletion,
+  type Permit,
   type StreamEnd,
   type StreamRecord,
   withAttributesPending,
@@ -479,6 +482,10 @@ export class Failover implements CopierHooks {
           'conflict',
           `After a compaction or a switch, ${name} cannot tell which of its last events site ${site} has too. Run \`millrace mirror rejoin --force\` to save all of them in ${name}${UNREPLICATED_SUFFIX}`,
         )
+      const permit =
+        force === true || events.length === 0
+          ? 'source'
+          : await this.#permitToRejoin(open, stream, await read())
       while (rescue === undefined ? events.length > 0 : !(await finishRescue(this.#parts, rescue))) {
         await this.#change(open, stream, (now) => ({
           ...now,
@@ -490,17 +497,29 @@ export class Failover implements CopierHooks {
       }
       // The name is never free, or a writer would create a new stream under it.
       const restart = beginningOf(round, { stream: name, containers: this.#parts.containers })
-      await this.#change(open, stream, (now) => ({
-        ...now,
-        state: { kind: 'deleting' },
-        mirror: { ...mirror, restart },
-      }))
+      const to = (now: StreamRecord) => deletion({ ...now, mirror: { ...mirror, restart } }, permit)
+      requireDone(open, stream, await streams.apply(open, stream, { kind: 'change', as: 'progress', to }))
       return {
         name,
         site,
         unreplicated: rescue && { stream: name + UNREPLICATED_SUFFIX, events: rescue.events },
       }
     })
+  }
+
+  async #permitToRejoin(open: ScopeTable, stream: string, record: StreamRecord): Promise<Permit> {
+    const { holder, permit } = await this.#parts.holds.mayDelete(
+      { ...open, stream },
+      record,
+      'stream',
+      'rejoin',
+    )
+    if (holder === undefined) return permit
+    const name = scopedName(open.scope, stream)
+    throw rejection(
+      'conflict',
+      `${name} has events that only this site has, and ${showHolder(holder)} has yet to read the stream to its end. Let it finish here, or run \`millrace mirror rejoin --force\` and take the events from ${name}${UNREPLICATED_SUFFIX}`,
+    )
   }
 
   /** The steps of a planned promotion that change nothing at the source. */

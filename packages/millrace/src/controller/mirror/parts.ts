@@ -11,6 +11,7 @@ import type { Aliases } from '../aliases/aliases.ts'
 import type { MirrorLedger } from '../expiry/mirror-ledger.ts'
 import type { Names } from '../names/names.ts'
 import type { LazyRegistry } from '../registry/lazy.ts'
+import type { Holds } from '../retention/holds.ts'
 import type { Scopes } from '../scopes.ts'
 import type { Streams } from '../stream/streams.ts'
 import type { Transactions } from '../transaction/transactions.ts'
@@ -42,6 +43,7 @@ export interface MirrorParts extends SiteOptions {
   readonly streams: Streams
   readonly transactions: Transactions
   readonly watermarks: Pick<Watermarks, 'flush'>
+  readonly holds: Holds
   readonly names: Names
   readonly ledger: MirrorLedger
   readonly aliases: Aliases

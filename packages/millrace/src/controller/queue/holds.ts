@@ -5,10 +5,10 @@ import { ControllerError } from '../../protocol/controller/service.ts'
 import type { TopicLeaders } from '../../protocol/kafka/topics.ts'
 import { segmentNameOfId } from '../../protocol/names.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
+import { positionOf } from '../retention/holds.ts'
 import { advanced, retainedPart } from '../retention/requested-cuts.ts'
-import { frontierOf } from '../stream/cut.ts'
 import { findSegment } from '../stream/history.ts'
-import { headOf, type StreamRecord } from '../stream/lifecycle.ts'
+import type { StreamRecord } from '../stream/lifecycle.ts'
 import { type FindQueueHold, type QueueHold, subscriptionsOf } from '../stream/queues.ts'
 import type { Streams } from '../stream/streams.ts'
 import { segmentsByPartition, topicOf } from '../topics.ts'
@@ -28,14 +28,13 @@ export function queueHolds({ streams, segments, leaders }: Parts): FindQueueHold
       (await unlessMissing(segments.segmentState(segmentNameOfId(at.scope, at.stream, id))))?.writeOffset ?? 0
     const topic = topicOf(at, record)
     const partitions = await ask((known) => {
-      const found = cut === 'tail' ? undefined : frontierOf(known, cut)
-      const position = found !== undefined && 'refused' in found ? headOf(known) : found
+      const position = positionOf(known, cut)
       const byLow = segmentsByPartition(known, topic.partitions, 0)
       return topic.partitions.map(({ low }) =>
         (byLow.get(low) ?? []).map((segment) => ({
           ...segment,
           /** Undefined if the whole segment is to go. */
-          until: position && retainedPart(position, findSegment(known, segment.id)!)?.startOffset,
+          until: retainedPart(position, findSegment(known, segment.id)!)?.startOffset,
         })),
       )
     })

@@ -7,10 +7,17 @@ import type { PartitionSegment } from '../../protocol/kafka/topics.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import { cutOf, END, type Frontier } from '../stream/cut.ts'
 import { currentSegments, findSegment, overlapping, successorsOf } from '../stream/history.ts'
-import { changeStream, headOf, isSealed, type StreamChange, type StreamRecord } from '../stream/lifecycle.ts'
+import {
+  changeStream,
+  headOf,
+  isSealed,
+  type Permit,
+  type StreamChange,
+  type StreamRecord,
+} from '../stream/lifecycle.ts'
 import type { StreamSegment } from '../stream/segment.ts'
 import type { ReadByAll } from '../stream/subscribers.ts'
-import { batchAt } from './boundaries.ts'
+import { eventAt } from './boundaries.ts'
 
 interface RequestedStream {
   readonly segments: SegmentCalls
@@ -18,19 +25,12 @@ interface RequestedStream {
   readonly ask: <T>(question: (record: StreamRecord) => T) => Promise<T>
 }
 
-export interface CutPlan {
-  /** The new request together with the pending one. */
-  readonly wanted: CutMap
-  /** As much of it as the mirrors have copied. */
-  readonly allowed: CutMap
-}
-
-/** Needs no lock, because a sealed segment keeps its length, and a mirror's hold only advances. */
-export async function planCut(stream: RequestedStream, asked: CutMap, held: ReadByAll): Promise<CutPlan> {
+/** Completes the offsets that a leader has asked for. It needs no lock, because a sealed segment keeps its length. */
+export async function wantedOffsets(stream: RequestedStream, asked: CutMap): Promise<CutMap> {
   const lengthOf = async (id: bigint): Promise<number> =>
     (await unlessMissing(stream.segments.segmentState(stream.nameOf(id))))?.writeOffset ?? 0
   const { wanted, last, sealed } = await stream.ask((record) => {
-    const [all, head] = [laterOffsets(record.pendingCut, asked), cutOf(headOf(record))]
+    const [all, head] = [new Map(asked), cutOf(headOf(record))]
     const passed = [...all.keys()].every((id) => head.has(id)) ? [] : [...head]
     return {
       wanted: all,
@@ -44,29 +44,45 @@ export async function planCut(stream: RequestedStream, asked: CutMap, held: Read
   await inParallel(sealed, CALL_CONCURRENCY, async ([id, offset]) => {
     if (offset >= (await lengthOf(id))) wanted.set(id, -1)
   })
-  if (typeof held === 'string') return { wanted, allowed: held === 'nothing' ? new Map() : wanted }
-  const allowed = new Map(wanted)
-  await inParallel(
-    await stream.ask((record) => beyond(record, held, wanted)),
-    CALL_CONCURRENCY,
-    async ({ id, start }) => {
-      // A hold comes from another site, and may be inside an event.
-      allowed.set(id, await batchAt(stream, id, start))
-    },
-  )
-  return { wanted, allowed }
+  return wanted
 }
 
-/** Truncates as far as is possible now, and keeps the rest of the request in the record. */
-export function applyCut(
+/** As much of `wanted` as the holders have released. */
+export async function releasedOffsets(
+  stream: RequestedStream,
+  wanted: CutMap,
+  released: ReadByAll,
+): Promise<CutMap> {
+  if (typeof released === 'string') return released === 'nothing' ? new Map() : wanted
+  const allowed = new Map(wanted)
+  const [head, held] = await stream.ask(
+    (record) => [cutOf(headOf(record)), beyond(record, released, wanted)] as const,
+  )
+  await inParallel(held, CALL_CONCURRENCY, async ({ id, start }) => {
+    // A client or another site has reported this offset, so it may be inside an event.
+    allowed.set(id, await eventAt(stream, { id, from: Math.max(0, head.get(id) ?? 0), offset: start }))
+  })
+  return allowed
+}
+
+/** Truncates as far towards the offsets as their predecessors allow. */
+export function applyOffsets(
   before: StreamRecord,
-  { wanted, allowed }: CutPlan,
-  inUseSince: number,
+  offsets: CutMap,
+  how: { permit: Permit; inUseSince: number },
 ): StreamChange {
-  const [head, cut] = [cutOf(headOf(before)), advanced(before, allowed)]
-  const change = [...cut].every(([id, offset]) => head.get(id) === offset)
+  const [head, cut] = [cutOf(headOf(before)), advanced(before, offsets)]
+  return [...cut].every(([id, offset]) => head.get(id) === offset)
     ? { record: before }
-    : changeStream(before, { kind: 'truncate', cut, inUseSince })
+    : changeStream(before, { kind: 'truncate', cut, ...how })
+}
+
+export function hasReached(record: StreamRecord, offsets: CutMap): boolean {
+  return beyond(record, headOf(record), offsets).length === 0
+}
+
+/** Keeps the part of `wanted` that the change has not reached in the record. */
+export function withPendingCut(before: StreamRecord, change: StreamChange, wanted: CutMap): StreamChange {
   if ('refused' in change) return change
   const { record } = change
   // `wanted` has replaced the -1 of a sealed stream's last segments.
@@ -77,10 +93,10 @@ export function applyCut(
   const pendingCut = left.length === 0 ? undefined : new Map(left.map(({ id, offset }) => [id, offset]))
   return isDeepStrictEqual([...(pendingCut ?? [])], [...(record.pendingCut ?? [])])
     ? change
-    : { record: { ...record, pendingCut } }
+    : { ...change, record: { ...record, pendingCut } }
 }
 
-function laterOffsets(one: CutMap | undefined, other: CutMap): Map<bigint, number> {
+export function laterOffsets(one: CutMap | undefined, other: CutMap): Map<bigint, number> {
   const later = new Map(one)
   for (const [id, offset] of other) {
     const known = later.get(id) ?? 0

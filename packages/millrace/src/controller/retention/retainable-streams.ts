@@ -11,7 +11,6 @@ import { CALL_CONCURRENCY } from '../limits.ts'
 import type { Scopes } from '../scopes.ts'
 import {
   cutOf,
-  earlierOf,
   epochsOf,
   type Frontier,
   frontierOf,
@@ -28,9 +27,10 @@ import {
   haveSameRetention,
   headOf,
   isSealed,
+  type Permit,
   type StreamRecord,
 } from '../stream/lifecycle.ts'
-import { type FindQueueHold, haveSameQueues, type QueueHold, subscriptionsOf } from '../stream/queues.ts'
+import { subscriptionsOf } from '../stream/queues.ts'
 import type { StreamSelection } from '../stream/records.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import type { ReadByAll } from '../stream/subscribers.ts'
@@ -45,6 +45,7 @@ import {
   type NextCheck,
   nextCheck,
 } from './decide.ts'
+import { type Holder, type Holds, positionOf, type Verdict } from './holds.ts'
 import { shrinkMany } from './many-streams.ts'
 import { cutsKeeping } from './scope-size.ts'
 import { cutKeeping, type Extent, type MeasuredStream } from './size-cut.ts'
@@ -55,9 +56,11 @@ export interface EnforcementResult {
   /** Whether something is kept only because a subscriber has not read it. */
   readonly isHeld: boolean
   readonly truncated: boolean
-  /** Set if a queue keeps events. Queues report no progress, so the check must be repeated. */
-  readonly queued?: QueueHold | undefined
-  /** Why one of the streams of a scope could not be truncated. */
+  /** Set if a holder keeps events. */
+  readonly holder?: Holder | undefined
+  /** A set's group does not report that it has finished a sealed stream, so the check must be repeated. */
+  readonly isSealed?: boolean | undefined
+  /** Why a holder could not be read, or one of the streams of a scope could not be truncated. */
   readonly failure?: unknown
 }
 
@@ -83,7 +86,7 @@ interface Controlled {
   readonly streams: Streams
   readonly transactions: Pick<Transactions, 'firstEpoch'>
   readonly segments: SegmentCalls
-  readonly findQueueHold: FindQueueHold
+  readonly holds: Holds
 }
 
 /**
@@ -116,7 +119,12 @@ export function retainableStreams(
       return {
         next: earlierCheck(byTime.next, bySize.next),
         isHeld: byTime.isHeld || bySize.isHeld,
-        queued: byTime.queued ?? bySize.queued,
+        holder:
+          [byTime.holder, bySize.holder].find((one) => one?.kind === 'queue') ??
+          byTime.holder ??
+          bySize.holder,
+        failure: byTime.failure ?? bySize.failure,
+        isSealed: byTime.isSealed ?? bySize.isSealed,
         truncated: byTime.truncated || bySize.truncated,
       }
     },
@@ -182,11 +190,10 @@ export function losesOldEvents(record: StreamRecord): boolean {
 
 /** About how many bytes of the streams are beyond their policies, or beyond a total of `bytesMax`. */
 export async function bytesBeyond(
-  parts: Omit<Controlled, 'findQueueHold'>,
+  controlled: Controlled,
   streams: readonly { open: ScopeTable; stream: string; record: StreamRecord }[],
   bytesMax: number = Infinity,
 ): Promise<number> {
-  const controlled = { ...parts, findQueueHold: async () => undefined }
   let [stored, kept] = [0, 0]
   await inParallel(streams, CALL_CONCURRENCY, async (found) => {
     if (!losesOldEvents(found.record)) return
@@ -213,7 +220,7 @@ async function shrinkTogether(
   // A failure on one stream must not stop the truncation of the others.
   const failures: unknown[] = []
   const truncate = async (stream: RetainedStream, cut: Cut): Promise<void> => {
-    const outcome = await stream.truncateAt(cut).catch((error: unknown) => (failures[0] ??= error))
+    const outcome = await stream.truncateAt(cut, 'limit').catch((error: unknown) => (failures[0] ??= error))
     if (outcome === 'done') truncated = true
   }
   const shrink = async (): Promise<number> => {
@@ -282,32 +289,37 @@ class RetainedStream {
       const value = Math.min(ageMs, Number.MAX_SAFE_INTEGER)
       return (await cutSince(this.#searched, { head, since: { about: 'younger', value } })) ?? head
     }
-    const { decision, truncated, queued } = await this.#enforce(limits, since)
+    const { decision, truncated, ...held } = await this.#enforce(limits, since)
     if (decision === undefined) return { ...CHECK_AGAIN, truncated }
     const { isHeld } = decision
     const ages = await this.#agesAfter(decision.position)
     if (ages.length === 0)
       return { next: nextCheck(limits, { ...decision, oldestAgeMs: undefined }), isHeld, truncated }
     const { inMs } = nextCheck(limits, { ...decision, oldestAgeMs: greatestOf(ages), bytesPerMs })
-    return { next: { inMs: soonest(inMs) }, isHeld, truncated, queued }
+    return { next: { inMs: soonest(inMs) }, isHeld, truncated, ...held }
   }
 
   async enforceSize(limits: Limits): Promise<EnforcementResult> {
     const measured = await this.measure()
     const isUneven = measured.extents.size > 1 && (await measured.bytesAfter(measured.head)) > limits.min
-    const read = isUneven
-      ? await this.#controlled.streams.readByAll(this.#open, this.#stream)
-      : 'no-subscribers'
+    const verdict =
+      isUneven && subscriptionsOf(this.#record).length === 0
+        ? await this.#mayDelete(measured.tail)
+        : undefined
+    const read = verdict?.released ?? 'no-subscribers'
     const min = await cutKeeping(measured, limits.min)
     // The snapshot is outdated now, so the next check enforces the maximum.
-    if (typeof read !== 'string' && (await this.#truncateAtRead(read, { measured, min, bytes: limits.min })))
+    if (
+      typeof read !== 'string' &&
+      (await this.#truncateAtRead(read, verdict!.permit, { measured, min, bytes: limits.min }))
+    )
       return { next: { inMs: 0 }, isHeld: true, truncated: true }
     const keeping = async (bytes: number): Promise<Cut> =>
       bytes === limits.min ? min : cutKeeping(measured, bytes)
-    const { decision, truncated, queued } = await this.#enforce(limits, keeping)
+    const { decision, truncated, ...held } = await this.#enforce(limits, keeping)
     if (decision === undefined) return { ...CHECK_AGAIN, truncated }
     const bytes = await measured.bytesAfter(cutOf(decision.position))
-    const result = { ...resultBySize(limits, { ...decision, bytes, truncated }), queued }
+    const result = { ...resultBySize(limits, { ...decision, bytes, truncated }), ...held }
     return read === 'no-subscribers' ? result : { ...result, isHeld: true }
   }
 
@@ -317,6 +329,7 @@ class RetainedStream {
    */
   async #truncateAtRead(
     read: Frontier,
+    permit: Permit,
     { measured, min, bytes }: { measured: MeasuredStream; min: Cut; bytes: number },
   ): Promise<boolean> {
     const [position, atMin] = await this.#ask(
@@ -330,12 +343,7 @@ class RetainedStream {
       return false
     const cut = await this.#alignToEvents(cutOf(position), [])
     if (!(await this.#isReachable(cut, position))) return false
-    const isKept = (known: StreamRecord, byAll: ReadByAll): boolean =>
-      !haveSameRetention(known, this.#record) ||
-      subscriptionsOf(known).length > 0 ||
-      typeof byAll === 'string' ||
-      isBefore(withFinished(known, laterOf(headOf(known), byAll)), positionOf(known, cut))
-    return (await this.truncateAt(cut, isKept)) === 'done'
+    return (await this.truncateAt(cut, permit, this.#hasOtherPolicy)) === 'done'
   }
 
   /**
@@ -345,56 +353,54 @@ class RetainedStream {
   async #enforce(
     limits: Limits,
     keeping: (limit: number) => Promise<Cut>,
-    assumed?: 'nothing',
-  ): Promise<{ decision?: Decision; truncated: boolean; queued?: QueueHold | undefined }> {
+  ): Promise<Omit<EnforcementResult, 'next' | 'isHeld'> & { decision?: Decision }> {
     const min = await keeping(limits.min)
     const unchanged = await this.#ask((known) => {
       const head = headOf(known)
       return isBefore(head, positionOf(known, min)) ? undefined : { position: head, ...NO_SUBSCRIBERS }
     })
     if (unchanged !== undefined) return { decision: unchanged, truncated: false }
-    const read = assumed ?? (await this.#controlled.streams.readByAll(this.#open, this.#stream))
-    const at = { ...this.#open, stream: this.#stream }
-    const queued = assumed ? undefined : await this.#controlled.findQueueHold(at, this.#record, min)
-    const withQueues = (known: StreamRecord, byAll: ReadByAll): ReadByAll => {
-      if (byAll === 'nothing' || !haveSameQueues(known, this.#record)) return 'nothing'
-      if (queued === undefined) return byAll
-      const finished = positionOf(known, queued.cut)
-      return byAll === 'no-subscribers' ? finished : earlierOf(byAll, finished)
-    }
-    const max =
-      (read === 'no-subscribers' && !queued) || limits.max === Infinity
-        ? undefined
-        : await keeping(limits.max)
-    const decideFor = (known: StreamRecord, byAll: ReadByAll): Decision => {
-      const head = headOf(known)
-      const decision = decide({
-        head,
-        min: positionOf(known, min),
-        max: max === undefined ? head : positionOf(known, max),
-        read: withQueues(known, byAll),
+    const { released, holder, failure, permit, queuedCut } = await this.#mayDelete(min)
+    let max = released === 'no-subscribers' || limits.max === Infinity ? undefined : await keeping(limits.max)
+    const settle = async (read: ReadByAll): Promise<{ decision: Decision; cut: Cut }> => {
+      const decision = await this.#ask((known) => {
+        const head = headOf(known)
+        const found = decide({
+          head,
+          min: positionOf(known, min),
+          max: max ? positionOf(known, max) : head,
+          read,
+        })
+        return { ...found, position: withFinished(known, found.position) }
       })
-      return { ...decision, position: withFinished(known, decision.position) }
-    }
-    const settle = async (byAll: ReadByAll): Promise<{ decision: Decision; cut: Cut }> => {
-      const decision = await this.#ask((known) => decideFor(known, byAll))
-      const cut = await this.#alignToEvents(cutOf(decision.position), [min, max, queued?.cut])
-      return byAll === 'nothing' ||
-        (byAll === 'no-subscribers' && !queued) ||
-        (await this.#isReachable(cut, decision.position))
+      const cut = await this.#alignToEvents(cutOf(decision.position), [min, max, queuedCut])
+      return typeof read === 'string' || (await this.#isReachable(cut, decision.position))
         ? { decision, cut }
         : settle('nothing')
     }
-    const { decision, cut } = await settle(read)
-    // Check again under the lock, because groups may subscribe or be reset, and the policy may change.
-    const isKept = (known: StreamRecord, byAll: ReadByAll): boolean =>
-      !haveSameRetention(known, this.#record) ||
-      isBefore(decideFor(known, byAll).position, positionOf(known, cut))
-    const outcome = await this.truncateAt(cut, isKept)
-    if (outcome !== 'kept') return { decision, truncated: outcome === 'done', queued }
+    const { decision, cut } = await settle(released)
+    const outcome = await this.truncateAt(cut, permit.withLimit(max), this.#hasOtherPolicy)
+    if (outcome !== 'kept')
+      return { decision, truncated: outcome === 'done', holder, failure, isSealed: isSealed(this.#record) }
     // Groups could be reset during every check. Data beyond the maximum is deleted even if they have read nothing.
-    return { truncated: read !== 'nothing' && (await this.#enforce(limits, keeping, 'nothing')).truncated }
+    if (limits.max === Infinity) return { truncated: false }
+    max ??= await keeping(limits.max)
+    return {
+      truncated:
+        (await this.truncateAt((await settle('nothing')).cut, 'limit', this.#hasOtherPolicy)) === 'done',
+    }
   }
+
+  #mayDelete(cut: Cut): Promise<Verdict> {
+    return this.#controlled.holds.mayDelete(
+      { ...this.#open, stream: this.#stream },
+      this.#record,
+      cut,
+      'retention',
+    )
+  }
+
+  readonly #hasOtherPolicy = (now: StreamRecord): boolean => !haveSameRetention(now, this.#record)
 
   /**
    * Moves reported offsets back to event boundaries, because any client with read access can subscribe and report an
@@ -433,7 +439,8 @@ class RetainedStream {
   /** `none` if the stream already begins there or was changed concurrently. */
   async truncateAt(
     cut: Cut,
-    isKept?: (known: StreamRecord, byAll: ReadByAll) => boolean,
+    permit: Permit,
+    isOutdated?: (now: StreamRecord) => boolean,
   ): Promise<'done' | 'none' | 'kept'> {
     const isNew = await this.#ask((known) => isBefore(headOf(known), positionOf(known, cut)))
     if (!isNew) return 'none'
@@ -443,7 +450,8 @@ class RetainedStream {
       segmentNumber: firstNumber(this.#record),
       cut,
       inUseSince: () => transactions.firstEpoch({ scope, stream: this.#stream }),
-      isKept,
+      permit,
+      isOutdated,
     })
     if (outcome === 'done') return 'done'
     // The stream was truncated or deleted concurrently. The next check sees its new state.
@@ -565,10 +573,4 @@ function successorsAhead(
     successorsOf(id)
       .filter(({ segment }) => ahead.has(segment.id))
       .map(({ segment, predecessors }) => ({ id: segment.id, predecessors }))
-}
-
-/** An unknown or forgotten position maps to the head. */
-function positionOf(known: StreamRecord, cut: Cut): Frontier {
-  const found = frontierOf(known, cut)
-  return 'refused' in found ? headOf(known) : found
 }

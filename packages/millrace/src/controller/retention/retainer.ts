@@ -1,7 +1,7 @@
 /**
  * Schedules the enforcement of retention policies.
  *
- * Each stream has a deadline or a growth threshold at which it may cross a limit (decide.ts). Only queues are polled: the
+ * Each stream has a deadline or a growth threshold at which it may cross a limit (decide.ts). Only holders that report nothing are polled: the
  * segment store reports which segments grow, and the controller reports policy changes and subscriber progress. The
  * cost therefore depends only on the streams that are at their limits, and an idle process has almost no timers.
  *
@@ -91,6 +91,7 @@ const ANY_GROWTH = { bytes: 0, inMs: 0 }
  */
 const SLOT_TIMEOUT_MS = 10_000
 
+const POLL_MS_MAX = 3_600_000
 const FULL_MS_MAX = 30_000
 const INDEX_RETRIES = { delayMsMin: 2000, delayMsMax: 300_000, growth: 2 }
 
@@ -105,6 +106,8 @@ interface Watched extends Scheduled {
   isHeld: boolean
   /** The queue that kept events at the last check. */
   queue?: string | undefined
+  /** The last pause for another holder that reports nothing, or 0. */
+  pollMs: number
   isBusy: boolean
   /** Whether to check again soon after the check in flight. */
   isOutdated: boolean
@@ -217,6 +220,7 @@ export class Retainer {
       grownBytes: 0,
       bytesPerMs: 0,
       isHeld: false,
+      pollMs: 0,
       isBusy: false,
       isOutdated: false,
       hasReports: false,
@@ -353,12 +357,15 @@ export class Retainer {
     }
     if (result === undefined) return (await this.#forget(name)) ? Infinity : SOON_MS
     if (result.truncated) this.#report({ kind: 'truncated', ...name })
-    const { queued, failure = queued?.failure } = result
+    const { holder, failure } = result
     if (failure === undefined) this.#parts.tasks.clear(this.#taskOf(watched))
     else this.#parts.tasks.fail(this.#taskOf(watched), failure)
     watched.isHeld = result.isHeld
-    watched.queue = queued?.queue
-    const pollMs = queued === undefined ? Infinity : afterReportsMs(watched)
+    watched.queue = holder?.kind === 'queue' ? holder.name : undefined
+    // A stopped group can hold many sealed streams, so their checks must become rare.
+    const isSilent = holder !== undefined && (result.isSealed === true || failure !== undefined)
+    watched.pollMs = isSilent ? Math.min(Math.max(1.5 * watched.pollMs, REPORTS_MS), POLL_MS_MAX) : 0
+    const pollMs = holder?.kind === 'queue' ? afterReportsMs(watched) : watched.pollMs || Infinity
     const { bytes, inMs, latestMs = Infinity } = result.next
     if (bytes === undefined) return Math.min(inMs, pollMs)
     if (watched.grownBytes > bytes) return Math.max(inMs, SOON_MS)

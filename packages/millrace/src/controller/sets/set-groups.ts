@@ -260,7 +260,7 @@ export async function releaseFinished(parts: SetGroupParts, member: Member): Pro
   const { scopes, streams, segments } = parts
   const { open, stream, record } = member
   assert(isSealed(record), 'Only a sealed stream can be finished')
-  for (const name of await streams.subscribers(open, { stream }, (all) => all.names())) {
+  for (const name of await streams.readSubscribers({ ...open, stream }, record, (all) => all.names())) {
     const { scope, name: group } = parseScopedName(name)
     const stored = scope === open.scope ? await scopes.groups.record(open, group) : undefined
     if (

@@ -9,6 +9,7 @@ import { CoalescedRuns, inParallel } from '../../base/concurrency/queues.ts'
 import { FirstError, type Tasks } from '../../base/concurrency/tasks.ts'
 import { setChange } from '../../protocol/access/call-rights.ts'
 import { EVERYTHING, includes, streamResource } from '../../protocol/access/resources.ts'
+import { DEAD_LETTER_TAG } from '../../protocol/admin/queues.ts'
 import type { ReaderGroupConfiguration } from '../../protocol/controller/messages.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import {
@@ -28,6 +29,7 @@ import type { Joined } from '../group/record.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import { FORMER_MAX } from '../names/names.ts'
 import { unlessCorrupt } from '../records/fallback-tables.ts'
+import type { Holds } from '../retention/holds.ts'
 import { bytesBeyond, losesOldEvents } from '../retention/retainable-streams.ts'
 import type { SetSize } from '../retention/retainer.ts'
 import { haveSameRetention, type StreamRecord, withSettings } from '../stream/lifecycle.ts'
@@ -56,6 +58,7 @@ type TagCheck = (before: readonly string[], after: readonly string[]) => void
 
 interface Parts extends SetGroupParts {
   readonly host: Host
+  readonly holds: Holds
   readonly transactions: Transactions
   readonly closing: AbortSignal
   /** Stops when `closing` aborts. The rest is left to the next controller. */
@@ -109,7 +112,7 @@ export class Sets {
       const open = await this.#open(name.scope)
       await names.withLock(open, async () => {
         if (!(await setsOf(names, open)).has(name.set)) noSet(name)
-        await streams.end(open, markStreamOf(name.set), { kind: 'delete', force: true })
+        await streams.end(open, markStreamOf(name.set), { kind: 'delete', force: true, permit: 'deletion' })
         await names.remove(open, name.set)
       })
       return {}
@@ -437,6 +440,7 @@ function governing(
 }
 
 function withRetention(record: StreamRecord, { policy }: SetSettings): StreamRecord {
+  if (record.settings.tags.includes(DEAD_LETTER_TAG)) return record
   return withSettings(record, { retentionPolicy: retentionOf(policy!), hasDefaultAge: undefined })
 }
 

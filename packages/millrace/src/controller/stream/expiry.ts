@@ -1,8 +1,7 @@
 /** When `expireAfterMs` applies, and how the changes of a stream reach expiry/expirer.ts. */
 import type { ExpiryObstacle } from '../../protocol/admin/policy.ts'
 import type { StreamName } from '../../protocol/names.ts'
-import type { ExpiryRecord, StreamRecord } from './lifecycle.ts'
-import type { ReadByAll } from './subscribers.ts'
+import type { ExpiryRecord, Permit, StreamRecord } from './lifecycle.ts'
 
 export const EXPIRING_TABLE = '_system/_tables/expiring-streams'
 
@@ -16,8 +15,8 @@ export interface ExpiryHooks {
   prepare(key: StreamKey, before: StreamRecord | undefined, next: StreamRecord): Promise<StreamRecord>
   /** Called without the lock, after a change that has replaced or removed this `expiry`. Never rejects. */
   release(key: StreamKey, expiry: ExpiryRecord): Promise<void>
-  /** Decides the state `expiring`, under the stream's lock. True deletes the stream. Never rejects. */
-  confirm(key: StreamKey, record: StreamRecord, readByAll: () => Promise<ReadByAll>): Promise<boolean>
+  /** Decides the state `expiring`, under the stream's lock. A permit that it has checked there deletes the stream. Never rejects. */
+  confirm(key: StreamKey, record: StreamRecord): Promise<Permit | undefined>
 }
 
 /** Why a stream with `expireAfterMs` does not expire, as far as its record knows. */

@@ -80,7 +80,7 @@ slowTest(
       }
       await change({ kind: 'roll', epoch: transactionEpoch, transactions: ['a'], nowMs: 0 })
       const cut = new Map(currentSegments(record).map(({ id }) => [id, 0]))
-      await change({ kind: 'truncate', cut, inUseSince: transactionEpoch })
+      await change({ kind: 'truncate', permit: 'truncation', cut, inUseSince: transactionEpoch })
       stored = await records.put(key, record, stored)
       ;({ record } = stored!)
       const [table = ''] = HISTORIES_TABLES

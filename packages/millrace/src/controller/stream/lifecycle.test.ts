@@ -11,10 +11,11 @@ import { cutOf as cutOfFrontier, isBefore } from './cut.ts'
 import {
   afterWork,
   changeStream,
-  headOf,
-  isSealed,
-  isReadable,
+  deletion,
   hasWork,
+  headOf,
+  isReadable,
+  isSealed,
   newStream,
   type StreamEvent,
   type StreamRecord,
@@ -66,7 +67,7 @@ function inState(kind: 'active' | 'sealed'): StreamRecord {
 }
 
 function truncation(cut: Map<bigint, number>): StreamEvent {
-  return { kind: 'truncate', cut, inUseSince: Number.POSITIVE_INFINITY }
+  return { kind: 'truncate', permit: 'truncation', cut, inUseSince: Number.POSITIVE_INFINITY }
 }
 
 const SUBJECT: Subject = { name: 'shop/orders', namedRoles: async () => ({}) }
@@ -118,8 +119,8 @@ test('stream lifecycle: events change active and sealed streams as expected', as
     [truncation(cutOf({ 0: 0, 1: 0 })), 'same', 'same'],
     [truncation(cutOf({ 0: 1 })), 'invalid-cut', 'invalid-cut'],
     [{ kind: 'seal' }, 'sealing', 'same'],
-    [{ kind: 'delete', force: false }, 'not-sealed', 'deleting'],
-    [{ kind: 'delete', force: true }, 'deleting', 'deleting'],
+    [{ kind: 'delete', force: false, permit: 'deletion' }, 'not-sealed', 'deleting'],
+    [{ kind: 'delete', force: true, permit: 'deletion' }, 'deleting', 'deleting'],
   ]
   for (const [event, active, sealed] of cases) {
     strictEqual(await outcome(inState('active'), event), active, JSON.stringify(event.kind))
@@ -191,13 +192,13 @@ test('stream lifecycle: sealing seals only open segments; deletion leaves a tomb
     state: { kind: 'sealing' },
   }
   deepStrictEqual(works(record), [['seal-segment 0.0', 'seal-segment 2.1', 'seal-segment 3.1']])
-  deepStrictEqual(works({ ...record, state: { kind: 'deleting' } }), [
+  deepStrictEqual(works(deletion(record, 'deletion').record), [
     ['put-tombstone 4'],
     ['detach-subscribers', 'delete-mark'],
     [],
     ['delete-segment 0.0', 'delete-segment 1.0', 'delete-segment 2.1', 'delete-segment 3.1'],
   ])
-  strictEqual(afterWork({ ...record, state: { kind: 'deleting' } }), undefined)
+  strictEqual(afterWork(deletion(record, 'deletion').record), undefined)
 })
 
 test('stream lifecycle: a scale adds its epoch at once and creates segments before it seals others', () => {
@@ -276,7 +277,7 @@ function eventOf(record: StreamRecord, step: Step, nowMs: number): StreamEvent {
     case 'seal':
       return { kind: 'seal' }
     case 'delete':
-      return { kind: 'delete', force: at % 2 === 0 }
+      return { kind: 'delete', force: at % 2 === 0, permit: 'deletion' }
     case 'truncate':
       return truncation(someCut(record, step))
     case 'scale':

@@ -32,10 +32,11 @@ import { ScaleType } from '../../protocol/controller/messages.ts'
 import type { Continuation, Continues } from '../../protocol/admin/aliases.ts'
 import type { Fork } from '../../protocol/admin/mirror-rounds.ts'
 import type { ExpiryObstacle, StreamKind } from '../../protocol/admin/policy.ts'
-import type { StreamQueues } from '../../protocol/admin/queues.ts'
+import { DEAD_LETTER_TAG, type StreamQueues } from '../../protocol/admin/queues.ts'
 import { showSegmentId } from '../../protocol/names.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import { isCompacted, isDeleting } from '../../protocol/kafka/topics.ts'
+import type { PermitFor } from './deleters.ts'
 import { bordersOf, cutAt, type Layout, numbering, splitWithin, type TopicRecord } from './partitions.ts'
 import type { MirrorRecord, StagedRound } from './mirror.ts'
 import { planScale, type ScaleRequest } from './plan.ts'
@@ -100,6 +101,15 @@ export interface StreamSettings {
   readonly expireAfterMs?: bigint
 }
 
+export type Permit = PermitFor<StreamRecord>
+
+declare const PERMITTED: unique symbol
+
+/** Marks the states that delete events, for the compiler only. Only `changeStream` makes them, and it needs a permit. */
+interface Permitted {
+  readonly [PERMITTED]: true
+}
+
 export type StreamState =
   | { readonly kind: 'creating' }
   | { readonly kind: 'active' }
@@ -107,13 +117,13 @@ export type StreamState =
    * The stream already begins at `cut`. `obsolete` lists the segments entirely before it, and `pages` the history pages
    * that were dropped.
    */
-  | {
+  | ({
       readonly kind: 'truncating'
       readonly cut: CutMap
       readonly obsolete: Obsolete
       readonly pages?: readonly string[]
       readonly isSealed?: true
-    }
+    } & Permitted)
   /** The current epoch is the new one. */
   | { readonly kind: 'scaling' }
   /** The two epochs of the roll are not in the history yet. */
@@ -124,7 +134,7 @@ export type StreamState =
   | { readonly kind: 'sealed' }
   /** See expiry/expirer.ts. Only `ExpiryHooks.confirm` leads to `deleting`. */
   | { readonly kind: 'expiring' | 'unfencing'; readonly isSealed?: true }
-  | { readonly kind: 'deleting'; readonly isExpired?: true }
+  | ({ readonly kind: 'deleting'; readonly isExpired?: true } & Permitted)
 
 /** Segment ids or, if there are too many for the record, the earliest epoch that created one of them. */
 export type Obsolete = readonly bigint[] | { readonly sinceEpoch: number }
@@ -145,7 +155,7 @@ export interface ExpiryRecord {
   readonly dueMs: number
   /** What kept the stream at its last check, although its period was over. */
   readonly obstacle?: ExpiryObstacle | undefined
-  /** The queue that had unfinished or failed jobs then. */
+  /** The queue that kept it then. */
   readonly queue?: string | undefined
 }
 
@@ -163,7 +173,7 @@ export interface StreamRecord extends History {
   readonly expiry?: ExpiryRecord | undefined
   /** The latest value of the segments' attribute `FENCE`. Absent for 0. */
   readonly fence?: number
-  /** What DeleteRecords or `retention.bytes` has asked to truncate, while it waits. It is never mirrored. See `TopicCalls.truncate`. */
+  /** What DeleteRecords has asked to truncate, while it waits. It is never mirrored. See `TopicCalls.truncate`. */
   readonly pendingCut?: CutMap | undefined
   /** Some segments may still have an earlier tiering policy, `validate` or read-only state. */
   readonly hasPendingAttributes?: true
@@ -177,6 +187,8 @@ export interface StreamRecord extends History {
   readonly continues?: Continues
   /** Present while the stream is a read-only copy of a stream at another site. */
   readonly mirror?: MirrorRecord | undefined
+  /** Set once another site has had a hold on the stream. Without it, a corrupt table of subscribers hides no mirror. */
+  readonly wasMirrored?: true
   /** Rises with each promotion of a mirror. Absent for 0. */
   readonly term?: number
   /** Set once the stream has stepped down at this site. */
@@ -218,6 +230,7 @@ export type StreamEnd = (
   | {
       readonly kind: 'delete'
       readonly force: true
+      readonly permit: Permit
       readonly as?: 'deleteMirror' | 'sealAndDelete' | 'expire'
     }
   | Extract<StreamUpdate, { kind: 'change' }>
@@ -245,6 +258,7 @@ export type StreamUpdate =
   | {
       readonly kind: 'truncate'
       readonly cut: CutMap
+      readonly permit: Permit
       readonly inUseSince: number
       readonly pagesKept?: number | undefined
     }
@@ -257,7 +271,7 @@ export type StreamUpdate =
       readonly to: (record: StreamRecord) => StreamChange
     }
   /** Refused unless the stream is sealed. */
-  | { readonly kind: 'delete'; readonly force: false }
+  | { readonly kind: 'delete'; readonly force: false; readonly permit: Permit }
 
 export interface Scale extends ScaleRequest {
   readonly cause: EpochCause
@@ -266,8 +280,8 @@ export interface Scale extends ScaleRequest {
   readonly leastNumber?: number
 }
 
-/** The next record, which is the same object if nothing changes. */
-export type StreamChange = { readonly record: StreamRecord } | Refused
+/** The next record, which is the same object if nothing changes. It has a `permit` if it deletes events. */
+export type StreamChange = { readonly record: StreamRecord; readonly permit?: Permit } | Refused
 
 export type SegmentWork =
   /** For a home of a topic, it also creates the order log with the number `orderLog`. */
@@ -396,10 +410,15 @@ export function changeStream(record: StreamRecord, event: StreamEvent): StreamCh
     case 'seal':
       return seal(record, event.continuedIn)
     case 'delete':
-      return { record: { ...record, state: { kind: 'deleting' } } }
+      return deletion(record, event.permit)
     default:
       return unreachable(event)
   }
+}
+
+export function deletion(record: StreamRecord, permit: Permit): { record: StreamRecord; permit: Permit } {
+  const state = { kind: 'deleting', ...(record.state.kind === 'expiring' && { isExpired: true }) }
+  return { record: { ...record, state: state as StreamState }, permit }
 }
 
 /** The pending work in stages. Stages run sequentially, and the work within a stage in any order. */
@@ -637,10 +656,11 @@ export function withSettings(record: StreamRecord, patch: SettingsPatch): Stream
     expireAfterMs,
     ...required
   } = { ...before, ...patch }
+  // Without these tags, the limits of a set would delete dead letters, or the history of a `store.state()`.
+  const lasting = before.tags.filter((tag) => tag === STATE_TAG || tag === DEAD_LETTER_TAG)
   const settings = {
     ...required,
-    // Without its tag, the size limit of a scope or set would truncate the history of a `store.state()`.
-    ...(before.tags.includes(STATE_TAG) && { tags: [...new Set([...required.tags, STATE_TAG])] }),
+    ...(lasting.length > 0 && { tags: [...new Set([...required.tags, ...lasting])] }),
     ...(hasDefaultAge && { hasDefaultAge }),
     ...(tiering && { tiering }),
     ...(guaranteedBytesPerSecond !== undefined && { guaranteedBytesPerSecond }),
@@ -712,7 +732,7 @@ function scale(record: StreamRecord, event: Scale & { nowMs: number }): StreamCh
 
 function truncate(
   record: StreamRecord,
-  { cut, inUseSince, pagesKept }: StreamEvent & { kind: 'truncate' },
+  { cut, permit, inUseSince, pagesKept }: StreamEvent & { kind: 'truncate' },
 ): StreamChange {
   const from = headOf(record)
   const to = frontierOf(record, withEndsOf(cutOf(from), cut))
@@ -737,9 +757,9 @@ function truncate(
     obsolete,
     ...(pages.length === 0 ? {} : { pages }),
     ...(isSealed(record) && { isSealed: true as const }),
-  } as const
+  } as StreamState
   // The old cut is no longer needed. With both cuts, the record of a stream with many segments could be too large.
-  return { record: { ...record, ...history, truncatedAt: undefined, state } }
+  return { record: { ...record, ...history, truncatedAt: undefined, state }, permit }
 }
 
 /** More would not fit into the record of a stream with many segments. */

@@ -17,7 +17,7 @@ export interface QueueHold {
 export type FindQueueHold = (
   stream: { readonly scope: string; readonly table: string; readonly stream: string },
   record: StreamRecord,
-  cut: CutMap | 'tail',
+  cut: CutMap,
 ) => Promise<QueueHold | undefined>
 
 export function subscriptionsOf(record: StreamRecord | undefined): readonly Subscription[] {

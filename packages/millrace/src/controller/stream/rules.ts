@@ -144,6 +144,10 @@ const LOSES_JOBS: Refusal = [
   'conflict',
   (queue) => `the queue ${queue} would lose unfinished jobs. Delete the queue first`,
 ]
+const HAS_QUEUE: Refusal = [
+  'conflict',
+  (queue) => `the queue ${queue} would miss later jobs. Delete the queue first`,
+]
 const STRANDS_QUEUE: Refusal = [
   'conflict',
   (queue) =>
@@ -242,7 +246,7 @@ export const RULES: Readonly<Record<Role, Row<Refusal | undefined>> & { mirrorSo
   },
   queued: {
     configure: OK, setRetention: OK, configureTopic: OK, compact: LOSES_JOBS, addQueue: OK,
-    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
+    scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: HAS_QUEUE,
     point: OK, switchFrom: STRANDS_QUEUE, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   orderedQueue: {

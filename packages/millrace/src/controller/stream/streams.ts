@@ -1,7 +1,9 @@
 /** Creates, changes and lists streams. A stream's record, stored in its scope's table, determines its pending work. */
+import { assert } from '../../base/assert.ts'
 import type { Clock } from '../../base/host.ts'
 import { isSegmentError, type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
 import type { Continuation } from '../../protocol/admin/aliases.ts'
+import { DEAD_LETTER_TAG } from '../../protocol/admin/queues.ts'
 import { INT32_MAX } from '../../protocol/limits.ts'
 import { type CutMap, ScaleType } from '../../protocol/controller/messages.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
@@ -24,24 +26,27 @@ import {
   afterWork,
   type ChangeKind,
   changeStream,
-  matchesIncarnation,
-  isReadable,
+  deletion,
   hasWork,
-  headOf,
   haveSameRetention,
+  headOf,
   type IncarnationGuard,
+  isReadable,
+  matchesIncarnation,
   type Merge,
   newStream,
+  type Permit,
   renumbered,
   retentionInForce,
   type Roll,
   type Scale,
   type SegmentWork,
+  type StreamChange,
   type StreamEnd,
   type StreamEvent,
-  type StreamUpdate,
   type StreamRecord,
   type StreamSettings,
+  type StreamUpdate,
   type StreamWork,
   withFirstLayout,
   workOf,
@@ -64,7 +69,7 @@ import {
   type Volume,
 } from './segment-budget.ts'
 import { isUnmergeable, segmentSettingsOf, SegmentWorker } from './segment-worker.ts'
-import type { ReadByAll, StreamSubscribers, Subscribers } from './subscribers.ts'
+import type { StreamSubscribers, Subscribers } from './subscribers.ts'
 import type { Tombstones } from './tombstones.ts'
 import { type Change, Workflow } from '../records/workflow.ts'
 
@@ -131,6 +136,8 @@ export interface SetHooks {
 type NamedRolesOf = (scope: ScopeTable, stream: string, record: StreamRecord) => Promise<NamedRoles>
 
 type RemoveQueues = (scope: ScopeTable, stream: string, record: StreamRecord) => Promise<void>
+
+const KEPT = refuse('kept', 'The events are still needed')
 
 export class Streams {
   readonly format: FormatGate
@@ -338,7 +345,7 @@ export class Streams {
     stream: string,
     settings: StreamSettings,
   ): Promise<StreamSettings> {
-    if (isInternalName(stream)) return settings
+    if (isInternalName(stream) || settings.tags.includes(DEAD_LETTER_TAG)) return settings
     const expireAfterMs = await this.#sets?.defaultExpiry(scope, stream, settings.tags)
     return expireAfterMs === undefined ? settings : { ...settings, expireAfterMs }
   }
@@ -385,7 +392,8 @@ export class Streams {
     // Try to create first. Most are new, so this saves a read.
     if ((await create()) === 'created') return
     const found = await this.read(scope, stream)
-    if (found?.state.kind === 'sealed') await this.end(scope, stream, { kind: 'delete', force: true })
+    if (found?.state.kind === 'sealed')
+      await this.end(scope, stream, { kind: 'delete', force: true, permit: 'deletion' })
     await create()
   }
 
@@ -401,8 +409,8 @@ export class Streams {
   }
 
   /**
-   * `inUseSince` returns the first epoch with unfinished transactions. `isKept` returns whether the policy or a
-   * subscriber still needs events before the cut. Both are called under the stream's lock.
+   * `inUseSince` returns the first epoch with unfinished transactions. `isOutdated` returns whether the reason
+   * for the truncation has gone. Both are called under the stream's lock.
    */
   truncate(
     scope: ScopeTable,
@@ -410,10 +418,11 @@ export class Streams {
     asked: {
       readonly cut: CutMap
       readonly inUseSince: () => number
-      readonly isKept?: ((record: StreamRecord, read: ReadByAll) => boolean) | undefined
+      readonly permit: Permit
+      readonly isOutdated?: ((record: StreamRecord) => boolean) | undefined
     } & IncarnationGuard,
   ): Promise<StreamOutcome> {
-    const { inUseSince, isKept, ...event } = asked
+    const { inUseSince, isOutdated, ...event } = asked
     const eventNow = (): StreamEvent => ({
       ...event,
       kind: 'truncate',
@@ -427,11 +436,7 @@ export class Streams {
       const moved = new Map(
         [...withEndsOf(head, event.cut)].filter(([id, offset]) => head.get(id) !== offset),
       )
-      const beyond = await this.#segments.checkOffsets({ scope: scope.scope, stream }, moved)
-      if (beyond !== undefined) return beyond
-      const subscribers = this.#subscribers.of(keyOf(scope, stream), record)
-      if (isKept?.(record, await subscribers.readByAll(this.#clock)) !== true) return undefined
-      return refuse('kept', 'Events before the cut must be retained')
+      return isOutdated?.(record) ? KEPT : this.#segments.checkOffsets({ scope: scope.scope, stream }, moved)
     }
     return this.#change(scope, stream, eventNow, problemOf)
   }
@@ -481,6 +486,7 @@ export class Streams {
         (await problemOf?.(record)) ?? (await decideChange(this.#subject(scope, stream), record, event))
       if ('refused' in change) return { answer: change }
       if (change.record === record) return { answer: 'done' }
+      if (!(await isPermitted(record, change))) return { answer: KEPT }
       // Reserve only for growth. A scope that is out of memory must still be able to seal, truncate, delete and change
       // its retention.
       const created = change.record.state.kind === 'scaling' ? currentSegments(change.record).length : 0
@@ -541,15 +547,14 @@ export class Streams {
     return answer
   }
 
-  async readByAll(
-    scope: ScopeTable,
-    stream: string,
-    by: 'readByAll' | 'readByMirrors' = 'readByAll',
-  ): Promise<ReadByAll> {
-    const key = keyOf(scope, stream)
-    const record = await this.#workflow.read(key)
-    if (record === undefined) return 'no-subscribers'
-    return this.#records.ask(key, record, (known) => this.#subscribers.of(key, known)[by](this.#clock))
+  /** Takes no lock. `read` runs again if it needs history pages that are not loaded. */
+  readSubscribers<T>(
+    at: ScopeTable & StreamName,
+    record: StreamRecord,
+    read: (all: Pick<StreamSubscribers, 'positions' | 'names'>, known: StreamRecord) => Promise<T>,
+  ): Promise<T> {
+    const key = keyOf(at, at.stream)
+    return this.#records.ask(key, record, (known) => read(this.#subscribers.of(key, known), known))
   }
 
   /** False if there is no such stream. Rejects if its subscriber table is corrupt. */
@@ -743,10 +748,8 @@ export class Streams {
   }
 
   async #execute(key: StreamKey, record: StreamRecord): Promise<StreamRecord | undefined> {
-    const readByAll = (): Promise<ReadByAll> =>
-      this.#records.ask(key, record, (known) => this.#subscribers.of(key, known).readByAll(this.#clock))
-    if (record.state.kind === 'expiring' && (await this.#expiry?.().confirm(key, record, readByAll)))
-      return { ...record, state: { kind: 'deleting', isExpired: true } }
+    const permit = record.state.kind === 'expiring' ? await this.#expiry?.().confirm(key, record) : undefined
+    if (permit !== undefined) return deletion(record, permit).record
     if (
       record.state.kind === 'deleting' &&
       (record.state.isExpired || record.mirror?.stop?.code === 'expired')
@@ -801,7 +804,11 @@ export class Streams {
     switch (work.kind) {
       case 'delete-mark':
         if (!isMarkStream(stream))
-          await this.end({ scope, table }, markStreamOf(stream), { kind: 'delete', force: true })
+          await this.end({ scope, table }, markStreamOf(stream), {
+            kind: 'delete',
+            force: true,
+            permit: 'deletion',
+          })
         return
       case 'attach-subscribers':
         return next().moveTo(present())
@@ -825,6 +832,19 @@ export class Streams {
         if (work.kind === 'create-segment') this.#budget.recordCreated(idOf(key))
     }
   }
+}
+
+/** Call under the stream's lock. */
+async function isPermitted(
+  before: StreamRecord,
+  { record, permit }: Exclude<StreamChange, Refused>,
+): Promise<boolean> {
+  const { kind } = record.state
+  if (kind !== 'truncating' && kind !== 'deleting') return true
+  assert(permit !== undefined, 'A change that deletes events has a permit')
+  return (
+    typeof permit === 'string' || permit.allows(before, kind === 'truncating' ? headOf(record) : undefined)
+  )
 }
 
 function changesRetention(before: StreamRecord, after: StreamRecord): boolean {

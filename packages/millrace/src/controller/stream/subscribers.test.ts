@@ -27,6 +27,7 @@ function newSubscribers(segments: SegmentCalls = new FakeSegments().connect()): 
   const stored = { segments, random: nodeHost().random, containers: 1 }
   const stream = firstEpoch({ number: 0, count: 2, startedAtMs: 0 })
   return new Subscribers(stored, {
+    clock: { defer: queueMicrotask },
     cacheBytesMax: 1000,
     stale: new StaleTables(stored),
     findAll: async () => [],

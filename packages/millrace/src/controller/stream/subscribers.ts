@@ -29,6 +29,23 @@ export interface Subscriber {
 /** The minimum position of all subscribers, per key. A subscriber that has never reported one has read nothing. */
 export type ReadByAll = Frontier | 'nothing' | 'no-subscribers'
 
+/** Which subscribers count, and the head that a deleter wants. */
+interface Asked {
+  readonly groups: boolean
+  readonly mirrors: boolean
+  /** False if it is certain that no mirror has subscribed. */
+  readonly mayHaveMirrors: boolean
+  readonly wanted: Frontier
+}
+
+export interface Subscribed {
+  readonly read: ReadByAll
+  /** The name of a subscriber that is before the wanted head. */
+  readonly behind?: string | undefined
+  /** There may be subscribers whose positions are unknown. */
+  readonly isUnreadable?: true
+}
+
 /** A mirror subscribes under this prefix and the id of its store. No group can have such a name. */
 export const MIRROR_SUBSCRIBER = '_system/mirror-'
 /** The generation of a mirror that holds a stream only because a switch has led there. */
@@ -45,6 +62,7 @@ export const SUBSCRIBER_CODEC: RecordCodec<Subscriber> = plainCodec('subscriber'
 
 export interface SubscribersOptions {
   readonly cacheBytesMax: number
+  readonly clock: Pick<Clock, 'defer'>
   readonly stale: StaleTables
   /** Whether a table is known not to exist, without a request. */
   readonly isMissing?: (table: string) => boolean
@@ -59,6 +77,7 @@ export class Subscribers {
   readonly #findAll: SubscribersOptions['findAll']
   readonly #known: KnownTables
   readonly #stale: StaleTables
+  readonly #clock: SubscribersOptions['clock']
 
   constructor(stored: { segments: SegmentCalls; random: Random }, options: SubscribersOptions) {
     const { cacheBytesMax, findAll } = options
@@ -72,6 +91,7 @@ export class Subscribers {
     this.#findAll = findAll
     this.#known = new KnownTables(cacheBytesMax)
     this.#stale = options.stale
+    this.#clock = options.clock
   }
 
   /**
@@ -84,6 +104,7 @@ export class Subscribers {
       records: this.#records,
       known: this.#known,
       stale: this.#stale,
+      clock: this.#clock,
     }
     return new StreamSubscribers({ ...parts, key, stream, findAll: () => this.#findAll(key) })
   }
@@ -133,6 +154,7 @@ class KnownTables {
   #forget(table: string): void {
     this.#changes++
     this.#isEmpty.delete(table)
+    this.#isEmpty.delete(groupsKeyOf(table))
   }
 }
 
@@ -144,12 +166,14 @@ export class StreamSubscribers {
   readonly #findAll: () => Promise<readonly Subscriber[]>
   readonly #stream: History | undefined
   readonly #table: string
+  readonly #clock: SubscribersOptions['clock']
 
   constructor(parts: {
     segments: SegmentCalls
     records: Records<Subscriber>
     known: KnownTables
     stale: StaleTables
+    clock: SubscribersOptions['clock']
     findAll: () => Promise<readonly Subscriber[]>
     key: RecordKey
     stream: History | undefined
@@ -159,6 +183,7 @@ export class StreamSubscribers {
     this.#records = parts.records
     this.#known = parts.known
     this.#stale = parts.stale
+    this.#clock = parts.clock
     this.#findAll = parts.findAll
     this.#stream = stream
     // The first number keeps the tables of different incarnations apart.
@@ -183,18 +208,15 @@ export class StreamSubscribers {
     return all
   }
 
-  /**
-   * If the table is unreliable, assumes that subscribers have read nothing. Retention must continue even then, or the
-   * stream would fill the disk.
-   */
-  async readByAll(clock: Pick<Clock, 'defer'>): Promise<ReadByAll> {
-    const read = await this.#ifReliable(() => this.#earliest(clock))
-    return read ?? ((await this.#hasNoGroups()) ? 'no-subscribers' : 'nothing')
-  }
-
-  /** Like `readByAll`, for the holds of mirrors alone. An unreliable table has none. */
-  async readByMirrors(clock: Pick<Clock, 'defer'>): Promise<ReadByAll> {
-    return (await this.#ifReliable(() => this.#earliest(clock, MIRROR_SUBSCRIBER))) ?? 'no-subscribers'
+  /** An unreliable table holds everything, unless the stream is known to have no such subscribers. Otherwise one corrupt container could fill the disk. */
+  async positions(asked: Asked): Promise<Subscribed> {
+    const all = await this.#ifReliable(() => this.#earliest(asked))
+    if (all !== undefined) return all
+    const unreadable = { read: 'nothing', isUnreadable: true } as const
+    if (asked.groups && !(await this.#hasNoGroups())) return unreadable
+    if (!asked.mirrors || !asked.mayHaveMirrors) return { read: 'no-subscribers' }
+    // A stale table lacks only groups.
+    return (await unlessCorrupt(this.#earliest({ ...asked, groups: false }))) ?? unreadable
   }
 
   /** Undefined if the table is corrupt or stale. */
@@ -204,21 +226,24 @@ export class StreamSubscribers {
 
   async #hasNoGroups(): Promise<boolean> {
     const version = this.#known.version()
-    const isEmpty = this.#known.isEmpty(this.#table) ?? (await unlessCorrupt(this.#findAll()))?.length === 0
-    this.#known.add(this.#table, isEmpty, version)
+    const isEmpty =
+      this.#known.isEmpty(groupsKeyOf(this.#table)) ?? (await unlessCorrupt(this.#findAll()))?.length === 0
+    this.#known.add(groupsKeyOf(this.#table), isEmpty, version)
     return isEmpty
   }
 
-  async #earliest(clock: Pick<Clock, 'defer'>, prefix = ''): Promise<ReadByAll> {
+  async #earliest({ groups, mirrors, wanted }: Asked): Promise<Subscribed> {
     let earliest: Frontier | undefined
-    for await (const { name, cut } of this.#each()) {
-      if (!name.startsWith(prefix)) continue
-      const read = this.#frontierOf(cut)
-      if (read === undefined) return 'nothing'
+    let behind: string | undefined
+    for await (const subscriber of this.#each()) {
+      if (!(isGroup(subscriber) ? groups : mirrors)) continue
+      const read = this.#frontierOf(subscriber.cut)
+      if (read === undefined) return { read: 'nothing', behind: subscriber.name }
+      if (behind === undefined && isBefore(read, wanted)) behind = subscriber.name
       earliest = earliest === undefined ? read : earlierOf(earliest, read)
-      if (earliest.length > SEGMENTS_PER_ITERATION) await nextLoopIteration(clock)
+      if (earliest.length > SEGMENTS_PER_ITERATION) await nextLoopIteration(this.#clock)
     }
-    return earliest ?? 'no-subscribers'
+    return { read: earliest ?? 'no-subscribers', behind }
   }
 
   /** Rejects if the subscriber table is corrupt. */
@@ -355,6 +380,11 @@ export class StreamSubscribers {
 
 function isGroup({ name }: Subscriber): boolean {
   return !name.startsWith(MIRROR_SUBSCRIBER)
+}
+
+/** The key in `KnownTables` for the groups alone. */
+function groupsKeyOf(table: string): string {
+  return `${table} groups`
 }
 
 function tableOf({ table, key }: RecordKey, number: number | 'next'): string {

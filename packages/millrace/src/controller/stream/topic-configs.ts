@@ -80,12 +80,13 @@ export function withConfigs(
 }
 
 /**
- * What `AlterConfigs` removes unless it names it. Tools use that call to change one config. So unlimited retention stays,
+ * What `AlterConfigs` removes unless it names it. Tools use that call to change one config. So compaction and unlimited retention stay,
  * and so does a setting that was made through another protocol.
  */
 function omitted(record: StreamRecord): Record<string, null> {
   const present = configsOf(record)
   const removed = Object.entries(record.topic?.configs ?? {}).filter(([name, value]) => {
+    if (name === 'cleanup.policy') return false
     if (name === RETENTION_CONFIG && value === UNLIMITED) return false
     if (name === VALIDATION_CONFIG && record.settings.validate === 'full') return false
     return value === present[name]

@@ -1,4 +1,5 @@
 /** Counts the streams, open segments and guarantees of one scope. It reads all records once, and then follows their writes. */
+import { DEAD_LETTER_TAG } from '../../protocol/admin/queues.ts'
 import { isGroupOrMarkStream } from '../../protocol/names.ts'
 import { currentSegments } from '../stream/history.ts'
 import { isSealed, type StreamRecord } from '../stream/lifecycle.ts'
@@ -8,13 +9,14 @@ export interface Counts {
   readonly segments: number
   /** For all segments together. */
   readonly guaranteedBytesPerSecond: number
+  readonly deadLetterStreams: number
 }
 
 export type StreamRecords = AsyncIterable<
   readonly { readonly stream: string; readonly record: StreamRecord }[]
 >
 
-const NOTHING: Counts = { streams: 0, segments: 0, guaranteedBytesPerSecond: 0 }
+const NOTHING: Counts = { streams: 0, segments: 0, guaranteedBytesPerSecond: 0, deadLetterStreams: 0 }
 
 export function countsOf(stream: string, record: StreamRecord | undefined): Counts {
   if (record === undefined || record.state.kind === 'deleting') return NOTHING
@@ -22,7 +24,12 @@ export function countsOf(stream: string, record: StreamRecord | undefined): Coun
   if (isGroupOrMarkStream(stream) && !record.isOfClient && currentSegments(record).length <= 1) return NOTHING
   const segments = record.state.kind === 'sealing' || isSealed(record) ? 0 : currentSegments(record).length
   const guaranteedBytesPerSecond = segments * Number(record.settings.guaranteedBytesPerSecond ?? 0n)
-  return { streams: 1, segments, guaranteedBytesPerSecond }
+  return {
+    streams: 1,
+    segments,
+    guaranteedBytesPerSecond,
+    deadLetterStreams: Number(record.settings.tags.includes(DEAD_LETTER_TAG)),
+  }
 }
 
 export class Ledger {
@@ -43,12 +50,18 @@ export class Ledger {
     return this.#total
   }
 
+  get deadLetterStreams(): string[] {
+    if (this.#total.deadLetterStreams === 0) return []
+    return [...this.#streams].flatMap(([stream, counts]) => (counts.deadLetterStreams > 0 ? stream : []))
+  }
+
   /** The total if the stream had these counts. */
   totalWith(stream: string, counts: Counts): Counts {
     const [total, before] = [this.#total, this.#streams.get(stream) ?? NOTHING]
     const sum = (name: keyof Counts): number => total[name] - before[name] + counts[name]
     return {
       streams: sum('streams'),
+      deadLetterStreams: sum('deadLetterStreams'),
       segments: sum('segments'),
       guaranteedBytesPerSecond: sum('guaranteedBytesPerSecond'),
     }

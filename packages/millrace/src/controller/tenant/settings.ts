@@ -113,6 +113,11 @@ export function refusalsOf(scope: string, quota: Quota, metadataBytes: number): 
   }
 }
 
+/** A dead letter ends its job's hold on retention, so refusing it could keep the scope over its quota for good. */
+export function takesDeadLetters(quota: Quota, bytes: number): boolean {
+  return bytes <= 2 * quota.bytes! + 16 * 1024 * 1024
+}
+
 function integer(name: string, value: unknown, min: number): number {
   if (typeof value === 'number' && Number.isSafeInteger(value) && value >= min) return value
   throw invalid(`${name} must be an integer of at least ${min}, not ${JSON.stringify(value)}`)

@@ -30,6 +30,7 @@ import {
   refusalOf,
   refusalsOf,
   SOFT_LIMITS,
+  takesDeadLetters,
   type TenantRecord,
   type TenantScope,
   updated,
@@ -353,12 +354,16 @@ export class Tenants {
   }
 
   #publish(): Promise<void> {
-    const rules = Array.from(this.#tenants.values(), ({ scope, record, ledger }) => {
+    const rules = Array.from(this.#tenants.values(), ({ scope, record, ledger, bytes }) => {
       const { quota, weight } = record
       const { writeBytesPerSecond, readBytesPerSecond } = quota
       const refusals = this.#refusalsOf(scope)
+      const exempt = refusals && takesDeadLetters(quota, bytes) ? ledger.deadLetterStreams : undefined
       const guarantees = new Map(ledger.guarantees)
-      return [scope, { weight, writeBytesPerSecond, readBytesPerSecond, refusals, guarantees }] as const
+      return [
+        scope,
+        { weight, writeBytesPerSecond, readBytesPerSecond, refusals, exempt, guarantees },
+      ] as const
     })
     return this.#parts.publish(new Map(rules))
   }

@@ -78,7 +78,7 @@ export interface StreamPolicy {
  * - `set`: it takes the writes of a set.
  * - `transaction`: it has an unfinished transaction.
  * - `unread`: a group with `keeps`, or a mirror, has not read all its events.
- * - `queue`: a queue has unfinished or failed jobs.
+ * - `queue`: it has a queue.
  */
 export type ExpiryObstacle = 'protected' | 'mirror' | 'alias' | 'set' | 'transaction' | 'unread' | 'queue'
 
@@ -90,7 +90,7 @@ export const EXPIRY_OBSTACLES: Readonly<Record<ExpiryObstacle, string>> = {
   set: 'it takes the writes of a set',
   transaction: 'it has an unfinished transaction',
   unread: 'a group or a mirror has unread events',
-  queue: 'a queue has unfinished or failed jobs',
+  queue: 'it has a queue',
 }
 
 /** How a stream stores keys, headers and times: in an envelope around each event, or in Kafka's batches. A plain stream has no kind. */

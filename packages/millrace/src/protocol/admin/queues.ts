@@ -3,6 +3,8 @@ import type { UserReference } from '../access/user-reference.ts'
 
 /** Its value is a time in milliseconds since 1970, as decimal text. */
 export const NOT_BEFORE_HEADER = 'millrace-not-before'
+/** A stream with this tag gets no retention or expiry from the server or a set, and may exceed its scope's quota. */
+export const DEAD_LETTER_TAG = 'millrace-dead-letters'
 
 export const QUEUE_LIMITS = {
   /** Unfinished and failed jobs that a queue tracks in one partition. */

@@ -77,6 +77,8 @@ export interface ScopeRules {
   readonly readBytesPerSecond?: number | undefined
   /** The kinds of writes that are refused with `quota-exceeded`, and the text of each. */
   readonly refusals?: { readonly [Kind in StoredKind]?: string } | undefined
+  /** The dead-letter streams, without the scope, that take writes despite `refusals`. */
+  readonly exempt?: readonly string[] | undefined
   /** By stream name, without the scope: the bytes per second that are guaranteed to each of its segments. */
   readonly guarantees: ReadonlyMap<string, number>
 }

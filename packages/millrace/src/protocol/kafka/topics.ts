@@ -174,14 +174,24 @@ export interface TopicCalls extends QueueCatalog {
    * Moves the stream's head in these segments. -1 is a segment's end. A segment waits for a mirror's hold, and for a predecessor
    * that still has events, such as those of the partition from which this one was split. The stream's record then keeps the
    * request, and `isDone` is false. Each later call continues it, also one without offsets.
+   *
+   * `excess` instead has what is beyond a `retention.bytes` of `bytes`. That waits for groups and queues too, and is not kept. An
+   * older controller ignores it, and omits it from the response.
    */
-  truncate(request: TopicKey & { offsets: ReadonlyMap<bigint, number> }): Promise<{ isDone: boolean }>
+  truncate(
+    request: TopicKey & { offsets: ReadonlyMap<bigint, number>; excess?: Excess },
+  ): Promise<{ isDone: boolean; excess?: { isGone: boolean; heldBy: string | undefined } }>
   /** Whether the head is before an event that was written when the topic had fewer partitions. It may have been compacted. */
   earlierLayout(request: TopicKey): Promise<{ isRetained: boolean }>
   /** Whether a mirror has a hold on the stream, even one that is unreachable. */
   mirrors(request: TopicKey): Promise<{ hasHold: boolean }>
   /** Waits for a deletion that has begun. Retention and expiry then act on no earlier answer to `TopicLeaders.queueHold`. */
   fenceHolds(request: TopicKey): Promise<object>
+}
+
+export interface Excess {
+  readonly bytes: number
+  readonly offsets: ReadonlyMap<bigint, number>
 }
 
 export type TopicCall = <N extends keyof TopicCalls>(

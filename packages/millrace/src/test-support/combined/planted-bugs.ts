@@ -24,15 +24,20 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     edits: [
       [
         'broker/cleaner/cleaner.ts',
-        'await this.holdLock.run(() => this.#limitSize())',
-        'if (!log.isCopy) await this.#deleteBefore(log.state.start)',
+        '      await this.#limitSize()\n',
+        'if (!log.isCopy) await this.deleteBefore(log.state.start)\n',
       ],
     ],
   },
   'retention does not wait for a queue': {
     seed: 11,
-    symptom: /skipped: queues/,
+    symptom: /(deleted|skipped): queues/,
     edits: [['broker/queues/holds.ts', 'return first\n', 'return undefined\n']],
+  },
+  'retention.bytes does not wait for a group': {
+    seed: 26,
+    symptom: /deleted: group/,
+    edits: [['controller/topics.ts', "excess ? 'retention' : 'deleteRecords'", "'deleteRecords'"]],
   },
   'a queue starts over after a promotion': {
     seed: 22,

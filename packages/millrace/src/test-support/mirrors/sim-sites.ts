@@ -1,6 +1,7 @@
 /** Several sites in one simulated world. Their links can be cut, and their servers killed. */
 import { fail } from 'node:assert/strict'
 import type { Host } from '../../base/host.ts'
+import type { Diagnostic } from '../../client/diagnostics.ts'
 import { createStore, type Store } from '../../client/store.ts'
 import { connectLocalController } from '../../client/wire/local-controller.ts'
 import { restoreToCluster } from '../../maintenance/restore/restore.ts'
@@ -88,6 +89,8 @@ export class SimSite {
   store!: Store
   /** What its servers have logged. */
   readonly events: ServerEvent[] = []
+  /** What `store` has reported. */
+  readonly diagnostics: Diagnostic[] = []
   readonly #world: World
   readonly #settings: Settings
   readonly #cluster: SimCluster | undefined
@@ -225,7 +228,11 @@ export class SimSite {
     const { host } = this.#world.node(`${name}-client`)
     this.controller =
       this.#cluster?.controller(host) ?? connectLocalController(host, { host: name, port: PORTS.controller })
-    this.store = createStore({ host, controller: this.controller })
+    this.store = createStore({
+      host,
+      controller: this.controller,
+      report: (one) => void this.diagnostics.push(one),
+    })
   }
 
   async #serve(own: Settings = {}): Promise<Server> {

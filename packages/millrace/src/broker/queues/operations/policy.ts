@@ -8,20 +8,23 @@ import { parseSpelledName } from '../../../client/metadata/stream-name.ts'
 import { contextOf } from '../../../client/store.ts'
 import type { UserReference } from '../../../protocol/access/user-reference.ts'
 import { DEAD_LETTER_RIGHTS } from '../../../protocol/access/kafka-rights.ts'
-import type {
-  CatalogChange,
-  DeadLetterApproval,
-  QueueChange,
-  QueueDefinition,
+import {
+  type CatalogChange,
+  DEAD_LETTER_TAG,
+  type DeadLetterApproval,
+  type QueueChange,
+  type QueueDefinition,
 } from '../../../protocol/admin/queues.ts'
 import { rejection } from '../../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../../protocol/controller/service.ts'
 import { Code } from '../../../protocol/kafka/errors.ts'
-import { topicNameProblem } from '../../../protocol/kafka/topics.ts'
+import { type Topic, topicNameProblem } from '../../../protocol/kafka/topics.ts'
 import type { Broker } from '../../broker.ts'
 import { DeniedError, Rights } from '../../rights.ts'
 import type { Client } from '../../service.ts'
 import { check } from '../requests.ts'
+
+const TAGS = { [DEAD_LETTER_TAG]: '' }
 
 /** The caller has checked the rights on the group and on `change.stream`. A worker that repeats the stored policy needs no others. */
 export async function changeQueue(
@@ -82,6 +85,16 @@ function requireSetterReads(
   throw new DeniedError(Code.TOPIC_AUTHORIZATION_FAILED, cause.message, { cause })
 }
 
+/** A reader may have created the stream first, with the server's default retention. A caller that may not update it leaves it as it is. */
+async function adopt({ backend, caller }: Client, { scope, stream, hasDefaultAge }: Topic): Promise<void> {
+  const policy = { tags: TAGS, ...(hasDefaultAge && { retention: { ageMs: null } }) }
+  await backend.controller
+    .patchStream({ scope, stream, policy, merge: true }, caller)
+    .catch((error: unknown) => {
+      if (!(error instanceof ControllerError) || error.code !== 'permission-denied') throw error
+    })
+}
+
 /** Checks the dead-letter stream and the caller's right to write to it, and creates it if it is missing. */
 async function prepareDeadLetters(
   broker: Broker,
@@ -109,7 +122,7 @@ async function prepareDeadLetters(
     const target = await deadLetters.find(name)
     const reason = target && (await deadLetters.refusalOf(target, names))
     if (reason !== undefined) throw rejection('conflict', refusal(reason))
-    if (target !== undefined) return
+    if (target !== undefined) return await adopt(client, target)
     writing.require('newTopic', spelling)
     const { backend, caller } = client
     if (
@@ -117,7 +130,7 @@ async function prepareDeadLetters(
       !(await contextOf(deadLetters.store).controller.checkScopeExists({ scope })).exists
     )
       await backend.controller.createScope({ scope }, caller)
-    if (await deadLetters.store.stream(name).create({ metadata: true }))
+    if (await deadLetters.store.stream(name).create({ metadata: true, tags: TAGS }))
       writing.audit('topic', spelling, 'done', 'createStream')
     else check((await deadLetters.find(name)) !== undefined, refusal('It is a set. Name a stream'))
   } catch (error) {

@@ -8,12 +8,13 @@ import type { Round } from '../../../protocol/admin/mirror-rounds.ts'
 import type { MirrorStatus } from '../../../protocol/admin/mirrors.ts'
 import { scopedName, spellingField, type StreamName } from '../../../protocol/names.ts'
 import type { History } from '../../stream/history.ts'
-import type { StreamRecord } from '../../stream/lifecycle.ts'
+import type { Permit, StreamRecord } from '../../stream/lifecycle.ts'
 import type { MirrorRecord } from '../../stream/mirror.ts'
 import type { Layout } from '../../stream/partitions.ts'
 import { rejectionOf } from '../../stream/refusal.ts'
 import { newSegment } from '../../stream/segment.ts'
 import type { ScopeTable } from '../../stream/streams.ts'
+import { releaseCopiedGroups } from '../groups/finished.ts'
 import { Copier, type CopierHooks, type CopierParts } from './copier.ts'
 import type { MirrorParts } from '../parts.ts'
 import type { MirroredRecord } from './replica.ts'
@@ -149,10 +150,10 @@ export class Copiers {
 
   /** Deletes the local copy. Resolves with false if the stream is not a mirror. */
   delete(open: ScopeTable, stream: string): Promise<boolean> {
-    return this.#halted(open, stream, () => this.#delete(open, stream))
+    return this.#halted(open, stream, () => this.#delete(open, stream, 'deletion'))
   }
 
-  /** Decides again about the copies of expired streams that have stayed, because a rule or a protection may have changed. */
+  /** Decides again about the copies of expired streams that have stayed, because a rule or a holder may have changed. */
   async reviewExpired(open: ScopeTable): Promise<void> {
     for (const { replica } of this.#kept)
       if (replica.open.table === open.table) await this.resume(open, replica.name.stream)
@@ -175,10 +176,10 @@ export class Copiers {
     await Promise.all([...this.#copiers.values()].map((copier) => copier.halt()))
   }
 
-  async #delete(open: ScopeTable, stream: string): Promise<boolean> {
+  async #delete(open: ScopeTable, stream: string, permit: Permit): Promise<boolean> {
     const { streams, transactions, aliases } = this.#parts
     if ((await streams.peek(open, stream))?.mirror === undefined) return false
-    const event = { kind: 'delete', force: true, as: 'deleteMirror' } as const
+    const event = { kind: 'delete', force: true, as: 'deleteMirror', permit } as const
     const outcome = await aliases.endStream(open, stream, event, () =>
       transactions.endStream(open, stream, event),
     )
@@ -188,20 +189,26 @@ export class Copiers {
 
   /** Deletes the copy of an expired stream, if it only exists as a part of a scope or a set. */
   async #followExpiry(copier: Copier, record: MirroredRecord): Promise<void> {
-    const { streams, tasks, isSelected } = this.#parts
+    const { holds, tasks, isSelected } = this.#parts
     const { open, name } = copier.replica
     const subject = scopedName(name.scope, name.stream)
     const isObsolete = (): boolean => this.#copiers.get(subject) !== copier
+    let isUnread = false
     await tasks.run({ name: 'mirroring', subject, part: 'expiry', isObsolete }, async () => {
       if (record.mirror.isKept || record.mirror.isRestore || !(await isSelected(open, name.stream, record)))
         return
-      if ((await streams.refusalOf(open, name.stream, 'deleteMirror')) !== undefined) return
-      await this.#delete(open, name.stream)
+      const at = { ...open, stream: name.stream }
+      await releaseCopiedGroups(this.#parts, at, record)
+      const { holder, failure, permit } = await holds.mayDelete(at, record, 'stream', 'expiry')
+      if (failure !== undefined) throw failure
+      isUnread = holder?.kind === 'unread'
+      if (holder !== undefined) return
+      await this.#delete(open, name.stream, permit)
       await this.#find(open, name.stream)
     })
     if (isObsolete() || this.#kept.has(copier)) return
     this.#kept.add(copier)
-    this.#parts.onFailure(new Error(`A mirror has stopped: ${record.mirror.stop!.reason}`))
+    if (!isUnread) this.#parts.onFailure(new Error(`A mirror has stopped: ${record.mirror.stop!.reason}`))
     void this.#release(copier)
   }
 

@@ -13,7 +13,7 @@ import { randomUuid, uuidHex, uuidOfHex } from '../../../protocol/uuid.ts'
 import { CALL_CONCURRENCY } from '../../limits.ts'
 import { cutOf, frontierOf, laterOf, withFinished } from '../../stream/cut.ts'
 import { currentEpoch, currentSegments, overlapping, withEpoch } from '../../stream/history.ts'
-import { changeStream, headOf, type StreamRecord } from '../../stream/lifecycle.ts'
+import { changeStream, headOf, type StreamChange, type StreamRecord } from '../../stream/lifecycle.ts'
 import type { MirrorRecord, StagedRound } from '../../stream/mirror.ts'
 import { rejectionOf } from '../../stream/refusal.ts'
 import { firstAttributesOf, segmentSettingsOf } from '../../stream/segment-worker.ts'
@@ -60,14 +60,18 @@ export class Replica {
   }
 
   /** `to` runs under the stream's lock, and returns its argument to change nothing. */
-  async change(
+  change(
     to: (record: MirroredRecord) => StreamRecord,
     as: 'progress' | 'promote' = 'progress',
   ): Promise<void> {
+    return this.#apply((record) => ({ record: to(record) }), as)
+  }
+
+  async #apply(to: (record: MirroredRecord) => StreamChange, as: 'progress' | 'promote'): Promise<void> {
     const outcome = await this.#parts.streams.apply(this.open, this.name.stream, {
       kind: 'change',
       as,
-      to: (record) => ({ record: to(this.#mirrored(record)) }),
+      to: (record) => to(this.#mirrored(record)),
     })
     if (outcome === 'missing') this.#mirrored(undefined)
     else if (outcome !== 'done') throw rejectionOf(outcome)
@@ -110,9 +114,9 @@ export class Replica {
   async adoptHead(head: Round['head']): Promise<void> {
     const isBehind = await this.#parts.streams.ask(this.open, this.name.stream, {
       record: await this.record(),
-      question: (record) => truncatedTo(record, head) !== record,
+      question: (record) => truncatedTo(record, head) !== undefined,
     })
-    if (isBehind) await this.change((record) => truncatedTo(record, head))
+    if (isBehind) await this.#apply((record) => truncatedTo(record, head) ?? { record }, 'progress')
   }
 
   /** Copies the parts, which begin where the source's segments do. */
@@ -300,13 +304,13 @@ function stagingOf({ segment }: Part, id: string): string {
   return transactionSegmentName(segment, uuidOfHex(id))
 }
 
-/** The mirror's own retention may be further for some keys. */
-function truncatedTo(record: StreamRecord, head: Round['head']): StreamRecord {
+/** Undefined if nothing changes. The mirror's own retention may be further for some keys. */
+function truncatedTo(record: StreamRecord, head: Round['head']): StreamChange | undefined {
   const theirs = frontierOf(record, new Map(head.map(([id, offset]) => [BigInt(id), offset])))
-  if ('refused' in theirs) return record
+  if ('refused' in theirs) return undefined
   const cut = cutOf(withFinished(record, laterOf(headOf(record), theirs)))
   const own = cutOf(headOf(record))
-  if ([...cut].every(([id, offset]) => own.get(id) === offset)) return record
-  const change = changeStream(record, { kind: 'truncate', cut, inUseSince: Infinity })
-  return 'refused' in change ? record : change.record
+  if ([...cut].every(([id, offset]) => own.get(id) === offset)) return undefined
+  const change = changeStream(record, { kind: 'truncate', cut, inUseSince: Infinity, permit: 'source' })
+  return 'refused' in change || change.record === record ? undefined : change
 }

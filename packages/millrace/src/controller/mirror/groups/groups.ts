@@ -7,7 +7,8 @@
  */
 import { inParallel, type KeyedQueue, mapInParallel, toArray } from '../../../base/concurrency/queues.ts'
 import { fromMessage, newGroupConfig, startOf, toMessage } from '../../../client/group/state/configuration.ts'
-import { StreamMetadata } from '../../../client/metadata/metadata.ts'
+import { type Cut, StreamMetadata } from '../../../client/metadata/metadata.ts'
+import { tailOf } from '../../../client/read/cuts.ts'
 import { type SegmentCalls, unlessMissing, type Wait } from '../../../client/wire/segment-calls.ts'
 import { groupPages } from '../../../protocol/controller/listing.ts'
 import { GroupRetention } from '../../../protocol/controller/messages.ts'
@@ -274,16 +275,27 @@ export class GroupCopier {
   /** Lets local retention pass what the group has read, as its readers do at the source. */
   async #release(name: string, config: GroupConfig, offsets: ReadonlyMap<string, number>): Promise<void> {
     if (config.retention !== GroupRetention.AUTOMATIC) return
-    const own = [...offsets].filter(([segment]) => streamOfSegment(segment) === this.#metadata.stream)
-    const cut = new Map(own.map(([segment, offset]) => [segmentIdOfName(segment), offset]))
-    if (cut.size === 0) return
+    const { controller, segments } = this.#local
     const { readerGroupId, generation } = infoOf(name, config)
-    const streamCut = { streamInfo: this.#metadata.info, cut }
-    await this.#local.controller.updateSubscriberStreamCut({
-      subscriber: name,
-      readerGroupId,
-      generation,
-      streamCut,
+    // The mirrors of the group's other streams will find nothing new to copy.
+    const byStream = Map.groupBy(offsets, ([segment]) => streamOfSegment(segment))
+    const cuts = new Map<string, Cut>(
+      Array.from(byStream, ([stream, some]) => [
+        stream,
+        new Map(some.map(([segment, offset]) => [segmentIdOfName(segment), offset])),
+      ]),
+    )
+    // A group has no position in a sealed stream that it has finished.
+    const own = this.#metadata.stream
+    if (
+      offsets.size === 0 &&
+      config.startingStreamCuts.has(own) &&
+      config.endingStreamCuts.get(own) === undefined
+    )
+      cuts.set(own, await tailOf(this.#metadata, segments, {}))
+    await inParallel([...cuts], CALL_CONCURRENCY, async ([stream, cut]) => {
+      const streamCut = { streamInfo: this.#metadata.of(stream).info, cut }
+      await controller.updateSubscriberStreamCut({ subscriber: name, readerGroupId, generation, streamCut })
     })
   }
 }

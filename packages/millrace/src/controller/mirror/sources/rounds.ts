@@ -220,6 +220,16 @@ export class Rounds {
     const open = await scopes.open(scope)
     if (open === undefined) return {}
     const name = MIRROR_SUBSCRIBER + holder
+    if (
+      cut !== 'none' &&
+      streams.format.allows('mirroredMarks') &&
+      !(await streams.peek(open, stream))?.wasMirrored
+    )
+      await streams.apply(open, stream, {
+        kind: 'change',
+        as: 'progress',
+        to: (now) => ({ record: { ...now, wasMirrored: true } }),
+      })
     await streams.subscribers(open, { stream }, async (subscribers, exists) => {
       if (!exists) return
       if (cut === 'none') return subscribers.remove(name)
