@@ -4,6 +4,7 @@ import { isMillraceError } from '../../client/errors.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { isBug } from '../harness/events.ts'
 import { collect } from '../harness/values.ts'
+import type { Account } from './ledger.ts'
 import { type Feed, type Found, idsOf, type View, without } from './model.ts'
 import type { Run } from './run.ts'
 import { SCOPE, type Site } from './site.ts'
@@ -35,9 +36,14 @@ export async function checkView(run: Run, site: Site, feed: Feed, view: View): P
   await run.eventually(async () => {
     found = await site.read(feed.name, view)
     const missing = feed.check(site.name, view, found, run.world.nowMs)
-    return missing.length === 0
-      ? undefined
-      : `lost: the ${view} ${feed.name} at ${site.name} lacks ${feed.list(missing)}`
+    if (missing.length > 0)
+      return `lost: the ${view} ${feed.name} at ${site.name} lacks ${feed.list(missing)}`
+    for (const account of view === 'stream' ? run.ledger.of(feed, site.name) : []) {
+      await readDeadLetters(run, site, account)
+      const problem = account.problemWith(idsOf(found), (cell) => run.count(cell))
+      if (problem !== undefined) return problem
+    }
+    return undefined
   })
   const { seen, released, hidden } = feed.at(site.name)
   for (const id of without(seen[view], idsOf(found)))
@@ -51,6 +57,15 @@ export async function checkView(run: Run, site: Site, feed: Feed, view: View): P
   return found
 }
 
+export const DEAD_LETTER_PREFIX = 'dead-'
+
+export async function readDeadLetters(run: Run, site: Site, account: Account): Promise<void> {
+  if (account.holder !== 'queue' || !run.has('dead letters')) return
+  const letters = await site.read(DEAD_LETTER_PREFIX + account.name, 'stream')
+  account.noteDeadLetters(idsOf(letters), run.world.nowMs, run.ledger.rolledBackMs)
+  if (letters.length > 0) run.count('a job becomes a dead letter')
+}
+
 /** Checks the records and the settings of a feed at one site. */
 export async function checkCopy(
   run: Run,
@@ -62,11 +77,17 @@ export async function checkCopy(
   for (const stream of feed.streams) {
     const { policy, tiers, mirror, sealed } = await site.stream(stream).info()
     if (run.has('archive') && (tiers?.archived ?? 0) > 0) run.count('a record is archived')
-    const { ageMs, bytes } = feed.at(site.name).retention.get(stream) ?? {}
-    const [actual, wanted] = [{ ...policy.retention }, { ageMs, bytes }].map((one) => JSON.stringify(one))
+    const limits = feed.at(site.name).retention.get(stream)
+    const [actual, wanted] = [policy.retention, limits].map((one) =>
+      JSON.stringify({ ...one }, ['ageMs', 'ageMsMax', 'bytes', 'bytesMax']),
+    )
     ok(
       actual === wanted || (feed.isReplicaAt(site.name) && !hasCaughtUp),
       `reconfigured: ${stream} at ${site.name} has the retention ${actual} instead of ${wanted}`,
+    )
+    ok(
+      site !== run.primary || Boolean(policy.compact) === (feed.compaction !== undefined),
+      `reconfigured: the compaction of ${stream}`,
     )
     // A mirror that has stopped follows no switch.
     if (mirror?.state === 'stopped' && !sealed) break

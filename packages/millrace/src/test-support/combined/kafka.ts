@@ -27,13 +27,14 @@ export class Kafka extends Router {
     )
   }
 
-  async configure(resourceName: string, configs: Configs): Promise<void> {
+  async configure(
+    resourceName: string,
+    configs: Configs,
+    api: 'AlterConfigs' | 'IncrementalAlterConfigs' = 'IncrementalAlterConfigs',
+  ): Promise<void> {
     const resources = [{ resourceType: TOPIC_RESOURCE, resourceName, configs: listOf(configs) }]
     succeeded(
-      await this.call(
-        'any',
-        async (client) => (await client.request('IncrementalAlterConfigs', 1, { resources })).responses[0]!,
-      ),
+      await this.call('any', async (client) => (await client.request(api, 1, { resources })).responses[0]!),
     )
   }
 

@@ -10,6 +10,17 @@ export type View = 'stream' | 'topic'
 
 export type StreamKind = 'plain' | 'metadata' | 'topic'
 
+/** What allows a site to delete a record. The `source` decides for the first copy of a mirror, and for that of a compacted topic. */
+export type Deleter =
+  | 'retention by age'
+  | 'retention by size'
+  | 'retention.bytes'
+  | 'a maximum'
+  | "a set's size"
+  | 'truncation'
+  | 'DeleteRecords'
+  | 'source'
+
 /** The records of a transaction share one outcome. An `unknown` one is `committed` once a reader has got a record. */
 export interface Outcome {
   status: 'open' | 'unknown' | 'committed' | 'aborted'
@@ -20,6 +31,8 @@ export interface Written {
   readonly id: number
   readonly key: string
   readonly isTombstone: boolean
+  /** A queue must not deliver it before this date. */
+  readonly notBeforeMs?: number | undefined
   readonly protocol: 'client' | 'kafka'
   /** In a topic, the partition of its key. Either of two, if it was written while the topic grew. */
   readonly partitions: readonly number[] | undefined
@@ -55,15 +68,22 @@ export function metadataOf({
   id,
   key,
   isTombstone,
+  notBeforeMs,
 }: Written): Metadata & { headers: Record<string, string>; timeMs: number } {
-  return { key, headers: { id: String(id) }, timeMs: 1_000_000 + id, isTombstone }
+  const headers = {
+    id: String(id),
+    ...(notBeforeMs !== undefined && { 'millrace-not-before': String(notBeforeMs) }),
+  }
+  return { key, headers, timeMs: 1_000_000 + id, isTombstone }
 }
 
 export interface Retention {
   readonly ageMs?: number | undefined
+  readonly ageMsMax?: number | undefined
   readonly bytes?: number | undefined
+  readonly bytesMax?: number | undefined
   /** Kafka's `retention.bytes`, which also counts the framing, and both copies of a value that is stored twice. */
-  readonly batchBytes?: number
+  readonly batchBytes?: number | undefined
 }
 
 export interface Compaction {
@@ -83,8 +103,8 @@ export interface Copy {
   readonly seen: Record<View, Set<number>>
   /** This site's policy or a user's request allows these to be gone. */
   readonly released: Set<number>
-  /** Those of `released` that no queue holds back, because a request or the size of a set deletes them. */
-  readonly forced: Set<number>
+  /** Why each of `released` may be gone. The ledger knows which of these must wait. */
+  readonly deleters: Map<number, Set<Deleter>>
   /** These may be before Kafka's log start, which a mirror takes from its source. */
   readonly hidden: Set<number>
   /** The streams that a user has protected here. */
@@ -161,7 +181,7 @@ export class Feed {
       owed: new Set(),
       seen,
       released: new Set(),
-      forced: new Set(),
+      deleters: new Map(),
       hidden: new Set(),
       protected: new Set(),
     })
@@ -179,17 +199,26 @@ export class Feed {
   }
 
   /** Call before a user's request to delete these. */
-  release(site: string, records: Iterable<{ readonly id: number }>): void {
-    const { released, forced } = this.at(site)
-    for (const { id } of records) for (const set of [released, forced]) set.add(id)
+  release(site: string, records: Iterable<{ readonly id: number }>, deleter: Deleter): void {
+    const { released, deleters } = this.at(site)
+    for (const { id } of records) {
+      released.add(id)
+      deleters.set(id, (deleters.get(id) ?? new Set<Deleter>()).add(deleter))
+    }
   }
 
   /** Releases what the policies allow by now. Call it before a policy or the source changes. */
   expire(nowMs: number): void {
-    for (const [site, { retention, released }] of this.copies)
+    for (const [site, { retention }] of this.copies)
       if (!this.isReplicaAt(site))
-        for (const [stream, limits] of retention)
-          for (const { id } of beyond(limits, this.in(stream), nowMs)) released.add(id)
+        for (const [stream, { ageMs, bytes, batchBytes, ageMsMax, bytesMax }] of retention) {
+          const apply = (deleter: Deleter, limits: Retention): void =>
+            this.release(site, beyond(limits, this.in(stream), nowMs), deleter)
+          apply('retention by age', { ageMs })
+          apply('retention by size', { bytes })
+          apply('retention.bytes', { batchBytes })
+          apply('a maximum', { ageMs: ageMsMax, bytes: bytesMax })
+        }
     const source = this.at(this.source)
     for (const [site, copy] of this.copies) {
       // An alias has one log start, so a deletion in one of its streams hides the earlier streams.
@@ -198,7 +227,12 @@ export class Feed {
       )
       for (const { id, streams } of this.records.values())
         if (this.streams.indexOf(streams[0]!) < last) copy.hidden.add(id)
-      if (this.isReplicaAt(site)) for (const id of source.released) copy.released.add(id)
+      if (this.isReplicaAt(site))
+        this.release(
+          site,
+          Array.from(source.released, (id) => ({ id })),
+          'source',
+        )
     }
     for (const { hidden } of this.copies.values())
       for (const id of [...source.released, ...source.hidden]) hidden.add(id)
@@ -320,8 +354,11 @@ export class Feed {
   }
 
   /** Like `kept` for one event, whatever has become of the later ones. */
-  mayLackEvent(site: string, { id, key, isTombstone, sentMs }: Written, nowMs: number): boolean {
-    if (this.at(site).released.has(id)) return true
+  mayLackEvent(site: string, record: Written, nowMs: number): boolean {
+    return this.at(site).released.has(record.id) || this.mayBeCompacted(record, nowMs)
+  }
+
+  mayBeCompacted({ id, key, isTombstone, sentMs }: Written, nowMs: number): boolean {
     if (this.compaction === undefined) return false
     const isReplaced = [...this.records.values()].some((other) => other.key === key && other.id > id)
     return isReplaced || (isTombstone && nowMs - sentMs >= this.compaction.tombstoneMs)
@@ -409,18 +446,6 @@ export function checkVisit(group: string, { delivered, optional }: Progress, fee
   )
   if (skipped.length > 0) fail(`skipped: ${group} did not get ${feed.list(skipped)} of ${feed.name}`)
   for (const id of feed.records.keys()) if (!lanes.has(id) && !kept.has(id)) optional.add(id)
-}
-
-/** The records that a queue still has to deliver, however old they are. A tombstone is not a job. */
-export function unfinishedJobs(feed: Feed, site: string, { delivered, optional }: Progress): Written[] {
-  const { owed, forced } = feed.at(site)
-  return [...feed.records.values()].filter(
-    ({ id, outcome, isTombstone }) =>
-      !isTombstone &&
-      outcome.status === 'committed' &&
-      owed.has(id) &&
-      ![forced, delivered, optional].some((set) => set.has(id)),
-  )
 }
 
 export function idsOf(records: readonly { readonly id: number }[]): Set<number> {

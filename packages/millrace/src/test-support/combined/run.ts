@@ -4,11 +4,14 @@ import { isMillraceError } from '../../client/errors.ts'
 import type { SimRandom } from '../../testing/sim/sim-random.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { drawFeatures, type Feature } from './features.ts'
+import { Ledger } from './ledger.ts'
 import type { Copy, Feed, Progress, View } from './model.ts'
 import { Site } from './site.ts'
 
 export const HOUR_MS = 3_600_000
 export const DAY_MS: number = 24 * HOUR_MS
+/** The longest `notBefore`. It is beyond some maximums of retention. */
+export const DELAY_MS_MAX: number = 2 * HOUR_MS
 /** Long enough for one round of retention and compaction. */
 export const CLEANING_MS = 16_000
 /** The set of all feeds that are not aliases. */
@@ -38,6 +41,7 @@ export interface Group {
   readonly feeds: readonly Feed[]
   /** The site at which it stays through promotions. Without one, it moves with the writers. */
   readonly home: Site | undefined
+  readonly keeps: 'unread' | undefined
   progress: Progress
 }
 
@@ -49,6 +53,9 @@ export interface Work {
   /** `Run.promotions` at its start. */
   readonly promotions: number
   readonly ordered: boolean
+  readonly attempts: number
+  /** The jobs that may have failed, which takes them out of their key's order. */
+  readonly failed: Set<number>
   readonly progress: Progress
 }
 
@@ -71,6 +78,7 @@ export class Run {
   /** How often each action and each effect has happened. */
   readonly counts: Map<string, number> = new Map()
   readonly log: string[] = []
+  readonly ledger: Ledger = new Ledger()
   /** The feeds whose source may have deleted something since their mirror last caught up. */
   readonly mayHaveGap: Set<Feed> = new Set()
   groups: Group[] = []
@@ -107,6 +115,11 @@ export class Run {
 
   get isMirrored(): boolean {
     return this.feeds.every(({ copies }) => copies.size > 1)
+  }
+
+  /** The true date. */
+  get dateMs(): number {
+    return this.world.node('watchdog').host.clock.now()
   }
 
   has(feature: Feature): boolean {

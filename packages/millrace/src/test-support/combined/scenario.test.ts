@@ -53,8 +53,9 @@ test('simulation: all features work together', async () => {
   deepStrictEqual([...missing], [], `No seed has covered: ${[...missing].join(', ')}. Add one that does`)
 })
 
-test('simulation: the model of all features imports nothing from the product', () => {
-  doesNotMatch(readFileSync(join(import.meta.dirname, 'model.ts'), 'utf8'), /from '(?!node:)/)
+test('simulation: the model and the ledger import nothing from the product', () => {
+  for (const file of ['model.ts', 'ledger.ts'])
+    doesNotMatch(readFileSync(join(import.meta.dirname, file), 'utf8'), /from '(?!node:|\.\/model\.ts)/)
 })
 
 test('simulation: each planted bug still applies to the source', () => {

@@ -1,6 +1,6 @@
 /**
  * Simulation: all features together. The seed chooses some features, and then actions that they allow. Between the actions,
- * each site is compared with the model.
+ * each site is compared with the model, and with the ledger of what the application was promised.
  *
  * To add a feature, name it in features.ts, and give it actions in actions/. If it lets a site delete records, add that rule to
  * model.ts. Count its effects with `run.count`, and list them in scenario.test.ts.
@@ -13,7 +13,7 @@ import type { World } from '../../testing/sim/world.ts'
 import { DELETIONS } from './actions/deletions.ts'
 import { expireStreams } from './actions/expiry.ts'
 import { FAILURES } from './actions/failures.ts'
-import { GROUPS, visit } from './actions/groups.ts'
+import { deleteAbandonedGroups, GROUPS, visit } from './actions/groups.ts'
 import { catchUp, MIRRORS } from './actions/mirrors.ts'
 import { PROTECTION } from './actions/protection.ts'
 import { createFeeds, STREAMS } from './actions/streams.ts'
@@ -115,6 +115,7 @@ async function finish(run: Run): Promise<void> {
   await checkAll()
   for (const group of run.groups) await visit(run, group, Infinity)
   await finishWork(run)
+  await deleteAbandonedGroups(run)
   await run.passTime(26 * HOUR_MS)
   for (const feed of run.feeds) for (const site of run.sitesOf(feed)) await checkExpiry(run, site, feed)
   await checkAll()

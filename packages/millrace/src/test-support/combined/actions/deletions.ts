@@ -9,6 +9,7 @@ import { write } from './writes.ts'
 
 const AGES_MS = [20_000, HOUR_MS, HOUR_MS, DAY_MS]
 const SIZES = [2000, 10_000]
+const UNLIMITED = { ageMs: undefined, ageMsMax: undefined, bytes: undefined, bytesMax: undefined }
 /** A broker learns of a change within a second, and a deletion may be in flight. */
 const CHANGE_MS = 2000
 
@@ -18,14 +19,14 @@ export const DELETIONS: Actions = {
     weight: 2,
     when: (_, feed) => feed.deletes,
     play: (run, feed, random) =>
-      retain(run, run.primary, feed, random.chance(0.8) ? { ageMs: random.pick(AGES_MS) } : null),
+      retain(run, run.primary, feed, random.chance(0.8) ? byAge(run, random) : null),
   },
 
   'retain by size': {
     needs: ['retention by size'],
     weight: 1,
     when: (_, feed) => feed.deletes,
-    play: (run, feed, random) => retain(run, run.primary, feed, { bytes: random.pick(SIZES) }),
+    play: (run, feed, random) => retain(run, run.primary, feed, bySize(run, random)),
   },
 
   'retain at the mirror': {
@@ -33,17 +34,12 @@ export const DELETIONS: Actions = {
     weight: 2,
     when: (run, feed) => run.isMirrored && feed.compaction === undefined,
     play: (run, feed, random) =>
-      retain(
-        run,
-        run.secondary,
-        feed,
-        random.pick([{ ageMs: random.pick(AGES_MS) }, { bytes: random.pick(SIZES) }, null]),
-      ),
+      retain(run, run.secondary, feed, random.pick([byAge(run, random), bySize(run, random), null])),
   },
 
   'set retention.bytes': {
     needs: ['retention by size', 'kafka'],
-    weight: 1,
+    weight: 3,
     when: (_, feed) => feed.isTopic && feed.deletes,
     async play(run, feed, random) {
       const batchBytes = random.pick(SIZES)
@@ -51,6 +47,14 @@ export const DELETIONS: Actions = {
       await run.primary.kafka.configure(feed.target, { 'retention.bytes': batchBytes })
       await changeLimits(run, run.primary, feed, { batchBytes })
     },
+  },
+
+  'change one config with AlterConfigs': {
+    needs: ['compaction'],
+    weight: 1,
+    when: (_, feed) => feed.compaction !== undefined,
+    play: (run, { target, compaction }) =>
+      run.primary.kafka.configure(target, { 'delete.retention.ms': compaction!.tombstoneMs }, 'AlterConfigs'),
   },
 
   'limit the set': {
@@ -66,7 +70,7 @@ export const DELETIONS: Actions = {
       await set.update({ policy: null, bytesMax: null })
       // A topic that is only compacted is exempt, and so is a compacted mirror. The others keep the set's retention.
       const members = run.feeds.filter((one) => !one.isAlias && one.deletes && !one.isReplicaAt(site.name))
-      for (const member of members) await changeLimits(run, site, member, { ageMs, bytes: undefined })
+      for (const member of members) await changeLimits(run, site, member, { ...UNLIMITED, ageMs })
       const over = beyond(
         { bytes },
         members.flatMap(({ records }) => [...records.values()]),
@@ -76,6 +80,7 @@ export const DELETIONS: Actions = {
         member.release(
           site.name,
           over.filter(({ id }) => member.records.has(id)),
+          "a set's size",
         )
     },
   },
@@ -107,6 +112,7 @@ export const DELETIONS: Actions = {
         feed
           .in(feed.target)
           .filter(({ id, partitions }) => !staying.has(id) && partitions?.includes(partition) !== false),
+        'DeleteRecords',
       )
       await run.withCrash(random, 20, () =>
         kafka.deleteRecords({ topic: feed.target, partition }, offset + 1),
@@ -119,17 +125,27 @@ export const DELETIONS: Actions = {
 export async function truncate(run: Run, feed: Feed, random: SimRandom): Promise<void> {
   const stream = run.primary.stream(feed.target)
   const cut = await stream.cut('tail')
-  feed.release(feed.source, feed.in(feed.target))
+  feed.release(feed.source, feed.in(feed.target), 'truncation')
   run.mayHaveGap.add(feed)
   await run.withCrash(random, 20, () =>
     Promise.all([write(run, feed, random), run.retry(() => stream.truncate(cut))]),
   )
 }
 
+function byAge(run: Run, random: SimRandom): StreamPolicy['retention'] {
+  const ageMs = random.pick(AGES_MS)
+  return { ageMs, ...(run.has('maximums') && random.chance(0.7) && { ageMsMax: 1.5 * ageMs }) }
+}
+
+function bySize(run: Run, random: SimRandom): StreamPolicy['retention'] {
+  const bytes = random.pick(SIZES)
+  return { bytes, ...(run.has('maximums') && random.chance(0.7) && { bytesMax: 2 * bytes }) }
+}
+
 async function retain(run: Run, site: Site, feed: Feed, retention: StreamPolicy['retention']): Promise<void> {
   run.note(`  ${JSON.stringify(retention)} at ${site.name}`)
   await site.stream(feed.target).update({ retention })
-  await changeLimits(run, site, feed, { ageMs: retention?.ageMs, bytes: retention?.bytes })
+  await changeLimits(run, site, feed, { ...UNLIMITED, ...retention })
 }
 
 async function changeLimits({ world }: Run, site: Site, feed: Feed, limits: Retention): Promise<void> {

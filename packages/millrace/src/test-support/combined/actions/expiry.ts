@@ -9,11 +9,15 @@ const PERIOD_MS = 2000
 export async function expireStreams(run: Run, random: SimRandom): Promise<void> {
   const { world, primary } = run
   const feed = random.pick(run.feeds)
+  const hasQueue = run.ledger.of(feed, primary.name).some(({ holder }) => holder === 'queue')
+  if (hasQueue) run.count('expiry waits for a queue')
   // The newest stream of an alias may not have reached the mirror.
   const exempt = run
     .sitesOf(feed)
     .filter((site) =>
-      site === primary ? feed.isAlias || feed.at(site.name).protected.has(feed.target) : !feed.isAlias,
+      site === primary
+        ? feed.isAlias || hasQueue || feed.at(site.name).protected.has(feed.target)
+        : !feed.isAlias,
     )
     .map((site) => site.stream(feed.target))
   const kind = run.has('topics') && random.chance(0.5) ? { partitions: 2 } : { scaling: { segments: 2 } }
@@ -43,6 +47,35 @@ export async function expireStreams(run: Run, random: SimRandom): Promise<void> 
     return undefined
   })
   run.count('a stream expires')
+  if (run.has('keeps')) await expireUnread(run, random.fork('unread'))
+}
+
+/** A group with `keeps` gets the events of an idle stream, also from the copy at a mirror. Then the stream expires. */
+async function expireUnread(run: Run, random: SimRandom): Promise<void> {
+  const { world, primary } = run
+  const site = run.isMirrored ? random.pick(run.sites) : primary
+  const scope = `idle-${run.nextId()}`
+  const [source, stream] = [primary, site].map(({ store }) =>
+    store.stream<string>(`${scope}/notes`, { create: false }),
+  )
+  const exists = async (): Promise<boolean> =>
+    (await run.retry(() => stream!.info().catch(unless('stream-not-found')))) !== false
+  run.note(`expire ${stream!.name} with a group at ${site.name}`)
+  await source!.create()
+  await source!.write('unread')
+  if (site !== primary) await run.retry(() => site.store.mirror(`${scope}/*`).create({ from: primary.name }))
+  await run.eventually(async () => ((await exists()) ? undefined : `behind: the mirror of ${scope}`))
+  const group = stream!.group('archive', { keeps: 'unread' })
+  await group.create()
+  await source!.update({ expireAfterMs: PERIOD_MS })
+  await run.withCrash(random, PERIOD_MS, () => world.sleep(10 * PERIOD_MS))
+  if (!(await exists())) fail(`deleted: the group at ${site.name} still needs ${stream!.name}`)
+  run.count(`expiry waits for a group${site === primary ? '' : ' at a mirror'}`)
+  await group.consume(() => undefined, { until: 'tail' })
+  await run.eventually(async () =>
+    (await exists()) ? `unexpired: ${stream!.name} at ${site.name}` : undefined,
+  )
+  if (site !== primary) await run.retry(() => site.store.mirror(`${scope}/*`).delete())
 }
 
 function unless(code: string): (error: unknown) => false {

@@ -76,6 +76,7 @@ export const FAILURES: Actions = {
     async play(run) {
       const { site, directory, users, copies, groups, work } = run.backup!
       run.note(`  ${site.name}`)
+      run.ledger.declareRollback(site.name, { backupMs: run.backup!.atMs, nowMs: run.world.nowMs })
       run.backup = undefined
       await site.restore(directory)
       site.users = users

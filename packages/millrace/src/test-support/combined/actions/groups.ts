@@ -1,11 +1,12 @@
 /** Reader groups and Kafka's groups. Each visit joins, reads some records, commits and leaves. */
-import { ok } from 'node:assert/strict'
+import { fail, ok } from 'node:assert/strict'
+import { listGroups } from '../../../controller/mirror/groups/groups.ts'
 import type { Value } from '../../kafka/history.ts'
 import type { SimRandom } from '../../../testing/sim/sim-random.ts'
 import { checkView } from '../checks.ts'
-import { checkVisit, type Feed, type Found } from '../model.ts'
+import { checkVisit, type Feed, type Found, idsOf } from '../model.ts'
 import { type Actions, type Group, type Run, SET } from '../run.ts'
-import { idOf, scoped, type Site } from '../site.ts'
+import { idOf, SCOPE, scoped, type Site } from '../site.ts'
 
 const GROUPS_MAX = 4
 
@@ -23,6 +24,7 @@ export const GROUPS: Actions = {
         reads: readsSet ? SET : random.pick([feed.name, feed.name, feed.streams[0]!]),
         feeds: readsSet ? run.feeds.filter(({ isAlias }) => !isAlias) : [feed],
         home: random.chance(0.25) ? random.pick(run.sitesOf(feed)) : undefined,
+        keeps: view === 'stream' && run.has('keeps') && random.chance(0.7) ? 'unread' : undefined,
         progress: { delivered: new Set(), optional: new Set() },
       }
       run.groups.push(group)
@@ -54,6 +56,7 @@ export async function visit(run: Run, group: Group, limit: number): Promise<void
   }
   run.note(`  ${name} reads the ${view} ${reads} at ${site.name}${group.home ? ', its home' : ''}`)
   const before = limit === Infinity ? await Promise.all(feeds.map(look)) : []
+  const diagnostics = site.diagnostics.length
   const ids =
     view === 'topic'
       ? (await site.kafka.consume(name, reads, limit)).map(({ id }) => id)
@@ -64,6 +67,13 @@ export async function visit(run: Run, group: Group, limit: number): Promise<void
       feeds.some(({ records }) => records.has(id)),
       `phantom: ${name} got record ${id}`,
     )
+  const accounts = group.keeps
+    ? feeds.map((feed) =>
+        run.ledger.open({ holder: 'group', name, feed, site: site.name, openedMs: run.world.nowMs }),
+      )
+    : []
+  for (const { settled } of accounts)
+    for (const id of [...ids, ...group.progress.delivered, ...group.progress.optional]) settled.add(id)
   if (ids.length > 0 && group.progress.delivered.size > 0)
     run.count(`a group continues in a ${reads === SET ? 'set' : view}`)
   for (const [nth, feed] of feeds.entries())
@@ -73,12 +83,40 @@ export async function visit(run: Run, group: Group, limit: number): Promise<void
       present: await look(feed),
       kept: feed.kept(site.name, view, run.world.nowMs),
     })
+  const reports = site.diagnostics.slice(diagnostics).filter(({ kind }) => kind === 'events-missed').length
+  for (const account of accounts) {
+    const { feed } = account
+    account.reports += reports
+    const missed = limit === Infinity ? account.outstanding() : []
+    const present = idsOf(missed.length > 0 ? await site.read(feed.name, view) : [])
+    const gone = missed.filter(({ id }) => !present.has(id) && feed.at(site.name).seen.stream.has(id))
+    if (gone.length > 0 && account.reports === 0) fail(`unreported: ${name} has missed ${feed.list(gone)}`)
+  }
 }
 
-async function read(site: Site, { name, reads }: Group, limit: number): Promise<number[]> {
+/** A group that has stayed behind at a site rightly holds its retention back. */
+export async function deleteAbandonedGroups(run: Run): Promise<void> {
+  if (
+    !run.has('keeps') ||
+    !(run.promotions > 0 || ['restore', 'a mirror is replaced'].some((one) => run.counts.has(one)))
+  )
+    return
+  run.ledger.close(({ holder }) => holder === 'group')
+  for (const site of run.sites.toSorted((one) => (one === run.primary ? -1 : 1))) {
+    for (const readerGroup of await listGroups(site.controller, SCOPE, {})) {
+      const name = { scope: SCOPE, readerGroup, readerGroupId: '', generation: 0n }
+      const { config } = await site.controller.getReaderGroupConfig(name)
+      await site.controller.deleteReaderGroup({ ...name, readerGroupId: config!.readerGroupId })
+    }
+    // A copy may be in flight.
+    await run.world.sleep(6000)
+  }
+}
+
+async function read(site: Site, { name, reads, keeps }: Group, limit: number): Promise<number[]> {
   const source = reads === SET ? site.store.set<Value>(scoped(SET)) : site.stream(reads)
   const ids: number[] = []
-  for await (const event of source.group(name).reader({ until: 'tail', tombstones: true })) {
+  for await (const event of source.group(name, { keeps }).reader({ until: 'tail', tombstones: true })) {
     event.ack()
     if (ids.push(idOf(event)) >= limit) break
   }

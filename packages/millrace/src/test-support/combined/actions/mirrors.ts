@@ -28,6 +28,7 @@ export const MIRRORS: Actions = {
     async play(run, _, random) {
       const { secondary, world } = run
       await catchUp(run, ...run.feeds)
+      run.ledger.close(() => true)
       for (const feed of run.feeds) {
         const own = random.fork(feed.name)
         run.note(`  ${feed.name} moves to ${secondary.name}`)
@@ -59,6 +60,7 @@ export const MIRRORS: Actions = {
       await checkCopy(run, old, busy)
       for (const group of run.groups)
         if (group.home === undefined && random.chance(0.5)) await visit(run, group, Infinity)
+      run.ledger.close(() => true)
       const atRisk = new Map<Feed, Written[]>()
       for (const feed of run.feeds) {
         run.note(`  ${feed.name} moves to ${secondary.name}`)
@@ -100,6 +102,8 @@ export async function replaceMirror(run: Run, feed: Feed): Promise<void> {
   run.note(`  the mirror of ${feed.name} is deleted and created again`)
   await unprotect(run, secondary, feed)
   await secondary.mirror(feed.name).delete()
+  run.ledger.close(({ site }) => site === secondary.name)
+  run.count('a mirror is replaced')
   run.groups = run.groups.filter(({ home, feeds }) => home !== secondary || !feeds.includes(feed))
   await createMirror(run, feed)
 }
@@ -124,7 +128,7 @@ async function awaitFirstCopy(run: Run, feed: Feed, own: ReadonlySet<number>): P
   const arrived = idsOf(await secondary.read(feed.name, 'stream'))
   feed.expire(world.nowMs)
   for (const id of feed.at(feed.source).released)
-    if (!arrived.has(id) && !own.has(id)) feed.release(secondary.name, [{ id }])
+    if (!arrived.has(id) && !own.has(id)) feed.release(secondary.name, [{ id }], 'source')
   feed.caughtUp(secondary.name)
   await checkCopy(run, secondary, feed)
 }

@@ -5,10 +5,17 @@ import type { Job } from '../../../client/queue/types.ts'
 import { collect } from '../../harness/values.ts'
 import type { Value } from '../../kafka/history.ts'
 import type { SimRandom } from '../../../testing/sim/sim-random.ts'
-import { checkView, isRefusal } from '../checks.ts'
-import { checkVisit, idsOf, unfinishedJobs, without } from '../model.ts'
-import type { Run, Work } from '../run.ts'
-import { idOf, scoped } from '../site.ts'
+import {
+  checkRefused,
+  checkView,
+  DEAD_LETTER_PREFIX,
+  isRefusal,
+  isUnsupported,
+  readDeadLetters,
+} from '../checks.ts'
+import { checkVisit, type Written } from '../model.ts'
+import { DELAY_MS_MAX, HOUR_MS, type Run, type Work } from '../run.ts'
+import { idOf, SCOPE, scoped } from '../site.ts'
 import { STRAY } from './writes.ts'
 
 /** Starts the run's queue or `process()`, or continues it. */
@@ -20,34 +27,47 @@ export async function work(run: Run, kind: Work['kind'], random: SimRandom): Pro
 }
 
 export async function finishWork(run: Run): Promise<void> {
+  if (run.has('delays')) await run.passTime(DELAY_MS_MAX)
   for (const one of run.work.values())
     if (one.promotions === run.promotions) await visit(run, one, run.world.random.fork(one.name), Infinity)
     else await checkEnded(run, one)
 }
 
 async function start(run: Run, kind: Work['kind'], random: SimRandom): Promise<Work | undefined> {
-  const { primary, promotions, world } = run
-  const feeds = run.feeds.filter((one) => one.compaction === undefined && !(kind === 'queues' && one.isAlias))
-  if (feeds.length === 0) return undefined
-  const feed = random.pick(feeds)
+  const { primary, promotions } = run
+  const feed = random.pick(run.feeds)
   const name = `${kind}-${feed.name}-${run.log.length}`
   // An ordered queue forbids new partitions. Outside a topic, the two protocols put a key into different ones.
   const ordered = feed.kind === 'topic' ? !run.has('scaling') : feed.kind === 'metadata' && !run.has('kafka')
   run.note(`start ${name} at ${primary.name}`)
   const stream = primary.stream(feed.name)
-  if (kind === 'queues')
-    await run.retry(() =>
-      stream.queue(name, { ordered, attempts: 100, leaseMs: 5000, from: 'head' }).create(),
-    )
-  else {
+  const attempts = random.pick([1, 2, 5])
+  if (kind === 'queues') {
+    const deadLetter = run.has('dead letters') ? scoped(DEAD_LETTER_PREFIX + name) : undefined
+    const create = () =>
+      stream.queue(name, { ordered, attempts, deadLetter, leaseMs: 5000, from: 'head' }).create()
+    if (feed.isAlias || feed.compaction !== undefined)
+      return checkRefused(
+        run,
+        primary,
+        feed,
+        create,
+        (error) => isRefusal(error) || isUnsupported(error),
+      ).then(() => undefined)
+    // The limits of this set must not reach the dead letters.
+    const limits = { policy: { retention: { ageMs: 20_000 } }, expireAfterMs: HOUR_MS }
+    if (deadLetter)
+      await run.retry(() =>
+        primary.store.set(scoped('short-lived')).create({ prefix: DEAD_LETTER_PREFIX, ...limits }),
+      )
+    await run.retry(create)
+  } else {
     await run.retry(() => primary.stream(`${name}-out`).create())
     await run.retry(() => stream.group(name).create())
     if (promotions > 0) await run.retry(() => stream.group(name).reset('head'))
   }
-  const all = new Set(feed.records.keys())
-  const optional =
-    kind === 'queues' ? without(all, idsOf(feed.kept(primary.name, 'topic', world.nowMs))) : new Set<number>()
-  const one = { kind, name, feed, promotions, ordered, progress: { delivered: new Set<number>(), optional } }
+  const progress = { delivered: new Set<number>(), optional: new Set<number>() }
+  const one = { kind, name, feed, promotions, ordered, attempts, failed: new Set<number>(), progress }
   run.work.set(kind, one)
   return one
 }
@@ -75,51 +95,70 @@ function visit(run: Run, one: Work, random: SimRandom, limit: number): Promise<v
   return (one.kind === 'queues' ? visitQueue : visitProcess)(run, one, random, limit)
 }
 
+/** With no limit, it also sends the failed jobs back. Then each job must be finished, delayed, a dead letter or counted as lost. */
 async function visitQueue(
   run: Run,
-  { name, feed, ordered, progress }: Work,
+  { name, feed, ordered, attempts, failed, progress }: Work,
   random: SimRandom,
   limit: number,
 ): Promise<void> {
-  const { primary, world } = run
+  const { primary, world, ledger } = run
   const queue = primary.stream(feed.name).queue(name)
-  const unfinished = () => unfinishedJobs(feed, primary.name, progress)
+  const account = ledger.open({ holder: 'queue', name, feed, site: primary.name, openedMs: world.nowMs })
+  // The queue itself fails a job that a maximum would delete before its date.
+  const isInOrder = ({ id, notBeforeMs }: Written): boolean =>
+    !failed.has(id) && !(notBeforeMs && run.has('maximums'))
   const handle = async (job: Job<Value>): Promise<void> => {
-    const { id, key, outcome } =
-      feed.records.get(job.value.id) ?? fail(`phantom: ${name} got ${job.value.id}`)
+    const record = feed.records.get(job.value.id) ?? fail(`phantom: ${name} got ${job.value.id}`)
+    const { id, key, outcome, notBeforeMs = 0 } = record
     ok(!progress.delivered.has(id), `rewound: ${name} got ${feed.show(id)} after its acknowledgement`)
     ok(outcome.status !== 'open' && outcome.status !== 'aborted', `uncommitted: ${name} got ${feed.show(id)}`)
-    if (ordered && unfinished().some((other) => other.key === key && other.id < id))
+    ok(run.dateMs >= notBeforeMs, `early: ${name} got ${feed.show(id)} before its date`)
+    if (notBeforeMs > 0) run.count('a delayed job runs')
+    feed.expire(world.nowMs)
+    if (ordered && account.needed().some((other) => other.key === key && other.id < id && isInOrder(other)))
       fail(`disorder: ${name} got ${feed.show(id)} too early`)
     if (ordered) run.count('a job runs in key order')
-    if (feed.at(primary.name).released.has(id) && !progress.optional.has(id))
-      run.count('a job outlasts retention')
+    const draw = failed.has(id) || job.attempt > 1 ? 1 : random.fork(`job ${id}`).ratio()
+    if (draw < 0.1 || job.attempt >= attempts) failed.add(id)
     try {
-      if (job.attempt === 1 && random.fork(`job ${id}`).chance(0.15)) return await job.retry({ delayMs: 50 })
-      progress.optional.add(id)
+      if (draw < 0.25) return await (draw < 0.1 ? job.reject() : job.retry({ delayMs: 50 }))
+      account.settled.add(id)
       await job.ack()
       progress.delivered.add(id)
     } catch (error) {
       if (!isMillraceError(error) || error.code !== 'lease-expired') throw error
     }
   }
+  const take = async (): Promise<number> =>
+    (await Promise.all((await queue.receive({ limit: Math.min(limit, 100), waitMs: 100 })).map(handle)))
+      .length
+  const finish = async (): Promise<string | undefined> => {
+    const dateMs = run.dateMs
+    if (!run.has('dead letters')) await run.retry(() => queue.retry())
+    else if ((await run.retry(() => queue.redrive({ ifDeleted: 'skip' }))).requeued > 0)
+      run.count('a dead letter is sent back')
+    while ((await take()) > 0);
+    await readDeadLetters(run, primary, account)
+    feed.expire(world.nowMs)
+    const delayed = [...feed.records.values()].filter(({ notBeforeMs = 0 }) => notBeforeMs > dateMs)
+    const isDue = (job: Written): boolean =>
+      !delayed.some((one) => one === job || (ordered && one.key === job.key))
+    const [skipped, gone] = [account.needed().filter(isDue), account.outstanding().filter(isDue)]
+    if (skipped.length > 0) return `skipped: ${name} did not get ${feed.list(skipped)}`
+    const info = await run.retry(() => queue.info())
+    if (info.lost < gone.length)
+      return `uncounted: ${name} has lost ${feed.list(gone)}, and counts ${info.lost}`
+    return info.active + info.delayed + info.failed > delayed.length
+      ? `stuck: ${name} stays at ${JSON.stringify(info)}`
+      : undefined
+  }
   await checkView(run, primary, feed, 'stream')
-  feed.expire(world.nowMs)
-  await run.withCrash(random, 30, () =>
-    run.eventually(async () => {
-      for (
-        let jobs;
-        (jobs = await queue.receive({ limit: Math.min(limit, 100), waitMs: 100 })).length > 0;
-      ) {
-        await Promise.all(jobs.map(handle))
-        if (limit < Infinity) break
-      }
-      if (limit < Infinity) return undefined
-      if (unfinished().length > 0) return `skipped: ${name} did not get ${feed.list(unfinished())}`
-      const { active, delayed } = await run.retry(() => queue.info())
-      return active + delayed > 0 ? `stuck: ${name} keeps ${active + delayed} jobs` : undefined
-    }),
-  )
+  // Finishing jobs is how a scope gets below its quota again.
+  const isOverQuota = run.has('quotas') && random.fork('quota').chance(0.5)
+  if (isOverQuota) await primary.store.scope(SCOPE).update({ quota: { bytes: 1, graceMs: 0 } })
+  await run.withCrash<unknown>(random, 30, limit < Infinity ? take : () => run.eventually(finish))
+  if (isOverQuota) await run.retry(() => primary.store.scope(SCOPE).update({ quota: null }))
 }
 
 /** Copies the records to a stream, and counts them by key in a table. The handler fails after `limit` calls. */

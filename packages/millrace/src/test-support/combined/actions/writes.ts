@@ -12,7 +12,7 @@ import type { SimRandom } from '../../../testing/sim/sim-random.ts'
 import { checkRefused, checkView, isRefusal } from '../checks.ts'
 import { positionOf } from '../kafka.ts'
 import { type Feed, metadataOf, type Outcome, type Written } from '../model.ts'
-import { type Actions, CLEANING_MS, type Run } from '../run.ts'
+import { type Actions, CLEANING_MS, DELAY_MS_MAX, type Run } from '../run.ts'
 import { SCOPE, type Site } from '../site.ts'
 
 /** A record that the model does not know. */
@@ -281,13 +281,19 @@ class Writer {
       const id = this.#run.nextId()
       const { key, partitions } = this.#key(id, partition)
       const value = { id, key, note: 'x'.repeat(random.integer(400)) }
+      const isDelayed = feed.kind !== 'plain' && this.#run.has('delays') && random.chance(0.1)
+      const notBeforeMs = isDelayed
+        ? Math.ceil(this.#run.dateMs) + random.pick([3000, DELAY_MS_MAX])
+        : undefined
       const record: Written = {
         id,
         key,
         protocol,
         partitions,
         isTombstone: mayRemove && random.chance(0.2),
-        bytes: OVERHEAD_BYTES[feed.kind] + JSON.stringify(value).length,
+        notBeforeMs,
+        bytes:
+          OVERHEAD_BYTES[feed.kind] + (notBeforeMs === undefined ? 0 : 50) + JSON.stringify(value).length,
         outcome: transaction ?? { status: 'unknown' },
         streams: [feed.target],
         sentMs: this.#run.world.nowMs,

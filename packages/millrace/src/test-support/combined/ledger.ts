@@ -1,0 +1,111 @@
+/**
+ * What the application was promised: a group with `keeps` and a queue get every acknowledged record, or learn that they have not.
+ * The ledger hears only what public calls return, and never forgets it. A restore is one more entry. Like the model, the ledger
+ * shares no code with the product.
+ */
+import { fail } from 'node:assert/strict'
+import type { Deleter, Feed, Written } from './model.ts'
+
+/** The deleters that wait for groups and queues, from "What deletes events" in the guide. All others report what they take. */
+const WAITING: readonly Deleter[] = ['retention by age', 'retention by size', 'retention.bytes']
+
+/** The promise to one group or queue, about one feed at one site. The sets hold ids. */
+export class Account {
+  readonly holder: 'group' | 'queue'
+  readonly name: string
+  readonly feed: Feed
+  readonly site: string
+  readonly openedMs: number
+  /** The application has sent an acknowledgement, or the record could be gone before the promise began. */
+  readonly settled: Set<number>
+  /** Seen in the dead-letter stream, and when that was last. */
+  readonly deadLetters: Map<number, number> = new Map()
+  /** How many `events-missed` the group's readers have reported. */
+  reports = 0
+  isClosed = false
+
+  constructor(terms: Pick<Account, 'holder' | 'name' | 'feed' | 'site' | 'openedMs'>) {
+    const { feed, site, holder, openedMs } = terms
+    this.holder = holder
+    this.name = terms.name
+    this.feed = feed
+    this.site = site
+    this.openedMs = openedMs
+    feed.expire(openedMs)
+    const { released, hidden } = feed.at(site)
+    this.settled = new Set(holder === 'queue' ? [...released, ...hidden] : released)
+  }
+
+  /** The acknowledged records that the holder has yet to get. A tombstone is not a job. */
+  outstanding(): Written[] {
+    const { feed } = this
+    const { owed } = feed.at(this.site)
+    return [...feed.records.values()].filter(
+      (record) =>
+        record.outcome.status === 'committed' &&
+        owed.has(record.id) &&
+        !this.settled.has(record.id) &&
+        !this.deadLetters.has(record.id) &&
+        !(this.holder === 'queue' ? record.isTombstone : feed.mayBeCompacted(record, Infinity)),
+    )
+  }
+
+  /** Those of `outstanding` that no deleter may take. */
+  needed(): Written[] {
+    return this.outstanding().filter(({ id }) => this.#deletersOf(id).every((one) => WAITING.includes(one)))
+  }
+
+  /** Compares a whole read of the feed with the promise. `count` gets the cells of the guide's table that have applied. */
+  problemWith(present: ReadonlySet<number>, count: (cell: string) => void): string | undefined {
+    const { feed, holder } = this
+    for (const { id } of this.outstanding())
+      for (const deleter of this.#deletersOf(id))
+        if (present.has(id) === WAITING.includes(deleter))
+          count(`${deleter} ${present.has(id) ? 'waits for' : 'takes from'} a ${holder}`)
+    const missing = this.needed().filter(({ id }) => !present.has(id))
+    return missing.length === 0
+      ? undefined
+      : `deleted: ${this.name} at ${this.site} still needs ${feed.list(missing)}`
+  }
+
+  /** Takes a whole read of the dead-letter stream. Nobody has given that a retention. */
+  noteDeadLetters(ids: ReadonlySet<number>, nowMs: number, rolledBackMs: number): void {
+    for (const [id, seenMs] of this.deadLetters)
+      if (!ids.has(id) && seenMs > rolledBackMs) fail(`deleted: the dead letter of ${this.feed.show(id)}`)
+    for (const id of ids) this.deadLetters.set(id, nowMs)
+  }
+
+  #deletersOf(id: number): Deleter[] {
+    return [...(this.feed.at(this.site).deleters.get(id) ?? [])]
+  }
+}
+
+export class Ledger {
+  /** The time of the last restore. */
+  rolledBackMs = -1
+  readonly #accounts: Account[] = []
+
+  /** Call when the holder exists. Returns its account if that is open already. */
+  open(terms: ConstructorParameters<typeof Account>[0]): Account {
+    const known = this.of(terms.feed, terms.site).find(({ name }) => name === terms.name)
+    if (known !== undefined) return known
+    const account = new Account(terms)
+    this.#accounts.push(account)
+    return account
+  }
+
+  of(feed: Feed, site: string): Account[] {
+    return this.#accounts.filter((one) => !one.isClosed && one.feed === feed && one.site === site)
+  }
+
+  /** For a promotion, and for the deletion of a holder or its stream. */
+  close(isEnded: (account: Account) => boolean): void {
+    for (const account of this.#accounts) account.isClosed ||= isEnded(account)
+  }
+
+  /** The operator has restored a backup, which lacks the later holders and dead letters. */
+  declareRollback(site: string, { backupMs, nowMs }: { backupMs: number; nowMs: number }): void {
+    this.rolledBackMs = nowMs
+    this.close((one) => one.site === site && one.openedMs >= backupMs)
+  }
+}
