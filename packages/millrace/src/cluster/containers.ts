@@ -13,6 +13,7 @@ import { StateMemory } from '../segment-store/state/state-memory.ts'
 import type { ClusterEvent } from './options.ts'
 import { CONTROLLER_CONTAINER, handedOver, withSaved } from './roster.ts'
 import type { Rosters } from './rosters.ts'
+import type { ClusterTime } from './time.ts'
 
 /** Requests wait at most this long for a container that moves, because they hold up the rest of their connections. */
 const HOLD_MS = 10_000
@@ -26,6 +27,7 @@ export interface ContainersParts {
   readonly store: SegmentStore
   readonly log: SharedLog
   readonly rosters: Rosters
+  readonly time: ClusterTime
   readonly newContainer: NewContainer
   readonly controller: { start(term: number): void; stop(options: { isGraceful: boolean }): Promise<void> }
   /** Called after this node has proposed a roster. */
@@ -165,13 +167,16 @@ export class Containers {
       signal.throwIfAborted()
       const checkpoints = log.latestCheckpoints(adoptions)
       await rosters.change((next) => withSaved(next, checkpoints))
+      if (!store.time.isStarted)
+        await this.#parts.time.start(
+          Array.from(built.values(), ({ container }) => container.storedTime),
+          signal,
+        )
       signal.throwIfAborted()
     } catch (error) {
       for (const { memory } of built.values()) memory.releaseAll()
       throw error
     }
-    if (store.time.record === undefined)
-      store.time.start(Array.from(built.values(), ({ container }) => container.storedTime))
     for (const { id, term } of adoptions) {
       const { container, memory } = built.get(id)!
       const quarantined = this.#loaded.get(id)

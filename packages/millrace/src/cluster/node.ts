@@ -48,13 +48,13 @@ import {
 import { SpareKeeper } from './spares.ts'
 import { Routes } from './routes.ts'
 import { statusOf, Vitals } from './status.ts'
+import { ClusterTime, requireSimilarClock } from './time.ts'
 import type { NodeUsers } from './users/node-users.ts'
 
 export { NodeUsers } from './users/node-users.ts'
 
 /** A bookie may forget a fence after a minute, so a node gives up well before. */
 const SILENT_MS_MAX = 30_000
-const CLOCK_MS_MAX = 30_000
 /** Heartbeats spread the roster. Polling finds one whose proposer died before it could. */
 const POLL_MS = 2000
 /** The time that an operator has to copy a file of static users to all nodes. */
@@ -119,6 +119,7 @@ export class ClusterNode {
   readonly #port: PeerPort
   readonly #tasks: Tasks
   readonly #vitals: Vitals
+  readonly #time: ClusterTime
   readonly #spares: SpareKeeper
   readonly #calls = {} as PeerCalls
   readonly #stateBytesMax: number
@@ -184,6 +185,15 @@ export class ClusterNode {
       calls: this.#calls,
       self: () => this.self,
       silentMs: () => log.progress?.silentMs ?? Infinity,
+      onHeartbeat: (peer) => this.#time.onHeartbeat(peer),
+    })
+    this.#time = new ClusterTime({
+      clock: host.clock,
+      time: store.time,
+      rosters,
+      peers: this.peers,
+      self: () => this.self,
+      rejoin: (reason) => this.#stopServing(reason),
     })
     this.users = options.users
     this.users.peers = this.peers
@@ -367,6 +377,7 @@ export class ClusterNode {
       store,
       log,
       rosters,
+      time: this.#time,
       newContainer,
       controller,
       onEvent,
@@ -592,8 +603,7 @@ export class ClusterNode {
 
   /** Evicts the member if it is dead. Throws `ClusterError` if waiting would not help. */
   async #problemWith(other: Peer, { peer, run }: Pick<Member, 'peer' | 'run'>): Promise<string | undefined> {
-    const { id, name } = other.member
-    const { time } = this.store
+    const { name } = other.member
     if (!(await other.heartbeats.run())) {
       if (isProofOfCopy(other.problem, this.roster))
         throw copyOfRunningError(this.#opened.objects.store, other.member)
@@ -601,22 +611,14 @@ export class ClusterNode {
       if (other.left.signal.aborted) return undefined
       return `This node cannot reach the running node ${name} at ${showAddress(other.member.peer)}: ${other.problem?.message ?? 'it does not answer'}. Open its peer port, or start it with a --peer-host or --advertise host that the other nodes reach`
     }
-    if (Math.abs(other.aheadMs) > CLOCK_MS_MAX)
-      throw new ClusterError(
-        `The clock of this node is ${Math.round(Math.abs(other.aheadMs) / 1000)} s ${other.aheadMs > 0 ? 'behind' : 'ahead of'} that of ${name}, but the limit is ${CLOCK_MS_MAX / 1000} s. Synchronize the clocks`,
-      )
+    requireSimilarClock(other)
     if (other.state?.hasTls !== this.#started!.services.state().hasTls)
       throw new ClusterError(
         `${name} serves clients ${other.state?.hasTls === true ? 'with' : 'without'} TLS, unlike this node, so no client could use both. Start it like the others. To turn TLS on or off, stop all nodes first`,
       )
-    const reply = await this.peers
-      .call(id, 'dialBack', { peer, run })
-      .catch((error: Error) => ({ problem: error.message, time: undefined }))
+    const reply = await this.#time.dialBack(other, { peer, run })
     if (reply.problem !== undefined)
       return `The node ${name} cannot reach this node at ${showAddress(peer)}: ${reply.problem}. Open the peer port, or start this node with a --peer-host or --advertise host that the other nodes reach`
-    // This keeps the steps of the clock that the cluster has seen.
-    if (reply.time !== undefined && time.record === undefined)
-      time.start([{ ...reply.time, record: Buffer.from(reply.time.record) }])
     return undefined
   }
 
@@ -809,6 +811,7 @@ export class ClusterNode {
       version: this.roster.version,
       usersNumber: this.users.number,
       wallMs: this.#host.clock.now(),
+      time: this.#time.state,
       journal: this.#opened.log.progress,
       failure: this.#opened.selfCheck.failure,
       memory: { bytes: this.store.stateMemory.bytes, bytesMax: this.#stateBytesMax },

@@ -228,6 +228,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
     const opened: { store?: SegmentStore } = {}
     const { newContainer, ...shared } = sharedByContainers(options, {
       hasArchive: true,
+      isNode: true,
       store: () => opened.store,
     })
     const containers = Array.from({ length: identity.containers }, (_, id) =>

@@ -106,6 +106,10 @@ export interface NodeState extends ServerState {
   /** See `NodeUsers.number`. Only nodes that agree in it can compare their `users`. */
   readonly usersNumber: number
   readonly wallMs: number
+  /** See `StoreTime`. Absent until the node has the cluster's time, and in releases before format 10. */
+  readonly time?:
+    | { readonly nowMs: number; readonly aheadMs: number; readonly dateOffsetMs: number }
+    | undefined
   /** See `SharedLog.progress`. */
   readonly journal: JournalProgress | undefined
   /** See `SelfCheck.failure`. */

@@ -40,6 +40,8 @@ export interface PeersParts {
   self(): Member | undefined
   /** See `SharedLog.progress`. */
   silentMs(): number
+  /** Called before each heartbeat. Its result is called when the peer's state and roster have arrived. */
+  onHeartbeat(peer: Peer): () => void
   onEvent(event: ClusterEvent): void
 }
 
@@ -314,6 +316,7 @@ export class Peers {
     const timer = host.clock.setTimer(SILENT_MS.evict, () =>
       peer.calls.reset(new NetworkError('unreachable', `${peer.member.name} did not answer in time`)),
     )
+    const onReply = this.#parts.onHeartbeat(peer)
     peer.isBeating = true
     try {
       const { roster: newer, ...state } = await this.call(peer.member.id, 'heartbeat', {
@@ -324,6 +327,7 @@ export class Peers {
       peer.refused.clear()
       peer.aheadMs = state.wallMs - host.clock.now()
       rosters.learn(newer)
+      onReply()
       return true
     } catch (error) {
       peer.problem = ((error as Error).cause ?? error) as Error

@@ -247,6 +247,9 @@ function* problemsOf(
     yield `${name} has quarantined containers: ${quarantined.join(', ')}. Its log has the cause. Run \`millrace repair\``
   if (Math.abs(clockAheadMs) > CLOCK_MS_MAX)
     yield `The clock of ${name} is ${Math.round(Math.abs(clockAheadMs) / 1000)} s ${clockAheadMs > 0 ? 'ahead of' : 'behind'} that of ${seenBy}. Synchronize the clocks`
+  const wrongMs = last?.time === undefined ? 0 : last.time.dateOffsetMs - last.time.aheadMs
+  if (Math.abs(wrongMs) > CLOCK_MS_MAX && Math.abs(clockAheadMs) <= CLOCK_MS_MAX)
+    yield `The clock of ${name} is ${Math.round(Math.abs(wrongMs) / 1000)} s ${wrongMs > 0 ? 'ahead of' : 'behind'} the cluster's time. Synchronize the clocks`
   if (health === undefined) return yield `${name} does not answer ${seenBy} at ${node.peer}`
   const { silentMs = 0 } = last?.journal ?? {}
   if (silentMs > JOURNAL_MS_MAX)

@@ -166,7 +166,11 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
 /** Creates what the containers of a process share. `store` returns undefined until the store exists. */
 export function sharedByContainers(
   options: SegmentStoreOptions,
-  { hasArchive, store }: { hasArchive: boolean; store: () => SegmentStore | undefined },
+  {
+    hasArchive,
+    isNode = false,
+    store,
+  }: { hasArchive: boolean; isNode?: boolean; store: () => SegmentStore | undefined },
 ): Pick<SegmentStoreParts, 'cache' | 'inFlight' | 'stateMemory' | 'loads' | 'time'> & {
   newContainer(id: number, stateMemory?: StateMemory): Container
 } {
@@ -178,7 +182,7 @@ export function sharedByContainers(
     inFlight: { bytes: 0 },
     stateMemory: new StateMemory(options.stateBytesMax),
     loads: new SegmentLoads(host.clock),
-    time: new StoreTime(host, options.onClock),
+    time: new StoreTime(host, options.onClock, { isNode }),
   }
   const background = inBackground(host.clock)
   const newContainer = (id: number, stateMemory = shared.stateMemory): Container =>

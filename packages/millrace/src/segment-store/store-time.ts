@@ -11,6 +11,9 @@
  * three more startups that span at least an hour also verify it.
  *
  * A container logs each step before any later operation (container.ts), so a crash cannot lose it.
+ *
+ * The nodes of a cluster compare each other's timestamps. So a running node's store time follows no step of its clock, in
+ * either direction, and cluster/time.ts keeps it equal to the controller's.
  */
 import type { Host } from '../base/host.ts'
 
@@ -30,7 +33,7 @@ interface TimeRecord {
   /** Wall clock and machine uptime at `knownMs`. */
   readonly wallMs?: number
   readonly machineMs?: number
-  /** The wall clock was behind, so the next step may just be its correction and cannot count as elapsed time. */
+  /** The wall clock differed from store time, so the next step may just be that difference and cannot count as elapsed time. */
   readonly isAhead?: boolean
   /** The oldest first. */
   readonly leaps: readonly ClockStep[]
@@ -61,6 +64,8 @@ const DAY_MS = 24 * HOUR_MS
 const JUMP_MS_MIN = MINUTE_MS
 /** Uptime is too expensive to read on every append, so it is read only after the clock has moved by this much. */
 const NOTICED_MS_MIN = 1000
+/** A node follows smaller steps of its clock, because some systems report their uptime in whole seconds. */
+const NODE_JUMP_MS_MIN = 2000
 const VERIFY_MS = HOUR_MS
 const VERIFY_STARTS = 3
 const TOLD_MS_MIN = DAY_MS
@@ -76,8 +81,11 @@ export class StoreTime {
   readonly #clock: Host['clock']
   readonly #machineMs: () => number
   readonly #onEvent: (event: ClockEvent) => void
-  /** How far store time is ahead of the wall clock. */
+  readonly #isNode: boolean
   #aheadMs = 0
+  #dateOffsetMs = 0
+  /** The `aheadMs` of the other nodes. */
+  #peersAheadMs: readonly number[] = []
   #steps: readonly ClockStep[] = []
   /** The clock readings at the last comparison. */
   #compared: { readonly wallMs: number; readonly machineMs: number }
@@ -90,7 +98,9 @@ export class StoreTime {
   constructor(
     { clock, processes }: Pick<Host, 'clock' | 'processes'>,
     onEvent: (event: ClockEvent) => void = () => undefined,
+    { isNode = false }: { readonly isNode?: boolean } = {},
   ) {
+    this.#isNode = isNode
     this.#clock = clock
     this.#machineMs = () => processes.machineMs()
     this.#onEvent = onEvent
@@ -115,6 +125,66 @@ export class StoreTime {
     const byMs = this.#resume(Math.max(seenUntilMs, lastMs, this.#confirmedMs(known)), { isSeen })
     this.#startedMs = this.now()
     if (!isSeen && byMs > TOLD_MS_MIN) this.#onEvent({ kind: 'clock-doubted', byMs, waitMs: VERIFY_MS })
+  }
+
+  get isStarted(): boolean {
+    return this.#startedMs !== undefined
+  }
+
+  /** How far store time is ahead of this machine's clock. It can be negative only in a cluster. */
+  get aheadMs(): number {
+    this.now()
+    return this.#aheadMs
+  }
+
+  /** Store time minus `wallNow()`. It changes only when clocks step or drift apart. */
+  get dateOffsetMs(): number {
+    this.now()
+    return this.#dateOffsetMs
+  }
+
+  /** The wall-clock time to compare with a user's date. In a cluster, most nodes' clocks must step to change it. */
+  wallNow(): number {
+    return this.now() - this.#dateOffsetMs
+  }
+
+  /** Takes over the time of another node, which is `byMs` ahead. This node must not serve any container. */
+  adopt(record: Buffer, byMs: number, dateOffsetMs: number | undefined): void {
+    this.shift(byMs)
+    this.#steps = readRecord(record).leaps
+    this.#dateOffsetMs = dateOffsetMs ?? significant(this.#aheadMs)
+    this.#startedMs ??= this.now()
+  }
+
+  /** Corrects a node's drift from the controller. */
+  shift(byMs: number): void {
+    this.#aheadMs += Math.round(byMs)
+    this.#record = undefined
+  }
+
+  /** Takes the `aheadMs` of the other nodes. The last node keeps the date, because its own clock may be the wrong one. */
+  notePeers(aheadMs: readonly number[]): void {
+    this.#peersAheadMs = aheadMs
+    this.now()
+    if (aheadMs.length > 0) this.#chooseDate()
+  }
+
+  /** Follows the median of the clocks. An even number has two medians, and any date between them stays. */
+  #chooseDate(): void {
+    const all = [this.#aheadMs, ...this.#peersAheadMs].toSorted((a, b) => a - b)
+    const [lowMs, highMs] = [all[(all.length - 1) >> 1]!, all[all.length >> 1]!]
+    const offsetMs = significant(Math.min(Math.max(this.#dateOffsetMs, lowMs), highMs))
+    if (Math.abs(offsetMs - this.#dateOffsetMs) > JUMP_MS_MIN) {
+      this.#distrustSteps()
+      this.#hasJumped = true
+    }
+    this.#dateOffsetMs = offsetMs
+  }
+
+  /** A misbehaving clock was wrong before or is wrong now, so the unverified steps can never be verified. */
+  #distrustSteps(): void {
+    this.#steps = this.#steps.map((step) => ({ ...step, isDoubted: false }))
+    this.#record = undefined
   }
 
   /**
@@ -155,7 +225,7 @@ export class StoreTime {
       knownMs: this.now(),
       wallMs: this.#clock.now(),
       machineMs: Math.round(this.#machineMs()),
-      isAhead: this.#aheadMs > 0 || this.now() < EARLIEST_MS,
+      isAhead: Math.abs(this.#aheadMs) > JUMP_MS_MIN || this.now() < EARLIEST_MS,
       leaps: this.#steps,
     }))
   }
@@ -198,15 +268,19 @@ export class StoreTime {
 
   /** Converts a correct wall-clock time to store time. */
   ofWall(wallMs: number): number {
-    const agoMs = this.#clock.now() - wallMs
+    const agoMs = this.wallNow() - wallMs
+    if (Math.abs(this.#dateOffsetMs) <= JUMP_MS_MIN) return wallMs + this.#dateOffsetMs
     // A caller that asks about the future has a better clock than this machine.
-    if (this.#aheadMs === 0 || agoMs < -JUMP_MS_MIN) return wallMs
+    if (agoMs < -JUMP_MS_MIN) return wallMs
     return this.before(Math.max(0, agoMs))
   }
 
   /** Converts store time to wall-clock time, assuming that the wall clock is correct now. */
   toWall(ms: number): number {
-    return this.#aheadMs === 0 ? ms : this.#clock.now() - this.ageOf(ms)
+    const { dateOffsetMs } = this
+    return Math.abs(dateOffsetMs) <= JUMP_MS_MIN
+      ? Math.max(0, ms - dateOffsetMs)
+      : this.wallNow() - this.ageOf(ms)
   }
 
   #seenSince(ms: number): number {
@@ -233,11 +307,22 @@ export class StoreTime {
     const now = this.#sample()
     const passedMs = Math.round(now.machineMs - before.machineMs)
     const movedMs = now.wallMs - before.wallMs - passedMs
-    if (Math.abs(movedMs) > JUMP_MS_MIN) {
+    if (this.#isNode) {
+      this.#compared = now
+      if (Math.abs(movedMs) > NODE_JUMP_MS_MIN) this.#absorb(movedMs)
+    } else if (Math.abs(movedMs) > JUMP_MS_MIN) {
       const byMs = this.#resume(before.wallMs + passedMs + this.#aheadMs, { isSeen: true })
       this.#hasJumped = true
       if (byMs > 0) this.#onEvent({ kind: 'clock-jumped', byMs })
     } else if (passedMs > DAY_MS) this.#compared = now
+  }
+
+  #absorb(byMs: number): void {
+    this.#aheadMs = significant(Math.round(this.#aheadMs - byMs))
+    this.#record = undefined
+    this.#hasJumped = true
+    this.#chooseDate()
+    if (byMs > JUMP_MS_MIN) this.#onEvent({ kind: 'clock-jumped', byMs })
   }
 
   #sample(): { readonly wallMs: number; readonly machineMs: number } {
@@ -255,10 +340,9 @@ export class StoreTime {
     const { wallMs } = this.#compared
     const behindMs = expectedMs - wallMs
     const isBehind = behindMs > JUMP_MS_MIN
-    this.#aheadMs = isBehind ? behindMs : 0
+    this.#aheadMs = this.#dateOffsetMs = isBehind ? behindMs : 0
     this.#record = undefined
-    // A misbehaving clock was wrong before or is wrong now, so the unverified steps can never be verified.
-    if (isSeen || isBehind) this.#steps = this.#steps.map((step) => ({ ...step, isDoubted: false }))
+    if (isSeen || isBehind) this.#distrustSteps()
     else if (-behindMs > JUMP_MS_MIN) this.#steps = this.#steps.map(afterStart)
     this.#stepTo(wallMs, { byMs: -behindMs, isDoubted: !isSeen })
     return Math.max(0, -behindMs)
@@ -267,6 +351,11 @@ export class StoreTime {
   #stepTo(atMs: number, { byMs, isDoubted }: Omit<ClockStep, 'atMs'>): void {
     if (byMs > JUMP_MS_MIN) this.#steps = joined([...this.#steps, { atMs, byMs, isDoubted }])
   }
+}
+
+/** A small difference between two clocks is an error of measurement. */
+function significant(ms: number): number {
+  return Math.abs(ms) < NOTICED_MS_MIN ? 0 : ms
 }
 
 function afterStart(step: ClockStep): ClockStep {
