@@ -107,7 +107,7 @@ class Service implements TopicService {
     if (mirrorOf !== undefined) throw new MillraceError('read-only', mirrorProblem(name.topic, mirrorOf))
     if (partition >= topic.partitions.length) throw unknownTopic(`${name.topic}-${partition}`)
 
-    const nowMs = Math.floor(broker.env.host.clock.now())
+    const nowMs = Math.floor(broker.env.store.time.wallNow())
     const batch = encodeBatch(
       records.map((one, offset) => ({
         ...one,

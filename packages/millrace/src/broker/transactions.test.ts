@@ -291,3 +291,26 @@ test(
     )
   }),
 )
+
+test(
+  'kafka transactions: a queue from a date gets the records that were committed after it',
+  withBroker(async (broker) => {
+    const { store, world } = broker
+    await broker.createTopic('t')
+    const producer = await begin(broker, 2)
+    await producer.send('1')
+    await producer.end('commit')
+    await producer.send('2')
+    await world.sleep(5000)
+    const from = new Date(world.node('client').host.clock.now())
+    await producer.send('3')
+    await producer.end('commit')
+    await world.sleep(1000)
+    const jobs: unknown[] = []
+    await store
+      .stream('default/t')
+      .queue('work', { from })
+      .consume(({ value }) => void jobs.push(value), { until: 'tail' })
+    deepStrictEqual(jobs, [2, 3])
+  }),
+)

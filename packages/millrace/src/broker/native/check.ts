@@ -17,7 +17,7 @@ export function firstInvalid({ topic, limits, env }: OrderLog, data: Buffer): In
   // Kafka's defaults do not apply: a topic takes what other streams take, unless it has its own limit.
   const own = (config: string): number => Number(topic.configs[config] ?? Infinity)
   const bytesMax = own('max.message.bytes')
-  const nowMs = env.host.clock.now()
+  const nowMs = env.store.time.wallNow()
   const earliestMs = nowMs - own('message.timestamp.before.max.ms')
   const latestMs = nowMs + own('message.timestamp.after.max.ms')
   const events = new Events(data)

@@ -247,7 +247,7 @@ export class NativeWrites implements Leader {
 
   #end({ commits }: { readonly commits: boolean }): void {
     const log = this.#log
-    const body = encodeMarker({ ...COMMITTER, commits, timestamp: Math.floor(log.env.host.clock.now()) })
+    const body = encodeMarker({ ...COMMITTER, commits, timestamp: Math.floor(log.container.time.wallNow()) })
     setBaseOffset(body, log.state.end)
     const mark = log.state.open.get(COMMITTER.producerId)!.number
     log.append({ kind: Kind.held, count: 1, bytes: body.length, mark, body })
@@ -270,7 +270,7 @@ export class NativeWrites implements Leader {
   #storeBatch(events: Buffer, count: number, transaction: number | undefined): void {
     const { log, follower, traffic } = this.#partition
     const { state, limits } = log
-    const arrivalMs = Math.floor(log.env.host.clock.now())
+    const arrivalMs = Math.floor(log.container.time.wallNow())
     const producer = transaction !== undefined && { ...COMMITTER, baseSequence: 0, isTransactional: true }
     const converted = batchOfEnvelopes(events, { baseOffset: state.end, count, arrivalMs, ...producer })
     const { batch } = converted

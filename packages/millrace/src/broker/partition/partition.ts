@@ -191,7 +191,7 @@ export class Partition {
     if (log.isCopy) return
     for (const waiting of this.#waiting) if (waiting.producerId === producerId) waiting.ended.push(number)
     if (log.state.open.get(producerId)?.number === number) {
-      const body = encodeMarker({ ...marker, timestamp: log.env.host.clock.now() })
+      const body = encodeMarker({ ...marker, timestamp: log.container.time.wallNow() })
       setBaseOffset(body, log.state.end)
       log.append({ kind: Kind.held, count: 1, bytes: body.length, mark: number, body })
     } else await log.confirm()
@@ -357,7 +357,7 @@ export class Partition {
       ? env.store.stateMemory.shortage(log.entries.segment.name, { isRunning: !isNew })
       : undefined
     if (shortage !== undefined) throw new KafkaError(Code.KAFKA_STORAGE_ERROR, shortage)
-    const nowMs = env.host.clock.now()
+    const nowMs = env.store.time.wallNow()
     const appendTime = limits.usesAppendTime ? Math.floor(nowMs) : -1
     setBaseOffset(batch, state.end)
     if (limits.usesAppendTime) setAppendTime(batch, appendTime)

@@ -53,7 +53,7 @@ async function lagOf({ lags, env }: Broker, queue: PartitionQueue): Promise<numb
   const [found] = job === undefined ? [] : await queue.recordsOf([job], 0)
   return found === undefined
     ? ageMs
-    : Math.max(0, Math.min(ageMs, env.host.clock.now() - notBeforeOf(found.record)))
+    : Math.max(0, Math.min(ageMs, env.store.time.wallNow() - notBeforeOf(found.record)))
 }
 
 function sumsOf<K extends string>(

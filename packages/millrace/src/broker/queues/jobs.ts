@@ -30,6 +30,8 @@ export interface JobState {
   readonly attempt: number
   /** The end of the delay or the lease, in store time. */
   readonly dueMs?: number | undefined
+  /** The wall-clock time for which the job is scheduled, until it is due. `dueMs` is derived from it. */
+  readonly notBeforeMs?: number | undefined
   /** Names the last delivery. It is removed when the lease expires. */
   readonly lease?: string | undefined
   readonly worker?: WorkerName | undefined
@@ -100,6 +102,7 @@ export class Jobs {
   #recentPage = -1
   /** No unfinished job is before it. It saves `start` from passing the failed jobs each time. */
   #searchFrom = 0
+  #dateOffsetMs: number | undefined
 
   constructor(policy: QueuePolicy, cursor: Cursor, pages: readonly Page[] = []) {
     this.policy = policy
@@ -138,9 +141,26 @@ export class Jobs {
   }
 
   /** Adds the job at the cursor or after it, or one that was finished before. */
-  add(offset: number, key: number, dueMs?: number): Job {
+  add(offset: number, key: number, dueMs?: number, notBeforeMs?: number): Job {
     this.cursor.next = Math.max(this.cursor.next, offset + 1)
-    return this.#insert(offset, key, dueMs === undefined ? NEW : { status: 'delayed', attempt: 0, dueMs })
+    return this.#insert(
+      offset,
+      key,
+      dueMs === undefined ? NEW : { status: 'delayed', attempt: 0, dueMs, notBeforeMs },
+    )
+  }
+
+  /** Keeps the scheduled jobs at their dates. See `StoreTime.dateOffsetMs`. */
+  reschedule(dateOffsetMs: number): void {
+    if (dateOffsetMs === this.#dateOffsetMs) return
+    this.#dateOffsetMs = dateOffsetMs
+    for (const job of this.all.from(0)) {
+      const { state } = job
+      if (state.notBeforeMs === undefined) continue
+      assert(state.status === 'delayed', 'Only a delayed job has a date')
+      const dueMs = Math.ceil(state.notBeforeMs + dateOffsetMs)
+      if (dueMs !== state.dueMs) this.#set(job, { ...state, dueMs })
+    }
   }
 
   lease(jobs: readonly Job[], { lease, worker, isAlone }: Delivery, nowMs: number): void {
@@ -206,7 +226,7 @@ export class Jobs {
     const next = shared((state) =>
       state.status === 'active'
         ? this.#afterExpiry(state)
-        : { ...state, status: 'waiting', dueMs: undefined },
+        : { ...state, status: 'waiting', dueMs: undefined, notBeforeMs: undefined },
     )
     for (let dueMs = this.dueMs; dueMs !== undefined && dueMs <= nowMs; dueMs = this.dueMs)
       for (const job of this.#timers.get(dueMs)!.jobs.slice()) {

@@ -19,6 +19,7 @@ import type { Partition } from '../partition/partition.ts'
 import type { PartitionName, Partitions } from '../partition/partitions.ts'
 import { offsetOf, type RecordsBroker } from '../partition/records.ts'
 import { View } from '../partition/view.ts'
+import { offsetOfArrival } from './arrival.ts'
 import { Jobs } from './jobs.ts'
 import { reportWithUnread } from './operations/unread.ts'
 import {
@@ -251,10 +252,10 @@ export class QueueLeader {
       for (let subscription = find(); !queues.has(name); subscription = find()) {
         if (partition.log.isOver) throw partition.log.signal.reason
         if (subscription === undefined) throw noQueue(partition, name)
-        const { id, policy, from, partitions } = subscription
+        const { id, policy } = subscription
         const stored = table.read(id)
         if (stored === undefined) {
-          const next = await this.#firstOffset(partition, partition.log.index < partitions ? from : 'head')
+          const next = await this.#firstOffset(partition, subscription)
           if (find()?.id === id) table.write(id, [], { next, discarded: 0, lost: 0 })
           continue
         }
@@ -269,9 +270,16 @@ export class QueueLeader {
   }
 
   /** Work on a long stream begins at its head before all its events have offsets. */
-  async #firstOffset(partition: Partition, from: Subscription['from']): Promise<number> {
+  async #firstOffset(
+    partition: Partition,
+    { from, partitions, isShareGroup }: Subscription,
+  ): Promise<number> {
     const { log, cleaner } = partition
-    if (from !== 'head') return offsetOf(this.#parts, new View(partition), from, log.signal)
+    if (from !== 'head' && log.index < partitions)
+      // Kafka defines a share group's `by_duration` by the records' timestamps.
+      return from === 'tail' || isShareGroup
+        ? offsetOf(this.#parts, new View(partition), from, log.signal)
+        : offsetOfArrival(partition, from.ms, log.signal)
     await cleaner.trim()
     return log.state.start
   }

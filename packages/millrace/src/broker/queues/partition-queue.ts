@@ -262,7 +262,7 @@ export class PartitionQueue {
   }
 
   reportOf({ offset, state: { status, attempt, dueMs, worker, error } }: Job): JobReport {
-    const wallMs = dueMs && Math.round(dueMs - this.#aheadMs)
+    const wallMs = dueMs && Math.round(dueMs - this.log.container.time.dateOffsetMs)
     return { partition: this.log.index, offset, status, attempt, dueMs: wallMs, worker, error }
   }
 
@@ -298,14 +298,12 @@ export class PartitionQueue {
     this.#waiters.clear()
   }
 
+  /** Reading store time can reveal a step of the clock. The jobs must follow that step before they are compared with it. */
   get #now(): number {
-    return Math.floor(this.log.container.time.now())
-  }
-
-  /** How far store time is ahead of the wall clock. */
-  get #aheadMs(): number {
-    const aheadMs = this.log.container.time.now() - this.log.env.host.clock.now()
-    return aheadMs < 1000 ? 0 : aheadMs
+    const { time } = this.log.container
+    const nowMs = Math.floor(time.now())
+    this.jobs.reschedule(time.dateOffsetMs)
+    return nowMs
   }
 
   #requireOpen(): void {
@@ -348,13 +346,16 @@ export class PartitionQueue {
       this.#dropDeleted()
       const { skipped } = jobs.cursor
       const fresh = records.filter(({ offset }) => offset >= jobs.cursor.next && !skipped?.includes(offset))
-      const [nowMs, aheadMs] = [this.#now, this.#aheadMs]
+      const [nowMs, { dateOffsetMs }] = [this.#now, log.container.time]
+      const storesDates = log.env.store.format.allows('scheduledTimes')
       const added = fresh.slice(0, Math.max(0, QUEUE_LIMITS.jobs - jobs.all.size)).map((record) => {
-        const dueMs = Math.ceil(notBeforeOf(record) + aheadMs)
+        const notBeforeMs = notBeforeOf(record)
+        const dueMs = Math.ceil(notBeforeMs + dateOffsetMs)
         return jobs.add(
           record.offset,
           jobs.policy.ordered ? digestOf(record.key) : 0,
           dueMs > nowMs ? dueMs : undefined,
+          storesDates ? notBeforeMs : undefined,
         )
       })
       if (added.length === fresh.length) jobs.cursor.next = Math.max(jobs.cursor.next, end)
@@ -439,15 +440,15 @@ export class PartitionQueue {
   }
 
   #noteWorker(worker: WorkerName, offset = this.#workers.peek(worker.id)?.offset): void {
-    this.#workers.set(worker.id, { ...worker, offset, seenMs: Math.floor(this.log.env.host.clock.now()) })
+    this.#workers.set(worker.id, { ...worker, offset, seenMs: Math.floor(this.log.container.time.wallNow()) })
   }
 
   /** Those that have asked lately, and those that hold a lease. */
   #workerReports(): WorkerReport[] {
-    const sinceMs = this.log.env.host.clock.now() - WORKERS.forgetMs
+    const sinceMs = this.log.container.time.wallNow() - WORKERS.forgetMs
     const reports = new Map(Array.from(this.#workers.values(), (one) => [one.id, { ...one, active: 0 }]))
     const { all, counts, policy } = this.jobs
-    const shiftMs = policy.leaseMs + Math.round(this.#aheadMs)
+    const shiftMs = policy.leaseMs + Math.round(this.log.container.time.dateOffsetMs)
     for (const {
       offset,
       state: { status, worker, dueMs },

@@ -24,7 +24,10 @@ export interface QueueOptions {
    * it is missing. Without one, or with null, a failed job stays in the queue until you retry or skip it.
    */
   readonly deadLetter?: string | null | undefined
-  /** Where a new queue starts. The default is the head. An existing queue ignores it. */
+  /**
+   * Where a new queue starts. The default is the head. An existing queue ignores it. A `Date` means arrival at the server, not
+   * `event.time`, and can include older jobs.
+   */
   readonly from?: 'head' | 'tail' | Date | undefined
 }
 
@@ -170,7 +173,7 @@ export interface Queue<T> {
   redrive(options?: RedriveOptions): Promise<RedriveCounts>
   /**
    * Forgets all jobs, also running and failed ones, and continues at the position. `offsets` is by partition, and leaves the other
-   * partitions as they are. After a failure, some partitions may be reset, so repeat the call.
+   * partitions as they are. After a failure, some partitions may be reset, so repeat the call. A `Date` means arrival, as in `from`.
    */
   reset(
     to: 'head' | 'tail' | Date | { readonly offsets: Readonly<Record<number, number>> },

@@ -15,6 +15,7 @@ import type { Partition } from '../../partition/partition.ts'
 import type { Partitions } from '../../partition/partitions.ts'
 import { offsetOf, type RecordsBroker } from '../../partition/records.ts'
 import { View } from '../../partition/view.ts'
+import { offsetOfArrival } from '../arrival.ts'
 import { movingBack } from '../holds.ts'
 import type { Jobs } from '../jobs.ts'
 import type { QueueLeader, QueuePartition } from '../leader.ts'
@@ -81,7 +82,9 @@ export function operationCalls(broker: Parts): OperationCalls {
     return result
   }
   const offsetIn = ({ partition, signal }: PartitionQueue, place: QueueStart | number): Promise<number> =>
-    offsetOf(broker, new View(partition), place, signal)
+    typeof place === 'object'
+      ? offsetOfArrival(partition, place.ms, signal)
+      : offsetOf(broker, new View(partition), place, signal)
 
   return {
     async listJobs({ status, from, limit, mayRead, ...name }, signal) {

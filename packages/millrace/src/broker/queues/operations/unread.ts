@@ -13,7 +13,7 @@ const READ_BYTES = 64 * 1024
 export function unreadJob({ log }: PartitionQueue, record: KafkaRecord): JobReport {
   const job = { partition: log.index, offset: record.offset, attempt: 0 }
   const dueMs = notBeforeOf(record)
-  return dueMs > log.env.host.clock.now()
+  return dueMs > log.container.time.wallNow()
     ? { ...job, status: 'delayed', dueMs }
     : { ...job, status: 'waiting' }
 }
