@@ -43,6 +43,7 @@ const FEATURES = {
   outages: [0.6, 'mirrors'],
   restores: [0.25],
   crashes: [0.5],
+  'wrong clocks': [0.7, 'cluster'],
 } as const
 
 export type Feature = keyof typeof FEATURES

@@ -44,6 +44,11 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     symptom: /accepted: queues/,
     edits: [['controller/queue/catalog.ts', 'record.term !== undefined', 'false']],
   },
+  "a node's store time follows a step of its clock": {
+    seed: 32,
+    symptom: /(early|stalled|misplaced): /,
+    edits: [['cluster/open.ts', 'isNode: true', 'isNode: false']],
+  },
   'a step does not list its transactions': {
     seed: 22,
     symptom: /torn: /,

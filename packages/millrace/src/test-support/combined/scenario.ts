@@ -10,6 +10,7 @@ import { sleep } from '../../base/concurrency/waiting.ts'
 import type { SimRandom } from '../../testing/sim/sim-random.ts'
 import type { SimulationOptions } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
+import { CLOCKS } from './actions/clocks.ts'
 import { DELETIONS } from './actions/deletions.ts'
 import { expireStreams } from './actions/expiry.ts'
 import { FAILURES } from './actions/failures.ts'
@@ -31,6 +32,7 @@ export const ACTIONS: Actions = {
   ...GROUPS,
   ...MIRRORS,
   ...FAILURES,
+  ...CLOCKS,
   ...PROTECTION,
 }
 export const COMBINED: SimulationOptions = { command: 'npm run sim -- combined', limitMs: 7 * DAY_MS }

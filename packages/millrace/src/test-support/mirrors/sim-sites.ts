@@ -137,14 +137,19 @@ export class SimSite {
   async finishUpgrade(): Promise<void> {
     this.#format = undefined
     for (const machine of this.machines) {
-      await this.#servers.get(machine)!.close()
-      this.#servers.delete(machine)
+      await this.stop(machine)
       if (this.#cluster === undefined)
         await upgradeStore({ host: this.#world.node(machine).host, directory: this.#data, finish: true })
       await this.start()
     }
     while (this.servers.some(({ node }) => node !== undefined && node.roster.format < VERSION))
       await this.#world.sleep(POLL_MS)
+  }
+
+  /** Stops one server in the ordinary way. A node hands its containers over. */
+  async stop(machine: string): Promise<void> {
+    await this.#servers.get(machine)!.close()
+    this.#servers.delete(machine)
   }
 
   /** Kills the server that has the controller. With `power`, its disk may lose what was not fsynced. */
