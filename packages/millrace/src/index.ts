@@ -47,6 +47,7 @@ export type {
   StandardSchemaResult,
   StandardSchemaV1,
 } from './client/schema.ts'
+export { idOfName, nameFor } from './client/name-for.ts'
 export { registryCodec, type RegistryCodecOptions } from './client/registry/codec.ts'
 export type { SchemaSource, Subject } from './client/registry/subject.ts'
 export type { CompatibilityLevel } from './protocol/controller/registry.ts'

@@ -80,7 +80,8 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
     ).flatMap(
       (right) => context.standsFor?.get(right.resource)?.map((resource) => ({ ...right, resource })) ?? right,
     )
-    if (identity?.hasAcls === true && CALLS[rpc].servedBy !== 'roster') {
+    // A misspelled name is authorized like a missing one.
+    if (identity?.hasAcls === true && context.misspelled === undefined && CALLS[rpc].servedBy !== 'roster') {
       const forToken = rpc === 'getDelegationToken'
       const { scope, stream } = request as StreamInfo
       const inToken = forToken ? [stream, ...(context.alsoInToken ?? [])] : []

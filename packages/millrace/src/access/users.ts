@@ -11,6 +11,7 @@
 import { hash } from 'node:crypto'
 import {
   type AccessList,
+  deniesIn,
   parseAccessList,
   permissionOn,
   showAccessList,
@@ -179,6 +180,7 @@ export function identityOf({ name, access, acls = [] }: User): Identity {
   const without: Identity = {
     name,
     patterns: () => patternsOf(access),
+    hasDenialIn: (scope, prefix) => deniesIn(access, scope, prefix),
     permissionOn: (resource) => permissionOn(access, resource),
   }
   if (acls.length === 0) return without
@@ -203,6 +205,7 @@ export function identityOfToken({ name, key, access }: Token, owner: User): Iden
     untilMs: key.untilMs,
     hasAcls: ofOwner.hasAcls,
     hasDenial: ofOwner.hasDenial,
+    hasDenialIn: (scope, prefix) => deniesIn(access, scope, prefix) || ofOwner.hasDenialIn!(scope, prefix),
     accessToId: ofOwner.accessToId,
     mayListAll: (scope) =>
       ofOwner.mayListAll?.(scope) === true &&
@@ -238,6 +241,13 @@ export function identityOfOidcUser({ name, subject, groups, untilMs }: OidcUser,
     untilMs,
     hint: lists.length > 0 ? undefined : groups.length > 0 ? NO_GROUP_KNOWN : NO_GROUPS,
     patterns: () => patternsOf(...lists),
+    // One group that may change all those streams outweighs the denials of the others.
+    hasDenialIn: (scope, prefix) =>
+      lists.every(
+        (access) =>
+          deniesIn(access, scope, prefix) ||
+          permissionOn(access, `${scopeResource(scope)}/stream:${prefix}*`) !== 'update',
+      ),
     permissionOn: (resource) =>
       lists.map((access) => permissionOn(access, resource)).reduce(union, undefined),
   }

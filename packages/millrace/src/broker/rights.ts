@@ -17,7 +17,7 @@ import { Code, KafkaError } from '../protocol/kafka/errors.ts'
 import { streamOfTopic, topicNameProblem } from '../protocol/kafka/topics.ts'
 import { unknownTopic } from './env.ts'
 import { groupResource } from './groups/names.ts'
-import type { Topics } from './topics.ts'
+import type { ResolvedStream, Topics } from './topics.ts'
 import type { Requester } from './transactions.ts'
 
 type Kind = keyof KafkaPermissions
@@ -79,22 +79,22 @@ export class Rights {
     if (topicNameProblem(name) !== undefined) throw unknownTopic(name)
     if (this.#isOpen) return
     await this.#topics.resolve(this.scope, name)
-    this.requireOnStream(name, this.#topics.streamOf(this.scope, name))
+    this.requireOnStream(name, this.#topics.behind(this.scope, name))
   }
 
   /**
    * Call it with each stream that a request for the topic `name` really uses, because an alias may have changed since
-   * `requireOnTopic`. A refusal mentions only `name`.
+   * `requireOnTopic`. A refusal mentions only `name`. A missing stream is authorized as `name` spells it.
    */
-  requireOnStream(name: string, stream: string = streamOfTopic(name)): void {
+  requireOnStream(name: string, found: ResolvedStream | undefined): void {
     if (this.#isOpen) return
     const permission = this.#needed('topic')
-    const right = this.#rightOnStream(name, stream, permission)
+    const right = this.#rightOnStream(name, found, permission)
     if (this.#has(right)) return
     // Without the permission on the name itself, an alias looks like any other name.
     this.#authorize(
       'topic',
-      name === stream ? right : this.#rightOnStream(name, streamOfTopic(name), permission),
+      streamOfTopic(name) === found?.stream ? right : this.#rightOnStream(name, undefined, permission),
     )
     const { backend, caller } = this.#client
     backend.audit(caller, { call: this.#call, resource: right.resource, outcome: 'refused' })
@@ -107,8 +107,8 @@ export class Rights {
   }
 
   /** Whether `requireOnStream` would pass. It does not audit. */
-  mayOnStream(name: string): boolean {
-    return this.#isOpen || this.#has(this.#rightOnStream(name, streamOfTopic(name), this.#needed('topic')))
+  mayOnStream(name: string, found: ResolvedStream | undefined): boolean {
+    return this.#isOpen || this.#has(this.#rightOnStream(name, found, this.#needed('topic')))
   }
 
   /** Whether the caller has the ACL `Describe` on the cluster. */
@@ -177,16 +177,17 @@ export class Rights {
     if (kind !== 'topic')
       return { permission, resource: kind === 'otherUsers' ? EVERYTHING : (scopeResource(scope) ?? '') }
     if (topicNameProblem(name) !== undefined) return { permission, resource: '' }
-    return this.#rightOnStream(name, this.#topics.streamOf(scope, name), permission)
+    return this.#rightOnStream(name, this.#topics.behind(scope, name), permission)
   }
 
-  #rightOnStream(name: string, stream: string, permission: Permission): Right {
+  #rightOnStream(name: string, found: ResolvedStream | undefined, permission: Permission): Right {
+    const stream = found?.stream ?? streamOfTopic(name)
     const { identity } = this.#client.caller
     if (name !== stream && identity?.hasDenial !== undefined) {
       const resource = streamResource(this.scope, streamOfTopic(name)) ?? ''
       if (identity.hasDenial(resource)) return { permission, resource, spelling: name }
     }
-    const spelling = this.#topics.spellingOf(this.scope, name, stream)
+    const spelling = found === undefined ? name : (found.alias?.topic ?? found.name)
     return { permission, resource: streamResource(this.scope, stream) ?? '', spelling }
   }
 

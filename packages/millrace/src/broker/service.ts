@@ -83,13 +83,13 @@ class Service implements TopicService {
   async topicOfStream({ scope, stream }: { scope: string; stream: string }): Promise<TopicInfo | undefined> {
     const rights = this.#rights('topicOfStream', { scope })
     const [topic] = (await this.#broker.env.topics('describe', { scope, streams: [stream] })).topics
-    rights.requireOnStream(topic?.name ?? stream, stream)
+    rights.requireOnStream(stream, topic && { stream, name: topic.name })
     return topic?.isUsed === true && topic.alias === undefined ? this.#infoOf(topic) : undefined
   }
 
   async describeTopic(name: TopicName): Promise<TopicInfo> {
     const topic = await this.#broker.topics.current(name.scope, name.topic)
-    this.#rights('describeTopic', name).requireOnStream(name.topic, topic?.stream)
+    this.#rights('describeTopic', name).requireOnStream(name.topic, topic)
     if (topic === undefined) throw unknownTopic(name.topic)
     return this.#infoOf(topic)
   }
@@ -99,7 +99,7 @@ class Service implements TopicService {
     const { partition } = name
     const found = await broker.topics.find(name.scope, name.topic, partition)
     const rights = this.#rights('append', name)
-    rights.requireOnStream(name.topic, found?.stream)
+    rights.requireOnStream(name.topic, found)
     const refusal = broker.env.tenants.refusalOf(name.scope)
     if (refusal !== undefined) throw new MillraceError('quota-exceeded', refusal)
     const topic = found ?? (await this.#create(rights, name))
@@ -127,7 +127,7 @@ class Service implements TopicService {
     const { id } = broker.partitions.containerOf(topic, partition)
     let answer = await broker.call(id, 'appendBatch', { ...request, stream: topic.stream })
     while ('stream' in answer) {
-      rights.requireOnStream(name.topic, answer.stream)
+      rights.requireOnStream(name.topic, broker.topics.behind(name.scope, name.topic, answer.stream))
       answer = await broker.call(id, 'appendBatch', { ...request, stream: answer.stream })
     }
     return answer.offset
@@ -137,9 +137,9 @@ class Service implements TopicService {
     const broker = this.#broker
     const topic = await broker.topics.find(request.scope, request.topic, request.partition)
     const rights = this.#rights('read', request)
-    rights.requireOnStream(request.topic, topic?.stream)
+    rights.requireOnStream(request.topic, topic)
     // The leader's errors can name the earlier streams of an alias.
-    for (const { stream } of topic?.continues?.earlier.slice(0, topic.alias?.switches ?? 0) ?? [])
+    for (const stream of topic?.continues?.earlier.slice(0, topic.alias?.switches ?? 0) ?? [])
       rights.requireOnStream(request.topic, stream)
     const asked = { ...request, ifFixed: !rights.mayFixPartitions(request.topic) }
     if (topic?.partitions[request.partition] === undefined)
@@ -147,7 +147,8 @@ class Service implements TopicService {
     const { id } = broker.partitions.containerOf(topic, request.partition)
     const { batches, from, next, stable, streams } = await broker.call(id, 'readCommitted', asked)
     // Only the leader knows where an alias leads at this moment.
-    for (const stream of streams) rights.requireOnStream(request.topic, stream)
+    for (const stream of streams)
+      rights.requireOnStream(request.topic, broker.topics.behind(request.scope, request.topic, stream))
     broker.env.tenants.chargeRead(
       request.scope,
       batches.reduce((sum, one) => sum + Buffer.byteLength(one, 'base64'), 0),
@@ -219,7 +220,7 @@ class Service implements TopicService {
     const rights = this.#rights('skipRecord', { scope, group: id, topic: place.topic })
     rights.require('group', id)
     const topic = await broker.topics.current(scope, place.topic)
-    rights.requireOnStream(place.topic, topic?.stream)
+    rights.requireOnStream(place.topic, topic)
     const container = broker.groups.containerOf(scope, id)
     const group = await broker.call(container, 'describeGroup', { scope, id }).catch(unlessNoGroup)
     if (group === undefined) return false
@@ -259,7 +260,7 @@ class Service implements TopicService {
     const rights = this.#rights('createGroup', request)
     rights.require('group', id)
     const topic = await broker.topics.current(scope, name)
-    rights.requireOnStream(name, topic?.stream)
+    rights.requireOnStream(name, topic)
     const container = broker.groups.containerOf(scope, id)
     if (await broker.call(container, 'describeGroup', { scope, id }).catch(unlessNoGroup)) return false
     if (topic === undefined) throw unknownTopic(name)
@@ -285,7 +286,7 @@ class Service implements TopicService {
     const moves = []
     for (const name of new Set(names.toSorted())) {
       const topic = await broker.topics.current(scope, name)
-      rights.requireOnStream(name, topic?.stream)
+      rights.requireOnStream(name, topic)
       // Finding offsets would fix the partitions of a plain stream.
       if (topic?.isUsed !== true) throw unknownTopic(name)
       const ifFixed = request.isDryRun || !rights.mayFixPartitions(name)
@@ -311,7 +312,7 @@ class Service implements TopicService {
   async listTransactions({ scope, stream }: { scope: string; stream: string }): Promise<OpenTransaction[]> {
     const broker = this.#broker
     const rights = this.#rights('listTransactions', { scope })
-    rights.requireOnStream(stream, stream)
+    rights.requireOnStream(stream, await broker.topics.resolveStored(scope, stream))
     const lists = await Promise.all(
       Array.from(broker.transactions.containersOf(scope), (container) =>
         broker.call(container, 'listTransactions', { scope, container }),
@@ -328,7 +329,7 @@ class Service implements TopicService {
   async abortTransaction({ scope, topic, id }: TopicName & { id: string }): Promise<boolean> {
     const broker = this.#broker
     const rights = this.#rights('abortTransaction', { scope, topic })
-    rights.requireOnStream(topic)
+    rights.requireOnStream(topic, await broker.topics.resolveStored(scope, topic))
     const all = await this.listTransactions({ scope, stream: streamOfTopic(topic) })
     const topics = all.find((one) => one.id === id && one.status === 'open')?.topics
     if (topics === undefined) return false

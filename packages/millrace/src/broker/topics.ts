@@ -28,6 +28,12 @@ interface Cached {
   usedMs: number
 }
 
+/** A stream that a lookup has found. Its own spelling decides the rights, so text from a request cannot take its place. */
+export interface ResolvedStream extends Pick<Topic, 'stream' | 'alias'> {
+  /** Undefined only if an alias has moved on since it was cached. */
+  readonly name: string | undefined
+}
+
 interface Creator {
   readonly backend: Pick<CallerBackend, 'controller'>
   readonly caller: Caller
@@ -166,13 +172,19 @@ export class Topics {
     return this.#byName.get(`${scope}/${name}`)?.topic.stream ?? streamOfTopic(name)
   }
 
-  /** The name of the topic whose stream a request for `name` uses. For an alias, it is known only as long as `streamOf` is right. */
-  spellingOf(scope: string, name: string, stream: string): string | undefined {
-    if (stream === streamOfTopic(name)) return name
+  /** A stream that a request for the topic with exactly this `name` uses. For an alias, it is known only as long as `streamOf` is right. */
+  behind(scope: string, name: string, stream: string = this.streamOf(scope, name)): ResolvedStream {
+    if (stream === streamOfTopic(name)) return { stream, name }
     const topic = this.#byName.get(`${scope}/${name}`)?.topic
-    return topic?.stream === stream
-      ? topic.alias?.topic
-      : topic?.continues?.earlier.find((one) => one.stream === stream)?.name
+    if (topic?.stream === stream) return topic
+    return topic?.continues?.earlier.find((one) => one.stream === stream) ?? { stream, name: undefined }
+  }
+
+  /** Asks the controller for a stream in any spelling. A name without `.` and `_` has only one, and needs no lookup. */
+  async resolveStored(scope: string, stream: string): Promise<ResolvedStream | undefined> {
+    if (!/[._]/.test(stream)) return { stream, name: stream }
+    const [topic] = (await this.describe(scope, [stream])).values()
+    return topic && { stream: streamOfTopic(stream), name: topic.name }
   }
 
   /** Prepares `streamOf`. A name that is known as a topic's own needs no controller. */

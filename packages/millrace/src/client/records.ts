@@ -8,6 +8,7 @@ import type { Event } from './read/events.ts'
 import { contextOf, type Store } from './store.ts'
 import { StreamHandle } from './stream-handle.ts'
 import type { Codec } from './values.ts'
+import { type SpelledName } from '../protocol/names.ts'
 
 /** A key that is already text stays text, which is what routing needs. */
 export interface NewRecord extends Omit<Envelope, 'key'> {
@@ -83,7 +84,7 @@ export interface RawKeys extends Pick<Codec<Uint8Array>, 'prepareDecode'> {
 /** For reading. It never creates the stream, and its readers also deliver malformed envelopes. */
 export function rawStream(
   store: Store,
-  name: string,
+  name: string | SpelledName,
   { keyOf, ...steps }: RawKeys = {},
 ): StreamHandle<Uint8Array> {
   const options = {
@@ -91,9 +92,14 @@ export function rawStream(
     key: keyOf && ((value: Uint8Array) => keyOf(value)!),
     create: false,
   } as const
-  return new StreamHandle(contextOf(store), parseSpelledName(name), options, {
-    onMalformed: (payload) => (malformed.add(payload), payload),
-  })
+  return new StreamHandle(
+    contextOf(store),
+    typeof name === 'string' ? parseSpelledName(name) : name,
+    options,
+    {
+      onMalformed: (payload) => (malformed.add(payload), payload),
+    },
+  )
 }
 
 /** Takes an event of `rawStream`. */

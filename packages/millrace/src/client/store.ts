@@ -3,7 +3,7 @@ import type { Host } from '../base/host.ts'
 import { KeyedQueue } from '../base/concurrency/queues.ts'
 import { sleep } from '../base/concurrency/waiting.ts'
 import type { AliasInfo } from '../protocol/admin/aliases.ts'
-import type { ControllerClient } from '../protocol/controller/service.ts'
+import { type ControllerClient, withSpelling } from '../protocol/controller/service.ts'
 import type { MirrorStatus, SiteInfo } from '../protocol/admin/mirrors.ts'
 import { parseSegmentName, segmentIdOf } from '../protocol/names.ts'
 import type { Report } from './diagnostics.ts'
@@ -17,7 +17,7 @@ import {
   type Site,
   siteHandle,
 } from './metadata/mirror.ts'
-import { parseSpelledName, parseStreamName } from './metadata/stream-name.ts'
+import { parseSpelledName } from './metadata/stream-name.ts'
 import { QueueWorkers } from './queue/workers.ts'
 import { checkOptions } from './options.ts'
 import { listStreams, resolvePrefix } from './metadata/listing.ts'
@@ -376,12 +376,13 @@ class StoreHandle implements Store {
 
   set<T = Json>(name: string, options: SetOptions<T> = {}): StreamSet<T> {
     this.#closing.signal.throwIfAborted()
-    return new SetHandle(this.#context, parseStreamName(name), options)
+    return new SetHandle(this.#context, parseSpelledName(name), options)
   }
 
   schemas(stream: string): Subject {
     this.#closing.signal.throwIfAborted()
-    return streamSubject(this.#context.controller, parseSpelledName(stream))
+    const name = parseSpelledName(stream)
+    return streamSubject(withSpelling(this.#context.controller, name), name)
   }
 
   subject(name: string): Subject {
@@ -391,8 +392,8 @@ class StoreHandle implements Store {
 
   table<V = Json>(name: string, options: TableOptions<V> = {}): Table<V> {
     this.#closing.signal.throwIfAborted()
-    const { scope, stream } = parseStreamName(name, 'key-value table')
-    return new TableHandle(this.#context, { scope, name: stream }, options)
+    const { scope, stream, spelling = stream } = parseSpelledName(name, 'key-value table')
+    return new TableHandle(this.#context, { scope, name: spelling }, options)
   }
 
   state<S, C>(name: string, options: StateOptions<S, C>): State<S, C> {

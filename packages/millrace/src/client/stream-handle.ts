@@ -1,6 +1,15 @@
 /** The `Stream` handle that `store.stream` returns. It does no I/O until it is used. */
 import { orAborted } from '../base/concurrency/waiting.ts'
-import { type SpelledName, streamOfSegment } from '../protocol/names.ts'
+import {
+  groupStreamOf,
+  scopedName,
+  type SpelledName,
+  spellingConflict,
+  spellingField,
+  spellingHintIn,
+  storedName,
+  streamOfSegment,
+} from '../protocol/names.ts'
 import type { IndexQuery } from '../protocol/segment/segment-index.ts'
 import { StreamChanges } from './metadata/changes.ts'
 import type { Stream } from './stream.ts'
@@ -39,7 +48,7 @@ import type { StreamOptions } from './stream-options.ts'
 import { unlessMissing, type Wait } from './wire/segment-calls.ts'
 import type { ConnectionParts, OnHeld } from './wire/segment-connection.ts'
 import { Meter } from './stats.ts'
-import { openPool, type StoreContext } from './store-context.ts'
+import { contextFor, openPool, type StoreContext } from './store-context.ts'
 import { describeStream, type StreamInfo } from './metadata/info.ts'
 import { listSegments, PARTS_MAX, type SegmentInfo, type SegmentsOptions } from './parts/segments.ts'
 import { findSplits, parseParts } from './parts/splits.ts'
@@ -127,7 +136,7 @@ export class StreamHandle<T> implements Stream<T> {
     this.#context.report({ kind: 'events-missed', stream: streamOfSegment(gap.segment), ...gap })
 
   /** `hooks` are for front ends. See records.ts. */
-  constructor(context: StoreContext, name: SpelledName, options: StreamOptions<T>, hooks: Hooks<T> = {}) {
+  constructor(shared: StoreContext, name: SpelledName, options: StreamOptions<T>, hooks: Hooks<T> = {}) {
     checkOptions('stream()', options, {
       key: true,
       schema: true,
@@ -141,9 +150,11 @@ export class StreamHandle<T> implements Stream<T> {
         'The `key` option must be a function that returns the routing key of a value, or null',
       )
     if (options.create !== undefined && options.create !== false) checkPolicy(options.create)
+    const context = contextFor(shared, name)
     this.#context = context
     this.#metadata = new StreamMetadata(context.controller, name)
-    this.name = this.#metadata.stream
+    // Writers are shared by this name, so each spelling gets its own.
+    this.name = scopedName(name.scope, name.spelling ?? name.stream)
     const ensureStream = (): Promise<unknown> =>
       this.#call(() =>
         this.#orCreate(
@@ -287,7 +298,10 @@ export class StreamHandle<T> implements Stream<T> {
           },
           events,
           { ifTail, signal },
-        )
+        ).catch((error: unknown) => {
+          this.#refuseMisspelled(error)
+          throw error
+        })
       for (const { timeMs } of events) if (timeMs !== undefined) time?.advance(timeMs)
     } finally {
       release?.()
@@ -439,10 +453,11 @@ export class StreamHandle<T> implements Stream<T> {
     const { from, keeps } = options
     if (keeps !== undefined && keeps !== 'unread' && keeps !== 'unreleased')
       throw invalidArgument(`keeps must be 'unread' or 'unreleased', not '${String(keeps)}'`)
+    const { scope } = this.#metadata.info
     const identity = {
-      context: this.#context,
+      name: checkedGroupName(scope, name),
+      context: contextFor(this.#context, { scope, stream: groupStreamOf(storedName(name)), spelling: name }),
       metadata: this.#metadata,
-      name: checkedGroupName(this.#metadata.info.scope, name),
     }
     return new GroupHandle({
       identity,
@@ -459,7 +474,8 @@ export class StreamHandle<T> implements Stream<T> {
     this.#context.closing.throwIfAborted()
     checkedGroupName(this.#metadata.info.scope, name)
     this.#hasQueue = true
-    const source = { ...this.#metadata.info, queue: name }
+    const { info, spelling } = this.#metadata
+    const source = { ...info, ...spellingField(info.stream, spelling), queue: name }
     const ensureStream = (wait: Wait) => this.#orCreate(() => this.#metadata.config(wait), wait)
     return new QueueHandle({ context: this.#context, form: this.#form, source, ensureStream }, options)
   }
@@ -779,6 +795,7 @@ export class StreamHandle<T> implements Stream<T> {
       return await call()
     } catch (error) {
       const isMissing = error instanceof MillraceError && error.code === 'stream-not-found'
+      this.#refuseMisspelled(error)
       const creation = { create: this.#create, guard: this.#guard, ...ofWrites?.() }
       let create = creation.create ?? creation.guard.defaultPolicy(creation.needsMetadata === true)
       if (!isMissing || create === false) throw error
@@ -792,6 +809,14 @@ export class StreamHandle<T> implements Stream<T> {
       }
       return call()
     }
+  }
+
+  /** For a write: throws `conflict` if the stream is missing only under this spelling. */
+  #refuseMisspelled(error: unknown): void {
+    const hint =
+      isMillraceError(error) && error.code === 'stream-not-found' ? spellingHintIn(error.message) : ''
+    if (hint !== '')
+      throw new MillraceError('conflict', spellingConflict(this.name, hint), { stream: this.name })
   }
 
   /** Converts lower-layer errors to `MillraceError`. */

@@ -1,8 +1,8 @@
 /** `store.token()`. */
 import { termsProblem } from '../protocol/access/stream-token.ts'
-import { ControllerError, type ControllerService } from '../protocol/controller/service.ts'
+import { ControllerError, type ControllerService, withSpelling } from '../protocol/controller/service.ts'
 import { asMillraceError, invalidArgument, MillraceError } from './errors.ts'
-import { parseStreamName } from './metadata/stream-name.ts'
+import { parseSpelledName } from './metadata/stream-name.ts'
 import { checkOptions } from './options.ts'
 import type { Wait } from './wire/segment-calls.ts'
 
@@ -12,8 +12,8 @@ export interface TokenOptions extends Wait {
   readonly stream?: string | undefined
   /**
    * In place of `stream`: all streams of one scope whose names start like this, such as `chat/42-`, also future ones.
-   * After the scope, it has only letters, digits and `-`. End it with `-`, because `chat/42` also covers `chat/421`.
-   * Encode a user id as hex if it can contain anything but letters and digits.
+   * End it with a character that no id contains, because `chat/42` also covers `chat/421`.
+   * For any other id than letters and digits, use `nameFor(id)` and then `.`.
    */
   readonly prefix?: string | undefined
   /** `read` allows reading without a reader group. `write` allows appending to the existing stream. */
@@ -37,15 +37,16 @@ export async function issueToken(controller: ControllerService, options: TokenOp
     throw invalidArgument(
       "The prefix of a token must have the start of a stream's name and no '*', such as chat/42-",
     )
-  const name = parseStreamName(prefix ?? options.stream!)
-  const stream = `${name.scope}/${name.stream}`
+  const name = parseSpelledName(prefix ?? options.stream!)
+  const stream = `${name.scope}/${name.spelling}`
   const problem = termsProblem(permission, ttlMs)
   if (problem !== undefined) throw invalidArgument(problem)
   try {
+    const spelled = withSpelling(controller, name)
     const terms = { scope: name.scope, permission, ttlMs }
     const { token } = await (prefix === undefined
-      ? controller.createStreamToken({ ...terms, stream: name.stream }, { signal })
-      : controller.createPrefixToken({ ...terms, prefix: name.stream }, { signal }))
+      ? spelled.createStreamToken({ ...terms, stream: name.stream }, { signal })
+      : spelled.createPrefixToken({ ...terms, prefix: name.stream }, { signal }))
     return token
   } catch (error) {
     if (!(error instanceof ControllerError) || error.code !== 'unimplemented')

@@ -46,7 +46,7 @@ import { Expirer } from './expiry/expirer.ts'
 import { MirrorLedger } from './expiry/mirror-ledger.ts'
 import { Names, NAMES_CODEC } from './names/names.ts'
 import { everyName, type NameOverview } from './name-overview.ts'
-import { type ResolverParts, resolving, streamsOf } from './names/resolver.ts'
+import { type Call, type ResolverParts, resolving, streamsOf } from './names/resolver.ts'
 import { chainOf } from './names/chain.ts'
 import { aliasKind } from './names/through-alias.ts'
 import { Catalog, QUEUE_CODEC } from './queue/catalog.ts'
@@ -87,6 +87,7 @@ import { type TransactionLimits, transactionLimits } from './transaction/lifecyc
 import { Transactions } from './transaction/transactions.ts'
 import { watermarkCalls } from './calls/watermarks.ts'
 import { Watermarks } from './watermark/watermarks.ts'
+import { checkingSpellings } from './names/spellings.ts'
 
 interface StoreTime {
   now(): number
@@ -376,6 +377,7 @@ export function createController(options: ControllerOptions): Controller {
   const unresolved = serviceOf(async (rpc, request, context) => {
     tasks.signal.throwIfAborted()
     if (context.signal?.aborted === true) throw cancelled(context.signal)
+    if (context.misspelled !== undefined) return context.misspelled()
     const cache = rpc === 'commitTransaction' ? commitResponses : responses
     // Deduplicate only non-idempotent calls. A listing may reuse its id, and would get the first page forever.
     const id = CALLS[rpc].retry === 'with-id' ? context.metadata?.[CALL_ID] : undefined
@@ -389,11 +391,13 @@ export function createController(options: ControllerOptions): Controller {
     return orCancelled(answer, context)
   })
 
-  const withNames: Controller['resolving'] = (service) =>
-    resolving(service, resolver, async ({ rpc, context }, work) => {
-      tasks.signal.throwIfAborted()
-      return orCancelled(tasks.track(serve(rpc, context, () => prepare().then(work))), context)
-    })
+  async function readNames<T>({ rpc, context }: Call, work: () => Promise<T>): Promise<T> {
+    tasks.signal.throwIfAborted()
+    return orCancelled(tasks.track(serve(rpc, context, () => prepare().then(work))), context)
+  }
+
+  const withNames: Controller['resolving'] = (guarded) =>
+    checkingSpellings({ guarded, resolved: resolving(guarded, resolver, readNames) }, resolver, readNames)
 
   return {
     service: withNames(unresolved),
@@ -695,6 +699,7 @@ function assemble(
     watchSize: (name) => retainer?.watchSet(name),
   })
   const resolver: ResolverParts = {
+    streams,
     scopes,
     names,
     kinds: { alias: aliasKind(streams), set: setKind(streams) },

@@ -36,7 +36,7 @@ export interface StreamName {
 }
 
 export interface SpelledName extends StreamName {
-  /** `stream` as the user wrote it. A stream that is created under this name keeps it. See `storedName`. */
+  /** `stream` as the user wrote it. Without it, the name reaches a stream of any spelling. */
   readonly spelling?: string | undefined
 }
 
@@ -71,7 +71,7 @@ function nameProblem(name: {
 }
 
 /**
- * `_` and `.` are the same character in the name of a stream, alias, set, group or table. Storage, rights and Pravega's
+ * Two streams, aliases, sets, groups or tables cannot differ only in `_` and `.`. Storage, rights and Pravega's
  * protocols have only `.`, because `_` marks internal names there. The scope of a `scope/name`, and an internal name, stay as they are.
  */
 export function storedName(spelling: string): string {
@@ -88,13 +88,44 @@ export function spellingProblem(thing: NamedThing, spelling: string): string | u
   if (spelling.length > GIVEN_NAME_LENGTH_MAX) return userNameProblem(thing, spelling)
   if (/^(?!_)[\w.-]+$/.test(spelling)) return undefined
   const problem = `Invalid ${thing} name '${shown}': use only letters, digits, '.', '-' and '_', and do not begin with '_'`
-  if (thing !== 'stream' || !/^[\w.-]+$/.test(spelling)) return problem
+  if (thing !== 'stream' || !/^[\w.-]+$/.test(spelling))
+    return `${problem}. nameFor(id) makes a name from any id`
   return `${problem}. For the Kafka topic of this name, use '.${shown.slice(1)}'`
 }
 
 /** The spelling if our clients take it for this name, and otherwise the name. Only Kafka's topics can begin with `_`. */
 export function shownName(stored: string, spelling: string | undefined): string {
   return typeof spelling === 'string' && storedName(spelling) === stored ? spelling : stored
+}
+
+/** How our clients write a name that was created as `own`. They cannot write the leading `_` of a Kafka topic. */
+function writtenAs(own: string): readonly string[] {
+  return isInternalName(own) ? [own, `.${own.slice(1)}`, own.replaceAll('_', '.')] : [own]
+}
+
+/** Whether `given` names what was created as `own`. */
+export function isSpelledAs(given: string, own: string): boolean {
+  return writtenAs(own).includes(given)
+}
+
+export function startsAs(prefix: string, own: string): boolean {
+  return writtenAs(own).some((one) => one.startsWith(prefix))
+}
+
+const HINT = '. The existing name is spelled '
+
+/** Ends an error's message, for a caller who may see `own`. */
+export function spellingHint(own: string): string {
+  return HINT + own
+}
+
+/** The `spellingHint` in a message, or empty. */
+export function spellingHintIn(message: string): string {
+  return message.includes(HINT) ? message.slice(message.indexOf(HINT)) : ''
+}
+
+export function spellingConflict(asked: string, hint = ''): string {
+  return `Cannot use ${asked}: two names cannot differ only in '_' and '.'. Choose another name, or make one with nameFor(id)${hint}`
 }
 
 /** The field for the record of a new stream or alias. A name without a dot has only one spelling. */

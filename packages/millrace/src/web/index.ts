@@ -3,6 +3,7 @@ import { type ConnectOptions, createStore, type Store } from './store.ts'
 import { TIMING } from './transport.ts'
 
 export { type ErrorCode, isMillraceError, MillraceError, type ValueIssue } from '../client/millrace-error.ts'
+export { idOfName, nameFor } from '../client/name-for.ts'
 export type { StandardSchemaV1 } from '../client/schema.ts'
 export type { Codec, EventHeaders, Json } from '../client/value-types.ts'
 export type { ListedStream, ListOptions } from './listing.ts'

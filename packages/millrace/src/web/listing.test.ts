@@ -1,7 +1,7 @@
 import { deepStrictEqual, rejects, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { toArray } from '../base/concurrency/queues.ts'
-import { refusal, serveHttp } from '../test-support/harness/http.ts'
+import { serveHttp } from '../test-support/harness/http.ts'
 import { connect } from './index.ts'
 
 const namesOf = async (streams: AsyncIterable<{ name: string }>): Promise<string[]> =>
@@ -42,20 +42,26 @@ test('listing: a prefix selects streams, and a token lists only what it can read
   await rejects(list('chat/*', { prefix }), { code: 'invalid-argument' })
 })
 
-test('listing: a token cannot have a prefix that also covers another spelling', async (t) => {
-  const { url, store, call } = await serveHttp(t, { users: { admin: 'prn::*,READ_UPDATE' } })
-  const terms = { permission: 'read', ttlMs: 600_000 } as const
-  for (const prefix of ['chat/ada.', 'chat/ada_', 'chat/ada.smith-', 'chat/ada_smith-']) {
-    await rejects(store.token({ ...terms, prefix }), { code: 'invalid-argument', message: /as hex/ })
-    await refusal(call('/api/tokens', { as: 'admin', json: { ...terms, prefix } }), 400)
+test('listing: a token covers only its own spelling, also of streams that are created later', async (t) => {
+  const { url, store } = await serveHttp(t, { users: { admin: 'prn::*,READ_UPDATE' } })
+  const open = async (terms: { prefix: string } | { stream: string }) =>
+    connect(url, { token: await store.token({ permission: 'read', ttlMs: 600_000, ...terms }) })
+  const [dot, underscore, early] = await Promise.all([
+    open({ prefix: 'chat/ada.' }),
+    open({ prefix: 'chat/ada_' }),
+    open({ stream: 'chat/ada.smith.1' }),
+  ])
+  for (const name of ['chat/ada.1', 'chat/ada_smith.1']) await store.stream(name).write(1)
+  deepStrictEqual(await namesOf(dot.streams({ prefix: 'chat/ada.' })), ['chat/ada.1'])
+  deepStrictEqual(await namesOf(dot.streams({ prefix: 'chat/ada_' })), [])
+  deepStrictEqual(await namesOf(underscore.streams({ prefix: 'chat/ada_' })), ['chat/ada_smith.1'])
+  deepStrictEqual((await toArray(underscore.stream('chat/ada_smith.1').read({ until: 'tail' }))).length, 1)
+  for (const web of [dot, early]) {
+    await rejects(toArray(web.stream('chat/ada_smith.1').read({ until: 'tail' })), { code: 'unauthorized' })
+    await rejects(toArray(web.stream('chat/ada.smith.1').read({ until: 'tail' })), {
+      code: 'stream-not-found',
+      message: /exist$/,
+    })
   }
-  const prefixes = ['ada', 'ada_smith', 'ada-smith'].map(
-    (id) => `my.chat/${Buffer.from(id).toString('hex')}-`,
-  )
-  await Promise.all(prefixes.map((prefix) => store.stream(`${prefix}1`).write(1)))
-  const prefix = prefixes.shift()!
-  const web = connect(url, { token: await store.token({ ...terms, prefix }) })
-  deepStrictEqual(await namesOf(web.streams({ prefix })), [`${prefix}1`])
-  for (const other of prefixes)
-    await rejects(toArray(web.stream(`${other}1`).read()), { code: 'unauthorized' })
+  await rejects(open({ stream: 'chat/ada_1' }), { code: 'stream-not-found' })
 })

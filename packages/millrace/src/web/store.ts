@@ -59,12 +59,10 @@ export function createStore(url: string | URL, options: ConnectOptions, timing: 
       const name = /\//.test(given) ? given : `default/${given}`
       if (typeof given !== 'string' || !NAME.test(name))
         throw invalidArgument(
-          `Invalid stream name '${given}': expected scope/stream, with letters, digits, '.' and '-', or '_' inside the stream's name`,
+          `Invalid stream name '${given}': expected scope/stream, with letters, digits, '.' and '-', or '_' inside the stream's name. nameFor(id) makes a name from any id`,
         )
-      // Both spellings name one stream, so their writes share one order.
-      const stored = name.replaceAll('_', '.')
-      if (!outboxes.has(stored)) outboxes.set(stored, new Outbox(transport, name))
-      return streamOf(name, streamOptions, connection, outboxes.get(stored)!)
+      if (!outboxes.has(name)) outboxes.set(name, new Outbox(transport, name))
+      return streamOf(name, streamOptions, connection, outboxes.get(name)!)
     },
     streams: (listOptions) => listStreams(transport, listOptions),
     async close() {

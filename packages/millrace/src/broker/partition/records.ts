@@ -102,7 +102,7 @@ export function recordCalls(broker: RecordsBroker): RecordCalls {
           from,
           next,
           stable: view.stable,
-          streams: [log.topic.stream, ...view.earlierStreams],
+          streams: [log.topic, ...view.earlierStreams].map(({ stream }) => stream),
         }
       }),
 

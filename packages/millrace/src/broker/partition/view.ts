@@ -68,9 +68,9 @@ export class View {
   }
 
   /** The streams whose records come before `first`. */
-  get earlierStreams(): string[] {
+  get earlierStreams(): { readonly stream: string; readonly name: string }[] {
     const { earlier = [] } = this.partition.log.topic.continues ?? {}
-    return earlier.slice(0, this.#switches).map(({ stream }) => stream)
+    return earlier.slice(0, this.#switches)
   }
 
   /** Gives batches of the partition the view's offsets, in place. A batch's checksum does not cover its base offset. */

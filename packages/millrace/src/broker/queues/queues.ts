@@ -25,6 +25,7 @@ import { type BrokerEnv, isMoving, unknownTopic, unlessMoving } from '../env.ts'
 import { hasJobs, type PartitionOffer, type QueueCalls as WorkerCalls } from './leader.ts'
 import { type Leader, Leaders, SLOW_MS } from './leaders.ts'
 import type { OperationCalls } from './operations/leader-calls.ts'
+import { isSpelledAs } from '../../protocol/names.ts'
 
 const CALLS_AT_ONCE = 64
 /** About half a minute, which outlasts a fail-over. */
@@ -268,24 +269,42 @@ export class Queues {
 
   /** Usually from the cache. Rejects with UNKNOWN_TOPIC_OR_PARTITION, also for an alias, and with GROUP_ID_NOT_FOUND. */
   async topicOf(
-    { scope, stream, queue, streamId }: QueueSource & Pick<ReceiveRequest, 'streamId'>,
+    { scope, stream, queue, streamId, spelling }: QueueSource & Pick<ReceiveRequest, 'streamId'>,
     partition = 0,
   ): Promise<Topic> {
     const { topics } = this.#parts
     const key = `${scope}/${stream}`
+    const isMeant = ({ name }: Topic): boolean => name === (spelling ?? name)
     const hasQueue = ({ id, alias, queues }: Topic): boolean =>
       id === (streamId ?? id) &&
       alias === undefined &&
       queues?.all.some((one) => one.queue === queue) === true
     const cached = await topics.find(scope, this.#topicNames.get(key) ?? stream, partition)
-    if (cached !== undefined && hasQueue(cached)) return cached
+    if (cached !== undefined && isMeant(cached) && hasQueue(cached)) return cached
     const [topic] = (await topics.describe(scope, [stream])).values()
-    if (topic === undefined || topic.alias !== undefined) throw unknownTopic(key)
+    if (topic === undefined || topic.alias !== undefined || !isMeant(topic)) throw unknownTopic(key)
     this.#topicNames.set(key, topic.name)
     if (hasQueue(topic)) return topic
     if (topic.mirrorOf !== undefined)
       throw new KafkaError(Code.POLICY_VIOLATION, mirrorProblem(key, topic.mirrorOf))
     throw new KafkaError(Code.GROUP_ID_NOT_FOUND, `The stream ${key} has no queue ${queue}`)
+  }
+
+  /** The topic name of a stored stream. Undefined if the stream is missing, or is not spelled like `spelling`. */
+  async topicNameOf(
+    scope: string,
+    stream: string,
+    spelling: string | undefined,
+  ): Promise<string | undefined> {
+    const { topics } = this.#parts
+    const fits = (name: string | undefined): name is string =>
+      name !== undefined && isSpelledAs(spelling ?? name, name)
+    if (!stream.includes('.')) return stream
+    const key = `${scope}/${stream}`
+    const cached = (await topics.find(scope, this.#topicNames.get(key) ?? spelling ?? stream))?.name
+    const name = fits(cached) ? cached : (await topics.resolveStored(scope, stream))?.name
+    if (name !== undefined) this.#topicNames.set(key, name)
+    return fits(name) ? name : undefined
   }
 
   /** Calls the leader of one partition, once. */

@@ -4,11 +4,12 @@ import { QUEUE_SERVICE_RIGHTS } from '../../protocol/access/kafka-rights.ts'
 import {
   JOB_OUTCOMES,
   QUEUE_LIMITS,
+  type QueueDefinition,
   type QueueName,
   queuePolicyProblem,
 } from '../../protocol/admin/queues.ts'
 import type { QueueService } from '../../protocol/controller/queues.ts'
-import { storedName } from '../../protocol/names.ts'
+import { shownName, storedName } from '../../protocol/names.ts'
 import type { Broker } from '../broker.ts'
 import { checkGroupId } from '../groups/names.ts'
 import { Rights } from '../rights.ts'
@@ -16,6 +17,8 @@ import type { Client } from '../service.ts'
 import { changeQueue } from './operations/policy.ts'
 import { queueOperations } from './operations/service.ts'
 import { check, isInteger, translating } from './requests.ts'
+import { streamOfTopic } from '../../protocol/kafka/topics.ts'
+import { unknownTopic } from '../env.ts'
 
 const WORKER_LENGTH_MAX = 255
 /** What a waiting receive keeps for each partition. */
@@ -25,31 +28,68 @@ export function queueService(broker: Broker, client: Client): QueueService {
   const { queues } = broker
   const rightsOf = (call: keyof QueueService, scope: string): Rights =>
     new Rights(broker.topics, { ...client, scope }, call, QUEUE_SERVICE_RIGHTS[call])
-  const authorized = (
-    call: keyof QueueService,
-    { scope, queue, stream }: QueueName & { stream?: string | undefined },
-  ): Rights => {
+  const onQueue = (call: keyof QueueService, { scope, queue }: QueueName): Rights => {
     const rights = rightsOf(call, scope)
     checkGroupId(queue)
-    check(stream === undefined || typeof stream === 'string', 'stream must be the name of a stream')
     rights.require('group', queue)
-    if (stream !== undefined) rights.requireOnStream(stream)
     return rights
+  }
+
+  /** Resolves with the topic name that was authorized. Later lookups must require it, because the stream may be replaced. */
+  async function authorized(
+    call: keyof QueueService,
+    source: QueueName & { stream?: string | undefined; spelling?: string | undefined },
+  ): Promise<{ rights: Rights; spelling: string | undefined }> {
+    const rights = onQueue(call, source)
+    if (source.stream === undefined) return { rights, spelling: undefined }
+    check(typeof source.stream === 'string', 'stream must be the name of a stream')
+    const stream = streamOfTopic(source.stream)
+    const { scope, spelling: given = stream === source.stream ? undefined : source.stream } = source
+    check(
+      given === undefined || (typeof given === 'string' && streamOfTopic(given) === stream),
+      'spelling must be a spelling of stream',
+    )
+    const name = await queues.topicNameOf(scope, stream, given)
+    rights.requireOnStream(given ?? stream, name === undefined ? undefined : { stream, name })
+    return { rights, spelling: name ?? given ?? stream }
+  }
+
+  const isMisspelled = async ({
+    scope,
+    stream,
+    spelling,
+  }: {
+    scope: string
+    stream?: string | undefined
+    spelling?: string | undefined
+  }): Promise<boolean> =>
+    typeof spelling === 'string' &&
+    streamOfTopic(spelling) === stream &&
+    (await queues.topicNameOf(scope, stream, spelling)) === undefined
+
+  async function spelled<D extends QueueDefinition>(definition: D): Promise<D> {
+    const { scope, streams } = definition
+    const names = await Promise.all(
+      streams.map(async (one) => shownName(one, await queues.topicNameOf(scope, one, undefined))),
+    )
+    const spellings = names.filter((name) => name.includes('_'))
+    return spellings.length === 0 ? definition : { ...definition, spellings }
   }
 
   return {
     ...queueOperations(broker, client, authorized),
 
-    putQueue: ({ scope, queue, stream, policy, from, knownStreamId }) =>
+    putQueue: ({ scope, queue, stream, spelling: given, policy, from, knownStreamId }) =>
       translating(async () => {
-        const rights = authorized('putQueue', { scope, queue, stream })
+        const { rights, spelling } = await authorized('putQueue', { scope, queue, stream, spelling: given })
         const problem = queuePolicyProblem(policy ?? {})
         check(problem === undefined, problem ?? '')
         check(
           from === undefined || from === 'head' || from === 'tail' || isInteger(from?.ms, 0),
           "from must be 'head', 'tail' or a time",
         )
-        const source = stream === undefined ? undefined : { scope, queue, stream: storedName(stream) }
+        const source =
+          stream === undefined ? undefined : { scope, queue, stream: storedName(stream), spelling }
         if (source !== undefined && knownStreamId !== undefined) {
           const [topic] = (await broker.topics.describe(scope, [source.stream])).values()
           if (topic === undefined || topic.id === knownStreamId) {
@@ -57,27 +97,37 @@ export function queueService(broker: Broker, client: Client): QueueService {
             return { definition: await queues.definitionOf(source), created: false, streamId: knownStreamId }
           }
         }
-        const change = { scope, queue, stream: source?.stream, policy, from }
+        const change = { scope, queue, stream: source?.stream, spelling, policy, from }
         const { isUpdate, ...result } = await changeQueue(broker, client, change)
         if (result.created || isUpdate) rights.audit('group', queue, 'done')
-        return { ...result, ...(source && { streamId: (await queues.topicOf(source)).id }) }
+        return {
+          ...result,
+          definition: await spelled(result.definition),
+          ...(source && { streamId: (await queues.topicOf(source)).id }),
+        }
       }),
 
     listQueues: ({ scope, queue: only }) =>
       translating(async () => {
         const rights = rightsOf('listQueues', scope)
         if (only === undefined) rights.require('scope')
-        else authorized('listQueues', { scope, queue: only })
+        else onQueue('listQueues', { scope, queue: only })
         const { definitions } = await broker.env.topics('listQueues', { scope, ...(only && { queue: only }) })
-        return { definitions: definitions.filter(({ queue }) => rights.may('group', queue)) }
+        return {
+          definitions: await Promise.all(
+            definitions.filter(({ queue }) => rights.may('group', queue)).map(spelled),
+          ),
+        }
       }),
 
     describeQueue: (name, call) =>
       translating(async () => {
-        const rights = authorized('describeQueue', name)
+        const { rights } = await authorized('describeQueue', name)
+        if (await isMisspelled(name)) throw unknownTopic(`${name.scope}/${name.spelling}`)
         const definition = await queues.definitionOf(name)
-        for (const stream of definition.streams) rights.requireOnStream(stream)
-        return queues.report(definition, {
+        for (const stream of definition.streams)
+          rights.requireOnStream(stream, await broker.topics.resolveStored(name.scope, stream))
+        return queues.report(await spelled(definition), {
           catchUp: true,
           readAhead: true,
           signal: call?.signal,
@@ -87,11 +137,13 @@ export function queueService(broker: Broker, client: Client): QueueService {
         })
       }),
 
-    deleteQueue: ({ scope, queue, stream }) =>
+    deleteQueue: ({ scope, queue, stream, spelling }) =>
       translating(async () => {
-        const rights = authorized('deleteQueue', { scope, queue })
+        const rights = onQueue('deleteQueue', { scope, queue })
         const { definitions } = await broker.env.topics('listQueues', { scope, queue })
         const streams = definitions[0]?.streams ?? []
+        if (streams.includes(stream!) && (await isMisspelled({ scope, stream, spelling })))
+          return { wasDeleted: false }
         const readsOthers = stream !== undefined && streams.some((one) => one !== stream)
         if (readsOthers && !streams.includes(stream)) return { wasDeleted: false }
         const wasDeleted = await queues.delete({ scope, queue, ...(readsOthers && { stream }) })
@@ -103,7 +155,7 @@ export function queueService(broker: Broker, client: Client): QueueService {
       translating(async () => {
         const { scope, queue, stream, streamId, worker, limit, waitMs, catchUp, until, lease, ...state } =
           request
-        authorized('receiveJobs', { scope, queue, stream })
+        const { spelling } = await authorized('receiveJobs', request)
         check(
           isInteger(limit, 1, QUEUE_LIMITS.batch),
           `limit must be an integer from 1 to ${QUEUE_LIMITS.batch}`,
@@ -122,7 +174,7 @@ export function queueService(broker: Broker, client: Client): QueueService {
           `worker must have an id and a host of up to ${WORKER_LENGTH_MAX} characters`,
         )
         check(lease === undefined || isLease(lease), 'lease must be 12 characters of base64url')
-        const topic = await queues.topicOf({ scope, queue, stream })
+        const topic = await queues.topicOf({ scope, queue, stream, spelling })
         call?.hold?.(WAITER_BYTES * topic.partitions.length)
         // Kafka's defaults end with the first native worker, and one that uses HTTP never calls `putQueue`.
         if (topic.queues?.all.some((one) => one.queue === queue && one.isShareGroup))
@@ -132,6 +184,7 @@ export function queueService(broker: Broker, client: Client): QueueService {
             scope,
             queue,
             stream,
+            spelling,
             streamId,
             worker: { id, host },
             limit,
@@ -152,18 +205,18 @@ export function queueService(broker: Broker, client: Client): QueueService {
 
     cancelReceives: ({ leases, ...source }) =>
       translating(async () => {
-        authorized('cancelReceives', source)
+        const { spelling } = await authorized('cancelReceives', source)
         check(
           Array.isArray(leases) && leases.length <= QUEUE_LIMITS.cancels && leases.every(isLease),
           `leases must be a list of up to ${QUEUE_LIMITS.cancels} names of leases`,
         )
-        await queues.cancel(source, leases)
+        await queues.cancel({ ...source, spelling }, leases)
         return {}
       }),
 
     settleJobs: ({ jobs, ...source }) =>
       translating(async () => {
-        authorized('settleJobs', source)
+        const { spelling } = await authorized('settleJobs', source)
         check(
           Array.isArray(jobs) && jobs.length <= QUEUE_LIMITS.batch,
           `jobs must be a list of up to ${QUEUE_LIMITS.batch}`,
@@ -177,7 +230,7 @@ export function queueService(broker: Broker, client: Client): QueueService {
             `delayMs must be an integer from 0 to ${QUEUE_LIMITS.delayMs}`,
           )
         }
-        return { results: await queues.settle(source, jobs) }
+        return { results: await queues.settle({ ...source, spelling }, jobs) }
       }),
   }
 }

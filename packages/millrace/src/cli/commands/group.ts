@@ -11,7 +11,7 @@ import {
   ReaderGroupConfigResponse,
   type ReaderGroupConfiguration,
 } from '../../protocol/controller/messages.ts'
-import type { ControllerService } from '../../protocol/controller/service.ts'
+import { type ControllerService, withGroupSpelling } from '../../protocol/controller/service.ts'
 import type { GroupInfo } from '../../protocol/kafka/service.ts'
 import {
   isInternalName,
@@ -24,7 +24,7 @@ import { isJobGroup } from '../../protocol/reader-group/group-config.ts'
 import { CommandError, Exit, unlessUnimplemented } from '../exit.ts'
 import { kafkaPosition, parseGroupName, showGroup, showReset } from './kafka.ts'
 import { noScope, scopesOf } from './listing.ts'
-import { parseName, parseNewName, splitName } from '../names.ts'
+import { parseNewName, splitName } from '../names.ts'
 import { handle } from './raw-events.ts'
 import { withController, withStore } from '../session.ts'
 import { showAbout, showAgo, showBytes, showCount, showInLine, showNumber, showTable } from '../show.ts'
@@ -32,6 +32,7 @@ import type { Terminal } from '../terminal.ts'
 import { parsePosition, POSITIONS } from '../units.ts'
 import { addVerb, type VerbOptions } from './verbs.ts'
 import { withSegmentNumbers } from '../../protocol/admin/segment-numbers.ts'
+import { spelledNames } from '../../client/metadata/stream-name.ts'
 
 const GROUP = '<group>'
 
@@ -155,7 +156,7 @@ async function createKafkaGroup(group: string, topic: ScopedName, options: Creat
 
 async function exists(controller: ControllerService, { scope, name }: ScopedName): Promise<boolean> {
   const request = { scope, readerGroup: storedName(name), readerGroupId: '', generation: 0n }
-  const { status } = await controller.getReaderGroupConfig(request)
+  const { status } = await withGroupSpelling(controller, scope, name).getReaderGroupConfig(request)
   return status === ReaderGroupConfigResponse.SUCCESS
 }
 
@@ -165,7 +166,7 @@ async function list(terminal: Terminal, only: string | undefined, options: KindO
       if (only === undefined && isInternalName(scope)) continue
       for await (const names of options.kafka === true ? [] : groupPages(controller, { scope, noScope })) {
         const groups = names.map((name) => scopedName(scope, name))
-        await terminal.names(options, 'group', groups)
+        await terminal.names(options, 'group', await spelledNames(controller, groups, {}, 'group'))
         if (terminal.outputClosed.aborted) return
       }
       const listing = controller.listKafkaGroups({ scope }).catch(unlessUnimplemented)
@@ -189,7 +190,7 @@ function ownStream(streams: readonly string[], scope: string): string | undefine
 async function reset(terminal: Terminal, text: string, options: ResetOptions): Promise<void> {
   const kafka = await kafkaGroup(text, options)
   if (kafka !== undefined) return resetKafkaGroup(terminal, kafka, options)
-  const { scope, name } = parseName(text)
+  const { scope, name } = splitName(text)
   const group = scopedName(scope, name)
   const stream = await streamToMove({ scope, name }, 'reset', options)
   if (options.topic !== undefined)
@@ -229,7 +230,7 @@ async function skip(terminal: Terminal, text: string, event: string, options: Sk
   const { scope, group: name } = parseGroupName(text)
   const group = scopedName(scope, name)
   const what = `${event}${andEarlier ? ' and the unfinished events before it' : ''} in the group ${group}`
-  const stream = kafka === undefined ? await streamToMove(parseName(text), 'skip in', options) : undefined
+  const stream = kafka === undefined ? await streamToMove(splitName(text), 'skip in', options) : undefined
   await terminal.confirm(`Skip ${what}?`, options.yes === true)
   if (stream === undefined) {
     const request = { scope, group: name, event, andEarlier }
@@ -240,7 +241,9 @@ async function skip(terminal: Terminal, text: string, event: string, options: Sk
 }
 
 async function streamToMove(group: ScopedName, verb: string, options: VerbOptions): Promise<string> {
-  const streams = streamsOf(await withController(options, (controller) => configOf(controller, group)))
+  const streams = await withController(options, async (controller) =>
+    streamsOf(controller, await configOf(controller, group)),
+  )
   const stream = ownStream(streams, group.scope)
   if (stream !== undefined) return stream
   throw new CommandError(
@@ -274,9 +277,9 @@ async function describe(terminal: Terminal, text: string, options: KindOptions):
   const kafka = await kafkaGroup(text, options, { withUnfinished: true })
   if (kafka !== undefined)
     return terminal.result(options, { ...kafka, kafka: true }, showGroup(kafka) + showUnfinished(kafka))
-  const { scope, name } = parseName(text)
+  const { scope, name } = splitName(text)
   const config = await withController(options, (controller) => configOf(controller, { scope, name }))
-  const streams = streamsOf(config)
+  const streams = await withController(options, (controller) => streamsOf(controller, config))
   const stream = ownStream(streams, scope)
   const { lag, assignment } =
     stream === undefined
@@ -351,17 +354,20 @@ function showReaders(readers: Lag['readers']): string {
   return shown.length === 0 ? 'none' : shown.join(', ')
 }
 
-function streamsOf(config: ReaderGroupConfiguration): readonly string[] {
-  return config.startingStreamCuts.map(({ streamInfo }) => scopedName(streamInfo.scope, streamInfo.stream))
+function streamsOf(controller: ControllerService, config: ReaderGroupConfiguration): Promise<string[]> {
+  return spelledNames(
+    controller,
+    config.startingStreamCuts.map(({ streamInfo }) => scopedName(streamInfo.scope, streamInfo.stream)),
+  )
 }
 
 async function configOf(
   controller: ControllerService,
   { scope, name }: ScopedName,
 ): Promise<ReaderGroupConfiguration> {
-  const response = await controller.getReaderGroupConfig({
+  const response = await withGroupSpelling(controller, scope, name).getReaderGroupConfig({
     scope,
-    readerGroup: name,
+    readerGroup: storedName(name),
     readerGroupId: '',
     generation: 0n,
   })
@@ -380,12 +386,12 @@ async function remove(terminal: Terminal, text: string, options: KindOptions): P
     await withController(options, (controller) => controller.deleteKafkaGroup(parseGroupName(text)))
     return terminal.result(options, { group, kafka: true, deleted: true }, `Deleted the Kafka group ${group}`)
   }
-  const { scope, name } = parseName(text)
+  const { scope, name } = splitName(text)
   const group = scopedName(scope, name)
   await withController(options, async (controller) => {
     const { readerGroupId, generation } = await configOf(controller, { scope, name })
     await terminal.confirm(`Delete the group ${group}?`, options.yes === true)
-    const request = { scope, readerGroup: name, readerGroupId, generation }
+    const request = { scope, readerGroup: storedName(name), readerGroupId, generation }
     const { status } = await controller.deleteReaderGroup(request)
     if (status === DeleteReaderGroupStatus.RG_NOT_FOUND)
       throw new CommandError(Exit.notFound, `There is no group ${group}`)

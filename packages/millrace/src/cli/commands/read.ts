@@ -11,12 +11,13 @@ import { CommandError, Exit } from '../exit.ts'
 import { withClientNotes } from '../client-notes.ts'
 import { type Decoded, framedValueOf, type JsonDecoder, jsonDecoder } from './framed-events.ts'
 import { addKeyOptions, type KeyOptions, type KeySelector, keySelector } from './keys.ts'
-import { parseName } from '../names.ts'
+import { splitName } from '../names.ts'
 import { contentOf, handle } from './raw-events.ts'
 import { addServerOption, type ServerOption, withStore } from '../session.ts'
 import { showAgo, showCount, showNumber } from '../show.ts'
 import type { Terminal } from '../terminal.ts'
 import { parsePosition, parsePositiveInteger, POSITIONS } from '../units.ts'
+import { storedName } from '../../protocol/names.ts'
 
 const HELP = `
 Prints each event unchanged, followed by a newline. On a terminal, control characters are escaped, such as \\u001b.
@@ -85,7 +86,7 @@ export function readCommand(terminal: Terminal): Command {
   return addServerOption(addKeyOptions(command))
     .addHelpText('after', HELP)
     .action(async (name: string, options: ReadOptions) => {
-      const { scope, name: stream } = parseName(name)
+      const { scope, name: stream } = splitName(name)
       const selector = keySelector(options)
       await withStore(options, (store) =>
         withClientNotes(terminal, () =>
@@ -103,7 +104,8 @@ const JSON_LINES_MAX = 256
 async function readEvents(terminal: Terminal, store: Store, stream: string, options: Options): Promise<void> {
   const { max = Number.POSITIVE_INFINITY } = options
   const signal = AbortSignal.any([terminal.stopSignal(), terminal.outputClosed])
-  const show = options.json === true ? jsonOf(handle(store, stream).name, options.selector) : linesOf
+  const show =
+    options.json === true ? jsonOf(storedName(handle(store, stream).name), options.selector) : linesOf
   const decoder = options.raw === true ? undefined : jsonDecoder(terminal, store, stream)
   const reader = openReader(store, stream, { ...options, signal, keys: keysOf(options, decoder) })
   let left = max
@@ -176,7 +178,7 @@ function groupOf(
   start: { from?: Position } = {},
 ): Group<Uint8Array> {
   // Other commands and messages name a group together with its scope.
-  const scope = `${parseName(stream).scope}/`
+  const scope = `${splitName(stream).scope}/`
   const ownName = group.startsWith(scope) ? group.slice(scope.length) : group
   return handle(store, stream).group(ownName, start)
 }

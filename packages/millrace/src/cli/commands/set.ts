@@ -5,7 +5,7 @@ import { scopedName } from '../../protocol/names.ts'
 import type { SetChange, SetInfo, SetSettings, SetPatch } from '../../protocol/admin/sets.ts'
 import type { PolicyPatch } from '../../client/metadata/policy-patch.ts'
 import { CommandError, Exit } from '../exit.ts'
-import { parseName } from '../names.ts'
+import { splitName } from '../names.ts'
 import { withController, withStore } from '../session.ts'
 import { showBytes, showCount, showTable } from '../show.ts'
 import type { Terminal } from '../terminal.ts'
@@ -22,6 +22,7 @@ import {
   showRetention,
 } from './policy-options.ts'
 import { addVerb, type VerbOptions } from './verbs.ts'
+import { spelledNames } from '../../client/metadata/stream-name.ts'
 
 interface Options extends VerbOptions, PolicyOptions {
   readonly prefix?: string | false
@@ -39,7 +40,7 @@ export function setCommand(terminal: Terminal): Command {
   const run =
     (verb: (terminal: Terminal, set: StreamSet, options: Options) => Promise<void>) =>
     (text: string, options: Options): Promise<void> => {
-      const { scope, name } = parseName(text)
+      const { scope, name } = splitName(text)
       return withStore(options, (store) => verb(terminal, store.set(scopedName(scope, name)), options))
     }
   addSettings(addVerb(command, 'create', [SET], 'create a set'))
@@ -55,7 +56,11 @@ export function setCommand(terminal: Terminal): Command {
   addVerb(command, 'list', ['<scope>'], 'list the sets of a scope').action(
     (scope: string, options: Options) =>
       withController(options, async (controller) =>
-        terminal.names(options, 'set', (await controller.listSets({ scope })).sets),
+        terminal.names(
+          options,
+          'set',
+          await spelledNames(controller, (await controller.listSets({ scope })).sets),
+        ),
       ),
   )
   addVerb(command, 'describe', [SET], 'show the settings of a set').action(run(describe))

@@ -4,7 +4,7 @@ import { lastEpochs } from '../../client/metadata/epochs.ts'
 import type { StreamInfo, Tiers } from '../../client/metadata/info.ts'
 import { tagsOf } from '../../client/metadata/policy.ts'
 import type { Position } from '../../client/read/positions.ts'
-import { resolvePrefix } from '../../client/metadata/listing.ts'
+import { hasPrefix, resolvePrefix } from '../../client/metadata/listing.ts'
 import { namePages } from '../../protocol/controller/listing.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import { isInternalName, scopedName, showSegmentId } from '../../protocol/names.ts'
@@ -204,10 +204,12 @@ async function* pages(
   for await (const scope of scopesOf(controller, only)) {
     if (only === undefined && !all && isInternalName(scope)) continue
     for await (const names of namePages(controller, { scope, tag, prefix, withoutInternal: !all, noScope }))
-      yield await spelledNames(
-        controller,
-        names.map((name) => scopedName(scope, name)),
-      )
+      yield (
+        await spelledNames(
+          controller,
+          names.map((name) => scopedName(scope, name)),
+        )
+      ).filter((name) => hasPrefix(name, prefix))
   }
 }
 
@@ -242,7 +244,7 @@ function rowOf({ name, sealed, topology, bytes, policy }: StreamInfo): string[] 
 
 async function describe(terminal: Terminal, text: string, options: DescribeOptions): Promise<void> {
   const name = parseName(text)
-  const stream = scopedName(name.scope, name.name)
+  const stream = scopedName(name.scope, splitName(text).name)
   const info = await withStore(options, (store) => handle(store, stream).info())
   const count = options.epochs === true ? EPOCHS_SHOWN : options.epochs
   const { epoch: current } = info.topology

@@ -12,6 +12,9 @@ import type { Terminal } from '../terminal.ts'
 import { noScope, scopesOf } from './listing.ts'
 import { contentOf } from './raw-events.ts'
 import { addVerb, type VerbOptions } from './verbs.ts'
+import { spelledTable } from '../../client/table/table-segment.ts'
+import { contextOf } from '../../client/store.ts'
+import { mapInParallel } from '../../base/concurrency/queues.ts'
 
 interface Options extends VerbOptions {
   readonly ifVersion?: string
@@ -137,6 +140,8 @@ async function watch(terminal: Terminal, table: RawTable, options: Options): Pro
   }
 }
 
+const LOOKUPS_AT_ONCE = 16
+
 function list(terminal: Terminal, only: string | undefined, options: Options): Promise<void> {
   return withController(options, async (controller) => {
     for await (const scope of scopesOf(controller, only))
@@ -144,7 +149,11 @@ function list(terminal: Terminal, only: string | undefined, options: Options): P
         await terminal.names(
           options,
           'table',
-          names.map((name) => scopedName(scope, name)),
+          await withStore(options, (store) =>
+            mapInParallel(names, LOOKUPS_AT_ONCE, (name) =>
+              spelledTable(contextOf(store), scopedName(scope, name)),
+            ),
+          ),
         )
   }).catch((error: unknown) => {
     unlessUnimplemented(error)

@@ -2,7 +2,7 @@
 import { Backoff, orAborted, throwIfAborted } from '../../base/concurrency/waiting.ts'
 import { errorText, withDeadLetterHeaders } from '../../protocol/admin/queue-operations.ts'
 import { DEAD_LETTER_TAG } from '../../protocol/admin/queues.ts'
-import { scopedName, type StreamName } from '../../protocol/names.ts'
+import { scopedName, storedName, type StreamName } from '../../protocol/names.ts'
 import { decodeFailed, invalidArgument, isMillraceError } from '../errors.ts'
 import { parseSpelledName } from '../metadata/stream-name.ts'
 import { checkOptions } from '../options.ts'
@@ -97,8 +97,8 @@ export async function consume<T>(
     options.deadLetter === undefined || options.deadLetter === null
       ? undefined
       : parseSpelledName(options.deadLetter)
-  const deadLetter = target === undefined ? '' : scopedName(target.scope, target.stream)
-  if (deadLetter === stream)
+  const deadLetter = target === undefined ? '' : scopedName(target.scope, target.spelling!)
+  if (storedName(deadLetter) === storedName(stream))
     throw invalidArgument(
       `deadLetter must be another stream than ${stream}, or failed events would loop forever`,
     )

@@ -57,6 +57,7 @@ import { checkOptions } from '../options.ts'
 import type { Meter } from '../stats.ts'
 import { processGroup } from '../process/process.ts'
 import type { ProcessOptions, Step } from '../process/types.ts'
+import { findSpelling } from '../metadata/stream-name.ts'
 
 /** Options of `stream.group()`. They take effect when the group is created. */
 export interface GroupOptions {
@@ -576,6 +577,9 @@ export class GroupHandle<T> implements Group<T> {
     const { controller } = context
     const { scope, name: readerGroup } = parseScopedName(name)
     const info = { scope, stream: groupStreamOf(readerGroup) }
+    // The state may belong to a registered group of another spelling.
+    if ((await findSpelling(controller, info)) !== undefined)
+      return (await configOf(this.#identity)) ?? Promise.reject(groupNotFound(name))
     const meant = await new StreamMetadata(controller, info).presentStream().catch((error: unknown) => {
       throw isMillraceError(error) && error.code === 'stream-not-found' ? groupNotFound(name) : error
     })

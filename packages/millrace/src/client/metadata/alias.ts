@@ -1,12 +1,18 @@
 /** `store.alias()` and `store.aliases()`. */
 import type { AliasInfo, StoredAlias } from '../../protocol/admin/aliases.ts'
-import type { ControllerService } from '../../protocol/controller/service.ts'
-import { isInternalName, scopedName, shownName, spellingField } from '../../protocol/names.ts'
+import { type ControllerService, withSpelling } from '../../protocol/controller/service.ts'
+import {
+  isInternalName,
+  scopedName,
+  shownName,
+  type SpelledName,
+  spellingField,
+} from '../../protocol/names.ts'
 import { asMillraceError, called, invalidArgument, MillraceError } from '../errors.ts'
 import { checkOptions } from '../options.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import { scopesOf } from './listing.ts'
-import { parseSpelledName, parseStreamName, spelledNames } from './stream-name.ts'
+import { parseSpelledName, spelledNames } from './stream-name.ts'
 
 /**
  * A second name for a stream of the same scope. This handle manages it. To write or read through it, pass its name to
@@ -48,16 +54,17 @@ export interface AliasOptions extends Wait {
   readonly ifTarget?: string | null | undefined
 }
 
-export function aliasHandle(controller: ControllerService, text: string): Alias {
+export function aliasHandle(shared: ControllerService, text: string): Alias {
   const { scope, stream: alias, spelling = alias } = parseSpelledName(text)
   const name = scopedName(scope, spelling)
+  const controller = withSpelling(shared, { scope, stream: alias, spelling })
   const call = <T>(work: () => Promise<T>): Promise<T> => called(name, work)
 
-  function streamOf(given: string): string {
-    const named = parseStreamName(
+  function streamOf(given: string): SpelledName {
+    const named = parseSpelledName(
       typeof given === 'string' && !given.includes('/') ? `${scope}/${given}` : given,
     )
-    if (named.scope === scope) return named.stream
+    if (named.scope === scope) return named
     throw invalidArgument(`The alias ${name} can name only streams of the scope ${scope}, not ${given}`)
   }
 
@@ -68,15 +75,16 @@ export function aliasHandle(controller: ControllerService, text: string): Alias 
         checkOptions(`${verb}()`, options, { ifTarget: true, signal: true })
         const { ifTarget, signal } = options
         const expected =
-          ifTarget === undefined ? {} : { ifTarget: ifTarget === null ? null : streamOf(ifTarget) }
+          ifTarget === undefined ? {} : { ifTarget: ifTarget === null ? null : streamOf(ifTarget).stream }
         const request = {
           scope,
           alias,
-          target: streamOf(target),
+          target: streamOf(target).stream,
           ...expected,
           ...spellingField(alias, spelling),
         }
-        return shown(controller, scope, await controller[`${verb}Alias`](request, { signal }), { signal })
+        const spelled = [target, ifTarget ?? target].map(streamOf).reduce(withSpelling, controller)
+        return shown(controller, scope, await spelled[`${verb}Alias`](request, { signal }), { signal })
       })
 
   return {

@@ -19,6 +19,7 @@ import {
   scopedName,
   segmentNameOfId,
   type SpelledName,
+  spellingHintIn,
   splitSegmentId,
   type StreamName,
   streamOfSegment,
@@ -425,7 +426,11 @@ export class StreamMetadata {
     try {
       return await response
     } catch (error) {
-      if (error instanceof ControllerError && error.code === 'not-found') throw streamNotFound(this.stream)
+      if (error instanceof ControllerError && error.code === 'not-found')
+        throw streamNotFound(
+          scopedName(this.info.scope, this.spelling ?? this.info.stream),
+          spellingHintIn(error.message),
+        )
       throw error
     }
   }

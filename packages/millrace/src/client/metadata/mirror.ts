@@ -1,5 +1,5 @@
 /** `store.site()`, `store.mirror()`, their lists, and streams that are written at several sites. */
-import type { ControllerService } from '../../protocol/controller/service.ts'
+import { type ControllerService, withSpelling } from '../../protocol/controller/service.ts'
 import {
   type MirrorName,
   type MirrorStatus,
@@ -14,7 +14,7 @@ import { scopedName, type SpelledName } from '../../protocol/names.ts'
 import { called, invalidArgument, MillraceError } from '../errors.ts'
 import { checkOptions } from '../options.ts'
 import type { Wait } from '../wire/segment-calls.ts'
-import { parseSpelledName, parseStreamName } from './stream-name.ts'
+import { parseSpelledName, spelledNames } from './stream-name.ts'
 
 /** Another store, from which this one can mirror streams. Only administrators may manage sites. */
 export interface Site {
@@ -115,17 +115,30 @@ export function listMirrors(
   name: Partial<MirrorName> | { readonly scope: string | undefined },
   { signal }: Wait,
 ): Promise<readonly MirrorStatus[]> {
-  return called(
-    name.scope ?? 'any scope',
-    async () => (await controller.listMirrors(name, { signal })).mirrors,
+  return called(name.scope ?? 'any scope', async () =>
+    spelled(controller, (await controller.listMirrors(name, { signal })).mirrors, { signal }),
   )
 }
 
-export function mirrorHandle(controller: ControllerService, text: string): Mirror {
+async function spelled<T extends { readonly name: string }>(
+  controller: ControllerService,
+  streams: readonly T[],
+  wait: Wait,
+): Promise<T[]> {
+  const names = await spelledNames(
+    controller,
+    streams.map(({ name }) => name),
+    wait,
+  )
+  return streams.map((one, nth) => ({ ...one, name: names[nth]! }))
+}
+
+export function mirrorHandle(shared: ControllerService, text: string): Mirror {
   const isScope = typeof text === 'string' && text.endsWith('/*')
-  const parsed = parseStreamName(isScope ? text.replace(/\*$/, 'all') : text)
+  const { spelling, ...parsed } = parseSpelledName(isScope ? text.replace(/\*$/, 'all') : text)
   const target: MirrorName = isScope ? { scope: parsed.scope } : parsed
-  const name = scopedName(target.scope, target.stream ?? '*')
+  const name = scopedName(target.scope, isScope ? '*' : spelling!)
+  const controller = withSpelling(shared, { ...parsed, spelling })
   return {
     name,
     create: (options) =>
@@ -140,13 +153,15 @@ export function mirrorHandle(controller: ControllerService, text: string): Mirro
       called(name, async () => {
         checkOptions('promote()', options, { force: true, signal: true })
         const { force, signal } = options
-        return (await controller.promoteMirror({ ...target, force }, { signal })).streams
+        const { streams } = await controller.promoteMirror({ ...target, force }, { signal })
+        return spelled(controller, streams, { signal })
       }),
     rejoin: (options = {}) =>
       called(name, async () => {
         checkOptions('rejoin()', options, { from: true, force: true, signal: true })
         const { from, force, signal } = options
-        return (await controller.rejoinMirror({ ...target, from, force }, { signal })).streams
+        const { streams } = await controller.rejoinMirror({ ...target, from, force }, { signal })
+        return spelled(controller, streams, { signal })
       }),
     delete: ({ signal } = {}) =>
       called(name, async () => (await controller.deleteMirror(target, { signal })).streams),

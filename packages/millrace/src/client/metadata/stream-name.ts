@@ -1,9 +1,10 @@
 /** Stream names as applications write them. */
 import {
+  groupStreamOf,
   isInternalName,
   parseScopedName,
-  scopedName,
   type ScopedName,
+  scopedName,
   shownName,
   type SpelledName,
   spellingProblem,
@@ -13,7 +14,11 @@ import {
 } from '../../protocol/names.ts'
 import { invalidArgument } from '../errors.ts'
 import { mapInParallel } from '../../base/concurrency/queues.ts'
-import { type CallContext, type ControllerService } from '../../protocol/controller/service.ts'
+import {
+  type CallContext,
+  ControllerError,
+  type ControllerService,
+} from '../../protocol/controller/service.ts'
 
 export const DEFAULT_SCOPE = 'default'
 const LOOKUPS_AT_ONCE = 16
@@ -24,7 +29,7 @@ export function parseStreamName(name: string, thing: 'stream' | 'key-value table
   return { scope, stream }
 }
 
-/** Like `parseStreamName`, for a caller that may create the stream. */
+/** Like `parseStreamName`, for a name that a user has written. */
 export function parseSpelledName(name: string, thing: 'stream' | 'key-value table' = 'stream'): SpelledName {
   if (typeof name !== 'string') throw invalidArgument(`A ${thing} name must be a string, not ${typeof name}`)
   const { scope, name: spelling } = name.includes('/') ? split(name, thing) : { scope: DEFAULT_SCOPE, name }
@@ -33,17 +38,36 @@ export function parseSpelledName(name: string, thing: 'stream' | 'key-value tabl
   return { scope, stream: storedName(spelling), spelling }
 }
 
-/** Turns each stored `scope/stream` into its creator's spelling. If a lookup fails, the stored name stays, which is also valid. */
+/** After these errors, the spelling does not exist or is of no use to the caller. */
+const NO_SPELLING = ['unimplemented', 'permission-denied', 'not-found', 'data-loss']
+
+/** The creator's spelling of a stream, alias or set, or of a group if `name` is its stream. Undefined if none is known. */
+export async function findSpelling(
+  controller: ControllerService,
+  { scope, stream }: StreamName,
+  call?: CallContext,
+): Promise<string | undefined> {
+  if (!stream.includes('.')) return undefined
+  try {
+    return (await controller.describeName({ scope, stream, withSpelling: true }, call)).spelling
+  } catch (error) {
+    if (error instanceof ControllerError && NO_SPELLING.includes(error.code)) return undefined
+    throw error
+  }
+}
+
+/** Turns each stored `scope/name` into its creator's spelling. The kind `stream` includes aliases and sets. */
 export function spelledNames(
   controller: ControllerService,
   names: readonly string[],
   call?: CallContext,
+  kind: 'stream' | 'group' = 'stream',
 ): Promise<string[]> {
-  return mapInParallel(names, LOOKUPS_AT_ONCE, async (name) => {
-    const { scope, name: stream } = parseScopedName(name)
-    if (!stream.includes('.') || isInternalName(stream)) return name
-    const config = await controller.getStreamConfiguration({ scope, stream }, call).catch(() => undefined)
-    return scopedName(scope, shownName(stream, config?.spelling))
+  return mapInParallel(names, LOOKUPS_AT_ONCE, async (scoped) => {
+    const { scope, name } = parseScopedName(scoped)
+    if (isInternalName(name)) return scoped
+    const stream = kind === 'group' ? groupStreamOf(name) : name
+    return scopedName(scope, shownName(name, await findSpelling(controller, { scope, stream }, call)))
   })
 }
 

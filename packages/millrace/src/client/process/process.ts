@@ -1,7 +1,7 @@
 /** `group.process()`: joins the group's run, and the next one after each reset. */
 import { anyOf, Backoff, orAborted } from '../../base/concurrency/waiting.ts'
 import type { Timer } from '../../base/host.ts'
-import { parseScopedName } from '../../protocol/names.ts'
+import { parseScopedName, storedName } from '../../protocol/names.ts'
 import { progressTableOf } from '../../protocol/steps.ts'
 import { showUuid } from '../../protocol/uuid.ts'
 import { asMillraceError, invalidArgument, storeClosed } from '../errors.ts'
@@ -86,13 +86,15 @@ async function work<T, V>(parts: ProcessParts<T>, call: Call<T, V>, overdue: Abo
   const { context } = identity
   const { table, signal } = call
   const { scope, name: readerGroup } = parseScopedName(identity.name)
-  const names = { scope, readerGroup, table: table?.segment.table ?? '' }
+  const names = { scope, readerGroup, table: storedName(table?.segment.table ?? '') }
   const backoff = new Backoff(context.host)
   signal.throwIfAborted()
   for (let create = true; ; create = false) {
     const group = await orAborted(parts.group({ create }), signal)
     const { groupId, generation } = group.state.config
     const request = { ...names, groupId: showUuid(groupId), generation: Number(generation), isFromHead }
+    // The controller knows only the table's stored name, so it cannot refuse another spelling.
+    if (names.table.includes('.')) await table!.segment.ensure({ signal })
     const started = await context.controller.startProcessing(request, { signal })
     if ('run' in started) {
       const committer = new Committer(

@@ -19,6 +19,7 @@ import { NO_WINDOW, type TimeWindow, TimeWindows } from '../time/time-windows.ts
 import type { TimeContext } from '../time/writer-time.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import type { WantedKey } from '../find/key.ts'
+import { storedName } from '../../protocol/names.ts'
 
 /**
  * An async iterable of events, in order per key. A reader supports one loop, and closes when that loop ends. A second
@@ -242,7 +243,11 @@ export class EventReader<T, E extends Event<T> = Event<T>> implements Reader<T, 
   #windowsOf(source: EventSource): TimeWindows {
     const { context, form } = this.#parts
     const position = (): Cuts | undefined => source.position
-    this.#windows ??= new TimeWindows(context, { stream: form.stream, position, signal: this.#ended.signal })
+    this.#windows ??= new TimeWindows(context, {
+      stream: storedName(form.stream),
+      position,
+      signal: this.#ended.signal,
+    })
     return this.#windows
   }
 

@@ -1,6 +1,6 @@
 /** The handle that `store.set` returns. It does no I/O until it is used. */
 import { inParallel } from '../../base/concurrency/queues.ts'
-import { storedName, type StreamName } from '../../protocol/names.ts'
+import { type SpelledName, storedName } from '../../protocol/names.ts'
 import type {
   SetChange,
   SetInfo,
@@ -15,12 +15,13 @@ import type { Group, GroupOptions } from '../group/group.ts'
 import { checkFinite } from '../metadata/policy-patch.ts'
 import { checkOptions } from '../options.ts'
 import type { ReadOptions, StreamReader, TombstonesOption } from '../read/reader.ts'
-import type { StoreContext } from '../store-context.ts'
+import { contextFor, type StoreContext } from '../store-context.ts'
 import { StreamHandle } from '../stream-handle.ts'
 import type { Stream, StreamOptions } from '../stream.ts'
 import type { Json } from '../values.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import { parseStreamName, spelledNames } from '../metadata/stream-name.ts'
+import { withSpelling, type ControllerService } from '../../protocol/controller/service.ts'
 
 /** Options of `store.set()`. They say how to decode the events of the members, as in {@link StreamOptions}. */
 export type SetOptions<T> = Partial<Pick<StreamOptions<T>, 'key' | 'schema' | 'codec'>>
@@ -101,9 +102,9 @@ export class SetHandle<T> implements StreamSet<T> {
   readonly #set: SetName
   readonly #stream: Stream<T>
 
-  constructor(context: StoreContext, name: StreamName, options: SetOptions<T>) {
+  constructor(context: StoreContext, name: SpelledName, options: SetOptions<T>) {
     checkOptions('set()', options, { key: true, schema: true, codec: true })
-    this.#context = context
+    this.#context = contextFor(context, name)
     this.#set = { scope: name.scope, set: name.stream }
     this.#stream = new StreamHandle(context, name, { ...options, key: options.key ?? null, create: false })
     this.name = this.#stream.name
@@ -119,7 +120,7 @@ export class SetHandle<T> implements StreamSet<T> {
       const wait = { signal: options.signal }
       if (!request.dryRun && !(await controller.checkScopeExists({ scope }, wait)).exists)
         await controller.createScope({ scope }, wait)
-      return this.#spelled(controller.createSet(request, wait), wait)
+      return this.#spelled(this.#controllerFor(settings).createSet(request, wait), wait)
     })
   }
 
@@ -127,17 +128,31 @@ export class SetHandle<T> implements StreamSet<T> {
     settings: SetPatch,
     { merge, ...options }: SetChangeOptions & { readonly merge?: boolean } = {},
   ): Promise<SetChange> {
-    return this.#call(async ({ controller }) => {
+    return this.#call(async () => {
       checkFinite(settings)
       const wait = { signal: options.signal }
-      return this.#spelled(controller.updateSet({ ...this.#request(settings, options), merge }, wait), wait)
+      return this.#spelled(
+        this.#controllerFor(settings).updateSet({ ...this.#request(settings, options), merge }, wait),
+        wait,
+      )
     })
   }
 
   info({ signal }: Wait = {}): Promise<SetInfo> {
-    return this.#call(({ controller }) =>
-      this.#spelled(controller.describeSet(this.#set, { signal }), { signal }),
-    )
+    return this.#call(async ({ controller }) => {
+      const { prefixSpelling, ...info } = await this.#spelled(controller.describeSet(this.#set, { signal }), {
+        signal,
+      })
+      const target = info.streams
+        .map((one) => one.split('/')[1]!)
+        .find((one) => storedName(one) === info.writesTo)
+      return {
+        ...info,
+        name: this.name,
+        ...(prefixSpelling !== undefined && { prefix: prefixSpelling }),
+        ...(target !== undefined && { writesTo: target }),
+      }
+    })
   }
 
   async streams(options: Wait = {}): Promise<readonly string[]> {
@@ -166,6 +181,12 @@ export class SetHandle<T> implements StreamSet<T> {
     return this.#call(async ({ controller }) => void (await controller.deleteSet(this.#set)))
   }
 
+  #controllerFor({ writesTo: spelling }: SetPatch): ControllerService {
+    const { controller } = this.#context
+    if (typeof spelling !== 'string') return controller
+    return withSpelling(controller, { scope: this.#set.scope, stream: storedName(spelling), spelling })
+  }
+
   #request(settings: SetPatch, options: SetChangeOptions): SetRequest {
     checkOptions('a set', settings, SETTINGS)
     checkOptions('a change of a set', options, { dryRun: true, signal: true })
@@ -175,7 +196,12 @@ export class SetHandle<T> implements StreamSet<T> {
       ...(typeof prefix === 'string' && { prefix: storedName(prefix) }),
       ...(typeof writesTo === 'string' && { writesTo: storedName(writesTo) }),
     }
-    return { ...this.#set, settings: stored, dryRun: options.dryRun ?? false }
+    return {
+      ...this.#set,
+      settings: stored,
+      ...(typeof prefix === 'string' && { prefixSpelling: prefix }),
+      dryRun: options.dryRun ?? false,
+    }
   }
 
   async #spelled<R extends Pick<SetInfo, 'streams'>>(response: Promise<R>, wait: Wait): Promise<R> {

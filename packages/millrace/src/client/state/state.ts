@@ -21,6 +21,7 @@ import type { Wait } from '../wire/segment-calls.ts'
 import { ChangeLog } from './change-log.ts'
 import { decodeJsonChange, encodeJsonChange, type JsonChange } from './json.ts'
 import { type Proposal, Synchronizer } from './synchronizer.ts'
+import { withSpelling } from '../../protocol/controller/service.ts'
 
 /** Options of `store.state()`. The state and its changes must be plain JSON. */
 export interface StateOptions<S, C> {
@@ -94,7 +95,7 @@ export class StateHandle<S, C> implements State<S, C> {
         'state() needs `initial`, and a function `apply` that returns the state after a change',
       )
     this.#context = context
-    this.#metadata = new StreamMetadata(context.controller, name)
+    this.#metadata = new StreamMetadata(withSpelling(context.controller, name), name)
     this.#apply = options.apply
     this.#initial = this.#encode({ kind: 'init', init: options.initial })
     this.#state = options.initial

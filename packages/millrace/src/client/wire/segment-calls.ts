@@ -165,10 +165,10 @@ export interface SegmentCalls {
     options?: Wait,
   ): Promise<boolean>
 
-  /** With `keyLength`, every key must have so many bytes. `sorted` makes it a table of `store.table()`. */
+  /** With `keyLength`, every key must have so many bytes. `sorted` makes it a table of `store.table()`, with `spelling` as its `TABLE_SPELLING`. */
   createTable(
     table: string,
-    options?: Wait & { keyLength?: number; sorted?: boolean },
+    options?: Wait & { keyLength?: number; sorted?: boolean; spelling?: number },
   ): Promise<'created' | 'exists'>
   deleteTable(table: string, options?: Wait & { mustBeEmpty?: boolean }): Promise<'deleted' | 'missing'>
   /**

@@ -15,7 +15,13 @@ import type { AliasChange, AliasInfo, Continuation } from '../../protocol/admin/
 import type { RoundAlias } from '../../protocol/admin/mirror-rounds.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
-import { scopedName, shownName, spellingField, userNameProblem } from '../../protocol/names.ts'
+import {
+  scopedName,
+  shownName,
+  spellingConflict,
+  spellingField,
+  userNameProblem,
+} from '../../protocol/names.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import { CALL_CONCURRENCY, CONFLICTS_MAX, PREPARED_WAIT_MS } from '../limits.ts'
 import type { Scopes } from '../scopes.ts'
@@ -303,6 +309,9 @@ export class Aliases {
     await this.#requireUsable(open, target, 'point')
     const earlier = new Set([...(before?.streams.toReversed() ?? []), ...(before?.former ?? [])])
     const former = [...earlier].filter((stream) => stream !== target).slice(0, FORMER_MAX)
+    // Two clients may have passed the check of spellings while the alias was missing.
+    if (before?.spelling !== undefined && before.spelling !== (change.spelling ?? before.spelling))
+      throw rejection('conflict', spellingConflict(scopedName(change.scope, change.spelling!)))
     const spelled = spellingField(alias, shownName(alias, (before ?? change).spelling))
     const record = { kind: 'alias', first: target, deleted: 0, former, ...spelled } as const
     await this.#parts.names.put(open, alias, record, await this.#targetsWith(open, target))

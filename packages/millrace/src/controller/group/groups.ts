@@ -5,7 +5,13 @@ import {
   type ReaderGroupConfiguration,
   type StreamCut,
 } from '../../protocol/controller/messages.ts'
-import { groupStreamOf, parseScopedName, scopedName, type StreamName } from '../../protocol/names.ts'
+import {
+  groupStreamOf,
+  parseScopedName,
+  scopedName,
+  spellingField,
+  type StreamName,
+} from '../../protocol/names.ts'
 import {
   type GroupRecord,
   type Joined,
@@ -134,14 +140,17 @@ export class Groups {
     scope: ScopeTable,
     config: ReaderGroupConfiguration,
     joined?: Joined,
+    spelling?: string,
   ): Promise<ReaderGroupConfiguration | RefusedGroup> {
+    const spelled =
+      this.#streams.format.allows('spellings') && spellingField(config.readerGroupName, spelling)
     const key = keyOf(scope, config.readerGroupName)
     return this.#streams.reserveWhile(key, (reserve) =>
       this.#workflow.change<ReaderGroupConfiguration | RefusedGroup>(key, async (record) => {
         if (record !== undefined) return { answer: record.config }
         reserve(sizeOf(config))
         if (!(await this.#canSubscribe(config))) return { answer: { refused: 'no-stream' } }
-        return { next: { state: { kind: 'creating' }, config, joined }, earlyAnswer: config }
+        return { next: { state: { kind: 'creating' }, config, joined, ...spelled }, earlyAnswer: config }
       }),
     )
   }

@@ -18,6 +18,8 @@ export interface GroupRecord {
   readonly state: GroupState
   /** As the client sent it, except for id and generation. */
   readonly config: ReaderGroupConfiguration
+  /** The name as its creator wrote it. A group without one answers to every spelling. */
+  readonly spelling?: string
   /** Only for the group of a set. */
   readonly joined?: Joined | undefined
   /** The latest run of `group.process()`. It has ended if it is of an earlier generation. */
@@ -65,6 +67,7 @@ export function updateGroup(record: GroupRecord, config: ReaderGroupConfiguratio
   return {
     state: { kind: 'updating', left: [...left, ...subscribedMembers(record)] },
     config: next,
+    ...(record.spelling !== undefined && { spelling: record.spelling }),
     ...(record.run && { run: record.run }),
   }
 }

@@ -75,7 +75,8 @@ export class Mirroring {
     this.calls = {
       ...new Rounds({ ...parts, isStalled: (name) => copiers.isStalled(name) }).calls,
       stepDown: (request, call) => failover.stepDown(request, call),
-      restoreStream: (request) => restoreStream({ ...parts, sites, copiers, failover, groupCopies }, request),
+      restoreStream: (request, call) =>
+        restoreStream({ ...parts, sites, copiers, failover, groupCopies }, request, call),
       describeStore: async () => ({ storeId: parts.storeId }),
       addSite: ({ site, ...settings }) => sites.add(site, settings),
       listSites: async () => ({ sites: await sites.list() }),

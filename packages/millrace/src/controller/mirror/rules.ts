@@ -6,7 +6,7 @@ import { inParallel, toArray } from '../../base/concurrency/queues.ts'
 import { anyOf, orAborted, pause } from '../../base/concurrency/waiting.ts'
 import { namesIn } from '../../client/metadata/listing.ts'
 import { parseRejection } from '../../protocol/controller/rejection.ts'
-import { ControllerError } from '../../protocol/controller/service.ts'
+import { ControllerError, withSpelling } from '../../protocol/controller/service.ts'
 import type { MirrorName, MirrorStatus } from '../../protocol/admin/mirrors.ts'
 import { isInternalName, parseScopedName, scopedName } from '../../protocol/names.ts'
 import { RECORD_CACHE_BYTES } from '../limits.ts'
@@ -19,6 +19,7 @@ import type { ScopeTable } from '../stream/streams.ts'
 import type { MirroredRecord } from './copying/replica.ts'
 import { type MirrorParts, SITES_TABLE, STREAMS_AT_ONCE } from './parts.ts'
 import type { Sites } from './sites.ts'
+import { findSpelling } from '../../client/metadata/stream-name.ts'
 
 export interface Rule extends ScopeTable, MirrorName {
   /** A rule for one stream ends when its mirror exists. */
@@ -97,7 +98,7 @@ export class Rules {
     return (await this.all()).some((rule) => {
       if (rule.table !== open.table || rule.site !== mirror.site) return false
       const set = rule.kind === 'set' ? sets.get(rule.stream!) : undefined
-      return set === undefined ? rule.kind === 'scope' : selects(set, stream, settings.tags)
+      return set === undefined ? rule.kind === 'scope' : selects(set, stream, settings)
     })
   }
 
@@ -183,13 +184,21 @@ export class Rules {
         : []
     for (const set of kind === 'set' ? [stream!] : listed) {
       if ((await names.find(rule, set)) ?? (await streams.peek(rule, set))) continue
-      const { prefix, tags, writesTo } = await sites.ask(site, (at, signal) =>
+      const spelling = await sites.ask(site, (at, signal) =>
+        findSpelling(at, { scope, stream: set }, { signal }),
+      )
+      const { prefix, prefixSpelling, tags, writesTo } = await sites.ask(site, (at, signal) =>
         at.describeSet({ scope, set }, { signal }),
       )
-      const { created, streams: members } = await service().createSet({
+      const { created, streams: members } = await withSpelling(service(), {
+        scope,
+        stream: set,
+        spelling,
+      }).createSet({
         scope,
         set,
         settings: { prefix, tags },
+        prefixSpelling,
       })
       if (created && members.some((member) => bareName(member) === writesTo))
         await service().updateSet({ scope, set, settings: { writesTo } })

@@ -2,7 +2,7 @@
 import { mapInParallel, toArray } from '../../base/concurrency/queues.ts'
 import { scopeResource, streamResource } from '../../protocol/access/resources.ts'
 import { parseRejection, rejection } from '../../protocol/controller/rejection.ts'
-import { ControllerError } from '../../protocol/controller/service.ts'
+import { type CallContext, ControllerError } from '../../protocol/controller/service.ts'
 import type {
   MirrorName,
   MirrorService,
@@ -24,7 +24,7 @@ import { membersOf, setsOf } from '../sets/members.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import { type MirrorParts, STREAMS_AT_ONCE } from './parts.ts'
 import { bareName, followsExpiry, reasonOf, type Rule, type Rules } from './rules.ts'
-import type { Sites } from './sites.ts'
+import { requireSpellingAt, type Sites } from './sites.ts'
 
 const GROUP_NAME = /^([A-Za-z0-9.-]{1,255}\/)?(?!_)[\w.-]{1,255}$/
 const GROUPS_MAX = 100
@@ -86,12 +86,17 @@ export function selectionCalls(parts: Parts): Calls {
   }
 
   /** What the name stands for at the site. */
-  async function kindAt(site: string, { scope, stream }: MirrorName): Promise<Rule['kind']> {
+  async function kindAt(
+    site: string,
+    { scope, stream }: MirrorName,
+    call: CallContext | undefined,
+  ): Promise<Rule['kind']> {
     if (stream === undefined) {
       const { exists } = await sites.ask(site, (at, signal) => at.checkScopeExists({ scope }, { signal }))
       if (exists) return 'scope'
       throw rejection('not-found', `Site ${site} has no scope ${scope}`)
     }
+    await requireSpellingAt(sites, site, { scope, stream }, call)
     if ((await sites.connect(site)).info.kind === 'pravega') return 'stream'
     return (await sites.ask(site, (at, signal) => at.describeName({ scope, stream }, { signal }))).kind
   }
@@ -132,10 +137,10 @@ export function selectionCalls(parts: Parts): Calls {
   }
 
   const calls: Calls = {
-    async createMirror({ from: site, groups, wait, ...name }) {
+    async createMirror({ from: site, groups, wait, ...name }, call) {
       const { scope, stream } = checked(name)
       await sites.connect(site)
-      const kind = wait === true && stream !== undefined ? 'stream' : await kindAt(site, name)
+      const kind = wait === true && stream !== undefined ? 'stream' : await kindAt(site, name, call)
       await scopes.create(scope)
       const rule = { ...(await scopes.open(scope))!, stream, kind, site, groups: checkGroups(groups) }
       if (kind === 'stream' && wait !== true) {

@@ -6,7 +6,7 @@ import type { KeyedQueue } from '../../base/concurrency/queues.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { SYSTEM_SCOPE, userNameProblem } from '../../protocol/names.ts'
-import type { SetSettings } from '../../protocol/admin/sets.ts'
+import type { StoredSet } from '../../protocol/admin/sets.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 import { idOf, type RecordKey, type Records } from '../records/records.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
@@ -26,7 +26,9 @@ export interface AliasRecord {
 
 export interface SetRecord {
   readonly kind: 'set'
-  readonly settings: SetSettings
+  /** The name as its creator wrote it. A set without one answers to every spelling. */
+  readonly spelling?: string
+  readonly settings: StoredSet
   /** Earlier values of `writesTo`, newest first. Writers that were open then still use them. */
   readonly former?: readonly string[]
 }

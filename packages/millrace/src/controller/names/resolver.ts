@@ -19,7 +19,7 @@ import {
 } from '../../protocol/controller/service.ts'
 import { markStreamOf, type StreamName, streamOfMarks, scopedName } from '../../protocol/names.ts'
 import type { SetName } from '../../protocol/admin/sets.ts'
-import type { ScopeTable } from '../stream/streams.ts'
+import type { ScopeTable, Streams } from '../stream/streams.ts'
 import type { NameRecord, Names } from './names.ts'
 
 /** A call whose request names an alias or a set where a stream belongs. */
@@ -49,14 +49,20 @@ export interface NameKind<R> {
 }
 
 export interface ResolverParts {
-  readonly scopes: { open(scope: string): Promise<ScopeTable | undefined> }
+  readonly scopes: {
+    open(scope: string): Promise<ScopeTable | undefined>
+    readonly groups: {
+      record(open: ScopeTable, group: string): Promise<{ readonly spelling?: string } | undefined>
+    }
+  }
+  readonly streams: Pick<Streams, 'peek'>
   readonly names: Names
   readonly kinds: { readonly [K in NameRecord['kind']]: NameKind<Extract<NameRecord, { kind: K }>> }
   /** A stream, and those that continue it. */
   chainOf(open: ScopeTable, stream: string): AsyncIterable<string>
 }
 
-interface Call {
+export interface Call {
   readonly rpc: RpcName
   readonly request: object
   readonly context: CallContext

@@ -125,6 +125,7 @@ export class Catalog {
     const { records, streams } = this.#parts
     const { scope, queue, stream, mayAddStream = false } = request
     const key = keyOf(open, queue)
+    if (stream?.includes('.')) requireSpelling(await streams.read(open, stream), request)
     const stored = await records.get(key)
     const before = await this.#definitionOf(open, queue, stored?.record)
     const known = before?.streams ?? []
@@ -189,6 +190,7 @@ export class Catalog {
     const changed = (): Error => rejection('unavailable', `The stream ${name} was changed meanwhile. Retry`)
     const grownIn = ({ topic }: StreamRecord): number => topic?.layout?.partitions.at(-1)!.sinceEpoch ?? 0
     const to = (current: StreamRecord): StreamChange => {
+      requireSpelling(current, added)
       const late = refusalOf(current, added)
       if (late !== undefined) return late
       if (subscriptionOf(current, queue) || (policy.ordered && grownIn(current) !== grownIn(checked)))
@@ -354,4 +356,10 @@ function keyOf({ table }: ScopeTable, queue: string): RecordKey {
 
 function subscriptionOf(record: StreamRecord | undefined, queue: string): Subscription | undefined {
   return subscriptionsOf(record).find((one) => one.queue === queue)
+}
+
+/** The broker has checked the rights on this spelling, perhaps while the stream was missing. */
+function requireSpelling(record: StreamRecord | undefined, { scope, stream, spelling }: CatalogChange): void {
+  if (record !== undefined && spelling !== undefined && spelling !== (record.settings.spelling ?? stream))
+    throw rejection('not-found', `There is no stream ${scope}/${stream}`)
 }

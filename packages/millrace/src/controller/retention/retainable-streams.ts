@@ -78,7 +78,7 @@ export interface RetainableStreams {
 /** Selects streams of a scope by name and tags. */
 export interface Selection {
   readonly among: StreamSelection
-  selects(stream: string, tags: readonly string[]): boolean
+  selects(stream: string, settings: StreamRecord['settings']): boolean
 }
 
 interface Controlled {
@@ -133,7 +133,7 @@ export function retainableStreams(
       const limited = (stream: string, record: StreamRecord | undefined): RetainedStream | undefined =>
         record !== undefined &&
         !record.settings.tags.includes(STATE_TAG) &&
-        only?.selects(stream, record.settings.tags) !== false &&
+        only?.selects(stream, record.settings) !== false &&
         losesOldEvents(record)
           ? new RetainedStream(controlled, { open: open!, stream, record })
           : undefined

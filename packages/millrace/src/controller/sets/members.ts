@@ -29,7 +29,7 @@ export async function membersOf(streams: Streams, open: ScopeTable, set: SetSett
   const members: Member[] = []
   for await (const page of streams.everyRecord(open, candidatesOf(set)))
     for (const { stream, record } of page)
-      if (record.state.kind !== 'deleting' && selects(set, stream, record.settings.tags))
+      if (record.state.kind !== 'deleting' && selects(set, stream, record.settings))
         members.push({ open, stream, record })
   return members
 }
@@ -49,7 +49,7 @@ export async function membersAmong(
   const found = await mapInParallel(candidates, CALL_CONCURRENCY, async (stream) => {
     const record = await streams.peek(open, stream)
     const exists = record !== undefined && record.state.kind !== 'deleting'
-    return exists && selects(set, stream, record.settings.tags) ? [{ open, stream, record }] : []
+    return exists && selects(set, stream, record.settings) ? [{ open, stream, record }] : []
   })
   return found.flat()
 }
@@ -83,7 +83,7 @@ export async function requireNoCommonSet(
   { earlier, target }: { readonly earlier: readonly string[]; readonly target: string },
 ): Promise<void> {
   const isIn = async (set: SetSettings, stream: string): Promise<boolean> =>
-    selects(set, stream, (await streams.peek(open, stream))?.settings.tags ?? [])
+    selects(set, stream, (await streams.peek(open, stream))?.settings ?? { tags: [] })
   for (const [name, set] of await setsOf(names, open))
     for (const stream of (await isIn(set, target)) ? earlier : [])
       if (await isIn(set, stream))

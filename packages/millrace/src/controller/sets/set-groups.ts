@@ -162,8 +162,7 @@ async function isInSets(
   const found = await streams.peek(open, stream)
   if (found === undefined) return false
   // The state gets a new member before the record does.
-  if (found.state.kind !== 'deleting' && sets.some((set) => selects(set, stream, found.settings.tags)))
-    return true
+  if (found.state.kind !== 'deleting' && sets.some((set) => selects(set, stream, found.settings))) return true
   const members = (await membersOfGroup(parts, open, config)) ?? []
   return joinedOf([...(await successorsOf(streams, members)), ...(await knownTo(streams, open, joined))]).has(
     stream,

@@ -16,15 +16,24 @@ import {
   type CallContext,
   ControllerError,
   type ControllerService,
+  spellingIn,
 } from '../../protocol/controller/service.ts'
 import {
   isInternalName,
   markStreamOf,
   scopedName,
+  spellingField,
+  storedName,
   type StreamName,
   userNameProblem,
 } from '../../protocol/names.ts'
-import type { SetChange, SetName, SetSettings } from '../../protocol/admin/sets.ts'
+import {
+  type SetChange,
+  type SetName,
+  type SetRequest,
+  type SetSettings,
+  type StoredSet,
+} from '../../protocol/admin/sets.ts'
 import type { Joined } from '../group/record.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import { FORMER_MAX } from '../names/names.ts'
@@ -46,7 +55,7 @@ import {
   releaseFinished,
   type SetGroupParts,
 } from './set-groups.ts'
-import { retentionOf, selects, updated } from './settings.ts'
+import { type Candidate, retentionOf, selects, updated } from './settings.ts'
 
 type SetCalls = Pick<
   ControllerService,
@@ -88,10 +97,10 @@ export class Sets {
   }
 
   readonly calls: SetCalls = {
-    createSet: async ({ scope, set, settings: given, dryRun }, call) => {
+    createSet: async ({ scope, set, settings: given, dryRun, prefixSpelling }, call) => {
       const problem = userNameProblem('stream', set)
       if (problem !== undefined) throw new ControllerError('invalid-argument', problem)
-      const settings = updated({}, given)
+      const settings = this.#updated({}, { settings: given, prefixSpelling })
       const open = await this.#parts.scopes.open(scope)
       if (open === undefined && dryRun === true) return { created: true, streams: [], deletesBytes: 0 }
       let created = false
@@ -102,16 +111,16 @@ export class Sets {
       return { created, ...change }
     },
 
-    updateSet: ({ scope, set, settings, dryRun, merge }, call) =>
+    updateSet: ({ scope, set, dryRun, ...update }, call) =>
       this.#change({ scope, set, dryRun, call }, (before) =>
-        updated(before ?? noSet({ scope, set }), settings, merge),
+        this.#updated(before ?? noSet({ scope, set }), update),
       ),
 
-    deleteSet: async (name) => {
+    deleteSet: async (name, call) => {
       const { names, streams } = this.#parts
       const open = await this.#open(name.scope)
       await names.withLock(open, async () => {
-        if (!(await setsOf(names, open)).has(name.set)) noSet(name)
+        requireNoDenial(call, name, (await setsOf(names, open)).get(name.set) ?? noSet(name))
         await streams.end(open, markStreamOf(name.set), { kind: 'delete', force: true, permit: 'deletion' })
         await names.remove(open, name.set)
       })
@@ -144,14 +153,10 @@ export class Sets {
   }
 
   /** The `expireAfterMs` that its sets give a new stream. The longest wins, because a deletion cannot be undone. */
-  async defaultExpiry(
-    open: ScopeTable,
-    stream: string,
-    tags: readonly string[],
-  ): Promise<bigint | undefined> {
+  async defaultExpiry(open: ScopeTable, stream: string, settings: Candidate): Promise<bigint | undefined> {
     let ms = 0
     for (const set of (await setsOf(this.#parts.names, open)).values())
-      if (selects(set, stream, tags)) ms = Math.max(ms, set.expireAfterMs ?? 0)
+      if (selects(set, stream, settings)) ms = Math.max(ms, set.expireAfterMs ?? 0)
     return ms > 0 ? BigInt(ms) : undefined
   }
 
@@ -170,6 +175,7 @@ export class Sets {
     const mayUpdate = (resource: string): boolean => includes(identity.permissionOn(resource), 'update')
     const mayChange = async (set: SetSettings): Promise<boolean> =>
       setChange({ scope }).every(({ resource }) => mayUpdate(resource)) &&
+      identity.hasDenialIn?.(scope, set.prefix ?? '') !== true &&
       (await membersOf(streams, open, set)).every((member) =>
         mayUpdate(streamResource(scope, member.stream)!),
       )
@@ -178,7 +184,9 @@ export class Sets {
       for (const set of (await setsOf(names, open)).values())
         if (set.bytesMax !== undefined && set.tags !== undefined && !(await mayChange(set))) closed.push(set)
     return (before, after) => {
-      if (closed.some((set) => selects(set, stream, after) && !selects(set, stream, before)))
+      if (
+        closed.some((set) => selects(set, stream, { tags: after }) && !selects(set, stream, { tags: before }))
+      )
         throw new ControllerError(
           'permission-denied',
           `Permission denied: these tags would add ${scope}/${stream} to a set with a total size. For that, user "${identity.name}" needs \`update\` on the scope and on all its streams`,
@@ -191,7 +199,7 @@ export class Sets {
     for (const [name, set] of await setsOf(this.#parts.names, open))
       if (
         set.policy &&
-        selects(set, stream, record.settings.tags) &&
+        selects(set, stream, record.settings) &&
         !haveSameRetention(record, withRetention(record, set))
       )
         return { setMember: scopedName(open.scope, name), setTarget }
@@ -218,7 +226,7 @@ export class Sets {
   /** Call when a stream was created or reconfigured. Without `tags`, the outcome of the write is unknown. */
   onChange(open: ScopeTable, stream: string, tags: readonly string[] | undefined): void {
     if (isInternalName(stream) || !this.#parts.names.mayHaveAny(open.scope)) return
-    const isMember = (set: SetSettings): boolean => tags === undefined || selects(set, stream, tags)
+    const isMember = (set: SetSettings): boolean => tags === undefined || selects(set, stream, { tags })
     const check = setsOf(this.#parts.names, open).then(
       (sets) => [...sets.values()].some(isMember),
       () => true,
@@ -259,7 +267,7 @@ export class Sets {
     if (settings?.bytesMax === undefined) return undefined
     return {
       bytes: settings.bytesMax,
-      members: { among: candidatesOf(settings), selects: (stream, tags) => selects(settings, stream, tags) },
+      members: { among: candidatesOf(settings), selects: (stream, own) => selects(settings, stream, own) },
     }
   }
 
@@ -281,6 +289,19 @@ export class Sets {
     await this.#parts.tasks.close()
   }
 
+  /** A set that selects every spelling keeps its members until it gets another prefix. */
+  #updated(
+    { prefixSpelling: known, ...before }: StoredSet,
+    { settings, merge, prefixSpelling: given }: Pick<SetRequest, 'settings' | 'merge' | 'prefixSpelling'>,
+  ): StoredSet {
+    const set = updated(before, settings, merge)
+    if (given !== undefined && (typeof given !== 'string' || storedName(given) !== set.prefix))
+      throw new ControllerError('invalid-argument', 'prefixSpelling must be a spelling of the prefix')
+    const prefixSpelling = set.prefix === before.prefix ? known && (given ?? known) : given
+    const isKept = prefixSpelling !== undefined && set.prefix!.includes('.')
+    return isKept && this.#parts.streams.format.allows('spellings') ? { ...set, prefixSpelling } : set
+  }
+
   async #open(scope: string): Promise<ScopeTable> {
     const open = await this.#parts.scopes.open(scope)
     if (open === undefined) throw rejection('not-found', `Scope ${scope} does not exist`)
@@ -297,6 +318,7 @@ export class Sets {
       const sets = await setsOf(names, open)
       const before = sets.get(set)
       const settings = change(before)
+      for (const one of [before ?? settings, settings]) requireNoDenial(call, { scope, set }, one)
       const kind = (await streams.read(open, set)) ? 'stream' : ((await names.find(open, set))?.kind ?? 'set')
       if (kind !== 'set')
         throw rejection('conflict', `The ${kind} ${scope}/${set} has this name. Choose another one`)
@@ -321,10 +343,16 @@ export class Sets {
       const hasLimit = settings.policy !== undefined || bytesMax !== undefined
       const deletesBytes = hasLimit ? await bytesBeyond(this.#parts, limited, bytesMax) : 0
       if (dryRun !== true && settings !== before) {
-        const earlier = new Set([before?.writesTo, ...((await names.find(open, set))?.former ?? [])])
+        const record = await names.find(open, set)
+        const isNamed = record === undefined && streams.format.allows('spellings')
+        const spelled = spellingField(
+          set,
+          isNamed ? spellingIn(call, { scope, stream: set }) : record?.spelling,
+        )
+        const earlier = new Set([before?.writesTo, ...(record?.former ?? [])])
         const former = [...earlier].flatMap((one) => (one === undefined || one === writesTo ? [] : one))
         await names
-          .put(open, set, { kind: 'set', settings, former: former.slice(0, FORMER_MAX) })
+          .put(open, set, { kind: 'set', settings, ...spelled, former: former.slice(0, FORMER_MAX) })
           .catch((error: unknown) => {
             // The write may have been applied.
             void this.#follow(open)
@@ -417,6 +445,19 @@ export class Sets {
   }
 }
 
+/** Completes `setChange`, which cannot know the stored prefix. A denied stream that is created later would become a member. */
+function requireNoDenial(
+  call: CallContext | undefined,
+  { scope, set }: SetName,
+  { prefix = '' }: SetSettings,
+): void {
+  if (call?.identity?.hasDenialIn?.(scope, prefix) === true)
+    throw new ControllerError(
+      'permission-denied',
+      `Permission denied: the set ${scope}/${set} can select streams that user "${call.identity.name}" is denied. Choose a prefix that excludes them, or ask an administrator`,
+    )
+}
+
 /** New settings make `Streams` call `withPolicy`, under the stream's lock. */
 const RECONFIGURE = {
   kind: 'change',
@@ -430,7 +471,7 @@ function governing(
   { open: { scope }, stream, record }: Member,
 ): { name: string; set: SetSettings } | undefined {
   if (!losesOldEvents(record)) return undefined
-  const [one, other] = [...sets].filter(([, set]) => set.policy && selects(set, stream, record.settings.tags))
+  const [one, other] = [...sets].filter(([, set]) => set.policy && selects(set, stream, record.settings))
   if (one !== undefined && other !== undefined)
     throw rejection(
       'conflict',

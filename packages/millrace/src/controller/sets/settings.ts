@@ -10,13 +10,20 @@ import { merged, mergedRetention } from '../../client/metadata/policy-patch.ts'
 import { checkOptions } from '../../client/options.ts'
 import type { RetentionPolicy } from '../../protocol/controller/messages.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
-import { isInternalName, userNameProblem } from '../../protocol/names.ts'
-import type { SetPolicy, SetSettings, SetPatch } from '../../protocol/admin/sets.ts'
+import { isInternalName, startsAs, userNameProblem } from '../../protocol/names.ts'
+import { type SetPatch, type SetPolicy, type SetSettings, type StoredSet } from '../../protocol/admin/sets.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import { TAG_LENGTH_MAX, TAGS_MAX } from '../limits.ts'
 
+/** The settings of a stream on which its membership depends. A stream without a spelling matches by its stored name. */
+export interface Candidate {
+  readonly tags: readonly string[]
+  readonly spelling?: string | undefined
+}
+
 /** Internal streams and shared states are never members, because they hold no events of an application. */
-export function selects(set: SetSettings, stream: string, tags: readonly string[]): boolean {
+export function selects(set: StoredSet, stream: string, { tags, spelling }: Candidate): boolean {
+  if (spelling !== undefined && !startsAs(set.prefixSpelling ?? '', spelling)) return false
   if (isInternalName(stream) || tags.includes(STATE_TAG)) return false
   return stream.startsWith(set.prefix ?? '') && tagsOf(set.tags ?? {}).every((tag) => tags.includes(tag))
 }

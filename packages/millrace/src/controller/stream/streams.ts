@@ -125,7 +125,7 @@ export interface TenantHooks {
 
 /** Lets sets follow the streams that are created or reconfigured. */
 export interface SetHooks {
-  defaultExpiry(scope: ScopeTable, stream: string, tags: readonly string[]): Promise<bigint | undefined>
+  defaultExpiry(scope: ScopeTable, stream: string, settings: StreamSettings): Promise<bigint | undefined>
   /** Called under the stream's lock. Resolves with the record to store, or rejects to refuse the change. */
   withPolicy(scope: ScopeTable, stream: string, record: StreamRecord): Promise<StreamRecord>
   /** Called after the write, without `tags` if its outcome is unknown. */
@@ -346,7 +346,7 @@ export class Streams {
     settings: StreamSettings,
   ): Promise<StreamSettings> {
     if (isInternalName(stream) || settings.tags.includes(DEAD_LETTER_TAG)) return settings
-    const expireAfterMs = await this.#sets?.defaultExpiry(scope, stream, settings.tags)
+    const expireAfterMs = await this.#sets?.defaultExpiry(scope, stream, settings)
     return expireAfterMs === undefined ? settings : { ...settings, expireAfterMs }
   }
 

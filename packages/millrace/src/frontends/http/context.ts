@@ -81,7 +81,7 @@ declare module 'fastify' {
     caller: Caller
     /** Acts with the caller's rights. It is held until the handler settles. Absent on public routes. */
     session: Session
-    /** The path's stream or alias as it was sent, for a route that may create it. `params` has the stored names. */
+    /** The path's stream, alias, set, group or table as it was sent. `params` has the stored names. */
     spelling: string
   }
   interface FastifyContextConfig {

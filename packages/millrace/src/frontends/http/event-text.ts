@@ -17,7 +17,7 @@ import { showEventPointer } from '../../protocol/event-pointer.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { unpack } from '../../protocol/segment/envelope.ts'
 import { Form } from '../../protocol/segment/segment-attributes.ts'
-import { streamOfSegment } from '../../protocol/names.ts'
+import { storedName, streamOfSegment } from '../../protocol/names.ts'
 import { whenUnblocked } from './bodies.ts'
 import { transportOf } from './context.ts'
 import type { Decoded, Decoder, Encoded } from './decoding.ts'
@@ -207,7 +207,7 @@ export class EventText {
     const cuts = this.#source.position
     const positionAt = positionsIn(cuts, segment)
     const segments = [...cuts.values()].reduce((sum, { size }) => sum + size, 0)
-    const stream = streamMember(this.range.stream, streamOfSegment(segment))
+    const stream = streamMember(storedName(this.range.stream), streamOfSegment(segment))
     const isSse = this.range.format === 'sse'
     const arrivedAt = arrival?.time === undefined ? '' : `,"arrivedAt":"${arrival.time}"`
     const skipsTombstones = tombstones === false && form !== Form.compacted

@@ -71,10 +71,11 @@ export function addRightsHooks(app: FastifyInstance, backend: Backend): void {
 /** Before the rights are checked, so that the check and the route mean the same resource. */
 function convertNames(request: FastifyRequest): void {
   const params = request.params as Record<string, string | undefined>
-  request.spelling = params['stream'] ?? params['alias'] ?? ''
-  for (const key of ['stream', 'alias', 'set', 'group', 'table'])
-    if (params[key]?.includes('_') && spellingProblem('stream', params[key]) === undefined)
-      params[key] = storedName(params[key])
+  const key = ['stream', 'alias', 'set', 'group', 'table'].find((one) => params[one] !== undefined)
+  if (key === undefined) return
+  const spelling = (request.spelling = params[key]!)
+  if (spelling.includes('_') && spellingProblem('stream', spelling) === undefined)
+    params[key] = storedName(spelling)
 }
 
 /** Asks the controller only if the caller lacks the permission on the name itself. A refusal names no other stream. */

@@ -3,7 +3,15 @@
  * or more characters. The first entry that matches a resource wins. `WRITE` is Millrace's own, and adds up with `READ`.
  */
 import { ProtocolError } from '../protocol-error.ts'
-import { EVERYTHING, type Grantable, type Permission, shorthandOf, type Right, SYSTEM } from './resources.ts'
+import {
+  EVERYTHING,
+  type Grantable,
+  type Permission,
+  type Right,
+  scopeResource,
+  shorthandOf,
+  SYSTEM,
+} from './resources.ts'
 
 export interface AccessEntry {
   readonly pattern: string
@@ -111,6 +119,16 @@ export function mayOverlap(one: string, other: string): boolean {
     withStoredNames(pattern.split(/\.?\*/)[0]!),
   )
   return start.startsWith(otherStart) || otherStart.startsWith(start)
+}
+
+/** See `Identity.hasDenialIn`. A denial has no effect after an entry that covers the whole prefix. */
+export function deniesIn(list: AccessList, scope: string, prefix: string): boolean {
+  const start = `${scopeResource(scope)}/stream:${prefix}`
+  const glob = `${start.replace(/(?<!:)\.$/, '_')}*`
+  const first = list.find(({ pattern, permission }) =>
+    permission === undefined ? mayOverlap(pattern, glob) : pattern.endsWith('*') && matches(pattern, start),
+  )
+  return first !== undefined && first.permission === undefined
 }
 
 /** Formats a right both as an argument of `millrace user grant` and as a Pravega ACL entry. */

@@ -130,7 +130,7 @@ export function aliasChange({ scope, target }: AliasChange): readonly Right[] {
   return [right('update', scopeResource(scope)), ...stream('update')({ scope, stream: target })]
 }
 
-/** A set can delete the events of streams that do not exist yet, so it needs a right that covers every name. */
+/** A set can delete the events of streams that do not exist yet, so it needs a right that covers every name. `Sets` checks the denials. */
 export function setChange({ scope }: { readonly scope: string }): readonly Right[] {
   return [...inScope('update')({ scope }), ...everyStream('update')({ scope })]
 }

@@ -24,19 +24,21 @@ export interface Identity {
   readonly hint?: string | undefined
   /** The patterns of the access lists and ACLs that `permissionOn` consults, for listings of rights. */
   readonly patterns?: (() => readonly string[]) | undefined
-  /** Kafka ACLs apply to the caller, so its permissions can depend on spellings. */
+  /** The caller's permissions can depend on spellings, because of Kafka ACLs or a stream token. */
   readonly hasAcls?: boolean | undefined
   /** Only for a user with Kafka ACLs: those, and the user with grants alone. */
   readonly acls?: { readonly stored: readonly Acl[]; readonly without: Identity } | undefined
   /**
    * A token has the intersection of its own permissions and its owner's. `spelling` is the exact name of a topic, or the id of a
-   * Kafka group. Only Kafka's ACLs depend on it. Without it, an ACL on either spelling of a topic counts.
+   * Kafka group. Only ACLs and stream tokens depend on it. Without it, an ACL on either spelling of a topic counts.
    */
   permissionOn(resource: string, spelling?: string): Permission | undefined
   /** Whether the caller may create this stream. If absent, that needs `update` on the scope. */
   readonly mayCreate?: ((resource: string, spelling?: string) => boolean) | undefined
   /** Whether a DENY ACL covers the resource. Unlike a permission, that also counts for the name of an alias or a set. */
   readonly hasDenial?: ((resource: string) => boolean) | undefined
+  /** Whether a denial of either kind may cover a stream whose stored name starts with the prefix. */
+  readonly hasDenialIn?: ((scope: string, prefix: string) => boolean) | undefined
   /** Whether an ACL lets the caller list all Kafka groups and ACLs of the scope. */
   readonly mayListAll?: ((scope: string) => boolean) | undefined
   /** What lets the caller use a transactional id, besides a permission on the scope. If absent, it is `grant`. */

@@ -5,7 +5,7 @@
  */
 import { streamOfTopic, topicNameProblem } from '../kafka/topics.ts'
 import { userNameProblem } from '../names.ts'
-import { type AccessList, isDenied, permissionOn } from './access-list.ts'
+import { type AccessList, deniesIn, isDenied, permissionOn } from './access-list.ts'
 import { includes, parseResource, type Permission, scopeResource, union } from './resources.ts'
 
 export interface Acl {
@@ -91,12 +91,22 @@ export function rightsOfUser(
   permissionOn: (resource: string, spelling?: string) => Permission | undefined
   mayCreate: (resource: string, spelling?: string) => boolean
   hasDenial: (resource: string) => boolean
+  hasDenialIn: (scope: string, prefix: string) => boolean
   mayListAll: (scope: string) => boolean
   accessToId: (scope: string, id: string, operation: IdOperation) => 'acl' | 'grant' | 'none'
 } {
   return {
     hasDenial: (resource) =>
       aclsOn(acls, resource, undefined).some(({ permission }) => permission === 'DENY'),
+    hasDenialIn: (scope, prefix) =>
+      deniesIn(access, scope, prefix) ||
+      acls.some(
+        (acl) =>
+          acl.permission === 'DENY' &&
+          acl.resource === 'TOPIC' &&
+          acl.scope === scope &&
+          (coversStored(acl, prefix) || streamOfTopic(acl.name).startsWith(prefix)),
+      ),
     mayListAll: (scope) =>
       !isDenied(access, scopeResource(scope) ?? '') &&
       acls.some((acl) => acl.resource === 'CLUSTER' && acl.operation === 'DESCRIBE' && acl.scope === scope),

@@ -1,7 +1,15 @@
 /** A queue as HTTP, the command line and the console show it. Names have their scope, and times are in ISO 8601. */
 import { dateOf } from '../../base/date.ts'
 import type { ListedJob } from './queue-operations.ts'
-import type { JobStatus, QueueDefinition, QueuePolicy, QueueReport, WorkerName } from './queues.ts'
+import {
+  type JobStatus,
+  type QueueDefinition,
+  type QueuePolicy,
+  type QueueReport,
+  shownStream,
+  shownStreams,
+  type WorkerName,
+} from './queues.ts'
 
 type JobCounts = Readonly<Record<JobStatus, number>>
 
@@ -50,15 +58,23 @@ function timeOf(ms: number | undefined): string | undefined {
   return ms === undefined ? undefined : (dateOf(ms).toJSON() ?? undefined)
 }
 
-export function queueSummary({ scope, queue, streams, policy }: QueueDefinition): QueueSummary {
-  return { queue: `${scope}/${queue}`, streams: streams.map((stream) => `${scope}/${stream}`), policy }
+export function queueSummary(definition: QueueDefinition): QueueSummary {
+  const { scope, queue, policy } = definition
+  return {
+    queue: `${scope}/${queue}`,
+    streams: shownStreams(definition).map((stream) => `${scope}/${stream}`),
+    policy,
+  }
 }
 
-export function jobView(source: { scope: string; stream: string }, job: Omit<ListedJob, 'id'>): JobView {
+export function jobView(
+  source: { scope: string; stream: string; spelling?: string | undefined },
+  job: Omit<ListedJob, 'id'>,
+): JobView {
   const { partition, offset, status, attempt, worker, error, key, preview } = job
   return {
     id: `${partition}:${offset}`,
-    stream: `${source.scope}/${source.stream}`,
+    stream: `${source.scope}/${source.spelling ?? source.stream}`,
     status,
     attempt,
     dueAt: status === 'delayed' || status === 'active' ? timeOf(job.dueMs) : undefined,
@@ -71,7 +87,8 @@ export function jobView(source: { scope: string; stream: string }, job: Omit<Lis
 }
 
 export function queueView(report: QueueReport): QueueView {
-  const { scope, partitions } = report
+  const { scope } = report
+  const partitions = report.partitions.map((one) => ({ ...one, stream: shownStream(report, one.stream) }))
   const total = (count: JobStatus | 'discarded' | 'lost'): number =>
     partitions.reduce((sum, one) => sum + one[count], 0)
   const unfinished = partitions.flatMap(
@@ -93,7 +110,7 @@ export function queueView(report: QueueReport): QueueView {
     lost: total('lost'),
     problems: [...new Set(partitions.flatMap(({ problem }) => problem ?? []))],
     oldest: first && jobView({ scope, stream: first.stream }, first),
-    workers: workersOf(report),
+    workers: workersOf({ ...report, partitions }),
     partitions: partitions.map(
       ({ stream, partition, start, end, waiting, active, delayed, failed, oldest }) => ({
         stream: `${scope}/${stream}`,

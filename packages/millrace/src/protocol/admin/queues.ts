@@ -1,5 +1,6 @@
 /** Work queues: their policy, and the JSON of their calls. A Kafka share group is the queue of the same name. */
 import type { UserReference } from '../access/user-reference.ts'
+import { storedName } from '../names.ts'
 
 /** Its value is a time in milliseconds since 1970, as decimal text. */
 export const NOT_BEFORE_HEADER = 'millrace-not-before'
@@ -91,12 +92,24 @@ export interface QueueName {
 /** A queue in one of its streams, which is in the same scope. */
 export interface QueueSource extends QueueName {
   readonly stream: string
+  /** With it, a stream of another spelling counts as missing. */
+  readonly spelling?: string | undefined
 }
 
 export interface QueueDefinition extends QueueName {
   readonly policy: QueuePolicy
   /** In the order in which they were added. Only Kafka's clients can give a queue more than one. */
   readonly streams: readonly string[]
+  /** The spellings of those streams that differ from their stored names. */
+  readonly spellings?: readonly string[]
+}
+
+export function shownStream({ spellings }: QueueDefinition, stream: string): string {
+  return spellings?.find((one) => storedName(one) === stream) ?? stream
+}
+
+export function shownStreams(definition: QueueDefinition): string[] {
+  return definition.streams.map((stream) => shownStream(definition, stream))
 }
 
 /** A queue, as the record of one of its streams has it. */
@@ -118,7 +131,7 @@ export interface StreamQueues {
   readonly all: readonly Subscription[]
 }
 
-export interface QueueChange extends QueueName {
+export interface QueueChange extends QueueName, Pick<QueueSource, 'spelling'> {
   /** Absent settings stay as they are, or get their defaults. */
   readonly policy?: Partial<QueuePolicy> | undefined
   /** Subscribes the queue to this stream, unless it is subscribed. */

@@ -26,6 +26,12 @@ export interface SetSettings {
   readonly writesTo?: string | undefined
 }
 
+/** A set as the controller keeps it, with stored names. */
+export interface StoredSet extends SetSettings {
+  /** `prefix` as it was written. Without it, the set selects every spelling. */
+  readonly prefixSpelling?: string | undefined
+}
+
 /** An omitted field stays as it is, and `null` removes it. */
 export type SetUpdate = { readonly [Field in keyof SetSettings]?: SetSettings[Field] | null | undefined }
 
@@ -66,7 +72,7 @@ export interface SetName {
   readonly set: string
 }
 
-export interface SetRequest extends SetName {
+export interface SetRequest extends SetName, Pick<StoredSet, 'prefixSpelling'> {
   readonly settings: SetPatch
   readonly merge?: boolean | undefined
   readonly dryRun?: boolean | undefined

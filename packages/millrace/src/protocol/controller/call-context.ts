@@ -20,6 +20,8 @@ export interface CallContext {
   readonly standsFor?: ReadonlyMap<string | undefined, readonly string[]> | undefined
   /** From the same resolver: more streams of the scope, for which the token of `getDelegationToken` is valid too. */
   readonly alsoInToken?: readonly string[] | undefined
+  /** From the check of spellings: returns or throws the answer to an authorized call, in place of its handler. */
+  readonly misspelled?: (() => object) | undefined
   /** Charges memory to the connection until the call ends. Only a call that `waits` has it. */
   readonly hold?: ((bytes: number) => void) | undefined
   /** A call that waits runs the step that fills its reply inside this, so the transport reserves memory only then. */

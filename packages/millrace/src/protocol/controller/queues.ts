@@ -7,16 +7,16 @@ import type {
   Redriven,
   RedriveRequest,
 } from '../admin/queue-operations.ts'
-import type {
-  QueueDefinition,
-  QueueName,
-  QueuePut,
-  QueueReport,
-  QueueSource,
-  Received,
-  ReceiveRequest,
-  SettleResult,
-  Verdict,
+import {
+  type QueueDefinition,
+  type QueueName,
+  type QueuePut,
+  type QueueReport,
+  type QueueSource,
+  type Received,
+  type ReceiveRequest,
+  type SettleResult,
+  type Verdict,
 } from '../admin/queues.ts'
 import type { CallContext } from './call-context.ts'
 
@@ -42,9 +42,9 @@ export interface QueueService extends QueueOperations {
   putQueue(request: QueuePut, call?: CallContext): Promise<{ readonly definition: QueueDefinition; readonly created: boolean; readonly streamId?: string }>
   listQueues(request: { readonly scope: string; readonly queue?: string }, call?: CallContext): Promise<{ readonly definitions: readonly QueueDefinition[] }>
   /** Its `end` offsets include all events that were acknowledged before the call. `withEvents` makes each `oldest` a `ListedJob`, also an unread one. */
-  describeQueue(request: QueueName & { readonly withEvents?: boolean }, call?: CallContext): Promise<QueueReport>
+  describeQueue(request: QueueName & Partial<QueueSource> & { readonly withEvents?: boolean }, call?: CallContext): Promise<QueueReport>
   /** With `stream`, the progress of the queue in any other stream stays. */
-  deleteQueue(request: QueueName & { readonly stream?: string | undefined }, call?: CallContext): Promise<{ readonly wasDeleted: boolean }>
+  deleteQueue(request: QueueName & Pick<QueueSource, 'spelling'> & { readonly stream?: string | undefined }, call?: CallContext): Promise<{ readonly wasDeleted: boolean }>
   /** Waits for the first job. The leases are durable when it resolves. */
   receiveJobs(request: ReceiveRequest, call?: CallContext): Promise<Received>
   /** Undoes receives whose replies the caller has not seen, also if they are still in flight. Their attempts do not count. */

@@ -8,6 +8,7 @@ import { CALLS } from './calls.ts'
 import type { PravegaService } from './pravega.ts'
 import type { Address } from '../../base/host.ts'
 import type { Identity } from '../access/identity.ts'
+import { groupOfStream, groupStreamOf, storedName, type SpelledName, type StreamName } from '../names.ts'
 
 export type { CallContext }
 
@@ -42,6 +43,56 @@ export const WITHOUT_SEAL = 'millrace-without-seal'
 
 export function withoutSeal(call: CallContext): CallContext {
   return { ...call, metadata: { ...call.metadata, [WITHOUT_SEAL]: 'true' } }
+}
+
+/** Metadata key: how the caller spells the names in its request, as `scope/name,...`. A group has the prefix of its stream. */
+const SPELLINGS = 'millrace-spellings'
+/** More than any call of our client has. It bounds the lookups for one call. */
+const SPELLINGS_MAX = 8
+
+/** Sends the spelling with each call, so that the name reaches nothing of another spelling. For a group, `stream` is its stream. */
+export function withSpelling(
+  controller: ControllerService,
+  { scope, stream, spelling }: SpelledName,
+): ControllerService {
+  if (spelling === undefined || !stream.includes('.') || !/^[\w.-]+$/.test(scope + spelling))
+    return controller
+  const own = `${scope}/${groupOfStream(stream) === undefined ? spelling : groupStreamOf(spelling)}`
+  // Applications make a handle for each write, and `serviceOf` would make a hundred functions for each.
+  return new Proxy(controller, {
+    get: (_, rpc: RpcName) =>
+      Object.hasOwn(CALLS, rpc)
+        ? (request: object, call: CallContext = {}) => {
+            const others = call.metadata?.[SPELLINGS]
+            const metadata = {
+              ...call.metadata,
+              [SPELLINGS]: others === undefined ? own : `${others},${own}`,
+            }
+            return callByName(controller, { rpc, request, context: { ...call, metadata } })
+          }
+        : undefined,
+  })
+}
+
+export function withGroupSpelling(
+  controller: ControllerService,
+  scope: string,
+  spelling: string,
+): ControllerService {
+  return withSpelling(controller, { scope, stream: groupStreamOf(storedName(spelling)), spelling })
+}
+
+/** The names that `withSpelling` has added to a call. */
+export function spellingsOf(call: CallContext | undefined): (StreamName & { readonly spelling: string })[] {
+  return (call?.metadata?.[SPELLINGS]?.split(',', SPELLINGS_MAX) ?? []).flatMap((text) => {
+    const [, scope, prefix = '', spelling] =
+      /^([A-Za-z0-9.-]{1,255})\/(_RG)?((?!_)[\w.-]{1,250})$/.exec(text) ?? []
+    return spelling === undefined ? [] : { scope: scope!, stream: prefix + storedName(spelling), spelling }
+  })
+}
+
+export function spellingIn(call: CallContext | undefined, { scope, stream }: StreamName): string | undefined {
+  return spellingsOf(call).find((one) => one.scope === scope && one.stream === stream)?.spelling
 }
 
 /** Metadata key: a listing of streams has only the names that start with its value. */

@@ -9,6 +9,8 @@ import { namePages } from '../../protocol/controller/listing.ts'
 import { isInternalName, scopedName, storedName } from '../../protocol/names.ts'
 import type { Server } from '../running.ts'
 import type { Listing, Viewer } from './listing.ts'
+import { rawStream } from '../../client/records.ts'
+import { parseStreamName } from '../../client/metadata/stream-name.ts'
 
 /** The names that one search reads, visible or not. */
 const SEARCHED_MAX = 10_000
@@ -67,9 +69,10 @@ export class Lookup {
   async #measure(row: StreamActivity, signal: AbortSignal): Promise<StreamActivity[]> {
     this.#store ??= createStore({ host: this.#server.host, controller: this.#server.connectController() })
     try {
-      const { name, bytes, tiers, events, sealed, topology } = await this.#store
-        .stream(row.name)
-        .info({ signal })
+      const { name, bytes, tiers, events, sealed, topology } = await rawStream(
+        this.#store,
+        parseStreamName(row.name),
+      ).info({ signal })
       // The name is an alias. The viewer may have no right on its stream.
       if (storedName(name) !== row.name) return []
       const { local: localBytes, archived: archivedBytes } = tiers ?? { local: bytes, archived: 0 }

@@ -3,12 +3,14 @@
  * and only on request.
  */
 import { EVERYTHING, includes, scopeResource, streamResource } from '../../protocol/access/resources.ts'
-import type {
-  Activity,
-  ActivityQuery,
-  Sample,
-  FailingTask,
-  StreamActivity,
+import {
+  type Activity,
+  type ActivityQuery,
+  type FailingTask,
+  type GroupActivity,
+  type Problem,
+  type Sample,
+  type StreamActivity,
 } from '../../protocol/admin/activity.ts'
 import { distinctTasks } from '../../protocol/admin/failing-tasks.ts'
 import type { Server } from '../running.ts'
@@ -98,16 +100,18 @@ export class ActivityService {
           this.#lookup.page({ listing, listed }, query, { viewer, signal }),
         )
       : listed
-    const items = (await this.#spelled(streams.items)).filter(({ name }) => seesSpelling(viewer, name))
+    const spelled = await this.#spelled(streams.items, lists.groups.items, problems)
+    const items = spelled.streams.filter(({ name }) => seesSpelling(viewer, name))
     const latest = vitals?.history.at(-1)
     return {
       timeMs,
       intervalMs: this.#lists.intervalMs,
-      problems: [...(vitals?.problems ?? []), ...problems, ...ofTasks].toSorted(bySeverity),
+      problems: [...(vitals?.problems ?? []), ...spelled.problems, ...ofTasks].toSorted(bySeverity),
       totals: latest && { ...latest, ...listing.counts, nodes: node?.roster.members.length ?? 1 },
       history: vitals?.history.filter((sample) => sample.timeMs > (query.since ?? 0)) ?? [],
       ...lists,
       streams: { ...streams, items },
+      groups: { ...lists.groups, items: spelled.groups },
       ...(listing.isPartial && { isPartial: true }),
     }
   }
@@ -120,12 +124,45 @@ export class ActivityService {
     )
   }
 
-  async #spelled(rows: readonly StreamActivity[]): Promise<readonly StreamActivity[]> {
-    const stored = rows.map(({ name }) => name)
-    const names = await this.#promptly<readonly string[]>(SPELLING_MS_MAX, stored, (signal) =>
-      spelledNames(this.#server.controller, stored, { signal }),
-    )
-    return rows.map((row, nth) => ({ ...row, name: names[nth]! }))
+  /** The console links to these names, so they need their creators' spellings. */
+  async #spelled(
+    streams: readonly StreamActivity[],
+    groups: readonly GroupActivity[],
+    problems: readonly Problem[],
+  ): Promise<{ streams: StreamActivity[]; groups: GroupActivity[]; problems: Problem[] }> {
+    const lookUp = async (kind: 'stream' | 'group', all: string[]): Promise<Map<string, string>> => {
+      const stored = [...new Set(all)]
+      const names = await this.#promptly(SPELLING_MS_MAX, stored, (signal) =>
+        spelledNames(this.#server.controller, stored, { signal }, kind),
+      )
+      return new Map(stored.map((name, nth) => [name, names[nth]!]))
+    }
+    const named = [...groups, ...problems.flatMap(({ group }) => group ?? [])]
+    const [ofStreams, ofGroups] = await Promise.all([
+      lookUp('stream', [
+        ...streams.map(({ name }) => name),
+        ...groups.flatMap((one) => one.streams),
+        ...problems.flatMap(({ mirror }) => mirror ?? []),
+      ]),
+      lookUp(
+        'group',
+        named.flatMap(({ type, name }) => (type === 'reader' ? name : [])),
+      ),
+    ])
+    const spell = <G extends (typeof named)[number]>(group: G): G =>
+      group.type === 'reader' ? { ...group, name: ofGroups.get(group.name)! } : group
+    return {
+      streams: streams.map((row) => ({ ...row, name: ofStreams.get(row.name)! })),
+      groups: groups.map((row) => ({
+        ...spell(row),
+        streams: row.streams.map((one) => ofStreams.get(one)!),
+      })),
+      problems: problems.map((one) => ({
+        ...one,
+        ...(one.group && { group: spell(one.group) }),
+        ...(one.mirror !== undefined && { mirror: ofStreams.get(one.mirror) }),
+      })),
+    }
   }
 
   /** Of all nodes, at most 2 s old. A user who may not read everything gets only those of visible subjects, without causes. */

@@ -22,8 +22,10 @@ import {
   type CallContext,
   ControllerError,
   type ControllerService,
+  spellingIn,
 } from '../../protocol/controller/service.ts'
-import { userNameProblem } from '../../protocol/names.ts'
+import type { FormatGate } from '../../protocol/store-format.ts'
+import { isSpelledAs, startsAs, userNameProblem } from '../../protocol/names.ts'
 
 /** A principal that may issue a token. `credential` is absent if the users file does not have the principal. */
 export type Issuer = Pick<Identity, 'name' | 'account' | 'untilMs' | 'oidc'> &
@@ -64,6 +66,7 @@ export class StreamTokens {
    */
   serve(
     service: ControllerService,
+    format: FormatGate,
     issuerOf: (caller: CallContext, right: Right) => Issuer | undefined,
   ): ControllerService {
     const create = async (
@@ -72,15 +75,20 @@ export class StreamTokens {
       caller: CallContext = {},
     ): Promise<{ token: string }> => {
       const { scope, stream, permission, ttlMs } = request
+      const spelling = spellingIn(caller, request)
+      // An older node would ignore the spelling.
+      const isExact = spelling !== undefined && format.allows('spellings')
       // An internal name would stand for a reader group or a table.
       const problem =
         userNameProblem('scope', scope) ??
         userNameProblem('stream', stream) ??
-        (rpc === 'createPrefixToken' ? prefixProblem(stream) : undefined) ??
+        (rpc === 'createPrefixToken' && !isExact ? prefixProblem(stream) : undefined) ??
         termsProblem(permission, ttlMs)
       if (problem !== undefined) throw new ControllerError('invalid-argument', problem)
       const right = rightsOf(rpc, request)[0]!
-      return { token: await this.#issue(right, issuerOf(caller, right), ttlMs) }
+      const issuer = issuerOf(caller, right)
+      caller.misspelled?.()
+      return { token: await this.#issue({ ...right, spelling }, issuer, ttlMs) }
     }
     return {
       ...service,
@@ -107,6 +115,11 @@ export class StreamTokens {
       (login ?? oidc) === undefined || includes(current?.permissionOn(asked, spelling), permission)
     const covers = (asked: string): boolean =>
       hasPrefix(claims) ? asked.startsWith(resource.slice(0, -1)) : asked === resource
+    const own = claims.spelling
+    const coversSpelling = (spelling: string | undefined): boolean =>
+      own === undefined ||
+      spelling === undefined ||
+      (hasPrefix(claims) ? startsAs : isSpelledAs)(own, spelling)
     if (this.#clock.now() >= untilMs)
       throw new ExpiredTokenError('unauthenticated', 'The token has expired or was revoked')
     if (name === undefined || !isIssuerEntitled(resource))
@@ -116,14 +129,16 @@ export class StreamTokens {
       account,
       untilMs,
       // With the login, so that a new token does not share a session with revoked ones.
-      variant: [permission, resource, login ?? current?.variant].join(' '),
+      variant: [permission, resource, own, login ?? current?.variant].join(' '),
       isShared: true,
       isStreamToken: true,
       hasDenial: issuer?.identity.hasDenial,
-      hasAcls: issuer?.identity.hasAcls,
+      hasAcls: own !== undefined || issuer?.identity.hasAcls,
       hint: `this token allows only ${permission} ${shorthandOf(resource)}`,
       permissionOn: (asked, spelling) =>
-        covers(asked) && isIssuerEntitled(asked, spelling) ? permission : undefined,
+        covers(asked) && coversSpelling(spelling) && isIssuerEntitled(asked, spelling)
+          ? permission
+          : undefined,
     }
   }
 
@@ -189,13 +204,10 @@ export class StreamTokens {
   }
 }
 
-/** `ada_smith.1` and `ada.smith.1` are one stream, so no check could keep it from a token for `ada.`. */
+/** Without its spelling, a token for `ada.` would cover `ada_smith.1`. */
 function prefixProblem(prefix: string): string | undefined {
   if (!prefix.includes('.')) return undefined
-  return (
-    "The prefix of a token cannot contain '.' or '_'. Names treat them as one character, so chat/ada. would cover " +
-    "chat/ada_smith.1. Use an id of letters and digits and then '-', such as chat/42-. Encode other ids as hex"
-  )
+  return "The prefix of a token cannot contain '.' or '_' until the client is upgraded, and `millrace upgrade --finish` has run. Until then, use an id of letters and digits and then '-', such as chat/42-"
 }
 
 function hasPrefix({ resource }: Right): boolean {

@@ -12,6 +12,7 @@ const FEATURES = {
   cluster: [0.15],
   /** The cluster stores users. */
   users: [0.7, 'cluster'],
+  'enforced users': [0.3],
   archive: [0.3],
   scaling: [0.5],
   'retention by age': [0.6],

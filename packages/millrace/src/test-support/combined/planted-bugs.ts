@@ -49,6 +49,11 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     symptom: /(early|stalled|misplaced): /,
     edits: [['cluster/open.ts', 'isNode: true', 'isNode: false']],
   },
+  'a name reaches a stream of another spelling': {
+    seed: 6,
+    symptom: /rights: /,
+    edits: [['protocol/names.ts', 'return writtenAs(own).includes(given)', 'return true']],
+  },
   'a step does not list its transactions': {
     seed: 22,
     symptom: /torn: /,

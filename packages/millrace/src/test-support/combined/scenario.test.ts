@@ -42,6 +42,7 @@ const EFFECTS = [
   'a stream expires',
   'a user is added',
   'a user is removed',
+  'another spelling is refused',
   'crash during an action',
 ]
 

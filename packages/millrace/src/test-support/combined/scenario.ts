@@ -16,6 +16,7 @@ import { expireStreams } from './actions/expiry.ts'
 import { FAILURES } from './actions/failures.ts'
 import { deleteAbandonedGroups, GROUPS, visit } from './actions/groups.ts'
 import { catchUp, MIRRORS } from './actions/mirrors.ts'
+import { useNames } from './actions/names.ts'
 import { PROTECTION } from './actions/protection.ts'
 import { createFeeds, STREAMS } from './actions/streams.ts'
 import { changeUsers, checkUsers } from './actions/users.ts'
@@ -53,6 +54,7 @@ export async function playCombined(
     for (let step = 0; step < STEPS; step++)
       await watched(run, () => act(run, world.random.fork(`step ${step}`)))
     await watched(run, () => finish(run))
+    if (run.has('enforced users')) await watched(run, () => useNames(run, world.random.fork('names')))
   } catch (error) {
     const lines = [
       String(error),

@@ -18,6 +18,7 @@ import { type BrokerEnv, isGone, isMoving } from '../../env.ts'
 import type { Topics } from '../../topics.ts'
 import type { Job } from '../jobs.ts'
 import type { PartitionQueue } from '../partition-queue.ts'
+import { isSpelledAs, shownName } from '../../../protocol/names.ts'
 
 const RETRIES = { delayMsMin: 100, delayMsMax: 10_000, growth: 2 }
 /** Bounds the work of one attempt on a stream that refuses every event. */
@@ -67,8 +68,14 @@ export class DeadLetters {
     return (this.#parts.env.tasks.failureOf(taskOf(queue))?.error as Error | undefined)?.message
   }
 
-  /** Asks the controller. Undefined if there is no such stream. */
+  /** Asks the controller. Undefined unless a stream has this spelling, which is the one that was authorized. */
   async find(name: string): Promise<Topic | undefined> {
+    const topic = await this.findStored(name)
+    return topic && isSpelledAs(parseSpelledName(name).spelling!, topic.name) ? topic : undefined
+  }
+
+  /** Like `find`, in any spelling. */
+  async findStored(name: string): Promise<Topic | undefined> {
     const { scope, stream } = parseSpelledName(name)
     try {
       return (await this.#parts.topics.describe(scope, [stream])).values().next().value
@@ -104,7 +111,7 @@ export class DeadLetters {
 
   /** Writes the events in this order, and returns a promise for each. */
   write(target: Topic, events: readonly { record: Envelope; facts: DeadLetterFacts }[]): Promise<void>[] {
-    const stream = this.store.stream(`${target.scope}/${target.stream}`, {
+    const stream = this.store.stream(`${target.scope}/${shownName(target.stream, target.name)}`, {
       codec: codecs.bytes,
       create: false,
     })

@@ -23,6 +23,7 @@ import type { Broker } from '../../broker.ts'
 import { DeniedError, Rights } from '../../rights.ts'
 import type { Client } from '../../service.ts'
 import { check } from '../requests.ts'
+import { spellingHintIn } from '../../../protocol/names.ts'
 
 const TAGS = { [DEAD_LETTER_TAG]: '' }
 
@@ -47,12 +48,13 @@ export async function changeQueue(
     (isAdded || deadLetter !== before?.policy.deadLetter || (isNamed && stream === undefined))
   // The policy applies to the jobs of all its streams.
   if (isUpdate || needsApproval || stream === undefined)
-    for (const one of known) readRights(broker, client, scope).requireOnStream(one)
+    for (const one of known)
+      readRights(broker, client, scope).requireOnStream(one, await broker.topics.resolveStored(scope, one))
   if (!needsApproval) return { ...(await broker.queues.put(change)), isUpdate }
 
   const { identity } = client.caller
   const setBy = isNamed ? identity && { name: identity.name, oidc: identity.oidc } : deadLetterSetBy
-  if (!isNamed && setBy !== undefined) requireSetterReads(broker, client, change, { deadLetter, setBy })
+  if (!isNamed && setBy !== undefined) await requireSetterReads(broker, client, change, { deadLetter, setBy })
   const approval = { deadLetter, streams: isAdded ? [...known, stream] : known, setBy }
   // A refused queue must not leave a dead-letter stream behind.
   await broker.env.topics('putQueue', { ...change, isDryRun: true })
@@ -68,15 +70,21 @@ function readRights(
   return new Rights(topics, { backend, caller, scope }, 'putQueue', DEAD_LETTER_RIGHTS.read)
 }
 
-function requireSetterReads(
+async function requireSetterReads(
   broker: Broker,
   client: Client,
   { scope, queue, stream }: QueueChange,
   { deadLetter, setBy }: { readonly deadLetter: string; readonly setBy: UserReference },
-): void {
+): Promise<void> {
   const { backend } = client
   const caller = { ...client.caller, identity: backend.findUser(setBy) }
-  if (readRights(broker, { backend, caller }, scope).mayOnStream(stream!)) return
+  if (
+    readRights(broker, { backend, caller }, scope).mayOnStream(
+      stream!,
+      await broker.topics.resolveStored(scope, stream!),
+    )
+  )
+    return
   readRights(broker, client, scope).audit('group', queue, 'failed')
   const cause = new ControllerError(
     'permission-denied',
@@ -114,12 +122,12 @@ async function prepareDeadLetters(
       ),
     )
     const writing = new Rights(topics, { ...client, scope }, 'putQueue', DEAD_LETTER_RIGHTS.write)
-    writing.requireOnStream(spelling)
+    const target = await deadLetters.find(name)
+    writing.requireOnStream(spelling, target && { stream, name: target.name })
     const names = sources.map((source) => `${change.scope}/${source}`)
     for (const source of names)
-      if ((await deadLetters.find(source)) === undefined)
+      if ((await deadLetters.findStored(source)) === undefined)
         throw rejection('not-found', `There is no stream ${source}`)
-    const target = await deadLetters.find(name)
     const reason = target && (await deadLetters.refusalOf(target, names))
     if (reason !== undefined) throw rejection('conflict', refusal(reason))
     if (target !== undefined) return await adopt(client, target)
@@ -132,10 +140,16 @@ async function prepareDeadLetters(
       await backend.controller.createScope({ scope }, caller)
     if (await deadLetters.store.stream(name).create({ metadata: true, tags: TAGS }))
       writing.audit('topic', spelling, 'done', 'createStream')
-    else check((await deadLetters.find(name)) !== undefined, refusal('It is a set. Name a stream'))
+    else {
+      const winner = await deadLetters.find(name)
+      check(winner !== undefined, refusal('It is a set. Name a stream'))
+      writing.requireOnStream(spelling, winner)
+    }
   } catch (error) {
     if (!isMillraceError(error)) throw error
-    const { code, message, retryable } = error
+    const { code, retryable } = error
+    // The internal client sees every stream, but the caller may not.
+    const message = error.message.replace(spellingHintIn(error.message), '')
     check(code !== 'invalid-argument', refusal(message))
     if (code === 'closed') throw new ControllerError('unavailable', 'The server is stopping')
     throw rejection(

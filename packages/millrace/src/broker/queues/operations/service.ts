@@ -24,7 +24,10 @@ const PAGE_JOBS = 100
 export function queueOperations(
   broker: Broker,
   client: Client,
-  authorized: (call: keyof QueueOperations, source: QueueSource) => Rights,
+  authorized: (
+    call: keyof QueueOperations,
+    source: QueueSource,
+  ) => Promise<{ rights: Rights; spelling: string | undefined }>,
 ): QueueOperations {
   const { queues, topics, deadLetters } = broker
 
@@ -37,8 +40,8 @@ export function queueOperations(
     change: (topic: Topic) => Promise<T>,
   ): Promise<T> {
     return translating(async () => {
-      const rights = authorized(call, source)
-      const result = await change(await topicOf(source)).catch((error: unknown) => {
+      const { rights, spelling } = await authorized(call, source)
+      const result = await change(await topicOf({ ...source, spelling })).catch((error: unknown) => {
         const isRefused = error instanceof ControllerError && error.code === 'invalid-argument'
         // Some partitions may have changed.
         if (!(error instanceof DeniedError))
@@ -84,7 +87,7 @@ export function queueOperations(
   return {
     listJobs: ({ status, from = '0:0', limit = PAGE_JOBS, ...source }, call) =>
       translating(async () => {
-        const rights = authorized('listJobs', source)
+        const { rights, spelling } = await authorized('listJobs', source)
         check(
           status === undefined || JOB_STATUSES.includes(status),
           'status must be waiting, delayed, active or failed',
@@ -94,7 +97,7 @@ export function queueOperations(
           `limit must be an integer from 1 to ${QUEUE_LIMITS.batch}`,
         )
         const first = checkedJobId(from)
-        const topic = await topicOf(source)
+        const topic = await topicOf({ ...source, spelling })
         const query = {
           queue: source.queue,
           status,
@@ -164,8 +167,10 @@ export function queueOperations(
             `The queue ${topic.scope}/${request.queue} has no dead-letter stream. Retry its failed jobs instead`,
           )
         const { scope, stream, spelling = stream } = parseSpelledName(deadLetter)
+        const target = await deadLetters.find(deadLetter)
         new Rights(topics, { ...client, scope }, 'redriveJobs', DEAD_LETTER_RIGHTS.read).requireOnStream(
           spelling,
+          target && { stream, name: target.name },
         )
         if (ifDeleted === 'rewrite')
           new Rights(
@@ -173,8 +178,7 @@ export function queueOperations(
             { ...client, scope: topic.scope },
             'redriveJobs',
             DEAD_LETTER_RIGHTS.write,
-          ).requireOnStream(topic.name)
-        const target = await deadLetters.find(deadLetter)
+          ).requireOnStream(topic.name, topic)
         if (target === undefined || target.alias !== undefined)
           throw rejection('not-found', `There is no dead-letter stream ${deadLetter}`)
         return redrive({ broker, topic, subscription, target }, request, call?.signal)

@@ -17,6 +17,7 @@ import {
   type QueuePolicy,
   type QueueSource,
   type QueueStart,
+  shownStreams,
 } from '../../../protocol/admin/queues.ts'
 import { existingQueue, noQueue, queueSource, withScope } from '../../../protocol/controller/queue-source.ts'
 import type { ControllerService } from '../../../protocol/controller/service.ts'
@@ -185,7 +186,7 @@ function withQueues(
 /** The stream is in the queue's scope, so the scope may be omitted. */
 function streamIn({ scope, queue }: QueueName, text: string): string {
   const stream = splitName(withScope({ scope, queue }, text))
-  if (stream.scope === scope) return storedName(stream.name)
+  if (stream.scope === scope) return stream.name
   throw new CommandError(
     Exit.usage,
     `A queue belongs to the scope of its stream: ${stream.scope}/${queue}, not ${scope}/${queue}`,
@@ -200,11 +201,19 @@ async function create(
   { terminal, controller, name, queue, options }: Call,
   text: string | undefined,
 ): Promise<void> {
-  const stream = streamIn(name, text!)
+  const spelling = streamIn(name, text!)
+  const stream = storedName(spelling)
   const [present] = (await controller.listQueues(name)).definitions
-  const { definition, created } = present?.streams.includes(stream)
-    ? { definition: present, created: false }
-    : await controller.putQueue({ ...name, stream, policy: policyOf(name, options), from: options.from })
+  const { definition, created } =
+    present && shownStreams(present).includes(spelling)
+      ? { definition: present, created: false }
+      : await controller.putQueue({
+          ...name,
+          stream,
+          spelling,
+          policy: policyOf(name, options),
+          from: options.from,
+        })
   const existing = `The queue ${queue} already exists`
   if (!created && options.ifNotExists !== true) throw new CommandError(Exit.failed, existing)
   await terminal.result(

@@ -12,7 +12,11 @@ import { tailOf } from '../../../client/read/cuts.ts'
 import { type SegmentCalls, unlessMissing, type Wait } from '../../../client/wire/segment-calls.ts'
 import { groupPages } from '../../../protocol/controller/listing.ts'
 import { GroupRetention } from '../../../protocol/controller/messages.ts'
-import { ControllerError, type ControllerService } from '../../../protocol/controller/service.ts'
+import {
+  ControllerError,
+  type ControllerService,
+  withSpelling,
+} from '../../../protocol/controller/service.ts'
 import { type KeyRange, shareKeys } from '../../../protocol/key-range.ts'
 import {
   groupStreamOf,
@@ -30,6 +34,7 @@ import { showUuid, UUID_ZERO } from '../../../protocol/uuid.ts'
 import { CALL_CONCURRENCY, CONFLICTS_MAX } from '../../limits.ts'
 import { emptyState } from '../../sets/group-log.ts'
 import { type GroupSnapshot, readGroup, writeGroup } from './group-log.ts'
+import { findSpelling } from '../../../client/metadata/stream-name.ts'
 
 interface Side {
   readonly controller: ControllerService
@@ -147,9 +152,14 @@ export class GroupCopier {
     }
 
     if (local !== undefined && !isSameGroup) await controller.deleteReaderGroup(infoOf(name, local.config))
-    if (local === undefined || !isSameGroup)
-      await controller.createReaderGroup(toMessage(name, { ...config, generation: 0 }))
-    else {
+    if (local === undefined || !isSameGroup) {
+      const { scope, name: group } = parseScopedName(name)
+      const state = { scope, stream: groupStreamOf(group) }
+      const spelling = await findSpelling(copy.source.controller, state, { signal: copy.signal })
+      await withSpelling(controller, { ...state, spelling }).createReaderGroup(
+        toMessage(name, { ...config, generation: 0 }),
+      )
+    } else {
       const wanted = { ...config, generation: local.config.generation }
       // Readers that are still online notice a new generation, as after a reset.
       if (local.isUsed || !encodeGroupConfig(wanted).equals(encodeGroupConfig(local.config)))

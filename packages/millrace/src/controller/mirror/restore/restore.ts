@@ -16,11 +16,12 @@ import type { Copier } from '../copying/copier.ts'
 import type { Copiers } from '../copying/copiers.ts'
 import type { Failover } from '../failover.ts'
 import { checked } from '../selection.ts'
-import type { Sites } from '../sites.ts'
+import { requireSpellingAt, type Sites } from '../sites.ts'
 import { TopicCopies } from '../topics.ts'
 import { type GroupParts, restoreGroups } from './groups.ts'
 import { restoreSets, restoreSwitch } from './names.ts'
 import { requestOffsets, restoreOffsets } from './offsets.ts'
+import { type CallContext } from '../../../protocol/controller/service.ts'
 
 interface Parts extends GroupParts {
   readonly sites: Sites
@@ -32,6 +33,7 @@ interface Parts extends GroupParts {
 export async function restoreStream(
   parts: Parts,
   { scope, stream, from: site }: StreamName & { readonly from: string },
+  call?: CallContext,
 ): Promise<StreamRestore> {
   const { scopes, streams, sites, copiers } = parts
   const name = { scope, stream }
@@ -43,6 +45,7 @@ export async function restoreStream(
   const open = await scopes.open(scope)
   const record = open && (await streams.read(open, stream))
   if (open === undefined || record === undefined) {
+    await requireSpellingAt(sites, site, name, call)
     await begin(parts, name, site)
     return { state: 'copying' }
   }

@@ -20,6 +20,8 @@ import {
   SCOPE_PATH,
   scopeNotFound,
 } from './common.ts'
+import { rawStream } from '../../../client/records.ts'
+import { parseStreamName } from '../../../client/metadata/stream-name.ts'
 
 interface OfGroup {
   readonly Params: { readonly scopeName: string; readonly readerGroupName: string }
@@ -75,7 +77,7 @@ export function groupRoutes(app: Router): void {
         const streams = group.isInitialized ? [...group.state.config.startingStreamCuts.keys()] : []
         // Without a state, the handle of any stream in the scope deletes the group.
         const stream = streams.find((one) => one.startsWith(`${scope}/`)) ?? `${scope}/any`
-        await store.stream(stream, { key: null }).group(readerGroup).delete()
+        await rawStream(store, parseStreamName(stream)).group(readerGroup).delete()
       } else {
         const request = { scope, readerGroup, readerGroupId: showUuid(config.groupId), generation: 0n }
         const { status } = await controller.deleteReaderGroup(request)

@@ -2,7 +2,12 @@
 import { anyOf } from '../../../base/concurrency/waiting.ts'
 import { JOB_STATUSES, redriveAll, type RedriveRequest } from '../../../protocol/admin/queue-operations.ts'
 import { jobView, queueSummary, queueView } from '../../../protocol/admin/queue-views.ts'
-import type { JobStatus, QueueDefinition, QueuePolicy } from '../../../protocol/admin/queues.ts'
+import {
+  type JobStatus,
+  type QueueDefinition,
+  type QueuePolicy,
+  shownStreams,
+} from '../../../protocol/admin/queues.ts'
 import { noQueue, withScope } from '../../../protocol/controller/queue-source.ts'
 import { storedName } from '../../../protocol/names.ts'
 import { type RouteContext, signalOf } from '../context.ts'
@@ -53,7 +58,7 @@ function addQueues(route: AddRoute, { queues }: RouteContext): void {
       const inScope = async (scope: string): Promise<QueueDefinition[]> =>
         (await service.listQueues({ scope })).definitions
           .filter(({ queue }) => scope !== last || `${scope}/${queue}` > after!)
-          .filter(({ streams }) => stream === undefined || streams.includes(storedName(stream)))
+          .filter((one) => stream === undefined || shownStreams(one).includes(stream))
           .toSorted((a, b) => (a.queue < b.queue ? -1 : 1))
       async function* all(): AsyncGenerator<QueueDefinition> {
         const first = only ?? last
@@ -105,6 +110,7 @@ function addQueues(route: AddRoute, { queues }: RouteContext): void {
         scope,
         queue,
         stream: storedName(name!),
+        spelling: name,
         policy: deadLetter ? { ...policy, deadLetter: withScope({ scope, queue }, deadLetter) } : policy,
         from: from === undefined ? from : endOrTimeOf(from),
       }

@@ -19,6 +19,8 @@ import { type Batch, nodeOfReceipt, type Poll, PolledReader, staleReceipt } from
 export interface ReaderName {
   readonly scope: string
   readonly group: string
+  /** Of `group`. A node of an older release sends none. */
+  readonly spelling?: string
   readonly id: string
   /** The stream of the scope through which the group is opened. */
   readonly stream: string
@@ -148,7 +150,9 @@ export class PolledReaders {
         backend,
         caller,
         session,
-        group: rawStream(session.store, scopedName(scope, stream)).group(group) as GroupHandle<Uint8Array>,
+        group: rawStream(session.store, { scope, stream }).group(
+          name.spelling ?? group,
+        ) as GroupHandle<Uint8Array>,
         version,
         id,
         node: nodes?.self(),

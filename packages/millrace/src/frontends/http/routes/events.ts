@@ -3,9 +3,9 @@ import type { FastifyReply, FastifyRequest } from 'fastify'
 import { anyOf, pause } from '../../../base/concurrency/waiting.ts'
 import { isMillraceError } from '../../../client/errors.ts'
 import { recordOf } from '../../../client/records.ts'
-import { parseStreamName } from '../../../client/metadata/stream-name.ts'
+import { parseSpelledName } from '../../../client/metadata/stream-name.ts'
 import { rightOnName } from '../../../protocol/access/route-rights.ts'
-import { scopedName } from '../../../protocol/names.ts'
+import { scopedName, type SpelledName, storedName } from '../../../protocol/names.ts'
 import { DISCONNECTED, type RouteContext, signalOf } from '../context.ts'
 import { DECODE_QUERY, DECODED, Decoder } from '../decoding.ts'
 import {
@@ -215,7 +215,11 @@ export function eventRoutes(app: Router, context: RouteContext): void {
     const { params, query, headers } = request
     const format = headers.accept?.includes(SSE) === true ? 'sse' : 'ndjson'
     const resumed = headers['last-event-id']
-    const range = rangeOf(request, query, { name: params, format, resumed })
+    const range = rangeOf(request, query, {
+      name: { ...params, spelling: request.spelling },
+      format,
+      resumed,
+    })
     if (range.last !== undefined) await request.memory.reserve(SEARCH_BYTES)
     await (format === 'sse' ? follow(request, reply, range) : read(request, reply, range))
   })
@@ -244,10 +248,10 @@ export function eventRoutes(app: Router, context: RouteContext): void {
       },
     },
     async (request, reply) => {
-      const stream = streamOf(request, request.params)
+      const stream = streamOf(request)
       const [, name, id, offset, length] = POINTER.exec(request.query.pointer) ?? []
       const invalid = new HttpError(400, `The pointer is not that of an event that ${stream.name} still has`)
-      if (name !== stream.name) throw invalid
+      if (name !== storedName(stream.name)) throw invalid
       const part = { id: id!, from: Number(offset), until: Number(offset) + Number(length) }
       const signal = signalOf(reply)
       for await (const event of stream.read({ segments: [part], tombstones: true, signal })) {
@@ -275,7 +279,7 @@ export function eventRoutes(app: Router, context: RouteContext): void {
   function rangeOf(
     request: FastifyRequest,
     query: Read['Querystring'],
-    { name, format, resumed }: { name: StreamParams; format: Range['format']; resumed?: string | undefined },
+    { name, format, resumed }: { name: SpelledName; format: Range['format']; resumed?: string | undefined },
   ): Range {
     const filter = filterOf(query)
     const searchesValues = filter?.searchesValues === true
@@ -368,7 +372,7 @@ export function eventRoutes(app: Router, context: RouteContext): void {
     const reads = body.reads.splice(0).map(async ({ stream, query = {} }, index) => {
       const sender = response.share(`event: read\ndata: ${index}\n\n`)
       try {
-        const name = parseStreamName(stream)
+        const name = parseSpelledName(stream)
         const validity: unknown = validate(query)
         if (validity !== true) throw (validity as { error: Error }).error
         await requireRights(context.backend, request, [rightOnName('read', name, 'heads')])
@@ -440,6 +444,6 @@ async function copy(text: EventText, sender: Sink, signal: AbortSignal): Promise
   }
 }
 
-function nameOf({ scope, stream }: StreamParams): string {
-  return scopedName(scope, stream)
+function nameOf({ scope, stream, spelling = stream }: SpelledName): string {
+  return scopedName(scope, spelling)
 }

@@ -10,7 +10,7 @@ import {
   DeleteReaderGroupStatus,
   type ReaderGroupConfiguration,
 } from '../../../protocol/controller/messages.ts'
-import { parseScopedName, scopedName } from '../../../protocol/names.ts'
+import { parseScopedName, scopedName, storedName } from '../../../protocol/names.ts'
 import type { TruncatePreview } from '../../../protocol/admin/resource-views.ts'
 import { type RouteContext, signalOf } from '../context.ts'
 import { RECORD } from '../event-bodies.ts'
@@ -36,10 +36,12 @@ import {
   RESET_PREVIEW,
   routesOf,
   SKIP,
-  streamOf,
   TIME,
   UNFINISHED,
 } from './resources.ts'
+import { rawStream } from '../../../client/records.ts'
+import { spelledNames } from '../../../client/metadata/stream-name.ts'
+import { withGroupSpelling } from '../../../protocol/controller/service.ts'
 
 const LAG = object({
   bytes: COUNT,
@@ -118,10 +120,11 @@ export function groupRoutes(app: Router, context: GroupContext): void {
     },
     async (request, reply) => {
       const {
-        params: { scope, group },
+        params: { scope },
+        spelling: group,
         body: { from, keeps },
       } = request
-      const stream = streamOf(request, { scope, stream: request.body.stream })
+      const stream = rawStream(request.session.store, scopedName(scope, request.body.stream))
       const created = (await configOf(request)) === undefined
       // An existing group is checked against the stream and `keeps`.
       await stream.group(group, { from: from, keeps }).create({ signal: signalOf(reply) })
@@ -142,16 +145,15 @@ export function groupRoutes(app: Router, context: GroupContext): void {
       ),
     },
     async (request, reply) => {
-      const { scope, group } = request.params
       const config = await existing(request)
       const stream = ownStream(config)
       const lag =
-        stream === undefined
-          ? undefined
-          : await streamOf(request, { scope, stream })
-              .group(group)
-              .lag({ signal: signalOf(reply) })
-      return { group: nameOf(request), streams: streamsOf(config), lag }
+        stream === undefined ? undefined : await handleOf(request, config).lag({ signal: signalOf(reply) })
+      return {
+        group: nameOf(request),
+        streams: await spelledNames(request.session.controller, streamsOf(config)),
+        lag,
+      }
     },
   )
 
@@ -263,8 +265,7 @@ export function groupRoutes(app: Router, context: GroupContext): void {
       response: ok('Released', { group: TEXT, released: BOOLEAN }),
     },
     async (request) => {
-      const stream = streamOf(request, streamNameOf(await existing(request)))
-      await stream.group(request.params.group).release(request.body.before)
+      await handleOf(request, await existing(request)).release(request.body.before)
       return { group: nameOf(request), released: true }
     },
   )
@@ -277,7 +278,14 @@ function addReading(route: AddRoute, { backend, readers }: GroupContext): void {
     const stream = streamNameOf(config)
     await requireRights(backend, request, [rightOnName('read', stream, 'heads')])
     const { group, reader: id } = request.params
-    return { ...stream, group, id, version: versionOf(config), firstStream: streamsOf(config)[0]! }
+    return {
+      ...stream,
+      group,
+      id,
+      spelling: request.spelling,
+      version: versionOf(config),
+      firstStream: streamsOf(config)[0]!,
+    }
   }
 
   route<Poll & { receipt?: string | null }>(
@@ -359,30 +367,37 @@ export async function groupsLosing(
   }
   const names = namesOf(session.controller, 'group', { scope: params.scope })
   for (;;) {
-    const group = (await names.next().catch(unlessHidden))?.value as string | undefined
-    if (group === undefined) return groups
-    const config = await configOf(request, parseScopedName(group).name).catch(unlessHidden)
+    const stored = (await names.next().catch(unlessHidden))?.value as string | undefined
+    if (stored === undefined) return groups
+    const group = (await spelledNames(session.controller, [stored], wait, 'group'))[0]!
+    const { name } = parseScopedName(group)
+    const config = await configOf(request, name).catch(unlessHidden)
     if (config === undefined || ownStream(config) !== params.stream) continue
     const { skipped = 0 } =
-      (await handleOf(request, config).previewReset(cut, wait).catch(unlessHidden)) ?? {}
+      (await handleOf(request, config, name).previewReset(cut, wait).catch(unlessHidden)) ?? {}
     if (skipped > 0) groups.push({ group, events: skipped })
   }
 }
 
-function handleOf(request: GroupRequest, config: ReaderGroupConfiguration): GroupHandle<Uint8Array> {
-  return streamOf(request, streamNameOf(config)).group(config.readerGroupName) as GroupHandle<Uint8Array>
+function handleOf(
+  request: GroupRequest,
+  config: ReaderGroupConfiguration,
+  group = request.spelling,
+): GroupHandle<Uint8Array> {
+  return rawStream(request.session.store, streamNameOf(config)).group(group) as GroupHandle<Uint8Array>
 }
 
-function nameOf({ params }: GroupRequest): string {
-  return scopedName(params.scope, params.group)
+function nameOf({ params, spelling }: GroupRequest): string {
+  return scopedName(params.scope, spelling)
 }
 
 async function configOf(
-  { session, params }: GroupRequest,
-  readerGroup = params.group,
+  { session, params, spelling }: GroupRequest,
+  group = spelling,
 ): Promise<ReaderGroupConfiguration | undefined> {
-  const request = { scope: params.scope, readerGroup, readerGroupId: '', generation: 0n }
-  return (await session.controller.getReaderGroupConfig(request)).config
+  const request = { scope: params.scope, readerGroup: storedName(group), readerGroupId: '', generation: 0n }
+  return (await withGroupSpelling(session.controller, params.scope, group).getReaderGroupConfig(request))
+    .config
 }
 
 async function existing(request: GroupRequest): Promise<ReaderGroupConfiguration> {

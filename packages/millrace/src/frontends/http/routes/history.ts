@@ -12,7 +12,7 @@ import { type RouteContext, signalOf } from '../context.ts'
 import { arrayOf, BOOLEAN, object, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import type { Router } from '../rights.ts'
-import { COUNT, ok, optional, RANGE, routesOf, TIME } from './resources.ts'
+import { controllerOf, COUNT, ok, optional, RANGE, routesOf, TIME } from './resources.ts'
 
 /** Buckets are widened until all segments together have about this many. */
 const BUCKETS_MAX = 20_000
@@ -80,14 +80,16 @@ export function historyRoutes(app: Router, { backend }: RouteContext): void {
         ['omitted'],
       ),
     },
-    async ({ session, params: { scope, stream }, query }, reply): Promise<StreamHistory> => {
+    async (request, reply): Promise<StreamHistory> => {
+      const { query } = request
+      const { scope, stream } = request.params
       const signal = signalOf(reply)
       const nowMs = Math.floor(backend.host.clock.now()) + 1
       const askedFromMs = query.from === undefined ? 0 : Date.parse(query.from)
       const askedUntilMs = query.until === undefined ? Infinity : Date.parse(query.until)
       if (!(askedFromMs < askedUntilMs)) throw new HttpError(400, 'from must be a time before until')
       const untilMs = Math.min(askedUntilMs, nowMs)
-      const span = await session.controller.getEpochSpan(
+      const span = await controllerOf(request).getEpochSpan(
         { scope, stream, fromMs: askedFromMs, untilMs },
         { signal },
       )
@@ -105,7 +107,7 @@ export function historyRoutes(app: Router, { backend }: RouteContext): void {
       })
       const arrivals = await backend.arrivals(queries, signal)
       return {
-        stream: scopedName(scope, stream),
+        stream: scopedName(scope, request.spelling),
         from: show(fromMs),
         until: show(untilMs),
         bucketMs,

@@ -210,6 +210,6 @@ function addMirrorRoutes(
   )
 }
 
-function mirrorOf({ session, params }: FastifyRequest<{ Params: Params }>): Mirror {
-  return session.store.mirror(scopedName(params.scope, (params as Partial<Params>).stream ?? '*'))
+function mirrorOf({ session, params, spelling }: FastifyRequest<{ Params: Params }>): Mirror {
+  return session.store.mirror(scopedName(params.scope, spelling || '*'))
 }

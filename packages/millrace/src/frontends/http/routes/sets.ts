@@ -139,6 +139,6 @@ export function setRoutes(app: Router): void {
   )
 }
 
-function setOf({ session }: FastifyRequest, { scope, set }: Params): StreamSet {
-  return session.store.set(scopedName(scope, set))
+function setOf({ session, spelling }: FastifyRequest, { scope }: Params): StreamSet {
+  return session.store.set(scopedName(scope, spelling))
 }

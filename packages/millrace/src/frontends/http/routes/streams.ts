@@ -1,5 +1,5 @@
 /** `/api/streams`, except events and transactions. */
-import { describeEach, resolvePrefix } from '../../../client/metadata/listing.ts'
+import { describeEach, hasPrefix, resolvePrefix } from '../../../client/metadata/listing.ts'
 import { isMillraceError } from '../../../client/errors.ts'
 import { lastEpochs } from '../../../client/metadata/epochs.ts'
 import { StreamMetadata } from '../../../client/metadata/metadata.ts'
@@ -16,11 +16,12 @@ import type { Router } from '../rights.ts'
 import { groupsLosing } from './groups.ts'
 import { MIRROR_STATUS } from './mirrors.ts'
 import {
+  controllerOf,
   COUNT,
   createdOrNot,
   DRY_RUN,
-  type Listing,
   LISTING,
+  type Listing,
   MERGE,
   namesOf,
   ok,
@@ -28,8 +29,8 @@ import {
   orNull,
   page,
   pageOf,
-  type Paging,
   paging,
+  type Paging,
   type Params,
   RANGE,
   routesOf,
@@ -37,6 +38,8 @@ import {
   TIME,
 } from './resources.ts'
 import { scopedName } from '../../../protocol/names.ts'
+import { parseStreamName } from '../../../client/metadata/stream-name.ts'
+import { rawStream } from '../../../client/records.ts'
 
 const POSITIVE = { type: 'integer', minimum: 1 }
 const SEGMENTS = { ...POSITIVE, maximum: SEGMENTS_MAX }
@@ -178,13 +181,14 @@ export function streamRoutes(app: Router): void {
     },
     ({ session, query }, reply) => {
       const signal = signalOf(reply)
-      const names = namesOf(session.controller, 'stream', { ...query, ...resolvePrefix(query) })
+      const selection = { ...query, ...resolvePrefix(query) }
+      const names = namesOf(session.controller, 'stream', selection)
       const described = describeEach(names, async (name) => {
         try {
-          return {
-            json: JSON.stringify(await session.store.stream(name, { key: null }).info({ signal })),
-            cursor: name,
-          }
+          const info = await rawStream(session.store, parseStreamName(name)).info({ signal })
+          return hasPrefix(info.name, selection.prefix)
+            ? { json: JSON.stringify(info), cursor: name }
+            : undefined
         } catch (error) {
           if (isMillraceError(error) && ['stream-not-found', 'data-loss'].includes(error.code))
             return undefined
@@ -210,7 +214,7 @@ export function streamRoutes(app: Router): void {
       response: createdOrNot('stream'),
     },
     async (request, reply) => {
-      const stream = streamOf(request, { ...request.params, stream: request.spelling })
+      const stream = streamOf(request)
       const created = await stream.create(request.body)
       reply.code(created ? 201 : 200)
       return { stream: sentName(request), created }
@@ -224,7 +228,7 @@ export function streamRoutes(app: Router): void {
       summary: 'Get the size, policy and segments of a stream',
       response: { 200: response('The stream', INFO) },
     },
-    (request, reply) => streamOf(request, request.params).info({ signal: signalOf(reply) }),
+    (request, reply) => streamOf(request).info({ signal: signalOf(reply) }),
   )
 
   route<StreamPolicy, { merge: boolean }>(
@@ -237,7 +241,7 @@ export function streamRoutes(app: Router): void {
       response: ok('Updated', { stream: TEXT, updated: BOOLEAN }),
     },
     async (request) => {
-      const stream = streamOf(request, request.params)
+      const stream = streamOf(request)
       await stream.update(request.body, { merge: request.query.merge })
       return { stream: sentName(request), updated: true }
     },
@@ -251,7 +255,7 @@ export function streamRoutes(app: Router): void {
       response: ok('Deleted', { stream: TEXT, deleted: BOOLEAN }),
     },
     async (request) => {
-      const stream = streamOf(request, request.params)
+      const stream = streamOf(request)
       await stream.delete()
       return { stream: sentName(request), deleted: true }
     },
@@ -272,7 +276,7 @@ export function streamRoutes(app: Router): void {
       response: ok('The new segments', { stream: TEXT, ...TOPOLOGY }),
     },
     async (request, reply) => {
-      const stream = streamOf(request, request.params)
+      const stream = streamOf(request)
       return {
         stream: sentName(request),
         ...(await stream.scale(request.body.to, { signal: signalOf(reply) })),
@@ -288,7 +292,10 @@ export function streamRoutes(app: Router): void {
       querystring: optional(paging({ type: 'string', pattern: '^[0-9]{1,10}$' })),
       response: page('Newest first, as far as the stream remembers them', EPOCH),
     },
-    async ({ session: { controller }, params: { scope, stream }, query: { after, limit } }, reply) => {
+    async (request, reply) => {
+      const { scope, stream } = request.params
+      const { after, limit } = request.query
+      const controller = controllerOf(request)
       const { epoch } = await currentTopology(new StreamMetadata(controller, { scope, stream }), {})
       const current = Math.min(epoch, Number(after ?? Infinity) - 1)
       const epochs = await lastEpochs(controller, { scope, name: stream }, { current, count: limit + 1 })
@@ -320,7 +327,7 @@ export function streamRoutes(app: Router): void {
       ),
     },
     async (request, reply) => {
-      const stream = streamOf(request, request.params)
+      const stream = streamOf(request)
       const before = request.body.before
       if (!request.query.dryRun) {
         await stream.truncate(before)
@@ -345,7 +352,7 @@ export function streamRoutes(app: Router): void {
       response: ok('Sealed', { stream: TEXT, sealed: BOOLEAN }),
     },
     async (request) => {
-      const stream = streamOf(request, request.params)
+      const stream = streamOf(request)
       await stream.seal()
       return { stream: sentName(request), sealed: true }
     },

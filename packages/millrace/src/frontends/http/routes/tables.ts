@@ -171,8 +171,8 @@ export function tableRoutes(app: Router): void {
   )
 }
 
-function tableOf({ session, params }: TableRequest): Table<Uint8Array> {
-  return session.store.table(scopedName(params.scope, params.table), { codec: codecs.bytes })
+function tableOf({ session, params, spelling }: TableRequest): Table<Uint8Array> {
+  return session.store.table(scopedName(params.scope, spelling), { codec: codecs.bytes })
 }
 
 function show({ key, version, value }: Entry<Uint8Array>, encoding?: 'base64'): string {

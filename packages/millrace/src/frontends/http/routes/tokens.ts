@@ -23,8 +23,7 @@ export function tokenRoutes(app: Router): void {
             },
             prefix: {
               type: 'string',
-              description:
-                'In place of `stream`: the scope and the start of the names, such as `chat/42-`. No `.` or `_` after the scope',
+              description: 'In place of `stream`: the scope and the start of the names, such as `chat/42-`',
             },
             permission: { type: 'string', enum: ['read', 'write'] },
             ttlMs: { type: 'integer', minimum: 1, maximum: TOKEN_TTL_MS_MAX },

@@ -20,6 +20,7 @@ import type { Router } from '../rights.ts'
 import {
   type AddRoute,
   asJson,
+  controllerOf,
   COUNT,
   DRY_RUN,
   ok,
@@ -93,8 +94,11 @@ export function topicRoutes(app: Router, context: RouteContext): void {
         ['topic'],
       ),
     },
-    async ({ caller, params: { scope, stream } }) => {
+    async (request) => {
+      const { caller } = request
+      const { scope, stream } = request.params
       if (!(await backend.isTopic({ scope, stream }))) return {}
+      if (!(await controllerOf(request).checkStreamExists({ scope, stream })).exists) return {}
       return { topic: await (await topics(caller)).topicOfStream({ scope, stream }) }
     },
   )

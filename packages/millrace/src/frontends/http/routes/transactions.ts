@@ -19,7 +19,7 @@ import { acceptEvents, WRITE_SCHEMA, writeEvents } from '../event-bodies.ts'
 import { arrayOf, object, response, type Schema, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import type { Router } from '../rights.ts'
-import { COUNT, ok, optional, type Params, routesOf, streamOf } from './resources.ts'
+import { controllerOf, COUNT, ok, optional, type Params, routesOf, streamOf } from './resources.ts'
 
 const PATH = '/api/streams/:scope/:stream/transactions'
 const LEASE = optional({
@@ -73,9 +73,13 @@ export function transactionRoutes(app: Router, { backend, topics }: RouteContext
       description: 'Needs `update` on the stream, and for a Kafka transaction on all its topics.',
       response: ok('The oldest 1,000, oldest first', { items: arrayOf(UNFINISHED_TRANSACTION) }),
     },
-    async ({ session, caller, params: { scope, stream } }) => {
+    async ({ session, caller, spelling, params: { scope, stream } }) => {
       const name = { scope, stream }
-      const { transactions: unfinished } = await session.controller.listUnfinishedTransactions(name)
+      const { transactions: unfinished } = await controllerOf({
+        session,
+        params: name,
+        spelling,
+      }).listUnfinishedTransactions(name)
       const ofKafka = (await backend.isTopic(name)) ? await (await topics(caller)).listTransactions(name) : []
       const items = [...unfinished, ...ofKafka].toSorted((one, other) => other.ageMs - one.ageMs)
       return { items: items.slice(0, LISTED_MAX) }
@@ -91,7 +95,7 @@ export function transactionRoutes(app: Router, { backend, topics }: RouteContext
       response: { 201: transaction('The new transaction') },
     },
     async (request, reply) => {
-      const stream = streamOf(request, request.params)
+      const stream = streamOf(request)
       const wait = { signal: signalOf(reply) }
       const begin = async (): Promise<string> =>
         (await beginTransaction(StreamHandle.transactionsOf(stream).calls, request.body.leaseMs, wait)).calls
@@ -199,6 +203,6 @@ async function statusOf(calls: TransactionCalls, signal: AbortSignal): Promise<T
 }
 
 function callsOf(request: TransactionRequest): TransactionCalls {
-  const { calls } = StreamHandle.transactionsOf(streamOf(request, request.params))
+  const { calls } = StreamHandle.transactionsOf(streamOf(request))
   return transactionCalls(calls, request.params.transaction)
 }

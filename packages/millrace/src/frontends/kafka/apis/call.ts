@@ -141,7 +141,7 @@ export class Call extends Rights {
     await orAborted(this.requireOnTopic(topic), signal)
     const name = { scope: this.scope, topic, partition, ifFixed: !this.mayFixPartitions(topic) }
     const view = await this.broker.aliases.open(name, signal)
-    this.requireOnStream(topic, view.partition.log.topic.stream)
+    this.requireOnStream(topic, view.partition.log.topic)
     return view
   }
 

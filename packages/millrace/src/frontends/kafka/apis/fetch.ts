@@ -52,7 +52,7 @@ export const FETCH_APIS: Handlers = {
         try {
           const view = broker.aliases.find({ scope, topic, partition: index })
           if (view === undefined) return fetch
-          call.requireOnStream(topic, view.partition.log.topic.stream)
+          call.requireOnStream(topic, view.partition.log.topic)
           return { ...fetch, view }
         } catch (error) {
           return { ...fetch, error }

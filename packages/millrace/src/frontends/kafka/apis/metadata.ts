@@ -33,7 +33,7 @@ export const METADATA_APIS: Handlers = {
       if (problem !== undefined) throw new KafkaError(Code.INVALID_TOPIC_EXCEPTION, problem)
       const topic = found.get(name)
       if (topic === undefined && !isFresh) throw noController()
-      call.requireOnStream(name, topic?.stream)
+      call.requireOnStream(name, topic)
       if (topic !== undefined) return topic
       const stored = found.get(streamOfTopic(name))
       if (stored?.isUnspelled && call.mayReadOrWrite(name) && call.mayReadOrWrite(stored.name)) {

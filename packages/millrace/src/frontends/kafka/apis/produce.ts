@@ -88,7 +88,7 @@ async function append(
     if (broker.partitions.find(name) === undefined) await orAborted(call.requireOnTopic(topic), signal)
     return await broker.aliases.following(name, signal, async (view) => {
       const { log } = view.partition
-      call.requireOnStream(topic, log.topic.stream)
+      call.requireOnStream(topic, log.topic)
       partition = view.partition
       if (session.failedBatches.size > 0)
         session.failedBatches.requireNoGap(`${topic}/${index}`, batch, log.state)

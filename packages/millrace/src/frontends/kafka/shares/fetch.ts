@@ -134,7 +134,7 @@ class Exchange {
         (this.#cachedNames ??= broker.topics.cachedNames(scope)).get(topicId) ??
         (await broker.subscriptions.nameOf(scope, topicId)))
       if (topic === undefined || !call.may('topic', topic, API_RIGHTS.Metadata)) throw unknownId()
-      call.requireOnStream(topic)
+      call.requireOnStream(topic, broker.topics.behind(scope, topic))
       return broker.queueLeader.open(
         { scope, topic, partition: index, queue: this.#session.name.group },
         signal,
