@@ -148,7 +148,7 @@ export const DATA: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
           })
         ).ok,
       )
-      await tab.go('streams/default/eu.parcels/events?from=head', 'Tombstone')
+      await tab.go('streams/default/eu_parcels/events?from=head', 'Tombstone')
       await tab.click('Load more')
       await tab.see('150 records. There are no more.')
       await tab.click('Live', 'radio')
@@ -166,7 +166,7 @@ export const DATA: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
         groupId: 'eu/labels',
         topics: [{ name: 'eu_parcels', partitions }],
       })
-      await tab.go('streams/default/eu.parcels/groups')
+      await tab.go('streams/default/eu_parcels/groups')
       await tab.click('default/eu/labels', 'link')
       await tab.see('eu_parcels-2', /^121$/)
       await tab.audit('kafka-group')
@@ -188,7 +188,7 @@ export const DATA: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
       succeeded(
         await client.produce({ topic: 'eu_parcels', partition: 0 }, batch, { transactionalId, version: 12 }),
       )
-      await tab.go('streams/default/eu.parcels/transactions', transactionalId)
+      await tab.go('streams/default/eu_parcels/transactions', transactionalId)
       await tab.click('Abort')
       await tab.submit('Abort')
       await tab.see('No open transactions')

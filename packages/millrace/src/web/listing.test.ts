@@ -11,8 +11,8 @@ test('listing: a prefix selects streams, and a token lists only what it can read
   const { url, store } = await serveHttp(t, { users: { admin: 'prn::*,READ_UPDATE' } })
   const own = ['chat/ada.1', 'chat/ada.10', 'chat/ada_2']
   await Promise.all([...own, 'chat/adam', 'ada.3'].map((name) => store.stream(name).write(1)))
-  for (const options of [{ prefix: 'chat/ada_' }, { scope: 'chat', prefix: 'ada.' }])
-    deepStrictEqual(await namesOf(store.streams(options)), own)
+  deepStrictEqual(await namesOf(store.streams({ prefix: 'chat/ada_' })), own.slice(2))
+  deepStrictEqual(await namesOf(store.streams({ scope: 'chat', prefix: 'ada.' })), own.slice(0, 2))
   deepStrictEqual(await namesOf(store.streams({ prefix: 'ada' })), ['default/ada.3'])
   deepStrictEqual(await namesOf(store.streams({ prefix: 'chat/' })), [...own, 'chat/adam'])
   for (const options of [{ prefix: 'chat/a*' }, { prefix: 'a/b/c' }, { scope: 'shop', prefix: 'chat/a' }])

@@ -44,7 +44,7 @@ test("group, stream: the commands show a Kafka consumer's group and topic, over 
       await consumer.commitOffsets([{ topic: 'my_orders', partition: 1, offset: '1' }])
 
       match(
-        await run('stream', 'describe', 'shop/my.orders'),
+        await run('stream', 'describe', 'shop/my_orders'),
         /Kafka topic my_orders\n.*\n +0 +0 +0\n +1 +0 +3\n/,
       )
       strictEqual(await run('group', 'list'), 'shop/readers\nshop/my_group\n')

@@ -388,10 +388,10 @@ test(
   'mirrors: a stream and its alias keep their spellings',
   withSites(async (eu, us, sites) => {
     await eu.stream('user_events').write('a')
-    await eu.store.alias('my_alias').point('user.events')
+    await eu.store.alias('my_alias').point('user_events')
     await us.store.mirror('my_alias').create({ from: 'eu', groups: ['my_group'] })
     await untilFollowing(sites, us)
-    const { name, target } = await us.store.alias('my.alias').info()
+    const { name, target } = await us.store.alias('my_alias').info()
     deepStrictEqual([name, target], ['default/my_alias', 'default/user_events'])
   }),
 )

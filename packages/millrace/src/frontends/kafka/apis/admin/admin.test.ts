@@ -134,7 +134,7 @@ test(
       succeeded((await client.request('AlterConfigs', 2, { resources, validateOnly })).responses[0]!)
     }
     const retention = async () =>
-      (await store.stream('default/my.topic', { key: null }).info()).policy.retention
+      (await store.stream('default/my_topic', { key: null }).info()).policy.retention
     succeeded(await client.produce('my_topic', ['x'.repeat(200)]))
     await change(0, { 'max.message.bytes': '200', 'retention.ms': '60000' })
     strictEqual((await client.produce('my_topic', ['x'.repeat(200)])).errorCode, Code.MESSAGE_TOO_LARGE)

@@ -208,15 +208,16 @@ test('kafka acls: no protocol reaches or creates a topic of the other spelling',
       [code, code],
       name,
     )
-    equal((await http(`GET streams/shop/${name}/events`)).status, 403, name)
-    equal((await http(`POST streams/shop/${name}/events`, [1])).status, 403, name)
+    equal((await http(`GET streams/shop/${name}/events`)).status, code === DENIED ? 403 : 404, name)
+    equal((await http(`POST streams/shop/${name}/events`, [1])).status, code === DENIED ? 403 : 409, name)
     equal(
       (await http(`GET topics/shop/${name}/partitions/0/records`)).status,
       code === DENIED ? 403 : 404,
       name,
     )
   }
-  equal((await http('GET streams/shop/pay.x/events', undefined, `Bearer ${token}`)).status, 403)
+  equal((await http('GET streams/shop/pay.x/events', undefined, `Bearer ${token}`)).status, 404)
+  equal((await http('GET streams/shop/pay_x/events', undefined, `Bearer ${token}`)).status, 403)
   for (const name of ['pay_x', 'page_views'])
     await http(
       `POST ../registry/shop/subjects/${name}-value/versions`,
@@ -252,7 +253,7 @@ test('kafka acls: a prefix with _ allows only its own spelling, and denies both'
   ])
   for (const name of ['pay_eu', '_confluent-a']) {
     succeeded(await alice.produce(name, ['"mine"']))
-    match((await http(`GET streams/shop/${name.replace('_', '.')}/events`)).text, /mine/)
+    match((await http(`GET streams/shop/${name.replace(/^_/, '.')}/events`)).text, /mine/)
   }
   await createTopics(admin, 'pay.x', '.confluent-b')
   equal((await http(...restCreation('pay.rest'))).status, 403)
