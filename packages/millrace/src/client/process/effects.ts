@@ -42,8 +42,8 @@ export class Effects<V> {
     write: (stream, value, options) => this.#write(stream, value, options),
     remove: (stream, key, options = {}) => this.#write(stream, TOMBSTONE, removalOf(key, options)),
     get: (key) => this.#read(key, (value) => value),
-    put: (key, value) => this.#set(key, this.#table.encode(this.#table.check(value))),
-    delete: (key) => this.#set(key, undefined),
+    put: (key, value) => this.#put(key, this.#table.encode(this.#table.check(value))),
+    delete: (key) => this.#put(key, undefined),
     update: (key, change) =>
       this.#read(key, (value) => {
         const given = change(value)
@@ -61,10 +61,14 @@ export class Effects<V> {
   readonly #handles = new Map<unknown, { parts: OutputParts; pusher: EventPusher<unknown> }>()
   readonly #prefetched = new Map<string, TableEntry | undefined>()
   readonly #cells = new Map<string, Cell>()
-  /** Reads in flight, and writes that wait for their codec. */
+  /** Calls that wait for a read, and writes that wait for their codec. */
   readonly #pending: (() => Promise<unknown>)[] = []
   /** What the running handler has changed, for `abandonEvent`. */
   readonly #undo: (() => void)[] = []
+  /** Resolves after the last call that waits for a read. Undefined if none waits. */
+  #queue: Promise<unknown> | undefined
+  /** The calls that an update's callback makes are part of that update, and do not wait. */
+  #isApplying = false
   #holdsWrites = false
   #tableBytes = 0
   #outputBytes = 0
@@ -155,17 +159,54 @@ export class Effects<V> {
   /** `use` runs in the same tick as the lookup, so that concurrent updates of a key lose nothing. */
   async #read<R>(key: string, use: (value: V | undefined) => R): Promise<R> {
     const table = this.#table
-    if (!this.#cells.has(key) && !this.#prefetched.has(key)) {
-      const reading = table.segment.read([keyOf(key)], this.#wait)
-      const done = reading.catch((error: unknown) => (this.failure ??= { error }))
-      this.#pending.push(() => done)
-      this.#prefetched.set(key, (await reading)[0])
+    const apply = (): R => {
+      const entry = this.#prefetched.get(key)
+      const { value } =
+        this.#cells.get(key) ??
+        this.#add(key, entry?.version ?? 'absent', entry?.value.subarray(WRITE_ID_BYTES))
+      return use(value && table.decode(key, Buffer.from(value)))
     }
-    const entry = this.#prefetched.get(key)
-    const { value } =
-      this.#cells.get(key) ??
-      this.#add(key, entry?.version ?? 'absent', entry?.value.subarray(WRITE_ID_BYTES))
-    return use(value && table.decode(key, Buffer.from(value)))
+    if (this.#cells.has(key) || this.#prefetched.has(key))
+      return this.#mustWait ? this.#enqueue(apply) : apply()
+    const reading = table.segment
+      .read([keyOf(key)], this.#wait)
+      .then(([entry]) => this.#prefetched.set(key, entry))
+    reading.catch((error: unknown) => (this.failure ??= { error }))
+    return this.#enqueue(apply, reading)
+  }
+
+  get #mustWait(): boolean {
+    return this.#queue !== undefined && !this.#isApplying
+  }
+
+  /** Calls take effect in their order, even if the handler does not await them. Their reads still run concurrently. */
+  #enqueue<R>(apply: () => R, reading?: Promise<unknown>): Promise<R> {
+    const result = Promise.resolve(this.#queue).then(async () => {
+      try {
+        await reading
+        this.#isApplying = true
+        return apply()
+      } finally {
+        this.#isApplying = false
+        if (this.#queue === done) this.#queue = undefined
+      }
+    })
+    const done: Promise<unknown> = result.catch(() => undefined)
+    this.#queue = done
+    this.#pending.push(() => done)
+    return result
+  }
+
+  /** For a call that returns no promise. Its error fails the event. */
+  #defer(apply: () => void): void {
+    const result = this.#enqueue(apply)
+    this.#pending.push(() => result)
+  }
+
+  #put(key: string, value: Buffer | undefined): void {
+    this.#requireTable()
+    if (this.#mustWait && isKey(key)) this.#defer(() => this.#set(key, value))
+    else this.#set(key, value)
   }
 
   #add(key: string, condition: TableCondition, value?: Buffer): Cell {
@@ -204,7 +245,10 @@ export class Effects<V> {
     const { parts, pusher } = this.#handles.get(stream)!
     const { preparation } = parts.form.values
     this.#holdsWrites ||= preparation?.isDone === false
-    if (!this.#holdsWrites) return this.#append(parts, pusher.encode(value, options))
+    if (!this.#holdsWrites) {
+      const event = pusher.encode(value, options)
+      return this.#mustWait ? this.#defer(() => this.#append(parts, event)) : this.#append(parts, event)
+    }
     const kept = keptOptions({ value, options })
     this.#pending.push(async () => {
       await preparation?.run()
