@@ -24,6 +24,11 @@ export interface Progress {
   readonly transactions: readonly { readonly stream: string; readonly id: string }[]
 }
 
+/** With the longest names, these fit in one request. */
+export const INPUTS_PER_CALL = 200
+
+export type Starts = readonly (readonly [segment: string, offset: number])[]
+
 export interface ProcessingRequest {
   readonly scope: string
   readonly readerGroup: string
@@ -33,6 +38,8 @@ export interface ProcessingRequest {
   readonly table: string
   /** Whether the application has written `from: 'head'`. */
   readonly isFromHead: boolean
+  /** From a starting worker: the group's positions, except those at 0. A new run keeps them. Absent above `INPUTS_PER_CALL`. */
+  readonly starts?: Starts
   /** From a running worker: the streams, as `scope/stream`, whose events it has just fetched. */
   readonly fetched?: readonly string[]
 }
@@ -58,7 +65,9 @@ export interface DecideStepsRequest extends Pick<DecidedBy, 'table'> {
 }
 
 /** A run is the processing of one generation of a group. `stale` means that the group was reset or deleted. */
-export type ProcessingResponse = { readonly run: string } | { readonly retry: 'stale' | 'no-table' }
+export type ProcessingResponse =
+  | { readonly run: string; readonly starts?: Starts }
+  | { readonly retry: 'stale' | 'no-table' }
 
 export const NO_PROGRESS: Progress = { step: 0, offset: 0, transactions: [] }
 

@@ -42,7 +42,7 @@ import {
   removeDead,
   takeCheckpoint,
 } from './checkpoint.ts'
-import { type Kept, startOf } from './state/configuration.ts'
+import { type Kept, startingAt, startOf } from './state/configuration.ts'
 import { consume, type ConsumeOptions, type ConsumeParts } from './consume.ts'
 import { type Lag, lagOf, movementOf, unreadAfter, unreadOfGroup } from './lag.ts'
 import { markedReader } from './reader/reader-id.ts'
@@ -55,6 +55,7 @@ import type { GroupSynchronizer } from './state/synchronizer.ts'
 import { describeGroup, skipEvent, type SkipOptions } from './unfinished.ts'
 import { checkOptions } from '../options.ts'
 import type { Meter } from '../stats.ts'
+import { refusalOfReader } from '../process/offsets.ts'
 import { processGroup } from '../process/process.ts'
 import type { ProcessOptions, Step } from '../process/types.ts'
 import { findSpelling } from '../metadata/stream-name.ts'
@@ -110,6 +111,7 @@ export interface Group<T> {
    *
    * @throws `reader-replaced` if another reader joins with the same `id`.
    * @throws `group-not-found` if the group is deleted.
+   * @throws `group-mismatch` if `process()` has used the group since its last reset.
    * @throws `decode` or `data-loss`, unless `onDecodeError` or `onDamage` is `'skip'`.
    * @example
    * ```ts
@@ -148,6 +150,7 @@ export interface Group<T> {
    *
    * @throws The handler's last error, or `decode`. The events before that one are committed.
    * @throws `conflict` if the group's progress is in another table, in a deleted one, or at another site. Reset the group.
+   * @throws `group-mismatch` if another reader has taken events. The next call continues with them.
    * @throws `unsupported` on Pravega's server.
    * @throws The errors of {@link Group.reader}, and those of writes to the streams and the table.
    * @example
@@ -226,7 +229,9 @@ export interface GroupParts<T> {
   readonly openOther: ConsumeParts<T>['openOther']
 }
 
-type Hooks = Pick<GroupSourceParts, 'onHeld' | 'onSkipped'> & { onOpen?(source: GroupSource): void }
+type Hooks = Pick<GroupSourceParts, 'onHeld' | 'onSkipped' | 'onMissed'> & {
+  onOpen?(source: GroupSource): void
+}
 
 /** How long readers wait for an interrupted reset before they finish it themselves, and how often they retry. */
 const RESET_MS = 1000
@@ -268,7 +273,7 @@ export class GroupHandle<T> implements Group<T> {
   ): Promise<void> {
     const { form, from } = this.#parts
     const join = (signal: AbortSignal): Promise<GroupSource> =>
-      this.#open(this.#checkedId(options), options, signal)
+      this.#open(this.#checkedId(options), { ...options, isProcess: true }, signal)
     const parts = { identity: this.#identity, form, isFromHead: from === 'head', join }
     return processGroup({ ...parts, group: (wanted) => this.#caughtUp(wanted) }, handler, options)
   }
@@ -403,12 +408,17 @@ export class GroupHandle<T> implements Group<T> {
 
   async #open(
     reader: string,
-    options: GroupReadOptions & Pick<GroupSourceParts, 'whole' | 'meter' | 'onHeld' | 'onSkipped'>,
+    options: GroupReadOptions &
+      Pick<GroupSourceParts, 'whole' | 'meter' | 'onHeld' | 'onSkipped' | 'onMissed'> & { isProcess?: true },
     signal: AbortSignal,
   ): Promise<GroupSource> {
     const { metadata } = this.#identity
     const { until, whole } = options
     const group = await orAborted(this.#caughtUp({ create: true }), signal)
+    const findRefusal = async (): Promise<Error | undefined> =>
+      options.isProcess ? undefined : refusalOfReader(this.#identity, group.state.config, {})
+    const refusal = await orAborted(findRefusal(), signal)
+    if (refusal !== undefined) throw refusal
     // The previous reader could not publish if it was killed or closed with its store, and short-lived readers never
     // reach a checkpoint.
     void publishRest(this.#identity, group)
@@ -443,6 +453,7 @@ export class GroupHandle<T> implements Group<T> {
       meter: options.meter,
       onHeld: options.onHeld,
       onSkipped: options.onSkipped,
+      onMissed: options.onMissed,
       identity: this.#identity,
       group,
       reader: markedReader(reader, run.name),
@@ -452,7 +463,7 @@ export class GroupHandle<T> implements Group<T> {
       skipCorrupt: skipsCorrupt(options),
       bytesMax: options.bytesMax,
       whole,
-      afterRound: this.#maintenanceOf(group),
+      afterRound: this.#maintenanceOf(group, findRefusal),
       onLeft: async () => {
         await publishRest(this.#identity, group)
         // Best effort, as `publishRest` is.
@@ -462,12 +473,17 @@ export class GroupHandle<T> implements Group<T> {
   }
 
   /** Group housekeeping that a reader runs after each round. */
-  #maintenanceOf(group: GroupSynchronizer): (round: { readonly reported: boolean }) => Promise<void> {
+  #maintenanceOf(
+    group: GroupSynchronizer,
+    findRefusal: () => Promise<Error | undefined>,
+  ): (round: { readonly reported: boolean }) => Promise<void> {
     const { clock } = this.#identity.context.host
     let finishResetMs: number | undefined
     let publishing: Promise<void> | undefined
     let checkMs = clock.monotonicMs() + LATE_RESET_MS
+    let refusal: Error | undefined
     return async ({ reported }) => {
+      if (refusal !== undefined) throw refusal
       this.#reportSegments(group)
       // The reader must not wait for the controller. If this fails, the next checkpoint will do.
       if (reported)
@@ -479,6 +495,8 @@ export class GroupHandle<T> implements Group<T> {
       if (clock.monotonicMs() >= checkMs) {
         checkMs = Number.POSITIVE_INFINITY
         void catchUp(this.#identity, group)
+          // `process()` may have begun after this reader.
+          .then(async () => (refusal = await findRefusal()))
           .catch(() => undefined)
           .finally(() => (checkMs = clock.monotonicMs() + LATE_RESET_MS))
       }
@@ -516,7 +534,10 @@ export class GroupHandle<T> implements Group<T> {
     await this.#parts.orCreate(() => metadata.current({ signal }))
     if (!isDone || !(await isReplaced(metadata, progressOf(state, metadata.stream), { signal }))) return true
     const unbounded = { ...state.config, startingStreamCuts: new Map([[metadata.stream, undefined]]) }
-    const start = await startOf(unbounded, metadata, { signal })
+    // From the head, readers would not report what the new stream has already truncated.
+    const first = new Map((await metadata.firstKnown({ signal })).segments.map(({ id }) => [id, 0]))
+    const cuts = startingAt([metadata.stream], new Map([[metadata.stream, first]]))
+    const start = { ...(await startOf({ ...unbounded, ...cuts }, metadata, { signal })), config: unbounded }
     return group.update(() => {
       const result = group.revision === revision
       return { updates: result ? [start] : [], result }

@@ -119,17 +119,23 @@ export async function skipEvent(
       if (outcome === 'skipped' && (positionIn(state) ?? Infinity) > offset)
         return { updates: [], result: true }
       const result = positionIn(state) === position
-      return { updates: result ? moveTo(state, segment, offset + lengthBytes) : [], result }
+      return { updates: result ? moveTo(state, segment, offset + lengthBytes, { isSkip: true }) : [], result }
     })
   }
 }
 
-function moveTo(state: GroupState, segment: string, offset: number): GroupUpdate[] {
+/** Removes the segment's reader, which would otherwise save its own position again. */
+export function moveTo(
+  state: GroupState,
+  segment: string,
+  offset: number,
+  { isSkip }: { isSkip?: true } = {},
+): GroupUpdate[] {
   const reader = ownerOf(state, segment) ?? OPERATOR
   const removal = { kind: 'remove-reader', reader, owned: new Map([[segment, offset]]) } as const
   return reader === OPERATOR
     ? [{ kind: 'add-reader', reader }, { kind: 'acquire-segment', reader, segment }, removal]
-    : [noteOf('skipped', { reader, segment, offset }), removal]
+    : [...(isSkip ? [noteOf('skipped', { reader, segment, offset })] : []), removal]
 }
 
 function ownerOf(state: GroupState, segment: string): string | undefined {
@@ -145,16 +151,16 @@ function pointerOf(text: string): EventPointer {
 }
 
 /** The part's first event at or after the offset. It reads from the part's start, which is known to be between two events. */
-async function findEvent(
+export async function findEvent(
   { context }: GroupIdentity,
-  { segment, from, bytes }: UnreadPart,
+  { segment, from, bytes }: Pick<UnreadPart, 'segment' | 'from' | 'bytes'>,
   offset: number,
-  { signal }: Wait,
+  { signal, skipCorrupt = false }: Wait & { skipCorrupt?: boolean },
 ): Promise<{ shown: Pick<UnfinishedEvent, 'event' | 'key' | 'preview'>; earlier: number } | undefined> {
   if (offset >= from + bytes) return undefined
   const { host, locations } = context
   const pool = openPool(context)
-  const options = { skipCorrupt: false, bytesMax: READ_AHEAD_BYTES }
+  const options = { skipCorrupt, bytesMax: READ_AHEAD_BYTES }
   const readers = new SegmentReaders<string>({ host, locations, pool }, options)
   try {
     readers.add(segment, { segment, offset: from, endOffset: from + bytes })

@@ -39,6 +39,7 @@ import type { Output } from './effects.ts'
 /** What one table request takes. */
 const KEYS_MAX = 10_000
 const BYTES_MAX = 12 * 1024 * 1024
+const INPUTS_PER_READ = 256
 /** New entries between two prunings, on average. */
 const PRUNE_EVERY = 32
 /** After these, the table tells whether the step has committed. */
@@ -100,6 +101,24 @@ export class Committer {
     for (const { transactions } of progress.values())
       await Promise.all(transactions.map((one) => this.#finish(one)))
     return { runVersion: run.version, progress }
+  }
+
+  /** How far these segments are processed. Empty if the run has ended. */
+  async offsets(inputs: readonly string[]): Promise<ReadonlyMap<string, number>> {
+    const { segments } = this.#identity.context
+    const offsets = new Map<string, number>()
+    for (let at = 0; at < inputs.length; at += INPUTS_PER_READ) {
+      const some = inputs.slice(at, at + INPUTS_PER_READ)
+      const keys = [runKey(this.#run), ...some.map((input) => progressKey(this.#run, input))]
+      const [run, ...entries] = (await unlessMissing(segments.readTable(this.#table, keys, this.#wait))) ?? []
+      if (run === undefined) return new Map()
+      for (const [index, entry] of entries.entries()) {
+        // `load` reports an invalid entry.
+        const stored = entry === undefined ? NO_PROGRESS : decodeProgress(entry.value)
+        if (stored !== undefined) offsets.set(some[index]!, stored.offset)
+      }
+    }
+    return offsets
   }
 
   /** Resolves with true once the outputs are readable. After false, `load` tells what has happened. */

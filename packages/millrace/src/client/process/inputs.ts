@@ -2,7 +2,7 @@
 import { streamOfSegment } from '../../protocol/names.ts'
 import type { StoreContext } from '../store-context.ts'
 import { EventWalker } from '../read/event-walker.ts'
-import { type Event, type EventBatch, EventCursor, type EventForm } from '../read/events.ts'
+import { type Claim, type Event, type EventBatch, EventCursor, type EventForm } from '../read/events.ts'
 import { Meter } from '../stats.ts'
 import type { TombstonesOption } from '../read/reader.ts'
 
@@ -31,6 +31,22 @@ export class Inputs {
   ownedSegments(): readonly string[] {
     this.#batches = this.#batches.filter(({ claim }) => !claim!.lost)
     return [...new Set(this.#batches.map(({ segment }) => segment))]
+  }
+
+  /**
+   * Where the segments begin that begin after these offsets. No other reader moves a segment while this worker has it, so
+   * each claim is looked at once, and then added to `checked`.
+   */
+  aheadOf(
+    offsets: ReadonlyMap<string, { readonly offset: number }>,
+    checked: WeakSet<Claim>,
+  ): ReadonlyMap<string, number> {
+    const ahead = new Map<string, number>()
+    for (const { segment, offset, claim } of this.#batches) {
+      if (!checked.has(claim!) && offset > offsets.get(segment)!.offset) ahead.set(segment, offset)
+      checked.add(claim!)
+    }
+    return ahead
   }
 
   /** Acknowledges and drops the events before these offsets, which are infinite for deleted segments. Returns whether there were any. */

@@ -4,12 +4,10 @@ import type { EventPointer } from '../../protocol/event-pointer.ts'
 import { parseScopedName } from '../../protocol/names.ts'
 import type { Offsets } from '../../protocol/reader-group/group-checkpoints.ts'
 import type { GroupConfig } from '../../protocol/reader-group/group-config.ts'
-import type { RunName, SkipOutcome } from '../../protocol/steps.ts'
+import { INPUTS_PER_CALL, type RunName, type SkipOutcome } from '../../protocol/steps.ts'
+import { MillraceError } from '../errors.ts'
 import type { GroupIdentity } from '../group/state/access.ts'
 import type { Wait } from '../wire/segment-calls.ts'
-
-/** With the longest names, these fit in one request. */
-const INPUTS_PER_CALL = 200
 
 /** Moves saved positions past the events that `process()` has committed. Those of other groups stay as they are. */
 export async function withProcessed(
@@ -31,6 +29,21 @@ export async function withProcessed(
       positions.set(input, Math.max(saved.get(input)!, offsets[index]!))
   }
   return positions
+}
+
+/** The error for any other reader of a group that `process()` uses. Undefined for other groups. */
+export async function refusalOfReader(
+  { context, name }: GroupIdentity,
+  config: GroupConfig,
+  { signal }: Wait,
+): Promise<MillraceError | undefined> {
+  // A run has an offset for every name.
+  const { offsets } = await context.controller
+    .getProcessedOffsets({ ...runName(name, config), inputs: [name] }, { signal })
+    .catch(onPravega({ offsets: [] }))
+  if (offsets.length === 0) return undefined
+  const problem = `Reader group ${name} is used by process(), and another reader would take its events. Use another group. To stop using process(), stop its workers and reset the group`
+  return new MillraceError('group-mismatch', problem, { group: name })
 }
 
 export async function skipInRun(

@@ -1,5 +1,5 @@
 import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
-import { test } from 'node:test'
+import { mock, test } from 'node:test'
 import { sleep } from '../../base/concurrency/waiting.ts'
 import { interruptStep } from '../../test-support/harness/steps.ts'
 import { valuesOf } from '../../test-support/harness/values.ts'
@@ -422,5 +422,76 @@ test(
       .group('count')
       .process(({ value }, step) => step.update(`${value}`, (count = 0) => count + 1), { table, until })
     strictEqual((await table.get('1'))?.value, 1)
+  }),
+)
+
+test(
+  'process: the calls of a step take effect in their order, even if they are not awaited',
+  withShop(async ({ group, table, bills, billed }) => {
+    let early: Promise<number | undefined> | undefined
+    await group.process(
+      ({ value }, step) => {
+        if (value > 1) return
+        void step.update('deleted', () => 1)
+        step.delete('deleted')
+        early = step.get('put')
+        void step.update('put', () => (step.write(bills, 1), 1))
+        step.put('put', 2)
+        void step.update('put', (known) => known! * 10)
+        step.write(bills, 2)
+      },
+      { table, until },
+    )
+    deepStrictEqual([await valuesOf(table.entries()), await early, await billed()], [[20], undefined, [1, 2]])
+  }),
+)
+
+test(
+  'process: other readers of the group are refused until a reset',
+  withShop(async ({ group, run, pass }) => {
+    const refused = { code: 'group-mismatch' }
+    const earlier = rejects(
+      group.consume(() => undefined),
+      refused,
+    )
+    await pass(10_000)
+    await Promise.all([run(), earlier])
+    await rejects(valuesOf(group.reader({ until })), refused)
+    await rejects(group.segments({ until })[Symbol.asyncIterator]().next(), refused)
+    await group.reset('head')
+    deepStrictEqual(await valuesOf(group.reader({ until })), NUMBERS)
+  }),
+)
+
+for (const failsAt of [1, 3])
+  test(
+    `process: it fails once if a reader has taken the events from number ${failsAt} on, and then processes them`,
+    withShop(async ({ context, group, table, bill, billed, run }) => {
+      const failing: typeof bill = (event, step) =>
+        event.value < failsAt ? bill(event, step) : Promise.reject(new Error('stop'))
+      await rejects(group.process(failing, { table, attempts: 1 }), /stop/)
+      // Java's readers do not ask.
+      const asking = mock.method(context.controller, 'getProcessedOffsets', async () => ({ offsets: [] }))
+      await valuesOf(group.reader({ until }))
+      asking.mock.restore()
+      await rejects(run(), { code: 'group-mismatch' })
+      await run()
+      deepStrictEqual(await billed(), SUMS)
+    }),
+  )
+
+test(
+  'process: a running worker fails when it gets a segment from another reader',
+  withShop(async ({ orders, group, table, bill, billed, run, pass }) => {
+    const reader = group.reader()
+    const { value: first } = await reader[Symbol.asyncIterator]().next()
+    const working = rejects(group.process(bill, { table }), { code: 'group-mismatch' })
+    await pass(1000)
+    first.ack()
+    await reader.close()
+    await working
+    await orders.write(6)
+    await run()
+    deepStrictEqual(await billed(), [...SUMS, 21])
   }),
 )

@@ -2,7 +2,7 @@
 import { anyOf, Backoff, orAborted } from '../../base/concurrency/waiting.ts'
 import type { Timer } from '../../base/host.ts'
 import { parseScopedName, storedName } from '../../protocol/names.ts'
-import { progressTableOf } from '../../protocol/steps.ts'
+import { INPUTS_PER_CALL, progressTableOf } from '../../protocol/steps.ts'
 import { showUuid } from '../../protocol/uuid.ts'
 import { asMillraceError, invalidArgument, storeClosed } from '../errors.ts'
 import type { GroupSource } from '../group/reader/source.ts'
@@ -14,6 +14,7 @@ import type { EventForm } from '../read/events.ts'
 import { Committer } from './commit.ts'
 import { partsOf, type TableParts } from './handles.ts'
 import { StepRunner, type StepRunnerParts } from './step-runner.ts'
+import { begunIn, requireNoneTaken, takenBefore } from './taken.ts'
 
 /** After a stop, a commit in flight gets this long to finish, so that the group's saved position includes it. */
 const STOP_GRACE_MS = 5000
@@ -45,6 +46,7 @@ export async function processGroup<T, V>(
     id: true,
     until: true,
     onDecodeError: true,
+    onDamage: true,
     tombstones: true,
     signal: true,
   })
@@ -95,7 +97,11 @@ async function work<T, V>(parts: ProcessParts<T>, call: Call<T, V>, overdue: Abo
     const request = { ...names, groupId: showUuid(groupId), generation: Number(generation), isFromHead }
     // The controller knows only the table's stored name, so it cannot refuse another spelling.
     if (names.table.includes('.')) await table!.segment.ensure({ signal })
-    const started = await context.controller.startProcessing(request, { signal })
+    const begun = begunIn(group.state)
+    const started = await context.controller.startProcessing(
+      { ...request, ...(begun.size <= INPUTS_PER_CALL && { starts: [...begun] }) },
+      { signal },
+    )
     if ('run' in started) {
       const committer = new Committer(
         identity,
@@ -105,9 +111,22 @@ async function work<T, V>(parts: ProcessParts<T>, call: Call<T, V>, overdue: Abo
       const isCurrent = (): boolean => group.state.config.generation === generation
       const mayProcess = async (fetched: readonly string[]): Promise<boolean> =>
         'run' in (await context.controller.startProcessing({ ...request, fetched }, { signal }))
+      const run = { identity, committer, starts: started.starts && new Map(started.starts) }
+      const hasTaken: StepRunnerParts<T, V>['hasTaken'] = async (positions) =>
+        (await takenBefore(run, positions, { signal })).size > 0
+      await orAborted(requireNoneTaken(run, group, { signal }), signal)
       const source = await parts.join(signal)
       try {
-        const runner = new StepRunner({ ...call, context, form, source, committer, isCurrent, mayProcess })
+        const runner = new StepRunner({
+          ...call,
+          context,
+          form,
+          source,
+          committer,
+          isCurrent,
+          mayProcess,
+          hasTaken,
+        })
         if ((await runner.run()) === 'finished') return
       } finally {
         // The table has the progress, even if the group cannot save it.

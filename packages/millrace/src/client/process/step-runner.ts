@@ -10,7 +10,7 @@ import { streamOfSegment } from '../../protocol/names.ts'
 import { type ErrorCode, isMillraceError, type MillraceError } from '../errors.ts'
 import type { GroupSource } from '../group/reader/source.ts'
 import type { Retries } from '../group/retries.ts'
-import type { Event, EventForm } from '../read/events.ts'
+import type { Claim, Event, EventForm } from '../read/events.ts'
 import type { TombstonesOption } from '../read/reader.ts'
 import type { StoreContext } from '../store-context.ts'
 import type { Committer, Snapshot } from './commit.ts'
@@ -57,6 +57,8 @@ export interface StepRunnerParts<T, V> {
   isCurrent(): boolean
   /** Rejects if one of these streams has changed sites during the run. False if the run has ended. */
   mayProcess(streams: readonly string[]): Promise<boolean>
+  /** Whether another reader has taken events before these positions. */
+  hasTaken(positions: ReadonlyMap<string, number>): Promise<boolean>
 }
 
 /** `count` events were handled before it ended. */
@@ -68,6 +70,7 @@ type Handled = { readonly count: number } & (
 export class StepRunner<T, V> {
   readonly #parts: StepRunnerParts<T, V>
   readonly #search: CrashSearch
+  readonly #checked = new WeakSet<Claim>()
   /** The most events in the next step. */
   #limit = 1
   #keysRead: readonly string[] = []
@@ -81,7 +84,7 @@ export class StepRunner<T, V> {
     this.#search = new CrashSearch(parts.source.stalls)
   }
 
-  /** `fenced` means that the group was reset or deleted, or its table deleted. */
+  /** `fenced` means that the group was reset or deleted, that its table was deleted, or that another reader has taken events. */
   async run(): Promise<'finished' | 'fenced'> {
     const { source, committer, signal } = this.#parts
     for (let inputs = await this.#fetch(); inputs !== undefined; inputs = await this.#fetch()) {
@@ -93,6 +96,8 @@ export class StepRunner<T, V> {
         await source.confirm(signal)
         const snapshot = await orAborted(committer.load(segments), signal)
         if (snapshot === undefined || !this.#parts.isCurrent()) return 'fenced'
+        const ahead = inputs.aheadOf(snapshot.progress, this.#checked)
+        if (ahead.size > 0 && (await orAborted(this.#parts.hasTaken(ahead), signal))) return 'fenced'
         if (inputs.advance(snapshot.progress)) await this.#savePosition()
         else await this.#step(inputs, snapshot)
       }

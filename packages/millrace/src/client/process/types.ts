@@ -5,10 +5,11 @@ import type { Json } from '../values.ts'
 import type { EventOptions } from '../write/event-metadata.ts'
 
 /**
- * Options of `group.process()`. `until` and `onDecodeError` mean the same as in {@link ReadOptions}. If the
+ * Options of `group.process()`. `until`, `onDecodeError` and `onDamage` mean the same as in {@link ReadOptions}. If the
  * `signal` aborts, the call rejects without waiting for the handler. A commit in flight gets up to 5 s to finish.
  */
-export interface ProcessOptions<V = Json> extends Pick<ReadOptions, 'until' | 'onDecodeError' | 'signal'> {
+export interface ProcessOptions<V = Json>
+  extends Pick<ReadOptions, 'until' | 'onDecodeError' | 'onDamage' | 'signal'> {
   /**
    * The table that steps read and change. It is created if it is missing. It also holds the group's exact progress, so
    * all workers of a group must pass the same table, until the group is reset.
@@ -33,6 +34,7 @@ export interface StepOutput<T> {
 /**
  * Collects the effects of a `group.process()` handler. They take effect together, or not at all. Values are encoded at
  * once, so you can modify them afterwards. The methods for the table throw `invalid-argument` without the `table` option.
+ * Calls take effect in their order, even if you do not await them.
  */
 export interface Step<V = Json> {
   /**

@@ -8,6 +8,7 @@ import { groupStreamOf, parseScopedName, segmentNameOfId } from '../../protocol/
 import { TABLE_ID } from '../../protocol/segment/segment-attributes.ts'
 import {
   decodeProgress,
+  INPUTS_PER_CALL,
   isProgressTable,
   type ProcessingRequest,
   progressKey,
@@ -24,6 +25,8 @@ import { currentSegments } from '../stream/history.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import { isSameId } from '../stream/subscribers.ts'
 import type { Transactions } from '../transaction/transactions.ts'
+
+const SEGMENT_NAME_MAX = 600
 
 interface Parts {
   readonly scopes: Scopes
@@ -43,11 +46,15 @@ export function processingCalls(
     async startProcessing(request) {
       const { scope, readerGroup, table, fetched = [] } = request
       requireNames('fetched', fetched)
+      requireStarts(request.starts ?? [])
       if (!/^(?:[A-Za-z0-9.-]{1,255}\/[A-Za-z0-9.-]{1,250})?$/.test(table))
         throw new ControllerError('invalid-argument', 'The table of process() must be named as scope/table')
       const open = await scopes.open(scope)
       if (open === undefined) return { retry: 'stale' }
-      return scopes.groups.startRun(open, readerGroup, (record) => runOf(parts, open, record, request))
+      const response = await scopes.groups.startRun(open, readerGroup, (record) =>
+        runOf(parts, open, record, request),
+      )
+      return request.fetched && 'run' in response ? { run: response.run } : response
     },
 
     async getProcessedOffsets({ inputs, ...name }) {
@@ -97,6 +104,20 @@ async function currentRun(
 function requireNames(field: string, names: unknown): void {
   if (!Array.isArray(names) || !names.every((name) => typeof name === 'string' && name.includes('/')))
     throw new ControllerError('invalid-argument', `\`${field}\` must be a list of full names`)
+}
+
+function requireStarts(starts: unknown): void {
+  const isStart = (one: unknown): boolean =>
+    Array.isArray(one) &&
+    one.length === 2 &&
+    typeof one[0] === 'string' &&
+    one[0].length <= SEGMENT_NAME_MAX &&
+    Number.isSafeInteger(one[1])
+  if (!Array.isArray(starts) || starts.length > INPUTS_PER_CALL || !starts.every(isStart))
+    throw new ControllerError(
+      'invalid-argument',
+      `\`starts\` must list up to ${INPUTS_PER_CALL} segments with their offsets`,
+    )
 }
 
 async function runOf(
@@ -150,7 +171,15 @@ async function runOf(
     )
   if (table !== '' && (await unlessMissing(parts.segments.attribute(segment, TABLE_ID))) === undefined)
     return 'no-table'
-  return { id: parts.random.bytes(8).toString('hex'), generation, table, segment, ...moves }
+  const starts = parts.streams.format.allows('runStarts') ? request.starts : undefined
+  return {
+    id: parts.random.bytes(8).toString('hex'),
+    generation,
+    table,
+    segment,
+    ...moves,
+    ...(starts && { starts }),
+  }
 }
 
 function hasNew(before: readonly string[], now: readonly string[]): boolean {

@@ -122,7 +122,7 @@ export class Groups {
       if (record === undefined) return { answer: { retry: 'stale' } }
       const run = await choose(record)
       if (typeof run === 'string') return { answer: { retry: run } }
-      const answer = { run: run.id }
+      const answer = { run: run.id, ...(run.starts && { starts: run.starts }) }
       if (run.id !== record.run?.id) await beginRun(this.#segments, run)
       return run === record.run ? { answer } : { next: { ...record, run }, answerFor: () => answer }
     })

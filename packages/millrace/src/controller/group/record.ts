@@ -5,6 +5,7 @@ import {
   type StreamCut,
 } from '../../protocol/controller/messages.ts'
 import { scopedName } from '../../protocol/names.ts'
+import type { Starts } from '../../protocol/steps.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 
 export type GroupState =
@@ -40,6 +41,8 @@ export interface ProcessingRun {
   readonly promoted: readonly string[]
   /** The inputs that were mirrors then, and may have been sources here before. */
   readonly demoted: readonly string[]
+  /** See `ProcessingRequest.starts`. */
+  readonly starts?: Starts
 }
 
 /** The members of a set that the group's state has got, each with the number of the stream's first segment. */

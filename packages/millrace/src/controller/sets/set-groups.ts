@@ -48,6 +48,9 @@ import {
 } from './members.ts'
 import { selects } from './settings.ts'
 
+/** Bounds the segments of deleted members in the state of a group without readers. */
+const DELETED_KEPT_MAX = 100
+
 export interface SetGroupParts {
   readonly scopes: Scopes
   readonly names: Names
@@ -248,7 +251,10 @@ async function deletedSegments(
     const first = record === undefined ? existing.get(stream) : firstNumber(record)
     if (first === undefined || number < first) deleted.add(segment)
   }
-  return deleted
+  // Only a reader can report that a group with `keeps` has missed their events.
+  const left = state.config.retention === GroupRetention.NONE ? [] : [...deleted].slice(0, DELETED_KEPT_MAX)
+  const reported = new Set(left.filter((segment) => state.unassigned.has(segment)).map(streamOfSegment))
+  return new Set([...deleted].filter((segment) => !reported.has(streamOfSegment(segment))))
 }
 
 /**

@@ -69,6 +69,8 @@ export interface GroupSourceParts {
   readonly onHeld?: OnHeld | undefined
   /** Called when an operator has skipped the event that the application has. */
   readonly onSkipped?: (() => void) | undefined
+  /** Called with each gap that `events-missed` reports. */
+  readonly onMissed?: ((gap: Gap) => void) | undefined
   /** Set for `group.segments()`, whose segments are read elsewhere. */
   readonly whole?: WholeSegments | undefined
   /** Called after each round of the background loop. `reported` says whether the reader has reported for a checkpoint. */
@@ -349,6 +351,7 @@ export class GroupSource implements EventSource {
   }
 
   #reportMissed(gap: Gap): void {
+    this.#parts.onMissed?.(gap)
     this.#parts.identity.context.report({
       kind: 'events-missed',
       stream: streamOfSegment(gap.segment),
@@ -688,11 +691,10 @@ export class GroupSource implements EventSource {
       const asked = group.state.lastJump
       const metadata = this.#metadataOf(assignment)
       const finding = followingOf({ metadata, group }, assignment.segment, { host: this.#host, signal })
-      // A set goes on without a deleted member.
-      const following = (await (isSet ? unlessNotFound(finding) : finding)) ?? {
-        kind: 'successors',
-        successors: [],
-      }
+      const found = await (isSet ? unlessNotFound(finding) : finding)
+      // A set goes on without a deleted member. The controller adds a new stream of that name, which must not be added twice.
+      const isLast = found === undefined || (isSet && found.kind === 'replaced')
+      const following = isLast ? ({ kind: 'successors', successors: [] } as const) : found
       assignment.end = { kind: 'ended', following, asked }
       this.#alarm.ring()
     }

@@ -10,6 +10,7 @@ import { isMillraceError } from '../../../client/errors.ts'
 import type { GroupHandle } from '../../../client/group/group.ts'
 import type { RawEvent } from '../../../client/records.ts'
 import type { GroupReader } from '../../../client/read/reader.ts'
+import type { Gap } from '../../../client/read/stream-source.ts'
 import { accountOf } from '../../../protocol/access/identity.ts'
 import type { Backend } from '../../backend.ts'
 import type { Session } from '../../sessions.ts'
@@ -21,6 +22,7 @@ const AHEAD_BYTES = 512 * 1024
 const READER_BYTES = 64 * 1024
 const EVENT_BYTES = 256
 const HEADER_BYTES = 32
+const GAPS_MAX = 100
 
 type Events = readonly RawEvent[]
 
@@ -31,6 +33,8 @@ export interface Batch {
   readonly receipt?: string
   /** The stream is sealed, and the group has read all of it. */
   readonly ended: boolean
+  /** The first gaps since the last acknowledgement. */
+  readonly missed?: readonly Pick<Gap, 'segment' | 'from' | 'to'>[] | undefined
 }
 
 export interface Poll {
@@ -65,6 +69,7 @@ export class PolledReader {
   /** Fetched and not acknowledged. The first `#outstanding` of them have been delivered. */
   #events: Events = []
   #outstanding = 0
+  #missed: Batch['missed']
   #chargedBytes = 0
   /** The number of acknowledged batches. */
   #acknowledged = 0
@@ -86,6 +91,9 @@ export class PolledReader {
       { id, bytesMax: AHEAD_BYTES, tombstones: true },
       {
         onHeld: (bytes) => this.#flow.charge('session', bytes),
+        onMissed: ({ segment, from, to }) => {
+          this.#missed = [...(this.#missed ?? []), { segment, from, to }].slice(0, GAPS_MAX)
+        },
         // The next poll would repeat the batch, with the skipped event.
         onSkipped: () => backend.host.clock.defer(() => void this.close()),
       },
@@ -115,14 +123,15 @@ export class PolledReader {
     return this.#call(async () => {
       if (this.#events.length === 0 && !(await this.#fetchWithin(waitMs, signal))) {
         await this.close()
-        return { bytes: 0, ended: true }
+        return { bytes: 0, ended: true, missed: this.#missed }
       }
       this.#outstanding ||= Math.min(limit, this.#events.length)
-      if (this.#outstanding === 0) return { bytes: 0, ended: false }
+      if (this.#outstanding === 0) return { bytes: 0, ended: false, missed: this.#missed }
       return {
         bytes: bytesOf(this.#events.slice(0, this.#outstanding)),
         receipt: this.#receipt,
         ended: false,
+        missed: this.#missed,
       }
     })
   }
@@ -156,6 +165,7 @@ export class PolledReader {
         this.#events = this.#events.slice(this.#outstanding)
         if (this.#events.length === 0) this.#keep([])
         this.#outstanding = 0
+        this.#missed = undefined
         this.#acknowledged++
         this.#saved = this.#reader.commit().catch((error: unknown) => {
           // The group was reset, or has reassigned the segment.

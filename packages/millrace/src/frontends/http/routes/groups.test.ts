@@ -20,6 +20,7 @@ interface Batch {
   readonly events: readonly { value: unknown; pointer: string }[]
   readonly receipt?: string
   readonly ended: boolean
+  readonly missed?: unknown
 }
 
 interface Served extends ServedHttp {
@@ -224,4 +225,17 @@ test("groups over HTTP: a reader in the server's own process has a host", async 
   await using reader = orders.group('billing').reader()
   await reader[Symbol.asyncIterator]().next()
   strictEqual((await answer<Assignment>(call(`${GROUP}/assignment`))).readers[0]!.host, 'localhost')
+})
+
+test('polling: truncated events are reported until the next acknowledgement', async (t) => {
+  const { poll, orders } = await serveGroup(t, [1, 2])
+  await orders.truncate('tail')
+  await orders.write(3)
+  const batch = await poll()
+  deepStrictEqual(
+    [valuesOf(batch), batch.missed],
+    [[3], [{ segment: 'shop/orders/0.#epoch.0', from: 0, to: 18 }]],
+  )
+  deepStrictEqual(await poll(), batch)
+  deepStrictEqual(await poll({ receipt: batch.receipt, waitMs: 1 }), { events: [], ended: false })
 })

@@ -301,8 +301,17 @@ function addReading(route: AddRoute, { backend, readers }: GroupContext): void {
           events: arrayOf(EVENT),
           receipt: RECEIPT,
           ended: { ...BOOLEAN, description: 'The stream is sealed, and the group has read all of it' },
+          missed: {
+            ...arrayOf(
+              object({ segment: { type: 'string' }, from: { type: 'integer' }, to: { type: 'integer' } }, [
+                'to',
+              ]),
+            ),
+            description:
+              'Up to 100 byte ranges that were deleted before the group read them, since the last acknowledgement. Without `to`, the segment is gone',
+          },
         },
-        ['receipt'],
+        ['receipt', 'missed'],
       ),
     },
     async (request, reply) => {
@@ -314,14 +323,20 @@ function addReading(route: AddRoute, { backend, readers }: GroupContext): void {
       request.memory.holdBody(0, 0)
       request.memory.unreserve()
       if (previous) await readers.call(name, { kind: 'acknowledge', receipt: previous }, caller, signal)
-      const { bytes, receipt, ended } = await readers.call(name, { ...poll, kind: 'wait' }, caller, signal)
-      if (receipt === undefined) return { events: [], ended }
+      const { bytes, receipt, ended, missed } = await readers.call(
+        name,
+        { ...poll, kind: 'wait' },
+        caller,
+        signal,
+      )
+      if (receipt === undefined) return { events: [], ended, missed }
       await request.memory.reserve(bytes)
       // The group may have been reset during the wait, or the caller may have lost a right.
       const take = { kind: 'take', receipt, stream: name.firstStream } as const
       const events = await readers.call(await readable(request), take, caller, signal)
       if (events === undefined) return { events: [], ended }
-      return asJson(reply, `{"events":${events},"receipt":"${receipt}","ended":false}`)
+      const gaps = missed === undefined ? '' : `"missed":${JSON.stringify(missed)},`
+      return asJson(reply, `{"events":${events},${gaps}"receipt":"${receipt}","ended":false}`)
     },
   )
 
