@@ -143,8 +143,8 @@ function Summary({ view }: { view: QueueView }) {
       ))}
       {view.lost > 0 && (
         <Notice tone="warning">
-          The stream lost {format.plural(view.lost, 'event')} to truncation or retention before the work was
-          finished.
+          The stream lost {format.plural(view.lost, 'event')} to truncation, retention or corruption before
+          the work was finished.
         </Notice>
       )}
       <Stats>

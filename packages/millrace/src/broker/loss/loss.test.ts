@@ -475,3 +475,33 @@ test('lost chunks: a mirror that has the lost records follows on, and one that n
     await sites.close()
   })
 })
+
+for (const [kind, policy, hasOffsets] of [
+  ['a topic', TOPIC, true],
+  ['a stream with metadata', { metadata: true }, true],
+  ['a plain stream whose events have no offsets yet', { metadata: false }, false],
+] as const)
+  test(
+    `loss: a queue counts its lost jobs, and process() continues, in ${kind}`,
+    scene(policy, async (own) => {
+      const { stream } = own
+      const [queue, group] = [stream.queue('work'), stream.group('copy')]
+      await queue.create()
+      if (!hasOffsets) Object.defineProperty(own.server.store, 'takesSmallChanges', { value: false })
+      const chunks = []
+      for (const values of ['ab', 'cde', 'f']) {
+        await stream.writeAll(Array.from(values, padded))
+        chunks.push(await own.archived(policy === TOPIC ? LOG : HOME))
+      }
+      await own.lose(chunks[1]!)
+      let seen = ''
+      const note = ({ value }: { value: string }): string => (seen += value.trim())
+      await queue.consume(note, { until: 'tail', concurrency: 1 })
+      await own.restart()
+      deepStrictEqual([seen, (await queue.info()).lost], ['abf', 3])
+      seen = ''
+      await rejects(group.process(note, { until: 'tail' }), { code: 'data-loss' })
+      await group.process(note, { until: 'tail', onDamage: 'skip' })
+      strictEqual(seen, 'abf')
+    }),
+  )

@@ -1,6 +1,6 @@
 /** What the leaders of a topic do for the segment store and for the controller, on behalf of native writers. */
 import { mapInParallel } from '../../base/concurrency/queues.ts'
-import { orAborted, sleep } from '../../base/concurrency/waiting.ts'
+import { Backoff, orAborted, sleep, within } from '../../base/concurrency/waiting.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
 import {
@@ -21,10 +21,13 @@ import { type BrokerEnv, isMoving, unknownTopic, withTimeout } from '../env.ts'
 import type { Partition } from '../partition/partition.ts'
 import { isNotHere, type PartitionName, type Partitions } from '../partition/partitions.ts'
 import type { HoldCalls } from '../queues/holds.ts'
+import type { QueueCalls } from '../queues/leader.ts'
 
 const READY = { ms: 10_000, code: Code.REQUEST_TIMED_OUT }
 /** A leader may be waiting for disk space, which only the maximum of a retention policy can free. */
 const HOLD = { ms: 30_000, code: Code.REQUEST_TIMED_OUT }
+/** Outlasts a fail-over. */
+const COUNT_MS = 20_000
 const POLL_MS = 50
 const CALLS_AT_ONCE = 32
 
@@ -42,7 +45,7 @@ export interface LeaderCalls {
   heldRange(request: PartitionName & { fence?: Fence | undefined }): Promise<Held>
 }
 
-type Calls = LeaderCalls & HoldCalls
+type Calls = LeaderCalls & HoldCalls & Pick<QueueCalls, 'countJobs'>
 
 interface Parts {
   readonly env: BrokerEnv
@@ -123,6 +126,24 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
       throw error
     })
     return hold
+  }
+
+  countJobs(topic: Topic): Promise<void> {
+    const broker = this.#parts
+    const { host, tasks } = broker.env
+    const name = { scope: topic.scope, topic: topic.name, version: topic.queues!.version }
+    const ask = async (partition: number, over: AbortSignal): Promise<void> => {
+      const { id } = broker.partitions.containerOf(topic, partition)
+      const backoff = new Backoff(host)
+      while (await broker.call(id, 'countJobs', { ...name, partition }, over).then(() => false, isMoving))
+        await backoff.wait(over)
+    }
+    return within(host.clock, COUNT_MS, (over) =>
+      orAborted(
+        mapInParallel([...topic.partitions.keys()], CALLS_AT_ONCE, (one) => ask(one, over)),
+        tasks.signal,
+      ),
+    )
   }
 
   async drain(topic: Topic, { aborts }: { readonly aborts: boolean }): Promise<boolean> {

@@ -6,18 +6,25 @@ import { CoalescedRuns } from '../../base/concurrency/queues.ts'
 import { Backoff, nextLoopIteration, orAborted, sleep } from '../../base/concurrency/waiting.ts'
 import { Events } from '../../protocol/kafka/envelopes.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
-import type { Continuation, PartitionSegment } from '../../protocol/kafka/topics.ts'
+import {
+  type Continuation,
+  type PartitionSegment,
+  partitionSegmentName,
+} from '../../protocol/kafka/topics.ts'
 import { overlap } from '../../protocol/key-range.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { splitSegmentId } from '../../protocol/names.ts'
 import type { Segment } from '../../segment-store/state/segment.ts'
 import { Changes, isGone, unknownTopic, isMoving } from '../env.ts'
+import { countEventsBefore } from '../loss/event-counts.ts'
 import { acceptedLoss, nextIntactEvent } from '../loss/holes.ts'
 import { Kind } from './entries.ts'
 import type { OrderLog } from './order-log.ts'
 
 /** A run becomes one batch. A larger event is a run of its own. */
 const RUN_BYTES_MAX = 256 * 1024
+/** The offsets of one entry must fit into a batch. */
+const LOST_PER_ENTRY = 2 ** 29
 const RETRY = { delayMsMin: 50, delayMsMax: 10_000, growth: 2 }
 
 export class Follower {
@@ -34,6 +41,8 @@ export class Follower {
   /** The segments that are not finished, oldest first. */
   #segments: readonly PartitionSegment[] = []
   readonly #followed = new Set<bigint>()
+  /** By segment: its events, and how many of them are before the cursor. See `countBacklog`. */
+  readonly #backlog = new Map<bigint, { total: number; passed: number }>()
   #isStreamSealed = false
   #home: { readonly id: bigint; readonly segment: Segment } | undefined
 
@@ -78,6 +87,23 @@ export class Follower {
     }
   }
 
+  /** Call before a truncation that cannot wait for `catchUp`. A segment's counts are deleted with its events. */
+  async countBacklog(): Promise<void> {
+    const { source, state } = this.#log
+    await this.refresh.run()
+    for (const { id } of this.#segments) {
+      const total = (await source.ask(id, { about: 'offset', value: Number.MAX_SAFE_INTEGER })) ?? 0
+      const known = this.#backlog.get(id)
+      if (known !== undefined) known.total = total
+      if (known !== undefined || state.finished.has(id)) continue
+      // Runs that get offsets during the count add themselves.
+      const counts = { total, passed: 0 }
+      this.#backlog.set(id, counts)
+      const { min } = await countEventsBefore(source, id, state.cursorOf(id).at)
+      counts.passed += min
+    }
+  }
+
   async #refresh(): Promise<void> {
     const log = this.#log
     const { state, topic, index: partition } = log
@@ -99,15 +125,33 @@ export class Follower {
     this.continuedIn = listing.continuedIn
     if (this.continuedIn !== undefined) log.changes.notify()
     if (log.isCopy) return
+    const missed = new Map<bigint, number>()
+    // A corrupt container must not stop the other segments.
+    for (const { id: segment, startOffset } of this.#hasJobs ? listing.segments : [])
+      if (!state.finished.has(segment))
+        missed.set(segment, await this.#countUpTo(segment, startOffset).catch(() => 1))
     const listed = new Map(listing.segments.map((segment) => [segment.id, segment]))
     for (const known of state.finished.keys()) if (!listed.has(known)) state.finished.delete(known)
     this.#segments = listing.segments.filter((segment) => !state.finished.has(segment.id))
-    const deleted = [...state.cursors.keys()].filter((known) => !listed.has(known))
+    const deleted = [...new Set([...state.cursors.keys(), ...this.#backlog.keys()])].filter(
+      (known) => !listed.has(known),
+    )
     const passed = this.#segments.filter((segment) => segment.startOffset > state.cursorOf(segment.id).at)
+    let lost = 0
+    for (const segment of deleted) {
+      const counts = this.#backlog.get(segment)
+      lost += counts === undefined ? 1 : Math.max(0, counts.total - counts.passed)
+      this.#backlog.delete(segment)
+    }
+    for (const segment of passed) {
+      const count = missed.get(segment.id) ?? 1
+      this.#notePassed(segment.id, count)
+      lost += count
+    }
+    this.#noteLoss(lost)
     for (const segment of deleted) log.append({ kind: Kind.finished, segment })
     for (const { id: segment, startOffset: from } of passed)
       log.append({ kind: Kind.truncated, segment, from })
-    if (deleted.length + passed.length > 0) this.#noteLoss()
     state.epoch = this.#segments.reduce(
       (epoch, { sealedIn = Infinity }) => Math.min(epoch, sealedIn - 1),
       listing.epoch,
@@ -115,9 +159,50 @@ export class Follower {
     this.#followNext()
   }
 
-  /** Events were truncated before they had offsets. Consumers must notice that, as they do when retention passes them. */
-  #noteLoss(): void {
-    if (this.#log.state.end > 0) this.#log.append({ kind: Kind.truncated, count: 1 })
+  /** Whether a queue has started here. What was deleted before that was never a job. */
+  get #hasJobs(): boolean {
+    const { topic, range, container } = this.#log
+    return (
+      (topic.queues?.all.length ?? 0) > 0 &&
+      container.find(partitionSegmentName(topic, range.home, 'queues')) !== undefined
+    )
+  }
+
+  /** The events between the cursor and `to`, or an upper bound. */
+  async #countUpTo(id: bigint, to: number): Promise<number> {
+    const { source, state } = this.#log
+    const from = state.cursorOf(id).at
+    if (to <= from) return 0
+    const passed = Math.max(
+      this.#backlog.get(id)?.passed ?? 0,
+      (await countEventsBefore(source, id, from)).min,
+    )
+    const { max } = await countEventsBefore(source, id, to)
+    return Math.max(1, Math.min(max - passed, Math.floor((to - from) / EVENT_HEADER_BYTES)))
+  }
+
+  /** Moves the cursor over bytes that are truncated or lost. */
+  async #pass(id: bigint, from: number, to: number): Promise<void> {
+    const count = this.#hasJobs ? await this.#countUpTo(id, to) : 1
+    if (this.#log.state.cursors.get(id)?.at !== from) return
+    this.#notePassed(id, count)
+    this.#noteLoss(count)
+    this.#log.append({ kind: Kind.truncated, segment: id, from: to })
+  }
+
+  #notePassed(id: bigint, count: number): void {
+    const counts = this.#backlog.get(id)
+    if (counts !== undefined) counts.passed += count
+  }
+
+  /**
+   * Events were deleted before they had offsets. One offset lets consumers notice that, but a queue needs one for each lost job.
+   * Call it before moving the cursor, so that a crash cannot hide the loss.
+   */
+  #noteLoss(events: number): void {
+    const count = this.#hasJobs ? events : Math.min(events, this.#log.state.end, 1)
+    for (let left = count; left > 0; left -= LOST_PER_ENTRY)
+      this.#log.append({ kind: Kind.truncated, count: Math.min(left, LOST_PER_ENTRY) })
   }
 
   #followNext(): void {
@@ -180,8 +265,7 @@ export class Follower {
       if (log.state.cursors.get(id)?.at !== from) return
       if (state === undefined) throw outOfDate()
       // The controller knows nothing of it if a client has truncated the segment directly.
-      this.#noteLoss()
-      return void log.append({ kind: Kind.truncated, segment: id, from: state.startOffset })
+      return this.#pass(id, from, state.startOffset)
     }
     const end = Math.min(state.writeOffset, cursor.own[0]?.[0] ?? Infinity)
     const run = from < end ? await this.#runAt(id, from, end) : undefined
@@ -189,10 +273,8 @@ export class Follower {
     if (log.state.cursors.get(id)?.at !== from) return
     if (run === undefined && state.sealed) return this.#finish(id)
     if (run === undefined) return waits ? source.untilByteAt(id, () => Math.max(cursor.at, end)) : undefined
-    if (run.count === 0 && run.length > 0) {
-      log.append({ kind: Kind.truncated, segment: id, from: from + run.length })
-      this.#noteLoss()
-    }
+    if (run.count === 0 && run.length > 0) await this.#pass(id, from, from + run.length)
+    this.#notePassed(id, run.count)
     if (run.count > 0) log.append({ ...run, kind: Kind.run, segment: id, from, bytes: run.length })
     this.#progress.notify()
     // Bytes from the cache never make the loop wait.
@@ -255,6 +337,7 @@ export class Follower {
     if (isCurrent()) await this.refresh.run()
     if (isCurrent() && !this.#isStreamSealed) throw outOfDate()
     if (!this.#log.state.finished.has(id)) this.#log.append({ kind: Kind.finished, segment: id })
+    this.#backlog.delete(id)
     this.#segments = this.#segments.filter((segment) => segment.id !== id)
     this.#followNext()
   }

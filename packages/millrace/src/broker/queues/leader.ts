@@ -34,6 +34,8 @@ import { QueueTable } from './table.ts'
 
 /** A segment on a failed node must not hold up the jobs that are there already. */
 const CATCH_UP_MS = 1000
+/** A truncation waits this long for its events to get offsets. */
+const NUMBERING_MS = 2000
 /** Of the records whose leases are not durable yet. */
 const TAKING_BYTES_MAX = 16 * 1024 * 1024
 const RELEASED_LEASES_MAX = 10_000
@@ -65,6 +67,8 @@ export interface QueueCalls {
       batches: readonly (Verdict & { lease: string; offsets: readonly number[] })[]
     },
   ): Promise<{ results: SettleResult[] }>
+  /** See `TopicLeaders.countJobs`. */
+  countJobs(request: PartitionName & { version: number }): Promise<object>
   /** With `catchUp`, all events that were acknowledged before the call have offsets. For `readAhead`, see `reportWithUnread`. */
   reportQueue(
     request: QueuePartition & { catchUp: boolean; readAhead?: boolean },
@@ -149,9 +153,27 @@ export class QueueLeader {
       return { results }
     },
 
+    countJobs: async ({ version, ...name }) => {
+      const partition = await this.#parts.partitions.open(name)
+      const { log, follower } = partition
+      if ((log.topic.queues?.version ?? 0) < version) await follower.refresh.run()
+      if ((await this.allOf(partition)).length === 0) return {}
+      let isLevel = false
+      await within(log.env.host.clock, NUMBERING_MS, (over) =>
+        follower.catchUp('all', over).then(() => (isLevel = true)),
+      )
+      if (!isLevel) await follower.countBacklog()
+      await log.durable()
+      return {}
+    },
+
     reportQueue: async (request, signal) => {
       const queue = await this.open(request, signal)
-      if (request.catchUp) await this.#catchUp(request, signal)
+      if (request.catchUp) {
+        await this.#catchUp(request, signal)
+        // `lost` follows the log start. An entry that cannot be read must not hide the report.
+        await within(this.#parts.env.host.clock, CATCH_UP_MS, () => queue.partition.cleaner.trim())
+      }
       const report = request.readAhead === true ? await reportWithUnread(queue) : queue.report()
       await queue.durable()
       return report
@@ -275,7 +297,9 @@ export class QueueLeader {
     { from, partitions, isShareGroup }: Subscription,
   ): Promise<number> {
     const { log, cleaner } = partition
-    if (from !== 'head' && log.index < partitions)
+    // Every event of a later partition is a job, even if it is deleted by now.
+    if (log.index >= partitions) return 0
+    if (from !== 'head')
       // Kafka defines a share group's `by_duration` by the records' timestamps.
       return from === 'tail' || isShareGroup
         ? offsetOf(this.#parts, new View(partition), from, log.signal)

@@ -233,6 +233,7 @@ export class PartitionQueue {
   reset(offset: number): Promise<void> {
     return this.#reading.run(async () => {
       this.#requireOpen()
+      this.#dropDeleted()
       for (const job of this.jobs.all.from(0)) this.jobs.remove(job)
       this.jobs.cursor.next = offset
       this.jobs.cursor.skipped = undefined
@@ -341,10 +342,14 @@ export class PartitionQueue {
     for (let reads = 0; this.#mustRead(demand); reads++) {
       // Bytes from the cache never make the loop wait.
       if (reads > 0) await nextLoopIteration(log.env.host.clock)
-      const { records, end } = await readCommitted(this.#parts.partition, jobs.cursor.next, READ_BYTES)
+      const {
+        records,
+        end,
+        lost = [],
+      } = await readCommitted(this.#parts.partition, jobs.cursor.next, READ_BYTES)
       this.#requireOpen()
       this.#dropDeleted()
-      const { skipped } = jobs.cursor
+      const { skipped, next } = jobs.cursor
       const fresh = records.filter(({ offset }) => offset >= jobs.cursor.next && !skipped?.includes(offset))
       const [nowMs, { dateOffsetMs }] = [this.#now, log.container.time]
       const storesDates = log.env.store.format.allows('scheduledTimes')
@@ -359,6 +364,7 @@ export class PartitionQueue {
         )
       })
       if (added.length === fresh.length) jobs.cursor.next = Math.max(jobs.cursor.next, end)
+      for (const [from, to] of lost) this.#countLost(Math.max(from, next), Math.min(to, jobs.cursor.next))
       jobs.cursor.skipped = skipped?.filter((offset) => offset >= jobs.cursor.next)
       this.#parts.cache.add(
         records,
@@ -377,8 +383,16 @@ export class PartitionQueue {
         this.jobs.remove(job)
         cursor.lost++
       }
-    cursor.lost += this.log.countBetween(cursor.next, start)
+    this.#countLost(cursor.next, start)
     cursor.next = Math.max(cursor.next, start)
+  }
+
+  /** For offsets that the cursor passes without a record. An operator's skip has finished its job. */
+  #countLost(from: number, to: number): void {
+    if (from >= to) return
+    const { cursor } = this.jobs
+    const skipped = cursor.skipped?.filter((offset) => from <= offset && offset < to).length ?? 0
+    cursor.lost += this.log.countBetween(from, to) - skipped
   }
 
   #store(): void {

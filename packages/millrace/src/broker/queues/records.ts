@@ -4,19 +4,24 @@ import { LruCache } from '../../base/collections/lru.ts'
 import { decodeRecords, headerOf, type KafkaRecord } from '../../protocol/kafka/batch.ts'
 import { Code, isKafkaError } from '../../protocol/kafka/errors.ts'
 import { packedBytesOf } from '../../protocol/segment/envelope.ts'
+import { Kind } from '../partition/entries.ts'
 import type { Partition } from '../partition/partition.ts'
-import { readBatches } from '../partition/reader.ts'
+import { type Read, readBatches } from '../partition/reader.ts'
 import type { Job } from './jobs.ts'
 
 const CACHE_BYTES = 32 * 1024 * 1024
 /** The heap of a decoded record, and of each of its headers, besides their bytes. */
 const RECORD_BYTES = 300
 
+type OffsetRange = readonly [from: number, to: number]
+
 export interface CommittedRecords {
   /** Whole batches, so the first may be before the offset that was asked for. */
   readonly records: readonly KafkaRecord[]
   /** The offset after them. */
   readonly end: number
+  /** The offsets before `end` whose records were truncated or lost. */
+  readonly lost?: readonly OffsetRange[]
 }
 
 /** Reads at least one batch, unless the log start has passed `from`. That offset must be before the last stable one. */
@@ -44,9 +49,31 @@ export async function readCommitted(
     // `flatMap` is several times slower.
     const records: KafkaRecord[] = []
     for (const batch of committed) for (const record of decodeRecords(batch)) records.push(record)
-    return { records, end: read.end }
+    return { records, end: read.end, lost: lostIn(read, from, records) }
   }
   return { records: [], end: from }
+}
+
+/** Markers, aborted records, compaction and promotions also leave offsets without a record. Those were never jobs. */
+function lostIn({ entries }: Read, from: number, records: readonly KafkaRecord[]): OffsetRange[] {
+  const [first] = entries
+  // A read passes over leading entries that have lost all their events.
+  const lost: OffsetRange[] =
+    first && first.offset > from && first.kind !== Kind.compacted ? [[from, first.offset]] : []
+  const indexOf = (offset: number): number =>
+    firstIndexWhere(records.length, (nth) => records[nth]!.offset >= offset)
+  for (const { kind, offset, count, body } of entries) {
+    const isHole = kind === Kind.truncated || (kind === Kind.lost && body.length === 0)
+    if (!isHole && kind !== Kind.run && kind !== Kind.split) continue
+    const [start, end] = [indexOf(offset), indexOf(offset + count)]
+    if (end - start === count) continue
+    let next = offset
+    for (const record of [...records.slice(start, end), { offset: offset + count }]) {
+      if (record.offset > next) lost.push([next, record.offset])
+      next = record.offset + 1
+    }
+  }
+  return lost
 }
 
 export function findRecord(records: readonly KafkaRecord[], offset: number): KafkaRecord | undefined {

@@ -83,7 +83,10 @@ export interface QueueInfo {
   readonly delayed: number
   /** Jobs that have failed, and have not moved to a dead-letter stream. */
   readonly failed: number
-  /** Events that were deleted before their jobs were finished, as by `truncate()`. It counts from the queue's creation. */
+  /**
+   * Unfinished jobs that a limit, a truncation or an accepted loss has taken since the queue's creation. A lost job behind
+   * an intact one may count as `waiting` until a worker reaches it. Kafka's markers and aborted records may count too.
+   */
   readonly lost: number
   /** Why the queue makes no progress, and what to do. Usually empty. */
   readonly problems: readonly string[]

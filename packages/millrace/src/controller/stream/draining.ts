@@ -7,6 +7,7 @@ import { refuse, type Refused } from './refusal.ts'
 export interface DrainHooks {
   /** See `TopicLeaders`. */
   drain(name: StreamName, record: StreamRecord, how: { readonly aborts: boolean }): Promise<boolean>
+  countJobs(name: StreamName, record: StreamRecord): Promise<void>
   /** See `Transactions`. */
   mayCommit(name: StreamName): boolean
   pauseForGrowth<T>(name: StreamName, grow: () => Promise<T>): Promise<T>

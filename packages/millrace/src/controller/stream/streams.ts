@@ -412,7 +412,7 @@ export class Streams {
    * `inUseSince` returns the first epoch with unfinished transactions. `isOutdated` returns whether the reason
    * for the truncation has gone. Both are called under the stream's lock.
    */
-  truncate(
+  async truncate(
     scope: ScopeTable,
     stream: string,
     asked: {
@@ -438,6 +438,8 @@ export class Streams {
       )
       return isOutdated?.(record) ? KEPT : this.#segments.checkOffsets({ scope: scope.scope, stream }, moved)
     }
+    const present = await this.peek(scope, stream)
+    if (present?.queues?.all.length) await this.#topics.countJobs({ scope: scope.scope, stream }, present)
     return this.#change(scope, stream, eventNow, problemOf)
   }
 

@@ -225,6 +225,11 @@ export interface TopicLeaders {
   /** Undefined if no queue needs one of these events. It may need the stream's lock. */
   queueHold(topic: Topic, partition: number, deletion: Deletion): Promise<PartitionHold | undefined>
   /**
+   * Call before a truncation, without the stream's lock. The leaders start their queues and give offsets to all events, so
+   * that the queues can count the jobs that they lose. It never rejects, because no leader may keep a limit from freeing space.
+   */
+  countJobs(topic: Topic): Promise<void>
+  /**
    * Waits for some seconds until nothing is held, and resolves with whether that is so. With `aborts`, it aborts Kafka's open
    * transactions. Call it under the stream's lock: no such transaction begins until that is released.
    */
