@@ -14,6 +14,7 @@ const FEATURES = {
   users: [0.7, 'cluster'],
   'enforced users': [0.3],
   archive: [0.3],
+  'accepted losses': [0.5, 'archive'],
   scaling: [0.5],
   'retention by age': [0.6],
   'retention by size': [0.3],

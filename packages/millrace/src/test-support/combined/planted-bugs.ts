@@ -59,6 +59,11 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     symptom: /torn: /,
     edits: [['client/process/commit.ts', 'skipped, transactions })', 'skipped, transactions: [] })']],
   },
+  'a queue passes lost jobs without counting them': {
+    seed: 1,
+    symptom: /uncounted: /,
+    edits: [['broker/queues/records.ts', 'lost: lostIn(read, from, records)', 'lost: []']],
+  },
   'the mirror of a topic skips a gap': {
     seed: 24,
     symptom: /lost: the stream/,

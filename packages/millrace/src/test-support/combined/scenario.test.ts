@@ -40,6 +40,7 @@ const EFFECTS = [
   'a rejoin saves records',
   'a destroyed cluster is restored',
   'a stream expires',
+  'work continues after an accepted loss',
   'a user is added',
   'a user is removed',
   'another spelling is refused',

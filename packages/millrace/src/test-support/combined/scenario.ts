@@ -15,6 +15,7 @@ import { DELETIONS } from './actions/deletions.ts'
 import { expireStreams } from './actions/expiry.ts'
 import { FAILURES } from './actions/failures.ts'
 import { deleteAbandonedGroups, GROUPS, visit } from './actions/groups.ts'
+import { acceptLoss } from './actions/losses.ts'
 import { catchUp, MIRRORS } from './actions/mirrors.ts'
 import { useNames } from './actions/names.ts'
 import { PROTECTION } from './actions/protection.ts'
@@ -88,6 +89,8 @@ async function act(run: Run, random: SimRandom): Promise<void> {
   if (run.has('expiry') && random.fork('expiry').chance(0.07)) await expireStreams(run, random.fork('expire'))
   for (const kind of ['queues', 'process'] as const)
     if (run.has(kind) && random.fork(kind).chance(0.2)) await work(run, kind, random.fork(`work of ${kind}`))
+  if (run.has('accepted losses') && random.fork('losses').chance(0.07))
+    await acceptLoss(run, random.fork('loss'))
   const feed = random.pick(run.feeds)
   // Each action draws for itself, so a new one changes only the steps that it wins.
   const chosen = Object.entries(ACTIONS)

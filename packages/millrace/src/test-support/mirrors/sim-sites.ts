@@ -5,6 +5,12 @@ import type { Diagnostic } from '../../client/diagnostics.ts'
 import { createStore, type Store } from '../../client/store.ts'
 import { connectLocalController } from '../../client/wire/local-controller.ts'
 import { restoreToCluster } from '../../maintenance/restore/restore.ts'
+import {
+  acceptLosses,
+  type ChunkOwner,
+  withCluster,
+  withDirectory,
+} from '../../maintenance/repair/chunk-losses.ts'
 import { upgradeStore } from '../../maintenance/upgrade.ts'
 import type { ControllerClient } from '../../protocol/controller/service.ts'
 import { copyStore } from '../../maintenance/backup/server/copy-store.ts'
@@ -174,6 +180,16 @@ export class SimSite {
     if (this.#cluster !== undefined) return void (await backUpTo(this.#operator, `s3://${to}`, this.#archive))
     const { host } = this.#world.node(this.name)
     await copyStore({ host, from: this.#data, to, held: await this.server.store.holdFiles() })
+  }
+
+  /** Deletes chunks from the archive, and accepts their loss. */
+  async lose(chunks: readonly string[]): Promise<void> {
+    const archive = this.#archive
+    for (const chunk of chunks) this.#world.bucket(archive).objects.delete(chunk)
+    const accept = (owner: ChunkOwner): Promise<unknown> => acceptLosses(owner, chunks)
+    await (this.#cluster === undefined
+      ? withDirectory({ host: this.#world.node(this.name).host, directory: this.#data }, accept)
+      : withCluster({ host: this.#operator, archive, cluster: { backend: 'archive' } }, accept))
   }
 
   /** Replaces the server by one on the restored backup, which takes the archive over. A cluster loses its archive first. */
