@@ -3,6 +3,7 @@ import { firstIndexWhere } from '../base/collections/binary-search.ts'
 import { isDeepStrictEqual } from '../base/equal.ts'
 import type { Clock } from '../base/host.ts'
 import { inParallel, mapInParallel } from '../base/concurrency/queues.ts'
+import { retentionOf } from '../client/metadata/policy.ts'
 import { type SegmentCalls, unlessMissing } from '../client/wire/segment-calls.ts'
 import type { AliasInfo } from '../protocol/admin/aliases.ts'
 import type { QueueCatalog } from '../protocol/admin/queues.ts'
@@ -559,6 +560,7 @@ function partitionOf(partitions: readonly PartitionRange[], index: number): Part
 }
 
 export function topicOf({ scope, stream }: StreamName, record: StreamRecord): Topic {
+  const ageMsMax = record.queues && retentionOf(record.settings.retentionPolicy)?.ageMsMax
   return {
     scope,
     stream,
@@ -570,6 +572,7 @@ export function topicOf({ scope, stream }: StreamName, record: StreamRecord): To
     isFixed: record.topic?.layout !== undefined,
     partitions: record.topic?.layout?.partitions ?? partitionsOf(record),
     configs: configsOf(record),
+    ...(ageMsMax !== undefined && { ageMsMax }),
     ...(record.pendingCut && { hasPendingCut: true }),
     ...(record.settings.hasDefaultAge && { hasDefaultAge: true }),
     ...(record.topic?.continues && { continues: record.topic.continues }),

@@ -2,9 +2,10 @@
 import { inParallel } from '../../base/concurrency/queues.ts'
 import { within } from '../../base/concurrency/waiting.ts'
 import type { JobStatus } from '../../protocol/admin/queues.ts'
+import { notBeforeOf } from '../../protocol/segment/envelope.ts'
 import type { Broker } from '../broker.ts'
 import type { Jobs } from './jobs.ts'
-import { notBeforeOf, type PartitionQueue } from './partition-queue.ts'
+import type { PartitionQueue } from './partition-queue.ts'
 
 /** The longest that a collection spends on the lag of queues. */
 const LAGS_MS = 1000

@@ -87,7 +87,7 @@ test('jobs: random calls agree with a model, also after loading the stored pages
     const add = (): void => {
       const [offset, key] = [jobs.cursor.next + random.pick([0, 0, 0, 30]), random.integer(5)]
       const dueMs = random.chance(0.2) ? model.nowMs + random.integer(200) : undefined
-      jobs.add(offset, key, dueMs)
+      jobs.add(offset, key, dueMs === undefined ? undefined : { status: 'delayed', attempt: 0, dueMs })
       model.jobs.push({ offset, key, status: 'delayed', attempt: 0, dueMs: dueMs ?? 0 })
     }
     const deliver = (): void => {

@@ -141,13 +141,15 @@ export class Jobs {
   }
 
   /** Adds the job at the cursor or after it, or one that was finished before. */
-  add(offset: number, key: number, dueMs?: number, notBeforeMs?: number): Job {
+  add(offset: number, key: number, state: JobState = NEW): Job {
     this.cursor.next = Math.max(this.cursor.next, offset + 1)
-    return this.#insert(
-      offset,
-      key,
-      dueMs === undefined ? NEW : { status: 'delayed', attempt: 0, dueMs, notBeforeMs },
-    )
+    return this.#insert(offset, key, state)
+  }
+
+  /** Schedules or fails a job before its first attempt. */
+  replace(job: Job, state: JobState): void {
+    assert(job.state.attempt === 0 && job.state.status !== 'failed', 'The job has not started')
+    this.#set(job, state)
   }
 
   /** Keeps the scheduled jobs at their dates. See `StoreTime.dateOffsetMs`. */

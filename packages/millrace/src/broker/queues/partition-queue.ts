@@ -4,11 +4,10 @@
  */
 import { LruCache } from '../../base/collections/lru.ts'
 import { Mutex } from '../../base/concurrency/mutex.ts'
-import { nextLoopIteration } from '../../base/concurrency/waiting.ts'
+import { nextLoopIteration, within } from '../../base/concurrency/waiting.ts'
 import type { Timer } from '../../base/host.ts'
 import {
   type JobReport,
-  NOT_BEFORE_HEADER,
   type PartitionReport,
   QUEUE_LIMITS,
   type SettleResult,
@@ -20,10 +19,10 @@ import {
 import type { KafkaRecord } from '../../protocol/kafka/batch.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { murmur3OfText } from '../../protocol/murmur3.ts'
-import { packedBytesOf } from '../../protocol/segment/envelope.ts'
+import { notBeforeOf, packedBytesOf } from '../../protocol/segment/envelope.ts'
 import type { OrderLog } from '../partition/order-log.ts'
 import type { Partition } from '../partition/partition.ts'
-import type { Delivery, Job, Jobs } from './jobs.ts'
+import type { Delivery, Job, Jobs, JobState } from './jobs.ts'
 import { findRecord, readCommitted, type RecordCache } from './records.ts'
 import type { QueueTable } from './table.ts'
 
@@ -39,7 +38,8 @@ const WAKE_MS = 50
 /** Bounds how late a job is after the clock has stepped forward. */
 const TIMER_MS_MAX = 60_000
 const WORKERS = { max: 1000, forgetMs: 60_000 }
-const NOT_BEFORE = Buffer.from(NOT_BEFORE_HEADER)
+/** A controller that is down must not hold up the other jobs. */
+const REFRESH_MS = 1000
 
 /** What a worker can take. See `ReceiveRequest`. */
 export interface Demand {
@@ -91,6 +91,8 @@ export class PartitionQueue {
   /** Until then, one busy worker is expected to become idle, and no other is asked. */
   #drainingUntilMs = 0
   #storedCursor: string
+  /** The `ageMsMax` that all scheduled jobs are known to fit. */
+  #checkedAgeMs: number | undefined
   #chargedBytes = 0
   #isChanged = false
 
@@ -131,6 +133,7 @@ export class PartitionQueue {
     this.jobs.tick(this.#now)
     this.#dropDeleted()
     if (this.#mustRead(demand)) await this.#reading.run(() => this.#advance(demand))
+    if (this.log.topic.ageMsMax !== this.#checkedAgeMs) await this.#failTooLate()
     this.changed()
     const hasIsolated = this.#hasIsolated(demand)
     if (hasIsolated && !demand.isIdle) this.#drainingUntilMs = this.#now + this.jobs.policy.leaseMs
@@ -165,7 +168,15 @@ export class PartitionQueue {
       const wanted = isolated ? firstOf(jobs.isolated, { ...demand, limit: 1 }) : this.#ready(demand)
       const read = await this.recordsOf(wanted, bytesMax)
       await admit?.(read.reduce((sum, { record }) => sum + packedBytesOf(record), 0))
-      const found = read.filter(({ job }) => jobs.isReady(job))
+      const found = read.filter(({ job, record }) => {
+        // An operator may have retried a job that has failed before its date.
+        const state = job.state.attempt === 0 && record.headers.length > 0 && this.#scheduled(record)
+        if (state && jobs.isReady(job)) {
+          jobs.replace(job, state)
+          this.#checkedAgeMs = undefined
+        }
+        return jobs.isReady(job)
+      })
       const leased = found.map(({ job }) => job)
       jobs.lease(leased, { ...delivery, worker }, this.#now)
       for (const job of leased) this.#parts.cache.release(job)
@@ -351,17 +362,11 @@ export class PartitionQueue {
       this.#dropDeleted()
       const { skipped, next } = jobs.cursor
       const fresh = records.filter(({ offset }) => offset >= jobs.cursor.next && !skipped?.includes(offset))
-      const [nowMs, { dateOffsetMs }] = [this.#now, log.container.time]
-      const storesDates = log.env.store.format.allows('scheduledTimes')
       const added = fresh.slice(0, Math.max(0, QUEUE_LIMITS.jobs - jobs.all.size)).map((record) => {
-        const notBeforeMs = notBeforeOf(record)
-        const dueMs = Math.ceil(notBeforeMs + dateOffsetMs)
-        return jobs.add(
-          record.offset,
-          jobs.policy.ordered ? digestOf(record.key) : 0,
-          dueMs > nowMs ? dueMs : undefined,
-          storesDates ? notBeforeMs : undefined,
-        )
+        const state = record.headers.length > 0 ? this.#scheduled(record) : undefined
+        const job = jobs.add(record.offset, jobs.policy.ordered ? digestOf(record.key) : 0, state)
+        if (state !== undefined && this.#isTooLate(job)) this.#checkedAgeMs = undefined
+        return job
       })
       if (added.length === fresh.length) jobs.cursor.next = Math.max(jobs.cursor.next, end)
       for (const [from, to] of lost) this.#countLost(Math.max(from, next), Math.min(to, jobs.cursor.next))
@@ -372,6 +377,47 @@ export class PartitionQueue {
       )
       this.changed()
     }
+  }
+
+  /** The first state of a job whose `notBefore` has not come. */
+  #scheduled(record: KafkaRecord): JobState | undefined {
+    const notBeforeMs = notBeforeOf(record)
+    if (notBeforeMs === 0) return undefined
+    const { container, env } = this.log
+    const nowMs = this.#now
+    const dueMs = Math.ceil(notBeforeMs + container.time.dateOffsetMs)
+    if (dueMs <= nowMs) return undefined
+    return {
+      status: 'delayed',
+      attempt: 0,
+      dueMs,
+      ...(env.store.format.allows('scheduledTimes') && { notBeforeMs }),
+    }
+  }
+
+  /** Whether retention deletes the event of a scheduled job before its date. */
+  #isTooLate({ offset, state: { status, attempt, dueMs } }: Job): boolean {
+    const { topic, entries } = this.log
+    if (topic.ageMsMax === undefined || status !== 'delayed' || attempt > 0) return false
+    return dueMs! - (entries.segment.sparseIndex.ofEvent(offset)?.untilMs ?? this.#now) > topic.ageMsMax
+  }
+
+  /** A failed job is visible and can become a dead letter, whereas a deleted one is only a number. */
+  async #failTooLate(): Promise<void> {
+    const { jobs, log } = this
+    const find = (): Job[] => [...jobs.all.from(0)].filter((job) => this.#isTooLate(job))
+    if (find().length > 0) {
+      // The limit may have been raised for these jobs.
+      let isCurrent = false
+      await within(log.env.host.clock, REFRESH_MS, () =>
+        this.partition.follower.refresh.run().then(() => (isCurrent = true)),
+      )
+      this.#requireOpen()
+      if (!isCurrent) return
+      const error = `Its notBefore is beyond the stream's ageMsMax of ${log.topic.ageMsMax} ms. Raise that limit, and retry the job`
+      for (const job of find()) jobs.replace(job, { status: 'failed', attempt: 0, error })
+    }
+    this.#checkedAgeMs = log.topic.ageMsMax
   }
 
   /** A running job stays, because its worker has the event. */
@@ -481,13 +527,6 @@ export class PartitionQueue {
 
 function firstOf(list: Jobs['all'], { limit, until = Infinity }: Pick<Demand, 'limit' | 'until'>): Job[] {
   return list.slice(0, until, limit)
-}
-
-/** 0 without a valid header. */
-export function notBeforeOf({ headers }: KafkaRecord): number {
-  if (headers.length === 0) return 0
-  const text = headers.findLast(({ key }) => key.equals(NOT_BEFORE))?.value?.toString()
-  return text !== undefined && /^\d{1,16}$/.test(text) ? Number(text) : 0
 }
 
 /** 52 bits, and never 0 for a key. A collision only makes two keys take turns. */

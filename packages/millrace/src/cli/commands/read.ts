@@ -17,7 +17,6 @@ import { addServerOption, type ServerOption, withStore } from '../session.ts'
 import { showAgo, showCount, showNumber } from '../show.ts'
 import type { Terminal } from '../terminal.ts'
 import { parsePosition, parsePositiveInteger, POSITIONS } from '../units.ts'
-import { storedName } from '../../protocol/names.ts'
 
 const HELP = `
 Prints each event unchanged, followed by a newline. On a terminal, control characters are escaped, such as \\u001b.
@@ -104,8 +103,7 @@ const JSON_LINES_MAX = 256
 async function readEvents(terminal: Terminal, store: Store, stream: string, options: Options): Promise<void> {
   const { max = Number.POSITIVE_INFINITY } = options
   const signal = AbortSignal.any([terminal.stopSignal(), terminal.outputClosed])
-  const show =
-    options.json === true ? jsonOf(storedName(handle(store, stream).name), options.selector) : linesOf
+  const show = options.json === true ? jsonOf(handle(store, stream).name, options.selector) : linesOf
   const decoder = options.raw === true ? undefined : jsonDecoder(terminal, store, stream)
   const reader = openReader(store, stream, { ...options, signal, keys: keysOf(options, decoder) })
   let left = max

@@ -10,7 +10,7 @@ import type { StreamHandle } from '../../client/stream-handle.ts'
 import type { Writer } from '../../client/write/writer.ts'
 import { EVENT_BYTES_MAX } from '../../protocol/limits.ts'
 import { parseHeader } from '../../protocol/record-json.ts'
-import type { Header } from '../../protocol/segment/envelope.ts'
+import { type Header, notBeforeOf } from '../../protocol/segment/envelope.ts'
 import { withClientNotes } from '../client-notes.ts'
 import { CommandError, codeOf, Exit, explain } from '../exit.ts'
 import { type LineOptions, lineParser, type ParseLine } from './line-records.ts'
@@ -128,6 +128,8 @@ class LineWriter {
   #writer: Writer<NewRecord> | undefined
   #handle: StreamHandle<NewRecord> | undefined
   #keysChecked: Promise<void> | undefined
+  /** The latest `notBefore` that the stream's retention is known to allow. */
+  #allowedDateMs = 0
   #events = 0
   #bytes = 0
   #durable = 0
@@ -223,6 +225,12 @@ class LineWriter {
     })
     this.#writer ??= this.#handle.writer()
     if (isRecords && record.key !== null) this.#keysChecked ??= this.#warnIfPlain(this.#handle)
+    const dateMs = notBeforeOf(record)
+    if (dateMs > this.#allowedDateMs)
+      return this.#handle.delayLimit.check(dateMs).then(() => {
+        this.#allowedDateMs = dateMs
+        return this.#pushRecord(record)
+      })
     const backpressure = this.#writer.push(record)
     this.#events++
     return backpressure

@@ -12,6 +12,7 @@ import type { GroupSource } from '../group/reader/source.ts'
 import type { Retries } from '../group/retries.ts'
 import type { Claim, Event, EventForm } from '../read/events.ts'
 import type { TombstonesOption } from '../read/reader.ts'
+import { StreamNames } from '../read/stream-names.ts'
 import type { StoreContext } from '../store-context.ts'
 import type { Committer, Snapshot } from './commit.ts'
 import { CrashSearch, EVENTS_MAX } from './crash-search.ts'
@@ -70,6 +71,7 @@ type Handled = { readonly count: number } & (
 export class StepRunner<T, V> {
   readonly #parts: StepRunnerParts<T, V>
   readonly #search: CrashSearch
+  readonly #names: StreamNames
   readonly #checked = new WeakSet<Claim>()
   /** The most events in the next step. */
   #limit = 1
@@ -81,6 +83,7 @@ export class StepRunner<T, V> {
 
   constructor(parts: StepRunnerParts<T, V>) {
     this.#parts = parts
+    this.#names = new StreamNames(parts.context.controller, parts.form.stream)
     this.#search = new CrashSearch(parts.source.stalls)
   }
 
@@ -116,8 +119,12 @@ export class StepRunner<T, V> {
       batches.push(batch)
       bytes += batch.data.length
     }
-    for (const batch of batches) await form.values.prepareBatch?.(batch, signal)
-    return new Inputs(batches, context)
+    const named = []
+    for (const batch of batches) {
+      await form.values.prepareBatch?.(batch, signal)
+      named.push({ ...batch, stream: await this.#names.find(batch.segment, signal) })
+    }
+    return new Inputs(named, context)
   }
 
   async #step(inputs: Inputs, snapshot: Snapshot): Promise<void> {

@@ -10,7 +10,6 @@ import {
 import { Form } from '../../protocol/segment/segment-attributes.ts'
 import type { Meter } from '../stats.ts'
 import { EventPointers } from '../../protocol/event-pointer.ts'
-import { streamOfSegment } from '../../protocol/names.ts'
 import { decodeFailed, invalidArgument } from '../errors.ts'
 import { isUnusableSchema } from '../schema.ts'
 import { decodeEvent, type ValueForm } from '../values.ts'
@@ -41,7 +40,7 @@ export interface Event<T> {
     /** In the order in which they were written. */
     readonly headers: readonly { readonly name: string; readonly value: Uint8Array | null }[]
   }
-  /** The `scope/stream` that stores the event, with `.` for each `_`. Through an alias or a set, it differs from the name that you read. */
+  /** The `scope/stream` that stores the event. Through an alias or a set, it differs from the name that you read. */
   readonly stream: string
   /**
    * The event's address, in the string format of Pravega's `EventPointer`. It is unique within the store and stays the
@@ -77,6 +76,8 @@ export interface Claim {
 
 export interface EventBatch extends StoredEvents {
   readonly segment: string
+  /** See `StreamNames`. The default is the name that the application reads. */
+  readonly stream?: string | undefined
   /** Only for readers of a group. */
   readonly claim?: Claim | undefined
   /** The reader's position at an offset of this batch. Absent for readers of a group or of `segments`. */
@@ -134,7 +135,7 @@ export class EventCursor<T> {
     this.#walker = new EventWalker(batch)
     this.#hasTombstones = options.tombstones === true
     this.data = batch.data
-    this.stream = streamOfSegment(batch.segment)
+    this.stream = batch.stream ?? form.stream
     this.#pointers = new EventPointers(batch.segment)
   }
 

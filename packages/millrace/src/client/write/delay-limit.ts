@@ -20,8 +20,8 @@ interface Known {
   ageMsMax?: number
 }
 
-/** By store, because an application may open a handle for each write. */
-const caches = new WeakMap<StoreContext, LruCache<string, Known>>()
+/** By the store's `closing`, because an application may open a handle for each write. */
+const caches = new WeakMap<AbortSignal, LruCache<string, Known>>()
 
 export class DelayLimit {
   readonly #context: StoreContext
@@ -79,7 +79,8 @@ export class DelayLimit {
   }
 
   get #cache(): LruCache<string, Known> {
-    if (!caches.has(this.#context)) caches.set(this.#context, new LruCache(CACHE.streams))
-    return caches.get(this.#context)!
+    const { closing } = this.#context
+    if (!caches.has(closing)) caches.set(closing, new LruCache(CACHE.streams))
+    return caches.get(closing)!
   }
 }

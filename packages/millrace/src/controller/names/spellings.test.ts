@@ -361,3 +361,19 @@ test("names: HTTP accepts and shows only the creator's spelling", async (t) => {
   deepStrictEqual((await get<{ streams: string[] }>('groups/shop/my_group')).streams, ['shop/a_b'])
   await answer(call('/api/groups/shop/my_group/readers/one/poll', { json: {} }))
 })
+
+test(
+  'names: event.stream reaches its stream, also through a set',
+  withBroker(async ({ store }) => {
+    const [own, set] = [store.stream('inbox/john_doe'), store.set('inbox/all')]
+    await own.write(1)
+    await set.create({ prefix: 'john' })
+    const names: string[] = []
+    const note = ({ stream }: { stream: string }): number => names.push(stream)
+    for (const source of [own, set]) for await (const event of source.read(TAIL)) note(event)
+    await set.group('consumers').consume(note, TAIL)
+    await set.group('steps').process(note, TAIL)
+    await own.queue('jobs').consume(note, TAIL)
+    deepStrictEqual(names, Array(5).fill(own.name))
+  }),
+)

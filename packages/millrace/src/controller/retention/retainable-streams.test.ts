@@ -107,7 +107,11 @@ test('retention: with a corrupt subscriber table, keeps the maximum if there are
       await service.updateStream(streamConfig('shop/orders', { retentionPolicy }))
       await world.sleep(60_000)
       strictEqual(fake.segments.get(SEGMENT)?.startOffset, startOffset)
-      deepStrictEqual(failures, [])
+      strictEqual(
+        failures.length > 0,
+        retentionType === GroupRetention.MANUAL,
+        'only an unreadable hold is reported',
+      )
       await close()
     })
 })

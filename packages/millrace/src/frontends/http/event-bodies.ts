@@ -23,7 +23,7 @@ import {
   parseRecord,
   parseTime,
 } from '../../protocol/record-json.ts'
-import { headersBytesOf, METADATA_BYTES_MAX } from '../../protocol/segment/envelope.ts'
+import { headersBytesOf, METADATA_BYTES_MAX, notBeforeOf } from '../../protocol/segment/envelope.ts'
 import { parseJson, readBody, checkJson } from './bodies.ts'
 import { VALUES_MAX } from './memory.ts'
 import {
@@ -223,6 +223,7 @@ export async function writeEvents(
   // The client refuses events one by one. It would store the others, or abort their transaction.
   if (isNeeded && ('transaction' in params || !events.every(needsMetadata)) && (await isPlain(stream)))
     throw metadataUnsupported(stream.name)
+  if (isNeeded) await stream.delayLimit.check(events.reduce((ms, one) => Math.max(ms, notBeforeOf(one)), 0))
   await write(stream, events)
   return { written: events.length }
 }

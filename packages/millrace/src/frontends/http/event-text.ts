@@ -8,16 +8,16 @@ import { nextLoopIteration, orAborted, untilAborted } from '../../base/concurren
 import { asMillraceError } from '../../client/errors.ts'
 import type { EventBatch } from '../../client/read/events.ts'
 import type { Position } from '../../client/read/positions.ts'
+import { StreamNames } from '../../client/read/stream-names.ts'
 import type { StreamSource } from '../../client/read/stream-source.ts'
 import { EventWalker } from '../../client/read/event-walker.ts'
 import { bareRecord, type EventRecord, rawStream } from '../../client/records.ts'
-import type { Store } from '../../client/store.ts'
+import { contextOf, type Store } from '../../client/store.ts'
 import type { StreamHandle } from '../../client/stream-handle.ts'
 import { showEventPointer } from '../../protocol/event-pointer.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { unpack } from '../../protocol/segment/envelope.ts'
 import { Form } from '../../protocol/segment/segment-attributes.ts'
-import { storedName, streamOfSegment } from '../../protocol/names.ts'
 import { whenUnblocked } from './bodies.ts'
 import { transportOf } from './context.ts'
 import type { Decoded, Decoder, Encoded } from './decoding.ts'
@@ -97,6 +97,7 @@ export class EventText {
   /** The result for each of the batch's next events, last first. */
   #decoded: Decoded[] = []
   /** The memory of the read, the part of it in `#batch` and `#decoded`, and the response that is charged for it. */
+  readonly #names: StreamNames
   #heldBytes = 0
   #batchBytes = 0
   #payer: Sink | undefined
@@ -110,11 +111,12 @@ export class EventText {
       READ_AHEAD_BYTES,
       (bytes) => text.#hold(bytes),
     )
-    const text: EventText = new EventText(range, stream, source)
+    const text: EventText = new EventText(store, range, stream, source)
     return text
   }
 
-  private constructor(range: Range, stream: StreamHandle<Uint8Array>, source: StreamSource) {
+  private constructor(store: Store, range: Range, stream: StreamHandle<Uint8Array>, source: StreamSource) {
+    this.#names = new StreamNames(contextOf(store).controller, range.stream)
     this.#stream = stream
     this.range = range
     this.#source = source
@@ -150,6 +152,7 @@ export class EventText {
       this.#walker.next()
       this.#holdBatch()
     }
+    await this.#names.find(this.#batch.segment, signal)
     const arrival = this.range.details === true ? await this.#arrival(this.#batch, signal) : undefined
     if (this.range.decoder !== undefined && this.#decoded.length === 0)
       this.#decoded = (await this.range.decoder.decode(this.#upcoming(this.#batch), signal)).toReversed()
@@ -207,7 +210,7 @@ export class EventText {
     const cuts = this.#source.position
     const positionAt = positionsIn(cuts, segment)
     const segments = [...cuts.values()].reduce((sum, { size }) => sum + size, 0)
-    const stream = streamMember(storedName(this.range.stream), streamOfSegment(segment))
+    const stream = streamMember(this.range.stream, this.#names.peek(segment)!)
     const isSse = this.range.format === 'sse'
     const arrivedAt = arrival?.time === undefined ? '' : `,"arrivedAt":"${arrival.time}"`
     const skipsTombstones = tombstones === false && form !== Form.compacted

@@ -1,4 +1,5 @@
 /** An envelope is an event's payload that holds a key, a time and headers before the value. See docs/formats/envelopes.md. */
+import { NOT_BEFORE_HEADER } from '../admin/queues.ts'
 import { ProtocolError } from '../protocol-error.ts'
 
 /** No UTF-8 text, Java object or value with a schema id begins with 0xFF. The last byte is the version. */
@@ -149,4 +150,13 @@ export function pack(envelope: Envelope): Buffer {
   const packed = Buffer.allocUnsafe(packedBytesOf(envelope))
   packInto(packed, 0, envelope)
   return packed
+}
+
+const NOT_BEFORE = Buffer.from(NOT_BEFORE_HEADER)
+
+/** The time before which no queue delivers the event. 0 without a valid header. */
+export function notBeforeOf({ headers }: Pick<Envelope, 'headers'>): number {
+  if (headers.length === 0) return 0
+  const text = headers.findLast(({ key }) => key.equals(NOT_BEFORE))?.value?.toString()
+  return text !== undefined && /^\d{1,16}$/.test(text) ? Number(text) : 0
 }

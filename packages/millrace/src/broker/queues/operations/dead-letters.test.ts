@@ -162,8 +162,11 @@ const OBSTACLES: Record<string, [cause: Change, problem: RegExp, cure: Change]> 
     /skip job 0:1/,
     (store) => store.stream(deadLetter).update({ validate: 'off' }),
   ],
-  'over its quota': [
-    (store) => store.scope('default').update({ quota: { bytes: 1, graceMs: 0 } }),
+  'far over its quota': [
+    async (store) => {
+      await store.stream('ballast').writeAll(Array(17).fill('x'.repeat(2 ** 20)))
+      await store.scope('default').update({ quota: { bytes: 1, graceMs: 0 } })
+    },
     /quota/,
     (store) => store.scope('default').update({ quota: { bytes: 1e9 } }),
   ],

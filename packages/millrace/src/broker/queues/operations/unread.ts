@@ -2,8 +2,8 @@
 import { within } from '../../../base/concurrency/waiting.ts'
 import type { JobReport, PartitionReport } from '../../../protocol/admin/queues.ts'
 import type { KafkaRecord } from '../../../protocol/kafka/batch.ts'
-import { packedBytesOf } from '../../../protocol/segment/envelope.ts'
-import { notBeforeOf, type PartitionQueue } from '../partition-queue.ts'
+import { notBeforeOf, packedBytesOf } from '../../../protocol/segment/envelope.ts'
+import type { PartitionQueue } from '../partition-queue.ts'
 import { readCommitted } from '../records.ts'
 
 /** How far a report looks for delayed jobs in one partition. */

@@ -61,6 +61,15 @@ test(
   ),
 )
 
+test(
+  'topic configs: AlterConfigs keeps an omitted cleanup.policy',
+  withBroker(async (broker) => {
+    await broker.createTopic('t', 1, { 'cleanup.policy': 'compact' })
+    await setAnother(broker.client, 't')
+    deepStrictEqual(await described(broker.client, 't', 'cleanup.policy'), ['compact', ConfigSource.topic])
+  }),
+)
+
 test('topic configs: neither a new default nor a change of other configs changes a retention', () => {
   const options: { retention?: { ageMs: number } } = {}
   return withBroker(async (broker) => {
