@@ -55,7 +55,7 @@ test('a server that uses no schemas loads neither the registry, nor a format, no
       console.log(JSON.stringify(loaded))`
     const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '-e', program])
     const loaded = JSON.parse(stdout) as string[]
-    ok(loaded.some((url) => url.endsWith('/kafka/partition/partition.ts')))
+    ok(loaded.some((url) => url.endsWith('/broker/partition/partition.ts')))
     deepStrictEqual(
       loaded.filter((url) =>
         /\/src\/(schemas\/|controller\/registry\/(?!lazy|head-key))|\/node_modules\/avsc\//.test(url),
