@@ -61,8 +61,8 @@ export class Aliases {
     return partition && new View(partition)
   }
 
-  /** Rejects like `Partitions.open`. */
-  async open(name: ViewName, signal: AbortSignal): Promise<View> {
+  /** Rejects like `Partitions.open`. A set opens only for a write, because reading one member would hide the others. */
+  async open(name: ViewName, signal: AbortSignal, use: 'read' | 'write' = 'read'): Promise<View> {
     const { partitions, topics } = this.#parts
     const { scope, left } = name
     if (left !== undefined) {
@@ -75,6 +75,7 @@ export class Aliases {
     for (let topic = await orAborted(topics.find(scope, name.topic, name.partition), signal); ; ) {
       if (topic === undefined) throw unknownTopic(`${name.topic}-${name.partition}`)
       const { alias } = topic
+      if (alias?.isSet && use === 'read') throw unreadableSet(name.topic)
       const partition = await partitions.open({ ...name, topic: alias?.topic ?? name.topic }, signal)
       if (alias === undefined || partition.follower.continuedIn === undefined)
         return this.#viewOf(partition, alias?.switches ?? 0, signal)
@@ -83,10 +84,10 @@ export class Aliases {
     }
   }
 
-  /** Repeats `work` in the new stream if a switch has made it fail. An error would let the producer's next batch overtake. */
+  /** Repeats a write in the new stream if a switch has made it fail. An error would let the producer's next batch overtake. */
   async following<T>(name: ViewName, signal: AbortSignal, work: (view: View) => Promise<T>): Promise<T> {
     for (;;) {
-      const view = this.find(name) ?? (await this.open(name, signal))
+      const view = this.find(name) ?? (await this.open(name, signal, 'write'))
       try {
         return await work(view)
       } catch (error) {
@@ -225,6 +226,13 @@ function withOffsetsMoved(producers: Inheritance['producers'], by: number): Inhe
       ]),
     },
   ])
+}
+
+export function unreadableSet(name: string): KafkaError {
+  return new KafkaError(
+    Code.INVALID_TOPIC_EXCEPTION,
+    `${name} is a set, which as a topic only takes writes. Name its members instead`,
+  )
 }
 
 function notYet(): KafkaError {

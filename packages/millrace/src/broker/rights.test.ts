@@ -383,6 +383,24 @@ test(
 )
 
 test(
+  'kafka rights: a write to a set needs the right on the member that takes it',
+  withUsers(async (broker, logIn) => {
+    const controller = broker.server.connectController()
+    await controller.createSet({
+      scope: 'default',
+      set: 'all',
+      settings: { members: [name, 'carts'], writesTo: name },
+    })
+    await controller.close()
+    const outsider = await logIn('outsider', (resource) =>
+      resource === RESOURCES.topic ? undefined : 'read-write',
+    )
+    ok(isRefusal(await outsider.produce('all', ['new'])) && isRefusal(await outsider.fetch('all', 0)))
+    succeeded(await (await logIn('writer', only({ topic: 'write' }))).produce('all', ['new']))
+  }),
+)
+
+test(
   "kafka rights: no refusal names an alias's stream, or shows an outsider that the alias exists",
   withUsers(async (broker, logIn, admin) => {
     await admin.request('DeleteTopics', 6, { topics: [{ name }] })

@@ -54,13 +54,21 @@ export class Topics {
     this.#onLearned = onLearned
   }
 
-  /** Asks the controller. Without `names` it describes all topics of the scope. The keys are the topics' exact names. */
-  async describe(scope: string, names?: readonly string[]): Promise<Map<string, Topic>> {
+  /**
+   * Asks the controller. Without `names` it describes all topics of the scope, by default without sets, which no pattern may match.
+   * The keys are the topics' exact names.
+   */
+  async describe(
+    scope: string,
+    names?: readonly string[],
+    { withSets = names !== undefined }: { readonly withSets?: boolean } = {},
+  ): Promise<Map<string, Topic>> {
     const streams = names?.filter((name) => topicNameProblem(name) === undefined).map(streamOfTopic)
     if (streams?.length === 0) return new Map()
     const { topics } = await this.#env.topics('describe', {
       scope,
       streams: streams && [...new Set(streams)],
+      withSets,
     })
     this.#skipsUntilMs = -Infinity
     for (const name of names ?? []) this.forget(scope, name)

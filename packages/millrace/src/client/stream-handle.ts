@@ -525,10 +525,11 @@ export class StreamHandle<T> implements Stream<T> {
     return this.#call(async () => {
       if (policy?.sites !== undefined) {
         const { sites, ...own } = policy
+        checkPolicy(own)
         return createAtSites(
           this.#context.controller,
           { ...this.#metadata.info, spelling: this.#metadata.spelling },
-          sites,
+          { ...own, sites },
           (name) => new StreamHandle(this.#context, name, { key: null }).create(own),
         )
       }

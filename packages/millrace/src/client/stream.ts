@@ -184,12 +184,16 @@ export interface Stream<T = Json> {
    * @param policy Replaces the handle's `create` option entirely. Defaults to that option. With `sites`, the name
    *   becomes a set that every listed site writes to and reads: this site gets the stream `NAME.SITE` with the policy,
    *   and mirrors those of the others. Call it at each site, as an administrator. The one name that is not among
-   *   {@link Store.sites} is this site's.
+   *   {@link Store.sites} is this site's. The retention applies to each member, also to the mirrors. A repeated call only adds sites.
+   * @throws `invalid-argument` for `sites` with `compact` or `expireAfterMs`.
+   * @throws `unsupported` for a new name with `sites` in a store of format 9.
    */
   create(policy?: StreamPolicy & { readonly sites?: readonly string[] | undefined }): Promise<boolean>
   /**
    * Changes the fields that `policy` contains, and leaves the others alone. A new fixed number of segments scales the
    * stream.
+   *
+   * For a name that was created with `sites`, only `retention` can change. It applies to all members at this site.
    *
    * Concurrent updates of different fields all take effect. On a Pravega server, updates from different clients can undo
    * each other, because its protocol only replaces the whole policy.

@@ -275,6 +275,7 @@ export function createController(options: ControllerOptions): Controller {
     ...topicCalls({
       holds: assembled.holds,
       aliases,
+      names: resolver.names,
       scopes,
       streams,
       segments: options.segments,

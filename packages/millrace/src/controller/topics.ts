@@ -2,7 +2,7 @@
 import { firstIndexWhere } from '../base/collections/binary-search.ts'
 import { isDeepStrictEqual } from '../base/equal.ts'
 import type { Clock } from '../base/host.ts'
-import { inParallel, mapInParallel } from '../base/concurrency/queues.ts'
+import { inParallel, mapInParallel, toArray } from '../base/concurrency/queues.ts'
 import { retentionOf } from '../client/metadata/policy.ts'
 import { type SegmentCalls, unlessMissing } from '../client/wire/segment-calls.ts'
 import type { AliasInfo } from '../protocol/admin/aliases.ts'
@@ -36,7 +36,8 @@ import {
 } from '../protocol/names.ts'
 import { settingsOf } from './requests.ts'
 import { CALL_CONCURRENCY, TOPICS_LISTED_MAX } from './limits.ts'
-import type { AliasRecord } from './names/names.ts'
+import { chainOf } from './names/chain.ts'
+import type { AliasRecord, Names } from './names/names.ts'
 import { type Holds, showHolder } from './retention/holds.ts'
 import {
   advanced,
@@ -49,6 +50,7 @@ import {
   withPendingCut,
 } from './retention/requested-cuts.ts'
 import type { Scopes } from './scopes.ts'
+import { membersAmong } from './sets/members.ts'
 import { cutOf, segmentsBetween, tailFrontier } from './stream/cut.ts'
 import {
   currentEpoch,
@@ -80,6 +82,7 @@ export interface TopicParts {
   readonly streams: Streams
   readonly holds: Holds
   readonly aliases: { list(open: ScopeTable, only?: string): Promise<(AliasInfo & AliasRecord)[]> }
+  readonly names: Pick<Names, 'all' | 'find'>
   readonly segments: SegmentCalls
   readonly clock: Clock
   readonly containers: number
@@ -133,7 +136,7 @@ export function topicCalls(parts: TopicParts): Omit<TopicCalls, keyof QueueCatal
     return names
   }
 
-  const describe: TopicCalls['describe'] = async ({ scope, streams: named }) => {
+  const describe: TopicCalls['describe'] = async ({ scope, streams: named, withSets }) => {
     const open = scope === SYSTEM_SCOPE ? undefined : await scopes.open(scope)
     if (open === undefined) return { topics: [] }
     const names = named ?? (await allNames(open))
@@ -154,11 +157,36 @@ export function topicCalls(parts: TopicParts): Omit<TopicCalls, keyof QueueCatal
       )
       return found.flat().filter(({ name }) => topicNameProblem(name) === undefined)
     }
+    const ofSet = async (name: string): Promise<Topic[]> => {
+      const record = withSets ? await parts.names.find(open, name) : undefined
+      if (record?.kind !== 'set' || record.settings.writesTo === undefined) return []
+      const [member] = await membersAmong(streams, open, {
+        set: record.settings,
+        candidates: [record.settings.writesTo],
+      })
+      if (member === undefined || topicNameProblem(name) !== undefined) return []
+      const chain = await toArray(chainOf(streams, open, member.stream))
+      // A set from format 9 has no spelling, but its member `NAME.SITE` has.
+      const spelling = shownName(
+        name,
+        record.spelling ?? member.record.settings.spelling?.slice(0, name.length),
+      )
+      return (await ofStream(chain.at(-1)!)).map((target) => {
+        const topic = aliasOf(target, spelling, chain.length - 1)
+        return { ...topic, alias: { ...topic.alias!, isSet: true } }
+      })
+    }
     const found = await mapInParallel(usable, CALL_CONCURRENCY, async (name) => {
       const own = await ofStream(name)
-      return own.length > 0 ? own : ofAliases(name)
+      return own.length > 0 ? own : [...(await ofAliases(name)), ...(await ofSet(name))]
     })
-    return { topics: [...found.flat(), ...(named === undefined ? await ofAliases() : [])] }
+    if (named !== undefined) return { topics: found.flat() }
+    const sets = await mapInParallel(
+      [...(await parts.names.all(open)).byName.keys()],
+      CALL_CONCURRENCY,
+      ofSet,
+    )
+    return { topics: [...found.flat(), ...(await ofAliases()), ...sets.flat()] }
   }
 
   return {

@@ -25,7 +25,7 @@ const COLUMNS: readonly Column<MirrorStatus>[] = [
     cell: (mirror) => (
       <>
         <MirrorState mirror={mirror} />
-        <div className="muted reason">{faultOf(mirror)?.reason}</div>
+        <div className="muted reason">{faultOf(mirror)?.reason ?? mirror.warning}</div>
       </>
     ),
   },

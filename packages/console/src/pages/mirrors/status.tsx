@@ -39,7 +39,7 @@ export const lastContact = ({ lastContactAgoMs: ms }: MirrorStatus) =>
 
 export function MirrorNotice({ mirror }: { mirror: MirrorStatus }) {
   const fault = faultOf(mirror)
-  if (fault === undefined) return null
+  if (fault === undefined) return mirror.warning ? <Notice tone="warning">{mirror.warning}</Notice> : null
   return (
     <Notice tone={fault.tone} title={`This mirror is ${mirror.state}, and may lack events.`}>
       {fault.reason}

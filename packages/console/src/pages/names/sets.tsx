@@ -72,13 +72,14 @@ function SetPage({ name }: { name: string }) {
       actions={may.update && info.data && actions(info.data)}
     >
       <Loaded query={info}>
-        {({ prefix, tags, policy, bytesMax, writesTo, streams }) => (
+        {({ prefix, tags, members, policy, bytesMax, writesTo, streams }) => (
           <>
             <Card title="Settings">
               <Facts
                 of={{
-                  Prefix: prefix ?? 'Any',
-                  Tags: tagLines(tags).join(', ') || 'Any',
+                  ...(members
+                    ? { 'Listed members': members.join(', ') }
+                    : { Prefix: prefix ?? 'Any', Tags: tagLines(tags).join(', ') || 'Any' }),
                   Retention: policy ? describePolicy(policy).retention : 'Each member has its own',
                   'Total size': bytesMax === undefined ? 'No limit' : `Up to ${format.bytes(bytesMax)}`,
                   'Writes go to': writesTo ? (
@@ -176,7 +177,8 @@ function Settings({ method, name, initial, onClose, children }: SettingsProps) {
       <div className="fields">
         <Field label="Prefix">
           <input
-            placeholder="Any"
+            placeholder={initial.members ? 'Only the listed members' : 'Any'}
+            disabled={initial.members !== undefined}
             spellCheck={false}
             value={prefix ?? ''}
             onChange={({ target }) => edit('prefix', target.value)}
@@ -194,6 +196,7 @@ function Settings({ method, name, initial, onClose, children }: SettingsProps) {
       <Field label="Tags" hint="One per line, as name=value. A member has all of them.">
         <textarea
           rows={2}
+          disabled={initial.members !== undefined}
           defaultValue={tagLines(initial.tags).join('\n')}
           onChange={({ target }) => tag(target.value)}
         />

@@ -48,6 +48,7 @@ test(
 
         strictEqual((await run(['stream', 'create', 'web/clicks', '--sites', 'eu,us,ap'])).status, 2)
         strictEqual((await run(['stream', 'create', 'web/clicks', '--sites', 'eu,us'])).status, 0)
+        match((await run(['stream', 'update', 'web/clicks', '--retention', '1d'])).stdout, /is now 1 day/)
         match((await run(['mirror', 'status'])).stdout, /^web\/clicks.eu +eu +waiting/m)
         strictEqual((await run(['mirror', 'delete', 'web/clicks', '--yes'])).status, 0)
         strictEqual((await run(['site', 'remove', 'eu'])).status, 0)

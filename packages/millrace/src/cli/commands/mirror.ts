@@ -220,10 +220,13 @@ function showStatuses(all: readonly MirrorStatus[]): string {
     lastContactAgoMs === undefined ? 'none' : showAgo(lastContactAgoMs),
   ])
   const reasons = all.flatMap(({ name, reason }) => (reason === undefined ? [] : `${name}: ${reason}`))
+  const warnings = all.flatMap(({ name, warning }) =>
+    warning === undefined ? [] : `Warning: ${name}: ${warning}`,
+  )
   const table = showTable([['STREAM', 'SOURCE', 'STATE', 'LAG', 'BEHIND', 'LAST CONTACT'], ...rows], {
     right: [3, 4],
   })
-  return [table, ...reasons].join('\n')
+  return [table, ...reasons, ...warnings].join('\n')
 }
 
 const OLD_SOURCE: Readonly<Record<NonNullable<Promotion['source']>, string>> = {

@@ -22,6 +22,9 @@ test(
     match((await set('update', '--retention', '900B')).stdout, /Its retention is now 1 day or 900 bytes/)
     await set('update', '--no-policy', '--writes-to', 'eu-a')
     deepStrictEqual(await info(), { ...selection, writesTo: 'eu-a' })
+    match((await set('update', '--members', 'eu-a')).stderr, /cannot have a prefix/)
+    await set('update', '--no-prefix', '--members', 'eu-a,later')
+    match((await set('describe')).stdout, /listed +eu-a, later/)
     for (const verb of ['seal', 'delete']) strictEqual((await set(verb, '--yes')).status, 0)
     strictEqual((await set('describe')).status, 4)
   }),

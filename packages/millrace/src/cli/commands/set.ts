@@ -27,6 +27,7 @@ import { spelledNames } from '../../client/metadata/stream-name.ts'
 interface Options extends VerbOptions, PolicyOptions {
   readonly prefix?: string | false
   readonly tags?: boolean
+  readonly members?: string | false
   readonly policy?: boolean
   readonly size?: number | 'none'
   readonly writesTo?: string | false
@@ -50,6 +51,7 @@ export function setCommand(terminal: Terminal): Command {
     .addOption(removeTagOption())
     .option('--no-prefix', 'select by tags only')
     .option('--no-tags', 'select by prefix only')
+    .option('--no-members', 'select by prefix or tags instead of a list')
     .option('--no-policy', 'stop setting the retention of the members, which keep their present one')
     .option('--no-writes-to', 'refuse writes to the name of the set')
     .action(run(update))
@@ -84,6 +86,7 @@ function addSettings(verb: Command): Command {
       'select the streams with this tag; repeatable',
       (tag: string, before?: readonly string[]) => [...(before ?? []), tag],
     )
+    .option('--members <streams>', 'select exactly these streams, such as a,b')
   return addRetentionOptions(verb)
     .option(
       '--size <size>',
@@ -101,10 +104,11 @@ function addSettings(verb: Command): Command {
 }
 
 function updateOf(options: Options, { tags, retention, expireAfterMs }: PolicyPatch): SetPatch {
-  const { prefix, size, writesTo } = options
+  const { prefix, members, size, writesTo } = options
   return {
     prefix: prefix === false ? null : prefix,
     tags: options.tags === false ? null : tags,
+    members: members === false ? null : members?.split(','),
     policy: options.policy === false ? null : retention === undefined ? undefined : { retention },
     bytesMax: size === 'none' ? null : size,
     expireAfterMs,
@@ -160,6 +164,7 @@ async function describe(terminal: Terminal, set: StreamSet, options: Options): P
 function rowsOf({
   prefix,
   tags = {},
+  members,
   policy,
   bytesMax,
   expireAfterMs,
@@ -168,8 +173,12 @@ function rowsOf({
 }: SetInfo): string[][] {
   const shownTags = Object.entries(tags).map(([name, value]) => (value === '' ? name : `${name}=${value}`))
   return [
-    ['prefix', prefix ?? 'any'],
-    ['tags', shownTags.join(', ') || 'any'],
+    ...(members
+      ? [['listed', members.join(', ')]]
+      : [
+          ['prefix', prefix ?? 'any'],
+          ['tags', shownTags.join(', ') || 'any'],
+        ]),
     ['retention', policy ? showRetention(policy.retention) : 'as each member has it'],
     ['size', bytesMax === undefined ? 'unlimited' : showBytes(bytesMax)],
     ...(expireAfterMs ? [['new members', `expire ${showExpiry(expireAfterMs, undefined)}`]] : []),

@@ -282,13 +282,22 @@ async function update(terminal: Terminal, name: string, options: Options): Promi
   const info = await withStore(options, async (store) => {
     await handle(store, stream).update(policy, { merge: true })
     if (policy.retention === undefined) return undefined
-    return handle(store, stream)
-      .info()
-      .catch((error: Error): undefined => {
-        terminal.note(`Cannot show the new retention of ${stream}: ${error.message}`)
-      })
+    return (
+      handle(store, stream)
+        .info()
+        // The name of several sites is a set.
+        .catch((error: Error) =>
+          store
+            .set(stream)
+            .info()
+            .catch(() => Promise.reject(error)),
+        )
+        .catch((error: Error): undefined => {
+          terminal.note(`Cannot show the new retention of ${stream}: ${error.message}`)
+        })
+    )
   })
-  const retention = info && (info.policy.retention ?? null)
+  const retention = info && (info.policy?.retention ?? null)
   const outcome = retention === undefined ? '' : `. Its retention is now ${showRetention(retention)}`
   await terminal.result(
     options,

@@ -1,4 +1,6 @@
 /** `store.site()`, `store.mirror()`, their lists, and streams that are written at several sites. */
+import { isDeepStrictEqual } from '../../base/equal.ts'
+import { parseRejection } from '../../protocol/controller/rejection.ts'
 import { type ControllerService, withSpelling } from '../../protocol/controller/service.ts'
 import {
   type MirrorName,
@@ -10,10 +12,12 @@ import {
   siteNameProblem,
   type SiteSettings,
 } from '../../protocol/admin/mirrors.ts'
-import { scopedName, type SpelledName } from '../../protocol/names.ts'
+import type { SetInfo } from '../../protocol/admin/sets.ts'
+import { parseScopedName, scopedName, shownName, type SpelledName, storedName } from '../../protocol/names.ts'
 import { called, invalidArgument, MillraceError } from '../errors.ts'
 import { checkOptions } from '../options.ts'
 import type { Wait } from '../wire/segment-calls.ts'
+import { type Retention, retentionOf, type StreamPolicy } from './policy.ts'
 import { parseSpelledName, spelledNames } from './stream-name.ts'
 
 /** Another store, from which this one can mirror streams. Only administrators may manage sites. */
@@ -170,16 +174,24 @@ export function mirrorHandle(shared: ControllerService, text: string): Mirror {
 
 /**
  * Creates this site's stream `NAME.SITE`, the set `NAME` that writes to it, and a mirror for each other site. No step
- * needs another site, and each can be repeated. Resolves with false if all of them existed.
+ * needs another site, and each can be repeated. Resolves with false if nothing has changed.
  */
 export async function createAtSites(
   controller: ControllerService,
   { scope, stream: set, spelling = set }: SpelledName,
-  sites: readonly string[],
+  { sites, retention, compact, expireAfterMs }: StreamPolicy & { readonly sites: readonly string[] },
   createStream: (name: SpelledName) => Promise<boolean>,
 ): Promise<boolean> {
   if (!Array.isArray(sites) || sites.length < 2 || new Set(sites.map(checkSite)).size < sites.length)
     throw invalidArgument('`sites` must list two or more different sites, including this one')
+  if (compact)
+    throw invalidArgument(
+      '`sites` excludes `compact`, because each site would keep its own last value of a key. Omit one of them',
+    )
+  if (expireAfterMs)
+    throw invalidArgument(
+      '`sites` excludes `expireAfterMs`, because one site may be idle while others write. Use a retention instead',
+    )
   const known = new Set((await listSites(controller, {})).map(({ name }) => name))
   const unknown = sites.filter((site) => !known.has(site))
   if (unknown.length !== 1)
@@ -193,21 +205,77 @@ export async function createAtSites(
   const isSet = (await controller.describeName({ scope, stream: set })).kind === 'set'
   const existing = isSet ? await controller.describeSet({ scope, set }) : undefined
   const isTaken = existing
-    ? existing.prefix !== prefix || existing.writesTo !== own.stream
+    ? (existing.members === undefined && existing.prefix !== prefix) || existing.writesTo !== own.stream
     : (await controller.checkStreamExists({ scope, stream: set })).exists
   if (isTaken)
     throw new MillraceError(
       'conflict',
       `${scope}/${set} exists, and is not a set that writes to ${own.stream}`,
     )
+  const listed = sites.map((site) => `${spelling}.${site}`)
+  // A store of format 9 refuses a new name before anything is created. Its old sets keep working, and are converted later.
+  const canList = await controller
+    .createSet({ scope, set, settings: { members: listed }, dryRun: true })
+    .then(
+      () => true,
+      (error: unknown) => {
+        if (existing === undefined || parseRejection(error)?.code !== 'unsupported') throw error
+        return false
+      },
+    )
   const created = [await createStream(own)]
-  created.push(
-    (await controller.createSet({ scope, set, settings: { prefix, writesTo: own.stream } })).created,
-  )
+  // The mirrors come before the set, whose retention must not reach an unrelated stream that has a mirror's name.
   for (const from of sites.filter((site) => known.has(site))) {
     // Each site's groups read all members, so the positions of another site's groups do not apply.
     const request = { scope, stream: prefix + from, from, groups: false, wait: true }
     created.push((await controller.createMirror(request)).created)
   }
-  return created.includes(true)
+  if (!canList) return created.includes(true)
+
+  const before = existing ? (existing.members ?? (await membersOfSites(controller, existing, known))) : []
+  const members = [...new Map([...listed, ...before].map((one) => [storedName(one), one])).values()].sort()
+  if (existing?.members?.length === members.length) return created.includes(true)
+  // Like any repeated `create`, this one keeps the policy.
+  const policy =
+    (existing?.members ?? existing?.policy)
+      ? undefined
+      : { retention: retention === undefined ? await presentRetention(controller, own, before) : retention }
+  const settings = { prefix: null, tags: null, members, policy, writesTo: own.stream }
+  await controller[existing ? 'updateSet' : 'createSet']({ scope, set, settings })
+  return true
+}
+
+/** The members of an older release's set that came from other sites. A site can be removed once its member is promoted. */
+async function membersOfSites(
+  controller: ControllerService,
+  { prefix, streams }: SetInfo,
+  known: ReadonlySet<string>,
+): Promise<string[]> {
+  const members: string[] = []
+  for (const { scope, name: stream } of streams.map((one) => parseScopedName(one))) {
+    const site = stream.slice(prefix!.length)
+    if (siteNameProblem(site) !== undefined) continue
+    const { round } = await controller.getMirrorRound({ scope, stream })
+    if (round?.isMirror ? known.has(site) : round?.term)
+      members.push(shownName(stream, round?.settings.spelling))
+  }
+  return members
+}
+
+/** The retention of this site's member, which may be the server's default. Throws `conflict` if another member was given its own. */
+async function presentRetention(
+  controller: ControllerService,
+  { scope, stream: own }: SpelledName,
+  others: readonly string[],
+): Promise<Retention | null> {
+  const of = async (stream: string): Promise<Retention | undefined> =>
+    retentionOf((await controller.getStreamConfiguration({ scope, stream })).retentionPolicy)
+  const retention = await of(own)
+  for (const other of others)
+    if (!isDeepStrictEqual((await of(storedName(other))) ?? retention, retention))
+      throw new MillraceError(
+        'conflict',
+        `${scope}/${own} and ${scope}/${other} have different retentions. Pass the retention that all members should have`,
+      )
+  return retention ?? null
 }

@@ -33,7 +33,7 @@ export interface SetChangeOptions extends Wait {
 }
 
 /**
- * A stored name for the streams of one scope that have a prefix, given tags, or both. It is read like one stream.
+ * A stored name for the streams of one scope that have a prefix, given tags or both, or that it lists. It is read like one stream.
  *
  * Calls reject with `not-found` if there is no such set, and with `unsupported` on a Pravega server. A set grants no
  * right: calls reject with `unauthorized` unless the caller has the permission for every member.
@@ -44,7 +44,8 @@ export interface StreamSet<T = Json> {
   /**
    * Creates the set, and its scope if needed. If the set exists, it is left as it is and `created` is false.
    *
-   * @throws `invalid-argument` without a prefix or tag, or if `writesTo` is no member.
+   * @throws `invalid-argument` without a prefix, a tag or `members`, or if `writesTo` is no member.
+   * @throws `unsupported` for `members` in a store of format 9.
    * @throws `conflict` if a stream or alias has the name, or if a stream would be in two sets with a policy.
    * @example
    * ```ts
@@ -89,6 +90,7 @@ export interface StreamSet<T = Json> {
 const SETTINGS = {
   prefix: true,
   tags: true,
+  members: true,
   policy: true,
   bytesMax: true,
   expireAfterMs: true,

@@ -187,20 +187,20 @@ export class Rules {
       const spelling = await sites.ask(site, (at, signal) =>
         findSpelling(at, { scope, stream: set }, { signal }),
       )
-      const { prefix, prefixSpelling, tags, writesTo } = await sites.ask(site, (at, signal) =>
+      const { prefix, prefixSpelling, tags, members, writesTo } = await sites.ask(site, (at, signal) =>
         at.describeSet({ scope, set }, { signal }),
       )
-      const { created, streams: members } = await withSpelling(service(), {
+      const { created, streams: present } = await withSpelling(service(), {
         scope,
         stream: set,
         spelling,
       }).createSet({
         scope,
         set,
-        settings: { prefix, tags },
+        settings: { prefix, tags, members },
         prefixSpelling,
       })
-      if (created && members.some((member) => bareName(member) === writesTo))
+      if (created && present.some((member) => bareName(member) === writesTo))
         await service().updateSet({ scope, set, settings: { writesTo } })
     }
   }

@@ -175,7 +175,7 @@ export function selectionCalls(parts: Parts): Calls {
     async listMirrors({ scope, stream }, call) {
       const open = scope === undefined || stream === undefined ? undefined : await scopes.open(scope)
       const set = open && (await setsOf(names, open)).get(stream!)
-      const members = open && (await streamsNamed(open, stream!)).all
+      const members = set?.members?.map(storedName) ?? (open && (await streamsNamed(open, stream!)).all)
       const mirrors = (await parts.mirrors()).filter((status) => {
         const { scope: within, name } = parseScopedName(status.name)
         // A member that does not exist yet has no tags.

@@ -18,7 +18,7 @@ import {
   serviceOf,
 } from '../../protocol/controller/service.ts'
 import { markStreamOf, type StreamName, streamOfMarks, scopedName } from '../../protocol/names.ts'
-import type { SetName } from '../../protocol/admin/sets.ts'
+import type { SetName, SetRequest } from '../../protocol/admin/sets.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import type { NameRecord, Names } from './names.ts'
 
@@ -30,6 +30,8 @@ export interface NamedCall {
   readonly name: string
   /** Makes the call on a stream of the scope instead, with the caller's rights. `context` adds to the caller's. */
   on(stream: string, context?: CallContext): Promise<object>
+  /** Changes the set of this name instead, with the caller's rights. */
+  updateSet(change: Omit<SetRequest, keyof SetName>): Promise<unknown>
   /** Whether the caller has some right on the stream. A message must name no other. */
   isVisible(stream: string): boolean
   /** Rejects unless the stream is visible. */
@@ -150,6 +152,7 @@ export function resolving(
           request: renamed(request, path, marked === undefined ? stream : markStreamOf(stream)),
           context: { ...context, ...more },
         }),
+      updateSet: (change) => service.updateSet({ ...change, scope: open.scope, set: name }, context),
       isVisible,
       requireVisible: (stream) => service.checkStreamExists({ scope: open.scope, stream }, context),
       read: (work) => read(call, work),

@@ -20,11 +20,12 @@ import {
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { topicNameProblem } from '../../protocol/kafka/topics.ts'
-import { isInternalName, storedName, SYSTEM_SCOPE } from '../../protocol/names.ts'
+import { isInternalName, shownName, storedName, SYSTEM_SCOPE } from '../../protocol/names.ts'
 import type { Names } from '../names/names.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 import { idOf, type RecordKey, type Records } from '../records/records.ts'
 import type { Scopes } from '../scopes.ts'
+import { localMemberOf } from '../sets/settings.ts'
 import { firstNumber } from '../stream/history.ts'
 import type { StreamChange, StreamRecord } from '../stream/lifecycle.ts'
 import { nextQueuesVersion, subscriptionsOf, withSubscriptions } from '../stream/queues.ts'
@@ -229,7 +230,16 @@ export class Catalog {
       throw new ControllerError('invalid-argument', `A queue cannot read this stream. ${problem}`)
     const record = await streams.read(open, stream)
     if (record !== undefined) return record
-    throw (await names.find(open, stream)) === undefined
+    const named = await names.find(open, stream)
+    const local = named?.kind === 'set' ? localMemberOf(stream, named.settings) : undefined
+    if (local !== undefined) {
+      const member = shownName(local, (await streams.peek(open, local))?.settings.spelling)
+      throw rejection(
+        'conflict',
+        `A queue cannot read ${name}, which is written at several sites. Each site runs its own jobs, so create the queue on ${open.scope}/${member}`,
+      )
+    }
+    throw named === undefined
       ? rejection('not-found', `There is no stream ${name}`)
       : rejection(
           'conflict',

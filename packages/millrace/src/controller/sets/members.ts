@@ -1,9 +1,10 @@
-/** Finds the members of a set. Membership is never stored: it follows from the names and tags of the streams. */
+/** Finds the members of a set. A stream does not store its sets: membership follows from its name and tags. */
 import { mapInParallel } from '../../base/concurrency/queues.ts'
 import { tagsOf } from '../../client/metadata/policy.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { SET_MEMBERS_MAX, type SetSettings } from '../../protocol/admin/sets.ts'
+import { storedName } from '../../protocol/names.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import type { Names } from '../names/names.ts'
 import { withTag } from '../stream/indexes.ts'
@@ -26,6 +27,8 @@ export async function setsOf(names: Names, open: ScopeTable): Promise<ReadonlyMa
 
 /** Sorted by name. It takes no lock, and does not wait for a member that is being created. */
 export async function membersOf(streams: Streams, open: ScopeTable, set: SetSettings): Promise<Member[]> {
+  if (set.members !== undefined)
+    return membersAmong(streams, open, { set, candidates: set.members.map(storedName).sort() })
   const members: Member[] = []
   for await (const page of streams.everyRecord(open, candidatesOf(set)))
     for (const { stream, record } of page)
@@ -35,9 +38,17 @@ export async function membersOf(streams: Streams, open: ScopeTable, set: SetSett
 }
 
 /** Includes all members. */
-export function candidatesOf({ prefix, tags = {} }: SetSettings): StreamSelection {
+export function candidatesOf({ prefix, tags = {}, members }: SetSettings): StreamSelection {
+  if (members !== undefined)
+    return { prefix: members.map(storedName).reduce(commonPrefix), withoutInternal: true }
   const [tag] = tagsOf(tags)
   return { prefix, index: tag === undefined ? undefined : withTag(tag), withoutInternal: true }
+}
+
+function commonPrefix(one: string, other: string): string {
+  let length = 0
+  while (length < one.length && one[length] === other[length]) length++
+  return one.slice(0, length)
 }
 
 /** The candidates that are members. Its cost does not depend on the size of the set. */

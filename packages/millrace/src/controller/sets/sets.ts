@@ -295,6 +295,7 @@ export class Sets {
     { settings, merge, prefixSpelling: given }: Pick<SetRequest, 'settings' | 'merge' | 'prefixSpelling'>,
   ): StoredSet {
     const set = updated(before, settings, merge)
+    if (set.members !== undefined) this.#parts.streams.format.require('exactMembers')
     if (given !== undefined && (typeof given !== 'string' || storedName(given) !== set.prefix))
       throw new ControllerError('invalid-argument', 'prefixSpelling must be a spelling of the prefix')
     const prefixSpelling = set.prefix === before.prefix ? known && (given ?? known) : given

@@ -10,8 +10,14 @@ import { merged, mergedRetention } from '../../client/metadata/policy-patch.ts'
 import { checkOptions } from '../../client/options.ts'
 import type { RetentionPolicy } from '../../protocol/controller/messages.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
-import { isInternalName, startsAs, userNameProblem } from '../../protocol/names.ts'
-import { type SetPatch, type SetPolicy, type SetSettings, type StoredSet } from '../../protocol/admin/sets.ts'
+import { isInternalName, isSpelledAs, startsAs, storedName, userNameProblem } from '../../protocol/names.ts'
+import {
+  SET_MEMBERS_MAX,
+  type SetPatch,
+  type SetPolicy,
+  type SetSettings,
+  type StoredSet,
+} from '../../protocol/admin/sets.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import { TAG_LENGTH_MAX, TAGS_MAX } from '../limits.ts'
 
@@ -25,7 +31,17 @@ export interface Candidate {
 export function selects(set: StoredSet, stream: string, { tags, spelling }: Candidate): boolean {
   if (spelling !== undefined && !startsAs(set.prefixSpelling ?? '', spelling)) return false
   if (isInternalName(stream) || tags.includes(STATE_TAG)) return false
+  if (set.members !== undefined)
+    return (
+      set.members.includes(spelling ?? stream) ||
+      set.members.some((one) => storedName(one) === stream && isSpelledAs(one, spelling ?? one))
+    )
   return stream.startsWith(set.prefix ?? '') && tagsOf(set.tags ?? {}).every((tag) => tags.includes(tag))
+}
+
+/** This site's own stream, if `createAtSites` has made or converted the set. */
+export function localMemberOf(name: string, { members, writesTo }: SetSettings): string | undefined {
+  return members !== undefined && writesTo?.startsWith(`${name}.`) ? writesTo : undefined
 }
 
 export function retentionOf({ retention }: SetPolicy): RetentionPolicy | undefined {
@@ -62,14 +78,28 @@ function validate(set: SetSettings): void {
   checkOptions('a set', set, {
     prefix: true,
     tags: true,
+    members: true,
     policy: true,
     bytesMax: true,
     expireAfterMs: true,
     writesTo: true,
   })
-  const { prefix = '', policy, bytesMax = 1, writesTo } = set
+  const { prefix = '', members, policy, bytesMax = 1, writesTo } = set
   const tags = tagsOf(set.tags ?? {})
-  check(prefix !== '' || tags.length > 0, 'A set needs a prefix or at least one tag to select its streams')
+  const hasFilter = prefix !== '' || tags.length > 0
+  if (members === undefined)
+    check(hasFilter, 'A set needs a prefix, a tag or a list of members to select its streams')
+  else {
+    check(!hasFilter, 'A set with a list of members cannot have a prefix or tags. Remove one or the other')
+    check(
+      Array.isArray(members) &&
+        members.length > 0 &&
+        members.length <= SET_MEMBERS_MAX &&
+        members.every((one: unknown) => typeof one === 'string' && isName(storedName(one))) &&
+        new Set(members.map(storedName)).size === members.length,
+      `members must list 1 to ${SET_MEMBERS_MAX} different streams, without their scope`,
+    )
+  }
   check(
     prefix === '' || isName(prefix),
     'The prefix of a set is the beginning of a stream name, without a scope or a wildcard',

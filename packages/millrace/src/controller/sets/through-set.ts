@@ -1,6 +1,7 @@
 /** Answers Pravega's calls on the name of a set. */
 import { mapInParallel, toArray } from '../../base/concurrency/queues.ts'
-import type { SegmentsAtTime } from '../../protocol/controller/messages.ts'
+import type { PolicyUpdate } from '../../client/metadata/policy-patch.ts'
+import { type SegmentsAtTime, UpdateStreamStatus } from '../../protocol/controller/messages.ts'
 import { ControllerError, type RpcName } from '../../protocol/controller/service.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import type { SetRecord } from '../names/names.ts'
@@ -9,6 +10,7 @@ import { chainOf } from '../names/chain.ts'
 import { aliasKind } from '../names/through-alias.ts'
 import type { Streams } from '../stream/streams.ts'
 import { membersAmong, membersOf, readFromHead, requireReadable, successorsOf } from './members.ts'
+import { localMemberOf } from './settings.ts'
 
 /** The calls that go to the member that takes the set's writes. */
 const OF_WRITERS: ReadonlySet<RpcName> = new Set<RpcName>([
@@ -27,6 +29,19 @@ const OF_WRITERS: ReadonlySet<RpcName> = new Set<RpcName>([
   'noteTimestampFromWriter',
   'removeWriter',
 ])
+
+/** The retention of a name that several sites write to is its set's policy. */
+async function updateRetention(call: NamedCall): Promise<UpdateStreamStatus> {
+  const { policy, merge } = call.request as Partial<PolicyUpdate>
+  const { retention, ...others } = policy ?? {}
+  if (Object.values(others).some((value) => value !== undefined))
+    throw new ControllerError(
+      'invalid-argument',
+      `${call.open.scope}/${call.name} is written at several sites, and only its retention can be updated by that name. Change other settings on this site's member`,
+    )
+  await call.updateSet({ settings: retention === undefined ? {} : { policy: { retention } }, merge })
+  return { status: UpdateStreamStatus.SUCCESS }
+}
 
 export function setKind(streams: Streams): NameKind<SetRecord> {
   const alias = aliasKind(streams)
@@ -63,6 +78,8 @@ export function setKind(streams: Streams): NameKind<SetRecord> {
     async answer(call, record, members) {
       if (call.rpc === 'getSegments') return heads(call, record)
       if (call.rpc === 'checkStreamExists') return { exists: true }
+      if (call.rpc === 'patchStream' && localMemberOf(call.name, record.settings) !== undefined)
+        return updateRetention(call)
       const { writesTo } = record.settings
       const isOfWriter = OF_WRITERS.has(call.rpc)
       if (isOfWriter && writesTo !== undefined && members.includes(writesTo)) {

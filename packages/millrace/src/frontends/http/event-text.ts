@@ -85,6 +85,7 @@ export class EventText {
   position: string
   readonly range: Range
   readonly #stream: StreamHandle<Uint8Array>
+  readonly #names: StreamNames
   readonly #source: StreamSource
   #eventsLeft: number
   #scannedBytes = 0
@@ -97,7 +98,6 @@ export class EventText {
   /** The result for each of the batch's next events, last first. */
   #decoded: Decoded[] = []
   /** The memory of the read, the part of it in `#batch` and `#decoded`, and the response that is charged for it. */
-  readonly #names: StreamNames
   #heldBytes = 0
   #batchBytes = 0
   #payer: Sink | undefined

@@ -1,4 +1,5 @@
 /** What a mirror asks its source. A round tells the mirror how far to copy. All of it is plain JSON. */
+import type { Retention } from './policy.ts'
 import type { StreamKind } from './policy.ts'
 import type { CallContext } from '../controller/call-context.ts'
 import type { GroupOffsets, TopicRound } from '../kafka/mirrors.ts'
@@ -100,6 +101,8 @@ export interface Round {
   readonly digest?: string | undefined
   /** Present if the stream has order logs, unless it is an incomplete mirror. Only a topic has it in a partial round. */
   readonly topic?: TopicRound | undefined
+  /** The retention in force, or null for none. A mirror only compares it. Pravega and older releases omit it. */
+  readonly retention?: Retention | null | undefined
   /** What a new mirror takes over. The scaling policy applies once it is promoted. */
   readonly settings: {
     readonly scalingPolicy: {

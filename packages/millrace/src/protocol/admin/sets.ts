@@ -10,12 +10,14 @@ export interface SetPolicy {
   readonly retention: Retention | null
 }
 
-/** The definition of a set. It needs `prefix`, `tags` or both. */
+/** The definition of a set. It needs `prefix`, `tags` or both, or else `members`. */
 export interface SetSettings {
   /** Selects the streams of the set's scope whose names begin with this. */
   readonly prefix?: string | undefined
   /** Selects the streams that have all these tags. */
   readonly tags?: Readonly<Record<string, string>> | undefined
+  /** Selects exactly these streams, named without their scope. They need not exist yet. It excludes `prefix` and `tags`. */
+  readonly members?: readonly string[] | undefined
   /** Replaces the retention of every member, also of later ones. A stream can be in only one set with a policy. */
   readonly policy?: SetPolicy | undefined
   /** The total size of the members, in bytes. Beyond it their oldest events are deleted, read or not. */
@@ -26,7 +28,7 @@ export interface SetSettings {
   readonly writesTo?: string | undefined
 }
 
-/** A set as the controller keeps it, with stored names. */
+/** A set as the controller keeps it, with stored names. Only `members` are as they were written. */
 export interface StoredSet extends SetSettings {
   /** `prefix` as it was written. Without it, the set selects every spelling. */
   readonly prefixSpelling?: string | undefined

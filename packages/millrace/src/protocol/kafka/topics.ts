@@ -94,6 +94,8 @@ export interface Topic extends StreamName {
     readonly id: string
     /** How many of `continues.earlier` the alias has named since it was last pointed. */
     readonly switches: number
+    /** The name is a set's, and the stream takes its writes. Only producers can use the name. */
+    readonly isSet?: true
   }
 }
 
@@ -133,8 +135,15 @@ export interface ConfigChange {
  * `failed-precondition` if the stream refuses a change.
  */
 export interface TopicCalls extends QueueCatalog {
-  /** Leaves out the streams that do not exist. Without `streams`, it describes all that are not internal, and all aliases. */
-  describe(request: { scope: string; streams?: readonly string[] | undefined }): Promise<{ topics: Topic[] }>
+  /**
+   * Leaves out the streams that do not exist. Without `streams`, it describes all that are not internal, and all aliases.
+   * `withSets` adds the sets that take writes. An older broker never asks for them, and would serve them to consumers.
+   */
+  describe(request: {
+    scope: string
+    streams?: readonly string[] | undefined
+    withSets?: boolean
+  }): Promise<{ topics: Topic[] }>
   /** Creates a stream with one fixed segment for each partition. `topic` is undefined if the stream exists. */
   create(request: {
     scope: string

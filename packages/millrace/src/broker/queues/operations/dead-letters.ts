@@ -87,7 +87,7 @@ export class DeadLetters {
 
   /** Why the stream cannot take the dead letters of the `sources`, which are stored names with their scopes. */
   async refusalOf(target: Topic, sources: readonly string[]): Promise<string | undefined> {
-    if (target.alias !== undefined) return 'It is an alias. Name a stream'
+    if (target.alias !== undefined) return `It is ${target.alias.isSet ? 'a set' : 'an alias'}. Name a stream`
     if (target.mirrorOf !== undefined) return 'It is a mirror. Promote it, or choose another stream'
     if (isCompacted(target.configs))
       return 'It is compacted, which would delete dead letters. Choose another stream'

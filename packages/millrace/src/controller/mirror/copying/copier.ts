@@ -17,6 +17,7 @@ import { currentEpoch, currentSegments, firstNumber } from '../../stream/history
 import { type StreamRecord, withSettings } from '../../stream/lifecycle.ts'
 import { isSourceGone } from '../../stream/mirror.ts'
 import type { ScopeTable } from '../../stream/streams.ts'
+import { warningOf } from '../active-active.ts'
 import type { MirrorParts } from '../parts.ts'
 import { type MirroredRecord, NotMirrored, Replica } from './replica.ts'
 import type { SiteConnection } from '../sites.ts'
@@ -86,6 +87,7 @@ export class Copier {
   #cut: CutMap | undefined
   #failure: string | undefined
   #periodicFailure: string | undefined
+  #warning: string | undefined
   /** The last round's check that the source still has the mirror's bytes is valid for this run of the source. */
   #compared: { readonly run: string | undefined } | undefined
   #isIdle = false
@@ -143,6 +145,7 @@ export class Copier {
       site: mirror.site,
       state: mirror.stop ? 'stopped' : failure === undefined ? working : 'failing',
       reason: reason && withSegmentNumbers(reason),
+      ...(this.#warning !== undefined && { warning: this.#warning }),
       term: term ?? 0,
       isComplete: mirror.isComplete,
       // The name may belong to a new stream, of any size.
@@ -253,6 +256,7 @@ export class Copier {
         const hold = cut ?? (context.record.mirror.isComplete ? undefined : 'head')
         if (hold !== undefined && !isDeepStrictEqual(hold, held)) await context.source.hold(hold, { signal })
         held = hold
+        this.#warning = this.#last && (await warningOf(this.#parts, context, this.#last))
         if (cut !== undefined) for (const hook of this.#parts.hooks) await hook.periodic?.(context, cut)
         this.#periodicFailure = undefined
         tasks.clear(task)

@@ -33,18 +33,21 @@ export async function restoreSets(
     const spelling = await sites.ask(site, (at, signal) =>
       findSpelling(at, { scope, stream: set }, { signal }),
     )
-    const { prefix, prefixSpelling, tags, writesTo } = saved
+    const { prefix, prefixSpelling, tags, members, writesTo } = saved
     if ((await names.find(open, set)) === undefined)
       await withSpelling(service(), { scope, stream: set, spelling }).createSet({
         scope,
         set,
-        settings: { prefix, tags },
+        settings: { prefix, tags, members },
         prefixSpelling,
       })
     // The set may have returned with another member, when it could not yet write to this one.
     const own = await names.find(open, set)
     if (writesTo !== stream || own?.kind !== 'set' || own.settings.writesTo !== undefined) continue
-    if (own.settings.prefix === prefix && isDeepStrictEqual(own.settings.tags, tags))
+    if (
+      own.settings.prefix === prefix &&
+      isDeepStrictEqual([own.settings.tags, own.settings.members], [tags, members])
+    )
       await service().updateSet({ scope, set, settings: { writesTo } })
   }
 }

@@ -29,6 +29,7 @@ import { markSegmentOf } from '../../stream/marks.ts'
 import type { ScopeTable } from '../../stream/streams.ts'
 import { MIRROR_SUBSCRIBER } from '../../stream/subscribers.ts'
 import { describeSwitches } from '../aliases.ts'
+import { comparedRetention } from '../active-active.ts'
 import type { MirrorParts } from '../parts.ts'
 import { SourceTopics } from '../topics.ts'
 import { findLoss } from './losses.ts'
@@ -193,6 +194,7 @@ export class Rounds {
       topic,
       run: this.#run,
       commits: [this.#run, commits, ...(topic?.cuts ?? []).map(({ log }) => log.to)].join('/'),
+      retention: comparedRetention(record),
       settings: {
         spelling,
         scalingPolicy,

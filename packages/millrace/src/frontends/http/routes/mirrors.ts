@@ -25,6 +25,7 @@ export const MIRROR_STATUS: Schema = object(
     site: { ...TEXT, description: 'The site of its source' },
     state: { ...TEXT, enum: ['waiting', 'copying', 'following', 'failing', 'stopped'] },
     reason: { ...TEXT, description: 'Why it is waiting, failing or stopped' },
+    warning: { ...TEXT, description: 'How the sites of an active-active stream differ' },
     term: COUNT,
     isComplete: { ...BOOLEAN, description: 'False until the first copy is done' },
     lagBytes: { ...COUNT, description: 'What the source had at the last contact, and has not arrived' },
@@ -32,7 +33,7 @@ export const MIRROR_STATUS: Schema = object(
     lastContactAgoMs: MS,
     copiedBytes: { ...COUNT, description: 'Since the controller started' },
   },
-  ['reason', 'term', 'isComplete', 'lagBytes', 'lagMs', 'lastContactAgoMs', 'copiedBytes'],
+  ['reason', 'warning', 'term', 'isComplete', 'lagBytes', 'lagMs', 'lastContactAgoMs', 'copiedBytes'],
 )
 const STATUSES = ok('Sorted by name', { items: arrayOf(MIRROR_STATUS) })
 const PROMOTION = object(

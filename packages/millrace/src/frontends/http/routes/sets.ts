@@ -27,6 +27,7 @@ const settingsOf = (tag: Schema, limit: Schema): Readonly<Record<keyof SetSettin
     additionalProperties: tag,
     description: 'Selects the streams with all these tags',
   },
+  members: { ...arrayOf(NAME), description: 'Selects exactly these streams, instead of a prefix or tags' },
   policy: {
     ...object({
       retention: {

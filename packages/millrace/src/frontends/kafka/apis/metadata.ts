@@ -67,7 +67,10 @@ export const METADATA_APIS: Handlers = {
         return [{ ...one, errorCode: call.failure(error, Code.LEADER_NOT_AVAILABLE).errorCode }]
       }
     }
-    const topics = isAll ? visible.map(reply) : (await call.map(asked, answer)).flat()
+    // Clients match their patterns against the listing, and cannot read a set.
+    const topics = isAll
+      ? visible.filter(({ alias }) => !alias?.isSet).map(reply)
+      : (await call.map(asked, answer)).flat()
     const brokers = call.brokers().map(({ id: nodeId, host, port }) => ({ nodeId, host, port }))
     return { ...clusterOf(call, request), brokers, topics }
   },
@@ -116,7 +119,10 @@ async function lookUp(
     // A refusal only for cached topics would reveal which ones exist.
     if (topic !== undefined && call.may('topic', name)) cached.found.set(name, topic)
   }
-  const ask = async () => ({ found: await topics.describe(call.scope, names), isFresh: true })
+  const ask = async () => ({
+    found: await topics.describe(call.scope, names, { withSets: true }),
+    isFresh: true,
+  })
   try {
     return await topics.promptly(ask, names?.every((name) => cached.found.has(name)) ? cached : undefined)
   } catch (error) {

@@ -1,6 +1,8 @@
 /** The APIs for the offsets that groups commit, also in transactions. */
 import type { RequestOf } from '../../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
+import type { Topic } from '../../../protocol/kafka/topics.ts'
+import { unreadableSet } from '../../../broker/aliases.ts'
 import type { Claim } from '../../../broker/groups/membership.ts'
 import type { Commit } from '../../../broker/groups/offsets.ts'
 import { unknownTopic, withTimeout } from '../../../broker/env.ts'
@@ -141,6 +143,7 @@ async function checkPartitions<P extends { readonly partitionIndex: number }, T>
           const last = partitions.reduce((max, one) => Math.max(max, one.partitionIndex), 0)
           const topic = await call.broker.topics.findPromptly(call.scope, name, last)
           await call.requireOnTopic(name)
+          if (topic?.alias?.isSet) throw unreadableSet(name)
           return topic ?? Promise.reject(unknownTopic(name))
         })
     return { name, partitions, found }
@@ -170,6 +173,14 @@ async function checkPartitions<P extends { readonly partitionIndex: number }, T>
   return { accepted, reply }
 }
 
+/** Java's consumer retries a refused ListOffsets forever, but throws if OffsetFetch is refused. A failing controller must not hold groups up. */
+async function requireNoSet({ broker: { topics }, scope }: Call, name: string): Promise<void> {
+  const topic =
+    topics.cached(scope, name) ??
+    (await topics.promptly<Topic | undefined | null>(() => topics.find(scope, name), null))
+  if (topic?.alias?.isSet) throw unreadableSet(name)
+}
+
 async function fetchOffsets(
   call: Call,
   { groupId, memberId, memberEpoch: generation, topics: named }: RequestOf<'OffsetFetch'>['groups'][number],
@@ -186,7 +197,10 @@ async function fetchOffsets(
       .map(({ topic, partition }) => ({ name: topic, partitionIndexes: [partition] }))
   const topics = await call.map([...Map.groupBy(asked, (one) => one.name)], async ([name, some]) => {
     const partitionIndexes = some.flatMap((one) => one.partitionIndexes)
-    const refusal = await codeOf(call, () => call.requireOnTopic(name))
+    const refusal = await codeOf(call, async () => {
+      await call.requireOnTopic(name)
+      if (!byPartition.has(`${name}/${partitionIndexes[0]}`)) await requireNoSet(call, name)
+    })
     // Clients retry this code only if the whole group has it.
     if (refusal === Code.COORDINATOR_NOT_AVAILABLE) throw noController()
     const partitions = partitionIndexes.map((partitionIndex) => {

@@ -56,7 +56,7 @@ export async function subscribe(
   if (alias !== undefined)
     throw new KafkaError(
       Code.POLICY_VIOLATION,
-      `${name} is an alias, and a share group cannot follow its switches. Subscribe to the topic ${alias.topic}`,
+      `${name} is ${alias.isSet ? 'a set, which a share group cannot read' : 'an alias, and a share group cannot follow its switches'}. Subscribe to the topic ${alias.topic}`,
     )
   if (term !== undefined && mirrorOf === undefined && !hasOffsets)
     throw new KafkaError(

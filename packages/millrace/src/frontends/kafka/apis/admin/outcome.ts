@@ -59,9 +59,14 @@ export async function currentTopic(call: Call, name: string): Promise<Topic> {
   return topic
 }
 
-/** Like `currentTopic`, but refuses an alias. */
+/** Like `currentTopic`, but refuses an alias or a set. */
 export async function topicToChange(call: Call, name: string): Promise<Topic> {
   const topic = await currentTopic(call, name)
+  if (topic.alias?.isSet)
+    throw new KafkaError(
+      Code.POLICY_VIOLATION,
+      `${name} is a set. Change the topic ${topic.alias.topic} instead, or use 'millrace set'`,
+    )
   if (topic.alias !== undefined) throw aliasRefusal(name, topic.alias.topic)
   return topic
 }

@@ -40,7 +40,7 @@ export const ACL_APIS: Handlers = {
     const { scope, broker, session } = call
     try {
       admitUsersRequest(call, creations.length)
-      const topics = [...(await broker.topics.describe(scope)).values()]
+      const topics = [...(await broker.topics.describe(scope, undefined, { withSets: true })).values()]
       const byStored = new Map(topics.map((topic) => [streamOfTopic(topic.name), topic]))
       const checked = creations.map((one) =>
         attempt(call, () => ({ binding: checkedBinding(scope, one, byStored) })),
@@ -100,7 +100,7 @@ function conflictOf(acl: Acl, topics: ReadonlyMap<string, Topic>): string | unde
     if (acl.permission === 'ALLOW' && !covers(acl, name))
       return `${acl.name} and the existing topic ${name} differ in '.' and '_', which are one character in the names of streams. Name each topic as it is spelled, or cover both spellings with 'millrace user grant'`
     if (alias !== undefined && !covers(acl, alias.topic) && (isLiteral || acl.permission === 'DENY'))
-      return `${name} is an alias, and has the rights of its topics. Create the ACL for ${alias.topic}`
+      return `${name} is ${alias.isSet ? 'a set' : 'an alias'}, and has the rights of its topics. Create the ACL for ${alias.topic}`
   }
   return undefined
 }

@@ -163,6 +163,7 @@ test('kafka acls: an ACL that cannot be enforced exactly is refused', async (t) 
   const { admin, stored, http } = await serve(t)
   await createTopics(admin, 'pay_x')
   await http('PUT aliases/shop/current', { target: 'pay_x' }, basic('admin', 'secret'))
+  await http('PUT sets/shop/shared', { members: ['pay_x'], writesTo: 'pay_x' }, basic('admin', 'secret'))
   const before = await stored()
   for (const acl of [
     ...['pay. PREFIXED', 'pay.x', 'pay*', '* PREFIXED', ' PREFIXED', 'a MATCH', 'a LITERAL 10.0.0.1'].map(
@@ -173,6 +174,7 @@ test('kafka acls: an ACL that cannot be enforced exactly is refused', async (t) 
     'alice ALLOW ANY TOPIC a',
     'alice DENY WRITE TOPIC a',
     'alice DENY ALL TOPIC current',
+    'alice ALLOW WRITE TOPIC shared',
     'alice DENY ALL TRANSACTIONAL_ID a',
     'alice ALLOW ALTER CLUSTER kafka-cluster',
     'alice ALLOW DESCRIBE USER bob',
