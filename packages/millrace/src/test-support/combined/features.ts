@@ -43,6 +43,7 @@ const FEATURES = {
   'planned promotions': [0.7, 'mirrors'],
   'forced promotions': [0.4, 'mirrors'],
   outages: [0.6, 'mirrors'],
+  'active-active': [0.3, 'mirrors'],
   restores: [0.25],
   crashes: [0.5],
   'wrong clocks': [0.7, 'cluster'],

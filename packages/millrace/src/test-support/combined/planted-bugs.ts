@@ -64,6 +64,11 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     symptom: /uncounted: /,
     edits: [['broker/queues/records.ts', 'lost: lostIn(read, from, records)', 'lost: []']],
   },
+  'the retention of an active-active stream skips its mirrors': {
+    seed: 7,
+    symptom: /overdue: shared/,
+    edits: [['client/metadata/mirror.ts', 'members, policy, writesTo', 'members, writesTo']],
+  },
   'the mirror of a topic skips a gap': {
     seed: 24,
     symptom: /lost: the stream/,

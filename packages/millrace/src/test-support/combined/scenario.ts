@@ -11,6 +11,7 @@ import type { SimRandom } from '../../testing/sim/sim-random.ts'
 import type { SimulationOptions } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { CLOCKS } from './actions/clocks.ts'
+import { ACTIVE_ACTIVE } from './actions/active-active.ts'
 import { DELETIONS } from './actions/deletions.ts'
 import { expireStreams } from './actions/expiry.ts'
 import { FAILURES } from './actions/failures.ts'
@@ -36,6 +37,7 @@ export const ACTIONS: Actions = {
   ...FAILURES,
   ...CLOCKS,
   ...PROTECTION,
+  ...ACTIVE_ACTIVE,
 }
 export const COMBINED: SimulationOptions = { command: 'npm run sim -- combined', limitMs: 7 * DAY_MS }
 
