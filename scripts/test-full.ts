@@ -147,7 +147,7 @@ const PARTS: Readonly<Record<string, Part>> = {
   },
   sites: {
     about: "a migration from Pravega's server, fail-over and active-active, with Java clients and cut links",
-    peers: ['pravega-java', 'pravega-server'],
+    peers: ['kafka-java', 'kcat', 'pravega-java', 'pravega-server'],
     steps: [['interop/sites/run.ts']],
   },
   rest: {

@@ -1,6 +1,6 @@
 /**
- * `node interop/sites/run.ts [NAME...]`: mirrors between real servers, with Pravega's Java client. It runs the cases whose
- * names contain one of the arguments, or all. Needs `npm run peers -- pravega-java pravega-server`.
+ * `node interop/sites/run.ts [NAME...]`: mirrors between real servers, with Java clients. It runs the cases whose
+ * names contain one of the arguments, or all. Needs `npm run peers -- pravega-java pravega-server kafka-java kcat`.
  */
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -11,6 +11,7 @@ import { assertInOrder, namesOf, sizedStream } from '../numbered.ts'
 import { startStandalone } from '../rest/standalone.ts'
 import { withDirectory } from '../server.ts'
 import { casesOf, choose, runSuite, until } from '../suite.ts'
+import { retentionAtTwoSites } from './retention.ts'
 import { groupsOf, readAll, Scene, STREAM, untilFollowing } from './scene.ts'
 
 const CASES: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
@@ -20,6 +21,8 @@ const CASES: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
     watermarks,
   'faults: cut links, kills, a planned and a forced promotion lose no acknowledged event': faults,
   'active-active: three sites write through cut links, and each reads every event once': activeActive,
+  "retention: two active sites with Kafka's producers keep exactly what it allows, through kills and a wrong clock":
+    retentionAtTwoSites,
 }
 
 async function failBack(scene: Scene): Promise<void> {
@@ -239,5 +242,5 @@ const cases = casesOf(CASES, (run) =>
   }),
 )
 const chosen = choose(cases)
-await needJava()
+if (chosen.some(({ name }) => CASES[name] !== retentionAtTwoSites)) await needJava()
 await runSuite(chosen)
