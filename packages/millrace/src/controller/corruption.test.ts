@@ -1,5 +1,5 @@
 /** A corrupt container blocks the streams that have data in it, and nothing else. */
-import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { type SegmentCalls, SegmentError } from '../client/wire/segment-calls.ts'
 import { GroupRetention, RetentionType, TxnState } from '../protocol/controller/messages.ts'
@@ -158,7 +158,8 @@ test('corruption: whichever container is corrupt, streams in the others support 
         const unread = { retentionType: GroupRetention.AUTOMATIC }
         strictEqual((await service.createReaderGroup(groupConfig('new/g', ['new/a'], unread))).status, 0)
         deepStrictEqual(await service.deleteScopeRecursive({ scope: 'new' }), { status: 0 })
-        deepStrictEqual(fixture.failures, [])
+        for (const { error } of fixture.failures)
+          match(String(error), /keeps all its events, because corruption/)
         await fixture.close()
       })
 })

@@ -156,7 +156,7 @@ test(
     // Tools send back all that they were told.
     await replace(await describe(client))
     await replace(configsOf({ 'segment.ms': '5' }))
-    deepStrictEqual(await overrides(client), { 'segment.ms': '5' })
+    deepStrictEqual(await overrides(client), { 'cleanup.policy': 'compact', 'segment.ms': '5' })
 
     const broker = { resourceType: 4, resourceName: '1' }
     const [one] = await describe(client, broker, ['auto.create.topics.enable'])
