@@ -63,7 +63,7 @@ test('cluster time: nodes that start together with different clocks agree before
   play('', async (cluster, world) => {
     world.node('b').shiftClock(20_000)
     world.node('c').shiftClock(10_000)
-    await Promise.all([...'abc'].map((name) => cluster.start(name)))
+    await Promise.all(['a', 'b', 'c'].map((name) => cluster.start(name)))
     for (const name of 'bc') near(timeOf(cluster, name).now(), timeOf(cluster, 'a').now())
   }))
 

@@ -1,6 +1,5 @@
 /** Work queues: their policy, and the JSON of their calls. A Kafka share group is the queue of the same name. */
 import type { UserReference } from '../access/user-reference.ts'
-import { storedName } from '../names.ts'
 
 /** Its value is a time in milliseconds since 1970, as decimal text. */
 export const NOT_BEFORE_HEADER = 'millrace-not-before'
@@ -105,7 +104,7 @@ export interface QueueDefinition extends QueueName {
 }
 
 export function shownStream({ spellings }: QueueDefinition, stream: string): string {
-  return spellings?.find((one) => storedName(one) === stream) ?? stream
+  return spellings?.find((one) => one.replaceAll('_', '.') === stream) ?? stream
 }
 
 export function shownStreams(definition: QueueDefinition): string[] {

@@ -4,7 +4,7 @@ import type { Store } from '../../client/store.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { collect } from '../harness/values.ts'
 
-const KEYS = [...'abcdefgh']
+const KEYS = 'abcdefgh'.split('')
 /** Nodes may differ by a second, and a fail-over delays a job. */
 const SLACK_MS = { early: 1500, late: 45_000 }
 

@@ -53,6 +53,7 @@ export async function writeDeployment(world: World): Promise<string[]> {
   await eu.store.site('us').add({ uri: us.uri })
   await us.store.site('eu').add({ uri: eu.uri })
   for (const name of ['orders', 'prices', 'logs']) await us.mirror(name).create({ from: 'eu' })
+  await writeFormat10(eu)
   await us.stream('forked').create({ tiering: ARCHIVED })
   await us.stream('forked').writeAll(values(1))
   await eu.mirror('forked').create({ from: 'us' })
@@ -164,6 +165,46 @@ async function writeWork(eu: Site): Promise<void> {
   await countJobs(eu)
 }
 
+/** Spellings, exact members, a scheduled job, and a `process()` that began after an event. */
+async function writeFormat10(eu: Site): Promise<void> {
+  for (const name of ['a_1', 'a.2']) await eu.stream(name).create({ metadata: true })
+  await eu.store.set('my_set').create({ prefix: 'a_' })
+  await eu.stream('shared').create({ sites: ['eu', 'us'], retention: { bytes: 1e9 } })
+  const stream = eu.stream('a_1')
+  await stream.writeAll(values(1), { notBefore: new Date(Date.UTC(2100, 0)) })
+  await stream.queue('reminders').receive({ waitMs: 0 })
+  await stream
+    .group('my_group', { from: 'tail' })
+    .process(() => undefined, { table: eu.store.table('my_table'), until: 'tail' })
+  await eu.store.table('my_table').put('key', 1)
+}
+
+async function useFormat10(eu: Site): Promise<object> {
+  const { store } = eu
+  const stream = eu.stream('a_1')
+  const processed: number[] = []
+  await stream.writeAll(values(2))
+  await stream
+    .group('my_group')
+    .process(({ value }) => processed.push(value.id), { table: store.table('my_table'), until: 'tail' })
+  const otherSpellings = [
+    () => stream.group('my.group').create(),
+    () => store.table('my.table').put('key', 2),
+    () => store.set('my.set').info(),
+  ]
+  return {
+    processed,
+    selected: await store.set('my_set').streams(),
+    members: (await store.set('shared').info()).members,
+    dates: (await collect(stream.queue('reminders').jobs({ status: 'delayed' }))).map(({ due }) =>
+      Math.round(Number(due) / 1000),
+    ),
+    refusals: await Promise.all(
+      otherSpellings.map((use) => use().catch(({ code }: { code: string }) => code)),
+    ),
+  }
+}
+
 function countJobs(eu: Site): Promise<void> {
   const copies = eu.stream('copies')
   return eu
@@ -216,6 +257,7 @@ export async function useDeployment(world: World): Promise<unknown> {
     topic: await useTopic(world, eu),
     work: await useWork(eu),
     users: await useUsers(world, eu),
+    ...(eu.server.store.format.allows('spellings') && { format10: await useFormat10(eu) }),
     mirrors: await useMirrors(world, eu, us),
   }
   for (const site of sites) await site.restore('backup')
