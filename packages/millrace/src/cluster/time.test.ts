@@ -5,6 +5,7 @@ import { beginTimedWork } from '../test-support/cluster/timed-work.ts'
 import type { StoreTime } from '../segment-store/store-time.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import type { World } from '../testing/sim/world.ts'
+import { ClusterTime } from './time.ts'
 
 const HOUR = 3_600_000
 
@@ -120,3 +121,27 @@ for (const hours of [2, -2])
         near(time.wallNow(), world.node('client').host.clock.now())
       }
     }))
+
+test('cluster time: a slow reply proves no drift', () =>
+  play('', async (_, world) => {
+    const { clock } = world.node('b').host
+    const shifts: number[] = []
+    const time = {
+      isStarted: true,
+      now: () => clock.now(),
+      shift: (ms: number) => shifts.push(ms),
+      notePeers() {},
+    }
+    const rosters = { onChange() {}, current: { members: [], owners: [{ member: 1 }] } }
+    const node = new ClusterTime({ clock, time, rosters, peers: { all: [] }, self: () => ({}) } as never)
+    for (const behindMs of [0, 3000]) {
+      const onReply = node.onHeartbeat({
+        member: { id: 1 },
+        state: { time: { nowMs: clock.now() - behindMs } },
+      } as never)
+      await world.sleep(5000)
+      onReply()
+    }
+    strictEqual(shifts.length, 1)
+    near(shifts[0]!, -3000)
+  }))

@@ -6,7 +6,7 @@ import { inParallel, mapInParallel, toArray } from '../base/concurrency/queues.t
 import { retentionOf } from '../client/metadata/policy.ts'
 import { type SegmentCalls, unlessMissing } from '../client/wire/segment-calls.ts'
 import type { AliasInfo } from '../protocol/admin/aliases.ts'
-import type { QueueCatalog } from '../protocol/admin/queues.ts'
+import { DEAD_LETTER_TAG, type QueueCatalog } from '../protocol/admin/queues.ts'
 import { type RetentionPolicy, ScaleType } from '../protocol/controller/messages.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import {
@@ -588,7 +588,8 @@ function partitionOf(partitions: readonly PartitionRange[], index: number): Part
 }
 
 export function topicOf({ scope, stream }: StreamName, record: StreamRecord): Topic {
-  const ageMsMax = record.queues && retentionOf(record.settings.retentionPolicy)?.ageMsMax
+  const { retentionPolicy, expireAfterMs, tags } = record.settings
+  const ageMsMax = record.queues && retentionOf(retentionPolicy)?.ageMsMax
   return {
     scope,
     stream,
@@ -601,6 +602,8 @@ export function topicOf({ scope, stream }: StreamName, record: StreamRecord): To
     partitions: record.topic?.layout?.partitions ?? partitionsOf(record),
     configs: configsOf(record),
     ...(ageMsMax !== undefined && { ageMsMax }),
+    ...((retentionPolicy ?? expireAfterMs) !== undefined && { forDeadLetters: 'limited' }),
+    ...(tags.includes(DEAD_LETTER_TAG) && { forDeadLetters: 'tagged' }),
     ...(record.pendingCut && { hasPendingCut: true }),
     ...(record.settings.hasDefaultAge && { hasDefaultAge: true }),
     ...(record.topic?.continues && { continues: record.topic.continues }),

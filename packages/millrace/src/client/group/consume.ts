@@ -1,9 +1,9 @@
 /** `group.consume()`: a reader loop with retries and a dead-letter stream. */
 import { Backoff, orAborted, throwIfAborted } from '../../base/concurrency/waiting.ts'
 import { errorText, withDeadLetterHeaders } from '../../protocol/admin/queue-operations.ts'
-import { DEAD_LETTER_TAG } from '../../protocol/admin/queues.ts'
+import { DEAD_LETTER_TAG, untaggedProblem } from '../../protocol/admin/queues.ts'
 import { scopedName, storedName, type StreamName } from '../../protocol/names.ts'
-import { decodeFailed, invalidArgument, isMillraceError } from '../errors.ts'
+import { decodeFailed, invalidArgument, isMillraceError, MillraceError } from '../errors.ts'
 import { parseSpelledName } from '../metadata/stream-name.ts'
 import { checkOptions } from '../options.ts'
 import { type Event, type EventForm, keyOfValue } from '../read/events.ts'
@@ -14,7 +14,7 @@ import type { Wait } from '../wire/segment-calls.ts'
 import type { GroupSource } from './reader/source.ts'
 import { retriesOf } from './retries.ts'
 import type { GroupIdentity } from './state/access.ts'
-import type { StreamPolicy } from '../metadata/policy.ts'
+import { policyOf, type StreamPolicy } from '../metadata/policy.ts'
 import type { TombstonesOption } from '../read/reader.ts'
 import type { EventOptions } from '../write/event-metadata.ts'
 import { unlessNotFound } from '../metadata/resolve.ts'
@@ -57,7 +57,9 @@ export interface ConsumeParts<T> {
 }
 
 interface DeadLetters {
+  readonly name: string
   create(policy: StreamPolicy): Promise<boolean>
+  update(policy: Pick<StreamPolicy, 'tags'>, options: { merge: true }): Promise<unknown>
   write(bytes: Uint8Array, options: Wait & EventOptions): Promise<void>
   remove(key: string | Uint8Array | null, options: Wait & EventOptions): Promise<void>
 }
@@ -203,15 +205,27 @@ async function openDeadLetters(
   const config = await unlessNotFound(
     identity.metadata.of(scopedName(target.scope, target.stream)).config(wait),
   )
+  const tags = { [DEAD_LETTER_TAG]: '' }
+  const policy = config && policyOf(config)
+  if ((policy?.retention || policy?.expireAfterMs) && policy.tags?.[DEAD_LETTER_TAG] === undefined) {
+    const stream = openOther(target, {})
+    await orAborted(stream.update({ tags }, { merge: true }), wait.signal).catch((cause: unknown) => {
+      if (!isMillraceError(cause) || cause.code !== 'unauthorized') throw cause
+      throw new MillraceError(
+        'conflict',
+        `${stream.name} cannot be the dead-letter stream of the group ${identity.name}. ${untaggedProblem(stream.name)}`,
+        { cause },
+      )
+    })
+  }
   let hasHeaders = config === undefined || config.kind !== undefined
   if (config === undefined)
-    await orAborted(
-      openOther(target, {}).create({ metadata: true, tags: { [DEAD_LETTER_TAG]: '' } }),
-      wait.signal,
-    ).catch((error: unknown) => {
-      // Pravega's server has only plain streams.
-      if (!isMillraceError(error) || error.code !== 'unsupported') throw error
-      hasHeaders = false
-    })
+    await orAborted(openOther(target, {}).create({ metadata: true, tags }), wait.signal).catch(
+      (error: unknown) => {
+        // Pravega's server has only plain streams.
+        if (!isMillraceError(error) || error.code !== 'unsupported') throw error
+        hasHeaders = false
+      },
+    )
   return { stream: openOther(target, hasHeaders ? { metadata: true } : {}), hasHeaders }
 }

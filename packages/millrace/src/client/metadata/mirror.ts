@@ -210,7 +210,7 @@ export async function createAtSites(
   if (isTaken)
     throw new MillraceError(
       'conflict',
-      `${scope}/${set} exists, and is not a set that writes to ${own.stream}`,
+      `${scope}/${set} exists, and is not a set that writes to ${own.stream}. Delete it, or choose another name`,
     )
   const listed = sites.map((site) => `${spelling}.${site}`)
   // A store of format 9 refuses a new name before anything is created. Its old sets keep working, and are converted later.
@@ -241,7 +241,13 @@ export async function createAtSites(
       ? undefined
       : { retention: retention === undefined ? await presentRetention(controller, own, before) : retention }
   const settings = { prefix: null, tags: null, members, policy, writesTo: own.stream }
-  await controller[existing ? 'updateSet' : 'createSet']({ scope, set, settings })
+  const call = existing ? 'updateSet' : 'createSet'
+  await controller[call]({ scope, set, settings }).catch(async (error: unknown) => {
+    if (policy === undefined || parseRejection(error)?.code !== 'conflict') throw error
+    // Another set governs the members. Without this set, a write to the name would create a stream that no other site gets.
+    await controller[call]({ scope, set, settings: { ...settings, policy: undefined } })
+    if (retention !== undefined) throw error
+  })
   return true
 }
 

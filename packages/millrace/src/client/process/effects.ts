@@ -243,17 +243,26 @@ export class Effects<V> {
       })
     }
     const { parts, pusher } = this.#handles.get(stream)!
-    const { preparation } = parts.form.values
+    const { preparation } = parts.delayLimit.formFor(parts.form.values, options)
     this.#holdsWrites ||= preparation?.isDone === false
     if (!this.#holdsWrites) {
       const event = pusher.encode(value, options)
-      return this.#mustWait ? this.#defer(() => this.#append(parts, event)) : this.#append(parts, event)
+      if (!this.#mustWait) return this.#append(parts, event)
+      // An earlier call may have to hold its write by then.
+      return this.#defer(() =>
+        this.#holdsWrites
+          ? void this.#pending.push(async () => this.#append(parts, event))
+          : this.#append(parts, event),
+      )
     }
     const kept = keptOptions({ value, options })
-    this.#pending.push(async () => {
-      await preparation?.run()
-      this.#append(parts, pusher.encode(kept.value, kept.options))
-    })
+    const hold = (): void =>
+      void this.#pending.push(async () => {
+        await preparation?.run()
+        this.#append(parts, pusher.encode(kept.value, kept.options))
+      })
+    if (this.#mustWait) this.#defer(hold)
+    else hold()
   }
 
   #append(parts: OutputParts, event: Pushed): void {

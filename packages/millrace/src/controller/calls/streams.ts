@@ -93,7 +93,7 @@ export function streamCalls(
   streams: Streams,
   parts: {
     aliases: Aliases
-    sets: Pick<Sets, 'tagCheck'>
+    sets: Pick<Sets, 'tagCheck' | 'inheritedLimits'>
     transactions: Transactions
     tenants: Tenants
     clock: Clock
@@ -133,9 +133,20 @@ export function streamCalls(
     update?: PolicyUpdate,
   ): Promise<UpdateStreamStatus> {
     const checkTags = await sets.tagCheck(name, call)
+    const inheritedLimits = await sets.inheritedLimits(name)
     const to = (record: StreamRecord): StreamChange => {
-      const settings = patchOf(record)
+      let settings = patchOf(record)
       if ('refused' in settings) return settings
+      const { tags = record.settings.tags } = settings
+      if (tags.includes(DEAD_LETTER_TAG)) {
+        if (!record.settings.tags.includes(DEAD_LETTER_TAG))
+          settings = { ...inheritedLimits(record), ...settings }
+      } else if (
+        record.settings.tags.includes(DEAD_LETTER_TAG) &&
+        update?.policy.tags?.[DEAD_LETTER_TAG] !== null
+      )
+        // A caller that replaces the tags does not mean to expose dead letters to the limits of a set.
+        settings = { ...settings, tags: [...tags, DEAD_LETTER_TAG] }
       if (settings.tags !== undefined) checkTags?.(record.settings.tags, settings.tags)
       const nowMs = clock.now()
       const changed = changeStream(record, { kind: 'configure', settings, nowMs })
@@ -226,7 +237,7 @@ export function streamCalls(
       const open = await scopes.open(scope)
       if (open === undefined) return { status: CreateStreamStatus.SCOPE_NOT_FOUND }
       const checkTags = settings.tags.length > 0 ? await sets.tagCheck(config.streamInfo, call) : undefined
-      checkTags?.((await streams.peek(open, stream))?.settings.tags ?? [], settings.tags)
+      checkTags?.((await streams.peek(open, stream))?.settings.tags, settings.tags)
       if (settings.guaranteedBytesPerSecond !== undefined) await tenants.prepareGuarantee(scope)
       try {
         const { SUCCESS, STREAM_EXISTS } = CreateStreamStatus

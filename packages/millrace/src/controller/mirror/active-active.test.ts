@@ -231,3 +231,13 @@ test(
     )
   }),
 )
+
+test(
+  'active-active: the policy of another set can govern the members',
+  withSites(async (eu) => {
+    await eu.store.set('shop/all').create({ prefix: 'orders', policy: { retention } })
+    await at(eu).create(BOTH)
+    await at(eu).write('a')
+    deepStrictEqual([await readAll(at(eu, '.eu')), await retentionAt(eu, '.eu')], [['a'], retention])
+  }),
+)

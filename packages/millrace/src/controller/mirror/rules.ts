@@ -160,7 +160,7 @@ export class Rules {
       if (followsExpiry(rule) && record?.mirror && isSourceGone(record.mirror))
         failed.set(
           stream,
-          `The new stream of this name at site ${rule.site} is not copied until you delete this mirror`,
+          `The new stream of this name at site ${rule.site} is not copied until you delete this mirror. If a group with \`keeps\` has yet to read the old one, let it finish instead`,
         )
       // A stream with a term was promoted here.
       if (record?.mirror !== undefined || record?.term !== undefined || signal?.aborted === true) return

@@ -377,3 +377,16 @@ test(
     deepStrictEqual(names, Array(5).fill(own.name))
   }),
 )
+
+test('names: a denial forbids only the lists of members that have its stream', async () => {
+  await simulate(1, async (world) => {
+    const acls = [{ ...allow('TOPIC', 'secret'), permission: 'DENY' } as const]
+    const site = new SecuredSite(world, { bob: { access: 'prn::/scope:default*,READ_UPDATE', acls } })
+    await site.start()
+    await site.as('admin').stream('open').create()
+    const set = site.as('bob').set('some')
+    await set.create({ members: ['open'] })
+    await rejects(set.update({ members: ['open', 'secret'] }), { code: 'unauthorized' })
+    await site.close()
+  })
+})

@@ -25,6 +25,27 @@ async function writeEach(broker: SimBroker, values: string): Promise<Stream<stri
   return stream
 }
 
+/** Makes a change between the next decision and its deletion, and waits for that. */
+async function afterDecision(
+  t: TestContext,
+  { world }: SimBroker,
+  change: () => Promise<unknown>,
+): Promise<void> {
+  const { mayDelete } = Holds.prototype
+  const { mock } = t.mock.method(
+    Holds.prototype,
+    'mayDelete',
+    async function (this: Holds, ...call: Parameters<Holds['mayDelete']>) {
+      mock.restore()
+      const verdict = await mayDelete.apply(this, call)
+      await change()
+      return verdict
+    },
+  )
+  await world.sleep(MINUTE_MS)
+  strictEqual(mock.callCount(), 1)
+}
+
 test('holds: the guide shows the table of deleters', () => {
   const names: Record<Deleter, string> = {
     retention: 'Retention',
@@ -86,19 +107,10 @@ for (const [deleter, start] of Object.entries<(broker: SimBroker) => Promise<unk
       withBroker(async (broker) => {
         await start(broker)
         const stream = await writeEach(broker, 'abc')
-        const { mayDelete } = Holds.prototype
-        const { mock } = t.mock.method(
-          Holds.prototype,
-          'mayDelete',
-          async function (this: Holds, ...call: Parameters<Holds['mayDelete']>) {
-            mock.restore()
-            const verdict = await mayDelete.apply(this, call)
-            await (holder === 'group' ? stream.group('late', KEEPS) : stream.queue('late')).create()
-            return verdict
-          },
+        await afterDecision(t, broker, () =>
+          (holder === 'group' ? stream.group('late', KEEPS) : stream.queue('late')).create(),
         )
-        await broker.world.sleep(MINUTE_MS)
-        deepStrictEqual([mock.callCount(), await kept(stream)], [1, 'abc'])
+        strictEqual(await kept(stream), 'abc')
       })())
 
 test(
@@ -220,3 +232,54 @@ for (const format of [9, undefined])
       corruption.restore()
       await sites.until(async () => (await kept(notesAt(eu))) === '', MINUTE_MS, 1000)
     }, format))
+
+test('holds: retention.bytes deletes nothing by a limit that is raised after the decision', (t) =>
+  withBroker(async (broker) => {
+    await broker.createTopic('notes', 1, { 'retention.bytes': '1' })
+    const stream = await writeEach(broker, 'abc')
+    const resources = [
+      { resourceType: 2, resourceName: 'notes', configs: [{ name: 'retention.bytes', value: '9999' }] },
+    ]
+    await afterDecision(t, broker, () => broker.client.request('AlterConfigs', 2, { resources }))
+    strictEqual(await kept(stream), 'abc')
+  })())
+
+test('holds: a permit does not cover a later stream of the name', (t) =>
+  withBroker(async (broker) => {
+    const { mock } = t.mock.method(Holds.prototype, 'mayDelete')
+    for (let nth = 0; nth < 2; nth++) {
+      await broker.store.stream('default/notes').create({ expireAfterMs: 1000 })
+      await broker.world.sleep(MINUTE_MS)
+    }
+    const { permit } = await mock.calls[0]!.result!
+    const records = [mock.calls[0]!, mock.calls.at(-1)!].map((call) => call.arguments[1])
+    deepStrictEqual(await Promise.all(records.map((record) => permit.allows(record, undefined))), [
+      true,
+      false,
+    ])
+  })())
+
+test('holds: retention.bytes reports a group that cannot be read', (t) =>
+  withBroker(async (broker) => {
+    await broker.createTopic('notes', 1, { 'retention.bytes': '1' })
+    await (await writeEach(broker, 'abc')).group('archive', KEEPS).create()
+    corruptSubscribers(t)
+    await broker.world.sleep(MINUTE_MS)
+    ok(
+      broker.events
+        .splice(0)
+        .some((one) => 'error' in one && String(one.error).includes('keeps all its events')),
+    )
+  })())
+
+test('holds: retention waits until the mirror of a scope has found a new stream', () =>
+  withMirror(async (sites, eu, us) => {
+    const [source, copy] = [eu, us].map(({ store }) => store.stream<string>('default/new'))
+    sites.cut('eu', 'us')
+    await source!.create({ retention: { ageMs: 1000 } })
+    await source!.write('a')
+    await sites.world.sleep(30_000)
+    sites.heal()
+    await sites.until(async () => (await kept(source!)) === '', 2 * MINUTE_MS, 1000)
+    strictEqual(await kept(copy!), 'a')
+  }))

@@ -7,8 +7,9 @@ import { type SegmentCalls, unlessMissing } from '../../client/wire/segment-call
 import type { ExpiryObstacle } from '../../protocol/admin/policy.ts'
 import type { CutMap } from '../../protocol/controller/messages.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
-import { scopedName, segmentNameOfId, type StreamName } from '../../protocol/names.ts'
+import { isInternalName, scopedName, segmentNameOfId, type StreamName } from '../../protocol/names.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
+import { unlessCorrupt } from '../records/fallback-tables.ts'
 import {
   cutOf,
   earlierOf,
@@ -134,8 +135,15 @@ export class Holds {
     return { allows, withLimit: (max) => this.#permit(deletion, found, max) } as Grant<StreamRecord>
   }
 
-  #subscribed({ at, record, cut, row }: Deletion): Promise<Subscribed> {
+  async #subscribed({ at, record, cut, row }: Deletion): Promise<Subscribed> {
     const { streams } = this.#parts
+    // The mirror of a scope may need long to find a new stream: during an outage, or while it keeps an earlier one of the name.
+    const isNew =
+      (record.wasMirrored ?? record.mirror ?? record.term) === undefined && !isInternalName(at.stream)
+    if (row === DELETERS.retention && isNew && streams.format.allows('mirroredMarks')) {
+      const [expected] = (await unlessCorrupt(this.#parts.mirrorsOfScope(at))) ?? []
+      if (expected !== undefined) return { read: 'nothing', behind: MIRROR_SUBSCRIBER + expected }
+    }
     return streams.readSubscribers(at, record, (all, known) =>
       all.positions({
         groups: row.group === 'waits',

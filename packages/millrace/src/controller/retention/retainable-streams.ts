@@ -4,6 +4,7 @@ import { inParallel, mapInParallel } from '../../base/concurrency/queues.ts'
 import type { Cut } from '../../client/metadata/metadata.ts'
 import { cutSince } from '../../client/read/time-cut.ts'
 import { isSegmentError, knownState, type SegmentCalls } from '../../client/wire/segment-calls.ts'
+import { DEAD_LETTER_TAG } from '../../protocol/admin/queues.ts'
 import { RetentionType } from '../../protocol/controller/messages.ts'
 import { segmentNameOfId, type StreamName } from '../../protocol/names.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
@@ -132,7 +133,7 @@ export function retainableStreams(
       const open = await scopes.open(scope)
       const limited = (stream: string, record: StreamRecord | undefined): RetainedStream | undefined =>
         record !== undefined &&
-        !record.settings.tags.includes(STATE_TAG) &&
+        !record.settings.tags.some((tag) => tag === STATE_TAG || tag === DEAD_LETTER_TAG) &&
         only?.selects(stream, record.settings) !== false &&
         losesOldEvents(record)
           ? new RetainedStream(controlled, { open: open!, stream, record })

@@ -8,6 +8,7 @@ import type { Host } from '../../base/host.ts'
 import { CoalescedRuns, inParallel } from '../../base/concurrency/queues.ts'
 import { FirstError, type Tasks } from '../../base/concurrency/tasks.ts'
 import { setChange } from '../../protocol/access/call-rights.ts'
+import type { Identity } from '../../protocol/access/identity.ts'
 import { EVERYTHING, includes, streamResource } from '../../protocol/access/resources.ts'
 import { DEAD_LETTER_TAG } from '../../protocol/admin/queues.ts'
 import type { ReaderGroupConfiguration } from '../../protocol/controller/messages.ts'
@@ -41,7 +42,12 @@ import { unlessCorrupt } from '../records/fallback-tables.ts'
 import type { Holds } from '../retention/holds.ts'
 import { bytesBeyond, losesOldEvents } from '../retention/retainable-streams.ts'
 import type { SetSize } from '../retention/retainer.ts'
-import { haveSameRetention, type StreamRecord, withSettings } from '../stream/lifecycle.ts'
+import {
+  haveSameRetention,
+  type SettingsPatch,
+  type StreamRecord,
+  withSettings,
+} from '../stream/lifecycle.ts'
 import type { NamedRoles } from '../stream/rules.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import type { Transactions } from '../transaction/transactions.ts'
@@ -55,7 +61,7 @@ import {
   releaseFinished,
   type SetGroupParts,
 } from './set-groups.ts'
-import { type Candidate, retentionOf, selects, updated } from './settings.ts'
+import { type Candidate, retentionOf, selects, updated, withoutAge } from './settings.ts'
 
 type SetCalls = Pick<
   ControllerService,
@@ -63,7 +69,8 @@ type SetCalls = Pick<
 >
 
 /** Throws `permission-denied`. */
-type TagCheck = (before: readonly string[], after: readonly string[]) => void
+/** `before` is undefined for a new stream. */
+type TagCheck = (before: readonly string[] | undefined, after: readonly string[]) => void
 
 interface Parts extends SetGroupParts {
   readonly host: Host
@@ -162,7 +169,8 @@ export class Sets {
 
   /**
    * Returns a check for a caller's change of a stream's tags. The members of a set with `bytesMax` displace each other's events, so
-   * joining by a tag needs the rights to change the set. Names need no check, because an administrator grants them.
+   * joining by a tag needs the rights to change the set. So does escaping a set's limits by the tag of dead letters.
+   * Names need no check, because an administrator grants them.
    */
   async tagCheck(
     { scope, stream }: StreamName,
@@ -175,22 +183,53 @@ export class Sets {
     const mayUpdate = (resource: string): boolean => includes(identity.permissionOn(resource), 'update')
     const mayChange = async (set: SetSettings): Promise<boolean> =>
       setChange({ scope }).every(({ resource }) => mayUpdate(resource)) &&
-      identity.hasDenialIn?.(scope, set.prefix ?? '') !== true &&
+      !selectsDenied(identity, scope, set) &&
       (await membersOf(streams, open, set)).every((member) =>
         mayUpdate(streamResource(scope, member.stream)!),
       )
     const closed: SetSettings[] = []
     if (!mayUpdate(EVERYTHING))
       for (const set of (await setsOf(names, open)).values())
-        if (set.bytesMax !== undefined && set.tags !== undefined && !(await mayChange(set))) closed.push(set)
-    return (before, after) => {
-      if (
-        closed.some((set) => selects(set, stream, { tags: after }) && !selects(set, stream, { tags: before }))
-      )
-        throw new ControllerError(
-          'permission-denied',
-          `Permission denied: these tags would add ${scope}/${stream} to a set with a total size. For that, user "${identity.name}" needs \`update\` on the scope and on all its streams`,
+        if (
+          (set.bytesMax ?? set.policy) !== undefined &&
+          selects({ ...set, tags: undefined }, stream, { tags: [] }) &&
+          !(await mayChange(set))
         )
+          closed.push(set)
+    const refuse = (effect: string): never => {
+      throw new ControllerError(
+        'permission-denied',
+        `Permission denied: these tags would ${effect}. For that, user "${identity.name}" needs \`update\` on the scope and on all its streams`,
+      )
+    }
+    return (before, after) => {
+      for (const set of closed.filter((one) => selects(one, stream, { tags: after }))) {
+        if (set.bytesMax !== undefined && !selects(set, stream, { tags: before ?? [] }))
+          refuse(`add ${scope}/${stream} to a set with a total size`)
+        if (before?.includes(DEAD_LETTER_TAG) === false && after.includes(DEAD_LETTER_TAG))
+          refuse(`exempt ${scope}/${stream} from the limits of its set`)
+      }
+    }
+  }
+
+  /** Returns what removes the limits that a stream has from the server or a set, when it becomes a dead-letter stream. */
+  async inheritedLimits({ scope, stream }: StreamName): Promise<(record: StreamRecord) => SettingsPatch> {
+    const open = await this.#parts.scopes.open(scope)
+    const all = open === undefined ? [] : [...(await setsOf(this.#parts.names, open)).values()]
+    return ({ settings }) => {
+      const sets = all.filter((set) => selects(set, stream, settings))
+      const own = sets.some(({ policy }) => policy)
+        ? null
+        : settings.hasDefaultAge && withoutAge(settings.retentionPolicy)
+      return {
+        ...(own !== undefined && {
+          retentionPolicy: retentionOf({ retention: own }),
+          hasDefaultAge: undefined,
+        }),
+        ...(sets.some((set) => set.expireAfterMs === Number(settings.expireAfterMs)) && {
+          expireAfterMs: undefined,
+        }),
+      }
     }
   }
 
@@ -450,13 +489,23 @@ export class Sets {
 function requireNoDenial(
   call: CallContext | undefined,
   { scope, set }: SetName,
-  { prefix = '' }: SetSettings,
+  settings: SetSettings,
 ): void {
-  if (call?.identity?.hasDenialIn?.(scope, prefix) === true)
+  if (call?.identity !== undefined && selectsDenied(call.identity, scope, settings))
     throw new ControllerError(
       'permission-denied',
-      `Permission denied: the set ${scope}/${set} can select streams that user "${call.identity.name}" is denied. Choose a prefix that excludes them, or ask an administrator`,
+      `Permission denied: the set ${scope}/${set} can select streams that user "${call.identity.name}" is denied. Narrow the set, or ask an administrator`,
     )
+}
+
+function selectsDenied(identity: Identity, scope: string, { prefix = '', members }: SetSettings): boolean {
+  if (members === undefined) return identity.hasDenialIn?.(scope, prefix) === true
+  return members.some((one) => {
+    const resource = streamResource(scope, storedName(one))!
+    return (
+      identity.hasDenial?.(resource) === true || !includes(identity.permissionOn(resource, one), 'update')
+    )
+  })
 }
 
 /** New settings make `Streams` call `withPolicy`, under the stream's lock. */

@@ -3,6 +3,7 @@ import { isMillraceError } from '../../client/errors.ts'
 import {
   expiryOf,
   retentionOf as publicRetentionOf,
+  retentionOf as shownRetention,
   retentionPolicyOf,
   tagsOf,
 } from '../../client/metadata/policy.ts'
@@ -42,6 +43,12 @@ export function selects(set: StoredSet, stream: string, { tags, spelling }: Cand
 /** This site's own stream, if `createAtSites` has made or converted the set. */
 export function localMemberOf(name: string, { members, writesTo }: SetSettings): string | undefined {
   return members !== undefined && writesTo?.startsWith(`${name}.`) ? writesTo : undefined
+}
+
+/** The limits of a policy besides its age. */
+export function withoutAge(policy: RetentionPolicy | undefined): SetPolicy['retention'] {
+  const { bytes, bytesMax } = shownRetention(policy) ?? {}
+  return bytes === undefined ? null : { bytes, bytesMax }
 }
 
 export function retentionOf({ retention }: SetPolicy): RetentionPolicy | undefined {

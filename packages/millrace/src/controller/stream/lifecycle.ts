@@ -32,7 +32,7 @@ import { ScaleType } from '../../protocol/controller/messages.ts'
 import type { Continuation, Continues } from '../../protocol/admin/aliases.ts'
 import type { Fork } from '../../protocol/admin/mirror-rounds.ts'
 import type { ExpiryObstacle, StreamKind } from '../../protocol/admin/policy.ts'
-import { DEAD_LETTER_TAG, type StreamQueues } from '../../protocol/admin/queues.ts'
+import type { StreamQueues } from '../../protocol/admin/queues.ts'
 import { showSegmentId } from '../../protocol/names.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import { isCompacted, isDeleting } from '../../protocol/kafka/topics.ts'
@@ -656,11 +656,10 @@ export function withSettings(record: StreamRecord, patch: SettingsPatch): Stream
     expireAfterMs,
     ...required
   } = { ...before, ...patch }
-  // Without these tags, the limits of a set would delete dead letters, or the history of a `store.state()`.
-  const lasting = before.tags.filter((tag) => tag === STATE_TAG || tag === DEAD_LETTER_TAG)
   const settings = {
     ...required,
-    ...(lasting.length > 0 && { tags: [...new Set([...required.tags, ...lasting])] }),
+    // Without its tag, the size limit of a scope or set would truncate the history of a `store.state()`.
+    ...(before.tags.includes(STATE_TAG) && { tags: [...new Set([...required.tags, STATE_TAG])] }),
     ...(hasDefaultAge && { hasDefaultAge }),
     ...(tiering && { tiering }),
     ...(guaranteedBytesPerSecond !== undefined && { guaranteedBytesPerSecond }),

@@ -6,6 +6,10 @@ export const NOT_BEFORE_HEADER = 'millrace-not-before'
 /** A stream with this tag gets no retention or expiry from the server or a set, and may exceed its scope's quota. */
 export const DEAD_LETTER_TAG = 'millrace-dead-letters'
 
+export function untaggedProblem(stream: string): string {
+  return `Its retention or expiry would delete dead letters. \`millrace stream update ${stream} --tag ${DEAD_LETTER_TAG}\` removes the limits that it has inherited, and confirms its own`
+}
+
 export const QUEUE_LIMITS = {
   /** Unfinished and failed jobs that a queue tracks in one partition. */
   jobs: 100_000,

@@ -73,6 +73,8 @@ export interface Topic extends StreamName {
   readonly configs: Readonly<Record<string, string>>
   /** Set if `retention.ms` is not the topic's own, but the default that the server had when the topic got it. */
   readonly hasDefaultAge?: true
+  /** `tagged` with `DEAD_LETTER_TAG`, or `limited` by a retention or an expiry that may not have been meant for dead letters. */
+  readonly forDeadLetters?: 'tagged' | 'limited'
   /** Of the retention policy, if the stream has queues. */
   readonly ageMsMax?: number
   /** Part of a `truncate` is still waiting. */

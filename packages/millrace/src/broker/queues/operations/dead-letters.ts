@@ -11,7 +11,7 @@ import { isMillraceError } from '../../../client/errors.ts'
 import { parseSpelledName } from '../../../client/metadata/stream-name.ts'
 import type { Store } from '../../../client/store.ts'
 import { type DeadLetterFacts, withDeadLetterHeaders } from '../../../protocol/admin/queue-operations.ts'
-import { DEAD_LETTER_TAG, QUEUE_LIMITS } from '../../../protocol/admin/queues.ts'
+import { DEAD_LETTER_TAG, QUEUE_LIMITS, untaggedProblem } from '../../../protocol/admin/queues.ts'
 import { isCompacted, type Topic } from '../../../protocol/kafka/topics.ts'
 import type { Envelope } from '../../../protocol/segment/envelope.ts'
 import { type BrokerEnv, isGone, isMoving } from '../../env.ts'
@@ -166,6 +166,7 @@ export class DeadLetters {
       throw new Error(`It does not exist. Create it with metadata: true, and the tag ${DEAD_LETTER_TAG}`)
     const refusal = await this.refusalOf(target, [`${scope}/${stream}`])
     if (refusal !== undefined) throw new Error(refusal)
+    if (target.forDeadLetters === 'limited') throw new Error(untaggedProblem(name))
     const isFailed = (job: Job): boolean => jobs.failed.get(job.offset) === job
     const origin = {
       stream: `${scope}/${log.topic.name}`,

@@ -14,6 +14,7 @@ import {
   type DeadLetterApproval,
   type QueueChange,
   type QueueDefinition,
+  untaggedProblem,
 } from '../../../protocol/admin/queues.ts'
 import { rejection } from '../../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../../protocol/controller/service.ts'
@@ -50,7 +51,12 @@ export async function changeQueue(
   if (isUpdate || needsApproval || stream === undefined)
     for (const one of known)
       readRights(broker, client, scope).requireOnStream(one, await broker.topics.resolveStored(scope, one))
-  if (!needsApproval) return { ...(await broker.queues.put(change)), isUpdate }
+  if (!needsApproval) {
+    const target = deadLetter === null ? undefined : await broker.deadLetters.find(deadLetter)
+    // The worker must start even so. The queue keeps its failed jobs, and says why.
+    if (target?.forDeadLetters === 'limited' && !target.alias) await adopt(client, target).catch(() => false)
+    return { ...(await broker.queues.put(change)), isUpdate }
+  }
 
   const { identity } = client.caller
   const setBy = isNamed ? identity && { name: identity.name, oidc: identity.oidc } : deadLetterSetBy
@@ -93,14 +99,15 @@ async function requireSetterReads(
   throw new DeniedError(Code.TOPIC_AUTHORIZATION_FAILED, cause.message, { cause })
 }
 
-/** A reader may have created the stream first, with the server's default retention. A caller that may not update it leaves it as it is. */
-async function adopt({ backend, caller }: Client, { scope, stream, hasDefaultAge }: Topic): Promise<void> {
-  const policy = { tags: TAGS, ...(hasDefaultAge && { retention: { ageMs: null } }) }
-  await backend.controller
-    .patchStream({ scope, stream, policy, merge: true }, caller)
-    .catch((error: unknown) => {
-      if (!(error instanceof ControllerError) || error.code !== 'permission-denied') throw error
-    })
+/** Tags a stream that a reader or an earlier release has created. False if the caller may not do that. */
+async function adopt({ backend, caller }: Client, { scope, stream }: Topic): Promise<boolean> {
+  try {
+    await backend.controller.patchStream({ scope, stream, policy: { tags: TAGS }, merge: true }, caller)
+    return true
+  } catch (error) {
+    if (error instanceof ControllerError && error.code === 'permission-denied') return false
+    throw error
+  }
 }
 
 /** Checks the dead-letter stream and the caller's right to write to it, and creates it if it is missing. */
@@ -130,7 +137,11 @@ async function prepareDeadLetters(
         throw rejection('not-found', `There is no stream ${source}`)
     const reason = target && (await deadLetters.refusalOf(target, names))
     if (reason !== undefined) throw rejection('conflict', refusal(reason))
-    if (target !== undefined) return await adopt(client, target)
+    if (target !== undefined) {
+      const isTagged = target.forDeadLetters === 'tagged' || (await adopt(client, target))
+      if (isTagged || target.forDeadLetters === undefined) return
+      throw rejection('conflict', refusal(untaggedProblem(name)))
+    }
     writing.require('newTopic', spelling)
     const { backend, caller } = client
     if (
