@@ -241,3 +241,15 @@ test(
     deepStrictEqual([await readAll(at(eu, '.eu')), await retentionAt(eu, '.eu')], [['a'], retention])
   }),
 )
+
+test(
+  'active-active: no client takes the name of a member that has yet to arrive',
+  withSites(async (eu, us, sites) => {
+    await at(eu).create(BOTH)
+    await eu.crash()
+    await rejects(at(eu, '.us').write('stray'), { code: 'conflict', message: /reserved for a mirror/ })
+    await at(us).create(BOTH)
+    await at(us).write('a')
+    await sites.until(async () => (await valuesAt(eu)) === 'a', 60_000, 1000)
+  }),
+)

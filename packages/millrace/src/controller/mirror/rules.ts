@@ -60,6 +60,10 @@ export class Rules {
       { segments: parts.segments, random: parts.host.random },
       { codec: plainCodec('rules of mirrors'), cacheBytesMax: RECORD_CACHE_BYTES / 16 },
     )
+    parts.streams.reserveForMirrors((name) => {
+      const rule = this.#running.get(keyOf(name))?.rule
+      return rule?.kind === 'stream' ? rule.site : undefined
+    })
   }
 
   async all(): Promise<readonly Rule[]> {

@@ -86,7 +86,11 @@ export function setKind(streams: Streams): NameKind<SetRecord> {
         const chain = await call.read(() => toArray(chainOf(streams, call.open, writesTo)))
         return alias.answer(call, { first: writesTo, former: record.former ?? [] }, chain)
       }
-      const remedy = isOfWriter ? ', or make a member take its writes with `writesTo`' : ''
+      const cure =
+        writesTo === undefined
+          ? 'make a member take its writes with `writesTo`'
+          : 'create the missing member that `writesTo` names'
+      const remedy = isOfWriter ? `, or ${cure}` : ''
       throw new ControllerError(
         'invalid-argument',
         `${call.open.scope}/${call.name} is a set, and this operation needs a stream. Name one of its members${remedy}`,

@@ -4,6 +4,7 @@ import type { Clock } from '../../base/host.ts'
 import { isSegmentError, type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
 import type { Continuation } from '../../protocol/admin/aliases.ts'
 import { DEAD_LETTER_TAG } from '../../protocol/admin/queues.ts'
+import { rejection } from '../../protocol/controller/rejection.ts'
 import { INT32_MAX } from '../../protocol/limits.ts'
 import { type CutMap, ScaleType } from '../../protocol/controller/messages.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
@@ -164,6 +165,7 @@ export class Streams {
   /** Records with new settings, until they are written. */
   readonly #configured = new WeakSet<StreamRecord>()
   readonly #workflow: Workflow<StreamRecord, StreamKey>
+  #awaitedFrom: ((name: StreamName) => string | undefined) | undefined
 
   constructor(dependencies: {
     segments: SegmentCalls
@@ -288,6 +290,11 @@ export class Streams {
     this.#budget.requireForCut(scope)
   }
 
+  /** Keeps clients, which create streams on first use, from taking the names of waiting mirrors. `siteOf` returns the source's site. */
+  reserveForMirrors(siteOf: (name: StreamName) => string | undefined): void {
+    this.#awaitedFrom = siteOf
+  }
+
   /** A full disk accepts no new streams, so new scopes are rejected too. */
   refuseIfFull(what: 'scope' | 'stream' | 'key-value table'): void {
     if (this.#volume.isDiskFull)
@@ -311,6 +318,12 @@ export class Streams {
   ): Promise<'created' | 'exists'> {
     return this.#grow<'created' | 'exists'>(scope, stream, async (reserve, record) => {
       if (record !== undefined || (await this.#isNameTaken?.(scope, stream))) return { answer: 'exists' }
+      const site = more.mirror ? undefined : this.#awaitedFrom?.({ scope: scope.scope, stream })
+      if (site !== undefined)
+        throw rejection(
+          'conflict',
+          `${scope.scope}/${stream} is reserved for a mirror, which waits for its source. Create the stream at site ${site}, or delete the mirror`,
+        )
       if (!isInternalName(stream)) this.refuseIfFull('stream')
       if (!isPart) reserve(settings.scalingPolicy.minNumSegments + tagsAsSegments(settings))
       const unused = await this.#tombstones.firstNumber({ scope: scope.scope, stream })
