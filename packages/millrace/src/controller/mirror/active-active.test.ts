@@ -253,3 +253,17 @@ test(
     await sites.until(async () => (await valuesAt(eu)) === 'a', 60_000, 1000)
   }),
 )
+
+test(
+  "active-active: Kafka's clients see a reserved name as a topic that does not exist yet",
+  withBroker(async ({ store, client, world }) => {
+    const sites = await SimSites.start(world, ['us'])
+    await store.site('us').add({ uri: sites.at('us').uri })
+    await store.stream('orders').create(BOTH)
+    const { topics } = await client.request('Metadata', 12, {
+      topics: [{ name: 'orders.us' }],
+      allowAutoTopicCreation: true,
+    })
+    strictEqual(topics[0]!.errorCode, Code.UNKNOWN_TOPIC_OR_PARTITION)
+  }),
+)

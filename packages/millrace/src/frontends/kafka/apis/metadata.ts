@@ -3,7 +3,12 @@ import { streamResource } from '../../../protocol/access/resources.ts'
 import { ControllerError } from '../../../protocol/controller/service.ts'
 import { NO_UUID, type RequestOf } from '../../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
-import { streamOfTopic, type Topic, topicNameProblem } from '../../../protocol/kafka/topics.ts'
+import {
+  RESERVED_FOR_MIRROR,
+  streamOfTopic,
+  type Topic,
+  topicNameProblem,
+} from '../../../protocol/kafka/topics.ts'
 import { collision, isMoving, unknownTopic } from '../../../broker/env.ts'
 import { noController } from '../../../broker/topics.ts'
 import { clusterOperations, topicOperations } from './users/operations.ts'
@@ -42,7 +47,14 @@ export const METADATA_APIS: Handlers = {
       }
       if (!mayCreate || !call.may('newTopic', name)) throw unknownTopic(name)
       if (++creations > CREATED_MAX) throw new KafkaError(Code.LEADER_NOT_AVAILABLE, 'Ask again')
-      const created = await createTopic(call, { name, partitions: session.settings.partitions, configs: {} })
+      const created = await createTopic(call, {
+        name,
+        partitions: session.settings.partitions,
+        configs: {},
+      }).catch((error: Error) => {
+        // The topic will appear, so a consumer should keep asking.
+        throw error.message.includes(RESERVED_FOR_MIRROR) ? unknownTopic(name) : error
+      })
       return created ?? (await broker.topics.find(scope, name)) ?? Promise.reject(collision(name))
     }
     const reply = (topic: Topic): TopicReply => ({
