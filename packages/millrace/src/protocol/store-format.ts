@@ -11,6 +11,9 @@ const ADDITIONS = {
   runStarts: [10, 'Storing where process() began'],
   scheduledTimes: [10, "Storing a job's date"],
   spellings: [10, 'Storing the spelling of a name'],
+  lateAcks: [10, 'Storing the expired leases of a job'],
+  queueGates: [10, 'Pausing a queue or limiting its rate'],
+  cancelledKeys: [10, 'Cancelling jobs by key'],
 } as const
 
 export type Addition = keyof typeof ADDITIONS

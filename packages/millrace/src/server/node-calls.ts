@@ -61,6 +61,8 @@ export function withNodeCalls(
     listJobs: async (request, call) => (await queues(call)).listJobs(request, call),
     skipJob: async (request, call) => (await queues(call)).skipJob(request, call),
     retryJobs: async (request, call) => (await queues(call)).retryJobs(request, call),
+    cancelJobs: async (request, call) => (await queues(call)).cancelJobs(request, call),
+    pauseQueue: async (request, call) => (await queues(call)).pauseQueue(request, call),
     redriveJobs: async (request, call) => (await queues(call)).redriveJobs(request, call),
     resetQueue: async (request, call) => (await queues(call)).resetQueue(request, call),
     putQueue: async (request, call) => (await queues(call)).putQueue(request, call),

@@ -12,7 +12,7 @@ const LAGS_MS = 1000
 const LAGS_AT_ONCE = 16
 
 export interface QueueFigures {
-  readonly jobs: Readonly<Record<JobStatus, number>>
+  readonly jobs: Readonly<Record<JobStatus | 'blocked', number>>
   readonly totals: Jobs['totals']
   readonly lost: number
   readonly workers: number
@@ -35,7 +35,7 @@ export async function queueFigures(broker: Broker): Promise<[labels: string[], Q
   const byQueue = Map.groupBy(reports, ({ queue }) => `${queue.log.topic.id} ${queue.id}`)
   return Array.from(byQueue.values(), (some) => {
     const { log, name } = some[0]!.queue
-    const { lost, ...jobs } = sumsOf(some, ['waiting', 'delayed', 'active', 'failed', 'lost'])
+    const { lost, ...jobs } = sumsOf(some, ['waiting', 'delayed', 'active', 'failed', 'blocked', 'lost'])
     const totals = sumsOf(
       some.map(({ queue }) => queue.jobs.totals),
       ['delivered', 'acked', 'retried', 'expired', 'failed'],

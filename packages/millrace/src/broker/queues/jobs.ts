@@ -8,6 +8,8 @@
  *
  * A job that kills its worker also ends the leases of that worker's other jobs. So a last attempt that follows an expired
  * lease runs alone, and an expired lease fails a job only if it ran alone. A policy of one attempt never repeats a job.
+ *
+ * The worker of an expired lease can still acknowledge its job. In an ordered queue, a failed job blocks the later jobs of its key.
  */
 import { assert, unreachable } from '../../base/assert.ts'
 import { OffsetList } from '../../base/collections/offset-list.ts'
@@ -20,6 +22,7 @@ import {
   type Verdict,
   type WorkerName,
 } from '../../protocol/admin/queues.ts'
+import { backoffMsOf, jitterMsOf, withExpired } from './delivery/retries.ts'
 
 /** Part of the stored format. Jobs are stored in pages, so that a batch costs a few table entries. */
 const PAGE_OFFSETS = 64
@@ -40,16 +43,22 @@ export interface JobState {
   readonly isAlone?: true | undefined
   /** An attempt that had to run alone has expired beside long jobs, and did not count. The next one counts wherever it runs. */
   readonly isExcused?: true | undefined
+  /** The leases that have expired without a verdict. Each can still acknowledge the job. */
+  readonly expired?: readonly string[] | undefined
+  /** An earlier delivery has acknowledged the job. It holds its key until this delivery ends, and then finishes. */
+  readonly isAcked?: true | undefined
 }
 
 export interface Job {
   readonly offset: number
-  /** A digest of the key, in an ordered queue. Otherwise 0. */
-  readonly key: number
+  /** A digest of the key, or 0 without a key. In an unordered queue, see `Jobs.linkedTo`. */
+  key: number
   state: JobState
-  /** Its neighbours among the unfinished jobs of its key. */
+  /** Its neighbours among the jobs of its key. Only an ordered queue waits for `earlier`. */
   earlier: Job | undefined
   later: Job | undefined
+  /** An earlier job of its key has failed, and the queue is ordered. */
+  isBlocked: boolean
   /** See `RecordCache`. */
   cachedIn: number
   /** Its index among the jobs of its timer, if it has one. */
@@ -70,6 +79,8 @@ export interface Cursor {
   lost: number
   /** Offsets from `next` on that an operator has skipped. */
   skipped?: readonly number[] | undefined
+  /** By `hashOfKey`: the events of that key from `next` up to this offset are cancelled. */
+  cancelled?: Readonly<Record<string, number>> | undefined
   /** By the id and the partition of a dead-letter stream: the dead letters before this offset have been sent back. */
   redriven?: Readonly<Record<string, Readonly<Record<number, number>>>>
 }
@@ -92,6 +103,12 @@ export class Jobs {
   readonly isolated: OffsetList<Job> = new OffsetList()
   readonly failed: OffsetList<Job> = new OffsetList()
   readonly counts: Record<JobStatus, number> = { waiting: 0, delayed: 0, active: 0, failed: 0 }
+  /** How many of `counts.waiting` are blocked. */
+  blocked = 0
+  /** In an unordered queue, a job from this offset on may lack the digest of its key. */
+  linkedTo = 0
+  /** Whether the store's format has `JobState.expired`. */
+  allowsLateAcks = (): boolean => true
   /** Since it was loaded. */
   readonly totals = { delivered: 0, acked: 0, retried: 0, expired: 0, failed: 0 }
   readonly #timers = new SortedList<number, Timer>(({ dueMs }) => dueMs)
@@ -102,13 +119,15 @@ export class Jobs {
   #recentPage = -1
   /** No unfinished job is before it. It saves `start` from passing the failed jobs each time. */
   #searchFrom = 0
+  /** The same for `unblockedStart`. */
+  #unblockedFrom = 0
   #dateOffsetMs: number | undefined
 
   constructor(policy: QueuePolicy, cursor: Cursor, pages: readonly Page[] = []) {
     this.policy = policy
     this.cursor = cursor
     const isActive = ([, , { status }]: Page[number]): number => Number(status === 'active')
-    // A job that an operator has retried can have a lower offset than the running job of its key.
+    // A redriven job can have a lower offset than the running job of its key.
     const runs = pages.flat().toSorted((a, b) => isActive(b) - isActive(a) || a[0] - b[0])
     for (const [offset, count, state, keys] of runs)
       for (let nth = 0; nth < count; nth++) this.#insert(offset + nth, keys?.[nth] ?? 0, state)
@@ -125,12 +144,19 @@ export class Jobs {
     return (this.#searchFrom = this.cursor.next)
   }
 
+  /** Like `start`, but it also passes the blocked jobs. */
+  get unblockedStart(): number {
+    for (const { offset, state, isBlocked } of this.all.from(this.#unblockedFrom))
+      if (state.status !== 'failed' && !isBlocked) return (this.#unblockedFrom = offset)
+    return (this.#unblockedFrom = this.cursor.next)
+  }
+
   /** The first unfinished job that waits neither for its `notBefore` nor for its key. */
   get firstDue(): Job | undefined {
     for (const job of this.all.from(this.start)) {
       const { status, attempt } = job.state
       const isScheduled = status === 'delayed' && attempt === 0
-      if (status !== 'failed' && !isScheduled && job.earlier === undefined) return job
+      if (status !== 'failed' && !isScheduled && !this.#waitsForKey(job)) return job
     }
     return undefined
   }
@@ -144,6 +170,25 @@ export class Jobs {
   add(offset: number, key: number, state: JobState = NEW): Job {
     this.cursor.next = Math.max(this.cursor.next, offset + 1)
     return this.#insert(offset, key, state)
+  }
+
+  /** The jobs with this digest, by offset. */
+  ofKey(key: number): Job[] {
+    const found = []
+    for (let job = this.#lastOfKey.get(key); job !== undefined; job = job.earlier) found.push(job)
+    return found.toSorted((a, b) => a.offset - b.offset)
+  }
+
+  setKey(job: Job, key: number): void {
+    assert(job.key === 0 && !this.policy.ordered, 'Only an unordered queue learns a key later, and only once')
+    job.key = key
+    this.#link(job)
+    this.#changePage(job)
+  }
+
+  /** Whether a new job with this digest would be blocked. */
+  blocksKey(key: number): boolean {
+    return this.#blocksLater(this.#lastOfKey.get(key))
   }
 
   /** Schedules or fails a job before its first attempt. */
@@ -167,7 +212,7 @@ export class Jobs {
 
   lease(jobs: readonly Job[], { lease, worker, isAlone }: Delivery, nowMs: number): void {
     const dueMs = nowMs + this.policy.leaseMs
-    const next = shared(({ attempt, error, isExcused }) => ({
+    const next = shared(({ attempt, error, isExcused, expired }) => ({
       status: 'active',
       attempt: attempt + 1,
       dueMs,
@@ -176,6 +221,7 @@ export class Jobs {
       error,
       isAlone: isAlone || isExcused,
       isExcused,
+      expired,
     }))
     for (const job of jobs) {
       assert(
@@ -188,7 +234,7 @@ export class Jobs {
   }
 
   isReady(job: Job): boolean {
-    return job.state.status === 'waiting' && job.earlier === undefined && this.all.get(job.offset) === job
+    return job.state.status === 'waiting' && !this.#waitsForKey(job) && this.all.get(job.offset) === job
   }
 
   /** Returns a result for each offset. */
@@ -198,11 +244,15 @@ export class Jobs {
     return offsets.map((offset) => {
       const job = this.all.get(offset)
       if (job === undefined) return offset < this.cursor.next ? 'finished' : 'expired'
-      if (job.state.lease !== lease) return 'expired'
+      if (job.state.lease !== lease)
+        return verdict.outcome === 'ack' && job.state.expired?.includes(lease)
+          ? this.#ackLate(job)
+          : 'expired'
       if (job.state.status !== 'active') return 'finished'
-      if (verdict.outcome === 'ack') this.totals.acked++
+      if (verdict.outcome === 'ack' && !job.state.isAcked) this.#countAck()
       if (verdict.outcome === 'retry') this.totals.retried++
-      this.#set(job, next(job.state))
+      const hasBackoff = verdict.outcome === 'retry' && verdict.delayMs === undefined
+      this.#set(job, hasBackoff ? this.#withJitter(job, next(job.state)) : next(job.state))
       return 'ok'
     })
   }
@@ -233,7 +283,7 @@ export class Jobs {
     for (let dueMs = this.dueMs; dueMs !== undefined && dueMs <= nowMs; dueMs = this.dueMs)
       for (const job of this.#timers.get(dueMs)!.jobs.slice()) {
         if (job.state.status === 'active') this.totals.expired++
-        this.#set(job, next(job.state))
+        this.#set(job, this.#withJitter(job, next(job.state)))
       }
   }
 
@@ -242,15 +292,15 @@ export class Jobs {
     const next = shared((state) => this.#afterExpiry({ ...state, dueMs: nowMs }))
     for (const job of jobs) {
       assert(job.state.status === 'active', 'Only an active job has a lease')
-      this.#set(job, next(job.state))
+      this.#set(job, this.#withJitter(job, next(job.state)))
     }
   }
 
-  /** Gives a failed job all its attempts again. It runs after the unfinished jobs of its key. */
+  /** Gives a failed job all its attempts again. It keeps its place among the jobs of its key. */
   revive(job: Job): void {
     assert(job.state.status === 'failed', 'Only a failed job is revived')
-    this.remove(job)
-    this.#insert(job.offset, job.key, NEW)
+    this.#set(job, NEW)
+    this.#searchAgainFrom(job)
   }
 
   remove(job: Job): void {
@@ -277,48 +327,84 @@ export class Jobs {
     }
   }
 
+  #ackLate(job: Job): SettleResult {
+    const { state } = job
+    if (state.isAcked) return 'finished'
+    this.#countAck()
+    // The next job of the key must not start while another worker still runs this one.
+    const holdsKey = state.status === 'active' && this.policy.ordered && job.key !== 0
+    this.#set(job, holdsKey ? { ...state, isAcked: true } : undefined)
+    return 'ok'
+  }
+
+  #countAck(): void {
+    this.totals.acked++
+  }
+
   #afterVerdict(
     state: JobState,
     { outcome, delayMs, error: text }: Verdict,
     nowMs: number,
   ): JobState | undefined {
-    const { attempt, lease, worker } = state
+    if (state.isAcked && outcome !== 'renew') return undefined
+    const { attempt, lease, worker, expired } = state
     const error = text?.slice(0, QUEUE_LIMITS.errorLength).toWellFormed()
     switch (outcome) {
       case 'ack':
         return undefined
       case 'renew':
         return { ...state, dueMs: nowMs + this.policy.leaseMs }
+      case 'postpone':
       case 'release': {
         const isAlone = attempt >= this.policy.attempts && state.error === EXPIRED ? true : undefined
-        return { ...state, status: 'waiting', attempt: attempt - 1, dueMs: undefined, isAlone }
+        const dueMs = delayMs ? nowMs + delayMs : undefined
+        return { ...state, status: delayMs ? 'delayed' : 'waiting', attempt: attempt - 1, dueMs, isAlone }
       }
       case 'reject':
-        return { status: 'failed', attempt, lease, worker, error: error ?? 'A worker rejected the job' }
+        return {
+          status: 'failed',
+          attempt,
+          lease,
+          worker,
+          expired,
+          error: error ?? 'A worker rejected the job',
+        }
       case 'retry':
         return attempt < this.policy.attempts
           ? {
               status: 'delayed',
               attempt,
-              dueMs: nowMs + (delayMs ?? this.#backoffMs(attempt)),
+              dueMs: nowMs + (delayMs ?? backoffMsOf(this.policy, attempt)),
               lease,
               worker,
+              expired,
               error,
             }
-          : { status: 'failed', attempt, lease, worker, error: error ?? 'The job has used all its attempts' }
+          : {
+              status: 'failed',
+              attempt,
+              lease,
+              worker,
+              expired,
+              error: error ?? 'The job has used all its attempts',
+            }
       default:
         return unreachable(outcome)
     }
   }
 
-  #afterExpiry({ attempt, dueMs, worker, error, isAlone }: JobState): JobState {
+  #afterExpiry(state: JobState): JobState | undefined {
+    if (state.isAcked) return undefined
+    const { attempt, dueMs, lease, worker, error, isAlone } = state
+    const expired = this.allowsLateAcks() ? withExpired(state.expired, lease!) : undefined
     const { attempts } = this.policy
     if (attempt >= attempts && (isAlone || attempts === 1))
-      return { status: 'failed', attempt, worker, error: EXPIRED }
+      return { status: 'failed', attempt, worker, expired, error: EXPIRED }
     return {
       status: 'delayed',
       attempt: Math.min(attempt, attempts - 1),
-      dueMs: dueMs! + this.#backoffMs(attempt),
+      dueMs: dueMs! + backoffMsOf(this.policy, attempt),
+      expired,
       worker,
       error: EXPIRED,
       isAlone: attempt >= attempts - 1 || undefined,
@@ -326,21 +412,34 @@ export class Jobs {
     }
   }
 
-  #backoffMs(attempt: number): number {
-    return Math.min(QUEUE_LIMITS.backoffMs, this.policy.backoffMs * 2 ** Math.min(30, attempt - 1))
+  /** Shortens the backoff that follows the job's current attempt. */
+  #withJitter({ offset, state }: Job, next: JobState | undefined): JobState | undefined {
+    if (next?.status !== 'delayed' || this.policy.backoffMs === 0) return next
+    return { ...next, dueMs: next.dueMs! - jitterMsOf(this.policy, offset, state.attempt) }
   }
 
   #insert(offset: number, key: number, state: JobState): Job {
-    const job: Job = { offset, key, state, earlier: undefined, later: undefined, cachedIn: 0, timerAt: 0 }
-    assert(this.all.set(job) === undefined, 'An offset has one job')
-    this.#searchFrom = Math.min(this.#searchFrom, offset)
-    if (key !== 0 && state.status !== 'failed') {
-      job.earlier = this.#lastOfKey.get(key)
-      if (job.earlier !== undefined) job.earlier.later = job
-      this.#lastOfKey.set(key, job)
+    const job: Job = {
+      offset,
+      key,
+      state,
+      earlier: undefined,
+      later: undefined,
+      isBlocked: false,
+      cachedIn: 0,
+      timerAt: 0,
     }
+    assert(this.all.set(job) === undefined, 'An offset has one job')
+    this.#searchAgainFrom(job)
+    if (key === 0) this.linkedTo = Math.min(this.linkedTo, offset)
+    else this.#link(job)
     this.#index(job)
     return job
+  }
+
+  #searchAgainFrom({ offset }: Job): void {
+    this.#searchFrom = Math.min(this.#searchFrom, offset)
+    this.#unblockedFrom = Math.min(this.#unblockedFrom, offset)
   }
 
   /** Undefined finishes the job. */
@@ -348,22 +447,49 @@ export class Jobs {
     const fails = state?.status === 'failed'
     const isDiscarded = fails && this.policy.deadLetter === null && !this.policy.keepFailed
     this.#unindex(job)
-    if (state === undefined || fails) this.#unlink(job)
+    if (state === undefined || isDiscarded) this.#unlink(job)
     if (fails) this.totals.failed++
     if (isDiscarded) this.cursor.discarded++
     if (state === undefined || isDiscarded)
       return assert(this.all.delete(job.offset) === job, 'A job is finished once')
     job.state = state
     this.#index(job)
+    this.#updateBlocked(job.later)
+  }
+
+  #waitsForKey({ earlier }: Job): boolean {
+    return earlier !== undefined && this.policy.ordered
+  }
+
+  #blocksLater(job: Job | undefined): boolean {
+    return job !== undefined && this.policy.ordered && (job.isBlocked || job.state.status === 'failed')
+  }
+
+  /** Call when the job before `first` has changed. */
+  #updateBlocked(first: Job | undefined): void {
+    for (let job = first; job && job.isBlocked !== this.#blocksLater(job.earlier); job = job.later) {
+      assert(job.state.status !== 'active', 'A running job is the first of its key')
+      job.isBlocked = !job.isBlocked
+      if (job.state.status === 'waiting') this.blocked += job.isBlocked ? 1 : -1
+      this.#searchAgainFrom(job)
+    }
+  }
+
+  #link(job: Job): void {
+    job.earlier = this.#lastOfKey.get(job.key)
+    if (job.earlier !== undefined) job.earlier.later = job
+    job.isBlocked = this.#blocksLater(job.earlier)
+    this.#lastOfKey.set(job.key, job)
   }
 
   #unlink(job: Job): void {
     const { key, earlier, later } = job
-    if (key === 0 || job.state.status === 'failed') return
+    if (key === 0) return
     job.earlier = job.later = undefined
     if (earlier !== undefined) earlier.later = later
     if (later !== undefined) {
       later.earlier = earlier
+      this.#updateBlocked(later)
       this.#listOf(later)?.set(later)
     } else if (earlier === undefined) this.#lastOfKey.delete(key)
     else this.#lastOfKey.set(key, earlier)
@@ -373,6 +499,7 @@ export class Jobs {
     const { status, dueMs } = job.state
     this.#changePage(job)
     this.counts[status]++
+    if (job.isBlocked && status === 'waiting') this.blocked++
     this.#listOf(job)?.set(job)
     if (dueMs === undefined) return
     const timer = this.#timerOf(dueMs)
@@ -385,6 +512,7 @@ export class Jobs {
     const { status, dueMs } = job.state
     this.#changePage(job)
     this.counts[status]--
+    if (job.isBlocked && status === 'waiting') this.blocked--
     this.#listOf(job)?.delete(job.offset)
     if (dueMs === undefined) return
     const { jobs } = this.#timerOf(dueMs)!
@@ -409,9 +537,10 @@ export class Jobs {
     if (page !== this.#recentPage) this.#changedPages.add((this.#recentPage = page))
   }
 
-  #listOf({ state, earlier }: Job): OffsetList<Job> | undefined {
+  #listOf(job: Job): OffsetList<Job> | undefined {
+    const { state } = job
     if (state.status === 'failed') return this.failed
-    if (state.status !== 'waiting' || earlier !== undefined) return undefined
+    if (state.status !== 'waiting' || this.#waitsForKey(job)) return undefined
     return state.isAlone ? this.isolated : this.ready
   }
 }

@@ -59,7 +59,7 @@ export interface QueueCalls {
   offerJobs(request: OfferRequest, signal?: AbortSignal): Promise<{ offers: PartitionOffer[] }>
   takeJobs(
     request: QueuePartition & Demand & Parameters<PartitionQueue['take']>[1],
-  ): Promise<{ jobs: Omit<ReceivedJob, 'receipt'>[]; leaseMs: number; attempts: number }>
+  ): Promise<{ jobs: Omit<ReceivedJob, 'receipt'>[]; leaseMs: number; attempts: number; hasRate: boolean }>
   /** Undoes `takeJobs`, also if that arrives later. */
   releaseJobs(request: QueuePartition & { leases: readonly string[] }): Promise<object>
   settleJobs(
@@ -133,8 +133,8 @@ export class QueueLeader {
         attempt,
         event: pack(record).toString('base64'),
       }))
-      const { leaseMs, attempts } = queue.jobs.policy
-      return { jobs, leaseMs, attempts }
+      const { leaseMs, attempts, jobsPerSecond } = queue.jobs.policy
+      return { jobs, leaseMs, attempts, hasRate: typeof jobsPerSecond === 'number' }
     },
 
     releaseJobs: async (request) => {

@@ -22,6 +22,8 @@ import { murmur3OfText } from '../../protocol/murmur3.ts'
 import { notBeforeOf, packedBytesOf } from '../../protocol/segment/envelope.ts'
 import type { OrderLog } from '../partition/order-log.ts'
 import type { Partition } from '../partition/partition.ts'
+import { Gate } from './delivery/gate.ts'
+import { isRemoved, pruneRemoved } from './delivery/removed.ts'
 import type { Delivery, Job, Jobs, JobState } from './jobs.ts'
 import { findRecord, readCommitted, type RecordCache } from './records.ts'
 import type { QueueTable } from './table.ts'
@@ -79,7 +81,10 @@ export class PartitionQueue {
   readonly log: OrderLog
   /** Call `changed` after a direct change. */
   readonly jobs: Jobs
+  /** Held while `jobs.linkedTo` advances. */
+  readonly linking: Mutex = new Mutex()
   readonly #parts: QueueParts
+  readonly #gate: Gate
   readonly #reading = new Mutex()
   readonly #closing = new AbortController()
   /** The longest waiting first. */
@@ -88,6 +93,8 @@ export class PartitionQueue {
   #timer: { readonly dueMs: number; readonly weak: boolean; readonly handle: Timer } | undefined
   #stopWatching: () => void = () => undefined
   #wakeAgainMs = Infinity
+  /** When the rate lets a waiting worker take a job. */
+  #opensMs = Infinity
   /** Until then, one busy worker is expected to become idle, and no other is asked. */
   #drainingUntilMs = 0
   #storedCursor: string
@@ -103,6 +110,8 @@ export class PartitionQueue {
     this.id = id
     this.log = parts.partition.log
     this.jobs = jobs
+    this.#gate = new Gate(jobs, this.log)
+    jobs.allowsLateAcks = () => this.log.env.store.format.allows('lateAcks')
     this.#storedCursor = JSON.stringify(jobs.cursor)
     this.#watchLog()
     this.changed()
@@ -177,6 +186,9 @@ export class PartitionQueue {
         }
         return jobs.isReady(job)
       })
+      // The policy may have changed during the read.
+      found.splice(this.#gate.allowance(this.#now))
+      this.#gate.spend(found.length)
       const leased = found.map(({ job }) => job)
       jobs.lease(leased, { ...delivery, worker }, this.#now)
       for (const job of leased) this.#parts.cache.release(job)
@@ -247,7 +259,7 @@ export class PartitionQueue {
       this.#dropDeleted()
       for (const job of this.jobs.all.from(0)) this.jobs.remove(job)
       this.jobs.cursor.next = offset
-      this.jobs.cursor.skipped = undefined
+      this.jobs.cursor.skipped = this.jobs.cursor.cancelled = undefined
       this.changed()
     })
   }
@@ -264,7 +276,8 @@ export class PartitionQueue {
       partition: log.index,
       ...counts,
       ...cursor,
-      waiting: counts.waiting + log.countBetween(cursor.next, end),
+      blocked: jobs.blocked,
+      waiting: counts.waiting - jobs.blocked + log.countBetween(cursor.next, end),
       start,
       end,
       oldest: oldest && this.reportOf(oldest),
@@ -324,19 +337,21 @@ export class PartitionQueue {
   }
 
   #ready(demand: Demand): Job[] {
-    return firstOf(this.jobs.ready, demand)
+    const limit = Math.min(demand.limit, this.#gate.allowance(this.#now))
+    return limit === 0 ? [] : firstOf(this.jobs.ready, { limit, until: demand.until })
   }
 
   #hasIsolated(demand: Demand): boolean {
-    if (demand.skipsIsolated) return false
+    if (demand.skipsIsolated || this.#gate.allowance(this.#now) === 0) return false
     const exists = firstOf(this.jobs.isolated, { ...demand, limit: 1 }).length > 0
     return exists && (demand.isIdle || this.#now >= this.#drainingUntilMs)
   }
 
   #isFinished({ until }: Demand): boolean {
     if (until === undefined) return false
-    const { start, policy, failed } = this.jobs
-    return start >= until && (policy.deadLetter === null || firstOf(failed, { limit: 1, until }).length === 0)
+    const { jobs } = this
+    if (jobs.policy.deadLetter === null) return jobs.unblockedStart >= until
+    return jobs.start >= until && firstOf(jobs.failed, { limit: 1, until }).length === 0
   }
 
   #mustRead({ limit, until = Infinity }: Demand): boolean {
@@ -360,17 +375,19 @@ export class PartitionQueue {
       } = await readCommitted(this.#parts.partition, jobs.cursor.next, READ_BYTES)
       this.#requireOpen()
       this.#dropDeleted()
-      const { skipped, next } = jobs.cursor
-      const fresh = records.filter(({ offset }) => offset >= jobs.cursor.next && !skipped?.includes(offset))
+      const { next } = jobs.cursor
+      const fresh = records.filter((record) => record.offset >= next && !isRemoved(jobs.cursor, record))
       const added = fresh.slice(0, Math.max(0, QUEUE_LIMITS.jobs - jobs.all.size)).map((record) => {
         const state = record.headers.length > 0 ? this.#scheduled(record) : undefined
-        const job = jobs.add(record.offset, jobs.policy.ordered ? digestOf(record.key) : 0, state)
+        const isLinked =
+          jobs.policy.ordered || (state !== undefined && log.env.store.format.allows('cancelledKeys'))
+        const job = jobs.add(record.offset, isLinked ? digestOf(record.key) : 0, state)
         if (state !== undefined && this.#isTooLate(job)) this.#checkedAgeMs = undefined
         return job
       })
       if (added.length === fresh.length) jobs.cursor.next = Math.max(jobs.cursor.next, end)
       for (const [from, to] of lost) this.#countLost(Math.max(from, next), Math.min(to, jobs.cursor.next))
-      jobs.cursor.skipped = skipped?.filter((offset) => offset >= jobs.cursor.next)
+      pruneRemoved(jobs.cursor)
       this.#parts.cache.add(
         records,
         added.filter(({ state }) => state.status === 'waiting'),
@@ -463,6 +480,8 @@ export class PartitionQueue {
   /** Wakes one worker at a time. Its `take` wakes the next, so one job does not cost a call from every worker. */
   #wake(): void {
     const nowMs = this.#now
+    const isWanted = this.#waiters.size > 0 && this.jobs.ready.size + this.jobs.isolated.size > 0
+    this.#opensMs = isWanted ? this.#gate.opensMs(nowMs) : Infinity
     if (nowMs >= this.#wakeAgainMs || this.jobs.ready.size === 0) this.#wakeAgainMs = Infinity
     for (const waiter of this.#waiters) {
       const demand = { ...waiter.demand, limit: 1 }
@@ -477,9 +496,9 @@ export class PartitionQueue {
   }
 
   #setTimer(): void {
-    const dueMs = Math.min(this.jobs.dueMs ?? Infinity, this.#wakeAgainMs)
+    const dueMs = Math.min(this.jobs.dueMs ?? Infinity, this.#wakeAgainMs, this.#opensMs)
     // The clock of `testStore()` skips a short backoff only if a worker waits for its timer.
-    const weak = this.#waiters.size === 0 || this.jobs.counts.delayed === 0
+    const weak = this.#waiters.size === 0 || (this.jobs.counts.delayed === 0 && this.#opensMs === Infinity)
     if (weak === this.#timer?.weak && dueMs >= this.#timer.dueMs) return
     this.#timer?.handle.cancel()
     this.#timer = undefined

@@ -224,7 +224,11 @@ export function queueService(broker: Broker, client: Client): QueueService {
         for (const job of jobs) {
           const { receipt, outcome, delayMs = 0, error = '' } = { ...job }
           check(typeof receipt === 'string' && typeof error === 'string', 'receipt and error must be strings')
-          check(JOB_OUTCOMES.includes(outcome), 'outcome must be ack, retry, reject, renew or release')
+          check(
+            JOB_OUTCOMES.includes(outcome),
+            'outcome must be ack, retry, reject, renew, release or postpone',
+          )
+          check(outcome !== 'postpone' || job.delayMs !== undefined, 'postpone needs delayMs')
           check(
             isInteger(delayMs, 0, QUEUE_LIMITS.delayMs),
             `delayMs must be an integer from 0 to ${QUEUE_LIMITS.delayMs}`,

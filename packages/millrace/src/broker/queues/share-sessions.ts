@@ -6,6 +6,7 @@ import type { Flow } from '../../admission/flow.ts'
 import type { WorkerName } from '../../protocol/admin/queues.ts'
 import { ELEMENTS_MAX } from '../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { MEMBER_LEASE } from './delivery/retries.ts'
 import type { Job } from './jobs.ts'
 import type { PartitionQueue } from './partition-queue.ts'
 
@@ -101,7 +102,7 @@ export class ShareSession {
     if (known !== undefined) return known
     if (this.#partitions.size >= ELEMENTS_MAX)
       throw new KafkaError(Code.INVALID_REQUEST, `A share session has at most ${ELEMENTS_MAX} partitions`)
-    const added = new SharePartition(topicId, index, `member:${this.name.worker.id}`)
+    const added = new SharePartition(topicId, index, MEMBER_LEASE + this.name.worker.id)
     this.#partitions.set(key, added)
     this.#connection.flow.charge('session', HEAP_BYTES.partition)
     return added

@@ -1,6 +1,6 @@
 /** The options `attempts` and `backoffMs` of `consume()` and `process()`. */
 import type { Pauses } from '../../base/concurrency/waiting.ts'
-import { DEFAULT_QUEUE_POLICY, queuePolicyProblem } from '../../protocol/admin/queues.ts'
+import { queuePolicyProblem } from '../../protocol/admin/queues.ts'
 import { invalidArgument } from '../errors.ts'
 
 /** Shorter than in a queue, because the reader's other events wait meanwhile. */
@@ -15,7 +15,8 @@ export function retriesOf(options: {
   readonly attempts?: number | undefined
   readonly backoffMs?: number | undefined
 }): Retries {
-  const { attempts = DEFAULT_QUEUE_POLICY.attempts, backoffMs = DEFAULT_QUEUE_POLICY.backoffMs } = options
+  // These defaults are shorter than a queue's, because an event that is retried holds up its segment.
+  const { attempts = 5, backoffMs = 100 } = options
   if (attempts !== Infinity && !(Number.isInteger(attempts) && attempts >= 1))
     throw invalidArgument(`attempts must be a positive integer or Infinity, not ${attempts}`)
   const problem = queuePolicyProblem({ backoffMs })

@@ -119,7 +119,7 @@ export class Consumer<T> {
     const limit = Math.min(QUEUE_LIMITS.batch, free * this.#prefetch.factor)
     const delivery = await this.#worker.request({ ...state, limit, ...this.#bounds }, untilMs, this.#stop)
     const isAlone = delivery.isAlone === true
-    this.#prefetch.onReceived(delivery.jobs.length === limit, delivery.attempts)
+    this.#prefetch.onReceived(delivery.jobs.length === limit, delivery)
     this.#prefetched = delivery.jobs.toReversed()
     this.#fillSlots(isAlone)
     if (this.#prefetched.length > 0)

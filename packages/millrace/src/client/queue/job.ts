@@ -53,6 +53,10 @@ export class LeasedJob<T> implements Job<T> {
     return (options) => this.#settle('retry', options, { delayMs: true, error: true, signal: true })
   }
 
+  get postpone(): Job<T>['postpone'] {
+    return (options) => this.#settle('postpone', options, { delayMs: true, signal: true })
+  }
+
   get reject(): Job<T>['reject'] {
     return (options) => this.#settle('reject', options, { error: true, signal: true })
   }
@@ -69,7 +73,7 @@ export class LeasedJob<T> implements Job<T> {
     checkOptions<object>(`${outcome}()`, options ?? {}, known)
     const { delayMs, error, signal } = options ?? {}
     if (
-      delayMs !== undefined &&
+      (delayMs !== undefined || outcome === 'postpone') &&
       !(typeof delayMs === 'number' && delayMs >= 0 && delayMs <= QUEUE_LIMITS.delayMs)
     )
       throw invalidArgument(`delayMs must be a number from 0 to ${QUEUE_LIMITS.delayMs}, not ${delayMs}`)

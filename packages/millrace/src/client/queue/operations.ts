@@ -1,9 +1,10 @@
 /** The methods of a queue that operators use. None of them creates the queue. */
+import { isUint8Array } from 'node:util/types'
 import { dateOf } from '../../base/date.ts'
 import { redriveAll } from '../../protocol/admin/queue-operations.ts'
 import type { QueueSource } from '../../protocol/admin/queues.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
-import { called } from '../errors.ts'
+import { called, invalidArgument } from '../errors.ts'
 import { checkOptions } from '../options.ts'
 import type { StoreContext } from '../store-context.ts'
 import { checkedTime } from '../time/writer-time.ts'
@@ -49,6 +50,24 @@ export class QueueAdmin {
     })
   }
 
+  cancel(key: string | Uint8Array, options: Wait = {}): Promise<void> {
+    return this.#call(async () => {
+      checkOptions('cancel()', options, { signal: true })
+      if (typeof key !== 'string' && !isUint8Array(key))
+        throw invalidArgument('cancel() expects the key of the jobs, as a string or a Uint8Array')
+      const request = { ...this.#source, key: Buffer.from(key).toString('base64') }
+      await this.#controller.cancelJobs(request, options).catch(explainOutage)
+    })
+  }
+
+  pause(options: Wait = {}): Promise<void> {
+    return this.#setPaused(true, options)
+  }
+
+  resume(options: Wait = {}): Promise<void> {
+    return this.#setPaused(false, options)
+  }
+
   retry(options: Parameters<Queue<unknown>['retry']>[0] = {}): Promise<number> {
     return this.#call(async () => {
       checkOptions('retry()', options, { id: true, signal: true })
@@ -74,6 +93,13 @@ export class QueueAdmin {
       const isTime = typeof position === 'object' && position !== null && !('offsets' in position)
       const to = isTime ? { ms: checkedTime(position, 'The time of a reset') } : position
       await this.#controller.resetQueue({ ...this.#source, to }, options).catch(explainOutage)
+    })
+  }
+
+  #setPaused(paused: boolean, options: Wait): Promise<void> {
+    return this.#call(async () => {
+      checkOptions(paused ? 'pause()' : 'resume()', options, { signal: true })
+      await this.#controller.pauseQueue({ ...this.#source, paused }, options)
     })
   }
 

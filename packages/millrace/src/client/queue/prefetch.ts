@@ -24,9 +24,10 @@ export class Prefetch {
   }
 
   /** With a single attempt, a crash would fail jobs that never ran. */
-  onReceived(isFull: boolean, attempts: Received['attempts']): void {
+  onReceived(isFull: boolean, { attempts, hasRate }: Pick<Received, 'attempts' | 'hasRate'>): void {
     const step = isFull && !this.#hadSlowJob ? 1 : -FACTOR_MAX / 2
-    this.#streak = attempts === 1 ? 0 : Math.min(STREAK_MIN + FACTOR_MAX, Math.max(0, this.#streak + step))
+    this.#streak =
+      attempts === 1 || hasRate ? 0 : Math.min(STREAK_MIN + FACTOR_MAX, Math.max(0, this.#streak + step))
     this.#hadSlowJob = false
   }
 

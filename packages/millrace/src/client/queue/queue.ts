@@ -57,7 +57,10 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
       try {
         await new Consumer(this.#parts, { handler, concurrency, signal }).run(async (wait) => {
           streamId = streamId === undefined ? await this.#ensure(wait) : await this.#reopen(streamId, wait)
-          return { streamId, until: options.until && (await this.#partitions(wait)).map(({ end }) => end) }
+          return {
+            streamId,
+            until: options.until && (await this.#report(wait)).partitions.map(({ end }) => end),
+          }
         })
       } catch (error) {
         throw streamId === undefined ? error : await this.#explainDeletion(error, { signal })
@@ -99,14 +102,16 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
   info(options: Wait = {}): Promise<QueueInfo> {
     return called(this.#parts.form.stream, async () => {
       checkOptions('info()', options, { signal: true })
-      const partitions = await this.#partitions(options)
-      const count = (status: JobStatus | 'lost'): number =>
+      const { partitions, policy } = await this.#report(options)
+      const count = (status: JobStatus | 'blocked' | 'lost'): number =>
         partitions.reduce((sum, one) => sum + one[status], 0)
       return {
         waiting: count('waiting'),
         active: count('active'),
         delayed: count('delayed'),
         failed: count('failed'),
+        blocked: count('blocked') || 0,
+        paused: policy.paused === true,
         lost: count('lost'),
         problems: partitions.flatMap(({ problem }) => problem ?? []),
       }
@@ -158,11 +163,13 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
     return new MillraceError('not-found', problem, { stream: form.stream, cause })
   }
 
-  async #partitions(wait: Wait): Promise<QueueReport['partitions']> {
+  async #report(wait: Wait): Promise<Pick<QueueReport, 'partitions' | 'policy'>> {
     const { context, source } = this.#parts
-    const { partitions } = await context.controller.describeQueue(source, wait).catch(explainUnsupported)
+    const { partitions, policy } = await context.controller
+      .describeQueue(source, wait)
+      .catch(explainUnsupported)
     const own = partitions.filter(({ stream }) => stream === source.stream)
-    if (own.length > 0) return own
+    if (own.length > 0) return { partitions: own, policy }
     throw rejection('not-found', `The stream ${this.#parts.form.stream} has no queue ${source.queue}`)
   }
 }
@@ -184,6 +191,7 @@ function settingsOf(options: QueueOptions): Pick<QueueChange, 'policy' | 'from'>
     attempts: true,
     leaseMs: true,
     backoffMs: true,
+    jobsPerSecond: true,
     deadLetter: true,
     from: true,
   })

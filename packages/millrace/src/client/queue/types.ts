@@ -9,16 +9,24 @@ import type { Wait } from '../wire/segment-calls.ts'
  */
 export interface QueueOptions {
   /**
-   * Runs the jobs of a key one at a time and in order, also through retries and delays. The default is false. It needs a topic or
-   * a stream with metadata, and cannot change later.
+   * Runs the jobs of a key one at a time and in order, also through retries and delays. A failed job blocks its key until it is
+   * retried, skipped or written as a dead letter. The default is false. It needs a topic or a stream with metadata, and cannot change later.
    */
   readonly ordered?: boolean | undefined
-  /** How often a job is delivered before it fails: a positive integer, or `Infinity`. The default is 5. */
+  /** How often a job is delivered before it fails: a positive integer, or `Infinity`. The default is 10. */
   readonly attempts?: number | undefined
   /** How long a job stays with a worker that neither settles nor renews it. The default is 30,000. */
   readonly leaseMs?: number | undefined
-  /** The delay before the second attempt. It doubles with each further one, up to 15 minutes. The default is 100. */
+  /**
+   * The delay before the second attempt. It doubles with each further one, up to 15 minutes. Jitter shortens each delay by up to half.
+   * The default is 1,000, so 10 attempts take 4 to 9 minutes.
+   */
   readonly backoffMs?: number | undefined
+  /**
+   * The most deliveries a second to all workers together, including retries: a positive number, or null for no limit, which is the
+   * default. Each partition gets an equal share. After an idle time, it delivers one second's share at once, and at least one job.
+   */
+  readonly jobsPerSecond?: number | null | undefined
   /**
    * The stream that receives failed jobs, with their error and origin as headers. It is named as in `store.stream()`, and created if
    * it is missing. Without one, or with null, a failed job stays in the queue until you retry or skip it.
@@ -42,12 +50,14 @@ export interface Job<T> extends Pick<Event<T>, 'value' | 'key' | 'headers' | 'ti
   readonly attempt: number
   /** Aborts when the lease ends before the job is settled, and when `consume()` stops. Another worker may then get the job. */
   readonly signal: AbortSignal
-  /** Finishes the job. */
+  /** Finishes the job. It also works after the lease has ended, unless the job was finished, reset or sent back meanwhile. */
   readonly ack: (options?: Wait) => Promise<void>
   /** Delivers the job again after `delayMs`, or after the queue's backoff. On the last attempt, the job fails. */
   readonly retry: (
     options?: Wait & { readonly delayMs?: number | undefined; readonly error?: unknown },
   ) => Promise<void>
+  /** Delivers the job again after `delayMs`, and does not count this attempt. In an ordered queue, the job keeps its key. */
+  readonly postpone: (options: Wait & { readonly delayMs: number }) => Promise<void>
   /** Fails the job without further attempts. */
   readonly reject: (options?: Wait & { readonly error?: unknown }) => Promise<void>
   /** Extends the lease to `leaseMs` from now. */
@@ -66,13 +76,13 @@ export interface ReceiveOptions extends Wait {
 export interface QueueConsumeOptions extends Wait {
   /** How many handlers run at a time. The default is 1. On a backlog of jobs below 10 ms, the worker leases up to 8 times as many. */
   readonly concurrency?: number | undefined
-  /** Resolves once the events that were written before the call are finished or have failed, in whichever worker. */
+  /** Resolves once the events that were written before the call are finished, have failed or wait for a failed job, in whichever worker. */
   readonly until?: 'tail' | undefined
 }
 
 /** The result of `queue.info()`. */
 export interface QueueInfo {
-  /** Jobs that wait for a worker or for their key. It includes the events that no worker has reached, except those in `delayed`. */
+  /** Jobs that wait for a worker or for their key. It includes the events that no worker has reached, except those in `delayed` and `blocked`. */
   readonly waiting: number
   /** Jobs that a worker has. */
   readonly active: number
@@ -83,6 +93,10 @@ export interface QueueInfo {
   readonly delayed: number
   /** Jobs that have failed, and have not moved to a dead-letter stream. */
   readonly failed: number
+  /** Jobs that are due, but wait for a failed job of their key. Of the events that no worker has reached, it considers the same as `delayed`. */
+  readonly blocked: number
+  /** Whether `pause()` is in effect. */
+  readonly paused: boolean
   /**
    * Unfinished jobs that a limit, a truncation or an accepted loss has taken since the queue's creation. A lost job behind
    * an intact one may count as `waiting` until a worker reaches it. Kafka's markers and aborted records may count too.
@@ -157,7 +171,7 @@ export interface Queue<T> {
   /**
    * Lists the unfinished and failed jobs, by partition and offset.
    *
-   * @throws `not-found` if there is no such queue. So do `skip`, `retry`, `redrive` and `reset`.
+   * @throws `not-found` if there is no such queue. So do `skip`, `cancel`, `pause`, `resume`, `retry`, `redrive` and `reset`.
    */
   jobs(options?: Wait & { readonly status?: JobInfo['status'] | undefined }): AsyncIterable<JobInfo>
   /**
@@ -165,6 +179,18 @@ export interface Queue<T> {
    * aborts its signal and stops waiting for its handler, within half of `leaseMs`.
    */
   skip(id: string, options?: Wait): Promise<boolean>
+  /**
+   * Removes the jobs of a key that were written before the call, including failed ones. A job that a worker has stays, with its
+   * retries. After a failure, some jobs may be removed, so repeat the call.
+   *
+   * @throws `unsupported` on a plain stream, which stores no keys.
+   * @throws `invalid-argument` if a partition has 1,000 cancelled keys whose events no worker has reached.
+   */
+  cancel(key: string | Uint8Array, options?: Wait): Promise<void>
+  /** Stops deliveries to all workers until `resume()`, also through restarts. Workers finish the jobs that they have, and writes continue. */
+  pause(options?: Wait): Promise<void>
+  /** Ends a pause. It does nothing if the queue is not paused. */
+  resume(options?: Wait): Promise<void>
   /** Gives the failed job `id`, or all failed jobs, their attempts again. Resolves with their number. */
   retry(options?: Wait & { readonly id?: string | undefined }): Promise<number>
   /**

@@ -138,6 +138,8 @@ export class Catalog {
     const added = stream === undefined || known.includes(stream) ? undefined : { ...request, stream, policy }
     if (added && request.mustExist)
       throw rejection('not-found', `The stream ${scope}/${stream} has no queue ${queue}`)
+    if (before === undefined && request.mustExist)
+      throw rejection('not-found', `There is no queue ${scope}/${queue}`)
     if (added && known.length > 0 && !mayAddStream)
       throw rejection(
         'conflict',
@@ -301,6 +303,9 @@ function recordAfter(
   const { stream, defaults = DEFAULT_QUEUE_POLICY, mayAddStream = false, approval } = change
   const known = before?.streams ?? []
   const policy = { ...(before?.policy ?? defaults), ...change.policy }
+  // Format 9 has neither field.
+  if (policy.paused === false) delete policy.paused
+  if (policy.jobsPerSecond === null) delete policy.jobsPerSecond
   const isNative =
     (stream !== undefined && !mayAddStream) || subscriptions.some((one) => one && !one.isShareGroup)
   const isKeepFailedSet =

@@ -122,6 +122,8 @@ export const QUEUE_SERVICE_RIGHTS: Readonly<Record<keyof QueueService, KafkaRigh
   settleJobs: API_RIGHTS.OffsetCommit,
   listJobs: { group: 'describe', topic: 'describe' },
   skipJob: API_RIGHTS.OffsetCommit,
+  cancelJobs: API_RIGHTS.OffsetCommit,
+  pauseQueue: API_RIGHTS.OffsetCommit,
   retryJobs: API_RIGHTS.OffsetCommit,
   redriveJobs: API_RIGHTS.OffsetCommit,
   resetQueue: API_RIGHTS.OffsetCommit,

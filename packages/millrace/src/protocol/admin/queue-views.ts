@@ -2,6 +2,7 @@
 import { dateOf } from '../../base/date.ts'
 import type { ListedJob } from './queue-operations.ts'
 import {
+  fullPolicy,
   type JobStatus,
   type QueueDefinition,
   type QueuePolicy,
@@ -11,12 +12,12 @@ import {
   type WorkerName,
 } from './queues.ts'
 
-type JobCounts = Readonly<Record<JobStatus, number>>
+type JobCounts = Readonly<Record<JobStatus | 'blocked', number>>
 
 export interface QueueSummary {
   readonly queue: string
   readonly streams: readonly string[]
-  readonly policy: QueuePolicy
+  readonly policy: Required<QueuePolicy>
 }
 
 export interface JobView
@@ -63,7 +64,7 @@ export function queueSummary(definition: QueueDefinition): QueueSummary {
   return {
     queue: `${scope}/${queue}`,
     streams: shownStreams(definition).map((stream) => `${scope}/${stream}`),
-    policy,
+    policy: fullPolicy(policy),
   }
 }
 
@@ -89,7 +90,7 @@ export function jobView(
 export function queueView(report: QueueReport): QueueView {
   const { scope } = report
   const partitions = report.partitions.map((one) => ({ ...one, stream: shownStream(report, one.stream) }))
-  const total = (count: JobStatus | 'discarded' | 'lost'): number =>
+  const total = (count: keyof JobCounts | 'discarded' | 'lost'): number =>
     partitions.reduce((sum, one) => sum + one[count], 0)
   const unfinished = partitions.flatMap(
     ({ stream, oldest }): (Omit<ListedJob, 'id'> & { stream: string })[] =>
@@ -106,13 +107,14 @@ export function queueView(report: QueueReport): QueueView {
     active: total('active'),
     delayed: total('delayed'),
     failed: total('failed'),
+    blocked: total('blocked'),
     discarded: total('discarded'),
     lost: total('lost'),
     problems: [...new Set(partitions.flatMap(({ problem }) => problem ?? []))],
     oldest: first && jobView({ scope, stream: first.stream }, first),
     workers: workersOf({ ...report, partitions }),
     partitions: partitions.map(
-      ({ stream, partition, start, end, waiting, active, delayed, failed, oldest }) => ({
+      ({ stream, partition, start, end, waiting, active, delayed, failed, blocked, oldest }) => ({
         stream: `${scope}/${stream}`,
         partition,
         start,
@@ -121,6 +123,7 @@ export function queueView(report: QueueReport): QueueView {
         active,
         delayed,
         failed,
+        blocked,
         oldest: oldest && jobView({ scope, stream }, oldest),
       }),
     ),

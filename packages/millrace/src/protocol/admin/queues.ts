@@ -36,23 +36,32 @@ export const DRAIN_MS = 10_000
 export const LEASE_BYTES = 9
 
 export interface QueuePolicy {
-  /** A job waits until the earlier jobs of its key are finished or have failed. */
+  /** A job waits until the earlier jobs of its key are finished. A failed job holds its key while it is in the queue. */
   readonly ordered: boolean
   readonly attempts: number
   readonly leaseMs: number
-  /** The delay before the second attempt. It doubles with each further one, up to `QUEUE_LIMITS.backoffMs`. */
+  /** The delay before the second attempt. It doubles with each further one, up to `QUEUE_LIMITS.backoffMs`. Jitter takes off up to half. */
   readonly backoffMs: number
   /** The `scope/stream` that receives failed jobs. */
   readonly deadLetter: string | null
   /** Without `deadLetter`: whether a failed job stays until an operator retries or skips it. Otherwise it is only counted. */
   readonly keepFailed: boolean
+  /** The most deliveries a second from each stream. Its partitions get equal shares. */
+  readonly jobsPerSecond?: number | null
+  /** No job is delivered. Only `pauseQueue` changes it, so that a worker that starts cannot undo it. */
+  readonly paused?: boolean
+}
+
+/** Adds the settings that are stored only while they are in use. */
+export function fullPolicy(policy: QueuePolicy): Required<QueuePolicy> {
+  return { ...policy, jobsPerSecond: policy.jobsPerSecond ?? null, paused: policy.paused ?? false }
 }
 
 export const DEFAULT_QUEUE_POLICY: QueuePolicy = {
   ordered: false,
-  attempts: 5,
+  attempts: 10,
   leaseMs: 30_000,
-  backoffMs: 100,
+  backoffMs: 1000,
   deadLetter: null,
   keepFailed: true,
 }
@@ -69,8 +78,12 @@ export const POLICY_RANGES: Readonly<
 export function queuePolicyProblem(policy: unknown): string | undefined {
   if (typeof policy !== 'object' || policy === null) return 'The policy of a queue must be an object'
   for (const [name, value] of Object.entries(policy) as [keyof QueuePolicy, unknown][]) {
-    if (!Object.hasOwn(DEFAULT_QUEUE_POLICY, name)) return `A queue has no setting '${name}'`
-    if (name === 'deadLetter') {
+    if (!Object.hasOwn(fullPolicy(DEFAULT_QUEUE_POLICY), name)) return `A queue has no setting '${name}'`
+    if (name === 'paused') return 'paused is not a setting. Pause or resume the queue instead'
+    if (name === 'jobsPerSecond') {
+      if (value !== null && !(Number.isFinite(value) && (value as number) > 0))
+        return 'jobsPerSecond must be a positive number, or null for no limit'
+    } else if (name === 'deadLetter') {
       if (value !== null && typeof value !== 'string')
         return 'deadLetter must be the name of a stream, or null'
     } else if (name === 'ordered' || name === 'keepFailed') {
@@ -160,7 +173,7 @@ export interface CatalogChange extends QueueChange {
   readonly defaults?: QueuePolicy
   /** Only Kafka's clients set it. Without it, a queue of another stream is a `conflict`. */
   readonly mayAddStream?: boolean
-  /** Rejects with `not-found` instead of subscribing to `stream`. */
+  /** Rejects with `not-found` instead of creating the queue, or subscribing to `stream`. */
   readonly mustExist?: boolean
   /** `policy.keepFailed` restores a default, and is not the user's choice. */
   readonly resetsKeepFailed?: boolean
@@ -185,18 +198,18 @@ export interface QueueCatalog {
 
 /**
  * - `waiting`: for a worker, or for an earlier job of its key.
- * - `delayed`: by `notBefore` or by a retry.
+ * - `delayed`: by `notBefore`, by a retry or by `postpone`.
  * - `active`: a worker has its lease.
  * - `failed`: it was rejected, or has used all attempts. With `deadLetter`, it is about to move there.
  */
 export type JobStatus = 'waiting' | 'delayed' | 'active' | 'failed'
 
-/** `release` returns a job that was not started, and does not count the attempt. */
-export const JOB_OUTCOMES = ['ack', 'retry', 'reject', 'renew', 'release'] as const
+/** `release` returns a job that was not started, and does not count the attempt. `postpone` does that with a delay. */
+export const JOB_OUTCOMES = ['ack', 'retry', 'reject', 'renew', 'release', 'postpone'] as const
 
 export interface Verdict {
   readonly outcome: (typeof JOB_OUTCOMES)[number]
-  /** For `retry`. It replaces the policy's backoff. */
+  /** `postpone` needs it. For `retry`, it replaces the policy's backoff. */
   readonly delayMs?: number | undefined
   readonly error?: string | undefined
 }
@@ -204,7 +217,7 @@ export interface Verdict {
 /**
  * Only `ok` has changed something.
  * - `finished`: the job is gone, or this delivery is settled. A call that is repeated after a lost reply gets this.
- * - `expired`: the lease has ended.
+ * - `expired`: the lease has ended. An `ack` gets `ok` even then, while the job is in the queue.
  * - `invalid`: it is not a receipt of this queue.
  */
 export type SettleResult = 'ok' | 'finished' | 'expired' | 'invalid'
@@ -252,11 +265,13 @@ export interface Received {
   readonly waitedMs?: number
   /** With jobs: the limit of the queue's policy. */
   readonly attempts?: number | undefined
+  /** With jobs: the queue has `jobsPerSecond`. Prefetched jobs would start in bursts. */
+  readonly hasRate?: boolean | undefined
   /** The one job may have killed its last worker, and this is its last attempt. Receive nothing else until it is settled. */
   readonly isAlone?: true
   /** Such a job waits. Give the running jobs `DRAIN_MS` to finish, and then receive with `isIdle`. */
   readonly needsIdle?: true
-  /** All jobs before `until` are finished or have failed. */
+  /** All jobs before `until` are finished, have failed, or wait for a failed job. */
   readonly isFinished?: true
 }
 
@@ -287,6 +302,8 @@ export interface PartitionReport extends Readonly<Record<JobStatus, number>> {
   readonly start: number
   readonly next: number
   readonly end: number
+  /** Jobs that are due, but wait for a failed job of their key. They do not count as `waiting`. */
+  readonly blocked: number
   /** Failed jobs that were not kept, and offsets that were deleted before they were finished. */
   readonly discarded: number
   readonly lost: number

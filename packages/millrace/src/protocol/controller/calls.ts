@@ -519,6 +519,8 @@ const ADMIN: { readonly [N in keyof AdminService]: AdminEntry<N> } = {
   deleteKafkaGroup: { ...ON_NODE, retry: 'never', names: ['scope', 'group'] },
   listJobs: { ...ON_NODE, names: ['scope', 'queue', 'stream'], large: 'response' },
   skipJob: { ...ON_NODE, names: ['scope', 'queue', 'stream'] },
+  cancelJobs: { ...ON_NODE, retry: 'never', names: ['scope', 'queue', 'stream'] },
+  pauseQueue: { ...ON_NODE, names: ['scope', 'queue'] },
   retryJobs: { ...ON_NODE, retry: 'never', names: ['scope', 'queue', 'stream'] },
   redriveJobs: { ...ON_NODE, names: ['scope', 'queue', 'stream'] },
   resetQueue: { ...ON_NODE, retry: 'never', names: ['scope', 'queue', 'stream'] },

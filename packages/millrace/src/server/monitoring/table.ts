@@ -165,6 +165,7 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
   Queues: [
     gauge('queue_waiting_jobs', QUEUE, 'Jobs that wait for a worker or for their key, including offsets that the queue has not read yet', (q) => q.jobs.waiting),
     gauge('queue_active_jobs', QUEUE, 'Jobs that a worker has leased', (q) => q.jobs.active),
+    gauge('queue_blocked_jobs', QUEUE, 'Jobs that wait for a failed job of their key', (q) => q.jobs.blocked),
     gauge('queue_delayed_jobs', QUEUE, 'Jobs that wait for their notBefore or for a retry', (q) => q.jobs.delayed),
     gauge('queue_failed_jobs', QUEUE, 'Failed jobs that wait for an operator, or for the dead-letter stream', (q) => q.jobs.failed),
     gauge('queue_lag_seconds', QUEUE, 'How long the oldest unfinished job has been due, including its retries; 0 if there is none', (q) => q.lagMs && seconds(q.lagMs)),

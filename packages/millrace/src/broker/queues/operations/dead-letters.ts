@@ -161,13 +161,16 @@ export class DeadLetters {
     const wanted = nextBatch(queue, refused)
     if (wanted.length === 0 || jobs.policy.deadLetter !== name) return false
     const { scope, stream } = log.topic
+    const states = new Map(wanted.map((job) => [job, job.state]))
     const [target] = await Promise.all([this.find(name), queue.durable()])
     if (target === undefined)
       throw new Error(`It does not exist. Create it with metadata: true, and the tag ${DEAD_LETTER_TAG}`)
     const refusal = await this.refusalOf(target, [`${scope}/${stream}`])
     if (refusal !== undefined) throw new Error(refusal)
     if (target.forDeadLetters === 'limited') throw new Error(untaggedProblem(name))
-    const isFailed = (job: Job): boolean => jobs.failed.get(job.offset) === job
+    // A job that was sent back and has failed again needs another dead letter.
+    const isFailed = (job: Job): boolean =>
+      jobs.failed.get(job.offset) === job && job.state === states.get(job)
     const origin = {
       stream: `${scope}/${log.topic.name}`,
       queue: `${scope}/${queue.name}`,
@@ -217,7 +220,7 @@ function nextBatch({ jobs }: PartitionQueue, refused: ReadonlyMap<Job, string>):
   const keys = new Set<number>()
   for (const job of jobs.failed.from(0)) {
     if (!keys.has(job.key) && !refused.has(job) && batch.push(job) === QUEUE_LIMITS.batch) break
-    if (job.key !== 0) keys.add(job.key)
+    if (job.key !== 0 && jobs.policy.ordered) keys.add(job.key)
   }
   return batch
 }

@@ -16,17 +16,18 @@ import type { Partitions } from '../../partition/partitions.ts'
 import { offsetOf, type RecordsBroker } from '../../partition/records.ts'
 import { View } from '../../partition/view.ts'
 import { offsetOfArrival } from '../arrival.ts'
+import { isRemoved, REMOVED_MAX } from '../delivery/removed.ts'
 import { movingBack } from '../holds.ts'
 import type { Jobs } from '../jobs.ts'
 import type { QueueLeader, QueuePartition } from '../leader.ts'
 import type { PartitionQueue } from '../partition-queue.ts'
 import { findRecord, readCommitted } from '../records.ts'
+import { cancelKey } from './cancel.ts'
 import { READ_AHEAD, unreadJob } from './unread.ts'
 
 /** A page ends early once its previews have needed this many bytes of the stream. */
 const LIST_BYTES = 16 * 1024 * 1024
-/** These two bound the cursor, which is stored with each delivery. */
-const SKIPPED_MAX = 1000
+/** It bounds the cursor, which is stored with each delivery. */
 const TARGETS_MAX = 8
 
 /** The dead letters of one partition of a queue, from a range of one partition of the dead-letter stream. */
@@ -59,6 +60,8 @@ export interface OperationCalls {
     signal?: AbortSignal,
   ): Promise<{ jobs: ListedJob[]; next?: number }>
   skipJob(request: QueuePartition & { offset: number }): Promise<{ wasSkipped: boolean }>
+  /** `key` is in base64. */
+  cancelJobs(request: QueuePartition & { key: string }): Promise<object>
   /** Without `offset`, all failed jobs. */
   retryJobs(request: QueuePartition & { offset: number | undefined }): Promise<{ retried: number }>
   /** An offset outside the partition means its head or its tail. */
@@ -86,6 +89,12 @@ export function operationCalls(broker: Parts): OperationCalls {
       ? offsetOfArrival(partition, place.ms, signal)
       : offsetOf(broker, new View(partition), place, signal)
 
+  async function hasEvent(queue: PartitionQueue, offset: number): Promise<boolean> {
+    if (offset >= (await offsetIn(queue, 'tail'))) return false
+    const record = await new Reader(queue.partition).find(offset)
+    return record !== undefined && !isRemoved(queue.jobs.cursor, record)
+  }
+
   return {
     async listJobs({ status, from, limit, mayRead, ...name }, signal) {
       const queue = await broker.queueLeader.open(name, signal)
@@ -111,7 +120,7 @@ export function operationCalls(broker: Parts): OperationCalls {
       ) {
         if (isFull()) return { jobs, next: offset }
         const record = await reader.find(offset)
-        if (record === undefined || cursor.skipped?.includes(offset) === true) continue
+        if (record === undefined || isRemoved(cursor, record)) continue
         const report = unreadJob(queue, record)
         if (report.status === (status ?? report.status))
           jobs.push(listed(report, mayRead ? record : undefined))
@@ -121,12 +130,14 @@ export function operationCalls(broker: Parts): OperationCalls {
 
     skipJob: ({ offset, ...name }) =>
       changing(name, async (queue) => {
-        const exists =
-          queue.jobs.all.get(offset) !== undefined ||
-          (offset < (await offsetIn(queue, 'tail')) &&
-            (await new Reader(queue.partition).find(offset)) !== undefined)
+        const exists = queue.jobs.all.get(offset) !== undefined || (await hasEvent(queue, offset))
         return { wasSkipped: exists && skip(queue.jobs, offset) }
       }),
+
+    async cancelJobs({ key, ...name }) {
+      await changing(name, (queue) => cancelKey(queue, Buffer.from(key, 'base64')))
+      return {}
+    },
 
     retryJobs: ({ offset, ...name }) =>
       changing(name, ({ jobs }) => {
@@ -175,10 +186,10 @@ function skip(jobs: Jobs, offset: number): boolean {
   if (offset < cursor.next) return job !== undefined
   const skipped = cursor.skipped ?? []
   if (skipped.includes(offset)) return false
-  if (skipped.length >= SKIPPED_MAX)
+  if (skipped.length >= REMOVED_MAX)
     throw new KafkaError(
       Code.INVALID_REQUEST,
-      `A partition can have ${SKIPPED_MAX} skipped jobs that no worker has reached. Start a worker, or reset the queue`,
+      `A partition can have ${REMOVED_MAX} skipped jobs that no worker has reached. Start a worker, or reset the queue`,
     )
   cursor.skipped = [...skipped, offset]
   return true

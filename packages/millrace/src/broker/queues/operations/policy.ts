@@ -12,6 +12,7 @@ import {
   type CatalogChange,
   DEAD_LETTER_TAG,
   type DeadLetterApproval,
+  fullPolicy,
   type QueueChange,
   type QueueDefinition,
   untaggedProblem,
@@ -35,13 +36,16 @@ export async function changeQueue(
   change: CatalogChange,
 ): Promise<{ definition: QueueDefinition; created: boolean; isUpdate: boolean }> {
   const { scope, queue, stream, policy } = change
+  if (policy?.paused || policy?.jobsPerSecond) broker.env.store.format.require('queueGates')
   const {
     definitions: [before],
     deadLetterSetBy,
   } = await broker.env.topics('listQueues', { scope, queue })
   const known = before?.streams ?? []
   const isAdded = stream !== undefined && !known.includes(stream)
-  const isUpdate = before !== undefined && !isDeepStrictEqual({ ...before.policy, ...policy }, before.policy)
+  const isUpdate =
+    before !== undefined &&
+    !isDeepStrictEqual(fullPolicy({ ...before.policy, ...policy }), fullPolicy(before.policy))
   const { deadLetter = before?.policy.deadLetter ?? null } = policy ?? {}
   const isNamed = policy?.deadLetter !== undefined
   const needsApproval =

@@ -7,7 +7,12 @@ import {
   parseJobId,
   type QueuePosition,
 } from '../../../protocol/admin/queue-operations.ts'
-import { QUEUE_LIMITS, type QueueSource, type QueueStart } from '../../../protocol/admin/queues.ts'
+import {
+  QUEUE_LIMITS,
+  type QueueName,
+  type QueueSource,
+  type QueueStart,
+} from '../../../protocol/admin/queues.ts'
 import type { QueueOperations } from '../../../protocol/controller/queues.ts'
 import { rejection } from '../../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../../protocol/controller/service.ts'
@@ -17,6 +22,7 @@ import { DeniedError, Rights } from '../../rights.ts'
 import type { Client } from '../../service.ts'
 import { eachPartition } from '../queues.ts'
 import { check, isInteger, translating } from '../requests.ts'
+import { changeQueue } from './policy.ts'
 import { redrive } from './redrive.ts'
 
 const PAGE_JOBS = 100
@@ -26,7 +32,7 @@ export function queueOperations(
   client: Client,
   authorized: (
     call: keyof QueueOperations,
-    source: QueueSource,
+    source: QueueName & Partial<QueueSource>,
   ) => Promise<{ rights: Rights; spelling: string | undefined }>,
 ): QueueOperations {
   const { queues, topics, deadLetters } = broker
@@ -126,6 +132,33 @@ export function queueOperations(
         const place = checkedJobId(job)
         if (place.partition >= topic.partitions.length) return { wasSkipped: false }
         return queues.call('skipJob', topic, { queue: source.queue, ...place })
+      }),
+
+    cancelJobs: ({ key, ...source }) =>
+      changing('cancelJobs', source, async (topic) => {
+        check(typeof key === 'string', 'key must be a string in base64')
+        broker.env.store.format.require('cancelledKeys')
+        if (topic.kind === undefined)
+          throw rejection(
+            'unsupported',
+            `${topic.scope}/${topic.name} is a plain stream, which stores no keys. Skip the job by its id, or use a stream with metadata: true`,
+          )
+        // A Kafka producer or a growth of the topic can put a key into any partition.
+        await eachPartition(topic, (partition) =>
+          queues.call('cancelJobs', topic, { queue: source.queue, partition, key }),
+        )
+        return {}
+      }),
+
+    pauseQueue: ({ paused, ...source }) =>
+      translating(async () => {
+        const { scope, queue, stream } = source
+        const { rights, spelling } = await authorized('pauseQueue', source)
+        check(typeof paused === 'boolean', 'paused must be true or false')
+        if (stream !== undefined) await topicOf({ scope, queue, stream, spelling })
+        await changeQueue(broker, client, { scope, queue, policy: { paused }, mustExist: true })
+        rights.audit('group', queue, 'done', paused ? 'pauseQueue' : 'resumeQueue')
+        return {}
       }),
 
     retryJobs: ({ job, ...source }) =>

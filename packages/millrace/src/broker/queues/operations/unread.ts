@@ -3,7 +3,8 @@ import { within } from '../../../base/concurrency/waiting.ts'
 import type { JobReport, PartitionReport } from '../../../protocol/admin/queues.ts'
 import type { KafkaRecord } from '../../../protocol/kafka/batch.ts'
 import { notBeforeOf, packedBytesOf } from '../../../protocol/segment/envelope.ts'
-import type { PartitionQueue } from '../partition-queue.ts'
+import { isRemoved } from '../delivery/removed.ts'
+import { digestOf, type PartitionQueue } from '../partition-queue.ts'
 import { readCommitted } from '../records.ts'
 
 /** How far a report looks for delayed jobs in one partition. */
@@ -18,30 +19,46 @@ export function unreadJob({ log }: PartitionQueue, record: KafkaRecord): JobRepo
     : { ...job, status: 'waiting' }
 }
 
-/** Like `queue.report()`, but it knows the delays of the first unread events, and prefers a job that is due as `oldest`. */
+/** Like `queue.report()`, but it knows the delays and the keys of the first unread events, and prefers a job that is due as `oldest`. */
 export async function reportWithUnread(queue: PartitionQueue): Promise<PartitionReport> {
   const ahead = await readAhead(queue)
   const report = queue.report()
   const { cursor, firstDue } = queue.jobs
   const skipped = new Set(cursor.skipped?.filter((offset) => offset >= cursor.next))
-  const unread = ahead.filter(({ offset }) => offset >= cursor.next && !skipped.has(offset))
+  const unskipped = ahead.filter(({ offset }) => offset >= cursor.next && !skipped.has(offset))
+  const records = unskipped.filter((record) => !isRemoved(cursor, record))
+  const unread = records.flatMap((record) => {
+    const job = unreadJob(queue, record)
+    return job.status === 'waiting' && report.failed > 0 && queue.jobs.blocksKey(digestOf(record.key))
+      ? []
+      : job
+  })
+  const blocked = report.blocked + records.length - unread.length
   const delayed = unread.filter(({ status }) => status === 'delayed').length
   const due = firstDue ? queue.reportOf(firstDue) : unread.find(({ status }) => status === 'waiting')
   return {
     ...report,
-    waiting: report.waiting - delayed - skipped.size,
+    waiting: report.waiting - delayed - skipped.size - (unskipped.length - unread.length),
+    blocked,
+    problem: report.problem ?? blockedProblem(queue, queue.jobs.blocked + records.length - unread.length),
     delayed: report.delayed + delayed,
     oldest: due ?? report.oldest,
   }
 }
 
-async function readAhead(queue: PartitionQueue): Promise<JobReport[]> {
+/** With a dead-letter stream, a failed job frees its key without an operator. */
+function blockedProblem({ name, log, jobs }: PartitionQueue, count: number): string | undefined {
+  if (count === 0 || jobs.policy.deadLetter !== null) return undefined
+  return `${count === 1 ? '1 job is' : `${count} jobs are`} blocked in ${log.name}, because an earlier job of the same key has failed. Retry or skip the failed jobs of the queue ${name}`
+}
+
+async function readAhead(queue: PartitionQueue): Promise<KafkaRecord[]> {
   const { log, jobs, partition } = queue
   const start = Math.max(jobs.cursor.next, log.state.start)
   const until = Math.min(log.visible.stable, start + READ_AHEAD.offsets)
   // A plain stream stores no `notBefore`.
   if (log.topic.kind === undefined || start >= until) return []
-  const found: JobReport[] = []
+  const found: KafkaRecord[] = []
   await within(log.env.host.clock, READ_AHEAD.ms, async (over) => {
     for (let from = start, bytes = 0; from < until && bytes < READ_AHEAD.bytes && !over.aborted; ) {
       // An event that cannot be read may be why the queue is stuck, and must not hide the report.
@@ -49,7 +66,7 @@ async function readAhead(queue: PartitionQueue): Promise<JobReport[]> {
       if (read === undefined) return
       for (const record of read.records) {
         bytes += packedBytesOf(record)
-        if (record.offset >= from && record.offset < until) found.push(unreadJob(queue, record))
+        if (record.offset >= from && record.offset < until) found.push(record)
       }
       from = Math.max(read.end, log.state.start, from + 1)
     }

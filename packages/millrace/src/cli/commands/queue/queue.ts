@@ -59,6 +59,7 @@ interface Options extends VerbOptions, Pick<RedriveRequest, 'ifDeleted'> {
   readonly backoff?: number
   readonly deadLetter?: string
   readonly keepFailed?: boolean
+  readonly jobsPerSecond?: number | 'unlimited'
 }
 
 /** One run of a verb. `queue` is `scope/name`. */
@@ -107,6 +108,9 @@ export function queueCommand(terminal: Terminal): Command {
     .addOption(new Option('--status <status>', 'only these jobs').choices(JOB_STATUSES))
     .option('--max <count>', 'stop after this many jobs', parsePositiveInteger, 100)
   jobVerb('skip <job>', 'finish one job without running it', skip).option(...YES)
+  jobVerb('cancel <key>', 'remove the jobs of a key, except running ones', cancel).option(...YES)
+  verb('pause', 'stop delivering jobs to all workers', (call) => setPaused(call, true))
+  verb('resume', 'deliver jobs again after a pause', (call) => setPaused(call, false))
   jobVerb('retry [job]', 'give one failed job, or all of them, their attempts again', retry)
   jobVerb('redrive', "send a queue's dead letters back to it", redrive).addOption(
     new Option(
@@ -127,13 +131,14 @@ export function queueCommand(terminal: Terminal): Command {
 
 function addPolicyOptions(command: Command): Command {
   return command
-    .option('--attempts <count>', "deliveries before a job fails, or 'unlimited' (at first: 5)", (text) =>
+    .option('--attempts <count>', "deliveries before a job fails, or 'unlimited' (at first: 10)", (text) =>
       text === 'unlimited' ? Number.MAX_SAFE_INTEGER : parsePositiveInteger(text),
     )
     .option('--lease <duration>', 'how long the jobs of a crashed worker wait (at first: 30s)', parseDuration)
-    .option('--backoff <duration>', "delay before the second attempt, or 'none' (at first: 100ms)", (text) =>
+    .option('--backoff <duration>', "delay before the second attempt, or 'none' (at first: 1s)", (text) =>
       text === 'none' ? 0 : parseDuration(text),
     )
+    .option('--jobs-per-second <rate>', "the most deliveries a second, or 'unlimited'", parseRate)
     .option('--dead-letter <stream>', "the stream that receives failed jobs, or 'none'")
     .option('--keep-failed', 'without a dead-letter stream, keep failed jobs in the queue')
     .option('--no-keep-failed', 'without a dead-letter stream, discard failed jobs')
@@ -141,7 +146,7 @@ function addPolicyOptions(command: Command): Command {
 
 function policyOf(
   name: QueueName,
-  { ordered, attempts, lease, backoff, deadLetter, keepFailed }: Options,
+  { ordered, attempts, lease, backoff, deadLetter, keepFailed, jobsPerSecond }: Options,
 ): Partial<QueuePolicy> {
   const target = deadLetter === undefined ? undefined : splitName(withScope(name, deadLetter))
   const given = {
@@ -151,8 +156,15 @@ function policyOf(
     backoffMs: backoff,
     deadLetter: deadLetter === 'none' ? null : target && scopedName(target.scope, target.name),
     keepFailed,
+    jobsPerSecond: jobsPerSecond === 'unlimited' ? null : jobsPerSecond,
   }
   return Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined))
+}
+
+function parseRate(text: string): Options['jobsPerSecond'] {
+  if (text === 'unlimited') return text
+  if (Number.isFinite(Number(text)) && Number(text) > 0) return Number(text)
+  throw new InvalidArgumentError("It must be a positive number, or 'unlimited'.")
 }
 
 function parseStart(text: string): QueueStart {
@@ -293,6 +305,23 @@ async function skip(call: Call, job: string | undefined): Promise<void> {
   const { wasSkipped } = await controller.skipJob({ ...source, job: job! })
   if (!wasSkipped) throw new CommandError(Exit.notFound, `The queue ${queue} has no unfinished job ${job}`)
   await terminal.result(options, { queue, job, skipped: true }, `Skipped the job ${job} of ${queue}`)
+}
+
+async function cancel(call: Call, key: string | undefined): Promise<void> {
+  const { terminal, controller, queue, options } = call
+  const source = await sourceOf(call)
+  const what = `the jobs of the key ${showInLine(key!)} in ${queue}`
+  await terminal.confirm(`Cancel ${what}? They will not be delivered.`, options.yes === true)
+  await controller.cancelJobs({ ...source, key: Buffer.from(key!).toString('base64') })
+  await terminal.result(options, { queue, key, cancelled: true }, `Cancelled ${what}, except running ones`)
+}
+
+async function setPaused(
+  { terminal, controller, name, queue, options }: Call,
+  paused: boolean,
+): Promise<void> {
+  await controller.pauseQueue({ ...name, paused })
+  await terminal.result(options, { queue, paused }, `${paused ? 'Paused' : 'Resumed'} the queue ${queue}`)
 }
 
 async function retry(call: Call, job: string | undefined): Promise<void> {

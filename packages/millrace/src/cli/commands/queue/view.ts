@@ -22,8 +22,10 @@ export function showQueue(view: QueueView, nowMs: number): string {
   const facts = showFacts({
     reads: streams.join(', ') || 'nothing',
     policy: showPolicy(policy),
+    paused: policy.paused && `resume it with: millrace queue resume ${queue}`,
     jobs: statuses.map((status) => `${showNumber(view[status])} ${status}`).join(', '),
     failed: view.failed > 0 && `see their errors with: millrace queue jobs ${queue} --status failed`,
+    blocked: view.blocked > 0 && showCount(view.blocked, 'job'),
     discarded: discarded > 0 && showCount(discarded, 'failed job'),
     lost: lost > 0 && `${showCount(lost, 'event')}, deleted before the work was finished`,
     workers: view.workers.length === 0 && 'none',
@@ -57,12 +59,14 @@ export function showPolicy({
   backoffMs,
   deadLetter,
   keepFailed,
+  jobsPerSecond,
 }: QueuePolicy): string {
   return [
     ordered ? 'in key order' : 'unordered',
     attempts === Number.MAX_SAFE_INTEGER ? 'unlimited attempts' : showCount(attempts, 'attempt'),
     `lease ${showDuration(leaseMs)}`,
     backoffMs === 0 ? 'no backoff' : `backoff ${showDuration(backoffMs)}`,
+    ...(jobsPerSecond ? [`at most ${jobsPerSecond} a second`] : []),
     `failed jobs ${deadLetter === null ? (keepFailed ? 'stay' : 'are discarded') : `go to ${deadLetter}`}`,
   ].join(', ')
 }

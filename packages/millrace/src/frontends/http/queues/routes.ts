@@ -189,6 +189,46 @@ function addOperations(route: AddRoute, context: RouteContext): void {
     },
   )
 
+  route<{ key: string; encoding?: 'base64' }, InStream>(
+    'POST /api/queues/:scope/:queue/cancel',
+    {
+      operationId: 'cancelJobs',
+      summary: 'Remove the jobs of a key, except running ones',
+      description: 'Jobs that are written later are not affected.',
+      querystring,
+      body: object({ key: TEXT, encoding: { enum: ['base64'], description: 'For a key that is not text' } }, [
+        'encoding',
+      ]),
+      response: ok('Also if the key had no job', { cancelled: BOOLEAN }),
+    },
+    async (request) => {
+      const { key: text, encoding } = request.body
+      const key = Buffer.from(text, encoding).toString('base64')
+      if (encoding !== undefined && key !== text)
+        throw new HttpError(400, 'key must be in base64, with padding')
+      const { service, source } = await openQueue(context, request)
+      await service.cancelJobs({ ...source, key })
+      return { cancelled: true }
+    },
+  )
+
+  for (const [verb, paused, summary] of [
+    ['pause', true, 'Stop delivering jobs to all workers'],
+    ['resume', false, 'Deliver jobs again after a pause'],
+  ] as const)
+    route(
+      `POST /api/queues/:scope/:queue/${verb}`,
+      {
+        operationId: `${verb}Queue`,
+        summary,
+        response: ok('It applies to all streams of the queue', { queue: TEXT, paused: BOOLEAN }),
+      },
+      async ({ caller, params: { scope, queue } }) => {
+        await (await context.queues(caller)).pauseQueue({ scope, queue, paused })
+        return { queue: `${scope}/${queue}`, paused }
+      },
+    )
+
   route<{ job?: string }, InStream>(
     'POST /api/queues/:scope/:queue/retry',
     {

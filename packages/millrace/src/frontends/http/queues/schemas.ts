@@ -30,22 +30,29 @@ export const JOB_ID: Schema = {
   description: '`partition:offset`. It is the same on each attempt',
 }
 
-export const POLICY: Properties<QueuePolicy> = {
+export const POLICY: Properties<Omit<QueuePolicy, 'paused'>> = {
   ordered: { ...BOOLEAN, description: 'Runs the jobs of a key one at a time, in order. It cannot change' },
   attempts: integer(POLICY_RANGES.attempts, 'How often a job is delivered before it fails'),
   leaseMs: integer(POLICY_RANGES.leaseMs, 'How long a worker has to settle or renew a job'),
-  backoffMs: integer(POLICY_RANGES.backoffMs, 'The delay before the second attempt. It then doubles'),
+  backoffMs: integer(
+    POLICY_RANGES.backoffMs,
+    'The delay before the second attempt. It then doubles. Jitter shortens each delay by up to half',
+  ),
   deadLetter: {
     ...orNull(TEXT),
     description: "The stream that receives failed jobs. A name without a scope is in the queue's",
   },
   keepFailed: { ...BOOLEAN, description: 'Without `deadLetter`: whether failed jobs stay in the queue' },
+  jobsPerSecond: {
+    ...orNull({ type: 'number', exclusiveMinimum: 0 }),
+    description: 'The most deliveries a second, or null for no limit. Partitions get equal shares',
+  },
 }
 
 export const SUMMARY: Properties<QueueSummary> = {
   queue: TEXT,
   streams: arrayOf(TEXT),
-  policy: object(POLICY),
+  policy: object({ ...POLICY, paused: BOOLEAN }),
 }
 
 export const JOB: Schema = object(
@@ -67,7 +74,13 @@ export const JOB: Schema = object(
   ['dueAt', 'worker', 'error', 'time', 'key', 'preview'],
 )
 
-const COUNTS = { waiting: COUNT, active: COUNT, delayed: COUNT, failed: COUNT }
+const COUNTS = {
+  waiting: COUNT,
+  active: COUNT,
+  delayed: COUNT,
+  failed: COUNT,
+  blocked: { ...COUNT, description: 'Jobs that wait for a failed job of their key' },
+}
 
 export const QUEUE: Properties<QueueView> = {
   ...SUMMARY,

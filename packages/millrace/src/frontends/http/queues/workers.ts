@@ -72,7 +72,7 @@ const RECEIVE = {
 
 const SETTLE = {
   operationId: 'settleJobs',
-  summary: 'Acknowledge, retry, reject, renew or release jobs',
+  summary: 'Acknowledge, retry, reject, renew, release or postpone jobs',
   querystring: optional(IN_STREAM),
   body: object({
     jobs: {
@@ -82,9 +82,13 @@ const SETTLE = {
             receipt: TEXT,
             outcome: {
               enum: JOB_OUTCOMES,
-              description: '`release` returns a job without counting the attempt',
+              description:
+                '`release` returns a job without counting the attempt. `postpone` does that with a delay',
             },
-            delayMs: integer([0, QUEUE_LIMITS.delayMs], "For `retry`. It replaces the queue's backoff"),
+            delayMs: integer(
+              [0, QUEUE_LIMITS.delayMs],
+              "`postpone` needs it. For `retry`, it replaces the queue's backoff",
+            ),
             error: { ...TEXT, description: 'For `retry` and `reject`' },
           },
           ['delayMs', 'error'],
@@ -98,7 +102,7 @@ const SETTLE = {
       enum: ['ok', 'finished', 'expired', 'invalid', 'unavailable'],
       description:
         '`ok` is durable. Nothing has changed if the job was already `finished`, its lease has `expired`, ' +
-        'or the receipt is `invalid`. After `unavailable`, send that job again',
+        'or the receipt is `invalid`. After `unavailable`, send that job again. An `ack` also counts after its lease has expired',
     }),
   }),
 }

@@ -13,7 +13,12 @@ import { isMoving } from '../../../broker/env.ts'
 import { changeQueue } from '../../../broker/queues/operations/policy.ts'
 import { MEMBER_CONFIGS, type MemberConfigs } from '../../../broker/groups/share.ts'
 
-export const SHARE_POLICY: QueuePolicy = { ...DEFAULT_QUEUE_POLICY, backoffMs: 0, keepFailed: false }
+export const SHARE_POLICY: QueuePolicy = {
+  ...DEFAULT_QUEUE_POLICY,
+  attempts: 5,
+  backoffMs: 0,
+  keepFailed: false,
+}
 
 /** A duration of ISO 8601, as Java parses it. */
 const BY_DURATION =

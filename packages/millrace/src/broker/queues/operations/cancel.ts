@@ -1,0 +1,72 @@
+/** Removes the jobs of a key at the leader of one partition. */
+import { nextLoopIteration } from '../../../base/concurrency/waiting.ts'
+import { QUEUE_LIMITS } from '../../../protocol/admin/queues.ts'
+import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
+import { hashOfKey, pruneRemoved, REMOVED_MAX } from '../delivery/removed.ts'
+import type { Job } from '../jobs.ts'
+import { digestOf, type PartitionQueue } from '../partition-queue.ts'
+
+export async function cancelKey(queue: PartitionQueue, key: Buffer): Promise<void> {
+  const { jobs, log, partition } = queue
+  await partition.follower.catchUp('all', queue.signal)
+  // An acknowledged event can be beyond the last stable offset, behind an open transaction.
+  const { end } = log.state
+  cancelUnread(queue, key, end)
+  if (!jobs.policy.ordered) await linkKeys(queue, end)
+  const found: Job[] = []
+  const candidates = jobs.ofKey(digestOf(key)).filter(({ offset }) => offset < end)
+  await readKeys(queue, candidates, (job, own) => own.equals(key) && found.push(job))
+  for (const job of found)
+    if (jobs.all.get(job.offset) === job && job.state.status !== 'active') jobs.remove(job)
+}
+
+function cancelUnread({ jobs: { cursor }, log, name }: PartitionQueue, key: Buffer, end: number): void {
+  if (cursor.next >= end) return
+  pruneRemoved(cursor)
+  const cancelled = { ...cursor.cancelled, [hashOfKey(key)]: end }
+  if (Object.keys(cancelled).length > REMOVED_MAX)
+    throw new KafkaError(
+      Code.INVALID_REQUEST,
+      `The queue ${name} has ${REMOVED_MAX} cancelled keys in ${log.name} whose events no worker has reached. Let workers catch up, and repeat the call`,
+    )
+  cursor.cancelled = cancelled
+}
+
+/** An unordered queue knows only the keys of scheduled jobs, because most others finish at once. This reads the rest, once. */
+function linkKeys(queue: PartitionQueue, end: number): Promise<void> {
+  const { jobs, log } = queue
+  return queue.linking.run(async () => {
+    for (let some; (some = jobs.all.slice(jobs.linkedTo, end, QUEUE_LIMITS.batch)).length > 0; ) {
+      // It moves before the read, because a redrive can lower it meanwhile.
+      jobs.linkedTo = some.at(-1)!.offset + 1
+      try {
+        await readKeys(
+          queue,
+          some.filter(({ key }) => key === 0),
+          (job, key) => jobs.setKey(job, digestOf(key)),
+        )
+      } catch (error) {
+        jobs.linkedTo = Math.min(jobs.linkedTo, some[0]!.offset)
+        throw error
+      }
+      queue.changed()
+      await nextLoopIteration(log.env.host.clock)
+    }
+  })
+}
+
+/** Visits the jobs that have a key, and are still in the queue. */
+async function readKeys(
+  queue: PartitionQueue,
+  wanted: readonly Job[],
+  visit: (job: Job, key: Buffer) => unknown,
+): Promise<void> {
+  for (let at = 0; at < wanted.length; ) {
+    if (at > 0) await nextLoopIteration(queue.log.env.host.clock)
+    const some = wanted.slice(at, at + QUEUE_LIMITS.batch)
+    const read = await queue.recordsOf(some, QUEUE_LIMITS.batchBytes)
+    for (const { job, record } of read)
+      if (record.key !== null && queue.jobs.all.get(job.offset) === job) visit(job, record.key)
+    at += read.length === 0 ? some.length : some.indexOf(read.at(-1)!.job) + 1
+  }
+}
