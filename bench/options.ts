@@ -39,6 +39,7 @@ const PARTS = [
   'schemas',
   'mirrors',
   'queues',
+  'delayed',
   'http',
   'kafka',
   'shares',

@@ -23,6 +23,7 @@ import { measureMillion } from './scale/million.ts'
 import { measureMirrors } from './storage/mirrors.ts'
 import { measureProcess } from './work/process.ts'
 import { measureOpening } from './server/opening.ts'
+import { measureDelayed } from './work/delayed.ts'
 import { measureQueues } from './work/queues.ts'
 import { measureRecords } from './protocols/records.ts'
 import { measureRecovery } from './storage/recovery.ts'
@@ -70,6 +71,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   schemas: measureSchemas,
   mirrors: measureMirrors,
   queues: measureQueues,
+  delayed: measureDelayed,
   http: measureHttp,
   kafka: measureKafka,
   shares: measureShares,
