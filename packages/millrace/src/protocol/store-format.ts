@@ -8,6 +8,7 @@ import { rejection } from './controller/rejection.ts'
 const ADDITIONS = {
   mirroredMarks: [10, 'Marking a stream that has had a mirror'],
   exactMembers: [10, 'A set with a list of members'],
+  largeQueues: [10, 'A queue with more than 100,000 jobs in a partition'],
   runStarts: [10, 'Storing where process() began'],
   scheduledTimes: [10, "Storing a job's date"],
   spellings: [10, 'Storing the spelling of a name'],

@@ -2,6 +2,7 @@ import { SortedList } from './sorted-list.ts'
 
 /** Small, because an item without neighbours takes a whole block. */
 const BLOCK_OFFSETS = 16
+const BLOCK_BYTES = 236
 
 interface Block<Item> {
   readonly first: number
@@ -13,12 +14,27 @@ const NO_ITEMS: readonly undefined[] = Array.from({ length: BLOCK_OFFSETS })
 
 /** Like `SortedList`, for items with non-negative integer offsets. Working through consecutive offsets takes one search per block. */
 export class OffsetList<Item extends { readonly offset: number }> {
-  readonly #blocks = new SortedList<number, Block<Item>>(({ first }) => first)
+  #blocks = noBlocks<Item>()
   #recent: Block<Item> | undefined
   #size = 0
 
   get size(): number {
     return this.#size
+  }
+
+  /** The heap of the list, without its items. */
+  get bytes(): number {
+    return this.#blocks.size * BLOCK_BYTES
+  }
+
+  get first(): Item | undefined {
+    return this.slice(0, Infinity, 1)[0]
+  }
+
+  clear(): void {
+    this.#blocks = noBlocks()
+    this.#recent = undefined
+    this.#size = 0
   }
 
   get(offset: number): Item | undefined {
@@ -82,6 +98,10 @@ export class OffsetList<Item extends { readonly offset: number }> {
     const first = firstOf(offset)
     return this.#recent?.first === first ? this.#recent : (this.#recent = this.#blocks.get(first))
   }
+}
+
+function noBlocks<Item>(): SortedList<number, Block<Item>> {
+  return new SortedList(({ first }) => first)
 }
 
 function firstOf(offset: number): number {

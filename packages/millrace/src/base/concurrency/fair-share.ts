@@ -29,6 +29,11 @@ export class FairShare<Owner> {
     return this.#byOwner.get(owner) ?? 0
   }
 
+  /** The amount at which `mayTakeMore` ends, if the other owners keep what they have. */
+  shareOf(owner: Owner): number {
+    return 0.75 * Math.max(0, this.total - this.#taken + this.takenBy(owner))
+  }
+
   /** With `after`, as if the owner had taken that amount first. */
   mayTakeMore(owner: Owner, after = 0): boolean {
     return isWithinFairShare(this.takenBy(owner) + after, this.total - this.#taken - after)

@@ -121,12 +121,9 @@ test('jobs: random calls agree with a model, also after loading the stored pages
     }
     const store = (): void => {
       for (const [number, page] of jobs.takeChanges()) stored.set(number, JSON.stringify(page))
-      if (random.chance(0.3))
-        jobs = new Jobs(
-          POLICY,
-          { ...jobs.cursor },
-          Array.from(stored.values(), (text) => JSON.parse(text) as Page),
-        )
+      if (!random.chance(0.3)) return
+      jobs = new Jobs(POLICY, { ...jobs.cursor })
+      for (const [, text] of [...stored].toSorted(([a], [b]) => a - b)) jobs.restore(JSON.parse(text) as Page)
     }
     for (let step = 0; step < 1000; step++) {
       random.pick([add, deliver, settle, settle, skip, store])()

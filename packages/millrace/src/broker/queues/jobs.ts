@@ -13,7 +13,6 @@
  */
 import { assert, unreachable } from '../../base/assert.ts'
 import { OffsetList } from '../../base/collections/offset-list.ts'
-import { SortedList } from '../../base/collections/sorted-list.ts'
 import {
   type JobStatus,
   QUEUE_LIMITS,
@@ -23,9 +22,13 @@ import {
   type WorkerName,
 } from '../../protocol/admin/queues.ts'
 import { backoffMsOf, jitterMsOf, withExpired } from './delivery/retries.ts'
+import { heapOf, shortened } from './memory/sizes.ts'
+import { Timers } from './memory/timers.ts'
 
 /** Part of the stored format. Jobs are stored in pages, so that a batch costs a few table entries. */
 const PAGE_OFFSETS = 64
+/** Work on more jobs than this is spread over several loop iterations. */
+export const SLICE_JOBS = 4096
 
 /** Stored as JSON. It is never modified, and the jobs of one delivery share it. */
 export interface JobState {
@@ -33,7 +36,7 @@ export interface JobState {
   readonly attempt: number
   /** The end of the delay or the lease, in store time. */
   readonly dueMs?: number | undefined
-  /** The wall-clock time for which the job is scheduled, until it is due. `dueMs` is derived from it. */
+  /** The wall-clock time for which the job is scheduled, until it is due. It replaces `dueMs`. */
   readonly notBeforeMs?: number | undefined
   /** Names the last delivery. It is removed when the lease expires. */
   readonly lease?: string | undefined
@@ -61,13 +64,8 @@ export interface Job {
   isBlocked: boolean
   /** See `RecordCache`. */
   cachedIn: number
-  /** Its index among the jobs of its timer, if it has one. */
+  /** Its index in `Timers`, while it is delayed or active. */
   timerAt: number
-}
-
-interface Timer {
-  readonly dueMs: number
-  readonly jobs: Job[]
 }
 
 /** Each run has the consecutive jobs that share a state. `keys` is present if one of them has a key. */
@@ -93,15 +91,26 @@ export interface Delivery {
 
 const NEW: JobState = { status: 'waiting', attempt: 0 }
 const EXPIRED = 'The lease expired: the worker stopped, or did not renew it in time'
+const NOT_KEPT = 'The queue had no room to store the error'
 
 export class Jobs {
   policy: QueuePolicy
+  /** Without room, a job that returns or fails loses its texts. */
+  hasRoom: () => boolean = () => true
+  /** Keeps the scheduled jobs at their dates. See `StoreTime.dateOffsetMs`. */
+  dateOffsetMs = 0
   readonly cursor: Cursor
   readonly all: OffsetList<Job> = new OffsetList()
   /** The jobs that a worker can take now: with others, or only alone. */
   readonly ready: OffsetList<Job> = new OffsetList()
   readonly isolated: OffsetList<Job> = new OffsetList()
   readonly failed: OffsetList<Job> = new OffsetList()
+  readonly byStatus: Readonly<Record<JobStatus, OffsetList<Job>>> = {
+    waiting: new OffsetList(),
+    delayed: new OffsetList(),
+    active: new OffsetList(),
+    failed: this.failed,
+  }
   readonly counts: Record<JobStatus, number> = { waiting: 0, delayed: 0, active: 0, failed: 0 }
   /** How many of `counts.waiting` are blocked. */
   blocked = 0
@@ -111,37 +120,40 @@ export class Jobs {
   allowsLateAcks = (): boolean => true
   /** Since it was loaded. */
   readonly totals = { delivered: 0, acked: 0, retried: 0, expired: 0, failed: 0 }
-  readonly #timers = new SortedList<number, Timer>(({ dueMs }) => dueMs)
+  /** The delayed jobs that have had an attempt. */
+  readonly #retrying = new OffsetList<Job>()
+  readonly #lists = [this.all, this.ready, this.isolated, this.#retrying, ...Object.values(this.byStatus)]
+  readonly #leases = new Timers(({ dueMs }) => dueMs!)
+  readonly #delays = new Timers(({ dueMs }) => dueMs!)
+  /** In wall-clock time, so a step of the clock changes no job. */
+  readonly #dates = new Timers(({ notBeforeMs }) => notBeforeMs!)
+  readonly #timers = [this.#leases, this.#delays, this.#dates]
   readonly #lastOfKey = new Map<number, Job>()
   readonly #changedPages = new Set<number>()
-  /** The jobs of a batch mostly share their timer and their page. */
-  #recentTimer: Timer | undefined
+  readonly #withoutTexts = shared(({ worker: _, error, ...state }) => ({
+    ...state,
+    error: error === EXPIRED ? error : error && NOT_KEPT,
+  }))
+  /** The jobs of a batch mostly share their page. */
   #recentPage = -1
-  /** No unfinished job is before it. It saves `start` from passing the failed jobs each time. */
-  #searchFrom = 0
-  /** The same for `unblockedStart`. */
+  /** It saves `unblockedStart` from passing the failed and blocked jobs each time. */
   #unblockedFrom = 0
-  #dateOffsetMs: number | undefined
+  #jobBytes = 0
 
-  constructor(policy: QueuePolicy, cursor: Cursor, pages: readonly Page[] = []) {
+  constructor(policy: QueuePolicy, cursor: Cursor) {
     this.policy = policy
     this.cursor = cursor
-    const isActive = ([, , { status }]: Page[number]): number => Number(status === 'active')
-    // A redriven job can have a lower offset than the running job of its key.
-    const runs = pages.flat().toSorted((a, b) => isActive(b) - isActive(a) || a[0] - b[0])
-    for (const [offset, count, state, keys] of runs)
-      for (let nth = 0; nth < count; nth++) this.#insert(offset + nth, keys?.[nth] ?? 0, state)
-    this.#changedPages.clear()
-    this.#recentPage = -1
-    // A large change takes several frames, and the cursor is in the last. These jobs were never delivered.
-    for (const job of this.all.from(cursor.next)) this.remove(job)
+  }
+
+  /** An estimate of the heap. */
+  get bytes(): number {
+    return this.#lists.reduce((sum, { bytes }) => sum + bytes, this.#jobBytes)
   }
 
   /** The lowest offset that is neither finished nor failed. */
   get start(): number {
-    for (const { offset, state } of this.all.from(this.#searchFrom))
-      if (state.status !== 'failed') return (this.#searchFrom = offset)
-    return (this.#searchFrom = this.cursor.next)
+    const { waiting, delayed, active } = this.byStatus
+    return firstIn([waiting, delayed, active])?.offset ?? this.cursor.next
   }
 
   /** Like `start`, but it also passes the blocked jobs. */
@@ -153,17 +165,39 @@ export class Jobs {
 
   /** The first unfinished job that waits neither for its `notBefore` nor for its key. */
   get firstDue(): Job | undefined {
-    for (const job of this.all.from(this.start)) {
-      const { status, attempt } = job.state
-      const isScheduled = status === 'delayed' && attempt === 0
-      if (status !== 'failed' && !isScheduled && !this.#waitsForKey(job)) return job
-    }
-    return undefined
+    return firstIn([this.ready, this.isolated, this.byStatus.active, this.#retrying])
   }
 
-  /** When `tick` has something to do. */
-  get dueMs(): number | undefined {
-    return this.#timers.from(-Infinity).next().value?.dueMs
+  /** When `tick` has something to do, or Infinity. */
+  get dueMs(): number {
+    return this.#timers.reduce((ms, { first }) => (first ? Math.min(ms, this.dueMsOf(first)!) : ms), Infinity)
+  }
+
+  /** The end of a job's delay or lease, in store time. */
+  dueMsOf({ state: { dueMs, notBeforeMs } }: Job): number | undefined {
+    return notBeforeMs === undefined ? dueMs : Math.ceil(notBeforeMs + this.dateOffsetMs)
+  }
+
+  /** Adds a stored page. Call it for ascending pages, before any change. */
+  restore(page: Page): void {
+    for (const [first, count, state, keys] of page)
+      for (let nth = 0; nth < count; nth++) {
+        const job = this.#insert(first + nth, keys?.[nth] ?? 0, state)
+        // A large change takes several frames, and the cursor is in the last. These jobs were never delivered.
+        if (job.offset >= this.cursor.next) this.remove(job)
+        else if (state.status === 'active' && this.#waitsForKey(job)) this.#moveToFront(job)
+      }
+    if (page.every(([first, count]) => first + count <= this.cursor.next))
+      this.#changedPages.delete(this.#recentPage)
+    this.#recentPage = -1
+  }
+
+  /** Forgets all jobs without visiting them. The caller removes their pages. */
+  clear(): void {
+    for (const index of [...this.#lists, ...this.#timers, this.#lastOfKey, this.#changedPages]) index.clear()
+    Object.assign(this.counts, { waiting: 0, delayed: 0, active: 0, failed: 0 })
+    this.#recentPage = -1
+    this.#jobBytes = this.blocked = this.linkedTo = this.#unblockedFrom = 0
   }
 
   /** Adds the job at the cursor or after it, or one that was finished before. */
@@ -181,7 +215,9 @@ export class Jobs {
 
   setKey(job: Job, key: number): void {
     assert(job.key === 0 && !this.policy.ordered, 'Only an unordered queue learns a key later, and only once')
+    this.#jobBytes -= heapOf(job)
     job.key = key
+    this.#jobBytes += heapOf(job)
     this.#link(job)
     this.#changePage(job)
   }
@@ -195,19 +231,6 @@ export class Jobs {
   replace(job: Job, state: JobState): void {
     assert(job.state.attempt === 0 && job.state.status !== 'failed', 'The job has not started')
     this.#set(job, state)
-  }
-
-  /** Keeps the scheduled jobs at their dates. See `StoreTime.dateOffsetMs`. */
-  reschedule(dateOffsetMs: number): void {
-    if (dateOffsetMs === this.#dateOffsetMs) return
-    this.#dateOffsetMs = dateOffsetMs
-    for (const job of this.all.from(0)) {
-      const { state } = job
-      if (state.notBeforeMs === undefined) continue
-      assert(state.status === 'delayed', 'Only a delayed job has a date')
-      const dueMs = Math.ceil(state.notBeforeMs + dateOffsetMs)
-      if (dueMs !== state.dueMs) this.#set(job, { ...state, dueMs })
-    }
   }
 
   lease(jobs: readonly Job[], { lease, worker, isAlone }: Delivery, nowMs: number): void {
@@ -259,29 +282,25 @@ export class Jobs {
 
   /** Returns the jobs of leases that never reached their worker. */
   release(leases: ReadonlySet<string | undefined>, nowMs: number): void {
-    const found: Job[] = []
-    let unseen = this.counts.active
-    for (const { jobs } of this.#timers.from(-Infinity)) {
-      if (unseen === 0) break
-      for (const job of jobs) {
-        if (job.state.status !== 'active') continue
-        unseen--
-        if (leases.has(job.state.lease)) found.push(job)
-      }
-    }
+    const found = this.byStatus.active.slice(0, Infinity).filter(({ state }) => leases.has(state.lease))
     const next = shared((state) => this.#afterVerdict(state, { outcome: 'release' }, nowMs))
     for (const job of found) this.#set(job, next(job.state))
   }
 
-  /** Ends the delays and the leases that are due. */
+  /** Ends the leases that are due, and a slice of the delays. */
   tick(nowMs: number): void {
+    if (this.dueMs > nowMs) return
     const next = shared((state) =>
       state.status === 'active'
         ? this.#afterExpiry(state)
-        : { ...state, status: 'waiting', dueMs: undefined, notBeforeMs: undefined },
+        : state.attempt === 0 && state.lease === undefined && state.error === undefined
+          ? NEW
+          : { ...state, status: 'waiting', dueMs: undefined, notBeforeMs: undefined },
     )
-    for (let dueMs = this.dueMs; dueMs !== undefined && dueMs <= nowMs; dueMs = this.dueMs)
-      for (const job of this.#timers.get(dueMs)!.jobs.slice()) {
+    for (const timers of this.#timers)
+      for (let left = timers === this.#leases ? Infinity : SLICE_JOBS; left > 0; left--) {
+        const job = timers.first
+        if (job === undefined || this.dueMsOf(job)! > nowMs) break
         if (job.state.status === 'active') this.totals.expired++
         this.#set(job, this.#withJitter(job, next(job.state)))
       }
@@ -348,7 +367,7 @@ export class Jobs {
   ): JobState | undefined {
     if (state.isAcked && outcome !== 'renew') return undefined
     const { attempt, lease, worker, expired } = state
-    const error = text?.slice(0, QUEUE_LIMITS.errorLength).toWellFormed()
+    const error = shortened(text, QUEUE_LIMITS.errorLength)
     switch (outcome) {
       case 'ack':
         return undefined
@@ -438,7 +457,6 @@ export class Jobs {
   }
 
   #searchAgainFrom({ offset }: Job): void {
-    this.#searchFrom = Math.min(this.#searchFrom, offset)
     this.#unblockedFrom = Math.min(this.#unblockedFrom, offset)
   }
 
@@ -452,7 +470,8 @@ export class Jobs {
     if (isDiscarded) this.cursor.discarded++
     if (state === undefined || isDiscarded)
       return assert(this.all.delete(job.offset) === job, 'A job is finished once')
-    job.state = state
+    const isReturned = job.state.status === 'active' && state.status !== 'active'
+    job.state = (isReturned || fails) && !this.hasRoom() ? this.#withoutTexts(state)! : state
     this.#index(job)
     this.#updateBlocked(job.later)
   }
@@ -482,6 +501,17 @@ export class Jobs {
     this.#lastOfKey.set(job.key, job)
   }
 
+  /** A redriven job can have a lower offset than the running job of its key. */
+  #moveToFront(job: Job): void {
+    let first = job
+    while (first.earlier !== undefined) first = first.earlier
+    this.#unlink(job)
+    this.#listOf(first)?.delete(first.offset)
+    first.earlier = job
+    job.later = first
+    job.isBlocked = false
+  }
+
   #unlink(job: Job): void {
     const { key, earlier, later } = job
     if (key === 0) return
@@ -496,40 +526,30 @@ export class Jobs {
   }
 
   #index(job: Job): void {
-    const { status, dueMs } = job.state
+    const { status } = job.state
     this.#changePage(job)
     this.counts[status]++
     if (job.isBlocked && status === 'waiting') this.blocked++
+    this.#jobBytes += heapOf(job)
+    this.byStatus[status].set(job)
     this.#listOf(job)?.set(job)
-    if (dueMs === undefined) return
-    const timer = this.#timerOf(dueMs)
-    job.timerAt = timer?.jobs.length ?? 0
-    if (timer === undefined) this.#timers.set({ dueMs, jobs: [job] })
-    else timer.jobs.push(job)
+    this.#timersOf(job)?.add(job)
   }
 
   #unindex(job: Job): void {
-    const { status, dueMs } = job.state
+    const { status } = job.state
     this.#changePage(job)
     this.counts[status]--
     if (job.isBlocked && status === 'waiting') this.blocked--
+    this.#jobBytes -= heapOf(job)
+    this.byStatus[status].delete(job.offset)
     this.#listOf(job)?.delete(job.offset)
-    if (dueMs === undefined) return
-    const { jobs } = this.#timerOf(dueMs)!
-    assert(jobs[job.timerAt] === job, 'A job knows its place in its timer')
-    const last = jobs.pop()!
-    if (last !== job) {
-      last.timerAt = job.timerAt
-      jobs[job.timerAt] = last
-    }
-    if (jobs.length > 0) return
-    this.#timers.delete(dueMs)
-    this.#recentTimer = undefined
+    this.#timersOf(job)?.delete(job)
   }
 
-  #timerOf(dueMs: number): Timer | undefined {
-    if (this.#recentTimer?.dueMs !== dueMs) this.#recentTimer = this.#timers.get(dueMs)
-    return this.#recentTimer
+  #timersOf({ state: { status, notBeforeMs } }: Job): Timers | undefined {
+    if (status === 'delayed') return notBeforeMs === undefined ? this.#delays : this.#dates
+    return status === 'active' ? this.#leases : undefined
   }
 
   #changePage({ offset }: Job): void {
@@ -539,10 +559,15 @@ export class Jobs {
 
   #listOf(job: Job): OffsetList<Job> | undefined {
     const { state } = job
-    if (state.status === 'failed') return this.failed
-    if (state.status !== 'waiting' || this.#waitsForKey(job)) return undefined
+    if (this.#waitsForKey(job)) return undefined
+    if (state.status === 'delayed' && state.attempt > 0) return this.#retrying
+    if (state.status !== 'waiting') return undefined
     return state.isAlone ? this.isolated : this.ready
   }
+}
+
+function firstIn(lists: readonly OffsetList<Job>[]): Job | undefined {
+  return lists.flatMap(({ first }) => first ?? []).toSorted((a, b) => a.offset - b.offset)[0]
 }
 
 /** Makes consecutive jobs that share a state share the next one too. */

@@ -3,7 +3,7 @@ import { LruCache } from '../../base/collections/lru.ts'
 import { ByteBudget } from '../../base/concurrency/byte-budget.ts'
 import { Mutex } from '../../base/concurrency/mutex.ts'
 import { deferred } from '../../base/concurrency/deferred.ts'
-import { orAborted, within } from '../../base/concurrency/waiting.ts'
+import { nextLoopIteration, orAborted, within } from '../../base/concurrency/waiting.ts'
 import type {
   PartitionReport,
   ReceivedJob,
@@ -20,7 +20,7 @@ import type { PartitionName, Partitions } from '../partition/partitions.ts'
 import { offsetOf, type RecordsBroker } from '../partition/records.ts'
 import { View } from '../partition/view.ts'
 import { offsetOfArrival } from './arrival.ts'
-import { Jobs } from './jobs.ts'
+import { Jobs, SLICE_JOBS } from './jobs.ts'
 import { reportWithUnread } from './operations/unread.ts'
 import {
   type Demand,
@@ -281,11 +281,19 @@ export class QueueLeader {
           if (find()?.id === id) table.write(id, [], { next, discarded: 0, lost: 0 })
           continue
         }
+        const jobs = new Jobs(policy, stored.cursor)
+        let pauseAt = SLICE_JOBS
+        for (const page of stored.pages) {
+          jobs.restore(page)
+          if (jobs.all.size < pauseAt) continue
+          pauseAt += SLICE_JOBS
+          await nextLoopIteration(partition.log.env.host.clock)
+        }
+        const current = find()
+        if (current?.id !== id || partition.log.isOver) continue
+        jobs.policy = current.policy
         const parts = { partition, table, cache: this.#cache, deadLetters: this.#parts.deadLetters }
-        queues.set(
-          name,
-          new PartitionQueue(parts, subscription, new Jobs(policy, stored.cursor, stored.pages)),
-        )
+        queues.set(name, new PartitionQueue(parts, current, jobs))
       }
       return queues.get(name)!
     })

@@ -4,12 +4,11 @@
  */
 import { LruCache } from '../../base/collections/lru.ts'
 import { Mutex } from '../../base/concurrency/mutex.ts'
-import { nextLoopIteration, within } from '../../base/concurrency/waiting.ts'
+import { nextLoopIteration } from '../../base/concurrency/waiting.ts'
 import type { Timer } from '../../base/host.ts'
 import {
   type JobReport,
   type PartitionReport,
-  QUEUE_LIMITS,
   type SettleResult,
   type Subscription,
   type Verdict,
@@ -24,24 +23,20 @@ import type { OrderLog } from '../partition/order-log.ts'
 import type { Partition } from '../partition/partition.ts'
 import { Gate } from './delivery/gate.ts'
 import { isRemoved, pruneRemoved } from './delivery/removed.ts'
-import type { Delivery, Job, Jobs, JobState } from './jobs.ts'
-import { findRecord, readCommitted, type RecordCache } from './records.ts'
-import type { QueueTable } from './table.ts'
+import { type Delivery, type Job, type Jobs, type JobState, SLICE_JOBS } from './jobs.ts'
+import { GROWTH_BYTES, JOBS_MIN, QUEUE_BYTES, WORKER_BYTES } from './memory/sizes.ts'
+import { findRecord, indexFrom, NO_RECORDS, readCommitted, type RecordCache } from './records.ts'
+import type { QueueTable, Room } from './table.ts'
+import { TooLateJobs } from './memory/too-late.ts'
 
 const READ_BYTES = 64 * 1024
-/** The heap of a job with a state and a timer of its own. The table charges its own bytes. */
-const JOB_BYTES = 500
-/** The heap of a queue without jobs. Every queue stays loaded. */
-const QUEUE_BYTES = 4096
-/** A scope without memory still gets this many, because finishing jobs is what lets retention free its space. */
-const JOBS_MIN = 1000
+/** A delivery starts no further read once its records keep this much memory. */
+const KEPT_BYTES = 2 * 1024 * 1024
 /** How long a woken worker has to take the jobs before the next one is woken. */
 const WAKE_MS = 50
 /** Bounds how late a job is after the clock has stepped forward. */
 const TIMER_MS_MAX = 60_000
 const WORKERS = { max: 1000, forgetMs: 60_000 }
-/** A controller that is down must not hold up the other jobs. */
-const REFRESH_MS = 1000
 
 /** What a worker can take. See `ReceiveRequest`. */
 export interface Demand {
@@ -58,6 +53,13 @@ export interface Offer {
   /** A job must run alone. An idle worker should take it, and a busy one should become idle. */
   readonly hasIsolated: boolean
   readonly isFinished: boolean
+}
+
+interface Take extends Omit<Delivery, 'worker'> {
+  readonly isolated: boolean
+  readonly bytesMax: number
+  /** The first job may exceed `bytesMax`, up to this size. */
+  readonly firstBytesMax?: number | undefined
 }
 
 export interface LeasedRecord {
@@ -98,8 +100,9 @@ export class PartitionQueue {
   /** Until then, one busy worker is expected to become idle, and no other is asked. */
   #drainingUntilMs = 0
   #storedCursor: string
-  /** The `ageMsMax` that all scheduled jobs are known to fit. */
-  #checkedAgeMs: number | undefined
+  readonly #tooLate = new TooLateJobs(this)
+  /** Keeps the read in which the cursor has stopped. */
+  readonly #unread = { cachedIn: 0 }
   #chargedBytes = 0
   #isChanged = false
 
@@ -112,6 +115,7 @@ export class PartitionQueue {
     this.jobs = jobs
     this.#gate = new Gate(jobs, this.log)
     jobs.allowsLateAcks = () => this.log.env.store.format.allows('lateAcks')
+    jobs.hasRoom = () => this.room().bytes > 0
     this.#storedCursor = JSON.stringify(jobs.cursor)
     this.#watchLog()
     this.changed()
@@ -126,13 +130,38 @@ export class PartitionQueue {
     return this.#closing.signal
   }
 
-  /** Why the cursor cannot advance over the events that wait. */
+  /** Why the cursor cannot advance, or soon will not. */
   get problem(): string | undefined {
     const { all, counts, cursor } = this.jobs
-    if (cursor.next >= this.log.visible.stable) return this.#parts.partition.follower.problem?.message
-    if (all.size < JOBS_MIN) return undefined
-    if (all.size < QUEUE_LIMITS.jobs) return this.log.env.store.stateMemory.shortage(this.#parts.table.name)
-    return `The queue has reached its limit of ${QUEUE_LIMITS.jobs} jobs in ${this.log.name}: ${counts.delayed} are delayed, ${counts.waiting} are waiting, and ${counts.failed} have failed. Later events stay in the stream until some of these finish, or are retried or skipped`
+    const stalled = cursor.next >= this.log.visible.stable && this.partition.follower.problem
+    if (stalled) return stalled.message
+    const { bytes, problem } = this.room()
+    if (problem === undefined || all.size < JOBS_MIN) return undefined
+    const effect =
+      bytes > 0 ? 'will soon have no room for more jobs' : 'has no room for more jobs, so later events wait'
+    return `The queue ${effect} in ${this.log.name}: ${counts.delayed} are delayed, ${counts.waiting} are waiting, and ${counts.failed} have failed. ${problem}`
+  }
+
+  /** See `QueueTable.room`. */
+  room(): Room {
+    this.#charge()
+    return this.#parts.table.room(this.jobs.all.size)
+  }
+
+  /** How many jobs may be added to those that the queue has, or leases to `held` leases. */
+  roomForJobs(held: number = this.jobs.all.size): number {
+    this.#charge()
+    return Math.max(JOBS_MIN - held, Math.ceil(this.#parts.table.room(held).bytes / GROWTH_BYTES))
+  }
+
+  /** For a skip or a cancellation beside `stored` others. These free memory, so they may pass the budget. Throws INVALID_REQUEST. */
+  requireRoomToRemove(stored: number): void {
+    const { isScopeFull, problem } = this.room()
+    if (isScopeFull && stored >= JOBS_MIN)
+      throw new KafkaError(
+        Code.INVALID_REQUEST,
+        `The queue ${this.name} has no room to store this change in ${this.log.name}. ${problem}`,
+      )
   }
 
   /** Advances the cursor as far as the demand needs. It reserves nothing. */
@@ -142,7 +171,7 @@ export class PartitionQueue {
     this.jobs.tick(this.#now)
     this.#dropDeleted()
     if (this.#mustRead(demand)) await this.#reading.run(() => this.#advance(demand))
-    if (this.log.topic.ageMsMax !== this.#checkedAgeMs) await this.#failTooLate()
+    if (this.#tooLate.mayExist()) await this.#tooLate.failAll()
     this.changed()
     const hasIsolated = this.#hasIsolated(demand)
     if (hasIsolated && !demand.isIdle) this.#drainingUntilMs = this.#now + this.jobs.policy.leaseMs
@@ -161,28 +190,31 @@ export class PartitionQueue {
   }
 
   /**
-   * Leases ready jobs, in the order of their offsets, or with `isolated` one job that must run alone. The first may exceed `bytesMax`.
+   * Leases ready jobs, in the order of their offsets, or with `isolated` one job that must run alone.
    * `admit` gets the size of their records, and can delay or refuse the lease.
    */
   take(
     demand: Demand,
-    { bytesMax, isolated, ...delivery }: Omit<Delivery, 'worker'> & { bytesMax: number; isolated: boolean },
+    { bytesMax, firstBytesMax = Infinity, isolated, ...delivery }: Take,
     admit?: (bytes: number) => Promise<void>,
   ): Promise<LeasedRecord[]> {
-    return this.#reading.run(async () => {
+    const taking: Promise<LeasedRecord[]> = this.#reading.run(async () => {
       const { jobs, log } = this
       const { worker } = demand
       this.#requireOpen()
       if (!log.env.store.takesSmallChanges) throw new KafkaError(Code.KAFKA_STORAGE_ERROR, 'The disk is full')
+      // Another worker may have taken the jobs that were offered.
+      if (!isolated && this.#mustRead(demand)) await this.#addJobs(demand)
       const wanted = isolated ? firstOf(jobs.isolated, { ...demand, limit: 1 }) : this.#ready(demand)
-      const read = await this.recordsOf(wanted, bytesMax)
+      const read = await this.recordsOf(wanted, bytesMax, () => taking.then(() => this.durable()))
+      if (read.length > 0 && packedBytesOf(read[0]!.record) > firstBytesMax) return []
       await admit?.(read.reduce((sum, { record }) => sum + packedBytesOf(record), 0))
       const found = read.filter(({ job, record }) => {
         // An operator may have retried a job that has failed before its date.
         const state = job.state.attempt === 0 && record.headers.length > 0 && this.#scheduled(record)
         if (state && jobs.isReady(job)) {
           jobs.replace(job, state)
-          this.#checkedAgeMs = undefined
+          this.#tooLate.note(job)
         }
         return jobs.isReady(job)
       })
@@ -198,6 +230,7 @@ export class PartitionQueue {
       this.changed()
       return found.map(({ job, record }) => ({ record, attempt: job.state.attempt }))
     })
+    return taking
   }
 
   settle(offsets: readonly number[], lease: string, verdict: Verdict): SettleResult[] {
@@ -221,23 +254,36 @@ export class PartitionQueue {
     this.changed()
   }
 
-  /** The records of the first of these jobs, up to `bytesMax`. A job whose record is gone is removed, and counted as lost. */
-  async recordsOf(wanted: readonly Job[], bytesMax: number): Promise<{ job: Job; record: KafkaRecord }[]> {
+  /**
+   * The records of the first of these jobs, up to `bytesMax`. A job whose record is gone is removed, and counted as lost.
+   * Large batches that the call has decoded stay charged until the promise of `until` settles.
+   */
+  async recordsOf(
+    wanted: readonly Job[],
+    bytesMax: number,
+    until?: () => Promise<unknown>,
+  ): Promise<{ job: Job; record: KafkaRecord }[]> {
     const { cache, partition } = this.#parts
     const { all, cursor } = this.jobs
     const found = []
-    let bytes = 0
-    let records: readonly KafkaRecord[] = []
+    let [bytes, keptBytes] = [0, 0]
+    let read = NO_RECORDS
+    let isRead = false
     for (const job of wanted) {
-      let record = cache.get(job) ?? findRecord(records, job.offset)
+      const cached = cache.get(job)
+      if (cached !== undefined && cached !== read) keptBytes += (read = cached).bytes
+      let record = findRecord(read.records, job.offset)
       if (record === undefined) {
-        ;({ records } = await readCommitted(partition, job.offset, 0))
+        if (keptBytes >= KEPT_BYTES && found.length > 0) break
+        read = await readCommitted(partition, job.offset, 0)
         this.#requireOpen()
+        keptBytes += read.bytes
         cache.add(
-          records,
-          records.flatMap(({ offset }) => all.get(offset) ?? []),
+          read,
+          read.records.flatMap(({ offset }) => all.get(offset) ?? []),
         )
-        record = findRecord(records, job.offset)
+        record = findRecord(read.records, job.offset)
+        isRead = true
       }
       if (record !== undefined) {
         bytes += packedBytesOf(record)
@@ -249,6 +295,7 @@ export class PartitionQueue {
         this.changed()
       }
     }
+    if (isRead && keptBytes >= KEPT_BYTES && until) this.log.memory.decompressed.hold(keptBytes, until())
     return found
   }
 
@@ -257,9 +304,12 @@ export class PartitionQueue {
     return this.#reading.run(async () => {
       this.#requireOpen()
       this.#dropDeleted()
-      for (const job of this.jobs.all.from(0)) this.jobs.remove(job)
+      this.jobs.clear()
+      this.#parts.cache.release(this.#unread)
       this.jobs.cursor.next = offset
       this.jobs.cursor.skipped = this.jobs.cursor.cancelled = undefined
+      this.#parts.table.reset(this.id, this.jobs.cursor)
+      this.#storedCursor = JSON.stringify(this.jobs.cursor)
       this.changed()
     })
   }
@@ -286,7 +336,12 @@ export class PartitionQueue {
     }
   }
 
-  reportOf({ offset, state: { status, attempt, dueMs, worker, error } }: Job): JobReport {
+  reportOf(job: Job): JobReport {
+    const {
+      offset,
+      state: { status, attempt, worker, error },
+    } = job
+    const dueMs = this.jobs.dueMsOf(job)
     const wallMs = dueMs && Math.round(dueMs - this.log.container.time.dateOffsetMs)
     return { partition: this.log.index, offset, status, attempt, dueMs: wallMs, worker, error }
   }
@@ -327,7 +382,7 @@ export class PartitionQueue {
   get #now(): number {
     const { time } = this.log.container
     const nowMs = Math.floor(time.now())
-    this.jobs.reschedule(time.dateOffsetMs)
+    this.jobs.dateOffsetMs = time.dateOffsetMs
     return nowMs
   }
 
@@ -337,8 +392,10 @@ export class PartitionQueue {
   }
 
   #ready(demand: Demand): Job[] {
-    const limit = Math.min(demand.limit, this.#gate.allowance(this.#now))
-    return limit === 0 ? [] : firstOf(this.jobs.ready, { limit, until: demand.until })
+    const { ready, counts } = this.jobs
+    if (ready.size === 0) return []
+    const limit = Math.min(demand.limit, this.#gate.allowance(this.#now), this.roomForJobs(counts.active))
+    return firstOf(ready, { limit, until: demand.until })
   }
 
   #hasIsolated(demand: Demand): boolean {
@@ -357,43 +414,56 @@ export class PartitionQueue {
   #mustRead({ limit, until = Infinity }: Demand): boolean {
     const { ready, cursor } = this.jobs
     return (
-      ready.size < limit &&
-      cursor.next < Math.min(until, this.log.visible.stable) &&
-      this.problem === undefined
+      ready.size < limit && cursor.next < Math.min(until, this.log.visible.stable) && this.roomForJobs() > 0
     )
   }
 
+  /** A job that is ready waits for only one slice of delayed or blocked ones. */
   async #advance(demand: Demand): Promise<void> {
     const { jobs, log } = this
-    for (let reads = 0; this.#mustRead(demand); reads++) {
+    const sliceEnd = jobs.all.size + demand.limit + SLICE_JOBS
+    for (
+      let reads = 0;
+      this.#mustRead(demand) && (jobs.ready.size === 0 || jobs.all.size < sliceEnd);
+      reads++
+    ) {
       // Bytes from the cache never make the loop wait.
       if (reads > 0) await nextLoopIteration(log.env.host.clock)
-      const {
-        records,
-        end,
-        lost = [],
-      } = await readCommitted(this.#parts.partition, jobs.cursor.next, READ_BYTES)
-      this.#requireOpen()
-      this.#dropDeleted()
-      const { next } = jobs.cursor
-      const fresh = records.filter((record) => record.offset >= next && !isRemoved(jobs.cursor, record))
-      const added = fresh.slice(0, Math.max(0, QUEUE_LIMITS.jobs - jobs.all.size)).map((record) => {
-        const state = record.headers.length > 0 ? this.#scheduled(record) : undefined
-        const isLinked =
-          jobs.policy.ordered || (state !== undefined && log.env.store.format.allows('cancelledKeys'))
-        const job = jobs.add(record.offset, isLinked ? digestOf(record.key) : 0, state)
-        if (state !== undefined && this.#isTooLate(job)) this.#checkedAgeMs = undefined
-        return job
-      })
-      if (added.length === fresh.length) jobs.cursor.next = Math.max(jobs.cursor.next, end)
-      for (const [from, to] of lost) this.#countLost(Math.max(from, next), Math.min(to, jobs.cursor.next))
-      pruneRemoved(jobs.cursor)
-      this.#parts.cache.add(
-        records,
-        added.filter(({ state }) => state.status === 'waiting'),
-      )
-      this.changed()
+      await this.#addJobs(demand)
     }
+  }
+
+  /** Advances the cursor within one read. It adds a few jobs more than the demand, so that not each delivery stores the cursor. */
+  async #addJobs({ limit }: Demand): Promise<void> {
+    const { jobs } = this
+    const { cache, partition } = this.#parts
+    const read = cache.get(this.#unread) ?? (await readCommitted(partition, jobs.cursor.next, READ_BYTES))
+    const { records, end, lost = [] } = read
+    this.#requireOpen()
+    this.#dropDeleted()
+    const { next } = jobs.cursor
+    const sizeMax = jobs.all.size + this.roomForJobs()
+    const waiting: Job[] = []
+    let at = indexFrom(records, next)
+    for (; at < records.length && jobs.all.size < sizeMax && jobs.ready.size < limit + JOBS_MIN; at++) {
+      const record = records[at]!
+      if (isRemoved(jobs.cursor, record)) continue
+      const state = record.headers.length > 0 ? this.#scheduled(record) : undefined
+      const isLinked =
+        jobs.policy.ordered || (state !== undefined && this.log.env.store.format.allows('cancelledKeys'))
+      const job = jobs.add(record.offset, isLinked ? digestOf(record.key) : 0, state)
+      if (state === undefined) waiting.push(job)
+      else this.#tooLate.note(job)
+    }
+    jobs.cursor.next = Math.max(next, records[at]?.offset ?? end)
+    for (const [from, to] of lost) this.#countLost(Math.max(from, next), Math.min(to, jobs.cursor.next))
+    pruneRemoved(jobs.cursor)
+    cache.add(read, waiting)
+    if (at < records.length) cache.add(read, [this.#unread])
+    else cache.release(this.#unread)
+    // The other queues of the scope must see the growth before they ask for room.
+    this.#charge()
+    this.changed()
   }
 
   /** The first state of a job whose `notBefore` has not come. */
@@ -404,37 +474,9 @@ export class PartitionQueue {
     const nowMs = this.#now
     const dueMs = Math.ceil(notBeforeMs + container.time.dateOffsetMs)
     if (dueMs <= nowMs) return undefined
-    return {
-      status: 'delayed',
-      attempt: 0,
-      dueMs,
-      ...(env.store.format.allows('scheduledTimes') && { notBeforeMs }),
-    }
-  }
-
-  /** Whether retention deletes the event of a scheduled job before its date. */
-  #isTooLate({ offset, state: { status, attempt, dueMs } }: Job): boolean {
-    const { topic, entries } = this.log
-    if (topic.ageMsMax === undefined || status !== 'delayed' || attempt > 0) return false
-    return dueMs! - (entries.segment.sparseIndex.ofEvent(offset)?.untilMs ?? this.#now) > topic.ageMsMax
-  }
-
-  /** A failed job is visible and can become a dead letter, whereas a deleted one is only a number. */
-  async #failTooLate(): Promise<void> {
-    const { jobs, log } = this
-    const find = (): Job[] => [...jobs.all.from(0)].filter((job) => this.#isTooLate(job))
-    if (find().length > 0) {
-      // The limit may have been raised for these jobs.
-      let isCurrent = false
-      await within(log.env.host.clock, REFRESH_MS, () =>
-        this.partition.follower.refresh.run().then(() => (isCurrent = true)),
-      )
-      this.#requireOpen()
-      if (!isCurrent) return
-      const error = `Its notBefore is beyond the stream's ageMsMax of ${log.topic.ageMsMax} ms. Raise that limit, and retry the job`
-      for (const job of find()) jobs.replace(job, { status: 'failed', attempt: 0, error })
-    }
-    this.#checkedAgeMs = log.topic.ageMsMax
+    return env.store.format.allows('scheduledTimes')
+      ? { status: 'delayed', attempt: 0, notBeforeMs }
+      : { status: 'delayed', attempt: 0, dueMs }
   }
 
   /** A running job stays, because its worker has the event. */
@@ -471,9 +513,8 @@ export class PartitionQueue {
   }
 
   #charge(): void {
-    const bytes = this.signal.aborted ? 0 : QUEUE_BYTES + this.jobs.all.size * JOB_BYTES
-    if (bytes !== this.#chargedBytes)
-      this.log.env.store.stateMemory.add(this.#parts.table.name, bytes - this.#chargedBytes)
+    const bytes = this.signal.aborted ? 0 : QUEUE_BYTES + this.jobs.bytes + this.#workers.size * WORKER_BYTES
+    this.#parts.table.charge(bytes - this.#chargedBytes)
     this.#chargedBytes = bytes
   }
 
@@ -496,7 +537,7 @@ export class PartitionQueue {
   }
 
   #setTimer(): void {
-    const dueMs = Math.min(this.jobs.dueMs ?? Infinity, this.#wakeAgainMs, this.#opensMs)
+    const dueMs = Math.min(this.jobs.dueMs, this.#wakeAgainMs, this.#opensMs)
     // The clock of `testStore()` skips a short backoff only if a worker waits for its timer.
     const weak = this.#waiters.size === 0 || (this.jobs.counts.delayed === 0 && this.#opensMs === Infinity)
     if (weak === this.#timer?.weak && dueMs >= this.#timer.dueMs) return
@@ -519,6 +560,11 @@ export class PartitionQueue {
   }
 
   #noteWorker(worker: WorkerName, offset = this.#workers.peek(worker.id)?.offset): void {
+    if (this.#workers.peek(worker.id) === undefined) {
+      const [oldest] = this.#workers.values()
+      const isStale = oldest && oldest.seenMs < this.log.container.time.wallNow() - WORKERS.forgetMs
+      if (oldest && (isStale || this.room().problem !== undefined)) this.#workers.delete(oldest.id)
+    }
     this.#workers.set(worker.id, { ...worker, offset, seenMs: Math.floor(this.log.container.time.wallNow()) })
   }
 
@@ -526,13 +572,12 @@ export class PartitionQueue {
   #workerReports(): WorkerReport[] {
     const sinceMs = this.log.container.time.wallNow() - WORKERS.forgetMs
     const reports = new Map(Array.from(this.#workers.values(), (one) => [one.id, { ...one, active: 0 }]))
-    const { all, counts, policy } = this.jobs
+    const { byStatus, policy } = this.jobs
     const shiftMs = policy.leaseMs + Math.round(this.log.container.time.dateOffsetMs)
     for (const {
       offset,
-      state: { status, worker, dueMs },
-    } of counts.active > 0 ? all.from(0) : []) {
-      if (status !== 'active') continue
+      state: { worker, dueMs },
+    } of byStatus.active.from(0)) {
       const known = reports.get(worker!.id) ?? { ...worker!, offset, seenMs: 0, active: 0 }
       reports.set(known.id, {
         ...known,

@@ -24,10 +24,13 @@ import type { Topics } from '../topics.ts'
 import { type BrokerEnv, isMoving, unknownTopic, unlessMoving } from '../env.ts'
 import { hasJobs, type PartitionOffer, type QueueCalls as WorkerCalls } from './leader.ts'
 import { type Leader, Leaders, SLOW_MS } from './leaders.ts'
+import { shortened } from './memory/sizes.ts'
 import type { OperationCalls } from './operations/leader-calls.ts'
 import { isSpelledAs } from '../../protocol/names.ts'
 
 const CALLS_AT_ONCE = 64
+/** The first job of each partition may exceed its share of a receive. This bounds their sum, if they have equal sizes. */
+const FIRST_JOBS_BYTES = 8 * 1024 * 1024
 /** About half a minute, which outlasts a fail-over. */
 const RELEASE_TRIES = 60
 /** Beyond this many, jobs wait for their leases to expire. */
@@ -255,7 +258,10 @@ export class Queues {
           last.offsets.push(offset)
         else batches.push({ lease, outcome, delayMs, error, offsets: [offset] })
       }
-      const answer = await this.call('settleJobs', topic, { queue, partition, batches }).catch(unlessMoving)
+      const short = batches.map((one) => ({ ...one, error: shortened(one.error, QUEUE_LIMITS.errorLength) }))
+      const answer = await this.call('settleJobs', topic, { queue, partition, batches: short }).catch(
+        unlessMoving,
+      )
       if (answer === false) return
       for (const [at, { nth }] of own.entries()) results[nth] = answer.results[at]!
       answered.resolve()
@@ -376,10 +382,11 @@ export class Queues {
     const taken: Received[] = []
     const errors: unknown[] = []
     const pending = new Set(shares.map(({ partition }) => partition))
-    const take = async (share: (typeof shares)[number]): Promise<boolean> => {
+    const take = async (share: (typeof shares)[number], nth: number): Promise<boolean> => {
       const { partition } = share
       try {
-        const answer = await this.call('takeJobs', topic, { ...how, ...share })
+        const firstBytesMax = nth === 0 ? undefined : Math.ceil(FIRST_JOBS_BYTES / nth)
+        const answer = await this.call('takeJobs', topic, { ...how, ...share, firstBytesMax })
         const jobs = answer.jobs.map((job) => ({ ...job, receipt: receiptOf(request, { ...job, lease }) }))
         if (abandoned.has(partition)) await this.#release(request, jobs)
         else taken.push({ ...answer, jobs })
@@ -395,7 +402,7 @@ export class Queues {
     if (leaders.length === 1) await Promise.all(shares.map(take))
     else
       await this.#leaders!.untilTaken(
-        shares.map((share) => ({ node: this.#nodeOf(topic, share.partition), done: take(share) })),
+        shares.map((share, nth) => ({ node: this.#nodeOf(topic, share.partition), done: take(share, nth) })),
         // A receive turns to other nodes only once, because all may be slow.
         abandoned.size === 0 ? leaders : [],
       )

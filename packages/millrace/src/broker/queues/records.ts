@@ -1,9 +1,9 @@
 /** Reads the committed records that jobs stand for, and keeps them until they are delivered. */
 import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import { LruCache } from '../../base/collections/lru.ts'
-import { decodeRecords, headerOf, type KafkaRecord } from '../../protocol/kafka/batch.ts'
+import { nextLoopIteration } from '../../base/concurrency/waiting.ts'
+import { headerOf, type KafkaRecord, Records } from '../../protocol/kafka/batch.ts'
 import { Code, isKafkaError } from '../../protocol/kafka/errors.ts'
-import { packedBytesOf } from '../../protocol/segment/envelope.ts'
 import { Kind } from '../partition/entries.ts'
 import type { Partition } from '../partition/partition.ts'
 import { type Read, readBatches } from '../partition/reader.ts'
@@ -12,19 +12,29 @@ import type { Job } from './jobs.ts'
 const CACHE_BYTES = 32 * 1024 * 1024
 /** The heap of a decoded record, and of each of its headers, besides their bytes. */
 const RECORD_BYTES = 300
+/** Of one read, unless its first batch is larger. Elements are records and headers. Such a read fits into `RecordCache`. */
+const DECODED_MAX = { bytes: 8 * 1024 * 1024, elements: 12_000 }
+/** A smaller read without compression does not wait for `BatchMemory.decompressed`. */
+const SMALL_READ_BYTES = 128 * 1024
 
 type OffsetRange = readonly [from: number, to: number]
 
 export interface CommittedRecords {
-  /** Whole batches, so the first may be before the offset that was asked for. */
   readonly records: readonly KafkaRecord[]
   /** The offset after them. */
   readonly end: number
-  /** The offsets before `end` whose records were truncated or lost. */
+  /** The memory that the records keep. Each of them keeps its whole decompressed batch. */
+  readonly bytes: number
+  /** The offsets whose records were truncated or lost. Only those from the start of the read to `end` count. */
   readonly lost?: readonly OffsetRange[]
 }
 
-/** Reads at least one batch, unless the log start has passed `from`. That offset must be before the last stable one. */
+export const NO_RECORDS: CommittedRecords = { records: [], end: 0, bytes: 0 }
+
+/**
+ * Reads at least one offset, unless the log start has passed `from`. That offset must be before the last stable one.
+ * The records are charged until the next loop iteration. A caller that keeps them longer must bound or charge them.
+ */
 export async function readCommitted(
   partition: Partition,
   from: number,
@@ -43,15 +53,44 @@ export async function readCommitted(
       if (!isKafkaError(error, Code.OFFSET_OUT_OF_RANGE)) throw error
     })
     if (read?.isTruncated === true) await cleaner.trim()
+    const { decompressed } = log.memory
+    const isLarge =
+      read && (read.bytes > SMALL_READ_BYTES || read.batches.some((one) => headerOf(one).isCompressed))
+    if (isLarge)
+      for (let obstacle; (obstacle = decompressed.obstacle(log.signal)) !== undefined; ) await obstacle
     // The cleaner may have forgotten aborted transactions that these batches belong to.
     if (read === undefined || state.base !== base || state.start !== start) continue
     const committed = read.batches.filter((batch) => state.isCommitted(headerOf(batch)))
-    // `flatMap` is several times slower.
-    const records: KafkaRecord[] = []
-    for (const batch of committed) for (const record of decodeRecords(batch)) records.push(record)
-    return { records, end: read.end, lost: lostIn(read, from, records) }
+    const decoded = decodeFrom(committed, from, read.end)
+    if (isLarge) decompressed.hold(decoded.bytes, nextLoopIteration(log.env.host.clock))
+    return { ...decoded, lost: lostIn(read, from, decoded.records) }
   }
-  return { records: [], end: from }
+  return { ...NO_RECORDS, end: from }
+}
+
+/** Decodes batches that reach up to `end`, from an offset on. It stops at `DECODED_MAX`, also inside a batch. */
+export function decodeFrom(batches: readonly Buffer[], from: number, end: number): CommittedRecords {
+  const records: KafkaRecord[] = []
+  let [inputBytes, elements] = [0, 0]
+  const until = (offset: number): CommittedRecords => ({
+    records,
+    end: offset,
+    bytes: inputBytes + elements * RECORD_BYTES,
+  })
+  for (const batch of batches) {
+    const { baseOffset } = headerOf(batch)
+    const cursor = new Records(batch)
+    if (records.length > 0 && inputBytes + cursor.input.length > DECODED_MAX.bytes) return until(baseOffset)
+    inputBytes += cursor.input.length
+    for (const headers: number[] = []; cursor.next(headers); ) {
+      const offset = baseOffset + cursor.offsetDelta
+      if (offset < from) continue
+      if (records.length > 0 && elements + cursor.headerCount >= DECODED_MAX.elements) return until(offset)
+      records.push(cursor.decode(baseOffset, headers))
+      elements += 1 + cursor.headerCount
+    }
+  }
+  return until(end)
 }
 
 /** Markers, aborted records, compaction and promotions also leave offsets without a record. Those were never jobs. */
@@ -60,12 +99,10 @@ function lostIn({ entries }: Read, from: number, records: readonly KafkaRecord[]
   // A read passes over leading entries that have lost all their events.
   const lost: OffsetRange[] =
     first && first.offset > from && first.kind !== Kind.compacted ? [[from, first.offset]] : []
-  const indexOf = (offset: number): number =>
-    firstIndexWhere(records.length, (nth) => records[nth]!.offset >= offset)
   for (const { kind, offset, count, body } of entries) {
     const isHole = kind === Kind.truncated || (kind === Kind.lost && body.length === 0)
     if (!isHole && kind !== Kind.run && kind !== Kind.split) continue
-    const [start, end] = [indexOf(offset), indexOf(offset + count)]
+    const [start, end] = [indexFrom(records, offset), indexFrom(records, offset + count)]
     if (end - start === count) continue
     let next = offset
     for (const record of [...records.slice(start, end), { offset: offset + count }]) {
@@ -76,45 +113,50 @@ function lostIn({ entries }: Read, from: number, records: readonly KafkaRecord[]
   return lost
 }
 
+/** The index of the first record at the offset or after it. */
+export function indexFrom(records: readonly KafkaRecord[], offset: number): number {
+  return firstIndexWhere(records.length, (nth) => records[nth]!.offset >= offset)
+}
+
 export function findRecord(records: readonly KafkaRecord[], offset: number): KafkaRecord | undefined {
   // Most reads have no gaps.
   const guess = records[offset - (records[0]?.offset ?? offset)]
   if (guess?.offset === offset) return guess
-  const record = records[firstIndexWhere(records.length, (nth) => records[nth]!.offset >= offset)]
+  const record = records[indexFrom(records, offset)]
   return record?.offset === offset ? record : undefined
 }
 
+/** A job that awaits its delivery, or a cursor that has stopped inside a read. */
+type Holder = Pick<Job, 'cachedIn'>
+
 /** Shared by all queues of a node. The records of one read share their buffers, so they are evicted together. */
 export class RecordCache {
-  readonly #reads = new LruCache<number, { readonly records: readonly KafkaRecord[]; jobs: number }>(
-    CACHE_BYTES,
-  )
+  readonly #reads = new LruCache<number, { readonly read: CommittedRecords; holders: number }>(CACHE_BYTES)
+  readonly #ids = new WeakMap<CommittedRecords, number>()
   #lastId = 0
 
-  add(records: readonly KafkaRecord[], jobs: readonly Job[]): void {
-    if (jobs.length === 0) return
-    const id = ++this.#lastId
-    for (const job of jobs) {
-      this.release(job)
-      job.cachedIn = id
-    }
-    const bytes = records.reduce(
-      (sum, one) => sum + packedBytesOf(one) + RECORD_BYTES * (1 + one.headers.length),
-      0,
-    )
-    this.#reads.set(id, { records, jobs: jobs.length }, bytes)
+  /** A read can be added again, with further holders. */
+  add(read: CommittedRecords, holders: readonly Holder[]): void {
+    if (holders.length === 0) return
+    for (const holder of holders) this.release(holder)
+    let id = this.#ids.get(read) ?? 0
+    const known = this.#reads.get(id)
+    if (known === undefined) {
+      this.#ids.set(read, (id = ++this.#lastId))
+      this.#reads.set(id, { read, holders: holders.length }, read.bytes)
+    } else known.holders += holders.length
+    for (const holder of holders) holder.cachedIn = id
   }
 
-  get({ cachedIn, offset }: Job): KafkaRecord | undefined {
-    const read = this.#reads.peek(cachedIn)
-    return read && findRecord(read.records, offset)
+  get({ cachedIn }: Holder): CommittedRecords | undefined {
+    return this.#reads.peek(cachedIn)?.read
   }
 
-  /** Frees a read after its last job, so that most records die young. */
-  release(job: Job): void {
-    if (job.cachedIn === 0) return
-    const read = this.#reads.peek(job.cachedIn)
-    if (read !== undefined && --read.jobs === 0) this.#reads.delete(job.cachedIn)
-    job.cachedIn = 0
+  /** Frees a read after its last holder, so that most records die young. */
+  release(holder: Holder): void {
+    if (holder.cachedIn === 0) return
+    const entry = this.#reads.peek(holder.cachedIn)
+    if (entry !== undefined && --entry.holders === 0) this.#reads.delete(holder.cachedIn)
+    holder.cachedIn = 0
   }
 }

@@ -60,7 +60,7 @@ export class SharePartition {
   /** Those whose lease the member has. */
   *jobs(): Generator<Job> {
     if (this.queue?.signal.aborted !== false || this.queue.jobs.counts.active === 0) return
-    for (const job of this.queue.jobs.all.from(this.#first)) {
+    for (const job of this.queue.jobs.byStatus.active.from(this.#first)) {
       if (job.offset > this.#last) return
       if (job.state.status === 'active' && job.state.lease === this.lease) yield job
     }

@@ -5,29 +5,93 @@
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { partitionSegmentName } from '../../protocol/kafka/topics.ts'
 import { LONG_MIN } from '../../protocol/wire/commands.ts'
+import { inMiB } from '../../segment-store/state/state-memory.ts'
+import type { Table } from '../../segment-store/state/table.ts'
 import type { OrderLog } from '../partition/order-log.ts'
 import type { Cursor, Page } from './jobs.ts'
+import { GROWTH_BYTES } from './memory/sizes.ts'
 
-/** A reset removes up to `QUEUE_LIMITS.jobs` pages, and their keys must fit into the frame that has its cursor. */
 const FRAME_BYTES = 4 * 1024 * 1024
+/** Of one queue in a store of format 9. A reset there removes all pages in the frame that has its cursor. */
+const FORMAT_9_JOBS = 100_000
+/** The part of the budget from which queues report a problem. */
+const WARNING_PART = 0.8
+
+export interface Room {
+  /** How much the queues of the scope may still grow on this node. */
+  readonly bytes: number
+  /** Says why there is no room, or little. */
+  readonly problem?: string | undefined
+  /** The scope may store no metadata at all, also beside its queues. */
+  readonly isScopeFull?: boolean
+}
 
 export class QueueTable {
   readonly name: string
   readonly #log: OrderLog
+  #heapBytes = 0
+  #budgetedBytes = 0
 
   constructor(log: OrderLog) {
     this.#log = log
     this.name = partitionSegmentName(log.topic, log.range.home, 'queues')
   }
 
-  /** Undefined if the subscription has not started in this partition. */
-  read(id: number): { cursor: Cursor; pages: Page[] } | undefined {
-    let cursor: Cursor | undefined
-    const pages: Page[] = []
-    for (const [key, value] of this.#entries())
-      if (key === `${id}`) cursor = JSON.parse(value.toString()) as Cursor
-      else if (key.startsWith(`${id}/`)) pages.push(JSON.parse(value.toString()) as Page)
-    return cursor && { cursor, pages }
+  /** Ask before each change that grows a queue, which has this many `jobs`. A refusal of the write would close the partition. */
+  room(jobs: number): Room {
+    const {
+      env: { store, tenants },
+      topic,
+    } = this.#log
+    const refusal = tenants.refusalOf(this.name, 'metadata') ?? store.stateMemory.shortage(this.name)
+    if (refusal !== undefined) return { bytes: 0, problem: refusal, isScopeFull: true }
+    const jobsMax = store.format.allows('largeQueues') ? Infinity : FORMAT_9_JOBS
+    const { bytes, bytesMax } = store.stateMemory.queueBudget(this.name)
+    const left = Math.max(0, Math.min(bytesMax - bytes, (jobsMax - jobs) * GROWTH_BYTES))
+    if (bytes >= WARNING_PART * bytesMax)
+      return {
+        bytes: left,
+        problem: `The queues of the scope ${topic.scope} use ${inMiB(bytes)} of their memory budget of ${inMiB(bytesMax)}. Finish, cancel or skip jobs, or give the server's process a larger heap`,
+      }
+    if (jobs < WARNING_PART * jobsMax) return { bytes: left }
+    return {
+      bytes: left,
+      problem: `A store of format 9 has a limit of ${jobsMax} jobs for a queue in one partition. Run \`millrace upgrade --finish\``,
+    }
+  }
+
+  /** Charges heap of a loaded queue. A negative number releases. The table counts in the budget while a queue is loaded. */
+  charge(heapBytes: number): void {
+    const { stateMemory } = this.#log.env.store
+    if (heapBytes !== 0) stateMemory.add(this.name, heapBytes)
+    this.#heapBytes += heapBytes
+    const bytes = this.#heapBytes === 0 ? 0 : this.#heapBytes + (this.#table?.memory ?? 0)
+    if (bytes !== this.#budgetedBytes) stateMemory.addToQueues(this.name, bytes - this.#budgetedBytes)
+    this.#budgetedBytes = bytes
+  }
+
+  /** Undefined if the subscription has not started in this partition. The pages ascend, and are parsed one at a time. */
+  read(id: number): { cursor: Cursor; pages: IteratorObject<Page> } | undefined {
+    const stored = this.#get(`${id}`) as (Cursor & { isResetting?: true }) | undefined
+    if (stored === undefined) return undefined
+    const { isResetting, ...cursor } = stored
+    if (isResetting) this.reset(id, cursor)
+    // The queue can be deleted while it is loading.
+    const pages = this.#pageNumbers(id)
+      .values()
+      .map((number) => (this.#get(`${id}/${number}`) ?? []) as Page)
+    return { cursor, pages }
+  }
+
+  /** Removes all pages and replaces the cursor. If a crash separates the frames, `read` finishes the reset. */
+  reset(id: number, cursor: Cursor): void {
+    if (this.#log.env.store.format.allows('largeQueues'))
+      this.#submit([[`${id}`, { ...cursor, isResetting: true }]])
+    this.write(
+      id,
+      this.#pageNumbers(id).map((number) => [number, []]),
+      cursor,
+    )
   }
 
   /** The cursor comes last, so a crash never leaves it past a job that is not stored. */
@@ -41,8 +105,7 @@ export class QueueTable {
 
   /** In store time. */
   usedMs(id: number): number | undefined {
-    const entry = this.#log.container.find(this.name)?.table?.get(Buffer.from(`${id}.used`))
-    return entry && (JSON.parse(entry.value.toString()) as { ms: number }).ms
+    return (this.#get(`${id}.used`) as { ms: number } | undefined)?.ms
   }
 
   setUsedMs(id: number, ms: number): void {
@@ -50,13 +113,33 @@ export class QueueTable {
   }
 
   removeAll(isDeleted: (id: number) => boolean): void {
-    const keys = Array.from(this.#entries(), ([key]) => key)
-    this.#submit(keys.filter((key) => isDeleted(Number.parseInt(key, 10))).map((key) => [key, undefined]))
+    // The keys of an id are adjacent, and end before the id with a 0 appended.
+    for (let [first] = this.#keys(''); first !== undefined; ) {
+      const id = Number.parseInt(first, 10)
+      if (isDeleted(id)) this.#submit(Array.from(this.#keys(`${id}`, `${id}/~`), (key) => [key, undefined]))
+      ;[first] = this.#keys(`${id}0`)
+    }
   }
 
-  *#entries(): Generator<[key: string, value: Buffer]> {
-    for (const entry of this.#log.container.find(this.name)?.table?.from(0) ?? [])
-      yield [entry.key.toString(), entry.value]
+  get #table(): Table | undefined {
+    return this.#log.container.find(this.name)?.table
+  }
+
+  #get(key: string): unknown {
+    const entry = this.#table?.get(Buffer.from(key))
+    return entry && JSON.parse(entry.value.toString())
+  }
+
+  *#keys(first: string, last = ''): Generator<string> {
+    for (const { key } of this.#table?.between(Buffer.from(first), Buffer.from(last)) ?? [])
+      yield key.toString()
+  }
+
+  #pageNumbers(id: number): number[] {
+    const prefix = `${id}/`
+    return Array.from(this.#keys(prefix, `${prefix}~`), (key) => Number(key.slice(prefix.length))).toSorted(
+      (a, b) => a - b,
+    )
   }
 
   /** The controller deletes the order log before the table, so this never brings a deleted table back. */

@@ -11,8 +11,6 @@ export function untaggedProblem(stream: string): string {
 }
 
 export const QUEUE_LIMITS = {
-  /** Unfinished and failed jobs that a queue tracks in one partition. */
-  jobs: 100_000,
   /** Queues of one stream. Its record lists them all. */
   perStream: 100,
   /** Jobs in one `receiveJobs` or `settleJobs`. */
@@ -310,7 +308,7 @@ export interface PartitionReport extends Readonly<Record<JobStatus, number>> {
   /** The first job that is due or was attempted. Without one, the first unfinished job. */
   readonly oldest?: JobReport | undefined
   readonly workers: readonly WorkerReport[]
-  /** Why the queue reads no further events, or writes no dead letters. */
+  /** Why the queue reads no further events, is near its memory budget, or writes no dead letters. */
   readonly problem?: string | undefined
 }
 

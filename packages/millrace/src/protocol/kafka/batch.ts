@@ -210,23 +210,9 @@ export function batchOfEvents(events: Buffer, baseOffset: number, count: number,
 export function decodeRecords(batch: Buffer): KafkaRecord[] {
   const records = new Records(batch)
   const baseOffset = readLong(batch, 0)
-  const slice = (at: number, length: number): Buffer | null =>
-    length < 0 ? null : records.input.subarray(at, at + length)
   const decoded: KafkaRecord[] = []
   for (const headers: number[] = []; records.next(headers); )
-    decoded.push({
-      offset: baseOffset + records.offsetDelta,
-      timestamp: records.timestamp,
-      key: slice(records.keyAt, records.keyLength),
-      value: slice(records.valueAt, records.valueLength),
-      headers:
-        records.headerCount === 0
-          ? NO_HEADERS
-          : Array.from({ length: records.headerCount }, (_, nth) => ({
-              key: slice(headers[4 * nth]!, headers[4 * nth + 1]!)!,
-              value: slice(headers[4 * nth + 2]!, headers[4 * nth + 3]!),
-            })),
-    })
+    decoded.push(records.decode(baseOffset, headers))
   return decoded
 }
 
@@ -405,6 +391,23 @@ export class Records {
     return true
   }
 
+  /** The current record, with the `headers` that `next` has filled. Its buffers are views of `input`. */
+  decode(baseOffset: number, headers: readonly number[]): KafkaRecord {
+    return {
+      offset: baseOffset + this.offsetDelta,
+      timestamp: this.timestamp,
+      key: this.#slice(this.keyAt, this.keyLength),
+      value: this.#slice(this.valueAt, this.valueLength),
+      headers:
+        this.headerCount === 0
+          ? NO_HEADERS
+          : Array.from({ length: this.headerCount }, (_, nth) => ({
+              key: this.#slice(headers[4 * nth]!, headers[4 * nth + 1]!)!,
+              value: this.#slice(headers[4 * nth + 2]!, headers[4 * nth + 3]!),
+            })),
+    }
+  }
+
   /** Checks the current record, which is the `nth` that a producer has sent. */
   check(nth: number): void {
     const { timestamp } = this
@@ -421,6 +424,10 @@ export class Records {
     if (timestamp > this.maxTimestamp) this.maxTimestamp = timestamp
     if (this.recordBytes > this.maxRecordBytes) this.maxRecordBytes = this.recordBytes
     this.hasNullKey ||= this.keyLength < 0
+  }
+
+  #slice(at: number, length: number): Buffer | null {
+    return length < 0 ? null : this.input.subarray(at, at + length)
   }
 
   #length(): number {

@@ -19,6 +19,7 @@ export interface Growth {
 
 export class StateMemory {
   readonly #scopes: FairShare<string>
+  readonly #queues = new FairShare<string>(Infinity)
   readonly #whole: StateMemory | undefined
 
   /** With `whole`, this is a part of it, which can be released at once. */
@@ -43,6 +44,19 @@ export class StateMemory {
   add(segment: string, bytes: number): void {
     this.#scopes.take(scopeOf(segment), bytes)
     this.#whole?.add(segment, bytes)
+  }
+
+  /** Counts bytes that `add` has charged as those of the scope's queues. A negative number releases. */
+  addToQueues(segment: string, bytes: number): void {
+    this.#queues.take(scopeOf(segment), bytes)
+  }
+
+  /** Queues get at most half of their scope's share, so that a backlog leaves room for streams and writers. */
+  queueBudget(segment: string): { bytes: number; bytesMax: number } {
+    const scope = scopeOf(segment)
+    const [bytes, share] = [this.#queues.takenBy(scope), this.#scopes.shareOf(scope)]
+    const otherBytes = this.#scopes.takenBy(scope) - bytes
+    return { bytes, bytesMax: Math.max(0, Math.min(share / 2, share - otherBytes)) }
   }
 
   releaseAll(): void {
@@ -73,7 +87,7 @@ export class StateMemory {
     const after = bytes - (isRunning ? OVERDRAFT * this.bytesMax : 0)
     // Operations that free memory also write to the system tables.
     if (scope === SYSTEM_SCOPE || this.#scopes.mayTakeMore(scope, after)) return undefined
-    return `scope ${scope} has ${show(this.#scopes.takenBy(scope))} of streams, writers and table entries in memory and has reached its limit; delete some, or give the server's process a larger heap`
+    return `scope ${scope} has ${inMiB(this.#scopes.takenBy(scope))} of streams, writers and table entries in memory and has reached its limit; delete some, or give the server's process a larger heap`
   }
 }
 
@@ -105,6 +119,6 @@ export function scopeOf(segment: string): string {
   return CONTROLLER_TABLE.exec(segment)?.[1] ?? (end < 0 ? segment : segment.slice(0, end))
 }
 
-function show(bytes: number): string {
+export function inMiB(bytes: number): string {
   return `${(bytes / 1024 ** 2).toFixed(1)} MiB`
 }

@@ -61,7 +61,7 @@ const BUGS: Readonly<Record<string, [symptom: RegExp, plant: () => () => void]>>
         page.map(([offset, count, state, ...keys]) => [
           offset,
           count,
-          { ...state, dueMs: state.dueMs && 1 },
+          { ...state, dueMs: state.dueMs && 1, notBeforeMs: state.notBeforeMs && 1 },
           ...keys,
         ]),
       ),

@@ -20,7 +20,9 @@ export async function cancelKey(queue: PartitionQueue, key: Buffer): Promise<voi
     if (jobs.all.get(job.offset) === job && job.state.status !== 'active') jobs.remove(job)
 }
 
-function cancelUnread({ jobs: { cursor }, log, name }: PartitionQueue, key: Buffer, end: number): void {
+function cancelUnread(queue: PartitionQueue, key: Buffer, end: number): void {
+  const { log, name } = queue
+  const { cursor } = queue.jobs
   if (cursor.next >= end) return
   pruneRemoved(cursor)
   const cancelled = { ...cursor.cancelled, [hashOfKey(key)]: end }
@@ -29,6 +31,7 @@ function cancelUnread({ jobs: { cursor }, log, name }: PartitionQueue, key: Buff
       Code.INVALID_REQUEST,
       `The queue ${name} has ${REMOVED_MAX} cancelled keys in ${log.name} whose events no worker has reached. Let workers catch up, and repeat the call`,
     )
+  queue.requireRoomToRemove(Object.keys(cancelled).length - 1)
   cursor.cancelled = cancelled
 }
 

@@ -36,6 +36,8 @@ export class DeadLetters {
   readonly #running = new WeakSet<PartitionQueue>()
   /** One batch is in flight for each dead-letter stream, which bounds the memory while that is unreachable. */
   readonly #turns = new KeyedQueue()
+  /** By scope. One step of a redrive runs at a time, because it keeps decompressed batches. */
+  readonly redrives: KeyedQueue = new KeyedQueue()
   #store: Store | undefined
 
   constructor(parts: Parts) {

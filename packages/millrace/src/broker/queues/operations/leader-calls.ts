@@ -1,16 +1,9 @@
 /** An operator's changes to a queue, at the leader of one partition. */
-import { firstIndexWhere } from '../../../base/collections/binary-search.ts'
 import type { ListedJob, QueueReset } from '../../../protocol/admin/queue-operations.ts'
-import {
-  type JobReport,
-  type JobStatus,
-  QUEUE_LIMITS,
-  type QueueStart,
-} from '../../../protocol/admin/queues.ts'
+import type { JobReport, JobStatus, QueueStart } from '../../../protocol/admin/queues.ts'
 import type { KafkaRecord } from '../../../protocol/kafka/batch.ts'
 import { previewOf } from '../../../protocol/admin/event-preview.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
-import { packedBytesOf } from '../../../protocol/segment/envelope.ts'
 import type { Partition } from '../../partition/partition.ts'
 import type { Partitions } from '../../partition/partitions.ts'
 import { offsetOf, type RecordsBroker } from '../../partition/records.ts'
@@ -18,10 +11,9 @@ import { View } from '../../partition/view.ts'
 import { offsetOfArrival } from '../arrival.ts'
 import { isRemoved, REMOVED_MAX } from '../delivery/removed.ts'
 import { movingBack } from '../holds.ts'
-import type { Jobs } from '../jobs.ts'
 import type { QueueLeader, QueuePartition } from '../leader.ts'
 import type { PartitionQueue } from '../partition-queue.ts'
-import { findRecord, readCommitted } from '../records.ts'
+import { findRecord, indexFrom, NO_RECORDS, readCommitted } from '../records.ts'
 import { cancelKey } from './cancel.ts'
 import { READ_AHEAD, unreadJob } from './unread.ts'
 
@@ -47,6 +39,8 @@ export interface Requeued {
   readonly next: number
   /** The log start, if it has passed one of the jobs. Nothing was changed then. */
   readonly deletedBefore?: number
+  /** Why `next` is before the end of the range. */
+  readonly problem?: string | undefined
 }
 
 export interface OperationCalls {
@@ -66,7 +60,7 @@ export interface OperationCalls {
   retryJobs(request: QueuePartition & { offset: number | undefined }): Promise<{ retried: number }>
   /** An offset outside the partition means its head or its tail. */
   resetQueue(request: QueuePartition & { to: QueueStart | number }): Promise<QueueReset['offsets'][number]>
-  /** It stops early if the queue is at its limit. */
+  /** It stops early if the queue has no room. */
   requeueJobs(request: QueuePartition & Requeue): Promise<Requeued>
 }
 
@@ -98,14 +92,13 @@ export function operationCalls(broker: Parts): OperationCalls {
   return {
     async listJobs({ status, from, limit, mayRead, ...name }, signal) {
       const queue = await broker.queueLeader.open(name, signal)
-      const { all, failed, cursor } = queue.jobs
+      const { all, byStatus, cursor } = queue.jobs
       const tail = status === 'active' || status === 'failed' ? 0 : await offsetIn(queue, 'tail')
       const unread = queue.report().next
       const end = status === 'delayed' ? Math.min(tail, unread + READ_AHEAD.offsets) : tail
-      const tracked: JobReport[] = []
-      for (const job of (status === 'failed' ? failed : all).from(from))
-        if (job.state.status === (status ?? job.state.status) && tracked.push(queue.reportOf(job)) > limit)
-          break
+      const tracked = (status ? byStatus[status] : all)
+        .slice(from, Infinity, limit + 1)
+        .map((job) => queue.reportOf(job))
       const reader = new Reader(queue.partition)
       const jobs: ListedJob[] = []
       const isFull = (): boolean => jobs.length === limit || reader.bytes >= LIST_BYTES
@@ -131,7 +124,7 @@ export function operationCalls(broker: Parts): OperationCalls {
     skipJob: ({ offset, ...name }) =>
       changing(name, async (queue) => {
         const exists = queue.jobs.all.get(offset) !== undefined || (await hasEvent(queue, offset))
-        return { wasSkipped: exists && skip(queue.jobs, offset) }
+        return { wasSkipped: exists && skip(queue, offset) }
       }),
 
     async cancelJobs({ key, ...name }) {
@@ -141,9 +134,7 @@ export function operationCalls(broker: Parts): OperationCalls {
 
     retryJobs: ({ offset, ...name }) =>
       changing(name, ({ jobs }) => {
-        const failed = [...jobs.failed.from(offset ?? 0)].filter(
-          (job) => job.offset === (offset ?? job.offset),
-        )
+        const failed = jobs.failed.slice(offset ?? 0, (offset ?? Infinity) + 1)
         for (const job of failed) jobs.revive(job)
         return { retried: failed.length }
       }),
@@ -179,7 +170,8 @@ async function requireKeyOrder({ name, jobs, log }: PartitionQueue): Promise<voi
     )
 }
 
-function skip(jobs: Jobs, offset: number): boolean {
+function skip(queue: PartitionQueue, offset: number): boolean {
+  const { jobs } = queue
   const { cursor } = jobs
   const job = jobs.all.get(offset)
   if (job !== undefined) jobs.remove(job)
@@ -191,6 +183,7 @@ function skip(jobs: Jobs, offset: number): boolean {
       Code.INVALID_REQUEST,
       `A partition can have ${REMOVED_MAX} skipped jobs that no worker has reached. Start a worker, or reset the queue`,
     )
+  queue.requireRoomToRemove(skipped.length)
   cursor.skipped = [...skipped, offset]
   return true
 }
@@ -214,7 +207,7 @@ function requeue(queue: PartitionQueue, { target, ...range }: Requeue): Requeued
     else if (job !== undefined || offset >= cursor.next) {
       result.skipped++
       continue
-    } else if (jobs.all.size < QUEUE_LIMITS.jobs) jobs.add(offset, jobs.policy.ordered ? key : 0)
+    } else if (queue.roomForJobs() > 0) jobs.add(offset, jobs.policy.ordered ? key : 0)
     else {
       result.next = at
       break
@@ -225,14 +218,14 @@ function requeue(queue: PartitionQueue, { target, ...range }: Requeue): Requeued
     ...Object.fromEntries(Object.entries(others).slice(1 - TARGETS_MAX)),
     [target.id]: { ...positions, [target.partition]: result.next },
   }
-  return result
+  return result.next < range.next ? { ...result, problem: queue.room().problem } : result
 }
 
 /** Finds records by ascending offset, and keeps only one batch. */
 class Reader {
   bytes = 0
   readonly #partition: Partition
-  #read: Awaited<ReturnType<typeof readCommitted>> = { records: [], end: 0 }
+  #read = NO_RECORDS
 
   constructor(partition: Partition) {
     this.#partition = partition
@@ -241,14 +234,16 @@ class Reader {
   /** The next offset that may have a record. Call `find` first. A forced promotion skips too many to try each. */
   after(offset: number): number {
     const { records, end } = this.#read
-    const next = records[firstIndexWhere(records.length, (nth) => records[nth]!.offset > offset)]
+    const next = records[indexFrom(records, offset + 1)]
     return next?.offset ?? Math.max(offset + 1, end)
   }
 
   async find(offset: number): Promise<KafkaRecord | undefined> {
     if (offset >= this.#read.end) {
+      // The next read may wait for memory.
+      this.#read = NO_RECORDS
       this.#read = await readCommitted(this.#partition, offset, 0)
-      for (const record of this.#read.records) this.bytes += packedBytesOf(record)
+      this.bytes += this.#read.bytes
     }
     return findRecord(this.#read.records, offset)
   }

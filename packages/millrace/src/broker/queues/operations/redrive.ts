@@ -10,12 +10,12 @@ import {
 } from '../../../protocol/admin/queue-operations.ts'
 import { QUEUE_LIMITS, type Subscription } from '../../../protocol/admin/queues.ts'
 import { rejection } from '../../../protocol/controller/rejection.ts'
-import { decodeRecords, type KafkaRecord } from '../../../protocol/kafka/batch.ts'
+import type { KafkaRecord } from '../../../protocol/kafka/batch.ts'
 import type { Topic } from '../../../protocol/kafka/topics.ts'
-import { packedBytesOf } from '../../../protocol/segment/envelope.ts'
 import type { Broker } from '../../broker.ts'
 import { digestOf } from '../partition-queue.ts'
 import { eachPartition } from '../queues.ts'
+import { decodeFrom } from '../records.ts'
 import { incarnationOf } from './dead-letters.ts'
 import type { Requeue, Requeued } from './leader-calls.ts'
 
@@ -103,7 +103,7 @@ export async function redrive(
     if (answer.next < range.next)
       throw rejection(
         'conflict',
-        `The redrive has stopped, because the queue has ${QUEUE_LIMITS.jobs} jobs in partition ${partition}. Repeat it when workers have finished some`,
+        `The redrive has stopped, because the queue has no room for more jobs in partition ${partition}. Repeat it when workers have finished some. ${answer.problem ?? ''}`.trim(),
       )
   }
 
@@ -124,13 +124,16 @@ export async function redrive(
     const place = { id: target.id, partition }
     const positions = await eachPartition(topic, (one) => requeue(one, { target: place, next: 0 }))
     for (let from = Math.max(start, Math.min(...positions.map(({ next }) => next))); from < end; ) {
-      signal?.throwIfAborted()
-      const { records, next } = await read(parts, partition, from, end)
-      const letters = records.flatMap((record) => letterOf(parts, record) ?? [])
-      const groups = Map.groupBy(letters, (letter) => letter.partition)
-      await eachPartition(topic, (one) => sendBack(one, { target: place, next }, groups.get(one)))
-      counts.foreign += records.length - letters.length
-      from = next
+      const first = from
+      from = await broker.deadLetters.redrives.run(topic.scope, async () => {
+        signal?.throwIfAborted()
+        const { records, next } = await read(parts, partition, first, end)
+        const letters = records.flatMap((record) => letterOf(parts, record) ?? [])
+        const groups = Map.groupBy(letters, (letter) => letter.partition)
+        await eachPartition(topic, (one) => sendBack(one, { target: place, next }, groups.get(one)))
+        counts.foreign += records.length - letters.length
+        return next
+      })
       if (clock.monotonicMs() >= endMs) return { ...counts, until }
     }
     until[partition] = 0
@@ -157,18 +160,12 @@ async function read(
     'readCommitted',
     request,
   )
-  const records: KafkaRecord[] = []
-  let bytes = 0
-  for (const batch of batches) {
-    for (const record of decodeRecords(Buffer.from(batch, 'base64'))) {
-      bytes += packedBytesOf(record)
-      if (record.offset >= from && record.offset < end) records.push(record)
-    }
-    // Compressed batches can be much larger than the read.
-    if (bytes >= QUEUE_LIMITS.batchBytes && records.length > 0)
-      return { records, next: records.at(-1)!.offset + 1 }
-  }
-  return { records, next: Math.min(next, end) }
+  const decoded = decodeFrom(
+    batches.map((batch) => Buffer.from(batch, 'base64')),
+    from,
+    next,
+  )
+  return { records: decoded.records.filter(({ offset }) => offset < end), next: Math.min(decoded.end, end) }
 }
 
 /** Undefined unless this queue has written it, or the queue of its name in an earlier stream of the same name. */

@@ -33,7 +33,7 @@ export function acknowledge(
     const verdict = VERDICTS[type]
     if (verdict === undefined) continue
     // A range can be far longer than the list of jobs.
-    const offsets = queue.jobs.all.slice(first, last + 1).map(({ offset }) => offset)
+    const offsets = queue.jobs.byStatus.active.slice(first, last + 1).map(({ offset }) => offset)
     refused += last - first + 1
     for (const result of queue.settle(offsets, lease, verdict)) if (result === 'ok') refused--
   }
