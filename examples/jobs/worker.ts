@@ -24,9 +24,5 @@ export async function work(store: Store, send: Send, signal: AbortSignal): Promi
     if (result === 'bounced') await job.reject({ error: 'No such mailbox' })
   }
 
-  try {
-    await queue.consume(handle, { concurrency: 10, signal })
-  } catch (error) {
-    if (error !== signal.reason) throw error
-  }
+  await queue.consume(handle, { concurrency: 10, signal })
 }

@@ -86,9 +86,7 @@ async function drain(stream: Stream<string>, jobs: number, jobMs = 0): Promise<n
     if (--left === 0) done.abort()
   }
   const startMs = performance.now()
-  await queue.consume(handler, { concurrency: CONCURRENCY, signal: done.signal }).catch((error: unknown) => {
-    if (error !== done.signal.reason) throw error
-  })
+  await queue.consume(handler, { concurrency: CONCURRENCY, signal: done.signal })
   const seconds = (performance.now() - startMs) / 1000
   const { waiting, active, failed } = await queue.info()
   strictEqual(waiting + active + failed, 0)

@@ -24,8 +24,11 @@ export interface Clock {
   now(): number
   /** Milliseconds with fractions, from an arbitrary start; never goes back. */
   monotonicMs(): number
-  /** Calls back once after `delayMs`. A `weak` timer does not keep the process alive. */
-  setTimer(delayMs: number, callback: () => void, options?: { weak?: boolean }): Timer
+  /**
+   * Calls back once after `delayMs`. A `weak` timer does not keep the process alive. The clock of `testStore()` skips to short
+   * timers, unless they are `weak` or `patient`.
+   */
+  setTimer(delayMs: number, callback: () => void, options?: { weak?: boolean; patient?: boolean }): Timer
   /** Calls back after the input that has already arrived is handled, so that its results can be processed as one batch. */
   defer(callback: () => void): void
 }

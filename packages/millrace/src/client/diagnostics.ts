@@ -96,6 +96,16 @@ export type Diagnostic =
       readonly retrying: boolean
     }
   | {
+      /** A handler of `queue.consume()` has exceeded its `timeoutMs`. */
+      readonly kind: 'job-timed-out'
+      /** The queue, as `scope/queue`. */
+      readonly queue: string
+      /** The job's `id`. */
+      readonly job: string
+      /** Starts at 1. */
+      readonly attempt: number
+    }
+  | {
       /** This process has lost the lease of a queue's job before it could settle the job. Another worker may run it again. */
       readonly kind: 'lease-expired'
       /** The queue, as `scope/queue`. */

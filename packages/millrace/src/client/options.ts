@@ -1,4 +1,5 @@
 /** Rejects unknown options at run time, for JavaScript callers and for objects that TypeScript does not check. */
+import { isAbortOf } from '../base/concurrency/waiting.ts'
 import { invalidArgument } from './millrace-error.ts'
 import type { Codec } from './value-types.ts'
 
@@ -42,4 +43,17 @@ export function checkWriteAll<T extends object>(
     throw invalidArgument(
       'writeAll() expects an array or another synchronous iterable. For a single value or an async iterable, use write() or writer().push()',
     )
+}
+
+/** For a call that runs a handler until its `signal` stops it. A stop is a failure only if the call had to reach an `until`. */
+export async function untilStopped(
+  options: { readonly signal?: AbortSignal | undefined; readonly until?: unknown },
+  running: Promise<void>,
+): Promise<void> {
+  try {
+    await running
+  } catch (error) {
+    // The error may say that `options` is null.
+    if (!isAbortOf(options?.signal, error) || options.until !== undefined) throw error
+  }
 }

@@ -18,6 +18,12 @@ export function throwIfAborted(signals: readonly MaybeSignal[]): void {
   for (const signal of signals) signal?.throwIfAborted()
 }
 
+/** Whether the error comes from this signal. Node's own functions wrap the reason in an `AbortError`. */
+export function isAbortOf(signal: MaybeSignal, error: unknown): boolean {
+  if (signal?.aborted !== true) return false
+  return error === signal.reason || (error as Error | undefined)?.cause === signal.reason
+}
+
 export function sleep(clock: Clock, delayMs: number, ...signals: readonly MaybeSignal[]): Promise<void> {
   return untilAborted((resolve) => {
     const timer = clock.setTimer(delayMs, () => resolve())

@@ -105,6 +105,8 @@ export class PartitionQueue {
   readonly #unread = { cachedIn: 0 }
   #chargedBytes = 0
   #isChanged = false
+  /** The last delivery whose handler was reported to hang. Each renewal repeats that, so it is not stored. */
+  #overdue: { readonly offset: number; readonly lease: string } | undefined
 
   /** The cursor of `jobs` must be in the table. */
   constructor(parts: QueueParts, { queue, id }: Subscription, jobs: Jobs) {
@@ -235,6 +237,9 @@ export class PartitionQueue {
 
   settle(offsets: readonly number[], lease: string, verdict: Verdict): SettleResult[] {
     this.#requireOpen()
+    if (verdict.outcome === 'renew' && verdict.error !== undefined)
+      for (const offset of offsets)
+        if (this.jobs.all.get(offset)?.state.lease === lease) this.#overdue = { offset, lease }
     this.changed()
     return this.jobs.settle(offsets, lease, verdict, this.#now)
   }
@@ -332,7 +337,7 @@ export class PartitionQueue {
       end,
       oldest: oldest && this.reportOf(oldest),
       workers: this.#workerReports(),
-      problem: this.#parts.deadLetters.problemOf(this) ?? this.problem,
+      problem: this.#parts.deadLetters.problemOf(this) ?? this.#overdueProblem ?? this.problem,
     }
   }
 
@@ -384,6 +389,14 @@ export class PartitionQueue {
     const nowMs = Math.floor(time.now())
     this.jobs.dateOffsetMs = time.dateOffsetMs
     return nowMs
+  }
+
+  get #overdueProblem(): string | undefined {
+    if (this.#overdue === undefined) return undefined
+    const { offset, lease } = this.#overdue
+    const state = this.jobs.all.get(offset)?.state
+    if (state?.status !== 'active' || state.lease !== lease) return undefined
+    return `The handler of job ${this.log.index}:${offset} has exceeded its timeoutMs, and still holds the job's key. Restart its worker, or skip the job`
   }
 
   #requireOpen(): void {

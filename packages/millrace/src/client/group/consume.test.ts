@@ -96,17 +96,27 @@ test(
       during.abort(new Error('stopped'))
       return fail()
     }
-    await rejects(
-      billing(store).consume(stopping, { attempts: 1, deadLetter, signal: during.signal }),
-      /stopped/,
-    )
+    await billing(store).consume(stopping, { attempts: 1, deadLetter, signal: during.signal })
     const later = new AbortController()
     void world.sleep(60_000).then(() => later.abort(new Error('stopped')))
     await rejects(
-      billing(store).consume(fail, { attempts: Infinity, deadLetter, signal: later.signal }),
+      billing(store).consume(fail, { attempts: Infinity, deadLetter, until, signal: later.signal }),
       /stopped/,
     )
     await rejects(texts(store, deadLetter), failsWith('stream-not-found'))
+    strictEqual((await billing(store).lag()).events, 1)
+  }),
+)
+
+test(
+  'consume: a stop lets the handler finish, saves its event, and resolves',
+  withOrders(['{"id":1}', '{"id":2}'], async ({ store, world }) => {
+    const stop = new AbortController()
+    const handler = (): Promise<void> => {
+      stop.abort()
+      return world.sleep(2000)
+    }
+    await billing(store).consume(handler, { signal: stop.signal })
     strictEqual((await billing(store).lag()).events, 1)
   }),
 )

@@ -19,7 +19,10 @@ import type { TombstonesOption } from '../read/reader.ts'
 import type { EventOptions } from '../write/event-metadata.ts'
 import { unlessNotFound } from '../metadata/resolve.ts'
 
-/** Options of `group.consume()`. If the `signal` aborts, the call waits for a running handler and then rejects. */
+/**
+ * Options of `group.consume()`. If the `signal` aborts, the call waits for a running handler and then resolves. If it has not
+ * reached its `until`, it rejects with the signal's reason instead.
+ */
 export interface ConsumeOptions extends Wait {
   /**
    * How many times to call the handler for one event: a positive integer, or `Infinity`. The default is 5. The count is

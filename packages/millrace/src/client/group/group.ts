@@ -53,7 +53,7 @@ import { catchUp, finishAbandonedReset, resetGroup } from './reset.ts'
 import { isReplaced, progressOf } from './state/progress.ts'
 import type { GroupSynchronizer } from './state/synchronizer.ts'
 import { describeGroup, skipEvent, type SkipOptions } from './unfinished.ts'
-import { checkOptions } from '../options.ts'
+import { checkOptions, untilStopped } from '../options.ts'
 import type { Meter } from '../stats.ts'
 import { refusalOfReader } from '../process/offsets.ts'
 import { processGroup } from '../process/process.ts'
@@ -264,7 +264,10 @@ export class GroupHandle<T> implements Group<T> {
 
   consume(handler: (event: Event<T>) => unknown, options: ConsumeOptions = {}): Promise<void> {
     const { identity, form, openOther } = this.#parts
-    return consume({ identity, form, openOther, read: (...call) => this.#reader(...call) }, handler, options)
+    return untilStopped(
+      options,
+      consume({ identity, form, openOther, read: (...call) => this.#reader(...call) }, handler, options),
+    )
   }
 
   process<V>(
@@ -275,7 +278,10 @@ export class GroupHandle<T> implements Group<T> {
     const join = (signal: AbortSignal): Promise<GroupSource> =>
       this.#open(this.#checkedId(options), { ...options, isProcess: true }, signal)
     const parts = { identity: this.#identity, form, isFromHead: from === 'head', join }
-    return processGroup({ ...parts, group: (wanted) => this.#caughtUp(wanted) }, handler, options)
+    return untilStopped(
+      options,
+      processGroup({ ...parts, group: (wanted) => this.#caughtUp(wanted) }, handler, options),
+    )
   }
 
   #reader<V>(

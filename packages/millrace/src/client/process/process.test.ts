@@ -348,7 +348,8 @@ test(
   withShop(async ({ interrupt, group, table, bill, billed }) => {
     const stop = new AbortController()
     interrupt('after', async () => stop.abort())
-    await rejects(group.process(bill, { table, signal: stop.signal }), { name: 'AbortError' })
+    await group.process(bill, { table, signal: stop.signal })
+    await rejects(group.process(bill, { table, until, signal: stop.signal }), { name: 'AbortError' })
     deepStrictEqual([await billed(), (await group.lag()).events], [[1], 4])
   }),
 )

@@ -6,7 +6,8 @@ import type { EventOptions } from '../write/event-metadata.ts'
 
 /**
  * Options of `group.process()`. `until`, `onDecodeError` and `onDamage` mean the same as in {@link ReadOptions}. If the
- * `signal` aborts, the call rejects without waiting for the handler. A commit in flight gets up to 5 s to finish.
+ * `signal` aborts, the call resolves without waiting for the handler. A commit in flight gets up to 5 s to finish. A call that has
+ * not reached its `until` rejects with the signal's reason instead.
  */
 export interface ProcessOptions<V = Json>
   extends Pick<ReadOptions, 'until' | 'onDecodeError' | 'onDamage' | 'signal'> {

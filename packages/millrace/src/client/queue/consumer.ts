@@ -1,12 +1,22 @@
 /** The loop of one `queue.consume()`. */
-import { anyOf, nextLoopIteration, orAborted, untilAborted, within } from '../../base/concurrency/waiting.ts'
+import { assert } from '../../base/assert.ts'
+import {
+  anyOf,
+  isAbortOf,
+  nextLoopIteration,
+  orAborted,
+  untilAborted,
+  within,
+} from '../../base/concurrency/waiting.ts'
 import type { Timer } from '../../base/host.ts'
 import { QUEUE_LIMITS, type ReceiveRequest } from '../../protocol/admin/queues.ts'
 import { isMillraceError } from '../errors.ts'
 import type { StoreContext } from '../store-context.ts'
 import type { Wait } from '../wire/segment-calls.ts'
-import type { Decision } from './leases.ts'
+import type { Decision, Lease } from './leases.ts'
+import { Pacer } from './pacer.ts'
 import { Prefetch, PREFETCH_MS_MAX } from './prefetch.ts'
+import { type Slot, Slots } from './slots.ts'
 import type { Job } from './types.ts'
 import { type Delivery, QueueWorker, type WorkerParts } from './worker.ts'
 
@@ -16,10 +26,16 @@ const FLUSH_MS_MAX = 5000
 const ISOLATED_TURN_MS = 10_000
 
 type Bounds = Pick<ReceiveRequest, 'streamId' | 'until'>
+type Leased<T> = Delivery<T>['jobs'][number]
+
+const ACK: Decision = { outcome: 'ack' }
+const RELEASE: Decision = { outcome: 'release' }
 
 interface ConsumerOptions<T> extends Wait {
   readonly handler: (job: Job<T>) => unknown
   readonly concurrency: number
+  readonly timeoutMs: number
+  readonly graceMs: number
 }
 
 export class Consumer<T> {
@@ -29,8 +45,13 @@ export class Consumer<T> {
   readonly #failing = new AbortController()
   readonly #stop: AbortSignal
   readonly #prefetch = new Prefetch()
-  /** The jobs that wait for a slot, the next one last. */
-  #prefetched: Delivery<T>['jobs'][number][] = []
+  readonly #pacer: Pacer
+  readonly #slots: Slots
+  /** As `scope/queue`. */
+  readonly #queue: string
+  #isOrdered = false
+  /** The jobs that wait for a slot or for the pacer, the next one last. */
+  #prefetched: Leased<T>[] = []
   #prefetchTimer: Timer | undefined
   #bounds: Bounds = {}
   /** A slot is free when its handler has returned, so the next jobs and the acknowledgements share a write to the log. */
@@ -44,28 +65,45 @@ export class Consumer<T> {
     this.#context = parts.context
     this.#options = options
     this.#worker = new QueueWorker(parts, { renews: true })
+    this.#queue = `${parts.source.scope}/${parts.source.queue}`
+    this.#pacer = new Pacer(parts.context.host.clock, () => this.#fillSlots())
+    this.#slots = new Slots(parts.context.host.clock, options.timeoutMs)
     this.#stop = anyOf(options.signal, parts.context.queueWorkers.stopping, this.#failing.signal)
   }
 
   /** `prepare` creates the queue, and returns its stream's id and the offsets at which to end, if any. */
-  async run(prepare: (wait: Wait) => Promise<Bounds>): Promise<void> {
-    const { host, queueWorkers, closing } = this.#context
-    const { leases } = this.#worker
+  async run(prepare: (wait: Wait) => Promise<Bounds & { readonly isOrdered: boolean }>): Promise<void> {
+    const { queueWorkers } = this.#context
     const stop = this.#stop
     queueWorkers.consumers++
     try {
-      this.#bounds = await prepare({ signal: stop })
+      const { isOrdered, ...bounds } = await prepare({ signal: stop })
+      this.#isOrdered = isOrdered
+      this.#bounds = bounds
       await this.#loop()
     } catch (error) {
-      this.#failing.abort(error)
-      this.#releasePrefetched()
-      for (const lease of leases.held) lease.aborter.abort(stop.reason)
-      await this.#waitFor(() => this.#running === 0, closing)
-      await within(host.clock, FLUSH_MS_MAX, () => leases.flush())
+      if (!stop.aborted) this.#failing.abort(error)
+      await this.#drain()
       throw stop.reason
     } finally {
+      this.#slots.close()
       queueWorkers.consumers--
     }
+  }
+
+  /** Lets the running handlers finish. If the store closes or the worker fails, their signals abort at once. */
+  async #drain(): Promise<void> {
+    const { host, queueWorkers, closing } = this.#context
+    const isIdle = (): boolean => this.#running === 0
+    this.#releasePrefetched(0)
+    this.#slots.stopIn(this.#options.graceMs)
+    try {
+      await this.#waitFor(isIdle, anyOf(queueWorkers.stopping, this.#failing.signal))
+    } catch {
+      for (const { lease } of this.#slots.taken) lease.aborter.abort(this.#stop.reason)
+      await this.#waitFor(isIdle, closing).catch(() => undefined)
+    }
+    if (!closing.aborted) await within(host.clock, FLUSH_MS_MAX, () => this.#worker.leases.flush())
   }
 
   async #loop(): Promise<void> {
@@ -73,7 +111,10 @@ export class Consumer<T> {
     const { concurrency } = this.#options
     for (let othersUntilMs = 0; ; ) {
       await this.#waitFor(
-        () => this.#running < concurrency && this.#unsettled <= 2 * concurrency * this.#prefetch.factor,
+        () =>
+          this.#prefetched.length === 0 &&
+          this.#running < concurrency &&
+          this.#unsettled <= 2 * concurrency * this.#prefetch.factor,
       )
       // Handlers that end together share one request.
       await nextLoopIteration(host.clock)
@@ -115,75 +156,128 @@ export class Consumer<T> {
     state: Pick<ReceiveRequest, 'isIdle' | 'hasLongJobs' | 'skipsIsolated'>,
     untilMs: number,
   ): Promise<Delivery<T>> {
-    const free = this.#options.concurrency - this.#running
-    const limit = Math.min(QUEUE_LIMITS.batch, free * this.#prefetch.factor)
+    const limit = Math.min(QUEUE_LIMITS.batch, this.#free * this.#prefetch.factor)
     const delivery = await this.#worker.request({ ...state, limit, ...this.#bounds }, untilMs, this.#stop)
     const isAlone = delivery.isAlone === true
     this.#prefetch.onReceived(delivery.jobs.length === limit, delivery)
+    assert(this.#prefetched.length === 0, 'A worker receives only when it has started all its jobs')
     this.#prefetched = delivery.jobs.toReversed()
     this.#fillSlots(isAlone)
-    if (this.#prefetched.length > 0)
+    if (this.#prefetched.length > this.#free)
       this.#prefetchTimer = this.#context.host.clock.setTimer(PREFETCH_MS_MAX, () =>
-        this.#releasePrefetched(),
+        this.#releasePrefetched(this.#free),
       )
     return delivery
   }
 
+  get #free(): number {
+    return this.#options.concurrency - this.#running
+  }
+
   #fillSlots(isAlone = false): void {
-    while (this.#prefetched.length > 0 && this.#running < this.#options.concurrency)
-      void this.#runJob(this.#prefetched.pop()!, isAlone)
-    if (this.#prefetched.length > 0) return
-    this.#prefetchTimer?.cancel()
-    this.#prefetchTimer = undefined
-  }
-
-  /** If this fails, the leases expire. */
-  #releasePrefetched(): void {
-    this.#prefetch.reset()
-    for (const { lease } of this.#prefetched.splice(0))
-      this.#worker.leases.settle(lease, { outcome: 'release' }).catch(() => undefined)
-  }
-
-  async #runJob({ job, lease }: Delivery<T>['jobs'][number], isAlone: boolean): Promise<void> {
     const { host, queueWorkers } = this.#context
-    const { handler } = this.#options
-    const stop = this.#stop
+    while (this.#prefetched.length > 0 && this.#free > 0) {
+      const nowMs = host.clock.monotonicMs()
+      // A renewal takes several turns of the event loop, and a handler could block each of them.
+      const prerequisite = queueWorkers.pause ?? this.#prefetched.at(-1)!.lease.renewal
+      if (!isAlone && !this.#pacer.tryStart(nowMs, prerequisite)) break
+      void this.#runJob(this.#prefetched.pop()!, nowMs, isAlone)
+    }
+    if (this.#prefetched.length === 0) {
+      this.#prefetchTimer?.cancel()
+      this.#prefetchTimer = undefined
+    }
+    this.#onChange?.()
+  }
+
+  /** Keeps only the next `kept` jobs. If a release fails, its lease expires. */
+  #releasePrefetched(kept: number): void {
+    this.#prefetch.reset()
+    for (const { lease } of this.#prefetched.splice(0, this.#prefetched.length - kept))
+      this.#worker.leases.settle(lease, RELEASE).catch(() => undefined)
+    this.#fillSlots()
+  }
+
+  async #runJob(leased: Leased<T>, startMs: number, isAlone: boolean): Promise<void> {
+    const { host, queueWorkers } = this.#context
+    const { lease } = leased
     this.#running++
     this.#unsettled++
     if (isAlone) this.#isAlone = true
-    else
-      while (queueWorkers.pause !== undefined && !stop.aborted)
-        await orAborted(queueWorkers.pause, stop).catch(() => undefined)
-    let decision: Decision = { outcome: 'release' }
-    const startMs = host.clock.monotonicMs()
     queueWorkers.onHandlerStart(startMs)
-    try {
-      if (!stop.aborted && !lease.isLost && startMs < lease.endMs) {
-        // An operator skips a job because its handler hangs. The server then ignores the decision.
-        await new Promise<unknown>((resolve, reject) => {
-          lease.onSkipped = () => resolve(undefined)
-          Promise.resolve(handler(job)).then(resolve, reject)
-        })
-        decision = { outcome: 'ack' }
-      }
-    } catch (error) {
-      // A handler that fails because of a shutdown says nothing about its job.
-      if (!stop.aborted) decision = { outcome: 'retry', error: error ?? `The handler threw ${String(error)}` }
-    }
+    const mayRun = !this.#stop.aborted && !lease.isLost && startMs < lease.endMs
+    const decision = await (mayRun ? this.#handle(leased, startMs) : Promise.resolve(RELEASE))
     queueWorkers.onHandlerEnd()
-    this.#prefetch.onHandled(host.clock.monotonicMs() - startMs)
-    const settled = lease.settlement?.done ?? this.#worker.leases.settle(lease, decision)
+    const tookMs = host.clock.monotonicMs() - startMs
+    this.#prefetch.onHandled(tookMs)
+    if (mayRun) this.#pacer.onHandled(tookMs)
+    const settled = decision && this.#settle(lease, decision)
     this.#running--
     this.#fillSlots()
-    this.#onChange?.()
-    try {
-      await settled
-    } catch (error) {
-      if (!isMillraceError(error) || error.code !== 'lease-expired') this.#failing.abort(error)
-    }
+    await settled
     this.#unsettled--
     if (isAlone) this.#isAlone = false
     this.#onChange?.()
+  }
+
+  /** Resolves when the slot is free. There is no decision if the job stays with an abandoned handler. */
+  #handle(leased: Leased<T>, startMs: number): Promise<Decision | undefined> {
+    const { lease } = leased
+    return new Promise((resolve) => {
+      const slot: Slot = { lease, startMs, abandon: (why) => resolve(this.#abandon(leased, handling, why)) }
+      const end = (decision: Decision): void => {
+        this.#slots.free(slot)
+        resolve(decision)
+      }
+      this.#slots.take(slot)
+      // An operator skips a job because its handler hangs. The server then ignores the decision.
+      lease.onSkipped = () => end(ACK)
+      const handling = this.#callHandler(leased)
+      void handling.then(end)
+    })
+  }
+
+  async #callHandler({ job, lease }: Leased<T>): Promise<Decision> {
+    const { handler } = this.#options
+    const stop = this.#stop
+    try {
+      await handler(job)
+      return ACK
+    } catch (error) {
+      if (lease.overdue !== undefined) return { outcome: 'retry', error: lease.overdue }
+      // A handler that fails because of a shutdown says nothing about its job.
+      if (stop.aborted && (job.signal.aborted || isAbortOf(stop, error))) return RELEASE
+      return { outcome: 'retry', error: error ?? `The handler threw ${String(error)}` }
+    }
+  }
+
+  async #abandon(
+    { job, lease }: Leased<T>,
+    handling: Promise<Decision>,
+    why: 'timeout' | 'stop',
+  ): Promise<Decision | undefined> {
+    const { host, report } = this.#context
+    if (why === 'timeout') {
+      const problem = `The handler of job ${job.id} in the queue ${this.#queue} has exceeded its timeoutMs of ${this.#options.timeoutMs}`
+      lease.overdue = Object.assign(new Error(problem), { name: 'TimeoutError' })
+      report({ kind: 'job-timed-out', queue: this.#queue, job: job.id, attempt: job.attempt })
+    }
+    lease.aborter.abort(lease.overdue ?? this.#stop.reason)
+    const decision: Decision = why === 'stop' ? RELEASE : { outcome: 'retry', error: lease.overdue }
+    if (!this.#isOrdered || job.raw.key === null) return decision
+    // A handler that ends at the abort was interrupted, even if it returns.
+    if (await Promise.race([handling, nextLoopIteration(host.clock)])) return decision
+    // This handler may still have effects, so the next job of its key must wait for it.
+    this.#worker.leases.renew(lease)
+    void handling.then((late) => this.#settle(lease, late))
+    return undefined
+  }
+
+  /** A handler's own verdict comes first. Never rejects. */
+  #settle(lease: Lease, decision: Decision): Promise<void> {
+    return (lease.settlement?.done ?? this.#worker.leases.settle(lease, decision)).catch((error: unknown) => {
+      if (!isMillraceError(error) || error.code !== 'lease-expired') this.#failing.abort(error)
+    })
   }
 
   async #waitFor(isMet: () => boolean, signal: AbortSignal = this.#stop): Promise<void> {

@@ -25,7 +25,10 @@ export class Lease {
   readonly isLastAttempt: boolean
   /** On the monotonic clock. It counts from the request, so it is never after the end that the server has. */
   endMs: number
-  isRenewing = false
+  /** The automatic renewal in flight. It never rejects. */
+  renewal: Promise<unknown> | undefined
+  /** Set while the handler runs beyond its time limit. Renewals carry it, so that the queue reports a problem. */
+  overdue: unknown
   isLost = false
   /** Called if the server answers that the job was finished without this worker, as by a skip. */
   onSkipped: (() => void) | undefined
@@ -96,6 +99,12 @@ export class Leases {
     lease.settlement = { outcome, done: pending.promise }
     this.held.delete(lease)
     return pending.promise
+  }
+
+  /** After a failure the lease expires, which the job's signal reports. */
+  renew(lease: Lease): void {
+    const onEnd = (): void => void (lease.renewal = undefined)
+    lease.renewal = this.settle(lease, { outcome: 'renew', error: lease.overdue }).then(onEnd, onEnd)
   }
 
   /** Returns the jobs that a receive without a reply may have leased. */
@@ -210,13 +219,7 @@ export class Leases {
         continue
       }
       this.#checkLater(lease.lengthMs)
-      if (!this.#renews || lease.isRenewing || left > RENEW_BELOW) continue
-      lease.isRenewing = true
-      // After a failure the lease expires, which the job's signal reports.
-      this.settle(lease, { outcome: 'renew' }).then(
-        () => (lease.isRenewing = false),
-        () => undefined,
-      )
+      if (this.#renews && lease.renewal === undefined && left <= RENEW_BELOW) this.renew(lease)
     }
   }
 

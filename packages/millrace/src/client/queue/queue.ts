@@ -14,13 +14,17 @@ import { ControllerError } from '../../protocol/controller/service.ts'
 import { scopedName } from '../../protocol/names.ts'
 import { called, invalidArgument, isMillraceError, MillraceError } from '../errors.ts'
 import { parseSpelledName } from '../metadata/stream-name.ts'
-import { checkOptions } from '../options.ts'
+import { checkOptions, untilStopped } from '../options.ts'
 import { checkedTime } from '../time/writer-time.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import { Consumer } from './consumer.ts'
 import { explainOutage, QueueAdmin } from './operations.ts'
 import type { Job, Queue, QueueConsumeOptions, QueueInfo, QueueOptions, ReceiveOptions } from './types.ts'
 import { QueueWorker, type WorkerParts } from './worker.ts'
+
+const TIMEOUT_MS = 900_000
+/** Kubernetes kills a process 30 s after it has asked it to stop. */
+const GRACE_MS = 25_000
 
 interface QueueParts<T> extends WorkerParts<T> {
   /** Creates a missing stream, unless its options forbid that. */
@@ -34,6 +38,8 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
   readonly #creating = new Mutex()
   /** The stream in which this handle has opened the queue. Creating it there again would repeat all its work. */
   #streamId: string | undefined
+  /** As the server has it, because a handle may omit the option. */
+  #isOrdered = false
   #receiver: QueueWorker<T> | undefined
 
   constructor(parts: QueueParts<T>, options: QueueOptions) {
@@ -47,21 +53,34 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
     return called(this.#parts.form.stream, async () => {
       if (typeof handler !== 'function')
         throw invalidArgument('consume() expects a function as its first argument: async (job) => { ... }')
-      checkOptions('consume()', options, { concurrency: true, until: true, signal: true })
-      const { concurrency = 1, signal } = options
+      checkOptions('consume()', options, {
+        concurrency: true,
+        timeoutMs: true,
+        graceMs: true,
+        until: true,
+        signal: true,
+      })
+      const { concurrency = 1, timeoutMs = TIMEOUT_MS, graceMs = GRACE_MS, signal } = options
       if (!Number.isSafeInteger(concurrency) || concurrency < 1)
         throw invalidArgument(`concurrency must be a positive integer, not ${concurrency}`)
+      if (typeof timeoutMs !== 'number' || !(timeoutMs > 0))
+        throw invalidArgument(`timeoutMs must be a positive number or Infinity, not ${timeoutMs}`)
+      if (typeof graceMs !== 'number' || !(graceMs >= 0))
+        throw invalidArgument(`graceMs must be 0 or more, not ${graceMs}`)
       if (options.until !== undefined && options.until !== 'tail')
         throw invalidArgument("The `until` of a queue can only be 'tail'")
       let streamId = this.#streamId
       try {
-        await new Consumer(this.#parts, { handler, concurrency, signal }).run(async (wait) => {
+        const consumer = new Consumer(this.#parts, { handler, concurrency, timeoutMs, graceMs, signal })
+        const running = consumer.run(async (wait) => {
           streamId = streamId === undefined ? await this.#ensure(wait) : await this.#reopen(streamId, wait)
           return {
             streamId,
+            isOrdered: this.#isOrdered,
             until: options.until && (await this.#report(wait)).partitions.map(({ end }) => end),
           }
         })
+        await untilStopped(options, running)
       } catch (error) {
         throw streamId === undefined ? error : await this.#explainDeletion(error, { signal })
       }
@@ -138,8 +157,11 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
 
   async #put(change: QueuePut, wait: Wait): Promise<{ created: boolean; streamId: string }> {
     const { controller } = this.#parts.context
-    const { created, streamId } = await controller.putQueue(change, wait).catch(explainUnsupported)
+    const { created, streamId, definition } = await controller
+      .putQueue(change, wait)
+      .catch(explainUnsupported)
     this.#streamId = streamId
+    this.#isOrdered = definition.policy.ordered
     return { created, streamId: streamId! }
   }
 

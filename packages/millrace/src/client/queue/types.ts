@@ -48,7 +48,10 @@ export interface Job<T> extends Pick<Event<T>, 'value' | 'key' | 'headers' | 'ti
   readonly id: string
   /** Starts at 1. */
   readonly attempt: number
-  /** Aborts when the lease ends before the job is settled, and when `consume()` stops. Another worker may then get the job. */
+  /**
+   * Aborts when the lease ends before the job is settled. In `consume()` it also aborts at `timeoutMs`, at `graceMs` after a stop,
+   * and when the store closes. Another worker may then get the job.
+   */
   readonly signal: AbortSignal
   /** Finishes the job. It also works after the lease has ended, unless the job was finished, reset or sent back meanwhile. */
   readonly ack: (options?: Wait) => Promise<void>
@@ -72,10 +75,23 @@ export interface ReceiveOptions extends Wait {
   readonly waitMs?: number | undefined
 }
 
-/** Options of `queue.consume()`. If the `signal` aborts, the call waits for the running handlers and then rejects. */
+/**
+ * Options of `queue.consume()`. If the `signal` aborts, the call waits up to `graceMs` for the running handlers and then resolves.
+ * If it has not reached its `until`, it rejects with the signal's reason instead.
+ */
 export interface QueueConsumeOptions extends Wait {
   /** How many handlers run at a time. The default is 1. On a backlog of jobs below 10 ms, the worker leases up to 8 times as many. */
   readonly concurrency?: number | undefined
+  /**
+   * How long a handler may run. Then `job.signal` aborts with a `TimeoutError`, the slot is free, and the attempt fails. In an
+   * ordered queue, the job keeps its key until its handler ends. The default is 900,000, and `Infinity` disables the limit.
+   */
+  readonly timeoutMs?: number | undefined
+  /**
+   * How long the running handlers may continue after a stop. Then `job.signal` aborts, and their jobs return to the queue without
+   * using an attempt. In an ordered queue, a job keeps its key until its handler ends. The default is 25,000.
+   */
+  readonly graceMs?: number | undefined
   /** Resolves once the events that were written before the call are finished, have failed or wait for a failed job, in whichever worker. */
   readonly until?: 'tail' | undefined
 }

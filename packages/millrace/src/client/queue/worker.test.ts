@@ -157,7 +157,7 @@ test(
       machine.crash()
       aborter.abort()
     }
-    await rejects(stream.queue('work').consume(handler, { signal: aborter.signal }), { name: 'AbortError' })
+    await stream.queue('work').consume(handler, { signal: aborter.signal })
   }),
 )
 
@@ -311,3 +311,93 @@ test('queue: jobs run once and in order through a hand-over and a fail-over', as
     deepStrictEqual(byKey(seen), byKey(written))
   })
 })
+
+for (const [when, shortJobs, blocksMs] of [
+  ['at once', 0, 8000],
+  ['after an await', 0, 1000],
+  ['after short ones', 60, 1000],
+] as const)
+  test(
+    `queue: handlers that block ${when} keep their leases`,
+    withBroker(async ({ world }) => {
+      const { stream, node, reports } = workerIn(world)
+      await stream.writeAll(Array.from({ length: shortJobs + 50 }, () => 'a'))
+      let runs = 0
+      const handler = async (): Promise<void> => {
+        if (when === 'after an await') await Promise.resolve()
+        if (runs++ >= shortJobs) node.compute(blocksMs)
+      }
+      await stream.queue('work').consume(handler, { concurrency: 50, until: 'tail' })
+      deepStrictEqual([runs, reports.filter(({ kind }) => kind === 'lease-expired')], [shortJobs + 50, []])
+    }),
+  )
+
+for (const ordered of [false, true]) {
+  /** Each letter is a key. The worker's handle does not say whether the queue is ordered. */
+  const queueWith = async (world: World, values: string[]) => {
+    const { store, ...rest } = workerIn(world)
+    const stream = store.stream<string>('shop/jobs', {
+      key: (value) => value[0]!,
+      create: { metadata: true },
+    })
+    await stream.writeAll(values)
+    await stream.queue('work', { ordered }).create()
+    return { ...rest, queue: stream.queue('work') }
+  }
+
+  test(
+    `queue: a handler that times out frees its slot, and ${ordered ? 'holds its key' : 'is retried'}`,
+    withBroker(async ({ world }) => {
+      const { queue, reports } = await queueWith(world, ['a1', 'a2', 'b1'])
+      const hung = deferred<void>()
+      const signals: AbortSignal[] = []
+      const done: string[] = []
+      const consuming = queue.consume(
+        ({ value, signal }) => (signals.push(signal) === 1 ? hung.promise : done.push(value)),
+        { timeoutMs: 500, until: 'tail' },
+      )
+      await world.sleep(70_000)
+      match(String(signals[0]!.reason), /^TimeoutError: .* 0:0 .* 500$/)
+      deepStrictEqual(reports[0], { kind: 'job-timed-out', queue: 'shop/work', job: '0:0', attempt: 1 })
+      match((await queue.info()).problems.join(), ordered ? /0:0 has exceeded its timeoutMs/ : /^$/)
+      strictEqual(done.join(), ordered ? 'b1' : 'a2,b1,a1')
+      hung.reject(new Error('The socket has closed'))
+      await consuming
+      deepStrictEqual([done.join(), (await queue.info()).problems], [ordered ? 'b1,a1,a2' : 'a2,b1,a1', []])
+    }),
+  )
+
+  test(
+    `queue: a stop renews leases for graceMs, and then ${ordered ? 'keeps' : 'returns'} the job of a hung handler`,
+    withBroker(async ({ world }) => {
+      const { queue, clock } = await queueWith(world, ['finishes', 'stops', 'hangs', 'waits'])
+      const stop = new AbortController()
+      const consuming = queue.consume(
+        ({ value, signal }) =>
+          sleep(clock, value === 'finishes' ? 40_000 : 1e6, value === 'hangs' ? undefined : signal),
+        { concurrency: 3, graceMs: 50_000, signal: stop.signal },
+      )
+      await world.sleep(1000)
+      stop.abort()
+      await consuming
+      await world.sleep(40_000)
+      strictEqual(
+        (await queue.receive({ limit: 5 })).map(({ value, attempt }) => `${value} ${attempt}`).join(),
+        ordered ? 'stops 1,waits 1' : 'stops 1,hangs 1,waits 1',
+      )
+      await rejects(queue.consume(String, { until: 'tail', signal: stop.signal }), { name: 'AbortError' })
+    }),
+  )
+}
+
+test(
+  'queue: the time limit also frees the slot of a handler that has settled its job',
+  withBroker(async ({ world }) => {
+    const { stream } = workerIn(world)
+    const queue = stream.queue('work')
+    await stream.writeAll(['a', 'b'])
+    await queue.consume(({ ack }) => ack().then(() => deferred().promise), { timeoutMs: 500, until: 'tail' })
+    for (const options of [{ timeoutMs: 0 }, { graceMs: NaN }])
+      await rejects(queue.consume(String, options), { code: 'invalid-argument' })
+  }),
+)

@@ -1,5 +1,5 @@
 /** An application whose events and jobs depend on time. It checks by its own clock, which is right. */
-import { deepStrictEqual, ok, rejects } from 'node:assert/strict'
+import { deepStrictEqual, ok } from 'node:assert/strict'
 import type { Store } from '../../client/store.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { collect } from '../harness/values.ts'
@@ -55,7 +55,7 @@ export async function beginTimedWork(
       await world.sleep(500)
     }
     stop.abort()
-    await rejects(working, { name: 'AbortError' })
+    await working
     for (const [job, ms] of ranMs)
       ok(ms > dueMs - SLACK_MS.early, `early: ${job} ran ${dueMs - ms} ms before its time`)
     const read = async (start: Date | 'head'): Promise<string[]> =>

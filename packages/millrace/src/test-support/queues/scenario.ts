@@ -168,9 +168,6 @@ class Scenario {
         },
         { concurrency: 3, signal },
       )
-      .catch((error: unknown) => {
-        if (!signal.aborted) throw error
-      })
     await store.close()
   }
 

@@ -300,9 +300,13 @@ export class SimClock implements Clock {
     this.#sleptMs += this.monotonicMs() - stoppedMs
   }
 
-  setTimer(delayMs: number, callback: () => void, options?: { weak?: boolean }): { cancel(): void } {
+  setTimer(
+    delayMs: number,
+    callback: () => void,
+    options?: { weak?: boolean; patient?: boolean },
+  ): { cancel(): void } {
     // A weak timer does not keep a process alive, so no caller is waiting for it.
-    const patient = options?.weak === true || delayMs >= PAUSE_MS_MAX
+    const patient = options?.weak === true || options?.patient === true || delayMs >= PAUSE_MS_MAX
     const dueMs = this.monotonicMs() + delayMs
     let cancel: () => void
     const arm = (leftMs: number): void => {

@@ -178,7 +178,7 @@ export async function openShop(store: Store, parts: Parts): Promise<Jobs> {
           if (job.value.to.endsWith('13')) throw new Error(`The mailbox of ${job.value.to} is full`)
           if (random.integer(20) === 0) throw new Error('The mail server is busy')
         },
-        { concurrency: 20, signal },
+        { concurrency: 20, graceMs: 0, signal },
       ),
 
     async packing() {

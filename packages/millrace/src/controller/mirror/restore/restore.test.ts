@@ -404,10 +404,7 @@ for (const hasChanged of [false, true])
       const got: { id: number }[] = []
       const stop = new AbortController()
       await Promise.all([
-        rejects(
-          set.group('g').consume(({ value }) => void got.push(value), { signal: stop.signal }),
-          { name: 'AbortError' },
-        ),
+        set.group('g').consume(({ value }) => void got.push(value), { signal: stop.signal }),
         scene.world.sleep(3000).then(() => stop.abort()),
       ])
       deepStrictEqual(sorted(got), [20, 21])
