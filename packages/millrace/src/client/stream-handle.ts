@@ -212,10 +212,10 @@ export class StreamHandle<T> implements Stream<T> {
     return this.#call(() => this.write(TOMBSTONE as T, removalOf(key, options)))
   }
 
-  #onHold(value: unknown, { headers, time, notBefore }: EventOptions): void {
+  #onHold(value: unknown, { headers, time, notBefore, delayMs }: EventOptions): void {
     this.#holdsMetadata ||=
       value === TOMBSTONE ||
-      (time ?? notBefore) !== undefined ||
+      (time ?? notBefore ?? delayMs) !== undefined ||
       Object.values(headers ?? {}).some((one) => one !== undefined)
   }
 
@@ -617,7 +617,7 @@ export class StreamHandle<T> implements Stream<T> {
 
   #newPusher(onTime: (ms: number) => void): EventPusher<T> {
     const { keyHashes, host } = this.#context
-    return new EventPusher(this.#form, keyHashes, () => host.random.ratio(), onTime)
+    return new EventPusher(this.#form, { keyHashes, host }, () => host.random.ratio(), onTime)
   }
 
   /** All handles of a stream count as one writer for their `write` calls and transactions. */

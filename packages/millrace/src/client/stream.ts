@@ -43,8 +43,8 @@ export interface Stream<T = Json> {
    * @throws `schema-incompatible` if the handle registers a schema, and the registry refuses it.
    * @throws `conflict` if the condition of `ifTail` does not hold, or `idempotencyKey` was used for other events.
    * @throws `conflict` if the stream has the wrong kind. See {@link StreamOptions.create}.
-   * @throws `invalid-argument` if `notBefore` is further away than the retention's `ageMsMax`.
-   * @throws `unsupported` for `headers`, `time` or `notBefore` on a plain stream, and for `idempotencyKey` on a Pravega server.
+   * @throws `invalid-argument` if `notBefore` or `delayMs` is further away than the retention's `ageMsMax`.
+   * @throws `unsupported` for `headers`, `time`, `notBefore` or `delayMs` on a plain stream, and for `idempotencyKey` on a Pravega server.
    * @throws `unknown-outcome` if a connection broke and the client could not find out whether the event was stored.
    * @example
    * ```ts

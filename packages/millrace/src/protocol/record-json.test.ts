@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { InvalidRecordError, metadataMembers, parseRecord } from './record-json.ts'
 
-const parse = (json: string) => parseRecord(Buffer.from(json))
+const parse = (json: string) => parseRecord(Buffer.from(json), { nowMs: 0 })
 
 test('record json: any key, headers and time survive', () => {
   const bytes = fc.option(fc.oneof(fc.string(), fc.uint8Array()).map((one) => Buffer.from(one)))

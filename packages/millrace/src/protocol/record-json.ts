@@ -3,12 +3,12 @@ import { isUtf8 } from 'node:buffer'
 import { dateOf, msOfDate } from '../base/date.ts'
 import { membersOf } from '../base/parsing/json-scan.ts'
 import { afterByteOrderMark } from '../base/parsing/text.ts'
-import { NOT_BEFORE_HEADER } from './admin/queues.ts'
+import { NOT_BEFORE_HEADER, QUEUE_LIMITS } from './admin/queues.ts'
 import { murmur3OfText } from './murmur3.ts'
 import { type Envelope, type Header, METADATA_BYTES_MAX } from './segment/envelope.ts'
 
 const CONTENTS = ['value', 'text', 'base64']
-const WRITABLE = [...CONTENTS, 'key', 'headers', 'time', 'notBefore', 'deleted', 'raw']
+const WRITABLE = [...CONTENTS, 'key', 'headers', 'time', 'notBefore', 'delayMs', 'deleted', 'raw']
 /** Reads add these. They are accepted, so that a line can be written as it was read. */
 const ADDED = [
   'position',
@@ -83,6 +83,8 @@ export function malformedMembers(stored: Buffer): string {
 }
 
 interface ParseOptions {
+  /** The time from which `delayMs` counts. */
+  readonly nowMs: number
   /** The members that may hold the value. */
   readonly contents?: readonly string[] | undefined
   /** For a caller that encodes every value again. */
@@ -100,7 +102,7 @@ export interface ParsedRecord extends Envelope {
  */
 export function parseRecord(
   json: Buffer,
-  { contents = CONTENTS, ignoresRawValue = false }: ParseOptions = {},
+  { nowMs, contents = CONTENTS, ignoresRawValue = false }: ParseOptions,
 ): ParsedRecord {
   if (!isUtf8(json)) refuse('is not valid UTF-8')
   const members = objectOf(afterByteOrderMark(json), MEMBERS, WRITABLE) ?? refuse('is not a JSON object')
@@ -116,13 +118,13 @@ export function parseRecord(
     parsed(raw, 'digest') === digestOf(given.toString())
   const schemaId = isUnedited || !members.has('value') ? undefined : parsed(members, 'schemaId')
   if (schemaId !== undefined && !Number.isSafeInteger(schemaId)) expected('schemaId', 'an integer')
-  const [time, notBefore] = [parsed(members, 'time'), parsed(members, 'notBefore')]
+  const time = parsed(members, 'time')
+  const delay = parseDelay(parsed(members, 'notBefore'), parsed(members, 'delayMs'), nowMs)
   const headers = headersOf(parsed(members, 'headers'), parsed(raw, 'headers'))
   return {
     key: keyOf(parsed(members, 'key'), parsed(raw, 'key')),
     timestamp: time === undefined ? -1 : parseTime(time),
-    headers:
-      notBefore === undefined ? headers : [...headers, notBeforeHeader(parseTime(notBefore, 'notBefore'))],
+    headers: delay === undefined ? headers : [...headers, delay],
     value: isUnedited ? fromBase64(stringOf(raw!.get('value')!), 'raw.value') : given,
     schemaId: schemaId as number | undefined,
   }
@@ -132,6 +134,16 @@ export function parseRecord(
 export function parseTime(time: unknown, member = 'time'): number {
   const ms = typeof time === 'string' && ISO_TIME.test(time) ? msOfDate(time) : NaN
   return Number.isInteger(ms) ? ms : expected(member, 'a time with a zone, such as 2026-12-17T12:00:00Z')
+}
+
+/** Undefined if neither is given. Throws `InvalidRecordError`. */
+export function parseDelay(notBefore: unknown, delayMs: unknown, nowMs: number): Header | undefined {
+  if (delayMs === undefined)
+    return notBefore === undefined ? undefined : notBeforeHeader(parseTime(notBefore, 'notBefore'))
+  if (notBefore !== undefined) refuse('has both "delayMs" and "notBefore". Give only one')
+  if (typeof delayMs !== 'number' || delayMs < 0 || delayMs > QUEUE_LIMITS.delayMs)
+    return expected('delayMs', `a number from 0 to ${QUEUE_LIMITS.delayMs}`)
+  return notBeforeHeader(Math.ceil(nowMs + delayMs))
 }
 
 /** Queues obey the last such header of an event. */

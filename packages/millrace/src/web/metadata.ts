@@ -1,7 +1,7 @@
 /** Converts keys, headers and times to and from the JSON of the HTTP API. */
 import { invalidArgument, MillraceError } from '../client/millrace-error.ts'
 import type { EventHeaders } from '../client/value-types.ts'
-import { isBytes, pairsOf } from '../client/write/headers.ts'
+import { checkDelay, isBytes, pairsOf } from '../client/write/headers.ts'
 import type { Received } from './follow.ts'
 import { fromBase64, toBase64 } from './values.ts'
 
@@ -18,6 +18,8 @@ export interface EventOptions {
   readonly time?: Date | undefined
   /** Queues deliver the event no earlier than this, by the server's clock. A plain stream rejects it with `unsupported`. */
   readonly notBefore?: Date | undefined
+  /** Sets `notBefore` to this many milliseconds from now, by the server's clock. Pass only one of the two. */
+  readonly delayMs?: number | undefined
 }
 
 /** The stored key and headers of an event, without loss. A write accepts them as its options. */
@@ -33,7 +35,7 @@ const utf8Of = (text: string): Uint8Array => new TextEncoder().encode(text)
 /** The members of a record besides its value. Throws `invalid-argument` and `event-too-large`. */
 export function membersOf(
   stream: string,
-  { key = null, headers = [], time, notBefore }: EventOptions,
+  { key = null, headers = [], time, notBefore, delayMs }: EventOptions,
 ): object {
   let size = 0
   const encode = (part: unknown, what: string): string | null => {
@@ -56,7 +58,8 @@ export function membersOf(
   for (const [name, date] of Object.entries({ time, notBefore }))
     if (date !== undefined && (!(date instanceof Date) || Number.isNaN(date.getTime())))
       throw invalidArgument(`The \`${name}\` of a write must be a valid Date`)
-  return { raw, time, notBefore }
+  if (delayMs !== undefined) checkDelay(delayMs, notBefore)
+  return { raw, time, notBefore, delayMs }
 }
 
 /** The server sends `raw` only where text loses something. */

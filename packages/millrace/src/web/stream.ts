@@ -94,7 +94,7 @@ export interface Stream<T = Json> {
    *
    * @throws `invalid-value` if the schema rejects the value, and `encode` if it cannot be encoded.
    * @throws `event-too-large` if the encoded value exceeds 8 MiB, or its key and headers exceed 64 KiB.
-   * @throws `unsupported` for `headers`, `time` or `notBefore` on a plain stream.
+   * @throws `unsupported` for `headers`, `time`, `notBefore` or `delayMs` on a plain stream.
    * @throws `stream-sealed` if the stream is sealed.
    * @throws `memory-full` while over 64 MiB of this page's events for the stream are pending.
    */
@@ -152,7 +152,14 @@ export function streamOf<T>(
   }
 
   async function writeAll(values: Iterable<T>, given: WriteOptions = {}): Promise<void> {
-    checkWriteAll(values, given, { key: true, headers: true, time: true, notBefore: true, signal: true })
+    checkWriteAll(values, given, {
+      key: true,
+      headers: true,
+      time: true,
+      notBefore: true,
+      delayMs: true,
+      signal: true,
+    })
     const lines = Array.from(values, check).map((value) =>
       lineOf({ ...given, key: keyFor(value, given.key) }, { base64: encode(name, value, codec) }),
     )
@@ -160,7 +167,13 @@ export function streamOf<T>(
   }
 
   async function remove(key: EventOptions['key'], given: Omit<WriteOptions, 'key'> = {}): Promise<void> {
-    checkOptions('remove()', given, { headers: true, time: true, notBefore: true, signal: true })
+    checkOptions('remove()', given, {
+      headers: true,
+      time: true,
+      notBefore: true,
+      delayMs: true,
+      signal: true,
+    })
     if (key === undefined) throw invalidArgument('remove() needs the key to remove')
     await outbox.write([lineOf({ ...given, key }, { deleted: true })], { spreads, signal: given.signal })
   }

@@ -38,7 +38,10 @@ export async function lineParser(
   const encoders = new Map<number, Encode>()
   return (line, number) => {
     try {
-      const { schemaId: id, ...parsed } = parseRecord(line, { ignoresRawValue: latest !== undefined })
+      const { schemaId: id, ...parsed } = parseRecord(line, {
+        nowMs: Date.now(),
+        ignoresRawValue: latest !== undefined,
+      })
       const record = { ...parsed, headers: [...parsed.headers, ...headers] }
       if (latest !== undefined || id === undefined) return encoded(record, latest, number)
       if (encoders.has(id)) return encoded(record, encoders.get(id), number)

@@ -236,7 +236,7 @@ export class Effects<V> {
         parts,
         pusher: new EventPusher(
           parts.form,
-          this.#context.keyHashes,
+          this.#context,
           () => 0,
           () => undefined,
         ),

@@ -237,7 +237,7 @@ export class TransactionHandle<T> implements Transaction<T> {
       this.#time ??= { shared: sharedTime(), release: sharedTime().holdFrom(ms), latestMs: ms }
       this.#time.latestMs = Math.max(this.#time.latestMs, ms)
     }
-    this.#pusher = new EventPusher(form, context.keyHashes, () => keyless, onTime)
+    this.#pusher = new EventPusher(form, context, () => keyless, onTime)
     this.#sink = new TransactionWriter(
       { host, locations, slabs, pool: appendPool, meter: context.writes },
       {

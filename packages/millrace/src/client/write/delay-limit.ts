@@ -36,8 +36,10 @@ export class DelayLimit {
 
   /** What `HeldWrites` must prepare for a write. It is `form` itself unless the server has to be asked. */
   formFor(form: Form, options: EventOptions | undefined): Form {
-    if (options?.notBefore === undefined) return form
-    const dateMs = isDate(options.notBefore) ? options.notBefore.getTime() : Number.NaN
+    if (options?.notBefore === undefined && options?.delayMs === undefined) return form
+    const { notBefore, delayMs } = options
+    const fromNowMs = Number.isFinite(delayMs) ? this.#context.host.clock.now() + delayMs! : Number.NaN
+    const dateMs = isDate(notBefore) ? notBefore.getTime() : fromNowMs
     if (Number.isNaN(dateMs) || this.#isKnownToFit(dateMs)) return form
     return { preparation: new Preparation(() => this.check(dateMs).then(() => form.preparation?.run())) }
   }

@@ -31,6 +31,8 @@ export interface EventOptions {
    * header `millrace-not-before`, so a plain stream rejects it with `unsupported`.
    */
   readonly notBefore?: Date | undefined
+  /** Sets `notBefore` to this many milliseconds from now, by this machine's clock, or that of a `testStore()`. Pass only one of the two. */
+  readonly delayMs?: number | undefined
 }
 
 /** Bytes only if they are not UTF-8. */
@@ -81,7 +83,7 @@ export function refusalOf(
 }
 
 export function metadataUnsupported(stream: string): MillraceError {
-  const problem = `${stream} stores only values, so it cannot take headers, a time, notBefore or a tombstone. A stream's kind is fixed at creation. On a Millrace server, create a topic, or a new stream with the policy \`metadata: true\``
+  const problem = `${stream} stores only values, so it cannot take headers, a time, notBefore, delayMs or a tombstone. A stream's kind is fixed at creation. On a Millrace server, create a topic, or a new stream with the policy \`metadata: true\``
   return new MillraceError('unsupported', problem, { stream })
 }
 

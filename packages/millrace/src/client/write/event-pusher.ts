@@ -1,6 +1,7 @@
 /** Checks and encodes values, and pushes them into a sink with the hashes of their keys. */
 import { isUtf8 } from 'node:buffer'
 import { isSignal } from '../../base/concurrency/waiting.ts'
+import type { Clock } from '../../base/host.ts'
 import type { Completion } from './completion.ts'
 import { NOT_BEFORE_HEADER } from '../../protocol/admin/queues.ts'
 import { invalidArgument } from '../errors.ts'
@@ -20,10 +21,10 @@ import {
   keyIn,
   refusalOf,
 } from './event-metadata.ts'
-import { isBytes, pairsOf } from './headers.ts'
+import { checkDelay, isBytes, pairsOf } from './headers.ts'
 import { SINGLE_ORDER } from './routing.ts'
 
-export const EVENT_OPTIONS = { key: true, headers: true, time: true, notBefore: true } as const
+export const EVENT_OPTIONS = { key: true, headers: true, time: true, notBefore: true, delayMs: true } as const
 
 /** Written in place of a value. */
 export const TOMBSTONE: unique symbol = Symbol('tombstone')
@@ -69,6 +70,7 @@ interface PushOptions extends Wait, EventOptions {
 export class EventPusher<T> {
   readonly #form: EventForm<T>
   readonly #hashes: KeyHashes
+  readonly #clock: Clock
   readonly #keylessHash: () => number
   readonly #onTime: (ms: number) => void
 
@@ -78,13 +80,14 @@ export class EventPusher<T> {
    */
   constructor(
     form: EventForm<T>,
-    hashes: KeyHashes,
+    { keyHashes, host }: { readonly keyHashes: KeyHashes; readonly host: { readonly clock: Clock } },
     keylessHash: () => number,
     onTime: (ms: number) => void,
   ) {
     this.#onTime = onTime
     this.#form = form
-    this.#hashes = hashes
+    this.#hashes = keyHashes
+    this.#clock = host.clock
     this.#keylessHash = keylessHash
   }
 
@@ -121,13 +124,14 @@ export class EventPusher<T> {
     given: Wait & EventOptions,
     completion: Completion,
   ): Promise<void> {
-    const { signal, key, headers, time, notBefore } = given
+    const { signal, key, headers, time, notBefore, delayMs } = given
     // A waiting event takes more memory than a queued one, so a call that finds capacity pushes all its events.
     const options = {
       key,
       headers,
       time,
       notBefore,
+      delayMs,
       waitsForCapacity: isSignal(signal) && sink.capacity !== undefined,
     }
     const all: WaitingEvent[] = []
@@ -195,7 +199,8 @@ export class EventPusher<T> {
       timeMs === undefined &&
       options?.headers === undefined &&
       options?.time === undefined &&
-      options?.notBefore === undefined
+      options?.notBefore === undefined &&
+      options?.delayMs === undefined
     const metadata =
       metadataOf?.(checked) ??
       (isOnlyKey ? key : this.#metadata({ key, timeMs, isTombstone: false }, options))
@@ -210,12 +215,13 @@ export class EventPusher<T> {
 
   #metadata(
     { key, timeMs, isTombstone }: Pick<FullMetadata, 'key' | 'timeMs' | 'isTombstone'>,
-    { headers: own, time, notBefore }: EventOptions = {},
+    { headers: own, time, notBefore, delayMs }: EventOptions = {},
   ): FullMetadata {
+    if (delayMs !== undefined) checkDelay(delayMs, notBefore)
+    const fromNowMs = delayMs === undefined ? undefined : Math.ceil(this.#clock.now() + delayMs)
+    const dueMs = notBefore === undefined ? fromNowMs : checkedTime(notBefore, 'notBefore')
     const given =
-      notBefore === undefined
-        ? own
-        : [...pairsOf(own ?? {}), [NOT_BEFORE_HEADER, `${checkedTime(notBefore, 'notBefore')}`] as const]
+      dueMs === undefined ? own : [...pairsOf(own ?? {}), [NOT_BEFORE_HEADER, `${dueMs}`] as const]
     const headers = given === undefined ? undefined : encodeHeaders(given, this.#form.values.prefixHeader)
     const metadata = {
       key,

@@ -22,3 +22,10 @@ export function pairsOf(headers: unknown): readonly Pair[] {
 export function isBytes(value: unknown): value is Uint8Array {
   return ArrayBuffer.isView(value) && (value as Uint8Array)[Symbol.toStringTag] === 'Uint8Array'
 }
+
+/** Throws `invalid-argument`. The limit is that of `QUEUE_LIMITS.delayMs`. */
+export function checkDelay(delayMs: unknown, notBefore: unknown): void {
+  if (notBefore !== undefined) throw invalidArgument('Pass either delayMs or notBefore to a write, not both')
+  if (typeof delayMs !== 'number' || !(delayMs >= 0 && delayMs <= 1e12))
+    throw invalidArgument(`delayMs must be a number from 0 to ${1e12}, not ${String(delayMs)}`)
+}

@@ -18,11 +18,13 @@ import {
   InvalidRecordError,
   malformedMembers,
   metadataMembers,
-  notBeforeHeader,
+  parseDelay,
   parseHeader,
   parseRecord,
   parseTime,
 } from '../../protocol/record-json.ts'
+import { contextOf } from '../../client/store.ts'
+import { QUEUE_LIMITS } from '../../protocol/admin/queues.ts'
 import { headersBytesOf, METADATA_BYTES_MAX, notBeforeOf } from '../../protocol/segment/envelope.ts'
 import { parseJson, readBody, checkJson } from './bodies.ts'
 import { VALUES_MAX } from './memory.ts'
@@ -50,6 +52,7 @@ interface WriteQuery {
   readonly header?: string | readonly string[]
   readonly time?: string
   readonly notBefore?: string
+  readonly delayMs?: number
   readonly records?: boolean
   readonly encoding?: 'base64'
   readonly spread?: boolean
@@ -83,10 +86,16 @@ export const WRITE_SCHEMA: {
       format: 'date-time',
       description: 'Queues deliver the events no earlier than this',
     },
+    delayMs: {
+      type: 'integer',
+      minimum: 0,
+      maximum: QUEUE_LIMITS.delayMs,
+      description: 'Sets `notBefore` to this many milliseconds from now',
+    },
     records: {
       ...BOOLEAN,
       description:
-        'Each event is an object as a read returns it: `key`, `headers`, `time`, `raw`, and one of `value`, `text`, `base64` and `deleted`. It may also have `notBefore`',
+        'Each event is an object as a read returns it: `key`, `headers`, `time`, `raw`, and one of `value`, `text`, `base64` and `deleted`. It may also have `notBefore` or `delayMs`',
     },
     encoding: { ...ENCODING, description: 'Each event is such an object, with its value in `base64`' },
     spread: { ...BOOLEAN, description: 'Spreads the events without a key over all segments, in no order' },
@@ -165,7 +174,7 @@ function parserOf(
   query: WriteQuery,
   isJson: boolean,
 ): (bytes: Buffer, subject: string) => NewRecord {
-  const { key: pointer, records, encoding, time, notBefore, header = [] } = query
+  const { key: pointer, records, encoding, time, notBefore, delayMs, header = [] } = query
   const keyHeader = request.headers['millrace-key'] as string | undefined
   if (pointer !== undefined && keyHeader !== undefined)
     throw new HttpError(400, 'Give the routing key either as the header Millrace-Key or as ?key=, not both')
@@ -175,12 +184,14 @@ function parserOf(
       throw new HttpError(400, '?header= must be NAME=VALUE, such as ?header=source=web')
     return parsed
   })
-  if (notBefore !== undefined) headers.push(notBeforeHeader(parseTime(notBefore, 'notBefore')))
+  const nowMs = contextOf(request.session.store).host.clock.now()
+  const delay = parseDelay(notBefore, delayMs, nowMs)
+  if (delay !== undefined) headers.push(delay)
   if (records === true || encoding !== undefined) {
     if ((pointer ?? keyHeader ?? time) !== undefined)
       throw new HttpError(400, 'In a body of records, give "key" and "time" in each record')
     return (bytes) => {
-      const record = parseRecord(bytes, { contents: encoding && [encoding] })
+      const record = parseRecord(bytes, { nowMs, contents: encoding && [encoding] })
       if (record.schemaId !== undefined)
         throw new InvalidRecordError('has a value to encode with "schemaId". Use `millrace write --records`')
       return headers.length === 0 ? record : { ...record, headers: [...record.headers, ...headers] }
