@@ -67,7 +67,7 @@ const BUGS: Readonly<Record<string, [symptom: RegExp, plant: () => () => void]>>
       ),
   ],
   'an expired receipt settles the next delivery': [
-    /repeated: /,
+    /order: |early: /,
     () =>
       patch(
         Jobs.prototype,

@@ -1,9 +1,9 @@
 /**
  * Simulation: an ordered queue on one server or on a cluster, under crashes and network faults. Its stream is a topic, or splits and
- * merges. Our writers and Kafka's commit and abort transactions. Workers retry, renew, outlive their leases and abandon jobs.
- * `JobHistory` has the rules. Once the faults stop, the queue must become empty.
+ * merges. Our writers and Kafka's commit and abort transactions. Workers retry, postpone, reject, renew, acknowledge late and abandon jobs.
+ * An operator retries failed jobs, and cancels keys. `JobHistory` has the rules. Once the faults stop, the queue must become empty.
  */
-import { deepStrictEqual, ok } from 'node:assert/strict'
+import { ok } from 'node:assert/strict'
 import type { Host } from '../../base/host.ts'
 import { isMillraceError } from '../../client/errors.ts'
 import type { Store } from '../../client/store.ts'
@@ -28,7 +28,7 @@ const ROUNDING_MS = 1
 
 /** How often things happened in a run. */
 export type Seen = Record<
-  'jobs' | 'aborts' | 'retries' | 'expiries' | 'lostReplies' | 'scales' | 'faults',
+  'jobs' | 'aborts' | 'retries' | 'lateAcks' | 'rejections' | 'cancels' | 'lostReplies' | 'scales' | 'faults',
   number
 >
 
@@ -41,9 +41,20 @@ class Scenario {
   readonly #world: World
   readonly #deployment: Deployment
   readonly #history = new JobHistory()
-  readonly #seen = { aborts: 0, retries: 0, expiries: 0, lostReplies: 0, scales: 0, faults: 0 }
+  readonly #seen = {
+    aborts: 0,
+    retries: 0,
+    lateAcks: 0,
+    rejections: 0,
+    cancels: 0,
+    lostReplies: 0,
+    scales: 0,
+    faults: 0,
+  }
   readonly #leaseMs: number
   readonly #emptied = new AbortController()
+  /** A `cancel` of these keys is in flight, or has an unknown outcome. */
+  readonly #cancelling = new Set<string>()
   #untilMs = Infinity
 
   constructor(world: World, deployment: Deployment) {
@@ -72,6 +83,8 @@ class Scenario {
       this.#every(random.pick([500, 2000]), () => this.#injectFault()),
       this.#write(stream),
       this.#produce(),
+      this.#every(1000, () => succeeds(stream.queue(SOURCE.queue).retry())),
+      this.#every(2500, () => this.#cancel(stream)),
       isTopic || this.#every(1500, () => this.#scale(stream)),
     ])
     const workers = [this.#consume(), ...range(0, 3).map((nth) => this.#receive(`worker-${nth}`))]
@@ -89,10 +102,24 @@ class Scenario {
     await world.sleep(5000)
     for (const endMs = world.nowMs + RECOVERY_MS; ; await world.sleep(2000)) {
       const info = await stream.queue(SOURCE.queue).info()
-      deepStrictEqual(info.failed, 0)
-      if (info.waiting + info.active + info.delayed === 0) return this.#emptied.abort()
+      if (info.failed > 0) await succeeds(stream.queue(SOURCE.queue).retry())
+      else if (info.waiting + info.active + info.delayed + info.blocked === 0) return this.#emptied.abort()
       ok(world.nowMs < endMs, `stuck: ${JSON.stringify(info)}`)
     }
+  }
+
+  async #cancel(stream: Stream<Value>): Promise<void> {
+    const { random } = this.#world
+    const { written, cancels } = this.#history
+    const key = `${random.pick(['ours', 'kafka'])}-${random.integer(8)}`
+    if (this.#cancelling.has(key)) return
+    this.#cancelling.add(key)
+    for (const job of written) job.mayBeCancelled ||= job.key === key
+    const ids = written.flatMap((job, id) => (job.key === key && job.status === 'committed' ? id : []))
+    if (!(await succeeds(stream.queue(SOURCE.queue).cancel(key)))) return
+    this.#cancelling.delete(key)
+    cancels.push({ ids, doneMs: this.#now })
+    this.#seen.cancels++
   }
 
   #write(stream: Stream<Value>): Promise<void> {
@@ -143,7 +170,8 @@ class Scenario {
     const { written } = this.#history
     const values = range(0, random.between(1, 6)).map(() => {
       const key = `${writer}-${random.integer(8)}`
-      return { id: written.push({ key, notBeforeMs, status: 'unknown' }) - 1, key, note: '' }
+      const mayBeCancelled = this.#cancelling.has(key)
+      return { id: written.push({ key, notBeforeMs, mayBeCancelled, status: 'unknown' }) - 1, key, note: '' }
     })
     const end = (status: WrittenJob['status']): void => {
       for (const { id } of values) written[id]!.status = status
@@ -196,13 +224,12 @@ class Scenario {
     const { random } = this.#world
     const { id } = JSON.parse(String(unpack(Buffer.from(event, 'base64')).value)) as Value
     const leaseMs = this.#leaseMs - ROUNDING_MS
-    const delivery: SeenDelivery = { id, attempt, receivedMs: this.#now, dueMs: askedMs + leaseMs }
+    const delivery: SeenDelivery = { id, attempt, askedMs, receivedMs: this.#now, dueMs: askedMs + leaseMs }
     this.#history.deliveries.push(delivery)
     const settles = async (verdict: Verdict): Promise<boolean> => {
       const answer = await this.#unlessLost(
         service.settleJobs({ ...SOURCE, jobs: [{ receipt, ...verdict }] }),
       )
-      if (answer?.results[0] === 'expired') this.#seen.expiries++
       return answer?.results[0] === 'ok'
     }
     await this.#pause(20)
@@ -211,16 +238,22 @@ class Scenario {
     const isCareless = this.#world.nowMs < this.#untilMs && random.chance(0.08)
     if (isCareless && random.chance(0.5)) return
     if (isCareless) await this.#world.sleep(leaseMs)
-    if (random.chance(0.15)) {
+    if (attempt === 1 && this.#world.nowMs < this.#untilMs && random.chance(0.05)) {
+      Object.assign(delivery, { keepsAttempt: true, dueMs: Math.min(this.#now, delivery.dueMs!) })
+      if (await settles({ outcome: 'reject' })) this.#seen.rejections++
+    } else if (random.chance(0.15)) {
+      const outcome = random.pick(['retry', 'postpone'] as const)
+      Object.assign(delivery, { keepsAttempt: outcome === 'postpone', returnedMs: this.#now })
       const delayMs = random.pick([0, 1000])
       const dueMs = this.#now + delayMs - ROUNDING_MS
-      delivery.dueMs = (await settles({ outcome: 'retry', delayMs }))
-        ? dueMs
-        : Math.min(dueMs, delivery.dueMs!)
+      delivery.dueMs = (await settles({ outcome, delayMs })) ? dueMs : Math.min(dueMs, delivery.dueMs!)
       this.#seen.retries++
     } else {
       delivery.ackedMs = this.#now
-      delivery.isConfirmed = await settles({ outcome: 'ack' })
+      if (!(await settles({ outcome: 'ack' }))) return
+      delivery.confirmedMs = this.#now
+      delivery.isConfirmed = this.#now < delivery.dueMs!
+      if (isCareless) this.#seen.lateAcks++
     }
   }
 
@@ -276,9 +309,20 @@ class Scenario {
     return this.#world.sleep(this.#world.random.exponential(meanMs * this.#deployment.slowness))
   }
 
-  async #every(meanMs: number, action: () => Promise<void>): Promise<void> {
+  async #every(meanMs: number, action: () => Promise<unknown>): Promise<void> {
     for (await this.#pause(meanMs); this.#world.nowMs < this.#untilMs; await this.#pause(meanMs))
       await action()
+  }
+}
+
+async function succeeds(call: Promise<unknown>): Promise<boolean> {
+  try {
+    await call
+    return true
+  } catch (error) {
+    if (!isMillraceError(error) || !['unavailable', 'unknown-outcome', 'disk-full'].includes(error.code))
+      throw error
+    return false
   }
 }
 
