@@ -18,6 +18,8 @@ export class Account {
   readonly openedMs: number
   /** The application has sent an acknowledgement, or the record could be gone before the promise began. */
   readonly settled: Set<number>
+  /** The application has cancelled their key after it wrote them. */
+  readonly cancelled: Set<number> = new Set()
   /** Seen in the dead-letter stream, and when that was last. */
   readonly deadLetters: Map<number, number> = new Map()
   /** How many `events-missed` the group's readers have reported. */
@@ -45,6 +47,7 @@ export class Account {
         record.outcome.status === 'committed' &&
         owed.has(record.id) &&
         !this.settled.has(record.id) &&
+        !this.cancelled.has(record.id) &&
         !this.deadLetters.has(record.id) &&
         !(this.holder === 'queue' ? record.isTombstone : feed.mayBeCompacted(record, Infinity)),
     )
@@ -66,6 +69,17 @@ export class Account {
     return missing.length === 0
       ? undefined
       : `deleted: ${this.name} at ${this.site} still needs ${feed.list(missing)}`
+  }
+
+  /**
+   * The rule on jobs: each acknowledged job is finished, pending, cancelled, a dead letter or counted as lost. Call it after a read of the
+   * dead letters that followed `counts`, because a job leaves the queue only once its letter is written.
+   */
+  problemWithJobs(counts: { pending: number; lost: number }): string | undefined {
+    const [needed, outstanding] = [this.needed(), this.outstanding()]
+    if (needed.length <= counts.pending && outstanding.length <= counts.pending + counts.lost)
+      return undefined
+    return `uncounted: ${this.name} owes ${this.feed.list(outstanding)}, and counts ${JSON.stringify(counts)}`
   }
 
   /** Takes a whole read of the dead-letter stream. Nobody has given that a retention. */

@@ -39,6 +39,11 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     symptom: /deleted: group/,
     edits: [['controller/topics.ts', "excess ? 'retention' : 'deleteRecords'", "'deleteRecords'"]],
   },
+  'a queue delivers the unread jobs of a cancelled key': {
+    seed: 1,
+    symptom: /rewound: queues/,
+    edits: [['broker/queues/operations/cancel.ts', 'cursor.cancelled = cancelled', '']],
+  },
   'a queue starts over after a promotion': {
     seed: 22,
     symptom: /accepted: queues/,

@@ -54,7 +54,8 @@ export interface Work {
   readonly promotions: number
   readonly ordered: boolean
   readonly attempts: number
-  /** The jobs that may have failed, which takes them out of their key's order. */
+  readonly leaseMs: number
+  /** The jobs that may have failed. As dead letters, they leave their key's order. */
   readonly failed: Set<number>
   readonly progress: Progress
 }

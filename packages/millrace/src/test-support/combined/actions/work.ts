@@ -16,6 +16,7 @@ import {
 import { checkVisit, type Written } from '../model.ts'
 import { DELAY_MS_MAX, HOUR_MS, type Run, type Work } from '../run.ts'
 import { idOf, SCOPE, scoped } from '../site.ts'
+import { checkJobs, controlQueue } from './jobs.ts'
 import { STRAY } from './writes.ts'
 
 /** Starts the run's queue or `process()`, or continues it. */
@@ -41,11 +42,15 @@ async function start(run: Run, kind: Work['kind'], random: SimRandom): Promise<W
   const ordered = feed.kind === 'topic' ? !run.has('scaling') : feed.kind === 'metadata' && !run.has('kafka')
   run.note(`start ${name} at ${primary.name}`)
   const stream = primary.stream(feed.name)
-  const attempts = random.pick([1, 2, 5])
+  const options = {
+    attempts: random.pick([1, 2, 5, undefined, undefined]),
+    leaseMs: random.fork('lease').pick([5000, undefined]),
+    jobsPerSecond: random.fork('rate').pick([50, undefined, undefined]),
+  }
+  const { attempts = 10, leaseMs = 30_000 } = options
   if (kind === 'queues') {
     const deadLetter = run.has('dead letters') ? scoped(DEAD_LETTER_PREFIX + name) : undefined
-    const create = () =>
-      stream.queue(name, { ordered, attempts, deadLetter, leaseMs: 5000, from: 'head' }).create()
+    const create = () => stream.queue(name, { ...options, ordered, deadLetter, from: 'head' }).create()
     if (feed.isAlias || feed.compaction !== undefined)
       return checkRefused(
         run,
@@ -67,7 +72,17 @@ async function start(run: Run, kind: Work['kind'], random: SimRandom): Promise<W
     if (promotions > 0) await run.retry(() => stream.group(name).reset('head'))
   }
   const progress = { delivered: new Set<number>(), optional: new Set<number>() }
-  const one = { kind, name, feed, promotions, ordered, attempts, failed: new Set<number>(), progress }
+  const one = {
+    kind,
+    name,
+    feed,
+    promotions,
+    ordered,
+    attempts,
+    leaseMs,
+    failed: new Set<number>(),
+    progress,
+  }
   run.work.set(kind, one)
   return one
 }
@@ -95,34 +110,52 @@ function visit(run: Run, one: Work, random: SimRandom, limit: number): Promise<v
   return (one.kind === 'queues' ? visitQueue : visitProcess)(run, one, random, limit)
 }
 
-/** With no limit, it also sends the failed jobs back. Then each job must be finished, delayed, a dead letter or counted as lost. */
-async function visitQueue(
-  run: Run,
-  { name, feed, ordered, attempts, failed, progress }: Work,
-  random: SimRandom,
-  limit: number,
-): Promise<void> {
+/** With no limit, it also sends the failed jobs back. Then each job must be finished, delayed, cancelled, a dead letter or counted as lost. */
+async function visitQueue(run: Run, own: Work, random: SimRandom, limit: number): Promise<void> {
+  const { name, feed, ordered, attempts, leaseMs, failed, progress } = own
   const { primary, world, ledger } = run
   const queue = primary.stream(feed.name).queue(name)
   const account = ledger.open({ holder: 'queue', name, feed, site: primary.name, openedMs: world.nowMs })
-  // The queue itself fails a job that a maximum would delete before its date.
+  const postponed = new Map<number, number>()
+  let isSlow = random.fork('slow').chance(0.2)
+  // A failed job holds its key until it is a dead letter. The queue itself fails a job that a maximum would delete before its date.
   const isInOrder = ({ id, notBeforeMs }: Written): boolean =>
-    !failed.has(id) && !(notBeforeMs && run.has('maximums'))
+    !run.has('dead letters') || (!failed.has(id) && !(notBeforeMs && run.has('maximums')))
   const handle = async (job: Job<Value>): Promise<void> => {
     const record = feed.records.get(job.value.id) ?? fail(`phantom: ${name} got ${job.value.id}`)
     const { id, key, outcome, notBeforeMs = 0 } = record
-    ok(!progress.delivered.has(id), `rewound: ${name} got ${feed.show(id)} after its acknowledgement`)
+    ok(
+      !progress.delivered.has(id),
+      `rewound: ${name} got ${feed.show(id)} after it was acknowledged or cancelled`,
+    )
     ok(outcome.status !== 'open' && outcome.status !== 'aborted', `uncommitted: ${name} got ${feed.show(id)}`)
     ok(run.dateMs >= notBeforeMs, `early: ${name} got ${feed.show(id)} before its date`)
+    ok(world.nowMs >= (postponed.get(id) ?? 0), `early: ${name} got ${feed.show(id)} while it was postponed`)
     if (notBeforeMs > 0) run.count('a delayed job runs')
     feed.expire(world.nowMs)
     if (ordered && account.needed().some((other) => other.key === key && other.id < id && isInOrder(other)))
       fail(`disorder: ${name} got ${feed.show(id)} too early`)
     if (ordered) run.count('a job runs in key order')
-    const draw = failed.has(id) || job.attempt > 1 ? 1 : random.fork(`job ${id}`).ratio()
+    const draw = failed.has(id) || postponed.has(id) || job.attempt > 1 ? 1 : random.fork(`job ${id}`).ratio()
     if (draw < 0.1 || job.attempt >= attempts) failed.add(id)
     try {
       if (draw < 0.25) return await (draw < 0.1 ? job.reject() : job.retry({ delayMs: 50 }))
+      if (draw < 0.35) {
+        postponed.set(id, world.nowMs + 40)
+        return await job.postpone({ delayMs: 50 })
+      }
+      if (isSlow && job.attempt < attempts) {
+        isSlow = false
+        await world.sleep(leaseMs + 100)
+        feed.expire(world.nowMs)
+        // A deleter may take a job whose lease has expired.
+        if (account.needed().includes(record)) {
+          await job
+            .ack()
+            .catch((error: unknown) => fail(`refused: a late acknowledgement in ${name}: ${String(error)}`))
+          run.count('a job is acknowledged late')
+        }
+      }
       account.settled.add(id)
       await job.ack()
       progress.delivered.add(id)
@@ -138,7 +171,7 @@ async function visitQueue(
     if (!run.has('dead letters')) await run.retry(() => queue.retry())
     else if ((await run.retry(() => queue.redrive({ ifDeleted: 'skip' }))).requeued > 0)
       run.count('a dead letter is sent back')
-    while ((await take()) > 0);
+    while ((await take()) > 0) if (ordered && !run.has('dead letters')) await run.retry(() => queue.retry())
     await readDeadLetters(run, primary, account)
     feed.expire(world.nowMs)
     const delayed = [...feed.records.values()].filter(({ notBeforeMs = 0 }) => notBeforeMs > dateMs)
@@ -154,11 +187,13 @@ async function visitQueue(
       : undefined
   }
   await checkView(run, primary, feed, 'stream')
+  await controlQueue(run, own, account, random)
   // Finishing jobs is how a scope gets below its quota again.
   const isOverQuota = run.has('quotas') && random.fork('quota').chance(0.5)
   if (isOverQuota) await primary.store.scope(SCOPE).update({ quota: { bytes: 1, graceMs: 0 } })
   await run.withCrash<unknown>(random, 30, limit < Infinity ? take : () => run.eventually(finish))
   if (isOverQuota) await run.retry(() => primary.store.scope(SCOPE).update({ quota: null }))
+  await checkJobs(run, account)
 }
 
 /** Copies the records to a stream, and counts them by key in a table. The handler fails after `limit` calls. */
