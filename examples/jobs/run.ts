@@ -16,7 +16,7 @@ process.on('SIGTERM', () => stop.abort())
 
 await using store = await open('./example-data/jobs')
 await emails(store).writeAll(['ada', 'bob', 'eve'].map((to) => ({ to, subject: 'Welcome' })))
-await emails(store).write({ to: 'ada', subject: 'Reminder' }, { notBefore: new Date(Date.now() + 4000) })
+await emails(store).write({ to: 'ada', subject: 'Reminder' }, { delayMs: 4000 })
 
 console.log('Press Ctrl-C to stop the worker and list the dead letters.')
 await work(store, send, stop.signal)

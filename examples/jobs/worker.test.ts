@@ -11,10 +11,7 @@ test('jobs: failures are retried or become dead letters, and a delayed job waits
     if (to === 'down' || (to === 'flaky' && attempts[to] === 1)) throw new Error('Busy')
     return to === 'unknown' ? 'bounced' : 'sent'
   }
-  await emails(store).write(
-    { to: 'later', subject: 'Hi' },
-    { notBefore: new Date(store.clock.now() + 15_000) },
-  )
+  await emails(store).write({ to: 'later', subject: 'Hi' }, { delayMs: 15_000 })
   await emails(store).writeAll(['flaky', 'down', 'unknown'].map((to) => ({ to, subject: 'Hi' })))
 
   const stop = new AbortController()
