@@ -40,14 +40,16 @@ export async function startTopicLoad({ uri, brokers }: Cluster): Promise<TopicLo
     },
   })
   const stop = new AbortController()
-  const working = stream.queue('workers', { ordered: true, attempts: 100, leaseMs: 10_000 }).consume(
-    ({ value, attempt }) => {
-      if (value % FAILS_EVERY === 0 && attempt === 1) throw new Error('The first attempt fails')
-      done.add(value)
-      runs++
-    },
-    { concurrency: PARTITIONS, signal: stop.signal },
-  )
+  const working = stream
+    .queue('workers', { ordered: true, attempts: 100, leaseMs: 10_000, backoffMs: 100 })
+    .consume(
+      ({ value, attempt }) => {
+        if (value % FAILS_EVERY === 0 && attempt === 1) throw new Error('The first attempt fails')
+        done.add(value)
+        runs++
+      },
+      { concurrency: PARTITIONS, signal: stop.signal },
+    )
   const producing = (async () => {
     for (; isProducing; await sleep(PAUSE_MS)) {
       const partition = acked % PARTITIONS

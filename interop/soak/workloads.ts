@@ -9,7 +9,7 @@ const KEYS = 4
 const PADDING_BYTES = 150
 const IN_FLIGHT_MAX = 100
 /** A fault can cost a job several attempts, and a job that has failed for good would look lost. */
-export const QUEUE = { ordered: true, attempts: 100 } as const
+export const QUEUE = { ordered: true, attempts: 100, backoffMs: 100 } as const
 
 export interface Context {
   readonly store: Store

@@ -119,7 +119,7 @@ async function work(
   change?: (stream: Stream<number>) => Promise<void>,
 ): Promise<void> {
   const stream = scene.store.stream<number>('default/jobs', { key: keyOf })
-  const queue = stream.queue('work', { ordered: true, attempts: Infinity, leaseMs: 5000 })
+  const queue = stream.queue('work', { ordered: true, attempts: Infinity, leaseMs: 5000, backoffMs: 100 })
   await queue.create()
   const history = new JobHistory()
   const workers = starts.map((start) => new Worker(scene, start, history))

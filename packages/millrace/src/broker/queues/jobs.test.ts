@@ -8,6 +8,7 @@ import {
 } from '../../protocol/admin/queues.ts'
 import { SimRandom } from '../../testing/sim/sim-random.ts'
 import { sized } from '../../test-support/size.ts'
+import { jitterMsOf } from './delivery/retries.ts'
 import { Jobs, type Page } from './jobs.ts'
 
 const POLICY = { ...DEFAULT_QUEUE_POLICY, ordered: true, attempts: 3, leaseMs: 100, backoffMs: 10 }
@@ -20,6 +21,8 @@ interface Expected {
   attempt: number
   dueMs: number
   lease?: string
+  expired?: string[]
+  isAcked?: boolean
 }
 
 /** The rules of a queue whose jobs all run alone, without indexes or pages. */
@@ -28,21 +31,28 @@ class Model {
   nowMs = 0
 
   get ready(): Expected[] {
-    const unfinished = this.jobs.filter(({ status }) => status !== 'failed')
-    return unfinished.filter(
+    return this.jobs.filter(
       (job) =>
-        job.status === 'waiting' && (job.key === 0 || unfinished.find(({ key }) => key === job.key) === job),
+        job.status === 'waiting' && (job.key === 0 || this.jobs.find(({ key }) => key === job.key) === job),
+    )
+  }
+
+  isBlocked({ key, offset }: Expected): boolean {
+    return (
+      key !== 0 && this.jobs.some((one) => one.key === key && one.offset < offset && one.status === 'failed')
     )
   }
 
   /** Returns whether it has changed the job. */
   settle(offset: number, lease: string, { outcome, delayMs }: Verdict): boolean {
     const job = this.jobs.find((one) => one.offset === offset)
+    if (outcome === 'ack' && job?.expired?.includes(lease) && !job.isAcked) return (job.isAcked = true)
     if (job?.status !== 'active' || job.lease !== lease) return false
     if (outcome === 'ack') this.jobs = this.jobs.filter((one) => one !== job)
     else if (outcome === 'reject') job.status = 'failed'
     else if (outcome === 'renew') job.dueMs = this.nowMs + POLICY.leaseMs
-    else if (outcome === 'release') Object.assign(job, { status: 'waiting', attempt: job.attempt - 1 })
+    else if (outcome === 'release' || outcome === 'postpone')
+      Object.assign(job, { status: 'delayed', attempt: job.attempt - 1, dueMs: this.nowMs + (delayMs ?? 0) })
     else retry(job, this.nowMs, delayMs)
     return true
   }
@@ -50,13 +60,21 @@ class Model {
   advance(ms: number): void {
     this.nowMs += ms
     for (const job of this.jobs) {
-      if (job.status === 'active' && job.dueMs <= this.nowMs) retry(job, job.dueMs)
+      if (job.status === 'active' && job.dueMs <= this.nowMs) {
+        job.expired = [...(job.expired ?? []), job.lease!]
+        retry(job, job.dueMs)
+      }
       if (job.status === 'delayed' && job.dueMs <= this.nowMs) job.status = 'waiting'
     }
+    this.jobs = this.jobs.filter(({ isAcked, status, key }) => !isAcked || (status === 'active' && key !== 0))
   }
 }
 
-function retry(job: Expected, atMs: number, delayMs = POLICY.backoffMs * 2 ** (job.attempt - 1)): void {
+function retry(
+  job: Expected,
+  atMs: number,
+  delayMs = POLICY.backoffMs * 2 ** (job.attempt - 1) - jitterMsOf(POLICY, job.offset, job.attempt),
+): void {
   job.status = job.attempt < POLICY.attempts ? 'delayed' : 'failed'
   job.dueMs = atMs + delayMs
 }
@@ -72,6 +90,14 @@ function expectSame(jobs: Jobs, model: Model): void {
   deepStrictEqual(
     jobs.start,
     model.jobs.find(({ status }) => status !== 'failed')?.offset ?? jobs.cursor.next,
+  )
+  deepStrictEqual(
+    jobs.blocked,
+    model.jobs.filter((job) => job.status === 'waiting' && model.isBlocked(job)).length,
+  )
+  deepStrictEqual(
+    jobs.unblockedStart,
+    model.jobs.find((job) => job.status !== 'failed' && !model.isBlocked(job))?.offset ?? jobs.cursor.next,
   )
   for (const [status, count] of Object.entries(jobs.counts))
     deepStrictEqual(count, model.jobs.filter((job) => job.status === status).length)
@@ -119,6 +145,12 @@ test('jobs: random calls agree with a model, also after loading the stored pages
     const skip = (): void => {
       for (const { offset } of model.jobs.splice(random.integer(60), 1)) jobs.remove(jobs.all.get(offset)!)
     }
+    const revive = (): void => {
+      const job = model.jobs.find(({ status }) => status === 'failed')
+      if (job === undefined || random.chance(0.7)) return
+      jobs.revive(jobs.all.get(job.offset)!)
+      Object.assign(job, { status: 'waiting', attempt: 0, expired: [] })
+    }
     const store = (): void => {
       for (const [number, page] of jobs.takeChanges()) stored.set(number, JSON.stringify(page))
       if (!random.chance(0.3)) return
@@ -126,7 +158,7 @@ test('jobs: random calls agree with a model, also after loading the stored pages
       for (const [, text] of [...stored].toSorted(([a], [b]) => a - b)) jobs.restore(JSON.parse(text) as Page)
     }
     for (let step = 0; step < 1000; step++) {
-      random.pick([add, deliver, settle, settle, skip, store])()
+      random.pick([add, deliver, settle, settle, skip, revive, store])()
       model.advance(random.integer(10))
       jobs.tick(model.nowMs)
       expectSame(jobs, model)

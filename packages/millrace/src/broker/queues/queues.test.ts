@@ -1,5 +1,6 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { crc32 } from 'node:zlib'
 import type { QueuePolicy, Received, ReceiveRequest, Verdict } from '../../protocol/admin/queues.ts'
 import { unpack } from '../../protocol/segment/envelope.ts'
 import { type SimBroker, withBroker } from '../../test-support/kafka/sim-broker.ts'
@@ -68,7 +69,7 @@ test(
 test(
   'queues: after an expired lease the last attempt runs alone, so only the job that kills its worker fails',
   withBroker(async (broker) => {
-    const { receive, settle, report } = await queueOf(broker, { attempts: 2, leaseMs: 1000 }, [
+    const { receive, settle, report } = await queueOf(broker, { attempts: 2, leaseMs: 1000, backoffMs: 0 }, [
       'poison',
       'other',
     ])
@@ -116,5 +117,32 @@ test(
     disk.delays = delays
     await broker.restart()
     deepStrictEqual(await settle(jobs), ['ok'])
+  }),
+)
+
+test(
+  'queues: a late acknowledgement needs a receipt of that job, and leaves the key with a running delivery',
+  withBroker(async (broker) => {
+    const policy = { ordered: true, leaseMs: 5000, backoffMs: 0 }
+    const { receive, settle, service } = await queueOf(broker, policy, ['a1', 'b1', 'a2'])
+    const [a, b] = [(await receive({ limit: 1 })).jobs, (await receive()).jobs]
+    await broker.world.sleep(5000)
+    await receive()
+    await broker.restart()
+    await broker.world.sleep(10_000)
+    const third = await receive({ limit: 1 })
+    deepStrictEqual(shown(third), ['a1#3'])
+    const forged = ['0.0.AAAAAAAAAAAA', `0.1.${a[0]!.receipt.split('.')[2]}`].map((text) => ({
+      receipt: `${text}.${crc32(`default/jobs/work/${text}`).toString(36)}`,
+    }))
+    deepStrictEqual(await settle(forged), ['expired', 'expired'])
+    deepStrictEqual(await settle(a, { outcome: 'reject' }), ['expired'])
+    deepStrictEqual(await settle([...a, ...a]), ['ok', 'finished'])
+    deepStrictEqual(shown(await receive()), ['b1#3'])
+    await settle(third.jobs, { outcome: 'retry' })
+    deepStrictEqual(shown(await receive()), ['a2#1'])
+    await service().resetQueue({ ...SOURCE, to: 'head' })
+    await receive()
+    deepStrictEqual(await settle(b), ['expired'])
   }),
 )

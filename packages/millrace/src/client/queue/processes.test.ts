@@ -79,7 +79,7 @@ slowTest(
     const data = directoryFor(t)
     {
       await using store = await open(data)
-      await store.stream('shop/jobs').queue('work', { attempts: 2, leaseMs: 5000 }).create()
+      await store.stream('shop/jobs').queue('work', { attempts: 2, leaseMs: 5000, backoffMs: 0 }).create()
       await store.stream('shop/jobs').writeAll(['a', 'poison', 'b'])
     }
     const code = `

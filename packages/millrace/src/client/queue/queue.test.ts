@@ -28,7 +28,7 @@ test(
 )
 
 test(
-  'queue: an ordered key waits for a retry and for notBefore, and an undecodable job fails alone',
+  'queue: an ordered key waits for a retry and for notBefore, and an undecodable job blocks only its key',
   withBroker(async ({ store, world }) => {
     const stream = store.stream<string>('shop/jobs', { key: (value) => value[0]! })
     const queue = stream.queue('work', { ordered: true, backoffMs: 1000 })
@@ -44,21 +44,22 @@ test(
       },
       { concurrency: 10, until: 'tail' },
     )
-    deepStrictEqual(seen, ['a1', 'c1', 'a1', 'a2', 'b1', 'b2'])
+    deepStrictEqual(seen, ['a1', 'a1', 'a2', 'b1', 'b2'])
     deepStrictEqual((await queue.info()).failed, 1)
   }),
 )
 
 test(
-  'queue: a job whose lease has expired aborts its signal, and cannot be settled',
+  'queue: a job whose lease has expired aborts its signal, and can only be acknowledged',
   withBroker(async ({ store }) => {
     const stream = store.stream<string>('shop/jobs')
     await stream.write('a')
     const queue = stream.queue('work', { leaseMs: 1000, backoffMs: 500 })
-    const [[first], [second]] = [await queue.receive(), await queue.receive()]
+    const [[first], [second], [third]] = [await queue.receive(), await queue.receive(), await queue.receive()]
     deepStrictEqual([first!.signal.aborted, second!.attempt], [true, 2])
-    await rejects(first!.ack(), { code: 'lease-expired' })
-    await second!.ack()
+    await rejects(second!.reject(), { code: 'lease-expired' })
+    await first!.ack()
+    await rejects(third!.retry(), { code: 'lease-expired' })
     deepStrictEqual(await queue.receive({ waitMs: 5000 }), [])
   }),
 )

@@ -39,10 +39,10 @@ export async function beginTimedWork(
   await jobs.writeAll(named('retried'))
   const ranMs = new Map<string, number>()
   const stop = new AbortController()
-  const working = jobs.queue('work', { backoffMs: delayMs }).consume(
-    ({ value, attempt }) => {
-      if (value.endsWith('retried') && attempt === 1) throw new Error('The first attempt fails')
-      if (!ranMs.has(value)) ranMs.set(value, clock.now())
+  const working = jobs.queue('work').consume(
+    async ({ value, attempt, retry }) => {
+      if (value.endsWith('retried') && attempt === 1) await retry({ delayMs })
+      else if (!ranMs.has(value)) ranMs.set(value, clock.now())
     },
     { concurrency: 16, signal: stop.signal },
   )

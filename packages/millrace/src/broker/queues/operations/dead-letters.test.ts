@@ -133,9 +133,11 @@ test(
     await stream.queue('work', { deadLetter }).create()
     await world.sleep(5000)
     match((await queue.info()).problems.join(), /skip job 0:1/)
-    deepStrictEqual(await valuesOf(store), ['b1', 'c1', 'b2'])
+    const [next, ...others] = await queue.receive({ limit: 10 })
+    deepStrictEqual([await valuesOf(store), next!.value, others.length], [['b1', 'c1'], 'b2', 0])
+    await next!.reject()
     await queue.skip('0:1')
-    await drain(queue)
+    await failAll(queue)
     deepStrictEqual([(await queue.info()).problems, await valuesOf(store)], [[], ['b1', 'c1', 'b2', 'a2']])
     takeFailures(broker)
   }),
@@ -183,7 +185,7 @@ for (const [name, [cause, problem, cure]] of Object.entries(OBSTACLES))
       await cause(store)
       await world.sleep(65_000)
       const queue = stream.queue('work', { deadLetter })
-      await stream.writeAll(['a1', 'a2'])
+      await stream.writeAll(['a1', 'b1'])
       for (let nth = 0; nth < 2; nth++) await (await queue.receive())[0]!.reject()
       await world.sleep(5000)
       const { failed, problems } = await queue.info()
@@ -192,8 +194,8 @@ for (const [name, [cause, problem, cure]] of Object.entries(OBSTACLES))
       await cure(store)
       await drain(queue)
       deepStrictEqual(
-        [(await queue.info()).problems, (await valuesOf(store)).filter((value) => value !== 'a0')],
-        [[], ['a1', 'a2']],
+        [(await queue.info()).problems, (await valuesOf(store)).filter((value) => value !== 'a0').toSorted()],
+        [[], ['a1', 'b1']],
       )
       takeFailures(broker)
     }),
@@ -264,7 +266,7 @@ test('dead letters: through crashes of nodes none is lost or out of order, and t
     const queue = stream.queue('work', { ordered: true, attempts: 1 })
     await failAll(queue)
     await stream.queue('work', { deadLetter }).create()
-    await Promise.all([drain(queue), crash(1500)])
+    await Promise.all([failAll(queue), crash(1500)])
     const letters = await valuesOf(store)
     deepStrictEqual(byKey(new Set(letters)), byKey(values))
     const ofKey = await Array.fromAsync(

@@ -164,3 +164,28 @@ test('queues over HTTP: workers keep their stream when a Kafka client adds anoth
   await refusal(call(`${QUEUE}/skip`, { json: { job: '0:0' } }), 400)
   deepStrictEqual([job?.value, await settle(job!, 'ack')], ['own', 'ok'])
 })
+
+test('queues over HTTP: jobs are delayed, postponed and cancelled, and only resume ends a pause', async (t) => {
+  const users = { admin: ADMIN, ben: 'prn::/scope:shop/reader-group:sending,READ' }
+  const { call, post, put, receive, settle, viewWhen } = await serveQueue(t, { users })
+  const lines = [
+    { key: 'ada', value: 1 },
+    { key: 'bob', value: 2, delayMs: 1e7 },
+  ]
+  await answer(call(`${EVENTS}?records=true`, { lines }))
+  await answer(call(`${EVENTS}?delayMs=10000000`, { json: 3 }))
+  await refusal(call(`${EVENTS}?delayMs=1&notBefore=2200-01-01T00:00:00Z`, { json: 4 }), 400)
+  await post('pause')
+  await refusal(put({ paused: false }), 400)
+  await refusal(call(`${QUEUE}/resume`, { json: {}, as: 'ben' }), 403)
+  await refusal(call(`${QUEUE}/cancel`, { json: { key: 'ada' }, as: 'ben' }), 403)
+  const { policy } = await answer<QueueSummary>(put({ jobsPerSecond: 2.5 }))
+  deepStrictEqual([policy.paused, policy.jobsPerSecond, await receive({ waitMs: 0 })], [true, 2.5, []])
+  await answer(put({ jobsPerSecond: null }))
+  await post('resume')
+  strictEqual(await settle((await receive())[0]!, 'postpone', { delayMs: 1e7 }), 'ok')
+  strictEqual((await viewWhen()).delayed, 3)
+  await post('cancel', { key: 'ada' })
+  await post('cancel', { key: btoa('bob'), encoding: 'base64' })
+  strictEqual((await viewWhen()).delayed, 1)
+})
