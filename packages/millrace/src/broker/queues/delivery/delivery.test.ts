@@ -143,7 +143,7 @@ test(
     const waiting = member.fetch({ maxWaitMs: 5000 })
     await broker.world.sleep(1000)
     await queue.resume()
-    deepStrictEqual(await waiting, ['a#1', 'b#1'])
+    deepStrictEqual(await waiting, ['"a"#1', '"b"#1'])
     await stream.queue('work', { jobsPerSecond: null }).create()
     strictEqual((await queue.receive({ limit: 10 })).length, 3)
   }),

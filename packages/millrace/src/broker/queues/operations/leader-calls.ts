@@ -203,8 +203,11 @@ function requeue(queue: PartitionQueue, { target, ...range }: Requeue): Requeued
   for (const { at, offset, key } of letters) {
     const job = jobs.all.get(offset)
     // The leader may not have removed the job yet, although its dead letter is written.
-    if (job?.state.status === 'failed') jobs.revive(job)
-    else if (job !== undefined || offset >= cursor.next) {
+    if (job?.state.status === 'failed') {
+      // In its old place, it would overtake the earlier dead letters of its key.
+      jobs.remove(job)
+      jobs.add(offset, job.key)
+    } else if (job !== undefined || offset >= cursor.next) {
       result.skipped++
       continue
     } else if (queue.roomForJobs() > 0) jobs.add(offset, jobs.policy.ordered ? key : 0)
