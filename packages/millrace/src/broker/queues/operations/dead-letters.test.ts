@@ -136,6 +136,7 @@ test(
     const [next, ...others] = await queue.receive({ limit: 10 })
     deepStrictEqual([await valuesOf(store), next!.value, others.length], [['b1', 'c1'], 'b2', 0])
     await next!.reject()
+    await world.sleep(15_000)
     await queue.skip('0:1')
     await failAll(queue)
     deepStrictEqual([(await queue.info()).problems, await valuesOf(store)], [[], ['b1', 'c1', 'b2', 'a2']])
