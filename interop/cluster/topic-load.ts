@@ -3,11 +3,18 @@ import { deepStrictEqual, ok } from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import kafkajs from 'kafkajs'
 import { connect } from 'millrace'
+import { partitionOfKey } from '../../packages/millrace/src/protocol/kafka/partitioner.ts'
 import { range, valuesOf } from '../../packages/millrace/src/test-support/harness/values.ts'
 import type { Cluster } from './nodes.ts'
 
 const TOPIC = 'numbers'
 const PARTITIONS = 6
+/** One for each partition. */
+const KEYS = range(0, PARTITIONS).map((partition) =>
+  range(0, 100)
+    .map(String)
+    .find((key) => partitionOfKey(Buffer.from(key), PARTITIONS) === partition),
+)
 const PAUSE_MS = 20
 /** Every so many jobs fail once, so that the queue has delayed jobs to hand over. */
 const FAILS_EVERY = 11
@@ -53,7 +60,10 @@ export async function startTopicLoad({ uri, brokers }: Cluster): Promise<TopicLo
   const producing = (async () => {
     for (; isProducing; await sleep(PAUSE_MS)) {
       const partition = acked % PARTITIONS
-      await producer.send({ topic: TOPIC, messages: [{ partition, key: `${partition}`, value: `${acked}` }] })
+      await producer.send({
+        topic: TOPIC,
+        messages: [{ partition, key: KEYS[partition]!, value: `${acked}` }],
+      })
       acked++
     }
   })()

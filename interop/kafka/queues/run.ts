@@ -1,7 +1,8 @@
 /** `node interop/kafka/queues/run.ts`: queues, share groups and `process()`. It takes the arguments of `../run.ts`. */
 import { runKafkaCases } from '../main.ts'
+import { orderCases } from './order.ts'
 import { shareToolCases } from './tools.ts'
 import { totalCases } from './totals.ts'
 import { workerCases } from './workers.ts'
 
-await runKafkaCases([...shareToolCases, ...workerCases, ...totalCases])
+await runKafkaCases([...shareToolCases, ...orderCases, ...workerCases, ...totalCases])

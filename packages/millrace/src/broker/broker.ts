@@ -26,6 +26,7 @@ import { type HoldCalls, QueueHolds } from './queues/holds.ts'
 import { type QueueCalls, QueueLeader } from './queues/leader.ts'
 import { DeadLetters } from './queues/operations/dead-letters.ts'
 import { type OperationCalls, operationCalls } from './queues/operations/leader-calls.ts'
+import { type OrderCalls, QueueOrder } from './queues/order/order.ts'
 import { Queues } from './queues/queues.ts'
 import { Shards } from './shards.ts'
 import type { MemberConfigs } from './groups/share.ts'
@@ -78,6 +79,7 @@ export interface BrokerCalls
     LeaderCalls,
     QueueCalls,
     OperationCalls,
+    OrderCalls,
     HoldCalls {
   /** With `unreadFrom`, it also answers with the lag of a group that has committed this offset. */
   endOffset(request: ViewName & { unreadFrom?: number }): Promise<{ offset: number; lagMs?: number }>
@@ -119,6 +121,7 @@ export class Broker {
   readonly leaders: PartitionLeaders = new PartitionLeaders(this)
   readonly deadLetters: DeadLetters = new DeadLetters(this)
   readonly queueLeader: QueueLeader = new QueueLeader(this)
+  readonly queueOrder: QueueOrder = new QueueOrder(this)
   readonly queues: Queues = new Queues(this)
   readonly shareSessions: ShareSessions = new ShareSessions()
   readonly groups: Shards<GroupCoordinator>
@@ -295,6 +298,7 @@ export class Broker {
     ...this.leaders.calls,
     ...this.#holds.calls,
     ...this.queueLeader.calls,
+    ...this.queueOrder.calls,
 
     joinTransaction: async (request) => ({
       number: await this.transactions.of(request.scope, request.id).join(request, request),

@@ -568,6 +568,8 @@ function assemble(
       drain: async (name, record, how) =>
         (await options.leaders?.())?.drain(topicOf(name, record), how) ?? true,
       countJobs: async (name, record) => (await options.leaders?.())?.countJobs(topicOf(name, record)),
+      growthProblem: async (name, record) =>
+        (await options.leaders?.())?.growthProblem(topicOf(name, record)),
       mayCommit: (name): boolean => transactions.mayCommit(name),
       pauseForGrowth: (name, grow): ReturnType<typeof grow> => transactions.pauseForGrowth(name, grow),
     },

@@ -11,6 +11,7 @@ const ADDITIONS = {
   largeQueues: [10, 'A queue with more than 100,000 jobs in a partition'],
   runStarts: [10, 'Storing where process() began'],
   scheduledTimes: [10, "Storing a job's date"],
+  orderedGrowth: [10, 'An ordered queue with jobs from before partitions were added'],
   spellings: [10, 'Storing the spelling of a name'],
   lateAcks: [10, 'Storing the expired leases of a job'],
   queueGates: [10, 'Pausing a queue or limiting its rate'],

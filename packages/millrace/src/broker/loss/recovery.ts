@@ -33,7 +33,7 @@ interface DamagedLog {
 
 /** It writes nothing, so a crash only repeats it. */
 export class Recovery {
-  readonly state: PartitionState = new PartitionState()
+  readonly state: PartitionState
   /** Where the entries end that `state` has. */
   position: number
   /** Whether it has ended a transaction that may still be open at its coordinator. */
@@ -54,6 +54,7 @@ export class Recovery {
 
   constructor(log: DamagedLog) {
     this.#log = log
+    this.state = new PartitionState({ isTopic: log.topic.kind === 'topic' })
     this.position = log.entries.segment.startOffset
   }
 

@@ -2,13 +2,19 @@
 import type { InvalidEvent } from '../../protocol/admin/schemas.ts'
 import { VALUE_BYTES_MAX } from '../../protocol/kafka/batch.ts'
 import { Events } from '../../protocol/kafka/envelopes.ts'
+import { partitionOfKey } from '../../protocol/kafka/partitioner.ts'
 import { METADATA_BYTES_MAX } from '../../protocol/segment/envelope.ts'
 import type { OrderLog } from '../partition/order-log.ts'
 
 /** The batches of one append share a frame, and can have twice its size. No client sends more. */
 const APPEND_BYTES_MAX = 11 * 1024 * 1024
 
-export function firstInvalid({ topic, limits, env }: OrderLog, data: Buffer): InvalidEvent | undefined {
+/** With `partitions`, each key must belong in this partition. */
+export function firstInvalid(
+  { topic, limits, env, index: partition }: OrderLog,
+  data: Buffer,
+  partitions: number | undefined,
+): InvalidEvent | undefined {
   if (data.length > APPEND_BYTES_MAX)
     return {
       index: undefined,
@@ -32,6 +38,12 @@ export function firstInvalid({ topic, limits, env }: OrderLog, data: Buffer): In
       return `is larger than the topic's max.message.bytes, ${bytesMax}`
     if (events.keyLength < 0 && limits.compaction !== undefined)
       return `has no key, but ${topic.name} is compacted. Write it with a key`
+    if (
+      partitions !== undefined &&
+      events.keyLength >= 0 &&
+      partitionOfKey(data.subarray(events.keyAt), partitions, events.keyLength) !== partition
+    )
+      return `has a key of another partition, but ${topic.name} has an ordered queue. Write it with Millrace's client or a Kafka producer`
     const timestamp = limits.usesAppendTime ? nowMs : events.timestampOr(nowMs)
     if (timestamp >= earliestMs && timestamp <= latestMs) return undefined
     return `has a time that the topic's message.timestamp.${timestamp < earliestMs ? 'before' : 'after'}.max.ms does not allow`

@@ -50,6 +50,7 @@ type Calls = LeaderCalls & HoldCalls & Pick<QueueCalls, 'countJobs'>
 interface Parts {
   readonly env: BrokerEnv
   readonly partitions: Partitions
+  readonly queueOrder: Pick<TopicLeaders, 'growthProblem'>
   call<N extends keyof Calls>(
     container: number,
     name: N,
@@ -144,6 +145,10 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
         tasks.signal,
       ),
     )
+  }
+
+  growthProblem(topic: Topic): Promise<string | undefined> {
+    return this.#parts.queueOrder.growthProblem(topic).catch(asUnavailable)
   }
 
   async drain(topic: Topic, { aborts }: { readonly aborts: boolean }): Promise<boolean> {

@@ -20,6 +20,7 @@ import { whyFull } from '../../segment-store/wire/replies.ts'
 import { Changes, withTimeout } from '../env.ts'
 import { growthOf, Kind, readLocal } from '../partition/entries.ts'
 import type { Follower } from '../partition/follower.ts'
+import type { KeyOrder } from '../partition/key-order.ts'
 import type { Reserve } from '../partition/memory.ts'
 import type { OrderLog } from '../partition/order-log.ts'
 import type { TopicTraffic } from '../traffic.ts'
@@ -39,6 +40,7 @@ const COPYING = { ms: 1000, code: Code.REQUEST_TIMED_OUT }
 interface Partition {
   readonly log: OrderLog
   readonly follower: Follower
+  readonly keyOrder: KeyOrder
   readonly traffic: TopicTraffic
   copy(): Promise<void>
   copyInBackground(): void
@@ -88,7 +90,7 @@ export class NativeWrites implements Leader {
   }
 
   check(events: Buffer): InvalidEvent | undefined {
-    return firstInvalid(this.#log, events)
+    return firstInvalid(this.#log, events, this.#partition.keyOrder.partitionsOfHome)
   }
 
   submit(append: AppendRequest): Outcome {

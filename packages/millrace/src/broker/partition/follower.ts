@@ -61,6 +61,11 @@ export class Follower {
     return home !== undefined && this.#log.state.cursorOf(home.id).at >= home.segment.durableLength
   }
 
+  /** All events of earlier epochs have offsets. */
+  get epoch(): number {
+    return this.isSealed ? Infinity : splitSegmentId(this.#segments[0]!.id).epoch
+  }
+
   /** Whether the partition will never have a home again. */
   get isSealed(): boolean {
     return this.#segments.length === 0

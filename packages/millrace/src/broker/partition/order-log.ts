@@ -46,7 +46,7 @@ export class OrderLog {
   readonly container: Container
   readonly entries: EntryLog
   readonly source: Source
-  readonly state: PartitionState = new PartitionState()
+  readonly state: PartitionState
   /** What consumers may see: the high watermark and the last stable offset. */
   readonly visible: { end: number; stable: number } = { end: 0, stable: 0 }
   /** Notified when `visible` changes, and when the log is closed. */
@@ -125,6 +125,7 @@ export class OrderLog {
     this.memory = memory
     this.topic = topic
     this.index = index
+    this.state = new PartitionState(this)
     this.#lastSnapshot = { end: 0, atMs: env.host.clock.monotonicMs() }
     this.range = topic.partitions[index]!
     this.limits = limitsOf(topic)
@@ -201,6 +202,11 @@ export class OrderLog {
   }
 
   setTopic(topic: Topic, limits: Limits = limitsOf(topic)): void {
+    // The controller's answers can arrive out of order.
+    const { partitions, queues } = this.topic
+    const isOlder =
+      topic.partitions.length < partitions.length || (topic.queues?.version ?? 0) < (queues?.version ?? 0)
+    if (isOlder && !this.isCopy && topic.mirrorOf === undefined) return
     // It may have been loaded without its snapshot or its base.
     if (this.topic.hasStopped && !topic.hasStopped) this.close(beingCopied(this.name))
     this.topic = topic
@@ -379,7 +385,7 @@ export class OrderLog {
   /** Only a snapshot tells what the source's cleaner has done. */
   #followCleaner(part: Buffer): void {
     const { state } = this
-    const source = new PartitionState()
+    const source = new PartitionState(this)
     source.restore(part)
     state.start = Math.max(state.start, source.start)
     // After a loss, the source writes no markers for the transactions that it has ended or has never seen.

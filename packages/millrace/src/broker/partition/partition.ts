@@ -33,6 +33,7 @@ import { TopicTraffic } from '../traffic.ts'
 import { Cleaner } from '../cleaner/cleaner.ts'
 import { appendOf, ENTRY_HEADER_BYTES, growthOf, Kind, NO_BYTES, referenceTo } from './entries.ts'
 import { Follower } from './follower.ts'
+import { KeyOrder } from './key-order.ts'
 import { checkRecordLimits } from './limits.ts'
 import type { NewEntry, OrderLog } from './order-log.ts'
 import { readBatches } from './reader.ts'
@@ -79,6 +80,7 @@ export class Partition {
   readonly log: OrderLog
   readonly follower: Follower
   readonly cleaner: Cleaner
+  readonly keyOrder: KeyOrder
   readonly native: NativeWrites
   /** `Partitions` replaces it with that of the topic. */
   traffic: TopicTraffic = new TopicTraffic()
@@ -95,6 +97,7 @@ export class Partition {
     this.log = log
     this.follower = new Follower(log)
     this.cleaner = new Cleaner(log)
+    this.keyOrder = new KeyOrder(log, this.follower)
     this.native = new NativeWrites(this)
   }
 
@@ -141,7 +144,9 @@ export class Partition {
         const hasJoined = isSame && open !== undefined && open.firstOffset >= log.state.promoted.offset
         number = hasJoined ? open.number : await orAborted(join(header), signal)
       }
-      if (!this.follower.isLevel) await this.follower.catchUp('home', signal)
+      // An earlier event of the same key can be in any segment of the partition.
+      if (!log.isTopic && this.keyOrder.isRequired) await this.follower.catchUp('all', signal)
+      else if (!this.follower.isLevel) await this.follower.catchUp('home', signal)
       if (tenants.limitsWrites(log.entries.segment.name)) options.onLimited?.()
       if (tenants.isActive)
         turn = await tenants.turn(log.entries.segment.name, this.#costOf(batch, header), signal)
@@ -327,6 +332,8 @@ export class Partition {
       !state.open.has(producerId) &&
       this.native.fenceObstacle(producerId, transaction, signal)
     if (fence) return fence
+    const growth = this.keyOrder.obstacle(signal)
+    if (growth !== undefined) return growth
     const space = env.store.diskSpace(log.isTopic ? bytes : 2 * bytes)
     if (space === 'wait') return sleep(env.host.clock, POLL_MS, signal)
     if (space !== 'open')
@@ -365,6 +372,7 @@ export class Partition {
     const { maxTimestamp: timestamp } = split
     const { skeleton, events } = 'events' in split ? split : { skeleton: undefined, events: NO_BYTES }
     checkRecordLimits(limits, batch, split, { nowMs, namedMax })
+    this.keyOrder.check(batch)
 
     // `retention.bytes` counts both copies, where a stream has two.
     const entry = { count: header.count, bytes: batch.length + events.length, timestamp, mark, body: batch }

@@ -7,6 +7,7 @@ import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import { type BatchHeader, headerOf, isCommitMarker } from '../../protocol/kafka/batch.ts'
 import { messageOfText, textOfMessage } from '../../protocol/controller/local-messages.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { splitSegmentId } from '../../protocol/names.ts'
 import { type Entry, hasPlace, Kind, type Place } from './entries.ts'
 
 /** A producer has at most this many requests in flight. */
@@ -113,9 +114,17 @@ export class PartitionState {
   /** The offsets that forced promotions have skipped. */
   gaps: (readonly [from: number, to: number])[] = []
   losses: Loss[] = []
+  /** In a topic: the epoch of each finished home, and the offset after its records. An earlier release has not noted its own. */
+  homeEnds: (readonly [epoch: number, offset: number])[] | undefined
 
   // The cleaner changes `start` and the following without an entry, and then writes a snapshot.
   base: Base | undefined
+
+  readonly #isTopic: boolean
+
+  constructor({ isTopic }: { readonly isTopic: boolean }) {
+    this.#isTopic = isTopic
+  }
 
   /** The last stable offset. */
   get stable(): number {
@@ -143,6 +152,7 @@ export class PartitionState {
     if (kind === Kind.finished) {
       this.cursors.delete(segment)
       this.finished.set(segment, true)
+      if (this.#isTopic) (this.homeEnds ??= []).push([splitSegmentId(segment).epoch, offset])
     } else if (kind === Kind.run || (kind === Kind.truncated && count === 0))
       advance(this.cursorOf(segment), from + length)
     else if (length > 0) {

@@ -79,6 +79,9 @@ export interface Cursor {
   skipped?: readonly number[] | undefined
   /** By `hashOfKey`: the events of that key from `next` up to this offset are cancelled. */
   cancelled?: Readonly<Record<string, number>> | undefined
+  /** See `GenerationGate`. */
+  generation?: number
+  suspended?: readonly (readonly [token: string, untilMs: number])[] | undefined
   /** By the id and the partition of a dead-letter stream: the dead letters before this offset have been sent back. */
   redriven?: Readonly<Record<string, Readonly<Record<number, number>>>>
 }

@@ -76,7 +76,10 @@ export interface QueueCalls {
   ): Promise<PartitionReport>
 }
 
-type Parts = RecordsBroker & { readonly partitions: Partitions } & Pick<QueueParts, 'deadLetters'>
+type Parts = RecordsBroker & {
+  readonly partitions: Partitions
+  readonly queueOrder: Pick<QueueParts, 'survey'>
+} & Pick<QueueParts, 'deadLetters'>
 
 interface Loaded {
   readonly table: QueueTable
@@ -174,6 +177,7 @@ export class QueueLeader {
         // `lost` follows the log start. An entry that cannot be read must not hide the report.
         await within(this.#parts.env.host.clock, CATCH_UP_MS, () => queue.partition.cleaner.trim())
       }
+      if (request.catchUp && queue.generations.isBlocking) await queue.generations.update()
       const report = request.readAhead === true ? await reportWithUnread(queue) : queue.report()
       await queue.durable()
       return report
@@ -292,7 +296,13 @@ export class QueueLeader {
         const current = find()
         if (current?.id !== id || partition.log.isOver) continue
         jobs.policy = current.policy
-        const parts = { partition, table, cache: this.#cache, deadLetters: this.#parts.deadLetters }
+        const parts = {
+          partition,
+          table,
+          cache: this.#cache,
+          deadLetters: this.#parts.deadLetters,
+          survey: this.#parts.queueOrder.survey,
+        }
         queues.set(name, new PartitionQueue(parts, current, jobs))
       }
       return queues.get(name)!

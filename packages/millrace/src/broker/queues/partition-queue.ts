@@ -24,6 +24,7 @@ import type { Partition } from '../partition/partition.ts'
 import { Gate } from './delivery/gate.ts'
 import { isRemoved, pruneRemoved } from './delivery/removed.ts'
 import { type Delivery, type Job, type Jobs, type JobState, SLICE_JOBS } from './jobs.ts'
+import { GenerationGate, type Survey } from './order/generations.ts'
 import { GROWTH_BYTES, JOBS_MIN, QUEUE_BYTES, WORKER_BYTES } from './memory/sizes.ts'
 import { findRecord, indexFrom, NO_RECORDS, readCommitted, type RecordCache } from './records.ts'
 import type { QueueTable, Room } from './table.ts'
@@ -71,6 +72,7 @@ export interface QueueParts {
   readonly partition: Partition
   readonly table: QueueTable
   readonly cache: RecordCache
+  readonly survey: Survey
   readonly deadLetters: {
     moveFailed(queue: PartitionQueue): void
     problemOf(queue: PartitionQueue): string | undefined
@@ -85,6 +87,7 @@ export class PartitionQueue {
   readonly jobs: Jobs
   /** Held while `jobs.linkedTo` advances. */
   readonly linking: Mutex = new Mutex()
+  readonly generations: GenerationGate
   readonly #parts: QueueParts
   readonly #gate: Gate
   readonly #reading = new Mutex()
@@ -115,6 +118,7 @@ export class PartitionQueue {
     this.id = id
     this.log = parts.partition.log
     this.jobs = jobs
+    this.generations = new GenerationGate(this, parts.survey)
     this.#gate = new Gate(jobs, this.log)
     jobs.allowsLateAcks = () => this.log.env.store.format.allows('lateAcks')
     jobs.hasRoom = () => this.room().bytes > 0
@@ -172,6 +176,7 @@ export class PartitionQueue {
     this.#noteWorker(demand.worker)
     this.jobs.tick(this.#now)
     this.#dropDeleted()
+    if (this.generations.isBlocking) await this.generations.update()
     if (this.#mustRead(demand)) await this.#reading.run(() => this.#advance(demand))
     if (this.#tooLate.mayExist()) await this.#tooLate.failAll()
     this.changed()
@@ -211,7 +216,9 @@ export class PartitionQueue {
       const read = await this.recordsOf(wanted, bytesMax, () => taking.then(() => this.durable()))
       if (read.length > 0 && packedBytesOf(read[0]!.record) > firstBytesMax) return []
       await admit?.(read.reduce((sum, { record }) => sum + packedBytesOf(record), 0))
+      const { limit } = this.generations
       const found = read.filter(({ job, record }) => {
+        if (job.offset >= limit) return false
         // An operator may have retried a job that has failed before its date.
         const state = job.state.attempt === 0 && record.headers.length > 0 && this.#scheduled(record)
         if (state && jobs.isReady(job)) {
@@ -326,18 +333,23 @@ export class PartitionQueue {
     this.changed()
     const { start, counts, cursor } = jobs
     const end = Math.max(cursor.next, log.visible.stable)
+    const blocked = jobs.blocked + this.generations.blocked
     const oldest = jobs.all.get(start)
     return {
       partition: log.index,
       ...counts,
       ...cursor,
-      blocked: jobs.blocked,
-      waiting: counts.waiting - jobs.blocked + log.countBetween(cursor.next, end),
+      blocked,
+      waiting: counts.waiting - blocked + log.countBetween(cursor.next, end),
       start,
       end,
       oldest: oldest && this.reportOf(oldest),
       workers: this.#workerReports(),
-      problem: this.#parts.deadLetters.problemOf(this) ?? this.#overdueProblem ?? this.problem,
+      problem:
+        this.#parts.deadLetters.problemOf(this) ??
+        this.#overdueProblem ??
+        this.problem ??
+        this.generations.problem,
     }
   }
 
@@ -361,6 +373,7 @@ export class PartitionQueue {
       this.jobs.tick(this.#now)
       this.#store()
       this.#wake()
+      if (this.generations.isBlocking) void this.generations.poll(() => this.#waiters.size > 0)
       this.#setTimer()
       this.#parts.deadLetters.moveFailed(this)
     })
@@ -404,21 +417,29 @@ export class PartitionQueue {
     this.signal.throwIfAborted()
   }
 
+  #until({ until = Infinity }: Demand): number {
+    return Math.min(until, this.generations.limit)
+  }
+
   #ready(demand: Demand): Job[] {
     const { ready, counts } = this.jobs
     if (ready.size === 0) return []
     const limit = Math.min(demand.limit, this.#gate.allowance(this.#now), this.roomForJobs(counts.active))
-    return firstOf(ready, { limit, until: demand.until })
+    return firstOf(ready, { limit, until: this.#until(demand) })
   }
 
   #hasIsolated(demand: Demand): boolean {
     if (demand.skipsIsolated || this.#gate.allowance(this.#now) === 0) return false
-    const exists = firstOf(this.jobs.isolated, { ...demand, limit: 1 }).length > 0
+    const exists = firstOf(this.jobs.isolated, { limit: 1, until: this.#until(demand) }).length > 0
     return exists && (demand.isIdle || this.#now >= this.#drainingUntilMs)
   }
 
   #isFinished({ until }: Demand): boolean {
-    if (until === undefined) return false
+    return until !== undefined && this.isFinishedBefore(Math.min(until, this.generations.stuckFrom))
+  }
+
+  /** Whether no job before the offset can run without an operator. */
+  isFinishedBefore(until: number): boolean {
     const { jobs } = this
     if (jobs.policy.deadLetter === null) return jobs.unblockedStart >= until
     return jobs.start >= until && firstOf(jobs.failed, { limit: 1, until }).length === 0
@@ -427,7 +448,9 @@ export class PartitionQueue {
   #mustRead({ limit, until = Infinity }: Demand): boolean {
     const { ready, cursor } = this.jobs
     return (
-      ready.size < limit && cursor.next < Math.min(until, this.log.visible.stable) && this.roomForJobs() > 0
+      ready.size < limit &&
+      cursor.next < Math.min(until, this.generations.limit, this.log.visible.stable) &&
+      this.roomForJobs() > 0
     )
   }
 

@@ -26,6 +26,7 @@ import { hasJobs, type PartitionOffer, type QueueCalls as WorkerCalls } from './
 import { type Leader, Leaders, SLOW_MS } from './leaders.ts'
 import { shortened } from './memory/sizes.ts'
 import type { OperationCalls } from './operations/leader-calls.ts'
+import type { OrderCalls } from './order/order.ts'
 import { isSpelledAs } from '../../protocol/names.ts'
 
 const CALLS_AT_ONCE = 64
@@ -36,7 +37,7 @@ const RELEASE_TRIES = 60
 /** Beyond this many, jobs wait for their leases to expire. */
 const RELEASING_MAX = 1000
 
-type QueueCalls = WorkerCalls & OperationCalls
+type QueueCalls = WorkerCalls & OperationCalls & OrderCalls
 type PartitionCall = Exclude<keyof QueueCalls, 'offerJobs'>
 
 interface Parts {

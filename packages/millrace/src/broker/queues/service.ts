@@ -1,6 +1,6 @@
 /** Implements `QueueService` for one caller: it checks requests and `QUEUE_SERVICE_RIGHTS`. */
 import { orAborted } from '../../base/concurrency/waiting.ts'
-import { QUEUE_SERVICE_RIGHTS } from '../../protocol/access/kafka-rights.ts'
+import { QUEUE_SERVICE_RIGHTS, STREAM_OWNER_RIGHTS } from '../../protocol/access/kafka-rights.ts'
 import {
   JOB_OUTCOMES,
   QUEUE_LIMITS,
@@ -139,14 +139,29 @@ export function queueService(broker: Broker, client: Client): QueueService {
 
     deleteQueue: ({ scope, queue, stream, spelling }) =>
       translating(async () => {
-        const rights = onQueue('deleteQueue', { scope, queue })
+        const rights = rightsOf('deleteQueue', scope)
+        checkGroupId(queue)
         const { definitions } = await broker.env.topics('listQueues', { scope, queue })
         const streams = definitions[0]?.streams ?? []
+        // The owner of a stream ends only that stream's subscription.
+        const only = stream ?? (streams.length === 1 ? streams[0] : undefined)
+        const isOwner =
+          !rights.may('group', queue) &&
+          streams.includes(only!) &&
+          new Rights(broker.topics, { ...client, scope }, 'deleteQueue', STREAM_OWNER_RIGHTS).mayOnStream(
+            only!,
+            await broker.topics.resolveStored(scope, only!),
+          )
+        if (!isOwner) rights.require('group', queue)
         if (streams.includes(stream!) && (await isMisspelled({ scope, stream, spelling })))
           return { wasDeleted: false }
         const readsOthers = stream !== undefined && streams.some((one) => one !== stream)
         if (readsOthers && !streams.includes(stream)) return { wasDeleted: false }
-        const wasDeleted = await queues.delete({ scope, queue, ...(readsOthers && { stream }) })
+        const wasDeleted = await queues.delete({
+          scope,
+          queue,
+          ...((readsOthers || isOwner) && { stream: only! }),
+        })
         if (wasDeleted) rights.audit('group', queue, 'done')
         return { wasDeleted }
       }),

@@ -48,21 +48,6 @@ test(
 )
 
 test(
-  'queue catalog: an ordered queue does not read events from before partitions were added',
-  withBroker(async ({ store }) => {
-    const stream = store.stream<string>('shop/jobs', { key: String, create: { partitions: 1 } })
-    await stream.write('old')
-    await stream.update({ partitions: 2 })
-    await rejects(stream.queue('work', { ordered: true }).create(), /before partitions were added/)
-    const queue = stream.queue('work', { ordered: true, from: 'tail' })
-    await queue.create()
-    await rejects(queue.reset('head'), /before partitions were added/)
-    await stream.truncate('tail')
-    await queue.reset('head')
-  }),
-)
-
-test(
   'queue catalog: a stream accepts both its spellings, one spelling of a queue, and a limited number of queues',
   withBroker(async ({ store, server }) => {
     const controller = server.connectController()

@@ -148,7 +148,7 @@ export class Catalog {
     if (known.length > 0 && policy.ordered !== before!.policy.ordered)
       throw rejection(
         'conflict',
-        `The queue ${scope}/${queue} was created with ordered: ${!policy.ordered}, which cannot change. Choose another name, or delete the queue and its progress first`,
+        `The queue ${scope}/${queue} was created with ordered: ${!policy.ordered}, which cannot change. Keep that value, or create a queue with another name`,
       )
     const subscribe = added && (await this.#prepare(open, added))
     const created = before === undefined || added !== undefined
@@ -184,12 +184,10 @@ export class Catalog {
     if (
       policy.ordered &&
       from !== 'tail' &&
+      !streams.format.allows('orderedGrowth') &&
       (await hasEarlierLayout(this.#parts, { ...open, stream }, checked))
     )
-      throw rejection(
-        'conflict',
-        `The queue ${scope}/${queue} cannot be ordered: ${name} has events from before partitions were added, so a key can be in two partitions. Start it with from: 'tail', or truncate those events`,
-      )
+      streams.format.require('orderedGrowth')
     const changed = (): Error => rejection('unavailable', `The stream ${name} was changed meanwhile. Retry`)
     const grownIn = ({ topic }: StreamRecord): number => topic?.layout?.partitions.at(-1)!.sinceEpoch ?? 0
     const to = (current: StreamRecord): StreamChange => {
@@ -200,6 +198,7 @@ export class Catalog {
         throw changed()
       const fixed = withLayout({ scope, stream }, current, containers)
       const partitions = fixed.topic.layout.partitions.length
+      if (policy.ordered && partitions !== (added.orderedFor ?? partitions)) throw changed()
       const id = nextQueuesVersion(fixed)
       const subscription = {
         queue,
@@ -360,7 +359,7 @@ function refusalOf(
     )
   if (from === undefined && record.term !== undefined)
     return refusal(
-      `it was ${record.restoredFrom === undefined ? 'promoted from a mirror' : 'restored from a backup'}, and queues are not copied. Say where to start with \`from\`: 'head' repeats finished jobs, 'tail' skips unfinished ones, and a time starts between them`,
+      `it was ${record.restoredFrom === undefined ? 'promoted from a mirror' : 'restored from a backup'}, and queues are not copied. Say where to start with \`from\`: 'head' skips no job but repeats finished ones, and a time before the oldest unfinished job repeats fewer`,
     )
   return undefined
 }

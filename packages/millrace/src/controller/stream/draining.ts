@@ -1,6 +1,8 @@
 /** A topic holds the events behind an open transaction of Kafka. They must be in its homes before those are sealed. */
 import { ControllerError } from '../../protocol/controller/service.ts'
+import { orderedQueuesOf } from '../../protocol/kafka/topics.ts'
 import { scopedName, type StreamName } from '../../protocol/names.ts'
+import type { FormatGate } from '../../protocol/store-format.ts'
 import type { StreamRecord } from './lifecycle.ts'
 import { refuse, type Refused } from './refusal.ts'
 
@@ -8,9 +10,22 @@ export interface DrainHooks {
   /** See `TopicLeaders`. */
   drain(name: StreamName, record: StreamRecord, how: { readonly aborts: boolean }): Promise<boolean>
   countJobs(name: StreamName, record: StreamRecord): Promise<void>
+  growthProblem(name: StreamName, record: StreamRecord): Promise<string | undefined>
   /** See `Transactions`. */
   mayCommit(name: StreamName): boolean
   pauseForGrowth<T>(name: StreamName, grow: () => Promise<T>): Promise<T>
+}
+
+/** Call without the stream's lock, which a leader may need. A job that fails afterwards holds up later ones, but keeps its order. */
+export async function refusalOfGrowth(
+  hooks: DrainHooks,
+  name: StreamName,
+  record: StreamRecord | undefined,
+): Promise<Refused | undefined> {
+  if (record?.settings.kind !== 'topic' || orderedQueuesOf(record).length === 0) return undefined
+  const problem = await hooks.growthProblem(name, record)
+  if (problem === undefined) return undefined
+  return refuse('conflict', `Cannot add partitions to ${scopedName(name.scope, name.stream)}: ${problem}`)
 }
 
 /** Call under the stream's lock, before `next` is written. */
@@ -18,12 +33,14 @@ export async function drainFor(
   hooks: DrainHooks,
   name: StreamName,
   { record, next }: Record<'record' | 'next', StreamRecord>,
+  format: FormatGate,
 ): Promise<Refused | undefined> {
   if (record.settings.kind !== 'topic' || record.mirror !== undefined) return undefined
   const topic = scopedName(name.scope, name.stream)
   if (next.state.kind === 'sealing' && !(await hooks.drain(name, record, { aborts: true })))
     throw new ControllerError('unavailable', `The transactions of ${topic} have not ended yet. Retry`)
   if (next.topic?.layout?.partitions.length === record.topic?.layout?.partitions.length) return undefined
+  if (orderedQueuesOf(record).length > 0) format.require('orderedGrowth')
   // Keys move to other partitions, so an event that arrived in its old one later would be out of order.
   if (!hooks.mayCommit(name) && (await hooks.drain(name, record, { aborts: false }))) return undefined
   return refuse(

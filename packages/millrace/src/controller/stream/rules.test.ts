@@ -31,7 +31,7 @@ const ROW_IN_GUIDE: Record<Role, string> = {
   setMember: 'in a set with a policy',
   setTarget: "a set's `writesTo`",
   queued: 'read by a queue',
-  orderedQueue: 'read by an ordered queue',
+  orderedQueue: 'read by an ordered queue, and not a topic',
   mirror: 'a mirror',
   replica: 'the mirror of a compacted topic',
   incompleteMirror: 'an incomplete mirror',
@@ -53,7 +53,7 @@ const TRAITS: readonly (readonly (readonly Role[])[])[] = [
   [
     ['topic'],
     ['topic', 'pendingCut'],
-    ['topic', 'queued', 'orderedQueue'],
+    ['queued', 'orderedQueue'],
     ['topic', 'compacted'],
     ['topic', 'compacted', 'compactedOnly'],
   ],
@@ -117,7 +117,7 @@ class Scene {
     const { has } = this
     const origin = this.sites.at(has('mirror') ? 'source' : 'here')
     const alias = origin.store.alias('default/alias')
-    const kind = has('topic') ? { partitions: 1 } : {}
+    const kind = has('topic') ? { partitions: 1 } : has('orderedQueue') ? { metadata: true } : {}
     await this.stream(NAME, origin).create(kind)
     await this.stream(NAME, origin).write('kept')
     if (has('pendingCut')) {
@@ -141,7 +141,7 @@ class Scene {
     if (has('protected')) await this.stream(NAME, origin).update({ protected: true })
     if (has('queued'))
       await this.stream()
-        .queue('first', { from: 'tail', ordered: has('orderedQueue') })
+        .queue('first', { from: 'tail', ordered: has('orderedQueue') || has('topic') })
         .create()
     if (has('mirror')) await this.mirror('source', 'here', { waits: !has('incompleteMirror') })
     if (has('mirrorSource')) await this.mirror('here', 'copy')

@@ -4,7 +4,7 @@
  * docs/guide/combinations.md shows the table, and rules.test.ts tries every cell through the public API.
  */
 import { isDeepStrictEqual } from '../../base/equal.ts'
-import { isCompacted, isDeleting, OWN_CONFIGS } from '../../protocol/kafka/topics.ts'
+import { isCompacted, isDeleting, orderedQueuesOf, OWN_CONFIGS } from '../../protocol/kafka/topics.ts'
 import {
   type ChangeKind,
   changeStream,
@@ -42,7 +42,7 @@ interface Roles extends NamedRoles {
   readonly compactedOnly: boolean
   /** A switch has sealed it. */
   readonly continued: boolean
-  /** The name of one of its queues, and of an ordered one. */
+  /** The name of one of its queues, and of an ordered one unless the stream is a topic. */
   readonly queued: string | undefined
   readonly orderedQueue: string | undefined
   /** The site of its source. */
@@ -71,7 +71,7 @@ function rolesOf(record: StreamRecord, named: NamedRoles): Roles {
     compactedOnly: !isDeleting(configs),
     continued: continuedIn !== undefined,
     queued: queues?.all[0]?.queue,
-    orderedQueue: queues?.all.find(({ policy }) => policy.ordered)?.queue,
+    orderedQueue: settings.kind === 'topic' ? undefined : orderedQueuesOf(record)[0],
     mirror: mirror?.site,
     incompleteMirror: mirror?.isComplete === false,
     replica: mirror !== undefined && isCompacted(configs),
@@ -142,21 +142,18 @@ const NO_QUEUE: Refusal = [
 ]
 const LOSES_JOBS: Refusal = [
   'conflict',
-  (queue) => `the queue ${queue} would lose unfinished jobs. Delete the queue first`,
+  (queue) => `the queue ${queue} would lose unfinished jobs. Use retention instead, which waits for them`,
 ]
-const HAS_QUEUE: Refusal = [
-  'conflict',
-  (queue) => `the queue ${queue} would miss later jobs. Delete the queue first`,
-]
+const HAS_QUEUE: Refusal = ['conflict', (queue) => `the queue ${queue} would miss later jobs`]
 const STRANDS_QUEUE: Refusal = [
   'conflict',
   (queue) =>
-    `the queue ${queue} cannot follow into another stream. Point the alias instead, or delete the queue first`,
+    `the queue ${queue} cannot follow into another stream. Give the new stream its own queue, and point the alias instead`,
 ]
 const KEY_ORDER: Refusal = [
   'conflict',
   (queue) =>
-    `the queue ${queue} is ordered, and keys would move to other partitions. Let the queue finish, and delete it first`,
+    `the queue ${queue} is ordered, and only a topic keeps that order when it gains partitions. Scale the stream instead`,
 ]
 
 type Row<Cell> = Readonly<Record<ChangeKind, Cell>>

@@ -53,7 +53,7 @@ import {
   withFirstLayout,
   workOf,
 } from './lifecycle.ts'
-import { drainFor, type DrainHooks } from './draining.ts'
+import { drainFor, type DrainHooks, refusalOfGrowth } from './draining.ts'
 import type { ExpiryHooks } from './expiry.ts'
 import type { PostponedWork } from './postponed-work.ts'
 import { STREAM_PREFIX, type StreamRecords, type StreamSelection } from './records.ts'
@@ -419,7 +419,12 @@ export class Streams {
   ): Promise<StreamOutcome> {
     const change = (): Promise<StreamOutcome> => this.#change(scope, stream, () => event)
     const grows = event.kind === 'change' && event.as === 'addPartitions'
-    return grows ? this.#topics.pauseForGrowth({ scope: scope.scope, stream }, change) : change()
+    if (!grows) return change()
+    const name = { scope: scope.scope, stream }
+    return this.read(scope, stream).then(
+      async (record) =>
+        (await refusalOfGrowth(this.#topics, name, record)) ?? this.#topics.pauseForGrowth(name, change),
+    )
   }
 
   /**
@@ -509,7 +514,12 @@ export class Streams {
       const tagged = tagsAsSegments(change.record.settings, record.settings)
       if (created + tagged > 0) reserve(created + tagged)
       const next = await this.#withPolicy(scope, stream, { record: change.record, before: record })
-      const refusal = await drainFor(this.#topics, { scope: scope.scope, stream }, { record, next })
+      const refusal = await drainFor(
+        this.#topics,
+        { scope: scope.scope, stream },
+        { record, next },
+        this.format,
+      )
       if (refusal !== undefined) return { answer: refusal }
       if (changesRetention(record, next)) await this.#retention?.remember({ scope: scope.scope, stream })
       // Notify retention again after the write, because a check that ran before it saw the old policy.

@@ -129,6 +129,9 @@ export const QUEUE_SERVICE_RIGHTS: Readonly<Record<keyof QueueService, KafkaRigh
   resetQueue: API_RIGHTS.OffsetCommit,
 }
 
+/** For creating an ordered queue, which restricts the stream's producers. It also allows deleting any queue of the stream. */
+export const STREAM_OWNER_RIGHTS: KafkaRights = { topic: 'update', fixesPartitions: true }
+
 /** On the two streams between which a queue copies events: for setting `deadLetter`, and for a redrive. */
 export const DEAD_LETTER_RIGHTS: Readonly<Record<'read' | 'write', KafkaRights>> = {
   read: { topic: 'read', fixesPartitions: true },

@@ -46,8 +46,9 @@ type OfPath = (path: Path) => readonly RouteRight[]
  * - `authenticated`: any principal. The response has no stored data.
  * - `filtered`: any principal. The response has only what the caller may see.
  * - `in-body`: the body names the resource, and the route's call checks it.
+ * - `in-call`: a right on a resource that the path does not name also suffices, so the route's call checks it.
  */
-export type RouteEntry = OfPath | 'anybody' | 'authenticated' | 'filtered' | 'in-body'
+export type RouteEntry = OfPath | 'anybody' | 'authenticated' | 'filtered' | 'in-body' | 'in-call'
 
 const on =
   (resourceOf: (path: Path) => string | undefined) =>
@@ -206,7 +207,7 @@ const TABLE = {
   'GET /api/queues': 'filtered',
   'GET /api/queues/:scope/:queue': queue('describe') as OfPath,
   'PUT /api/queues/:scope/:queue': queue('read') as OfPath,
-  'DELETE /api/queues/:scope/:queue': queue('update') as OfPath,
+  'DELETE /api/queues/:scope/:queue': 'in-call',
   'GET /api/queues/:scope/:queue/jobs': queue('describe') as OfPath,
   'POST /api/queues/:scope/:queue/receive': queue('read') as OfPath,
   'POST /api/queues/:scope/:queue/settle': queue('read') as OfPath,

@@ -177,6 +177,8 @@ export interface CatalogChange extends QueueChange {
   readonly resetsKeepFailed?: boolean
   /** Needed to change `deadLetter`, and to add a stream to a queue that has one. */
   readonly approval?: DeadLetterApproval | undefined
+  /** The number of partitions for which the broker has allowed an ordered queue on `stream`, or 0 if it has not. */
+  readonly orderedFor?: number
   /** Only checks the request, except for `approval`. */
   readonly isDryRun?: boolean
 }

@@ -101,6 +101,18 @@ export interface Topic extends StreamName {
   }
 }
 
+export function orderedQueuesOf({ queues }: Pick<Topic, 'queues'>): string[] {
+  return queues?.all.filter(({ policy }) => policy.ordered).map(({ queue }) => queue) ?? []
+}
+
+/** How many partitions the topic had at first, and after each growth. */
+export function partitionCounts({ partitions }: Topic): number[] {
+  const counts = []
+  for (let count = 1; count <= partitions.length; count++)
+    if (partitions[count]?.sinceEpoch !== partitions[count - 1]!.sinceEpoch) counts.push(count)
+  return counts
+}
+
 /** Says that a switch leads from another topic into this one. It is written before the switch, which may then still fail. */
 export interface Continuation {
   /** The first epoch after the switch. */
@@ -242,6 +254,8 @@ export interface TopicLeaders {
    * that the queues can count the jobs that they lose. It never rejects, because no leader may keep a limit from freeing space.
    */
   countJobs(topic: Topic): Promise<void>
+  /** Why more partitions would stop an ordered queue for a long time. Call it without the stream's lock. */
+  growthProblem(topic: Topic): Promise<string | undefined>
   /**
    * Waits for some seconds until nothing is held, and resolves with whether that is so. With `aborts`, it aborts Kafka's open
    * transactions. Call it under the stream's lock: no such transaction begins until that is released.

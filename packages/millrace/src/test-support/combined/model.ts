@@ -30,6 +30,8 @@ export interface Written {
   /** Rises through all records. Each key has one writer at a time, so this is also the order of a key. */
   readonly id: number
   readonly key: string
+  /** `Feed.partitions` when it was written. */
+  readonly partitionCounts: readonly number[]
   readonly isTombstone: boolean
   /** A queue must not deliver it before this date. */
   readonly notBeforeMs?: number | undefined
@@ -127,6 +129,8 @@ export class Feed {
   /** The site that takes the writes. */
   source: string
   isSealed = false
+  /** A key may be in another partition than an ordered queue requires. */
+  mayHaveMisplacedKeys = false
   /** Whether Kafka's clients have begun to use it. */
   isTopic = false
   /** The number of a topic's partitions. While it grows, the old one and the new one. */

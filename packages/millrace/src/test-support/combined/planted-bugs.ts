@@ -44,6 +44,11 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     symptom: /rewound: queues/,
     edits: [['broker/queues/operations/cancel.ts', 'cursor.cancelled = cancelled', '']],
   },
+  'an ordered queue does not wait for the jobs from before a growth': {
+    seed: 1,
+    symptom: /disorder: queues/,
+    edits: [['broker/queues/order/generations.ts', 'if (!this.#applies) return Infinity', 'return Infinity']],
+  },
   'a queue starts over after a promotion': {
     seed: 22,
     symptom: /accepted: queues/,

@@ -123,6 +123,11 @@ export class Run {
     return this.world.node('watchdog').host.clock.now()
   }
 
+  hasOrderedQueue(feed: Feed): boolean {
+    const queue = this.work.get('queues')
+    return queue?.feed === feed && queue.ordered && queue.promotions === this.promotions
+  }
+
   has(feature: Feature): boolean {
     return this.features.has(feature)
   }

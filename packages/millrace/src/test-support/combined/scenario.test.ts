@@ -35,6 +35,7 @@ const EFFECTS = [
   'a job is acknowledged late',
   'a key is cancelled',
   'a queue pauses',
+  'an ordered job outlasts a growth',
   'a job outlasts retention',
   'process() continues',
   'work needs a start after a promotion',

@@ -68,7 +68,8 @@ for (const [kind, create] of Object.entries({
       deepStrictEqual([await drain(other), await valuesOf(store, 'shop/jobs')], [[], ['a1', 'a2']])
       await queue.delete()
       await drain(queue)
-      deepStrictEqual(await queue.redrive(), { ...NONE, foreign: 6 })
+      await rejects(queue.redrive(), { code: 'conflict', message: /an earlier queue/ })
+      deepStrictEqual(await queue.redrive({ ifDeleted: 'rewrite' }), { ...NONE, rewritten: 4, foreign: 2 })
     }),
   )
 

@@ -146,6 +146,7 @@ export function operationCalls(broker: Parts): OperationCalls {
         return movingBack(queue.partition, async () => {
           const to = Math.max(await offsetIn(queue, 'head'), Math.min(wanted, queue.log.visible.stable))
           const from = queue.jobs.start
+          queue.generations.requireSuspended()
           await queue.reset(to)
           return { partition: request.partition, from, to }
         })
@@ -161,13 +162,13 @@ export function operationCalls(broker: Parts): OperationCalls {
   }
 }
 
-async function requireKeyOrder({ name, jobs, log }: PartitionQueue): Promise<void> {
+/** In format 9, a queue cannot wait for the jobs from before a growth. */
+async function requireKeyOrder({ jobs, log }: PartitionQueue): Promise<void> {
   const { scope, stream, id } = log.topic
-  if (jobs.policy.ordered && (await log.env.topics('earlierLayout', { scope, stream, id })).isRetained)
-    throw new KafkaError(
-      Code.INVALID_REQUEST,
-      `The queue ${name} is ordered, and ${scope}/${stream} has events from before partitions were added, so a key can be in two partitions. Truncate those events first, or reset to the tail`,
-    )
+  const { format } = log.env.store
+  if (!jobs.policy.ordered || format.allows('orderedGrowth')) return
+  if ((await log.env.topics('earlierLayout', { scope, stream, id })).isRetained)
+    format.require('orderedGrowth')
 }
 
 function skip(queue: PartitionQueue, offset: number): boolean {
@@ -199,6 +200,7 @@ function requeue(queue: PartitionQueue, { target, ...range }: Requeue): Requeued
   const letters = range.letters.filter(({ at }) => at >= before)
   if (letters.some(({ offset }) => offset < log.state.start))
     return { ...result, deletedBefore: log.state.start }
+  if (letters.length > 0) queue.generations.requireSuspended()
   result.next = range.next
   for (const { at, offset, key } of letters) {
     const job = jobs.all.get(offset)

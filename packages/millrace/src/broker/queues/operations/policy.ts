@@ -7,7 +7,7 @@ import { isMillraceError } from '../../../client/errors.ts'
 import { parseSpelledName } from '../../../client/metadata/stream-name.ts'
 import { contextOf } from '../../../client/store.ts'
 import type { UserReference } from '../../../protocol/access/user-reference.ts'
-import { DEAD_LETTER_RIGHTS } from '../../../protocol/access/kafka-rights.ts'
+import { DEAD_LETTER_RIGHTS, STREAM_OWNER_RIGHTS } from '../../../protocol/access/kafka-rights.ts'
 import {
   type CatalogChange,
   DEAD_LETTER_TAG,
@@ -55,11 +55,13 @@ export async function changeQueue(
   if (isUpdate || needsApproval || stream === undefined)
     for (const one of known)
       readRights(broker, client, scope).requireOnStream(one, await broker.topics.resolveStored(scope, one))
+  const isOrdered = policy?.ordered ?? before?.policy.ordered
+  const orderedFor = isAdded && isOrdered ? await prepareOrder(broker, client, { ...change, stream }) : 0
   if (!needsApproval) {
     const target = deadLetter === null ? undefined : await broker.deadLetters.find(deadLetter)
     // The worker must start even so. The queue keeps its failed jobs, and says why.
     if (target?.forDeadLetters === 'limited' && !target.alias) await adopt(client, target).catch(() => false)
-    return { ...(await broker.queues.put(change)), isUpdate }
+    return { ...(await broker.queues.put({ ...change, orderedFor })), isUpdate }
   }
 
   const { identity } = client.caller
@@ -69,7 +71,24 @@ export async function changeQueue(
   // A refused queue must not leave a dead-letter stream behind.
   await broker.env.topics('putQueue', { ...change, isDryRun: true })
   await prepareDeadLetters(broker, client, change, approval)
-  return { ...(await broker.queues.put({ ...change, approval })), isUpdate }
+  return { ...(await broker.queues.put({ ...change, orderedFor, approval })), isUpdate }
+}
+
+/** Resolves with `CatalogChange.orderedFor`. */
+async function prepareOrder(
+  broker: Broker,
+  client: Client,
+  change: CatalogChange & { stream: string },
+): Promise<number> {
+  const { topics, env, queueOrder } = broker
+  const { scope, queue, stream, spelling = stream, from = 'head', mayAddStream = false } = change
+  // A worker without this right must still learn that its stream is missing.
+  await env.topics('putQueue', { ...change, isDryRun: true })
+  const [topic] = (await topics.describe(scope, [stream])).values()
+  new Rights(topics, { ...client, scope }, 'putQueue', STREAM_OWNER_RIGHTS).requireOnStream(spelling, topic)
+  if (topic === undefined) return 0
+  await queueOrder.prepareStart(topic, queue, from, mayAddStream)
+  return topic.partitions.length
 }
 
 function readRights(

@@ -22,8 +22,8 @@ import type { Requeue, Requeued } from './leader-calls.ts'
 /** Well below the deadline of a call. */
 const CALL_MS = 5000
 
-/** Stands for every job of an earlier stream of the name. It is before any log start, so its event counts as deleted. */
-const OF_EARLIER_STREAM = { partition: 0, offset: -1 }
+/** Stands for every job of an earlier queue of the name. It is before any log start, so its event counts as deleted. */
+const OF_EARLIER_QUEUE = { partition: 0, offset: -1 }
 
 interface Letter {
   readonly record: KafkaRecord
@@ -67,8 +67,8 @@ export async function redrive(
     const name = `${topic.scope}/${topic.name}`
     const { partition, offset } = letters[0]!
     const reason =
-      offset === OF_EARLIER_STREAM.offset
-        ? `some dead letters are from an earlier stream named ${name}, whose queue may have sent them back already`
+      offset === OF_EARLIER_QUEUE.offset
+        ? `some dead letters are from an earlier queue named ${subscription.queue}, or an earlier stream named ${name}. That queue may have sent them back already`
         : `the event of job ${partition}:${offset} is no longer in ${name}`
     if (request.ifDeleted === undefined)
       throw rejection(
@@ -130,7 +130,11 @@ export async function redrive(
         const { records, next } = await read(parts, partition, first, end)
         const letters = records.flatMap((record) => letterOf(parts, record) ?? [])
         const groups = Map.groupBy(letters, (letter) => letter.partition)
-        await eachPartition(topic, (one) => sendBack(one, { target: place, next }, groups.get(one)))
+        const sendAll = () =>
+          eachPartition(topic, (one) => sendBack(one, { target: place, next }, groups.get(one)))
+        await (letters.length > 0
+          ? broker.queueOrder.whileSuspended(topic, subscription.queue, sendAll)
+          : sendAll())
         counts.foreign += records.length - letters.length
         return next
       })
@@ -168,7 +172,7 @@ async function read(
   return { records: decoded.records.filter(({ offset }) => offset < end), next: Math.min(decoded.end, end) }
 }
 
-/** Undefined unless this queue has written it, or the queue of its name in an earlier stream of the same name. */
+/** Undefined unless this queue has written it, or an earlier queue of its name in a stream of the same name. */
 function letterOf({ topic, subscription }: Parts, record: KafkaRecord): Letter | undefined {
   const header = (name: string): string | undefined =>
     record.headers.findLast(({ key }) => key.toString() === name)?.value?.toString()
@@ -179,5 +183,5 @@ function letterOf({ topic, subscription }: Parts, record: KafkaRecord): Letter |
   if (incarnation === incarnationOf(topic, subscription.id))
     return job.partition < topic.partitions.length ? { ...job, record } : undefined
   const hasSameName = header(DEAD_LETTER_HEADERS.stream) === `${topic.scope}/${topic.name}`
-  return hasSameName && !incarnation.startsWith(`${topic.id}/`) ? { ...OF_EARLIER_STREAM, record } : undefined
+  return hasSameName ? { ...OF_EARLIER_QUEUE, record } : undefined
 }

@@ -175,12 +175,14 @@ export function queueOperations(
     resetQueue: (request) =>
       changing('resetQueue', request, async (topic) => {
         const places = await placesOf(topic, request.to)
-        const moves = await eachPartition(topic, async (partition) => {
-          const to = places[partition]
-          return to === undefined
-            ? []
-            : [await queues.call('resetQueue', topic, { queue: request.queue, partition, to })]
-        })
+        const reset = () =>
+          eachPartition(topic, async (partition) => {
+            const to = places[partition]
+            return to === undefined
+              ? []
+              : [await queues.call('resetQueue', topic, { queue: request.queue, partition, to })]
+          })
+        const moves = await broker.queueOrder.resetting(topic, request.queue, (one) => places[one], reset)
         return { offsets: moves.flat() }
       }),
 

@@ -33,12 +33,20 @@ export async function reportWithUnread(queue: PartitionQueue): Promise<Partition
       ? []
       : job
   })
-  const blocked = report.blocked + records.length - unread.length
+  // The report has counted all unread events of later generations as blocked, also those that are in another state.
+  const { limit } = queue.generations
+  const later = (some: readonly { offset: number }[]): number =>
+    some.filter(({ offset }) => offset >= limit).length
+  const miscounted =
+    [...skipped].filter((offset) => offset >= limit).length +
+    later(unskipped) -
+    later(unread.filter(({ status }) => status === 'waiting'))
+  const blocked = report.blocked - miscounted + records.length - unread.length
   const delayed = unread.filter(({ status }) => status === 'delayed').length
   const due = firstDue ? queue.reportOf(firstDue) : unread.find(({ status }) => status === 'waiting')
   return {
     ...report,
-    waiting: report.waiting - delayed - skipped.size - (unskipped.length - unread.length),
+    waiting: report.waiting + miscounted - delayed - skipped.size - (unskipped.length - unread.length),
     blocked,
     problem: report.problem ?? blockedProblem(queue, queue.jobs.blocked + records.length - unread.length),
     delayed: report.delayed + delayed,

@@ -364,7 +364,10 @@ async function reset(call: Call): Promise<void> {
 }
 
 async function remove({ terminal, controller, name, queue, options }: Call): Promise<void> {
-  await existingQueue(controller, name)
+  await existingQueue(controller, name).catch((error: unknown) => {
+    // The owner of a stream may delete a queue that it may not see.
+    if ((error as { readonly code?: unknown }).code !== 'permission-denied') throw error
+  })
   await terminal.confirm(`Delete the queue ${queue} and its progress?`, options.yes === true)
   if (!(await controller.deleteQueue(name)).wasDeleted) throw noQueue(name)
   await terminal.result(options, { queue, deleted: true }, `Deleted the queue ${queue}`)

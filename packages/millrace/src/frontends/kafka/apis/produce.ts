@@ -5,9 +5,11 @@ import type { RequestOf } from '../../../protocol/kafka/codec.ts'
 import { Code, InvalidRecordsError, KafkaError } from '../../../protocol/kafka/errors.ts'
 import { topicNameProblem } from '../../../protocol/kafka/topics.ts'
 import { NO_BYTES } from '../../../broker/partition/entries.ts'
+import { StalePartitionsError } from '../../../broker/partition/key-order.ts'
 import type { Appended, Partition } from '../../../broker/partition/partition.ts'
 import type { View } from '../../../broker/partition/view.ts'
 import { type Call, type Handlers, Pipelined, type Reply } from './call.ts'
+import { refusalOfStale } from './stale-producers.ts'
 
 const WAIT_MS = { min: 1000, max: 30_000 }
 /** The first version that adds its partitions to the transaction itself (KIP-890). */
@@ -111,7 +113,9 @@ async function append(
       }
       return { topic, index, batch, view, appended: await partition.append(batch, options) }
     })
-  } catch (error) {
+  } catch (cause) {
+    const error =
+      cause instanceof StalePartitionsError ? refusalOfStale(call, partition!.log.topic, cause) : cause
     noteFailure(call, { topic, index, batch }, error)
     return { topic, index, batch, partition, error }
   }

@@ -143,10 +143,11 @@ async function alter(call: Call, queue: string, { topicName, partitions }: Alter
     await subscribe(call, queue, topic, { configs, hasOffsets: offsets.size === topic.partitions.length })
     topic = await currentTopic(call, topicName)
   }
+  const { queues, queueOrder } = call.broker
+  const reset = (): Promise<unknown> =>
+    call.map([...offsets], ([partition, to]) => queues.call('resetQueue', topic, { queue, partition, to }))
   await call.audited('group', queue, () =>
-    call.map([...offsets], ([partition, to]) =>
-      atLeaders(call.broker.queues.call('resetQueue', topic, { queue, partition, to })),
-    ),
+    atLeaders(queueOrder.resetting(topic, queue, (partition) => offsets.get(partition), reset)),
   )
   return { topicName, topicId: topic.id, partitions }
 }

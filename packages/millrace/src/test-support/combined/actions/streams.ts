@@ -44,7 +44,10 @@ export const STREAMS: Actions = {
     weight: 1,
     when: (_, feed) => feed.isTopic && feed.kind !== 'topic' && !feed.isSealed && !feed.isAlias,
     async play(run, feed, random) {
-      await Promise.all([write(run, feed, random), run.primary.kafka.addPartition(feed.name)])
+      const grow = (): Promise<void> => run.primary.kafka.addPartition(feed.name)
+      if (run.hasOrderedQueue(feed)) return checkRefused(run, run.primary, feed, grow)
+      feed.mayHaveMisplacedKeys = true
+      await Promise.all([write(run, feed, random), grow()])
     },
   },
 
@@ -56,6 +59,7 @@ export const STREAMS: Actions = {
       const { primary, world } = run
       const partitions = feed.partitions[0]! + 1
       const usesKafka = feed.isTopic && random.chance(0.5)
+      let isRefused = false
       const grow = async (): Promise<string | undefined> => {
         try {
           await (usesKafka
@@ -63,6 +67,9 @@ export const STREAMS: Actions = {
             : primary.stream(feed.name).update({ partitions }))
           return undefined
         } catch (error) {
+          isRefused =
+            run.hasOrderedQueue(feed) && isRefusal(error) && /has (failed|delayed) jobs/.test(String(error))
+          if (isRefused) return undefined
           // A topic does not grow while a transaction is open.
           if (!run.has('transactions') || !(isMillraceError(error) || error instanceof KafkaError))
             throw error
@@ -75,7 +82,7 @@ export const STREAMS: Actions = {
         write(run, feed, random),
         world.sleep(random.exponential(30)).then(() => run.eventually(grow)),
       ])
-      feed.partitions = [partitions]
+      feed.partitions = [isRefused ? partitions - 1 : partitions]
     },
   },
 

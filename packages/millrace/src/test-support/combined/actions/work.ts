@@ -6,6 +6,7 @@ import { collect } from '../../harness/values.ts'
 import type { Value } from '../../kafka/history.ts'
 import type { SimRandom } from '../../../testing/sim/sim-random.ts'
 import {
+  attempt,
   checkRefused,
   checkView,
   DEAD_LETTER_PREFIX,
@@ -38,8 +39,7 @@ async function start(run: Run, kind: Work['kind'], random: SimRandom): Promise<W
   const { primary, promotions } = run
   const feed = random.pick(run.feeds)
   const name = `${kind}-${feed.name}-${run.log.length}`
-  // An ordered queue forbids new partitions. Outside a topic, the two protocols put a key into different ones.
-  const ordered = feed.kind === 'topic' ? !run.has('scaling') : feed.kind === 'metadata' && !run.has('kafka')
+  const ordered = random.fork('ordered').chance(0.6)
   run.note(`start ${name} at ${primary.name}`)
   const stream = primary.stream(feed.name)
   const options = {
@@ -51,7 +51,7 @@ async function start(run: Run, kind: Work['kind'], random: SimRandom): Promise<W
   if (kind === 'queues') {
     const deadLetter = run.has('dead letters') ? scoped(DEAD_LETTER_PREFIX + name) : undefined
     const create = () => stream.queue(name, { ...options, ordered, deadLetter, from: 'head' }).create()
-    if (feed.isAlias || feed.compaction !== undefined)
+    if (feed.isAlias || feed.compaction !== undefined || (ordered && feed.kind === 'plain'))
       return checkRefused(
         run,
         primary,
@@ -65,7 +65,9 @@ async function start(run: Run, kind: Work['kind'], random: SimRandom): Promise<W
       await run.retry(() =>
         primary.store.set(scoped('short-lived')).create({ prefix: DEAD_LETTER_PREFIX, ...limits }),
       )
-    await run.retry(create)
+    if (!ordered || !feed.mayHaveMisplacedKeys) await run.retry(create)
+    else if (!(await attempt(run, primary, feed, create)))
+      return void run.count('an ordered queue is refused')
   } else {
     await run.retry(() => primary.stream(`${name}-out`).create())
     await run.retry(() => stream.group(name).create())
@@ -136,6 +138,8 @@ async function visitQueue(run: Run, own: Work, random: SimRandom, limit: number)
     if (ordered && account.needed().some((other) => other.key === key && other.id < id && isInOrder(other)))
       fail(`disorder: ${name} got ${feed.show(id)} too early`)
     if (ordered) run.count('a job runs in key order')
+    if (ordered && record.partitionCounts[0]! < feed.partitions[0]!)
+      run.count('an ordered job outlasts a growth')
     const draw = failed.has(id) || postponed.has(id) || job.attempt > 1 ? 1 : random.fork(`job ${id}`).ratio()
     if (draw < 0.1 || job.attempt >= attempts) failed.add(id)
     try {
@@ -176,7 +180,11 @@ async function visitQueue(run: Run, own: Work, random: SimRandom, limit: number)
     feed.expire(world.nowMs)
     const delayed = [...feed.records.values()].filter(({ notBeforeMs = 0 }) => notBeforeMs > dateMs)
     const isDue = (job: Written): boolean =>
-      !delayed.some((one) => one === job || (ordered && one.key === job.key))
+      !delayed.some(
+        (one) =>
+          one === job ||
+          (ordered && (one.key === job.key || one.partitionCounts[0]! < job.partitionCounts.at(-1)!)),
+      )
     const [skipped, gone] = [account.needed().filter(isDue), account.outstanding().filter(isDue)]
     if (skipped.length > 0) return `skipped: ${name} did not get ${feed.list(skipped)}`
     const info = await run.retry(() => queue.info())

@@ -166,6 +166,9 @@ class Writer {
         if (!isMillraceError(error) && !(error instanceof KafkaError)) throw error
         this.#run.note(`  a ${this.#name} fails: ${error.message}`)
         if (this.#kind.isTransactional && ABORTED.has(error.code)) return
+        const mayMisplace = this.#feed.kind !== 'topic' || this.#feed.partitions.length > 1
+        if (error.code === Code.POLICY_VIOLATION && mayMisplace && this.#run.hasOrderedQueue(this.#feed))
+          return this.#run.count('an ordered queue refuses a producer')
         ok(mayBeRefused && isRefusal(error), error)
         return this.#run.count(`a write is refused with ${error.code}`)
       } finally {
@@ -208,9 +211,12 @@ class Writer {
     const producer = (this.#producer ??= await this.#newProducer())
     const topic = this.#feed.name
     const partitions = await this.#site.kafka.partitionsOf(topic)
-    const send = (outcome?: Outcome): Promise<void> => {
+    const isMisplaced = this.#feed.kind !== 'topic' && partitions > 1
+    if (isMisplaced || this.#feed.partitions.length > 1) this.#feed.mayHaveMisplacedKeys = true
+    const send = async (outcome?: Outcome): Promise<void> => {
       const partition = this.#random.integer(partitions)
-      return producer.send({ topic, partition }, [this.#values(outcome, partition)])
+      await producer.send({ topic, partition }, [this.#values(outcome, partition)])
+      ok(!isMisplaced || !this.#run.hasOrderedQueue(this.#feed), `accepted: ${topic} has an ordered queue`)
     }
     if (!this.#kind.isTransactional) return this.#commit(send())
     const outcome: Outcome = { status: 'open' }
@@ -262,7 +268,7 @@ class Writer {
     const { kind, compaction, partitions: counts } = this.#feed
     const isGrowing = counts.length > 1
     let number = this.#random.integer(this.#random.pick([3, 30]))
-    if (kind !== 'topic' || (isGrowing && partition !== undefined))
+    if (kind !== 'topic' || (isGrowing && partition !== undefined && !this.#run.hasOrderedQueue(this.#feed)))
       return { key: `${this.#name} ${partition ?? ''}.${number}`, partitions: undefined }
     // Partitions are compacted one by one, so a compacted key must not move when the topic grows.
     const suffix = compaction === undefined ? '' : isGrowing ? ` for ${id}` : ` of ${counts[0]}`
@@ -290,6 +296,7 @@ class Writer {
         key,
         protocol,
         partitions,
+        partitionCounts: feed.partitions,
         isTombstone: mayRemove && random.chance(0.2),
         notBeforeMs,
         bytes:

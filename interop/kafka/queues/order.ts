@@ -1,0 +1,54 @@
+/** What real producers see of the refusals that keep an ordered queue in order. */
+import assert from 'node:assert/strict'
+import kafkajs from 'kafkajs'
+import { range } from '../../../packages/millrace/src/test-support/harness/values.ts'
+import { kcat } from '../clients.ts'
+import { type KafkaCase, onServer, type Scene } from '../scene.ts'
+
+const KEYS = range(0, 20).map((nth) => `key-${nth}`)
+const MURMUR2 = ['-X', 'partitioner=murmur2_random']
+
+export const orderCases: readonly KafkaCase[] = [
+  {
+    name: 'queues: kcat and KafkaJS keep key order through a growth, or are refused',
+    run: () => onServer({ jobs: 2, before: 3, after: 3 }, keyOrder),
+  },
+]
+
+async function keyOrder({ brokers, store }: Scene): Promise<void> {
+  const streamOf = (name: string) => store.stream<number>(`default/${name}`)
+  const queueOf = (name: string) => streamOf(name).queue(name, { ordered: true })
+  const cat = (topic: string, value: number, options: readonly string[] = []) =>
+    kcat(brokers, ['-P', '-t', topic, '-K:', ...options], KEYS.map((key) => `${key}:${value}\n`).join(''))
+  await cat('before', 0)
+  await assert.rejects(queueOf('before').create(), { code: 'conflict', message: /murmur2_random/ })
+  await queueOf('after').create()
+  await assert.rejects(cat('after', 0), /Policy violation/)
+  await streamOf('segments').create({ metadata: true, scaling: { segments: 2 } })
+  await queueOf('segments').create()
+  await assert.rejects(cat('segments', 0, MURMUR2), /Policy violation/)
+
+  const producer = new kafkajs.Kafka({ brokers: brokers.split(','), logLevel: 0 }).producer({
+    createPartitioner: kafkajs.Partitioners.DefaultPartitioner,
+  })
+  await producer.connect()
+  await using _ = { [Symbol.asyncDispose]: () => producer.disconnect() }
+  const send = async (topic: string, value: number): Promise<void> => {
+    for (const key of KEYS) await producer.send({ topic, messages: [{ key, value: `${value}` }] })
+  }
+  await assert.rejects(send('segments', 0), { type: 'POLICY_VIOLATION' })
+  await cat('jobs', 0, MURMUR2)
+  await queueOf('jobs').create()
+  await send('jobs', 1)
+  await streamOf('jobs').update({ partitions: 5 })
+  for (const key of KEYS) await streamOf('jobs').write(2, { key })
+  // KafkaJS still routes by two partitions.
+  await send('jobs', 3)
+  await cat('jobs', 4, [...MURMUR2, '-X', 'transactional.id=kcat'])
+  const got = new Map(KEYS.map((key) => [key, [] as number[]]))
+  await queueOf('jobs').consume(({ key, value }) => void got.get(key!)!.push(value), {
+    concurrency: 50,
+    until: 'tail',
+  })
+  for (const values of got.values()) assert.deepEqual(values, range(0, 5))
+}

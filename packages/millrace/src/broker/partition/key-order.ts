@@ -1,0 +1,100 @@
+/**
+ * An ordered queue orders each partition on its own. So while a stream has one, a partition takes only the keys that our client
+ * would write there.
+ */
+import { orAborted } from '../../base/concurrency/waiting.ts'
+import { Records } from '../../protocol/kafka/batch.ts'
+import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { partitionOfKey } from '../../protocol/kafka/partitioner.ts'
+import { orderedQueuesOf, partitionCounts } from '../../protocol/kafka/topics.ts'
+import type { Follower } from './follower.ts'
+import type { OrderLog } from './order-log.ts'
+
+/** Outlasts the creation of a queue. */
+const EXPECTED_MS = 15_000
+
+export const PARTITIONER_ADVICE =
+  "Use the default partitioner of Kafka's Java client, which is partitioner=murmur2_random in librdkafka and kcat"
+
+/** The batch would have been right before partitions were added. */
+export class StalePartitionsError extends KafkaError {}
+
+export class KeyOrder {
+  readonly #log: OrderLog
+  readonly #follower: Follower
+  #expectedUntilMs = -Infinity
+  /** The epoch of the last growth that is known to be complete. */
+  #settledEpoch = 0
+
+  constructor(log: OrderLog, follower: Follower) {
+    this.#log = log
+    this.#follower = follower
+  }
+
+  get isRequired(): boolean {
+    const { topic, env } = this.#log
+    return orderedQueuesOf(topic).length > 0 || env.host.clock.monotonicMs() < this.#expectedUntilMs
+  }
+
+  /** An ordered queue is about to be created. No key may be misplaced between the check of the stored records and that. */
+  expectQueue(): void {
+    this.#expectedUntilMs = this.#log.env.host.clock.monotonicMs() + EXPECTED_MS
+  }
+
+  /** What a batch must wait for. While a topic grows, another partition may still take the same key as an earlier job. */
+  obstacle(signal: AbortSignal): Promise<void> | undefined {
+    const { sinceEpoch } = this.#log.topic.partitions.at(-1)!
+    return sinceEpoch > this.#settledEpoch && this.isRequired ? this.#settle(sinceEpoch, signal) : undefined
+  }
+
+  /** Throws `KafkaError` if a producer's batch has a key that belongs elsewhere. */
+  check(batch: Buffer): void {
+    const { topic, index, isTopic } = this.#log
+    const count = topic.partitions.length
+    if (count === 1 || !this.isRequired) return
+    const key = findKey(batch, (one) => !isTopic || partitionOfKey(one, count) !== index)
+    if (key === undefined) return
+    const [queue] = orderedQueuesOf(topic)
+    if (queue === undefined)
+      throw new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, `${topic.name} is getting an ordered queue. Retry`)
+    const subject = `${topic.name} has the ordered queue ${queue}`
+    if (!isTopic)
+      throw new KafkaError(
+        Code.POLICY_VIOLATION,
+        `${subject}, and is not a topic, so Kafka's producers would put a key into another partition than Millrace's clients do. Write keyed events with Millrace's client, or use a topic`,
+      )
+    const problem = `${subject}, so a key of this batch belongs in partition ${partitionOfKey(key, count)} of ${count}, not in ${index}`
+    if (partitionCounts(topic).some((earlier) => partitionOfKey(key, earlier) === index))
+      throw new StalePartitionsError(
+        Code.POLICY_VIOLATION,
+        `${problem}. Partitions were added, so refresh the producer's metadata, and send the records again. ${PARTITIONER_ADVICE}`,
+      )
+    throw new KafkaError(Code.POLICY_VIOLATION, `${problem}. ${PARTITIONER_ADVICE}`)
+  }
+
+  /** The number of partitions by which the writers of the current home must route. Undefined if any key is allowed. */
+  get partitionsOfHome(): number | undefined {
+    const { partitions } = this.#log.topic
+    if (partitions.length === 1 || !this.isRequired) return undefined
+    const { epoch } = this.#follower
+    return partitions.findLastIndex(({ sinceEpoch }) => sinceEpoch <= epoch) + 1
+  }
+
+  async #settle(epoch: number, signal: AbortSignal): Promise<void> {
+    const { env, topic } = this.#log
+    await orAborted(env.topics('settle', { scope: topic.scope, stream: topic.stream, id: topic.id }), signal)
+    await this.#follower.catchUp('home', signal)
+    this.#settledEpoch = Math.max(this.#settledEpoch, epoch)
+  }
+}
+
+/** The first key of the batch that matches. `nth` is the record's offset within the batch. */
+export function findKey(batch: Buffer, matches: (key: Buffer, nth: number) => boolean): Buffer | undefined {
+  for (const records = new Records(batch); records.next(); ) {
+    const { input, keyAt, keyLength, offsetDelta } = records
+    if (keyLength < 0) continue
+    const key = input.subarray(keyAt, keyAt + keyLength)
+    if (matches(key, offsetDelta)) return key
+  }
+  return undefined
+}

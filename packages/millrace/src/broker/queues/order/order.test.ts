@@ -1,0 +1,254 @@
+import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import type { Queue } from '../../../client/queue/types.ts'
+import type { Store } from '../../../client/store.ts'
+import { withHeaders } from '../../../client/write/event-queue.ts'
+import { Code } from '../../../protocol/kafka/errors.ts'
+import { partitionOfKey } from '../../../protocol/kafka/partitioner.ts'
+import { pack } from '../../../protocol/segment/envelope.ts'
+import { SimCluster } from '../../../test-support/cluster/sim-cluster.ts'
+import { securedServer } from '../../../test-support/harness/secured-server.ts'
+import { range } from '../../../test-support/harness/values.ts'
+import { batchOf } from '../../../test-support/kafka/batches.ts'
+import { succeeded } from '../../../test-support/kafka/client.ts'
+import { withBroker } from '../../../test-support/kafka/sim-broker.ts'
+import { SimSites } from '../../../test-support/mirrors/sim-sites.ts'
+import { simulate } from '../../../testing/sim/simulate.ts'
+
+const KEYS = range(0, 12).map(String)
+/** Of two partitions. */
+const [STAYS, MOVES] = [0, 1].map((partition) =>
+  KEYS.find((key) => partitionOfKey(Buffer.from(key), 2) === partition),
+) as [string, string]
+const TAIL = { until: 'tail' } as const
+const ORDERED = { ordered: true, leaseMs: 600_000 }
+
+async function topicOf(store: Store, partitions = 1) {
+  const stream = store.stream<number>('default/jobs')
+  await stream.create({ partitions })
+  const write = (value: number) => Promise.all(KEYS.map((key) => stream.write(value, { key })))
+  return { stream, write, queue: stream.queue('work', ORDERED) }
+}
+
+/** The values of the jobs that can run at the same time, round by round. */
+async function rounds(queue: Queue<number>): Promise<number[][]> {
+  const all = []
+  for (;;) {
+    const jobs = []
+    for (let more; (more = await queue.receive({ limit: 100, waitMs: 2000 })).length > 0; ) jobs.push(...more)
+    if (jobs.length === 0) return all
+    all.push(jobs.map(({ value }) => value))
+    await Promise.all(jobs.map((job) => job.ack()))
+  }
+}
+
+function inRounds(...values: number[]): number[][] {
+  return values.map((value) => KEYS.map(() => value))
+}
+
+test('queue order: later jobs wait for those from before a growth, across nodes, a fail-over and a reset', async () => {
+  await simulate(1, async (world) => {
+    const cluster = new SimCluster(world, { containers: 4 })
+    const { queues } = await (await cluster.start('a')).broker()
+    await cluster.start('b')
+    await world.sleep(20_000)
+    const { stream, queue, write } = await topicOf(cluster.client('client'), 2)
+    await queue.create()
+    for (const partitions of [2, 3, 8]) {
+      await stream.update({ partitions })
+      await write(partitions)
+    }
+    const { waiting, blocked } = await queue.info()
+    deepStrictEqual([waiting, blocked], [12, 24])
+    deepStrictEqual(await rounds(queue), inRounds(2, 3, 8))
+    await queue.reset('head')
+    cluster.kill('b')
+    await world.sleep(30_000)
+    deepStrictEqual(await rounds(queue), inRounds(2, 3, 8))
+
+    const call = queues.call.bind(queues)
+    queues.call = async (name, topic, request, signal): Promise<never> => {
+      if (name === 'resetQueue' && request.partition === 0) await world.sleep(1000)
+      return call(name, topic, request, signal) as never
+    }
+    deepStrictEqual((await Promise.all([rounds(queue), queue.reset('head')]))[0], inRounds(2, 3, 8))
+    deepStrictEqual(await rounds(stream.queue('late', ORDERED)), inRounds(2, 3, 8))
+  })
+})
+
+test(
+  'queue order: a delayed or failed job refuses a growth, and one that fails later holds the later jobs',
+  withBroker(async (broker) => {
+    const { stream, queue } = await topicOf(broker.store)
+    const grow = () => stream.update({ partitions: 2 })
+    const next = async () => (await queue.receive())[0]!
+    await stream.write(1, { key: MOVES })
+    await (await next()).retry({ delayMs: 5000 })
+    await rejects(grow(), { code: 'conflict', message: /has delayed jobs/ })
+    await (await next()).reject()
+    await rejects(grow(), { code: 'conflict', message: /has failed jobs/ })
+    await queue.retry()
+    await grow()
+    await stream.write(2, { key: MOVES })
+    await (await next()).reject()
+    for (const { log } of (await broker.server.broker()).partitions.all()) log.snapshot()
+    await broker.world.sleep(100)
+    await broker.restart()
+    await queue.consume(() => undefined, TAIL)
+    const { blocked, problems } = await queue.info()
+    strictEqual(blocked, 1)
+    match(problems.join(), /before partitions were added/)
+    await queue.retry()
+    deepStrictEqual(await rounds(queue), [[1], [2]])
+  }),
+)
+
+test(
+  'queue order: dead letters from before a growth wait for running jobs, and then run first',
+  withBroker(async (broker) => {
+    const { stream, write } = await topicOf(broker.store)
+    const queue = stream.queue('work', { ...ORDERED, deadLetter: 'default/dead' })
+    await write(1)
+    await queue.consume((job) => job.reject(), TAIL)
+    await stream.update({ partitions: 2 })
+    await write(2)
+    const running = await queue.receive({ limit: 100 })
+    strictEqual((await queue.redrive()).requeued, 12)
+    await broker.restart()
+    deepStrictEqual(await rounds(queue), [])
+    for (const job of running) await job.retry({ delayMs: 0 })
+    deepStrictEqual(await rounds(queue), inRounds(1, 2))
+  }),
+)
+
+test(
+  'queue order: a topic refuses a misplaced key, at first with a retriable error if partitions were added',
+  withBroker(async ({ store, client, world, server }) => {
+    const { stream, queue } = await topicOf(store)
+    const produce = (key: string | null, partition: number) =>
+      client.produce({ topic: 'jobs', partition }, batchOf([{ key, value: '1' }], { gzip: true }))
+    await queue.create()
+    succeeded(await produce(MOVES, 0))
+    await stream.update({ partitions: 2 })
+    const { errorCode, errorMessage } = await produce(STAYS, 1)
+    strictEqual(errorCode, Code.POLICY_VIOLATION)
+    match(errorMessage!, /murmur2_random/)
+    strictEqual((await produce(MOVES, 0)).errorCode, Code.NOT_LEADER_OR_FOLLOWER)
+    await world.sleep(3000)
+    strictEqual((await produce(MOVES, 0)).errorCode, Code.POLICY_VIOLATION)
+    for (const key of [MOVES, null]) succeeded(await produce(key, 1))
+    deepStrictEqual(await rounds(queue), [[1], [1, 1]])
+
+    const { native } = await (await server.broker()).partitions.open({
+      scope: 'default',
+      topic: 'jobs',
+      partition: 0,
+    })
+    const envelope = pack({ key: Buffer.from(MOVES), timestamp: 5, headers: [], value: null })
+    match(native.check(Buffer.concat([withHeaders([envelope])].flat()))!.reason, /another partition/)
+  }),
+)
+
+test(
+  'queue order: a misplaced record refuses a start or a reset before it, unless its transaction aborts',
+  withBroker(async ({ store, client, world }) => {
+    const { stream, queue } = await topicOf(store, 2)
+    const misplaced = [{ key: MOVES, value: '1' }]
+    const { producerId, producerEpoch } = succeeded(
+      await client.request('InitProducerId', 4, { transactionalId: 'id', transactionTimeoutMs: 600_000 }),
+    )
+    const producer = { transactionalId: 'id', producerId, producerEpoch }
+    succeeded(
+      await client.produce(
+        'jobs',
+        batchOf(misplaced, { ...producer, baseSequence: 0, isTransactional: true }),
+        producer,
+      ),
+    )
+    await rejects(stream.queue('work', { ...ORDERED, from: 'tail' }).create(), {
+      code: 'conflict',
+      message: /record 0:0/,
+    })
+    succeeded(await client.request('EndTxn', 5, { ...producer, committed: false }))
+    await world.sleep(1000)
+    succeeded(await client.produce('jobs', misplaced))
+    await rejects(queue.create(), { code: 'conflict', message: /record 0:2/ })
+    await world.sleep(10_000)
+    const from = new Date(world.node('client').host.clock.now())
+    await stream.write(2, { key: MOVES })
+    deepStrictEqual(await rounds(stream.queue('work', { ...ORDERED, from })), [[2]])
+    await rejects(queue.reset('head'), { code: 'conflict', message: /record 0:2/ })
+    deepStrictEqual(await rounds(queue), [])
+  }),
+)
+
+test(
+  "queue order: outside a topic, Kafka's keyed records need a single partition, and follow earlier events",
+  withBroker(async ({ store, client, server, world }) => {
+    const record = [{ key: 'key', value: '1' }]
+    const wide = store.stream('default/wide')
+    await wide.create({ metadata: true, scaling: { segments: 2 } })
+    succeeded(await client.produce('wide', record))
+    await rejects(wide.queue('wide', ORDERED).create(), { code: 'conflict', message: /Kafka producer/ })
+    await wide.queue('wide', { ...ORDERED, from: 'tail' }).create()
+    strictEqual((await client.produce('wide', record)).errorCode, Code.POLICY_VIOLATION)
+
+    const stream = store.stream<number>('default/jobs', { create: { metadata: true } })
+    const queue = stream.queue('work', ORDERED)
+    await queue.create()
+    await stream.scale(4)
+    const broker = await server.broker()
+    const { log } = await broker.partitions.open({ scope: 'default', topic: 'jobs', partition: 0 })
+    const read = log.source.read.bind(log.source)
+    log.source.read = (...call) => world.sleep(20).then(() => read(...call))
+    for (const key of KEYS) {
+      await stream.write(1, { key })
+      succeeded(await client.produce('jobs', [{ key, value: '2' }]))
+    }
+    deepStrictEqual(await rounds(queue), inRounds(1, 2))
+    await queue.delete()
+    await stream.truncate('tail')
+    for (const key of KEYS) await stream.write(3, { key })
+    await broker.env.topics('addPartitions', { ...log.topic, count: 2 })
+    await rejects(queue.create(), { code: 'conflict', message: /before partitions were added/ })
+  }),
+)
+
+test("queue order: only a stream's owner creates an ordered queue, and it can delete any queue", async () => {
+  await simulate(1, async (world) => {
+    const secured = await securedServer(world, {
+      admin: 'prn::*,READ_UPDATE',
+      owner: 'prn::/scope:default/stream:jobs,READ_UPDATE',
+      reader: 'prn::/scope:default/reader-group:*,READ;prn::/scope:default/stream:jobs,READ',
+    })
+    const { queue } = await topicOf(secured.connect('admin'))
+    const own = secured.connect('reader').stream('default/jobs').queue('work', ORDERED)
+    await rejects(own.create(), { code: 'unauthorized' })
+    await queue.create()
+    await own.create()
+    await rejects(own.delete(), { code: 'unauthorized' })
+    const remove = () => secured.controllerFor('owner').deleteQueue({ scope: 'default', queue: 'work' })
+    ok((await remove()).wasDeleted)
+    await rejects(remove(), { code: 'permission-denied' })
+    await secured.close()
+  })
+})
+
+test('queue order: a growth under an ordered queue needs format 10', async () => {
+  await simulate(1, async (world) => {
+    const sites = await SimSites.start(world, ['here'], { settings: () => ({ format: 9 }) })
+    const { stream, queue, write } = await topicOf(sites.at('here').store)
+    await write(1)
+    await stream.update({ partitions: 2 })
+    await rejects(queue.create(), { code: 'unsupported' })
+    await stream.queue('work', { ...ORDERED, from: 'tail' }).create()
+    await write(2)
+    await rejects(queue.reset('head'), { code: 'unsupported' })
+    await rejects(stream.update({ partitions: 3 }), { code: 'unsupported' })
+    await sites.at('here').finishUpgrade()
+    await stream.update({ partitions: 3 })
+    await queue.reset('head')
+    deepStrictEqual(await rounds(queue), inRounds(1, 2))
+    await sites.close()
+  })
+})

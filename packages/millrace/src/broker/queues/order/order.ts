@@ -1,0 +1,203 @@
+/** What an ordered queue needs from all its partitions together. It runs on any node. */
+import { LruCache } from '../../../base/collections/lru.ts'
+import { CoalescedRuns } from '../../../base/concurrency/queues.ts'
+import type { QueueStart } from '../../../protocol/admin/queues.ts'
+import { rejection } from '../../../protocol/controller/rejection.ts'
+import { ControllerError } from '../../../protocol/controller/service.ts'
+import { orderedQueuesOf, type Topic } from '../../../protocol/kafka/topics.ts'
+import type { Broker } from '../../broker.ts'
+import { isMoving, unlessMoving } from '../../env.ts'
+import { PARTITIONER_ADVICE } from '../../partition/key-order.ts'
+import type { PartitionName } from '../../partition/partitions.ts'
+import { offsetOf } from '../../partition/records.ts'
+import { View } from '../../partition/view.ts'
+import { offsetOfArrival } from '../arrival.ts'
+import type { QueuePartition } from '../leader.ts'
+import type { PartitionQueue } from '../partition-queue.ts'
+import { eachPartition } from '../queues.ts'
+import { hasGenerations, type Progress, type Survey } from './generations.ts'
+import { firstMisplaced } from './placement.ts'
+
+const SURVEYS_MAX = 1000
+
+type Place = QueueStart | number
+
+/** The leader first asks the controller, if it knows fewer partitions. */
+interface Counted {
+  readonly partitions: number
+}
+
+interface KeyCheck {
+  /** The queue that is to be reset. The jobs that it already has are not checked. */
+  readonly queue?: string
+  /** A time means the records' timestamps, as it does for a share group. */
+  readonly byTimestamp?: boolean
+  /** See `KeyOrder.expectQueue`. */
+  readonly expectsQueue?: boolean
+}
+
+export interface OrderCalls {
+  queueProgress(request: QueuePartition & Counted & { confirms: boolean }): Promise<Progress>
+  suspendQueue(request: QueuePartition & Counted & { token: string; resumes: boolean }): Promise<object>
+  checkKeys(
+    request: PartitionName & Counted & KeyCheck & { from: Place },
+  ): Promise<{ misplaced: number | undefined }>
+}
+
+export class QueueOrder {
+  readonly #broker: Broker
+  /** The partitions of a node share a survey. */
+  readonly #surveys = new LruCache<string, CoalescedRuns<Progress>>(SURVEYS_MAX)
+
+  constructor(broker: Broker) {
+    this.#broker = broker
+  }
+
+  readonly survey: Survey = (topic, queue, confirms) => {
+    const partitions = topic.partitions.length
+    const key = `${topic.id} ${topic.queues!.version} ${partitions} ${confirms} ${queue}`
+    const runs =
+      this.#surveys.get(key) ??
+      new CoalescedRuns(async () => {
+        const all = await eachPartition(topic, (partition) =>
+          this.#broker.queues.call('queueProgress', topic, { queue, partition, partitions, confirms }),
+        )
+        const first = Math.min(...all.map((one) => one.first))
+        const running = Math.max(...all.map((one) => one.running))
+        return { first, running, hasFailed: all.every((one) => one.first > first || one.hasFailed) }
+      })
+    this.#surveys.set(key, runs)
+    return runs.run()
+  }
+
+  /** Call just before an ordered queue is created. Rejects with `conflict` if one of its keys could be in two partitions. */
+  async prepareStart(topic: Topic, queue: string, from: QueueStart, byTimestamp: boolean): Promise<void> {
+    const advice = `${topic.kind === 'topic' ? PARTITIONER_ADVICE : "Write keyed events only with Millrace's client"}. Then note the time, and start the queue with that time as \`from\`, after an unordered queue has finished the earlier jobs`
+    // Producers notice nothing of a queue that the first pass refuses. The second reads only what has arrived since.
+    for (const expectsQueue of [false, true]) {
+      const problem = await this.#keyProblem(topic, () => from, { byTimestamp, expectsQueue })
+      if (problem !== undefined)
+        throw rejection(
+          'conflict',
+          `The queue ${topic.scope}/${queue} cannot be ordered: ${problem}. ${advice}`,
+        )
+    }
+  }
+
+  /** Runs the reset of a queue's partitions to these places. Rejects with `conflict` like `prepareStart`. */
+  async resetting<T>(
+    topic: Topic,
+    queue: string,
+    placeOf: (partition: number) => Place | undefined,
+    reset: () => Promise<T>,
+  ): Promise<T> {
+    const problem =
+      orderedQueuesOf(topic).includes(queue) && (await this.#keyProblem(topic, placeOf, { queue }))
+    if (problem)
+      throw rejection(
+        'conflict',
+        `The ordered queue ${topic.scope}/${queue} cannot go back that far: ${problem}. Run those jobs with an unordered queue`,
+      )
+    return this.whileSuspended(topic, queue, reset)
+  }
+
+  /** Runs a change that brings finished jobs back. A partition must not run them before the others have their earlier ones. */
+  async whileSuspended<T>(topic: Topic, queue: string, change: () => Promise<T>): Promise<T> {
+    const { env, queues } = this.#broker
+    if (!hasGenerations(topic, queue, env.store.format)) return change()
+    const request = {
+      queue,
+      partitions: topic.partitions.length,
+      token: env.host.random.bytes(6).toString('base64url'),
+    }
+    const tell = (partition: number, resumes: boolean): Promise<object> =>
+      queues.call('suspendQueue', topic, { ...request, partition, resumes })
+    let isPartial = false
+    try {
+      await eachPartition(topic, (partition) => tell(partition, false))
+      return await change().catch((error: unknown) => {
+        isPartial = isMoving(error) || !(error instanceof ControllerError)
+        throw error
+      })
+    } finally {
+      // After a partial change, the suspension gives the caller time to repeat it.
+      if (!isPartial) await eachPartition(topic, (partition) => tell(partition, true).catch(unlessMoving))
+    }
+  }
+
+  /** See `TopicLeaders.growthProblem`. */
+  async growthProblem(topic: Topic): Promise<string | undefined> {
+    for (const queue of orderedQueuesOf(topic)) {
+      const reports = await eachPartition(topic, (partition) =>
+        this.#broker.queues.call('reportQueue', topic, { queue, partition, catchUp: true, readAhead: true }),
+      )
+      const status = (['failed', 'delayed'] as const).find((one) => reports.some((report) => report[one] > 0))
+      if (status !== undefined)
+        return `the ordered queue ${queue} has ${status} jobs, and all later jobs would wait for them. ${status === 'failed' ? 'Retry them' : 'Let them run'} first`
+    }
+    return undefined
+  }
+
+  readonly calls: OrderCalls = {
+    queueProgress: async (request) => {
+      const queue = await this.#open(request)
+      const progress = queue.generations.progress()
+      if (request.confirms) await Promise.all([queue.durable(), queue.log.confirm()])
+      return progress
+    },
+
+    suspendQueue: async (request) => {
+      const queue = await this.#open(request)
+      queue.generations[request.resumes ? 'resume' : 'suspend'](request.token)
+      queue.changed()
+      await queue.durable()
+      return {}
+    },
+
+    checkKeys: async ({ from, queue, byTimestamp, expectsQueue, partitions, ...name }) => {
+      const broker = this.#broker
+      const partition = await broker.partitions.open(name)
+      const { log, follower } = partition
+      if (log.topic.partitions.length < partitions) await follower.refresh.run()
+      if (expectsQueue) partition.keyOrder.expectQueue()
+      await follower.catchUp('all', log.signal)
+      const first = await (typeof from === 'object' && !byTimestamp
+        ? offsetOfArrival(partition, from.ms, log.signal)
+        : offsetOf(broker, new View(partition), from, log.signal))
+      const end =
+        queue === undefined ? log.state.end : (await broker.queueLeader.open({ ...name, queue })).jobs.start
+      await log.confirm()
+      return { misplaced: await firstMisplaced(partition, first, end) }
+    },
+  }
+
+  async #open(request: QueuePartition & Counted): Promise<PartitionQueue> {
+    const queue = await this.#broker.queueLeader.open(request)
+    if (queue.log.topic.partitions.length < request.partitions) await queue.partition.follower.refresh.run()
+    return queue
+  }
+
+  async #keyProblem(
+    topic: Topic,
+    placeOf: (partition: number) => Place | undefined,
+    how: KeyCheck,
+  ): Promise<string | undefined> {
+    const { env, queues } = this.#broker
+    const partitions = topic.partitions.length
+    // A node of the previous release does not know the call.
+    const mayBeMixed = env.cluster !== undefined && !env.store.format.allows('orderedGrowth')
+    if (partitions === 1 || !topic.isFixed || mayBeMixed) return undefined
+    const found = await eachPartition(topic, async (partition) => {
+      const from = placeOf(partition)
+      if (from === undefined) return undefined
+      return (await queues.call('checkKeys', topic, { ...how, partition, partitions, from })).misplaced
+    })
+    const partition = found.findIndex((offset) => offset !== undefined)
+    if (partition < 0) return undefined
+    const why =
+      topic.kind === 'topic'
+        ? 'is not in the partition of its key'
+        : 'is from a Kafka producer, or from before partitions were added'
+    return `the record ${partition}:${found[partition]} of ${topic.scope}/${topic.name} ${why}, so a key can be in two partitions`
+  }
+}

@@ -1,0 +1,32 @@
+/**
+ * Answers a producer that routes keys by an old number of partitions, which an ordered queue does not allow. Only a retriable error
+ * makes it refresh its metadata. But Java and librdkafka retry in the same partition, so the error must soon become final.
+ */
+import { LruCache } from '../../../base/collections/lru.ts'
+import type { StalePartitionsError } from '../../../broker/partition/key-order.ts'
+import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
+import type { Topic } from '../../../protocol/kafka/topics.ts'
+import type { Call } from './call.ts'
+
+const RETRIABLE_MS = 2000
+const TOPICS_MAX = 100
+/** KafkaJS routes a retry again, and silently drops the records that then go to a node that has already answered. */
+const KAFKAJS_VERSION_MAX = 7
+
+/** By topic and number of partitions: when the connection was first refused. */
+const refusals = new WeakMap<Call['session'], LruCache<string, number>>()
+
+export function refusalOfStale(
+  { broker, session, version }: Call,
+  topic: Topic,
+  error: StalePartitionsError,
+): KafkaError {
+  if (broker.env.cluster !== undefined && version <= KAFKAJS_VERSION_MAX) return error
+  const nowMs = broker.env.host.clock.monotonicMs()
+  const own = refusals.get(session) ?? new LruCache<string, number>(TOPICS_MAX)
+  const key = `${topic.id} ${topic.partitions.length}`
+  const sinceMs = own.get(key) ?? nowMs
+  own.set(key, sinceMs)
+  refusals.set(session, own)
+  return nowMs - sinceMs < RETRIABLE_MS ? new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, error.message) : error
+}
