@@ -40,7 +40,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     edits: [['controller/topics.ts', "excess ? 'retention' : 'deleteRecords'", "'deleteRecords'"]],
   },
   'a queue delivers the unread jobs of a cancelled key': {
-    seed: 1,
+    seed: 69,
     symptom: /rewound: queues/,
     edits: [['broker/queues/operations/cancel.ts', 'cursor.cancelled = cancelled', '']],
   },
