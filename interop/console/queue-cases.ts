@@ -8,12 +8,13 @@ export const QUEUES: Readonly<Record<string, (scene: Scene) => Promise<void>>> =
   async 'queues: see what is stuck, skip, retry, redrive and delete'({ tab, store, api }) {
     const emails = store.stream<{ to: string; subject: string }>('mail/emails', { key: ({ to }) => to })
     await emails.create({ partitions: 2 })
-    const subjects = ['Welcome', 'Your order <img src=x>', 'Your parcel', 'Your invoice']
-    await emails.writeAll(subjects.map((subject) => ({ to: 'ada@example.com', subject })))
+    const subjects = ['Your order <img src=x>', 'Your parcel', 'Your invoice']
+    await emails.write({ to: 'eve@example.com', subject: 'Welcome' })
     const sending = emails.queue('sending', { ordered: true, leaseMs: 600_000 })
     const next = async () => (await sending.receive())[0]!
     const failed = await next()
     await failed.reject({ error: `No such template: ${'welcome'.repeat(20)}` })
+    await emails.writeAll(subjects.map((subject) => ({ to: 'ada@example.com', subject })))
     const stuck = await next()
     await stuck.retry({ delayMs: 3_600_000, error: 'The mailbox is full' })
 
@@ -73,5 +74,57 @@ export const QUEUES: Readonly<Record<string, (scene: Scene) => Promise<void>>> =
     await tab.fill({ 'Type sending': 'sending' })
     await tab.submit('Delete')
     await rejects(api('GET', ROUTE), /404/)
+  },
+
+  async 'queues: from the overview to a failed job, then pause, limit and cancel'({ tab, store }) {
+    const invoices = store.stream<{ to: string; text: string }>('mail/invoices', { key: ({ to }) => to })
+    await invoices.create({ partitions: 1 })
+    const text = `${'Dear customer. '.repeat(100)}The last words`
+    for (const to of ['eve', 'eve', 'ada'])
+      await invoices.write({ to, text }, { headers: { trace: 'abc123' } })
+    const printing = invoices.queue('printing', { ordered: true, attempts: 1 })
+    await using _ = { [Symbol.asyncDispose]: async () => void (await printing.delete()) }
+    await printing.consume(
+      function printInvoice({ key }) {
+        if (key === 'eve') throw new Error('No paper <img src=x>')
+      },
+      { until: 'tail' },
+    )
+
+    await tab.go('')
+    await tab.logIn('ada')
+    await tab.see('mail/printing has 1 failed job and 1 blocked job')
+    await tab.click('Open the queue', 'link')
+    await tab.see('Waiting time', 'No paper')
+    await tab.click('0:0')
+    await tab.see(/at .*printInvoice/, 'The last words', 'trace: abc123', /^ran for/)
+    await tab.audit('job')
+    await tab.click('Close')
+    await tab.click('Completed', 'radio')
+    await tab.see(/^0:2$/)
+
+    await tab.click('Pause')
+    await tab.submit('Pause')
+    await tab.click('Rate limit')
+    await tab.fill({ 'Jobs per second': '5' })
+    await tab.submit('Save')
+    await tab.see(/^Paused$/, 'At most 5/s')
+    await tab.audit('queue-paused')
+    await tab.click('Cancel by key')
+    await tab.fill({ Key: 'eve' })
+    await tab.submit('Cancel the jobs')
+
+    await invoices.write({ to: 'ben', text })
+    await tab.go('', 'mail/printing is paused, and has 1 waiting job')
+    await tab.click('Open the queue', 'link')
+    await tab.click('Resume')
+    await tab.submit('Resume')
+    await tab.click('Rate limit')
+    await tab.fill({ 'Jobs per second': '' })
+    await tab.submit('Save')
+    await tab.page.getByText('At most').waitFor({ state: 'detached' })
+    const { paused, failed, blocked, waiting, completed } = await printing.info()
+    deepStrictEqual([paused, failed, blocked, waiting, completed], [false, 0, 0, 1, 1])
+    await tab.go('streams', 'mail/invoices')
   },
 }

@@ -106,6 +106,7 @@ async function largestRequests(target: Target, areReads: boolean): Promise<void>
 /** For the routes that refuse the usual resources. */
 function namesFor(route: string, { scope, pointer }: Examples): Examples {
   if (route.includes('/v1/health')) return { id: 'GRPCServer' }
+  if (route.endsWith('/job')) return { id: '0:0' }
   // A topic has no chunks of events.
   if (route.endsWith('/chunks')) return { stream: 'v1' }
   if (route.endsWith('/skip')) return { event: route.includes('/kafka-groups/') ? 'orders:0:0' : pointer! }

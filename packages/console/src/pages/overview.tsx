@@ -11,6 +11,7 @@ import {
   Notice,
   Page,
   Plot,
+  queuePath,
   Stat,
   Stats,
   Table,
@@ -98,7 +99,7 @@ const BUSIEST = STREAM_COLUMNS.filter(({ label }) =>
 const LAGGING = GROUP_COLUMNS.filter(({ label }) => !['Stream', 'Readers'].includes(label))
 
 export function ProblemNotice({
-  problem: { severity, summary, remedy, node, group, mirror },
+  problem: { code, severity, summary, remedy, node, group, mirror, queue },
 }: {
   problem: Problem
 }) {
@@ -106,6 +107,9 @@ export function ProblemNotice({
     <Notice tone={severity === 'critical' ? 'bad' : 'warning'} title={summary}>
       {remedy.split('`').map((part, index) => (index % 2 === 0 ? part : <code key={index}>{part}</code>))}{' '}
       {group && <a href={groupHref(group)}>Open the group</a>}
+      {queue && (
+        <a href={`#/${queuePath(queue)}${code === 'jobs-failed' ? '?status=failed' : ''}`}>Open the queue</a>
+      )}
       {mirror && <a href="#/mirrors">Open the mirrors</a>}
       {node && <a href="#/cluster">Open the cluster</a>}
     </Notice>

@@ -23,7 +23,7 @@ export function Sparkline({ values }: { values: readonly number[] }) {
 interface PlotProps {
   label: string
   timesMs: readonly number[]
-  /** One or two. Null is a gap. */
+  /** Up to three. Null is a gap. */
   series: readonly { label: string; values: readonly (number | null)[] }[]
   /** A function of format.ts. */
   format(value: number | null | undefined): string
@@ -34,6 +34,12 @@ interface PlotProps {
 const HEIGHT = 150
 const AXIS = 64
 const BINARY_STEPS = Array.from({ length: 54 }, (_, power) => 2 ** power)
+
+/** A value between two gaps has no line, so it needs a point. */
+function isolated({ data }: UPlot, series: number): number[] {
+  const has = (at: number) => typeof data[series]![at] === 'number'
+  return [...data[0].keys()].filter((at) => has(at) && !has(at - 1) && !has(at + 1))
+}
 
 /** Lines over time. The legend has the latest values, or those under the pointer. */
 export function Plot({ label, timesMs, series, format, binary }: PlotProps) {
@@ -46,7 +52,12 @@ export function Plot({ label, timesMs, series, format, binary }: PlotProps) {
     const axis = { stroke: token('muted'), font: `11px ${token('sans')}`, ticks: { show: false } }
     const lines = Array.from({ length: series.length }, (_, index) => {
       const stroke = token(`series-${index}`)
-      return { stroke, width: 1.5, fill: index === 0 ? `${stroke}14` : undefined, points: { show: false } }
+      return {
+        stroke,
+        width: 1.5,
+        fill: index === 0 ? `${stroke}14` : undefined,
+        points: { show: false, filter: isolated, size: 4, fill: stroke },
+      }
     })
     const created = new UPlot(
       {

@@ -9,6 +9,7 @@ const ADDITIONS = {
   mirroredMarks: [10, 'Marking a stream that has had a mirror'],
   exactMembers: [10, 'A set with a list of members'],
   largeQueues: [10, 'A queue with more than 100,000 jobs in a partition'],
+  jobHistory: [10, 'The history of jobs'],
   runStarts: [10, 'Storing where process() began'],
   scheduledTimes: [10, "Storing a job's date"],
   orderedGrowth: [10, 'An ordered queue with jobs from before partitions were added'],

@@ -12,6 +12,7 @@ export { CRC_LOADED }
 export { figuresOf, groupFigures } from '../broker/figures.ts'
 export { groupResource } from '../broker/groups/names.ts'
 export { listenForKafka, settingsOf } from '../frontends/kafka/listener.ts'
+export { stuckJobs } from '../broker/queues/monitoring/stuck.ts'
 export { queueService } from '../broker/queues/service.ts'
 export { topicService } from '../broker/service.ts'
 

@@ -58,6 +58,8 @@ export function withNodeCalls(
   const queues = (call: CallContext | undefined): Promise<QueueService> =>
     parts.queuesOf(callerOf(call), guard)
   const calls: NodeService = {
+    describeJob: async (request, call) => (await queues(call)).describeJob(request, call),
+    listCompletedJobs: async (request, call) => (await queues(call)).listCompletedJobs(request, call),
     listJobs: async (request, call) => (await queues(call)).listJobs(request, call),
     skipJob: async (request, call) => (await queues(call)).skipJob(request, call),
     retryJobs: async (request, call) => (await queues(call)).retryJobs(request, call),

@@ -76,7 +76,7 @@ interface Problem {
 }
 
 /** What events and records have in common. */
-interface EventJson {
+export interface EventJson {
   readonly base64?: string
   readonly bytes?: number
   readonly key?: string
@@ -101,13 +101,13 @@ function parseExactly<T>(text: string): T {
   )
 }
 
-const getExactly = async <T>(path: string, query: Query, signal?: AbortSignal): Promise<T> =>
+export const getExactly = async <T>(path: string, query: Query, signal?: AbortSignal): Promise<T> =>
   parseExactly(await (await send('GET', path, { query, signal })).text())
 
 const utf8 = (text: string) => new TextEncoder().encode(text)
 export const msOf = (time?: string) => (time === undefined ? undefined : Date.parse(time))
 
-function contentOf(json: EventJson): Omit<Item, 'id' | 'place'> {
+export function contentOf(json: EventJson): Omit<Item, 'id' | 'place'> {
   const { key, headers = {}, raw, decoded } = json
   const bytes = fromBase64(json.base64 ?? '')
   return {

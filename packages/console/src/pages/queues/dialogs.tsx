@@ -3,7 +3,7 @@ import { useState } from 'react'
 import { call } from '../../api/http.ts'
 import type { RedriveCounts } from '../../api/types.ts'
 import { ActionDialog, Field, format, navigate, queuePath } from '../../ui/index.ts'
-import { type JobAction, JobFacts, type Source } from './jobs.tsx'
+import { type JobAction, JobFacts, type Source } from './job.tsx'
 
 interface Props {
   queue: string
@@ -53,6 +53,94 @@ export function RetryAllDialog({ onClose, ...source }: Props & Source) {
       onClose={onClose}
       preview={<p>Each failed job from {source.stream} gets all its attempts again.</p>}
     />
+  )
+}
+
+export function PauseDialog({ isPaused, onClose, ...source }: Props & Source & { isPaused: boolean }) {
+  // The dialog keeps its action if somebody else pauses or resumes the queue meanwhile.
+  const [verb] = useState(isPaused ? 'Resume' : 'Pause')
+  const run = async () => {
+    await post(source, verb.toLowerCase())
+    return `${source.queue} is ${verb === 'Pause' ? 'paused' : 'running'}.`
+  }
+  const effect =
+    verb === 'Pause'
+      ? 'Workers finish the jobs that they have, and get no more. Writers can still add jobs.'
+      : 'Workers get jobs again.'
+  return (
+    <ActionDialog
+      title={`${verb} ${source.queue}`}
+      action={verb}
+      run={run}
+      onClose={onClose}
+      preview={<p>{effect}</p>}
+    />
+  )
+}
+
+export function CancelDialog({ onClose, ...source }: Props & Source) {
+  const [key, setKey] = useState('')
+  const run = async () => {
+    await post(source, 'cancel', { key })
+    return `Any jobs of ${key} that were not running are cancelled.`
+  }
+  return (
+    <ActionDialog
+      title={`Cancel jobs of ${source.queue}`}
+      action="Cancel the jobs"
+      danger
+      disabled={key === ''}
+      run={run}
+      onClose={onClose}
+      preview={
+        <p>
+          The queue removes this key's jobs, except running ones. Their events stay in the stream. Jobs that
+          are written later run as usual.
+        </p>
+      }
+    >
+      <Field label="Key">
+        <input value={key} spellCheck={false} onChange={({ target }) => setKey(target.value)} />
+      </Field>
+    </ActionDialog>
+  )
+}
+
+export function RateDialog({
+  queue,
+  stream,
+  current,
+  onClose,
+}: Props & Source & { current: number | null | undefined }) {
+  const [text, setText] = useState(String(current ?? ''))
+  const jobsPerSecond = text === '' ? null : Number(text)
+  const run = async () => {
+    await call('PUT', queuePath(queue), { json: { stream, jobsPerSecond } })
+    return `The rate limit is ${jobsPerSecond === null ? 'removed' : 'saved'}.`
+  }
+  return (
+    <ActionDialog
+      title={`Limit the rate of ${queue}`}
+      action="Save"
+      run={run}
+      onClose={onClose}
+      preview={
+        <p>
+          The limit applies to all workers together. A worker that starts with the option jobsPerSecond
+          replaces it.
+        </p>
+      }
+    >
+      <Field label="Jobs per second" hint="Leave it empty for no limit.">
+        <input
+          type="number"
+          min={0}
+          step="any"
+          value={text}
+          onChange={({ target }) => setText(target.value)}
+        />
+      </Field>
+    </ActionDialog>
   )
 }
 

@@ -29,14 +29,26 @@ import {
   useParam,
 } from '../../ui/index.ts'
 import { StreamLinks } from '../groups/group.tsx'
-import { DeleteDialog, JobDialog, RedriveDialog, RetryAllDialog } from './dialogs.tsx'
-import { type JobAction, JobFacts, Jobs } from './jobs.tsx'
+import {
+  CancelDialog,
+  DeleteDialog,
+  JobDialog,
+  PauseDialog,
+  RateDialog,
+  RedriveDialog,
+  RetryAllDialog,
+} from './dialogs.tsx'
+import { type JobAction, JobFacts } from './job.tsx'
+import { Jobs } from './jobs.tsx'
+import { Plots } from './plots.tsx'
 
+/** Each partition can have one. */
+const PROBLEMS_MAX = 2
 const POSITIONS_MAX = 6
 
 export function QueuePage({ scope, id }: { scope: string; id: string }) {
   const name = `${scope}/${id}`
-  const query = useGet<QueueView>(queuePath(name), {}, { everyMs: 3000 })
+  const query = useGet<QueueView>(queuePath(name), { history: true }, { everyMs: 3000 })
   const { data } = query
   const [stream, setStream] = useParam('stream', data?.streams[0] ?? '')
   const [, setAfter] = useParam('after', '')
@@ -45,6 +57,8 @@ export function QueuePage({ scope, id }: { scope: string; id: string }) {
   // The dialog keeps the job that was clicked, while the page behind it moves on.
   const [action, setAction] = useState<JobAction>()
   const deadLetter = data?.policy.deadLetter
+  const isPaused = data?.policy.paused === true
+  const rate = data?.policy.jobsPerSecond
   const source = { queue: name, stream }
   const actions = data && (
     <>
@@ -61,6 +75,18 @@ export function QueuePage({ scope, id }: { scope: string; id: string }) {
             <option key={one}>{one}</option>
           ))}
         </select>
+      )}
+      {mayChange && stream && (
+        <>
+          <Opener label={isPaused ? 'Resume' : 'Pause'} kind={isPaused ? 'primary' : 'plain'}>
+            {(close) => <PauseDialog {...source} isPaused={isPaused} onClose={close} />}
+          </Opener>
+          <Opener label="Rate limit">
+            {(close) => <RateDialog {...source} current={rate} onClose={close} />}
+          </Opener>
+
+          <Opener label="Cancel by key">{(close) => <CancelDialog {...source} onClose={close} />}</Opener>
+        </>
       )}
       {mayChange && data.failed > 0 && (
         <Opener label="Retry failed jobs">{(close) => <RetryAllDialog {...source} onClose={close} />}</Opener>
@@ -79,13 +105,23 @@ export function QueuePage({ scope, id }: { scope: string; id: string }) {
     <Page
       title={name}
       parent={{ label: 'Queues', href: '#/queues' }}
-      badges={data?.policy.ordered && <Badge>Ordered</Badge>}
+      badges={
+        <>
+          {isPaused && <Badge tone="warning">Paused</Badge>}
+          {data?.policy.ordered && <Badge>Ordered</Badge>}
+          {rate && <Badge>At most {rate}/s</Badge>}
+        </>
+      }
       actions={actions}
     >
       <Loaded query={query}>
         {(view) => (
           <>
             <Summary view={view} />
+            <div className="queue-work">
+              {view.history && <Plots history={view.history} />}
+              {stream && <Jobs {...source} onAction={mayChange ? setAction : undefined} />}
+            </div>
             <div className="columns">
               <Card
                 title="Oldest unfinished job"
@@ -114,7 +150,6 @@ export function QueuePage({ scope, id }: { scope: string; id: string }) {
                 empty={<Empty title="No workers">None has asked for a job in the last minute.</Empty>}
               />
             </Card>
-            {stream && <Jobs {...source} onAction={mayChange ? setAction : undefined} />}
             {view.partitions.length > 1 && (
               <Card title="Partitions">
                 <PagedTable
@@ -133,42 +168,66 @@ export function QueuePage({ scope, id }: { scope: string; id: string }) {
   )
 }
 
+const alarming = (count: number | undefined) => (
+  <span className={count ? 'job-error' : undefined}>{format.count(count)}</span>
+)
+
 function Summary({ view }: { view: QueueView }) {
   return (
     <>
-      {view.problems.map((problem) => (
+      {view.problems.slice(0, PROBLEMS_MAX).map((problem) => (
         <Notice key={problem} tone="bad">
           {problem}
         </Notice>
       ))}
+      {view.problems.length > PROBLEMS_MAX && (
+        <details>
+          <summary>{format.plural(view.problems.length - PROBLEMS_MAX, 'more problem')}</summary>
+          {view.problems.slice(PROBLEMS_MAX).map((problem) => (
+            <p key={problem}>{problem}</p>
+          ))}
+        </details>
+      )}
       {view.lost > 0 && (
         <Notice tone="warning">
           The stream lost {format.plural(view.lost, 'event')} to truncation, retention or corruption before
           the work was finished.
         </Notice>
       )}
-      <Stats>
-        <Stat
-          label="Waiting"
-          value={format.count(view.waiting)}
-          note={view.policy.ordered ? 'for a worker or their key' : 'for a worker'}
-        />
-        <Stat
-          label="Active"
-          value={format.count(view.active)}
-          note={format.plural(view.workers.length, 'worker')}
-        />
-        <Stat label="Delayed" value={format.count(view.delayed)} note="scheduled or retrying" />
-        <Stat
-          label="Failed"
-          value={format.count(view.failed)}
-          note={
-            view.policy.deadLetter
-              ? 'not counting dead letters'
-              : view.discarded > 0 && `and ${format.count(view.discarded)} discarded`
-          }
-        />
-      </Stats>
+      <div className="queue-counts">
+        <Stats>
+          <Stat
+            label="Waiting"
+            value={format.count(view.waiting)}
+            note={
+              view.policy.paused
+                ? 'until the queue is resumed'
+                : view.policy.ordered
+                  ? 'for a worker or their key'
+                  : 'for a worker'
+            }
+          />
+          <Stat
+            label="Active"
+            value={format.count(view.active)}
+            note={format.plural(view.workers.length, 'worker')}
+          />
+          <Stat label="Delayed" value={format.count(view.delayed)} note="scheduled or retrying" />
+          <Stat
+            label="Failed"
+            value={alarming(view.failed)}
+            note={
+              view.policy.deadLetter
+                ? 'not counting dead letters'
+                : view.discarded > 0 && `and ${format.count(view.discarded)} discarded`
+            }
+          />
+          {view.policy.ordered && (
+            <Stat label="Blocked" value={alarming(view.blocked)} note="by earlier jobs" />
+          )}
+          <Stat label="Completed" value={format.count(view.completed)} note="in total" />
+        </Stats>
+      </div>
     </>
   )
 }
@@ -218,11 +277,12 @@ const WORKER_COLUMNS: readonly Column<WorkerView>[] = [
   { label: 'Active', numeric: true, cell: ({ active }) => format.count(active) },
 ]
 
-export const COUNT_COLUMNS: readonly Column<Partial<Record<JobStatus, number>>>[] = [
+export const COUNT_COLUMNS: readonly Column<Partial<Record<JobStatus | 'blocked', number>>>[] = [
   { label: 'Waiting', numeric: true, cell: ({ waiting }) => format.count(waiting) },
   { label: 'Active', numeric: true, wide: true, cell: ({ active }) => format.count(active) },
   { label: 'Delayed', numeric: true, wide: true, cell: ({ delayed }) => format.count(delayed) },
-  { label: 'Failed', numeric: true, cell: ({ failed }) => format.count(failed) },
+  { label: 'Failed', numeric: true, cell: ({ failed }) => alarming(failed) },
+  { label: 'Blocked', numeric: true, wide: true, cell: ({ blocked }) => alarming(blocked) },
 ]
 
 const PARTITION_COLUMNS: readonly Column<PartitionView>[] = [

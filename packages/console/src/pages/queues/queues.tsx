@@ -40,9 +40,10 @@ export const QueuesTab = ({ stream }: { stream: StreamInfo }) => <QueueList of={
 const COLUMNS: readonly Column<Row>[] = [
   {
     label: 'Queue',
-    cell: ({ queue, problems = [] }) => (
+    cell: ({ queue, policy, problems = [] }) => (
       <div className="row">
         <a href={`#/${queuePath(queue)}`}>{queue}</a>
+        {policy.paused && <Badge tone="warning">Paused</Badge>}
         {problems.length > 0 && <Badge tone="bad">Problem</Badge>}
       </div>
     ),
@@ -50,6 +51,7 @@ const COLUMNS: readonly Column<Row>[] = [
   { label: 'Stream', wide: true, cell: ({ streams }) => <StreamLinks names={streams} /> },
   { label: 'Workers', numeric: true, wide: true, cell: ({ workers }) => format.count(workers?.length) },
   ...COUNT_COLUMNS,
+  { label: 'Completed', numeric: true, wide: true, cell: ({ completed }) => format.count(completed) },
   {
     label: 'Oldest job',
     numeric: true,
@@ -80,8 +82,8 @@ function useQueues(of: string | undefined, paging: { after?: string; limit: numb
 /** For a dialog that deletes events of the stream. */
 export function JobsAtRisk({ stream }: { stream: string }) {
   return useQueues(stream, { limit: 100 }).rows.map(
-    ({ queue, waiting = 0, active = 0, delayed = 0, failed = 0 }) => {
-      const jobs = waiting + active + delayed + failed
+    ({ queue, waiting = 0, active = 0, delayed = 0, failed = 0, blocked = 0 }) => {
+      const jobs = waiting + active + delayed + failed + blocked
       return (
         jobs > 0 && (
           <Notice key={queue} tone="warning">

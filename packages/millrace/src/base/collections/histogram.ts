@@ -1,20 +1,25 @@
-/** Upper bounds of the buckets, in seconds. All histograms share them, so that they can be compared and added. */
+/** Upper bounds of the buckets, in seconds. The histograms of requests share them, so that they can be compared and added. */
 const BOUNDS: readonly number[] = [
   0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10,
 ]
 
 /** A histogram of durations. Recording allocates nothing. */
 export class Histogram {
-  readonly bounds: readonly number[] = BOUNDS
+  readonly bounds: readonly number[]
   /** Per bucket, not cumulative. The last one has no upper bound. */
-  readonly counts: number[] = Array.from({ length: BOUNDS.length + 1 }, () => 0)
+  readonly counts: number[]
   /** In seconds. */
   sum = 0
+
+  constructor(bounds: readonly number[] = BOUNDS) {
+    this.bounds = bounds
+    this.counts = Array.from({ length: bounds.length + 1 }, () => 0)
+  }
 
   record(ms: number): void {
     const seconds = ms / 1000
     let bucket = 0
-    while (bucket < BOUNDS.length && seconds > BOUNDS[bucket]!) bucket++
+    while (bucket < this.bounds.length && seconds > this.bounds[bucket]!) bucket++
     this.counts[bucket]!++
     this.sum += seconds
   }
@@ -28,8 +33,8 @@ export class Histogram {
     let rank = quantile * this.count
     for (const [bucket, count] of this.counts.entries()) {
       if (count > 0 && rank <= count) {
-        const fromMs = (BOUNDS[bucket - 1] ?? 0) * 1000
-        const toMs = Math.min((BOUNDS[bucket] ?? Infinity) * 1000, maxMs)
+        const fromMs = (this.bounds[bucket - 1] ?? 0) * 1000
+        const toMs = Math.min((this.bounds[bucket] ?? Infinity) * 1000, maxMs)
         return fromMs + ((toMs - fromMs) * rank) / count
       }
       rank -= count

@@ -1,6 +1,8 @@
 /** What the metrics show of the queues in the partitions that this node leads. */
+import type { Histogram } from '../../base/collections/histogram.ts'
 import { inParallel } from '../../base/concurrency/queues.ts'
 import { within } from '../../base/concurrency/waiting.ts'
+import { jobHistogram } from '../../protocol/admin/queue-history.ts'
 import type { JobStatus } from '../../protocol/admin/queues.ts'
 import { notBeforeOf } from '../../protocol/segment/envelope.ts'
 import type { Broker } from '../broker.ts'
@@ -16,6 +18,8 @@ export interface QueueFigures {
   readonly totals: Jobs['totals']
   readonly lost: number
   readonly workers: number
+  readonly waits: Histogram
+  readonly runs: Histogram
   /** Undefined unless all partitions were measured in time. */
   readonly lagMs: number | undefined
 }
@@ -41,9 +45,11 @@ export async function queueFigures(broker: Broker): Promise<[labels: string[], Q
       ['delivered', 'acked', 'retried', 'expired', 'failed'],
     )
     const workers = new Set(some.flatMap((one) => one.workers.map(({ id }) => id))).size
+    const waits = jobHistogram(some.map(({ queue }) => queue.history.waits))
+    const runs = jobHistogram(some.map(({ queue }) => queue.history.runs))
     const known = some.flatMap(({ queue }) => lags.get(queue) ?? [])
     const lagMs = known.length === some.length ? Math.max(...known) : undefined
-    return [[log.topic.scope, log.topic.stream, name], { jobs, totals, lost, workers, lagMs }]
+    return [[log.topic.scope, log.topic.stream, name], { jobs, totals, lost, workers, waits, runs, lagMs }]
   })
 }
 

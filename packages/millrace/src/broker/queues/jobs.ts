@@ -42,6 +42,10 @@ export interface JobState {
   readonly lease?: string | undefined
   readonly worker?: WorkerName | undefined
   readonly error?: string | undefined
+  /** Of the last attempt, in store time. Only a failed job has `endedMs` and `stack`. */
+  readonly startedMs?: number | undefined
+  readonly endedMs?: number | undefined
+  readonly stack?: string | undefined
   /** The attempt runs alone, or the next one must. */
   readonly isAlone?: true | undefined
   /** An attempt that had to run alone has expired beside long jobs, and did not count. The next one counts wherever it runs. */
@@ -75,6 +79,7 @@ export interface Cursor {
   next: number
   discarded: number
   lost: number
+  completed?: number
   /** Offsets from `next` on that an operator has skipped. */
   skipped?: readonly number[] | undefined
   /** By `hashOfKey`: the events of that key from `next` up to this offset are cancelled. */
@@ -90,6 +95,8 @@ export interface Delivery {
   readonly lease: string
   readonly worker: WorkerName
   readonly isAlone: boolean
+  /** Whether the store's format has `startedMs`. */
+  readonly isTimed?: boolean
 }
 
 const NEW: JobState = { status: 'waiting', attempt: 0 }
@@ -136,6 +143,7 @@ export class Jobs {
   readonly #withoutTexts = shared(({ worker: _, error, ...state }) => ({
     ...state,
     error: error === EXPIRED ? error : error && NOT_KEPT,
+    stack: undefined,
   }))
   /** The jobs of a batch mostly share their page. */
   #recentPage = -1
@@ -236,11 +244,12 @@ export class Jobs {
     this.#set(job, state)
   }
 
-  lease(jobs: readonly Job[], { lease, worker, isAlone }: Delivery, nowMs: number): void {
+  lease(jobs: readonly Job[], { lease, worker, isAlone, isTimed }: Delivery, nowMs: number): void {
     const dueMs = nowMs + this.policy.leaseMs
     const next = shared(({ attempt, error, isExcused, expired }) => ({
       status: 'active',
       attempt: attempt + 1,
+      startedMs: isTimed ? nowMs : undefined,
       dueMs,
       lease,
       worker,
@@ -365,12 +374,14 @@ export class Jobs {
 
   #afterVerdict(
     state: JobState,
-    { outcome, delayMs, error: text }: Verdict,
+    { outcome, delayMs, error: text, stack }: Verdict,
     nowMs: number,
   ): JobState | undefined {
     if (state.isAcked && outcome !== 'renew') return undefined
     const { attempt, lease, worker, expired } = state
     const error = shortened(text, QUEUE_LIMITS.errorLength)
+    const ending =
+      state.startedMs === undefined ? undefined : { startedMs: state.startedMs, endedMs: nowMs, stack }
     switch (outcome) {
       case 'ack':
         return undefined
@@ -390,6 +401,7 @@ export class Jobs {
           worker,
           expired,
           error: error ?? 'A worker rejected the job',
+          ...ending,
         }
       case 'retry':
         return attempt < this.policy.attempts
@@ -409,6 +421,7 @@ export class Jobs {
               worker,
               expired,
               error: error ?? 'The job has used all its attempts',
+              ...ending,
             }
       default:
         return unreachable(outcome)

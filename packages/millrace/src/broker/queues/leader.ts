@@ -71,7 +71,7 @@ export interface QueueCalls {
   countJobs(request: PartitionName & { version: number }): Promise<object>
   /** With `catchUp`, all events that were acknowledged before the call have offsets. For `readAhead`, see `reportWithUnread`. */
   reportQueue(
-    request: QueuePartition & { catchUp: boolean; readAhead?: boolean },
+    request: QueuePartition & { catchUp: boolean; readAhead?: boolean; withHistory?: boolean },
     signal?: AbortSignal,
   ): Promise<PartitionReport>
 }
@@ -180,7 +180,7 @@ export class QueueLeader {
       if (request.catchUp && queue.generations.isBlocking) await queue.generations.update()
       const report = request.readAhead === true ? await reportWithUnread(queue) : queue.report()
       await queue.durable()
-      return report
+      return request.withHistory === true ? { ...report, history: queue.history.report() } : report
     },
   }
 

@@ -26,6 +26,7 @@ import { isRemoved, pruneRemoved } from './delivery/removed.ts'
 import { type Delivery, type Job, type Jobs, type JobState, SLICE_JOBS } from './jobs.ts'
 import { GenerationGate, type Survey } from './order/generations.ts'
 import { GROWTH_BYTES, JOBS_MIN, QUEUE_BYTES, WORKER_BYTES } from './memory/sizes.ts'
+import { QueueHistory } from './monitoring/history.ts'
 import { findRecord, indexFrom, NO_RECORDS, readCommitted, type RecordCache } from './records.ts'
 import type { QueueTable, Room } from './table.ts'
 import { TooLateJobs } from './memory/too-late.ts'
@@ -85,6 +86,7 @@ export class PartitionQueue {
   readonly log: OrderLog
   /** Call `changed` after a direct change. */
   readonly jobs: Jobs
+  readonly history: QueueHistory
   /** Held while `jobs.linkedTo` advances. */
   readonly linking: Mutex = new Mutex()
   readonly generations: GenerationGate
@@ -119,6 +121,7 @@ export class PartitionQueue {
     this.log = parts.partition.log
     this.jobs = jobs
     this.generations = new GenerationGate(this, parts.survey)
+    this.history = new QueueHistory(this.log, jobs)
     this.#gate = new Gate(jobs, this.log)
     jobs.allowsLateAcks = () => this.log.env.store.format.allows('lateAcks')
     jobs.hasRoom = () => this.room().bytes > 0
@@ -231,7 +234,8 @@ export class PartitionQueue {
       found.splice(this.#gate.allowance(this.#now))
       this.#gate.spend(found.length)
       const leased = found.map(({ job }) => job)
-      jobs.lease(leased, { ...delivery, worker }, this.#now)
+      jobs.lease(leased, { ...delivery, worker, isTimed: this.history.isStored }, this.#now)
+      this.history.noteLeased(found)
       for (const job of leased) this.#parts.cache.release(job)
       if (isolated) this.#drainingUntilMs = 0
       this.#noteWorker(worker, leased.at(-1)?.offset)
@@ -248,7 +252,7 @@ export class PartitionQueue {
       for (const offset of offsets)
         if (this.jobs.all.get(offset)?.state.lease === lease) this.#overdue = { offset, lease }
     this.changed()
-    return this.jobs.settle(offsets, lease, verdict, this.#now)
+    return this.history.settle(offsets, lease, verdict, this.#now)
   }
 
   /** Undoes the `take` of these leases, also one that is still running. */
@@ -343,6 +347,7 @@ export class PartitionQueue {
       waiting: counts.waiting - blocked + log.countBetween(cursor.next, end),
       start,
       end,
+      completed: this.history.completed,
       oldest: oldest && this.reportOf(oldest),
       workers: this.#workerReports(),
       problem:
@@ -354,13 +359,22 @@ export class PartitionQueue {
   }
 
   reportOf(job: Job): JobReport {
-    const {
-      offset,
-      state: { status, attempt, worker, error },
-    } = job
+    const { offset, state, isBlocked } = job
+    const { status, attempt, worker, error, stack } = state
     const dueMs = this.jobs.dueMsOf(job)
     const wallMs = dueMs && Math.round(dueMs - this.log.container.time.dateOffsetMs)
-    return { partition: this.log.index, offset, status, attempt, dueMs: wallMs, worker, error }
+    return {
+      partition: this.log.index,
+      offset,
+      status,
+      attempt,
+      dueMs: wallMs,
+      worker,
+      error,
+      stack,
+      ...(isBlocked && status === 'waiting' && { blocked: true }),
+      ...this.history.timesOf(state),
+    }
   }
 
   /** Stores the changes and wakes a worker, once for all requests that have arrived together. */
@@ -371,6 +385,7 @@ export class PartitionQueue {
       this.#isChanged = false
       if (this.signal.aborted) return
       this.jobs.tick(this.#now)
+      this.history.noteFailures()
       this.#store()
       this.#wake()
       if (this.generations.isBlocking) void this.generations.poll(() => this.#waiters.size > 0)
@@ -549,7 +564,9 @@ export class PartitionQueue {
   }
 
   #charge(): void {
-    const bytes = this.signal.aborted ? 0 : QUEUE_BYTES + this.jobs.bytes + this.#workers.size * WORKER_BYTES
+    const bytes = this.signal.aborted
+      ? 0
+      : QUEUE_BYTES + this.history.bytes + this.jobs.bytes + this.#workers.size * WORKER_BYTES
     this.#parts.table.charge(bytes - this.#chargedBytes)
     this.#chargedBytes = bytes
   }

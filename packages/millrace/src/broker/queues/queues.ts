@@ -108,6 +108,7 @@ export class Queues {
     }: {
       catchUp: boolean
       readAhead?: boolean
+      withHistory?: boolean
       mayRead?: (topic: Topic) => boolean
       signal?: AbortSignal | undefined
     },
@@ -247,17 +248,18 @@ export class Queues {
       for (const {
         lease,
         offset,
-        verdict: { outcome, delayMs, error },
+        verdict: { outcome, delayMs, error, stack },
       } of own) {
         const last = batches.at(-1)
         if (
           last?.lease === lease &&
           last.outcome === outcome &&
           last.delayMs === delayMs &&
-          last.error === error
+          last.error === error &&
+          last.stack === stack
         )
           last.offsets.push(offset)
-        else batches.push({ lease, outcome, delayMs, error, offsets: [offset] })
+        else batches.push({ lease, outcome, delayMs, error, stack, offsets: [offset] })
       }
       const short = batches.map((one) => ({ ...one, error: shortened(one.error, QUEUE_LIMITS.errorLength) }))
       const answer = await this.call('settleJobs', topic, { queue, partition, batches: short }).catch(

@@ -130,6 +130,7 @@ export function queueService(broker: Broker, client: Client): QueueService {
         return queues.report(await spelled(definition), {
           catchUp: true,
           readAhead: true,
+          withHistory: name.withHistory === true,
           signal: call?.signal,
           ...(name.withEvents === true && {
             mayRead: (topic) => rights.may('topic', topic.name, QUEUE_SERVICE_RIGHTS.receiveJobs),
@@ -237,7 +238,8 @@ export function queueService(broker: Broker, client: Client): QueueService {
           `jobs must be a list of up to ${QUEUE_LIMITS.batch}`,
         )
         for (const job of jobs) {
-          const { receipt, outcome, delayMs = 0, error = '' } = { ...job }
+          const { receipt, outcome, delayMs = 0, error = '', stack = '' } = { ...job }
+          check(typeof stack === 'string', 'stack must be a string')
           check(typeof receipt === 'string' && typeof error === 'string', 'receipt and error must be strings')
           check(
             JOB_OUTCOMES.includes(outcome),

@@ -1,7 +1,7 @@
 /** The jobs that one worker holds. It watches and renews their leases, and settles them in batches. */
 import { type Deferred, deferred } from '../../base/concurrency/deferred.ts'
 import { Backoff, nextLoopIteration, orAborted, pause } from '../../base/concurrency/waiting.ts'
-import { errorText } from '../../protocol/admin/queue-operations.ts'
+import { errorText, stackText } from '../../protocol/admin/queue-operations.ts'
 import {
   QUEUE_LIMITS,
   type QueueSource,
@@ -54,6 +54,9 @@ export class Lease {
     return (this.#aborter ??= new AbortController())
   }
 }
+
+/** Upper bounds in JSON. A request above the server's limit would lose its verdicts, so it leaves out stacks. */
+const SETTLE_BYTES = { request: 2_000_000, job: 1700, stack: 3 * QUEUE_LIMITS.stackLength }
 
 /** A verdict with the error as it was thrown. */
 export type Decision = Omit<Verdict, 'error'> & { readonly error?: unknown }
@@ -156,18 +159,28 @@ export class Leases {
 
   async #send(batch: readonly Pending[]): Promise<void> {
     const { host, controllerOnce, closing } = this.#context
+    const stacksMax = Math.floor(
+      (SETTLE_BYTES.request - batch.length * SETTLE_BYTES.job) / SETTLE_BYTES.stack,
+    )
     const backoff = new Backoff(host)
     try {
       for (let left = batch, isRepeat = false; left.length > 0; isRepeat = true) {
         if (isRepeat) await backoff.wait(closing)
         closing.throwIfAborted()
         const sentMs = host.clock.monotonicMs()
-        const jobs = left.map(({ lease: { receipt }, verdict: { outcome, delayMs, error } }) => ({
-          receipt,
-          outcome,
-          delayMs,
-          error: error === undefined ? undefined : errorText(error),
-        }))
+        let stacks = 0
+        const jobs = left.map(
+          ({ lease: { receipt, isLastAttempt }, verdict: { outcome, delayMs, error } }) => ({
+            receipt,
+            outcome,
+            delayMs,
+            error: error === undefined ? undefined : errorText(error),
+            stack:
+              error !== undefined && (isLastAttempt || outcome === 'reject') && stacks++ < stacksMax
+                ? stackText(error)
+                : undefined,
+          }),
+        )
         const answer = await orAborted(
           controllerOnce.settleJobs({ ...this.#source, jobs }, { signal: closing }),
           closing,

@@ -27,7 +27,7 @@ export class QueueAdmin {
     do {
       const query = { ...this.#source, status: options.status, from }
       const page = await this.#call(() => this.#controller.listJobs(query, { signal }))
-      for (const { id, status, attempt, dueMs, worker, error, key, timeMs, preview } of page.jobs)
+      for (const { id, status, attempt, dueMs, worker, error, stack, key, timeMs, preview } of page.jobs)
         yield {
           id,
           status,
@@ -35,6 +35,7 @@ export class QueueAdmin {
           due: optionalDate(dueMs),
           host: worker?.host,
           error,
+          stack,
           key,
           time: optionalDate(timeMs),
           preview,

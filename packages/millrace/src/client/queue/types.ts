@@ -118,6 +118,8 @@ export interface QueueInfo {
    * an intact one may count as `waiting` until a worker reaches it. Kafka's markers and aborted records may count too.
    */
   readonly lost: number
+  /** Jobs that workers have acknowledged since the queue's creation. Skipped and cancelled jobs do not count. */
+  readonly completed: number
   /** Why the queue makes no progress, and what to do. Usually empty. */
   readonly problems: readonly string[]
 }
@@ -136,6 +138,8 @@ export interface JobInfo {
   readonly host: string | undefined
   /** Why its last attempt failed. */
   readonly error: string | undefined
+  /** The first 2,000 characters of a failed job's stack trace. A partition keeps up to 1,000 of them. */
+  readonly stack: string | undefined
   /** The first 200 bytes of its key, as text. */
   readonly key: string | undefined
   /** The time of its event. */

@@ -29,6 +29,7 @@ const RESERVED_BYTES: Readonly<Partial<Record<Route, number>>> = {
   // These may hold the largest event, batch or page of a table.
   'GET /api/streams/:scope/:stream/event': 8 * MIB,
   'GET /api/topics/:scope/:topic/partitions/:partition/records': 8 * MIB,
+  'GET /api/queues/:scope/:queue/job': 8 * MIB,
   'GET /api/tables/:scope/:table/entries': 8 * MIB,
   'GET /registry/:scope/schemas': 8 * MIB,
   // Each of its reads has its own reservation.

@@ -120,6 +120,8 @@ export const QUEUE_SERVICE_RIGHTS: Readonly<Record<keyof QueueService, KafkaRigh
   receiveJobs: API_RIGHTS.OffsetCommit,
   cancelReceives: API_RIGHTS.OffsetCommit,
   settleJobs: API_RIGHTS.OffsetCommit,
+  describeJob: { group: 'describe', topic: 'describe' },
+  listCompletedJobs: { group: 'describe', topic: 'describe' },
   listJobs: { group: 'describe', topic: 'describe' },
   skipJob: API_RIGHTS.OffsetCommit,
   cancelJobs: API_RIGHTS.OffsetCommit,

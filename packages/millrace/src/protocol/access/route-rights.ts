@@ -209,6 +209,8 @@ const TABLE = {
   'PUT /api/queues/:scope/:queue': queue('read') as OfPath,
   'DELETE /api/queues/:scope/:queue': 'in-call',
   'GET /api/queues/:scope/:queue/jobs': queue('describe') as OfPath,
+  'GET /api/queues/:scope/:queue/job': queue('describe') as OfPath,
+  'GET /api/queues/:scope/:queue/completed': queue('describe') as OfPath,
   'POST /api/queues/:scope/:queue/receive': queue('read') as OfPath,
   'POST /api/queues/:scope/:queue/settle': queue('read') as OfPath,
   'POST /api/queues/:scope/:queue/skip': queue('read') as OfPath,

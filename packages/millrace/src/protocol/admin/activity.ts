@@ -64,6 +64,8 @@ export interface Problem {
   readonly node?: string | undefined
   /** The group that has the problem. */
   readonly group?: Pick<GroupActivity, 'type' | 'name'> | undefined
+  /** The queue that has the problem, as `scope/queue`. */
+  readonly queue?: string | undefined
   /** The mirror that has the problem, as `scope/stream`. */
   readonly mirror?: string | undefined
   /** The background work that fails. `subject` is `scope` or `scope/stream`, and absent for the whole store. */

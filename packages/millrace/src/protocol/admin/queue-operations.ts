@@ -45,6 +45,26 @@ export function errorText(error: unknown): string {
   return text.slice(0, QUEUE_LIMITS.errorLength)
 }
 
+/** The stack trace of what a handler has thrown, followed by those of its causes. */
+export function stackText(error: unknown): string | undefined {
+  const stacks: string[] = []
+  for (let one = error; one instanceof Error && stacks.length < CAUSES_MAX; one = one.cause) {
+    if (typeof one.stack !== 'string') break
+    // A long message must leave room for the frames.
+    const at = Math.max(0, one.stack.indexOf('\n    at '))
+    stacks.push(
+      one.stack.slice(0, Math.min(at, QUEUE_LIMITS.errorLength)) +
+        one.stack.slice(at, at + QUEUE_LIMITS.stackLength),
+    )
+  }
+  return storedStack(stacks.join('\nCaused by: ')) || undefined
+}
+
+/** A control character takes six bytes in JSON, so a page of jobs with them could exceed a table's limit. */
+export function storedStack(stack: string): string {
+  return stack.slice(0, QUEUE_LIMITS.stackLength).replaceAll(/[^\P{Cc}\n\t]/gu, '')
+}
+
 function textOf(error: unknown): string {
   try {
     const text = String(error)
@@ -79,6 +99,17 @@ export interface ListedJob extends JobReport {
   readonly preview?: string | undefined
   /** The event's time, in milliseconds since 1970. */
   readonly timeMs?: number | undefined
+}
+
+/** A job is `completed` while its leader remembers the acknowledgement. Any other job that has left the queue is `finished`. */
+export interface ShownJob extends Omit<ListedJob, 'status'> {
+  readonly status: JobStatus | 'completed' | 'finished'
+}
+
+export interface JobDetail {
+  readonly job: ShownJob
+  /** An envelope, in base64. Absent unless the caller may read the stream. */
+  readonly event?: string | undefined
 }
 
 export interface JobsPage {

@@ -1,6 +1,7 @@
 /** A queue as HTTP, the command line and the console show it. Names have their scope, and times are in ISO 8601. */
 import { dateOf } from '../../base/date.ts'
-import type { ListedJob } from './queue-operations.ts'
+import { type QueueSample, queueSamples } from './queue-history.ts'
+import type { ListedJob, ShownJob } from './queue-operations.ts'
 import {
   fullPolicy,
   type JobStatus,
@@ -21,10 +22,16 @@ export interface QueueSummary {
 }
 
 export interface JobView
-  extends Pick<ListedJob, 'id' | 'status' | 'attempt' | 'worker' | 'error' | 'key' | 'preview'> {
+  extends Pick<
+    ShownJob,
+    'id' | 'stack' | 'blocked' | 'status' | 'attempt' | 'worker' | 'error' | 'key' | 'preview'
+  > {
   readonly stream: string
   /** The end of its delay or lease. */
   readonly dueAt?: string | undefined
+  /** Of the last attempt. */
+  readonly startedAt?: string | undefined
+  readonly endedAt?: string | undefined
   readonly time?: string | undefined
 }
 
@@ -47,6 +54,8 @@ export interface PartitionView extends JobCounts {
 export interface QueueView extends QueueSummary, JobCounts {
   readonly discarded: number
   readonly lost: number
+  readonly completed: number
+  readonly history?: readonly QueueSample[] | undefined
   readonly problems: readonly string[]
   /** Of the partitions' oldest unfinished jobs, the one with the earliest time. Those that wait for their `notBefore` come last. */
   readonly oldest?: JobView | undefined
@@ -70,7 +79,7 @@ export function queueSummary(definition: QueueDefinition): QueueSummary {
 
 export function jobView(
   source: { scope: string; stream: string; spelling?: string | undefined },
-  job: Omit<ListedJob, 'id'>,
+  job: Omit<ShownJob, 'id'>,
 ): JobView {
   const { partition, offset, status, attempt, worker, error, key, preview } = job
   return {
@@ -81,6 +90,10 @@ export function jobView(
     dueAt: status === 'delayed' || status === 'active' ? timeOf(job.dueMs) : undefined,
     worker,
     error,
+    stack: job.stack,
+    blocked: job.blocked,
+    startedAt: timeOf(job.startedMs),
+    endedAt: timeOf(job.endedMs),
     time: timeOf(job.timeMs),
     key,
     preview,
@@ -96,6 +109,7 @@ export function queueView(report: QueueReport): QueueView {
     ({ stream, oldest }): (Omit<ListedJob, 'id'> & { stream: string })[] =>
       oldest === undefined ? [] : [{ ...oldest, stream }],
   )
+  const histories = partitions.flatMap(({ history }) => history ?? [])
   const [first] = unfinished.toSorted(
     (a, b) =>
       Number(isScheduled(a)) - Number(isScheduled(b)) ||
@@ -110,6 +124,8 @@ export function queueView(report: QueueReport): QueueView {
     blocked: total('blocked'),
     discarded: total('discarded'),
     lost: total('lost'),
+    completed: partitions.reduce((sum, { completed = 0 }) => sum + completed, 0),
+    history: histories.length > 0 ? queueSamples(histories) : undefined,
     problems: [...new Set(partitions.flatMap(({ problem }) => problem ?? []))],
     oldest: first && jobView({ scope, stream: first.stream }, first),
     workers: workersOf({ ...report, partitions }),

@@ -1,5 +1,6 @@
 /** Work queues: their policy, and the JSON of their calls. A Kafka share group is the queue of the same name. */
 import type { UserReference } from '../access/user-reference.ts'
+import type { PartitionHistory } from './queue-history.ts'
 
 /** Its value is a time in milliseconds since 1970, as decimal text. */
 export const NOT_BEFORE_HEADER = 'millrace-not-before'
@@ -22,6 +23,9 @@ export const QUEUE_LIMITS = {
   cancels: 100,
   /** Longer errors are cut off. */
   errorLength: 500,
+  stackLength: 2000,
+  /** Failed jobs with a stack trace in one partition. */
+  stacks: 1000,
   backoffMs: 900_000,
   /** Of a retry: about 30 years. */
   delayMs: 1e12,
@@ -212,6 +216,8 @@ export interface Verdict {
   /** `postpone` needs it. For `retry`, it replaces the policy's backoff. */
   readonly delayMs?: number | undefined
   readonly error?: string | undefined
+  /** Kept only if the job fails. */
+  readonly stack?: string | undefined
 }
 
 /**
@@ -279,10 +285,16 @@ export interface JobReport {
   readonly partition: number
   readonly offset: number
   readonly status: JobStatus
+  /** The job waits behind a failed job of its key. */
+  readonly blocked?: true | undefined
   /** The deliveries so far. */
   readonly attempt: number
   /** The end of its delay or lease, in milliseconds since 1970. */
   readonly dueMs?: number | undefined
+  /** Of the last attempt of an active or failed job, in milliseconds since 1970. */
+  readonly startedMs?: number | undefined
+  readonly endedMs?: number | undefined
+  readonly stack?: string | undefined
   /** The last one that received it. */
   readonly worker?: WorkerName | undefined
   readonly error?: string | undefined
@@ -307,6 +319,9 @@ export interface PartitionReport extends Readonly<Record<JobStatus, number>> {
   /** Failed jobs that were not kept, and offsets that were deleted before they were finished. */
   readonly discarded: number
   readonly lost: number
+  /** Acknowledged jobs. A leader of the previous release omits it. */
+  readonly completed?: number
+  readonly history?: PartitionHistory | undefined
   /** The first job that is due or was attempted. Without one, the first unfinished job. */
   readonly oldest?: JobReport | undefined
   readonly workers: readonly WorkerReport[]

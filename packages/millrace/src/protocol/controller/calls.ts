@@ -517,6 +517,8 @@ const ADMIN: { readonly [N in keyof AdminService]: AdminEntry<N> } = {
   resetKafkaGroup: { ...ON_NODE, retry: 'never', names: ['scope', 'group'] },
   skipKafkaRecord: { ...ON_NODE, retry: 'never', names: ['scope', 'group', 'event'] },
   deleteKafkaGroup: { ...ON_NODE, retry: 'never', names: ['scope', 'group'] },
+  describeJob: { ...ON_NODE, names: ['scope', 'queue', 'stream'], large: 'response' },
+  listCompletedJobs: { ...ON_NODE, names: ['scope', 'queue', 'stream'], large: 'response' },
   listJobs: { ...ON_NODE, names: ['scope', 'queue', 'stream'], large: 'response' },
   skipJob: { ...ON_NODE, names: ['scope', 'queue', 'stream'] },
   cancelJobs: { ...ON_NODE, retry: 'never', names: ['scope', 'queue', 'stream'] },

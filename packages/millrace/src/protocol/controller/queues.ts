@@ -1,11 +1,13 @@
 /** The calls by which our clients use work queues. */
 import type {
+  JobDetail,
   JobsPage,
   JobsQuery,
   QueuePosition,
   QueueReset,
   Redriven,
   RedriveRequest,
+  ShownJob,
 } from '../admin/queue-operations.ts'
 import {
   type QueueDefinition,
@@ -25,6 +27,10 @@ import type { CallContext } from './call-context.ts'
 export interface QueueOperations {
   /** It includes the events that the queue has not read yet. For the status `delayed`, it looks at the first 1,000 of each partition. */
   listJobs(request: JobsQuery, call?: CallContext): Promise<JobsPage>
+  /** The last 20 jobs that were acknowledged, the newest first. */
+  listCompletedJobs(request: QueueSource, call?: CallContext): Promise<{ readonly jobs: readonly ShownJob[] }>
+  /** Rejects with `not-found` if neither the job nor its event exists. */
+  describeJob(request: QueueSource & { readonly job: string }, call?: CallContext): Promise<JobDetail>
   /** Finishes a job in any status, without a dead letter. False if it is finished, or there is no such event. */
   skipJob(request: QueueSource & { readonly job: string }, call?: CallContext): Promise<{ readonly wasSkipped: boolean }>
   /** Removes the jobs of a key that were written before the call, except running ones. `key` is in base64. Repeat it after a failure. */
@@ -46,7 +52,7 @@ export interface QueueService extends QueueOperations {
   putQueue(request: QueuePut, call?: CallContext): Promise<{ readonly definition: QueueDefinition; readonly created: boolean; readonly streamId?: string }>
   listQueues(request: { readonly scope: string; readonly queue?: string }, call?: CallContext): Promise<{ readonly definitions: readonly QueueDefinition[] }>
   /** Its `end` offsets include all events that were acknowledged before the call. `withEvents` makes each `oldest` a `ListedJob`, also an unread one. */
-  describeQueue(request: QueueName & Partial<QueueSource> & { readonly withEvents?: boolean }, call?: CallContext): Promise<QueueReport>
+  describeQueue(request: QueueName & Partial<QueueSource> & { readonly withEvents?: boolean; readonly withHistory?: boolean }, call?: CallContext): Promise<QueueReport>
   /** With `stream`, the progress of the queue in any other stream stays. */
   deleteQueue(request: QueueName & Pick<QueueSource, 'spelling'> & { readonly stream?: string | undefined }, call?: CallContext): Promise<{ readonly wasDeleted: boolean }>
   /** Waits for the first job. The leases are durable when it resolves. */

@@ -2,6 +2,7 @@
 import { HeapCache } from '../../base/collections/lru.ts'
 import type { Clock } from '../../base/host.ts'
 import { visitInSlices } from '../../base/concurrency/slices.ts'
+import type { StuckJobs } from '../../broker/queues/monitoring/stuck.ts'
 import type { Identity } from '../../protocol/access/identity.ts'
 import { streamResource } from '../../protocol/access/resources.ts'
 import type {
@@ -13,11 +14,11 @@ import type {
   Totals,
 } from '../../protocol/admin/activity.ts'
 import { type Lists, type OwnGroup, rounded } from './own.ts'
-import { bySeverity, problemOfGroup } from './problems.ts'
+import { bySeverity, problemOfGroup, problemsOfQueues } from './problems.ts'
 import { storedName } from '../../protocol/names.ts'
 
 const RECENT_MAX = 30
-/** For groups, and for mirrors. */
+/** For each of groups, mirrors and queues. */
 const PROBLEMS_MAX = 5
 const VIEWS_BYTES = 16 * 1024 * 1024
 const STREAM_KEYS = {
@@ -52,6 +53,7 @@ export class Listing {
   readonly #streams = new Map<string, StreamRow>()
   readonly #groups = new Map<string, GroupRow>()
   #mirrorProblems: readonly Problem[] = []
+  #stuckJobs: readonly StuckJobs[] = []
   /** The `recent` of all streams without recent writes. */
   #zeros: readonly number[] = []
   /** Lists by viewer and order. A poll then only takes its page. */
@@ -79,6 +81,7 @@ export class Listing {
       })
     }
     listing.#mirrorProblems = shares.flatMap((share) => share.mirrorProblems ?? []).toSorted(bySeverity)
+    listing.#stuckJobs = shares.flatMap((share) => share.stuckJobs ?? [])
     const streams = listing.isPartial
       ? shares.reduce((sum, { streamCount = 0 }) => sum + streamCount, 0)
       : listing.#streams.size
@@ -90,7 +93,7 @@ export class Listing {
     this.#clock = clock
   }
 
-  /** Without `viewer`, everything is visible. The problems are those of mirrors and groups, whatever the filters. */
+  /** Without `viewer`, everything is visible. The problems are those of mirrors, queues and groups, whatever the filters. */
   async select(
     query: ActivityQuery,
     viewer: Viewer | undefined,
@@ -141,6 +144,12 @@ export class Listing {
     return {
       problems: [
         this.#mirrorProblems.filter(({ mirror }) => maySeeStream(mirror!)),
+        problemsOfQueues(
+          this.#stuckJobs.filter(
+            (one) =>
+              maySee(one.resource, one.queue) && maySee(streamResource(one.scope, one.stream), one.topic),
+          ),
+        ),
         groups.flatMap((row): Problem[] | Problem => problemOfGroup(row, this.#peakRate(row)) ?? []),
       ].flatMap((some) => some.slice(0, PROBLEMS_MAX)),
       streams: { total: someStreams.length, items: someStreams.slice(offset, offset + limit) },

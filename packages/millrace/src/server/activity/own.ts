@@ -6,6 +6,7 @@ import { Histogram } from '../../base/collections/histogram.ts'
 import type { Timer } from '../../base/host.ts'
 import { visitInSlices } from '../../base/concurrency/slices.ts'
 import { sleep } from '../../base/concurrency/waiting.ts'
+import type { StuckJobs } from '../../broker/queues/monitoring/stuck.ts'
 import { subscriberResource } from '../../protocol/access/resources.ts'
 import type {
   GroupActivity,
@@ -63,6 +64,7 @@ export interface Lists {
   readonly groups: readonly OwnGroup[]
   /** They are not among the vitals, because a user who sees a mirror must see its problem. */
   readonly mirrorProblems?: readonly Problem[]
+  readonly stuckJobs?: readonly StuckJobs[]
   readonly costMs: number
 }
 
@@ -212,8 +214,14 @@ export class OwnActivity {
       rates,
       groups,
       mirrorProblems,
+      stuckJobs: await this.#stuckJobs(),
       costMs: costMs + groups.length * GROUP_MS,
     }
+  }
+
+  async #stuckJobs(): Promise<StuckJobs[]> {
+    const broker = await this.#server.loadedBroker()?.catch(() => undefined)
+    return broker === undefined ? [] : (await import('../kafka.ts')).stuckJobs(broker)
   }
 
   /** A server that has not loaded its broker has no consumers. */

@@ -1,7 +1,9 @@
 /** The conditions of deploy/prometheus-alerts.yaml that a server can see by itself. */
+import type { StuckJobs } from '../../broker/queues/monitoring/stuck.ts'
 import type { GroupActivity, Problem, FailingTask } from '../../protocol/admin/activity.ts'
 import { healthOf } from '../../protocol/admin/mirror-health.ts'
 import type { MirrorStatus } from '../../protocol/admin/mirrors.ts'
+import { QUEUE_HISTORY } from '../../protocol/admin/queue-history.ts'
 import { expiryOf } from '../monitoring/sources.ts'
 import { showVolume, type Volume } from '../monitoring/volume-watch.ts'
 import type { Server } from '../running.ts'
@@ -13,6 +15,8 @@ const HOUR_MS = 60 * MINUTE_MS
 const DAY_MS = 24 * HOUR_MS
 /** How long an incident is reported. */
 const INCIDENT_MS = 15 * MINUTE_MS
+/** An occasional dead letter is no problem of the queue. */
+const FAILING_SHARE = 0.1
 const RESTORE = 'Run "millrace verify", and restore the files that it lists from a backup.'
 
 function critical(code: string, summary: string, remedy: string): Problem {
@@ -116,6 +120,31 @@ export function problemOfGroup(
           : 'Check its readers, or add more.',
       )
   return { ...problem, group: { type, name } }
+}
+
+export function problemsOfQueues(partitions: readonly StuckJobs[]): Problem[] {
+  return [...Map.groupBy(partitions, ({ scope, queue }) => `${scope}/${queue}`)]
+    .toSorted(([one], [other]) => (one < other ? -1 : 1))
+    .flatMap(([queue, own]) => Array.from(problemsOfQueue(queue, own), (problem) => ({ ...problem, queue })))
+}
+
+// biome-ignore format: one condition and one problem per pair of lines
+function* problemsOfQueue(name: string, partitions: readonly StuckJobs[]): Generator<Problem> {
+  type Kind = 'failed' | 'blocked' | 'paused' | 'removed' | 'completed'
+  const total = (kind: Kind): number => partitions.reduce((sum, one) => sum + one[kind], 0)
+  const jobs = (kind: Kind, word: string = kind): string | undefined => {
+    const count = total(kind)
+    return count > 0 ? `${count.toLocaleString('en')} ${word} job${count === 1 ? '' : 's'}` : undefined
+  }
+  const [failed, blocked, waiting, removed] = [jobs('failed'), jobs('blocked'), jobs('paused', 'waiting'), jobs('removed', 'failed')]
+  if (failed)
+    yield warning('jobs-failed', `The queue ${name} has ${failed}${blocked ? ` and ${blocked}` : ''}.`, 'Read the errors, and then retry or skip the failed jobs.')
+  else if (blocked)
+    yield warning('jobs-blocked', `The queue ${name} has ${blocked}.`, 'Check that its workers finish the earlier jobs.')
+  if (removed && total('removed') >= FAILING_SHARE * (total('removed') + total('completed')))
+    yield warning('jobs-failing', `The queue ${name} has had ${removed} in the last ${showSpan(QUEUE_HISTORY.spanMs)}.`, "Read the errors in its dead letters, or in the workers' logs.")
+  if (waiting)
+    yield warning('queue-paused', `The queue ${name} is paused, and has ${waiting}.`, 'Resume it when its jobs may run.')
 }
 
 export function problemOfMirror(mirror: MirrorStatus): Problem | undefined {

@@ -18,6 +18,33 @@ async function valuesOf(server: Server): Promise<Record<string, number>> {
   )
 }
 
+test('activity: failed, blocked and paused jobs on any node are problems, until they are dealt with', async () => {
+  await simulate('queue-problems', async (world) => {
+    const site = (await SimSites.start(world, ['eu'], { cluster: 'eu' })).at('eu')
+    const problems = async (): Promise<string> => {
+      const activity = new ActivityService(site.server, { keepsHistory: false })
+      const found = await activity.query({}, undefined)
+      await activity.close()
+      return found.problems.map(({ summary }) => summary).join()
+    }
+    const emails = site.store.stream<number>('shop/emails', { key: String, create: { partitions: 4 } })
+    await emails.writeAll([1, 2, 3, 4, 5, 6, 1])
+    const queue = emails.queue('sending', { ordered: true })
+    await queue.consume((job) => job.reject(), { until: 'tail' })
+    strictEqual(await problems(), 'The queue shop/sending has 6 failed jobs and 1 blocked job.')
+    await queue.retry()
+    await queue.pause()
+    strictEqual(await problems(), 'The queue shop/sending is paused, and has 7 waiting jobs.')
+    await queue.resume()
+    strictEqual(await problems(), '')
+    await emails
+      .queue('sending', { deadLetter: 'shop/unsent' })
+      .consume((job) => job.reject(), { until: 'tail' })
+    strictEqual(await problems(), 'The queue shop/sending has had 13 failed jobs in the last 10 minutes.')
+    await site.close()
+  })
+})
+
 test('metrics: a queue counts its jobs and its lag, also without workers after a restart', async () => {
   await simulate('queue-metrics', async (world) => {
     const site = (await SimSites.start(world, ['eu'])).at('eu')
@@ -39,6 +66,10 @@ test('metrics: a queue counts its jobs and its lag, also without workers after a
       [delayed_jobs, failed_jobs, deliveries_total, acked_jobs_total, failures_total, workers],
       [1, 1, 3, 2, 1, 1],
     )
+    const durations = (await valuesOf(site.server)) as unknown as Record<string, { counts: number[] }>
+    const timed = (name: string): number =>
+      durations[`${name}_duration_seconds`]!.counts.reduce((sum, count) => sum + count)
+    deepStrictEqual([timed('wait'), timed('run')], [3, 2])
     await site.crash(0)
     await world.sleep(60_000)
     strictEqual(await minutesBehind(), 0)

@@ -176,6 +176,8 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
     counter('queue_retries_total', QUEUE, 'Deliveries after which the worker asked for a retry', (q) => q.totals.retried),
     counter('queue_expired_leases_total', QUEUE, 'Deliveries whose lease has expired', (q) => q.totals.expired),
     counter('queue_failures_total', QUEUE, 'Jobs that were rejected or have used all attempts, including dead letters', (q) => q.totals.failed),
+    histogram('queue_wait_duration_seconds', QUEUE, "Time from a job's event time, or its notBefore, until its first delivery", (q) => q.waits),
+    histogram('queue_run_duration_seconds', QUEUE, 'Time from the delivery of a job until its acknowledgement', (q) => q.runs),
   ],
   Writers: [
     counter('writer_written_events_total', WRITER, 'Events that have become durable', (w) => w.events),

@@ -49,6 +49,11 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     symptom: /disorder: queues/,
     edits: [['broker/queues/order/generations.ts', 'if (!this.#applies) return Infinity', 'return Infinity']],
   },
+  'a queue counts only its last completed jobs': {
+    seed: 1,
+    symptom: /miscounted: /,
+    edits: [['broker/queues/monitoring/history.ts', 'earlier + jobs.totals.acked', 'done.length']],
+  },
   'a queue starts over after a promotion': {
     seed: 22,
     symptom: /accepted: queues/,

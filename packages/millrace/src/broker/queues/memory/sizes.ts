@@ -13,9 +13,12 @@ export const JOBS_MIN = 32
 const BYTES = { job: 88, key: 56, timer: 80, delivery: 200, expiredLease: 40 }
 
 /** Jobs that share a state each count it, because a new leader may load a copy for each. */
-export function heapOf({ key, state: { status, lease, worker, error, expired } }: Job): number {
+export function heapOf({ key, state: { status, lease, worker, error, stack, expired } }: Job): number {
   const characters =
-    (lease?.length ?? 0) + (error?.length ?? 0) + (worker ? worker.id.length + worker.host.length : 0)
+    (lease?.length ?? 0) +
+    (error?.length ?? 0) +
+    (stack?.length ?? 0) +
+    (worker ? worker.id.length + worker.host.length : 0)
   const stateBytes = characters > 0 ? BYTES.delivery + 2 * characters : status === 'delayed' ? BYTES.timer : 0
   return BYTES.job + (key === 0 ? 0 : BYTES.key) + stateBytes + (expired?.length ?? 0) * BYTES.expiredLease
 }

@@ -1,9 +1,10 @@
 /** An operator's changes to a queue, at the leader of one partition. */
-import type { ListedJob, QueueReset } from '../../../protocol/admin/queue-operations.ts'
-import type { JobReport, JobStatus, QueueStart } from '../../../protocol/admin/queues.ts'
+import type { JobDetail, ListedJob, QueueReset, ShownJob } from '../../../protocol/admin/queue-operations.ts'
+import type { JobStatus, QueueStart } from '../../../protocol/admin/queues.ts'
 import type { KafkaRecord } from '../../../protocol/kafka/batch.ts'
 import { previewOf } from '../../../protocol/admin/event-preview.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
+import { pack } from '../../../protocol/segment/envelope.ts'
 import type { Partition } from '../../partition/partition.ts'
 import type { Partitions } from '../../partition/partitions.ts'
 import { offsetOf, type RecordsBroker } from '../../partition/records.ts'
@@ -53,6 +54,16 @@ export interface OperationCalls {
     },
     signal?: AbortSignal,
   ): Promise<{ jobs: ListedJob[]; next?: number }>
+  /** The newest first. The first `previews` jobs have the fields of their events. */
+  listCompletedJobs(
+    request: QueuePartition & { previews: number },
+    signal?: AbortSignal,
+  ): Promise<{ jobs: ShownJob[] }>
+  /** Empty if neither the job nor its event exists. */
+  describeJob(
+    request: QueuePartition & { offset: number; mayRead: boolean },
+    signal?: AbortSignal,
+  ): Promise<Partial<JobDetail>>
   skipJob(request: QueuePartition & { offset: number }): Promise<{ wasSkipped: boolean }>
   /** `key` is in base64. */
   cancelJobs(request: QueuePartition & { key: string }): Promise<object>
@@ -89,7 +100,7 @@ export function operationCalls(broker: Parts): OperationCalls {
     return record !== undefined && !isRemoved(queue.jobs.cursor, record)
   }
 
-  return {
+  const calls: OperationCalls = {
     async listJobs({ status, from, limit, mayRead, ...name }, signal) {
       const queue = await broker.queueLeader.open(name, signal)
       const { all, byStatus, cursor } = queue.jobs
@@ -119,6 +130,31 @@ export function operationCalls(broker: Parts): OperationCalls {
           jobs.push(listed(report, mayRead ? record : undefined))
       }
       return { jobs }
+    },
+
+    async listCompletedJobs({ previews, ...name }, signal) {
+      const queue = await broker.queueLeader.open(name, signal)
+      const jobs = queue.history.completions()
+      const reader = new Reader(queue.partition)
+      for (const [nth, job] of [...jobs.entries()].toSorted(([, a], [, b]) => a.offset - b.offset))
+        if (nth < previews && reader.bytes < LIST_BYTES)
+          jobs[nth] = listed(job, await reader.find(job.offset))
+      return { jobs }
+    },
+
+    async describeJob({ offset, mayRead, ...name }, signal) {
+      const queue = await broker.queueLeader.open(name, signal)
+      const { jobs } = await calls.listJobs(
+        { ...name, status: undefined, from: offset, limit: 1, mayRead: false },
+        signal,
+      )
+      const known = [...jobs, ...queue.history.completions()].find((job) => job.offset === offset)
+      const record =
+        offset < queue.log.visible.stable ? await new Reader(queue.partition).find(offset) : undefined
+      if (known === undefined && record === undefined) return {}
+      const job = known ?? ({ partition: name.partition, offset, status: 'finished', attempt: 0 } as const)
+      const shown = mayRead ? record : undefined
+      return { job: listed(job, shown), event: shown && pack(shown).toString('base64') }
     },
 
     skipJob: ({ offset, ...name }) =>
@@ -160,6 +196,7 @@ export function operationCalls(broker: Parts): OperationCalls {
         return movingBack(queue.partition, async () => requeue(queue, request))
       }),
   }
+  return calls
 }
 
 /** In format 9, a queue cannot wait for the jobs from before a growth. */
@@ -254,7 +291,10 @@ class Reader {
   }
 }
 
-function listed(report: JobReport, record: KafkaRecord | undefined): ListedJob {
+function listed<J extends Omit<ShownJob, 'id'>>(
+  report: J,
+  record: KafkaRecord | undefined,
+): J & { id: string } {
   return {
     id: `${report.partition}:${report.offset}`,
     ...report,

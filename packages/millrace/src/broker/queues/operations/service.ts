@@ -1,11 +1,14 @@
 /** Implements `QueueOperations` for one caller. */
+import { sleep } from '../../../base/concurrency/waiting.ts'
 import { parseSpelledName } from '../../../client/metadata/stream-name.ts'
 import { DEAD_LETTER_RIGHTS, QUEUE_SERVICE_RIGHTS } from '../../../protocol/access/kafka-rights.ts'
+import { QUEUE_HISTORY } from '../../../protocol/admin/queue-history.ts'
 import {
   JOB_STATUSES,
   type ListedJob,
   parseJobId,
   type QueuePosition,
+  type ShownJob,
 } from '../../../protocol/admin/queue-operations.ts'
 import {
   QUEUE_LIMITS,
@@ -39,6 +42,17 @@ export function queueOperations(
 
   /** The cached topic may lack new partitions, or have an old policy. */
   const topicOf = (source: QueueSource): Promise<Topic> => queues.topicOf(source, Infinity)
+
+  async function inspecting(
+    call: keyof QueueOperations,
+    source: QueueSource,
+  ): Promise<{ topic: Topic; mayRead: boolean }> {
+    const { rights, spelling } = await authorized(call, source)
+    // A leader of the previous release does not know these calls.
+    if (broker.env.cluster !== undefined) broker.env.store.format.require('jobHistory')
+    const topic = await topicOf({ ...source, spelling })
+    return { topic, mayRead: rights.may('topic', topic.name, QUEUE_SERVICE_RIGHTS.receiveJobs) }
+  }
 
   function changing<T>(
     call: keyof QueueOperations,
@@ -125,6 +139,55 @@ export function queueOperations(
           if (page.next !== undefined) return { jobs, next: `${partition}:${page.next}` }
         }
         return { jobs }
+      }),
+
+    listCompletedJobs: (source, call) =>
+      translating(async () => {
+        const { topic, mayRead } = await inspecting('listCompletedJobs', source)
+        const ask = async (partition: number, previews: number) =>
+          (
+            await queues.call(
+              'listCompletedJobs',
+              topic,
+              { queue: source.queue, partition, previews },
+              call?.signal,
+            )
+          ).jobs
+        const newest = (all: ShownJob[][]): ShownJob[] =>
+          all
+            .flat()
+            .toSorted((a, b) => b.endedMs! - a.endedMs!)
+            .slice(0, QUEUE_HISTORY.completions)
+        const jobs = newest(await eachPartition(topic, (partition) => ask(partition, 0)))
+        if (!mayRead) return { jobs }
+        // The second round reads 20 events in all, not 20 in each partition.
+        const shares = Map.groupBy(jobs, ({ partition }) => partition)
+        const read = []
+        for (const [partition, { length }] of shares)
+          read.push((await ask(partition, length)).slice(0, length))
+        return { jobs: newest(read) }
+      }),
+
+    describeJob: ({ job: id, ...source }, call) =>
+      translating(async () => {
+        const { topic, mayRead } = await inspecting('describeJob', source)
+        const place = checkedJobId(id)
+        const { tenants, host } = broker.env
+        const { delayMs = 0 } = tenants.throttleRead(topic.scope) ?? {}
+        if (mayRead && delayMs > 0) await sleep(host.clock, Math.ceil(delayMs), call?.signal)
+        const { job, event } =
+          place.partition < topic.partitions.length
+            ? await queues.call(
+                'describeJob',
+                topic,
+                { queue: source.queue, ...place, mayRead },
+                call?.signal,
+              )
+            : {}
+        if (job === undefined)
+          throw rejection('not-found', `The queue ${topic.scope}/${source.queue} has no job ${id}`)
+        tenants.chargeRead(topic.scope, Buffer.byteLength(event ?? '', 'base64'))
+        return { job, event }
       }),
 
     skipJob: ({ job, ...source }) =>

@@ -26,6 +26,7 @@ export function showQueue(view: QueueView, nowMs: number): string {
     jobs: statuses.map((status) => `${showNumber(view[status])} ${status}`).join(', '),
     failed: view.failed > 0 && `see their errors with: millrace queue jobs ${queue} --status failed`,
     blocked: view.blocked > 0 && showCount(view.blocked, 'job'),
+    completed: showCount(view.completed, 'job'),
     discarded: discarded > 0 && showCount(discarded, 'failed job'),
     lost: lost > 0 && `${showCount(lost, 'event')}, deleted before the work was finished`,
     workers: view.workers.length === 0 && 'none',

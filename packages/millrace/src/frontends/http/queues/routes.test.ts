@@ -129,6 +129,45 @@ test('queues over HTTP: a worker that leaves or loses a right while it waits cos
   strictEqual((await receive())[0]?.attempt, 1)
 })
 
+test('queues over HTTP: a job shows its stack and timings, and its whole event only to a reader', async (t) => {
+  const onStream = 'prn::/scope:shop/stream:new.emails,WRITE'
+  const users = { admin: ADMIN, ben: `prn::/scope:shop/reader-group:sending,READ;${onStream}`, eve: onStream }
+  const { call, store, receive } = await serveQueue(t, { users })
+  const value = 'secret'.repeat(1000)
+  for (let nth = 0; nth < 23; nth++)
+    await store.stream('shop/new_emails').write(value, { headers: { trace: 'abc' } })
+  const jobs = (await receive({ limit: 23 })).map(({ receipt }, nth) => ({
+    receipt,
+    outcome: nth === 0 ? 'reject' : 'ack',
+    stack: 'at\0 send',
+  }))
+  await answer(call(`${QUEUE}/settle`, { json: { jobs } }))
+  const show = (id: string) =>
+    answer<{ job: JobView; event: { value: string; headers: object } }>(call(`${QUEUE}/job?id=${id}`))
+  const { job, event } = await show('0:0')
+  deepStrictEqual(
+    [job.stack, job.startedAt! <= job.endedAt!, event.value, event.headers],
+    ['at send', true, value, { trace: 'abc' }],
+  )
+  deepStrictEqual(
+    [(await show('0:1')).job.status, (await show('0:22')).job.status],
+    ['finished', 'completed'],
+  )
+  for (const id of ['0:23', '1:0']) await refusal(call(`${QUEUE}/job?id=${id}`), 404)
+  const { items } = await answer<Page<JobView>>(call(`${QUEUE}/completed`))
+  deepStrictEqual([items.filter(({ preview }) => preview).length, items[0]!.id], [20, '0:22'])
+  strictEqual((await answer<QueueView>(call(`${QUEUE}?history=true`))).completed, 22)
+  for (const path of [`${QUEUE}/job?id=0:0`, `${QUEUE}/completed`]) {
+    strictEqual(/secret|trace/.test(JSON.stringify(await answer(call(path, { as: 'ben' })))), false)
+    await refusal(call(path, { as: 'eve' }), 403)
+  }
+  const seenBy = async (as: string) =>
+    (await answer<{ problems: { queue?: string }[] }>(call('/api/activity', { as }))).problems.map(
+      ({ queue }) => queue,
+    )
+  deepStrictEqual([await seenBy('ben'), await seenBy('eve')], [['shop/sending'], []])
+})
+
 test('queues over HTTP: waiting workers hold up neither each other nor a shutdown', async (t) => {
   const { call, server, receive, viewWhen } = await serveQueue(t, { memoryBytes: 64 * 1024 * 1024 })
   const lines = Array.from({ length: sized(30, 900) }, (_, nth) => nth)

@@ -27,6 +27,7 @@ import {
   routesOf,
   scopesAfter,
 } from '../routes/resources.ts'
+import { addJobRoutes } from './jobs.ts'
 import { IN_STREAM, type InStream, JOB, JOB_ID, POLICY, QUEUE, SUMMARY } from './schemas.ts'
 import { addWorkerRoutes, openQueue } from './workers.ts'
 
@@ -34,6 +35,7 @@ export function queueRoutes(app: Router, context: RouteContext): void {
   const route = routesOf(app, 'queues')
   addQueues(route, context)
   addWorkerRoutes(route, context)
+  addJobRoutes(route, context)
   addOperations(route, context)
 }
 
@@ -120,19 +122,24 @@ function addQueues(route: AddRoute, { queues }: RouteContext): void {
     },
   )
 
-  route(
+  route<undefined, { history?: boolean }>(
     'GET /api/queues/:scope/:queue',
     {
       operationId: 'describeQueue',
       summary: 'Get the counts, workers, problems and oldest unfinished job of a queue',
+      querystring: optional({ history: { ...BOOLEAN, description: 'Adds the recent rates and timings' } }),
       response: ok('`waiting` counts offsets, so it can include markers and aborted records', QUEUE, [
         'oldest',
+        'history',
       ]),
     },
-    async ({ caller, params: { scope, queue } }, reply) => {
+    async ({ caller, params: { scope, queue }, query }, reply) => {
       const service = await queues(caller)
       return queueView(
-        await service.describeQueue({ scope, queue, withEvents: true }, { signal: signalOf(reply) }),
+        await service.describeQueue(
+          { scope, queue, withEvents: true, withHistory: query.history === true },
+          { signal: signalOf(reply) },
+        ),
       )
     },
   )

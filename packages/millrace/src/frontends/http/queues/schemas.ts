@@ -1,4 +1,5 @@
 /** The JSON of `/api/queues`. */
+import type { QueueSample } from '../../../protocol/admin/queue-history.ts'
 import { JOB_STATUSES } from '../../../protocol/admin/queue-operations.ts'
 import type { QueueSummary, QueueView } from '../../../protocol/admin/queue-views.ts'
 import { POLICY_RANGES, type QueuePolicy } from '../../../protocol/admin/queues.ts'
@@ -59,11 +60,19 @@ export const JOB: Schema = object(
   {
     id: JOB_ID,
     stream: TEXT,
-    status: { enum: JOB_STATUSES },
+    status: {
+      enum: [...JOB_STATUSES, 'completed', 'finished'],
+      description:
+        'A recently acknowledged job is `completed`. Any other job that has left the queue is `finished`',
+    },
     attempt: { ...COUNT, description: 'The deliveries so far' },
     dueAt: { ...TEXT, description: 'The end of its delay or lease, in ISO 8601' },
     worker: { ...object({ id: TEXT, host: TEXT }), description: 'The last one that received it' },
     error: TEXT,
+    blocked: { ...BOOLEAN, description: 'The job waits behind a failed job of its key' },
+    stack: { ...TEXT, description: 'The stack trace of a failed job' },
+    startedAt: { ...TIME, description: 'The delivery of its last attempt' },
+    endedAt: { ...TIME, description: 'When it completed or failed' },
     time: { ...TEXT, description: "The event's time, in ISO 8601" },
     key: TEXT,
     preview: {
@@ -71,7 +80,7 @@ export const JOB: Schema = object(
       description: 'The first 200 bytes of the value. Like `key` and `time`, it needs `read`',
     },
   },
-  ['dueAt', 'worker', 'error', 'time', 'key', 'preview'],
+  ['dueAt', 'worker', 'error', 'stack', 'blocked', 'startedAt', 'endedAt', 'time', 'key', 'preview'],
 )
 
 const COUNTS = {
@@ -82,11 +91,30 @@ const COUNTS = {
   blocked: { ...COUNT, description: 'Jobs that wait for a failed job of their key' },
 }
 
+const SAMPLE: Properties<QueueSample> = {
+  timeMs: COUNT,
+  completed: { type: 'number', description: 'Jobs per second' },
+  errors: { type: 'number', description: 'Attempts per second that asked for a retry or lost their lease' },
+  failed: { type: 'number', description: 'Jobs per second' },
+  waitMeanMs: {
+    ...orNull(COUNT),
+    description: "From the event's time, or its `notBefore`, to the first delivery",
+  },
+  waitMaxMs: orNull(COUNT),
+  runMeanMs: { ...orNull(COUNT), description: 'From the delivery to its acknowledgement' },
+  runMaxMs: orNull(COUNT),
+}
+
 export const QUEUE: Properties<QueueView> = {
   ...SUMMARY,
   ...COUNTS,
   discarded: { ...COUNT, description: 'Failed jobs that were not kept' },
   lost: { ...COUNT, description: 'Events that were deleted before their jobs were finished' },
+  completed: { ...COUNT, description: 'Jobs that workers have acknowledged' },
+  history: {
+    ...arrayOf(object(SAMPLE)),
+    description: 'One sample per 5 seconds for up to 10 minutes, the oldest first. A restart empties it',
+  },
   problems: arrayOf(TEXT),
   oldest: {
     ...JOB,

@@ -90,8 +90,12 @@ const SETTLE = {
               "`postpone` needs it. For `retry`, it replaces the queue's backoff",
             ),
             error: { ...TEXT, description: 'For `retry` and `reject`' },
+            stack: {
+              ...TEXT,
+              description: 'The stack trace. If the job fails, it keeps the first 2,000 characters',
+            },
           },
-          ['delayMs', 'error'],
+          ['delayMs', 'error', 'stack'],
         ),
       ),
       maxItems: QUEUE_LIMITS.batch,

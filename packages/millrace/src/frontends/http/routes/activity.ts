@@ -39,6 +39,8 @@ const PROBLEM = {
   remedy: TEXT,
   node: TEXT,
   group: object(GROUP_NAME),
+  queue: TEXT,
+  mirror: TEXT,
   task: object({ name: TEXT, subject: TEXT }, ['subject']),
 }
 
@@ -46,7 +48,7 @@ const ACTIVITY = object(
   {
     timeMs: { ...NUMBER, description: 'When the lists were computed, in milliseconds since 1970' },
     intervalMs: { ...NUMBER, description: 'How often the lists are computed' },
-    problems: arrayOf(object(PROBLEM, ['node', 'task', 'group'])),
+    problems: arrayOf(object(PROBLEM, ['node', 'task', 'group', 'queue', 'mirror'])),
     totals: object({ ...SAMPLE, ...numbers('streams', 'groups', 'segments', 'storedBytes', 'nodes') }),
     history: { ...arrayOf(object(SAMPLE)), description: 'One sample per 2 seconds, for up to 5 minutes' },
     isPartial: {

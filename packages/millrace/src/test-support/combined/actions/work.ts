@@ -188,6 +188,12 @@ async function visitQueue(run: Run, own: Work, random: SimRandom, limit: number)
     const [skipped, gone] = [account.needed().filter(isDue), account.outstanding().filter(isDue)]
     if (skipped.length > 0) return `skipped: ${name} did not get ${feed.list(skipped)}`
     const info = await run.retry(() => queue.info())
+    // A repeated acknowledgement also resolves if its job has become a dead letter, or was lost.
+    const acked = [...progress.delivered].filter((id) => !failed.has(id)).length - info.lost
+    ok(
+      info.completed >= acked,
+      `miscounted: ${name} has completed ${acked} jobs, and counts ${info.completed}`,
+    )
     if (info.lost < gone.length)
       return `uncounted: ${name} has lost ${feed.list(gone)}, and counts ${info.lost}`
     return info.active + info.delayed + info.failed > delayed.length
