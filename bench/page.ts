@@ -239,6 +239,17 @@ const SECTIONS: readonly Section[] = [
     ],
   },
   {
+    part: 'delayed',
+    title: 'A million delayed jobs',
+    about: 'The jobs are in one partition, and each has its own key and date. Three nodes share a directory.',
+    columns: ['Millrace'],
+    rows: [
+      ["the leader's additional memory", 'memory for the delayed jobs'],
+      ['from the date of a job to its start: the slowest of 20', 'a due job starts, slowest'],
+      ['from a kill of the leader to the next job', 'served again after a kill'],
+    ],
+  },
+  {
     part: 'kafka',
     title: "Kafka's protocol",
     about: "Kafka's own tools, with their default settings, run against `--kafka-port` and against Kafka.",

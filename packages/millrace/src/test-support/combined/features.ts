@@ -37,6 +37,7 @@ const FEATURES = {
   queues: [0.5],
   'dead letters': [0.5, 'queues'],
   delays: [0.4, 'queues'],
+  'full budgets': [0.4, 'queues'],
   process: [0.25],
   mirrors: [0.75],
   'retention at mirrors': [0.4, 'mirrors'],

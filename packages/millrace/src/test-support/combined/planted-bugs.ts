@@ -34,6 +34,11 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     symptom: /(deleted|skipped): queues/,
     edits: [['broker/queues/holds.ts', 'return first\n', 'return undefined\n']],
   },
+  'a queue without room passes the rest of a batch': {
+    seed: 1,
+    symptom: /(deleted|skipped|disorder): queues/,
+    edits: [['broker/queues/partition-queue.ts', 'records[at]?.offset ?? end', 'end']],
+  },
   'retention.bytes does not wait for a group': {
     seed: 26,
     symptom: /deleted: group/,
@@ -77,7 +82,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
   'a queue passes lost jobs without counting them': {
     seed: 1,
     symptom: /uncounted: /,
-    edits: [['broker/queues/records.ts', 'lost: lostIn(read, from, records)', 'lost: []']],
+    edits: [['broker/queues/records.ts', 'lost: lostIn(read, from, decoded.records)', 'lost: []']],
   },
   'the retention of an active-active stream skips its mirrors': {
     seed: 7,

@@ -20,6 +20,11 @@ export function isServerFault(
   return (
     isBug(event) ||
     event.kind === 'call-failed' ||
-    (event.kind === 'task-failed' && !BETWEEN_SITES.has(event.name))
+    (event.kind === 'task-failed' && !BETWEEN_SITES.has(event.name) && !isAboutBudget(event))
   )
+}
+
+/** A queue that is near its budget reports the application's backlog. */
+function isAboutBudget({ name, error }: { name: string; error: unknown }): boolean {
+  return name === 'queue' && String(error).includes('memory budget')
 }

@@ -4,6 +4,7 @@ import type { Host } from '../../base/host.ts'
 import { createStore, type Store } from '../../client/store.ts'
 import { connectLocalController } from '../../client/wire/local-controller.ts'
 import type { ControllerClient } from '../../protocol/controller/service.ts'
+import type { Server } from '../../server/server.ts'
 import { withWeakTimers } from '../archive/archive-checks.ts'
 import { CheckedCluster } from '../cluster/checked-cluster.ts'
 import { FailingCluster, FAULTS } from '../cluster/failing-cluster.ts'
@@ -22,6 +23,7 @@ export interface Deployment {
   readonly brokers: readonly string[]
   /** Stretches all pauses. */
   readonly slowness: number
+  servers(): Iterable<Pick<Server, 'store'>>
   start(): Promise<void>
   connect(host: Host): Store
   controller(host: Host): ControllerClient
@@ -60,6 +62,7 @@ function oneServer(world: World): Deployment {
   return {
     brokers: ['server'],
     slowness: 1,
+    servers: () => [server],
     start: () => server.start(),
     connect,
     controller: (host) => connectLocalController(host, CONTROLLER),
@@ -91,6 +94,7 @@ function cluster(world: World): Deployment {
   return {
     brokers: ['a', 'b', 'c', 'd'],
     slowness: 5,
+    servers: () => checked.servers.values(),
     start: () => failing.start(),
     connect: (host) => createStore({ host, controller: checked.controller(host) }),
     controller: (host) => checked.controller(host),

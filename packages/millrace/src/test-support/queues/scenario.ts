@@ -18,6 +18,7 @@ import { Producer } from '../kafka/producer.ts'
 import { Router } from '../kafka/router.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { cutUp } from '../streams/elastic.ts'
+import { withFullBudget } from './budget.ts'
 import { JobHistory, type SeenDelivery, type WrittenJob } from './history.ts'
 
 const SOURCE = { scope: 'default', stream: 'jobs', queue: 'work' }
@@ -28,7 +29,16 @@ const ROUNDING_MS = 1
 
 /** How often things happened in a run. */
 export type Seen = Record<
-  'jobs' | 'aborts' | 'retries' | 'lateAcks' | 'rejections' | 'cancels' | 'lostReplies' | 'scales' | 'faults',
+  | 'jobs'
+  | 'aborts'
+  | 'retries'
+  | 'lateAcks'
+  | 'rejections'
+  | 'cancels'
+  | 'lostReplies'
+  | 'scales'
+  | 'fullBudgets'
+  | 'faults',
   number
 >
 
@@ -49,6 +59,7 @@ class Scenario {
     cancels: 0,
     lostReplies: 0,
     scales: 0,
+    fullBudgets: 0,
     faults: 0,
   }
   readonly #leaseMs: number
@@ -85,6 +96,7 @@ class Scenario {
       this.#produce(),
       this.#every(1000, () => succeeds(stream.queue(SOURCE.queue).retry())),
       this.#every(2500, () => this.#cancel(stream)),
+      this.#every(500, () => this.#fillBudget(stream)),
       isTopic || this.#every(1500, () => this.#scale(stream)),
     ])
     const workers = [this.#consume(), ...range(0, 3).map((nth) => this.#receive(`worker-${nth}`))]
@@ -284,6 +296,14 @@ class Scenario {
       )
         throw error
     }
+  }
+
+  #fillBudget(stream: Stream<Value>): Promise<void> {
+    return withFullBudget(this.#deployment.servers(), SOURCE.scope, async () => {
+      await this.#pause(500)
+      const { problems } = await stream.queue(SOURCE.queue).info()
+      if (problems.some((one) => one.includes('has no room'))) this.#seen.fullBudgets++
+    })
   }
 
   async #injectFault(): Promise<void> {

@@ -4,6 +4,7 @@ import { isMillraceError } from '../../../client/errors.ts'
 import type { Job } from '../../../client/queue/types.ts'
 import { collect } from '../../harness/values.ts'
 import type { Value } from '../../kafka/history.ts'
+import { withFullBudget } from '../../queues/budget.ts'
 import type { SimRandom } from '../../../testing/sim/sim-random.ts'
 import {
   attempt,
@@ -202,6 +203,7 @@ async function visitQueue(run: Run, own: Work, random: SimRandom, limit: number)
   }
   await checkView(run, primary, feed, 'stream')
   await controlQueue(run, own, account, random)
+  if (run.has('full budgets')) await withFullBudget(primary.servers, SCOPE, take)
   // Finishing jobs is how a scope gets below its quota again.
   const isOverQuota = run.has('quotas') && random.fork('quota').chance(0.5)
   if (isOverQuota) await primary.store.scope(SCOPE).update({ quota: { bytes: 1, graceMs: 0 } })
