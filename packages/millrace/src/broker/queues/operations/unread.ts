@@ -76,6 +76,8 @@ async function readAhead(queue: PartitionQueue): Promise<KafkaRecord[]> {
         bytes += packedBytesOf(record)
         if (record.offset >= from && record.offset < until) found.push(record)
       }
+      // A few small records can keep a large batch in memory.
+      if (read.bytes >= READ_AHEAD.bytes) return
       from = Math.max(read.end, log.state.start, from + 1)
     }
   })

@@ -90,8 +90,7 @@ export class GenerationGate {
     if (limit === Infinity) return 0
     const { jobs, log } = this.#queue
     let read = 0
-    for (const { state, isBlocked } of jobs.all.from(limit))
-      if (state.status === 'waiting' && !isBlocked) read++
+    for (const { isBlocked } of jobs.byStatus.waiting.from(limit)) if (!isBlocked) read++
     return read + log.countBetween(Math.max(limit, jobs.cursor.next), log.visible.stable)
   }
 
@@ -137,8 +136,7 @@ export class GenerationGate {
     const end = growths[first] ?? Infinity
     let running = 0
     if (jobs.cursor.generation === NONE && jobs.counts.active > 0)
-      for (const { offset, state } of jobs.all.from(0))
-        if (state.status === 'active') running = generationOf(offset, growths)
+      for (const { offset } of jobs.byStatus.active.from(0)) running = generationOf(offset, growths)
     return { first, running, hasFailed: end < Infinity && this.#queue.isFinishedBefore(end) }
   }
 
