@@ -190,7 +190,8 @@ async function visitQueue(run: Run, own: Work, random: SimRandom, limit: number)
     if (skipped.length > 0) return `skipped: ${name} did not get ${feed.list(skipped)}`
     const info = await run.retry(() => queue.info())
     // A repeated acknowledgement also resolves if its job has become a dead letter, or was lost.
-    const acked = [...progress.delivered].filter((id) => !failed.has(id)).length - info.lost
+    const acked =
+      [...progress.delivered].filter((id) => !failed.has(id) && !account.cancelled.has(id)).length - info.lost
     ok(
       info.completed >= acked,
       `miscounted: ${name} has completed ${acked} jobs, and counts ${info.completed}`,
