@@ -10,6 +10,7 @@ import type { Store } from '../../client/store.ts'
 import type { Stream } from '../../client/stream.ts'
 import type { ReceivedJob, Verdict } from '../../protocol/admin/queues.ts'
 import { type ControllerClient, ControllerError } from '../../protocol/controller/service.ts'
+import { partitionOfKey } from '../../protocol/kafka/partitioner.ts'
 import { unpack } from '../../protocol/segment/envelope.ts'
 import { range } from '../harness/values.ts'
 import { deploy, type Deployment } from '../kafka/deployment.ts'
@@ -93,7 +94,8 @@ class Scenario {
     const load = Promise.all([
       this.#every(random.pick([500, 2000]), () => this.#injectFault()),
       this.#write(stream),
-      this.#produce(),
+      // With several partitions, only a topic takes Kafka's keyed records under an ordered queue.
+      (isTopic || partitions === 1) && this.#produce(partitions),
       this.#every(1000, () => succeeds(stream.queue(SOURCE.queue).retry())),
       this.#every(2500, () => this.#cancel(stream)),
       this.#every(500, () => this.#fillBudget(stream)),
@@ -157,7 +159,7 @@ class Scenario {
   }
 
   /** Unlike ours, Kafka's aborted transactions leave records in the partition. */
-  async #produce(): Promise<void> {
+  async #produce(partitions: number): Promise<void> {
     const world = this.#world
     const router = new Router(this.#anyHost(), this.#deployment.brokers)
     const options = { transactionalId: 'producer', timeoutMs: RECOVERY_MS, isVersion2: true }
@@ -166,7 +168,8 @@ class Scenario {
     await this.#every(400, async () => {
       const { values, end } = this.#newJobs('kafka')
       const commits = world.random.chance(0.6)
-      await producer.send({ topic: SOURCE.stream, partition: 0 }, [values])
+      const groups = Map.groupBy(values, ({ key }) => partitionOfKey(Buffer.from(key), partitions))
+      for (const [partition, own] of groups) await producer.send({ topic: SOURCE.stream, partition }, [own])
       await this.#pause(100)
       await producer.end(commits)
       end(commits ? 'committed' : 'aborted')
