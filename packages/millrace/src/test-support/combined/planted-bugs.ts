@@ -50,7 +50,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     edits: [['broker/queues/operations/cancel.ts', 'cursor.cancelled = cancelled', '']],
   },
   'an ordered queue does not wait for the jobs from before a growth': {
-    seed: 1,
+    seed: 61,
     symptom: /disorder: queues/,
     edits: [['broker/queues/order/generations.ts', 'if (!this.#applies) return Infinity', 'return Infinity']],
   },

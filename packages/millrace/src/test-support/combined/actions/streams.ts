@@ -86,6 +86,17 @@ export const STREAMS: Actions = {
     },
   },
 
+  'grow a topic with a backlog of ordered jobs': {
+    needs: ['scaling', 'queues'],
+    weight: 6,
+    when: (run, feed) => run.hasOrderedQueue(feed) && STREAMS['grow a topic']!.when!(run, feed),
+    async play(run, feed, random) {
+      await write(run, feed, random.fork('before'), { rounds: 6 })
+      await STREAMS['grow a topic']!.play(run, feed, random)
+      await write(run, feed, random.fork('after'), { rounds: 6 })
+    },
+  },
+
   seal: {
     needs: ['sealing'],
     weight: 1,
