@@ -11,6 +11,7 @@ export interface QueueOptions {
   /**
    * Runs the jobs of a key one at a time and in order, also through retries and delays. A failed job blocks its key until it is
    * retried, skipped or written as a dead letter. The default is false. It needs a topic or a stream with metadata, and cannot change later.
+   * Creating such a queue needs `update` on the stream, and rejects with `conflict` if a key of its jobs could be in two partitions.
    */
   readonly ordered?: boolean | undefined
   /** How often a job is delivered before it fails: a positive integer, or `Infinity`. The default is 10. */

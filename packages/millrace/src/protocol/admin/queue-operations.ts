@@ -129,7 +129,8 @@ export interface QueueReset {
 
 export interface RedriveRequest extends QueueSource {
   /**
-   * What becomes of a dead letter whose event is no longer in the stream. `rewrite` appends it again, so all readers get it again.
+   * What becomes of a dead letter whose event is no longer in the stream, or that an earlier queue of this name wrote.
+   * `rewrite` appends it again, so all readers get it again.
    * `skip` passes over it for good. By default the call stops there with `conflict`.
    */
   readonly ifDeleted?: 'rewrite' | 'skip' | undefined
@@ -145,7 +146,7 @@ export interface RedriveCounts {
   readonly rewritten: number
   /** Passed over by `ifDeleted: 'skip'`, or because the queue has the job already. */
   readonly skipped: number
-  /** Events that this queue did not write, such as the dead letters of a group, or of a deleted queue of its name on the same stream. */
+  /** Events that this queue did not write, such as the dead letters of a group or of a queue with another name. */
   readonly foreign: number
 }
 

@@ -219,7 +219,7 @@ function skip(queue: PartitionQueue, offset: number): boolean {
   if (skipped.length >= REMOVED_MAX)
     throw new KafkaError(
       Code.INVALID_REQUEST,
-      `A partition can have ${REMOVED_MAX} skipped jobs that no worker has reached. Start a worker, or reset the queue`,
+      `A partition can have ${REMOVED_MAX} skipped jobs that no worker has reached. Start a worker, and retry`,
     )
   queue.requireRoomToRemove(skipped.length)
   cursor.skipped = [...skipped, offset]
