@@ -1,21 +1,24 @@
 /**
- * Finds an event that kills the process. It is in the step that was running, so after each crash the next worker repeats that
- * many events of the segment in smaller steps. If it survives them, the crashes had another cause, and are forgotten.
+ * Finds an event that kills the process. Most deaths have other causes, so the first one does not shrink any step.
+ *
+ * After a death, the next worker announces its first steps in each segment. If it dies too, only the events of its last step are
+ * suspects. They are repeated in smaller steps, which are announced again, down to a single event. So deaths do not add up:
+ * each costs at most `PIECES_MAX` small steps, however many segments there are.
  */
 import type { Stalls } from '../group/reader/stalls.ts'
 
 export const EVENTS_MAX = 32_768
-/** The most events in a step, by the number of crashes. */
-const SIZES = [EVENTS_MAX, 1024, 32, 1]
+const PIECES_MAX = 64
+/** A new worker's steps reach their full size within this many, so they include the events at which the last one died. */
+const ANNOUNCED_STEPS = 8
 
-type Events = readonly { readonly segment: string }[]
-
-const sizeAfter = (crashes: number): number => SIZES[crashes] ?? 1
+type Events = readonly { readonly segment: string; readonly endOffset: number }[]
 
 export class CrashSearch {
   readonly #stalls: Stalls
-  /** The events that this worker has committed in each segment since its last crash. */
-  readonly #survived = new Map<string, { readonly crashes: number; readonly count: number }>()
+  /** What this worker has committed in each segment that has had a crash. */
+  readonly #survived = new Map<string, { readonly steps: number; readonly events: number }>()
+  #isAnnounced = false
 
   constructor(stalls: Stalls) {
     this.#stalls = stalls
@@ -24,35 +27,46 @@ export class CrashSearch {
 
   /** The most events in a step that includes this segment. */
   sizeIn(segment: string): number {
-    return sizeAfter(this.#stalls.crashesIn(segment))
+    return this.#stalls.suspectsIn(segment)?.size ?? EVENTS_MAX
   }
 
-  /** Returns how many of the events the step may take. If a crash would identify its event, it tells the group first. */
+  /** Returns how many of the events the step may take. After a crash, it tells the group first. */
   async beforeStep(events: Events): Promise<number> {
     const first = events[0]!.segment
     const size = this.sizeIn(first)
-    if (size === 1) await this.#stalls.note('started', first)
-    const end = events.findIndex(
-      ({ segment }, index) =>
-        index > 0 && segment !== events[index - 1]!.segment && this.sizeIn(segment) < size,
-    )
-    return end < 0 ? events.length : end
+    const ends = new Map<string, number>()
+    let count = 0
+    for (const { segment, endOffset } of events) {
+      const next = events[++count]?.segment
+      if (next === segment) continue
+      ends.set(segment, endOffset)
+      if (next !== undefined && this.sizeIn(next) < size) break
+    }
+    this.#isAnnounced = [...ends.keys()].some((segment) => this.#stalls.hasCrashed(segment))
+    if (size === 1) await this.#stalls.noteStarted(first)
+    else if (this.#isAnnounced) {
+      const pieces = size < EVENTS_MAX ? PIECES_MAX : Math.min(PIECES_MAX, Math.sqrt(count))
+      await this.#stalls.noteStep(ends, Math.ceil(count / pieces))
+    }
+    return count
   }
 
   async afterCommit(events: Events): Promise<void> {
-    if (this.sizeIn(events[0]!.segment) === EVENTS_MAX) return
+    if (!this.#isAnnounced) return
+    const stalls = this.#stalls
     for (const segment of this.#survived.keys())
-      if (this.#stalls.crashesIn(segment) === 0) this.#survived.delete(segment)
+      if (!stalls.hasCrashed(segment)) this.#survived.delete(segment)
+    const cleared = []
     for (const [segment, { length }] of Map.groupBy(events, (event) => event.segment)) {
-      const crashes = this.#stalls.crashesIn(segment)
-      if (crashes === 0) continue
-      const known = this.#survived.get(segment)
-      const count = length + (known?.crashes === crashes ? known.count : 0)
-      if (count < sizeAfter(crashes - 1)) this.#survived.set(segment, { crashes, count })
+      if (!stalls.hasCrashed(segment) || stalls.suspectsIn(segment) !== undefined) continue
+      const known = this.#survived.get(segment) ?? { steps: 0, events: 0 }
+      const sum = { steps: known.steps + 1, events: known.events + length }
+      if (sum.steps < ANNOUNCED_STEPS && sum.events < EVENTS_MAX) this.#survived.set(segment, sum)
       else {
         this.#survived.delete(segment)
-        await this.#stalls.note('survived', segment)
+        cleared.push(segment)
       }
     }
+    if (cleared.length > 0) await stalls.noteSurvived(cleared)
   }
 }

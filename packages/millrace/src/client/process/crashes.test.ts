@@ -1,4 +1,4 @@
-import { deepStrictEqual } from 'node:assert/strict'
+import { deepStrictEqual, ok } from 'node:assert/strict'
 import { test } from 'node:test'
 import { range, valuesOf } from '../../test-support/harness/values.ts'
 import { SimSites } from '../../test-support/mirrors/sim-sites.ts'
@@ -6,7 +6,8 @@ import { simulate } from '../../testing/sim/simulate.ts'
 import { sized } from '../../test-support/size.ts'
 import { crashTest } from '../../testing/test-store/crash-test.ts'
 import { isMillraceError } from '../errors.ts'
-import { contextOf, type Store } from '../store.ts'
+import { contextOf, createStore, type Store } from '../store.ts'
+import { connectLocalController } from '../wire/local-controller.ts'
 
 const KEYS = ['a', 'b', 'c', 'd', 'e']
 const ROUNDS = 8
@@ -108,6 +109,68 @@ for (const seed of range(1, sized(2, 13)))
         if (count % 2 === 0) await supervised()
       }
       await check(store)
+      await sites.close()
+    })
+  })
+
+for (const [kills, when, isRestored] of [
+  [3, 'idle', false],
+  [10, 'busy', false],
+  [2, 'busy', true],
+  [3, 'busy', true],
+] as const)
+  test(`process: steps stay large after ${kills} kills of ${when} workers${isRestored ? ' and a restore' : ''}`, async () => {
+    await simulate(1, async (world) => {
+      const sites = await SimSites.start(world, ['eu'], isRestored && kills === 3 ? { cluster: 'eu' } : {})
+      const site = sites.at('eu')
+      const ordersIn = (store: Store) =>
+        store.stream<number>('shop/orders', { key: String, create: { scaling: { segments: 8 } } })
+      const copy = (store: Store, onEvent: (step: unknown) => unknown, options: { until?: 'tail' }) => {
+        const copies = store.stream<number>('shop/copies')
+        return ordersIn(store)
+          .group('copying')
+          .process(({ value }, step) => {
+            step.write(copies, value)
+            return onEvent(step)
+          }, options)
+      }
+      const perKill = when === 'busy' ? 250 : 8
+      for (const nth of range(0, kills)) {
+        await ordersIn(site.store).writeAll(range(nth * perKill, (nth + 1) * perKill))
+        const node = world.node(`worker-${nth}`)
+        const { host } = node
+        const store = createStore({
+          host,
+          controller: connectLocalController(host, {
+            host: site.machines.find((_, at) => site.servers[at] === site.server)!,
+            port: 9090,
+          }),
+          report: () => undefined,
+        })
+        let calls = 0
+        await new Promise<void>((kill) => {
+          void copy(store, () => ++calls === 100 && kill(), {})
+          if (when === 'idle') void world.sleep(15_000).then(kill)
+        })
+        // The kill comes during the commit, so it leaves a transaction open.
+        await world.sleep(5)
+        node.crash()
+      }
+      await ordersIn(site.store).writeAll(range(kills * perKill, 4000))
+      if (isRestored) {
+        await site.backUp('backup')
+        await site.restore('backup')
+      }
+      const steps = new Set<unknown>()
+      const startMs = world.nowMs
+      await copy(site.store, (step) => steps.add(step), { until: 'tail' })
+      const tookMs = world.nowMs - startMs
+      ok(steps.size < (when === 'idle' ? 10 : 70) && tookMs < 45_000, `${steps.size} steps in ${tookMs} ms`)
+      const copied = await valuesOf(site.store.stream<number>('shop/copies').read({ until: 'tail' }))
+      deepStrictEqual(
+        copied.toSorted((a, b) => a - b),
+        range(0, 4000),
+      )
       await sites.close()
     })
   })

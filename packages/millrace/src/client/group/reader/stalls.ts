@@ -8,10 +8,12 @@ import { orAborted, within } from '../../../base/concurrency/waiting.ts'
 import type { Clock } from '../../../base/host.ts'
 import { parseEventPointer } from '../../../protocol/event-pointer.ts'
 import { streamOfSegment } from '../../../protocol/names.ts'
+import type { Offsets } from '../../../protocol/reader-group/group-checkpoints.ts'
+import type { GroupUpdate } from '../../../protocol/reader-group/group-updates.ts'
 import { EventWalker } from '../../read/event-walker.ts'
 import type { EventBatch } from '../../read/events.ts'
 import type { GroupIdentity } from '../state/access.ts'
-import { noteOf } from '../state/notes.ts'
+import { noteOf, stepNoteOf, type Suspects } from '../state/notes.ts'
 import type { GroupSynchronizer } from '../state/synchronizer.ts'
 import { isSegmentError } from '../../wire/segment-calls.ts'
 import type { Assignment } from './assignment.ts'
@@ -64,8 +66,14 @@ export class Stalls {
       this.#isolatesUntilMs = clock.monotonicMs() + ISOLATION_MS
   }
 
-  crashesIn(segment: string): number {
-    return this.#parts.group.notes.crashesIn(segment)
+  hasCrashed(segment: string): boolean {
+    return this.#parts.group.notes.hasCrashed(segment)
+  }
+
+  /** Undefined once this reader is past them. */
+  suspectsIn(segment: string): Suspects | undefined {
+    const { group, assignments } = this.#parts
+    return group.notes.suspectsFrom(segment, assignments.get(segment)?.position ?? Infinity)
   }
 
   /** The application asks for more events. Returns the segment of an unfinished batch, which must not be released. */
@@ -93,7 +101,7 @@ export class Stalls {
     const first = new EventWalker(batch)
     first.next()
     if (!first.done) this.#rest = { ...batch, offset: first.endOffset, data: data.subarray(first.end) }
-    return orAborted(this.note('started', assignment.segment), signal)
+    return orAborted(this.noteStarted(assignment.segment), signal)
       .then(confirm)
       .then(() => ({ ...batch, data: data.subarray(0, first.end) }))
   }
@@ -113,7 +121,7 @@ export class Stalls {
     const { segment, position } = current.assignment
     if (position !== current.position) Object.assign(current, { position, sinceMs: clock.monotonicMs() })
     const isNoted = group.notes.started.get(segment)?.offset === position
-    if (!isNoted && clock.monotonicMs() - current.sinceMs >= STALLED_MS) await this.note('started', segment)
+    if (!isNoted && clock.monotonicMs() - current.sinceMs >= STALLED_MS) await this.noteStarted(segment)
   }
 
   /** Call when the reader finds itself removed. Returns whether an operator has skipped the application's event. */
@@ -138,19 +146,40 @@ export class Stalls {
     identity.context.report({ kind: 'event-failed', stream, group: identity.name, pointer, error })
     // A handler may have acknowledged its event before it threw.
     if ((assignments.get(segment)?.position ?? Infinity) <= offset)
-      await within(clock, FAILURE_NOTE_MS, () => this.note('started', segment))
+      await within(clock, FAILURE_NOTE_MS, () => this.noteStarted(segment))
   }
 
-  /** Writes a note at the segment's position. It saves all positions too, unless a pending checkpoint is about to. */
-  async note(kind: 'started' | 'survived', segment: string): Promise<void> {
+  noteStarted(segment: string): Promise<void> {
+    return this.#noteAtPositions('started', [segment])
+  }
+
+  noteSurvived(segments: readonly string[]): Promise<void> {
+    return this.#noteAtPositions('survived', segments)
+  }
+
+  noteStep(ends: Offsets, size: number): Promise<void> {
+    return this.#write([...ends.keys()], () => [stepNoteOf(this.#parts.reader, ends, size)])
+  }
+
+  #noteAtPositions(kind: 'started' | 'survived', segments: readonly string[]): Promise<void> {
+    const { reader } = this.#parts
+    return this.#write(segments, (owned) =>
+      owned.map(({ segment, position: offset }) => noteOf(kind, { reader, segment, offset })),
+    )
+  }
+
+  /** Writes notes if the reader still has one of the segments. It saves all positions too, unless a pending checkpoint is about to. */
+  async #write(
+    segments: readonly string[],
+    notesOf: (owned: readonly Assignment[]) => GroupUpdate[],
+  ): Promise<void> {
     const { group, reader, assignments } = this.#parts
-    const assignment = assignments.get(segment)
-    if (assignment === undefined) return
+    const known = segments.flatMap((segment) => assignments.get(segment) ?? [])
+    if (known.length === 0) return
     const writing = group.update((state) => {
-      const { position: offset, lost } = assignment
-      const isOwned = !lost && state.segmentsOf(reader)?.has(segment) === true
-      const now = isOwned ? recordNow(state, this.#parts) : undefined
-      const updates = isOwned ? [...(now?.updates ?? []), noteOf(kind, { reader, segment, offset })] : []
+      const owned = known.filter(({ segment, lost }) => !lost && state.segmentsOf(reader)?.has(segment))
+      const now = owned.length > 0 ? recordNow(state, this.#parts) : undefined
+      const updates = owned.length > 0 ? [...(now?.updates ?? []), ...notesOf(owned)] : []
       return { updates, result: now?.recorded ?? [] }
     })
     try {
