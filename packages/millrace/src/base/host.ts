@@ -31,6 +31,17 @@ export interface Clock {
   setTimer(delayMs: number, callback: () => void, options?: { weak?: boolean; patient?: boolean }): Timer
   /** Calls back after the input that has already arrived is handled, so that its results can be processed as one batch. */
   defer(callback: () => void): void
+  /** Only a simulated clock has it. `testStore()` calls `probe` to decide whether time passes. Returns a function that ends that. */
+  watch?(probe: () => ClockWait | undefined): () => void
+}
+
+/** What the application waits for. The probe's owner has a timer for it. */
+export interface ClockWait {
+  /** A running `handler` may do real I/O. A `required` delay keeps a call from ending, whereas another `delay` does not. */
+  readonly kind: 'handler' | 'required' | 'delay'
+  /** Until the end of the delay, or the handler's time limit. */
+  readonly ms: number
+  readonly queue: string
 }
 
 export interface Timer {

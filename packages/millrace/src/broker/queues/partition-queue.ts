@@ -5,7 +5,7 @@
 import { LruCache } from '../../base/collections/lru.ts'
 import { Mutex } from '../../base/concurrency/mutex.ts'
 import { nextLoopIteration } from '../../base/concurrency/waiting.ts'
-import type { Timer } from '../../base/host.ts'
+import type { ClockWait, Timer } from '../../base/host.ts'
 import {
   type JobReport,
   type PartitionReport,
@@ -97,8 +97,9 @@ export class PartitionQueue {
   /** The longest waiting first. */
   readonly #waiters = new Set<{ readonly demand: Demand; wake(): void }>()
   readonly #workers = new LruCache<string, Omit<WorkerReport, 'active'>>(WORKERS.max)
-  #timer: { readonly dueMs: number; readonly weak: boolean; readonly handle: Timer } | undefined
+  #timer: { readonly dueMs: number; readonly handle: Timer } | undefined
   #stopWatching: () => void = () => undefined
+  readonly #unwatchClock: (() => void) | undefined
   #wakeAgainMs = Infinity
   /** When the rate lets a waiting worker take a job. */
   #opensMs = Infinity
@@ -126,6 +127,7 @@ export class PartitionQueue {
     jobs.allowsLateAcks = () => this.log.env.store.format.allows('lateAcks')
     jobs.hasRoom = () => this.room().bytes > 0
     this.#storedCursor = JSON.stringify(jobs.cursor)
+    this.#unwatchClock = this.log.env.host.clock.watch?.(() => this.#clockWait())
     this.#watchLog()
     this.changed()
   }
@@ -194,9 +196,7 @@ export class PartitionQueue {
     if (this.signal.aborted) wake()
     else this.#waiters.add(waiter)
     this.changed()
-    return () => {
-      if (this.#waiters.delete(waiter) && this.#timer?.weak === false) this.changed()
-    }
+    return () => void this.#waiters.delete(waiter)
   }
 
   /**
@@ -406,6 +406,7 @@ export class PartitionQueue {
     this.#closing.abort(reason)
     this.#timer?.handle.cancel()
     this.#stopWatching()
+    this.#unwatchClock?.()
     this.#charge()
     for (const waiter of this.#waiters) waiter.wake()
     this.#waiters.clear()
@@ -591,9 +592,7 @@ export class PartitionQueue {
 
   #setTimer(): void {
     const dueMs = Math.min(this.jobs.dueMs, this.#wakeAgainMs, this.#opensMs)
-    // The clock of `testStore()` skips a short backoff only if a worker waits for its timer.
-    const weak = this.#waiters.size === 0 || (this.jobs.counts.delayed === 0 && this.#opensMs === Infinity)
-    if (weak === this.#timer?.weak && dueMs >= this.#timer.dueMs) return
+    if (this.#timer !== undefined && dueMs >= this.#timer.dueMs) return
     this.#timer?.handle.cancel()
     this.#timer = undefined
     if (dueMs === Infinity) return
@@ -602,7 +601,22 @@ export class PartitionQueue {
       this.changed()
     }
     const delayMs = Math.min(TIMER_MS_MAX, Math.max(1, dueMs - this.#now))
-    this.#timer = { dueMs, weak, handle: this.log.env.host.clock.setTimer(delayMs, onTime, { weak }) }
+    this.#timer = { dueMs, handle: this.log.env.host.clock.setTimer(delayMs, onTime, { weak: true }) }
+  }
+
+  /** For the clock of `testStore()`, which must not end a lease by itself. */
+  #clockWait(): ClockWait | undefined {
+    const { policy, counts, dueMs } = this.jobs
+    if (this.#waiters.size === 0 || policy.paused) return undefined
+    const mustEnd = [...this.#waiters].some(({ demand }) => demand.until !== undefined)
+    const ms =
+      Math.min(mustEnd || counts.delayed > 0 ? dueMs : Infinity, this.#opensMs, this.#wakeAgainMs) - this.#now
+    if (ms === Infinity) return undefined
+    return {
+      kind: mustEnd && counts.active === 0 ? 'required' : 'delay',
+      ms: Math.max(0, ms),
+      queue: this.name,
+    }
   }
 
   #watchLog(): void {

@@ -73,8 +73,11 @@ export class Consumer<T> {
 
   /** `prepare` creates the queue, and returns its stream's id and the offsets at which to end, if any. */
   async run(prepare: (wait: Wait) => Promise<Bounds & { readonly isOrdered: boolean }>): Promise<void> {
-    const { queueWorkers } = this.#context
+    const { host, queueWorkers } = this.#context
     const stop = this.#stop
+    const unwatch = host.clock.watch?.(() =>
+      this.#running === 0 ? undefined : { kind: 'handler', ms: this.#slots.leftMs, queue: this.#queue },
+    )
     queueWorkers.consumers++
     try {
       const { isOrdered, ...bounds } = await prepare({ signal: stop })
@@ -86,6 +89,7 @@ export class Consumer<T> {
       await this.#drain()
       throw stop.reason
     } finally {
+      unwatch?.()
       this.#slots.close()
       queueWorkers.consumers--
     }

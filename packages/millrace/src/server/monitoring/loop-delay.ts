@@ -12,6 +12,7 @@ export class LoopDelay {
   /** Wraps a clock to measure its deferred callbacks. */
   watch(clock: Clock): Clock {
     return {
+      ...(clock.watch && { watch: clock.watch.bind(clock) }),
       now: () => clock.now(),
       monotonicMs: () => clock.monotonicMs(),
       setTimer: (delayMs, callback, options) => clock.setTimer(delayMs, callback, options),

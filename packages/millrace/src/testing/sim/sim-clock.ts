@@ -1,5 +1,5 @@
 import { assert } from '../../base/assert.ts'
-import type { Clock } from '../../base/host.ts'
+import type { Clock, ClockWait } from '../../base/host.ts'
 import type { Trace } from './trace.ts'
 import { nextLoopIteration } from './loop-iteration.ts'
 
@@ -7,7 +7,7 @@ import { nextLoopIteration } from './loop-iteration.ts'
 export const START_MS: number = Date.UTC(2026, 0, 1)
 
 /** `LiveTime` skips shorter timers automatically; longer ones need its `advance`. */
-const PAUSE_MS_MAX = 1000
+export const PAUSE_MS_MAX = 1000
 
 /** One incarnation of a simulated process. Its callbacks are deferred while it is paused, and dropped once it ends. */
 export class SimProcess {
@@ -158,7 +158,7 @@ export class Timeline {
     if (event !== undefined) this.#play(event)
   }
 
-  /** Advances without running anything: no event may be due before `timeUs`. */
+  /** Advances without running anything. Earlier events then run late and in their order, as after a pause of all processes. */
   moveTo(timeUs: number): void {
     assert(timeUs >= this.#nowUs, 'Time cannot go back')
     this.#nowUs = timeUs
@@ -198,7 +198,7 @@ export class Timeline {
   }
 
   #play(event: Event): void {
-    this.#nowUs = event.timeUs
+    this.#nowUs = Math.max(this.#nowUs, event.timeUs)
     const { busyUntilUs } = event.process
     if (busyUntilUs > event.timeUs) {
       event.timeUs = busyUntilUs
@@ -265,6 +265,7 @@ export class SimClock implements Clock {
   readonly #process: SimProcess
   readonly #bootMs: number
   readonly #startMs: number
+  readonly #probes = new Set<() => ClockWait | undefined>()
   #sleptMs = 0
   /** The value of `monotonicMs` while the machine is suspended. */
   #stoppedMs: number | undefined
@@ -320,6 +321,15 @@ export class SimClock implements Clock {
     }
     arm(delayMs)
     return { cancel: () => cancel() }
+  }
+
+  watch(probe: () => ClockWait | undefined): () => void {
+    this.#probes.add(probe)
+    return () => void this.#probes.delete(probe)
+  }
+
+  get waits(): ClockWait[] {
+    return this.#process.ended ? [] : [...this.#probes].flatMap((probe) => probe() ?? [])
   }
 
   defer(callback: () => void): void {

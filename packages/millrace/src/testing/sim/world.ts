@@ -1,5 +1,5 @@
 import { assert } from '../../base/assert.ts'
-import type { Host } from '../../base/host.ts'
+import type { ClockWait, Host } from '../../base/host.ts'
 import { nextLoopIteration } from '../../base/concurrency/waiting.ts'
 import { blockingZstd, type ZstdBatch } from '../../base/zstd.ts'
 import { SimProcess, SimClock, START_MS, Timeline } from './sim-clock.ts'
@@ -124,6 +124,10 @@ export class SimNode {
   /** The host of the current process. */
   get host(): Host {
     return this.#current.host
+  }
+
+  get waits(): readonly ClockWait[] {
+    return this.#current.clock.waits
   }
 
   get running(): boolean {

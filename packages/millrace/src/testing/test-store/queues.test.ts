@@ -1,5 +1,6 @@
-import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { Store } from '../../client/store.ts'
 import { crashTest, testStore } from '../index.ts'
 import { sized } from '../../test-support/size.ts'
@@ -20,7 +21,7 @@ test('testStore: the default retries of a job need no advance, also after a cras
       },
       { until: 'tail' },
     )
-  deepStrictEqual(attempts, [1, 2, 3, 4, 5])
+  deepStrictEqual(attempts, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10])
 })
 
 test('testStore: a write wakes a waiting worker, and its lease expires with the clock', async () => {
@@ -34,6 +35,72 @@ test('testStore: a write wakes a waiting worker, and its lease expires with the 
   strictEqual(job!.signal.aborted, false)
   await store.clock.advance(5000)
   deepStrictEqual([job!.signal.aborted, (await queue.receive())[0]!.attempt], [true, 2])
+})
+
+const YEAR_MS = 365 * 86_400_000
+
+test('testStore: a worker with until skips a delay from Date.now(), beside retention, a group and fake timers', async (t) => {
+  t.mock.timers.enable({ now: Date.UTC(2031, 0) })
+  await using store = await testStore()
+  const jobs = jobsIn(store)
+  await jobs.create({ metadata: true, retention: { ageMs: 60_000 } })
+  ok(Math.abs(store.clock.now() - Date.now()) < 1000)
+  const stop = new AbortController()
+  const read: number[] = []
+  const reading = jobs.group('audit').consume(({ value }) => read.push(value), { signal: stop.signal })
+  await jobs.write(1, { notBefore: new Date(Date.now() + YEAR_MS) })
+  const lateSeconds: number[] = []
+  await jobs
+    .queue('work')
+    .consume(() => lateSeconds.push(Math.floor((store.clock.now() - Date.now() - YEAR_MS) / 1000)), {
+      until: 'tail',
+    })
+  await jobs.write(2)
+  await store.clock.advance(1000)
+  stop.abort()
+  await reading
+  deepStrictEqual({ lateSeconds, read }, { lateSeconds: [0], read: [1, 2] })
+})
+
+test('testStore: no delay is skipped while a handler of another queue does real I/O', async () => {
+  await using store = await testStore()
+  await jobsIn(store).write(1)
+  await jobsIn(store).write(2, { delayMs: YEAR_MS })
+  const passedMs: number[] = []
+  const slow = async (): Promise<void> => {
+    const startMs = store.clock.now()
+    await sleep(100)
+    passedMs.push(store.clock.now() - startMs)
+  }
+  await Promise.all(
+    [slow, String].map((handler, nth) =>
+      jobsIn(store).queue(`work-${nth}`).consume(handler, { until: 'tail' }),
+    ),
+  )
+  deepStrictEqual(
+    passedMs.map((ms) => ms < 1000),
+    [true, true],
+  )
+})
+
+test('testStore: a hung handler times out, and a rate passes, without an advance', async () => {
+  await using store = await testStore()
+  await jobsIn(store).writeAll([1, 2])
+  let calls = 0
+  await jobsIn(store)
+    .queue('work', { jobsPerSecond: 0.1 })
+    .consume(() => ++calls === 1 && new Promise(() => undefined), { timeoutMs: 50, until: 'tail' })
+  strictEqual(calls, 3)
+})
+
+test('testStore: a worker that waits for the clock gets a warning that names the advance', async (t) => {
+  const warned = new Promise<string>((resolve) => t.mock.method(process, 'emitWarning', resolve))
+  await using store = await testStore()
+  await jobsIn(store).write(1, { delayMs: YEAR_MS })
+  const receiving = jobsIn(store).queue('work').receive()
+  match(await warned, /queue work .* store\.clock\.advance\(\d{11}\)/)
+  await store.clock.advance(YEAR_MS)
+  strictEqual((await receiving).length, 1)
 })
 
 function crashQueue(seeds: number, check: (done: number[]) => void): Promise<void> {

@@ -10,7 +10,7 @@ import type { SimNode, World } from '../sim/world.ts'
 
 /** The simulated clock of a {@link TestStore}. */
 export interface TestClock {
-  /** The simulated time in milliseconds since 1970. Use it in place of `Date.now()`, for example for `notBefore`. */
+  /** The simulated time in milliseconds since 1970. With `testStore` it starts at `Date.now()`, and does not follow it. */
   now(): number
   /**
    * Advances simulated time without waiting in real time. Leases expire, auto-scaling and retention run, and the
@@ -23,12 +23,14 @@ export interface TestClock {
 }
 
 /**
- * A {@link Store} with a simulated disk and clock, and methods to inject faults. It never waits for real time, and a
- * test runner's fake timers do not affect it.
+ * A {@link Store} with a simulated disk and clock, and methods to inject faults. A test
+ * runner's fake timers do not affect it.
  *
  * With `testStore`, disk and network take no time, so most calls finish without help. The clock skips brief internal
  * pauses, such as the wait for a scale operation. Anything longer needs `clock.advance`: leases, delays of jobs from 1 s on, auto-scaling, the
  * polling of `watch`, and changes made by readers of other `group` handles.
+ *
+ * `queue.consume()` with `until: 'tail'` skips all delays of its jobs. A handler's `timeoutMs` and `graceMs` also pass in real time.
  *
  * In `crashTest`, disk and network have latency, and time advances automatically.
  */

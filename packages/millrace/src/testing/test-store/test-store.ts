@@ -11,9 +11,9 @@ const KEEP_ALIVE_MS = 24 * 3_600_000
 
 /** Options of {@link testStore}. */
 export interface TestStoreOptions {
-  /** Seeds all randomness in the store. The same seed and the same calls give the same results. Default: 1. */
+  /** Seeds all randomness in the store. The same seed, `start` and calls give the same results. Default: 1. */
   readonly seed?: number | undefined
-  /** Initial time of the store's simulated clock. Default: 2026-01-01T00:00:00Z. */
+  /** Initial time of the store's simulated clock. Default: `Date.now()`. */
   readonly start?: Date | undefined
 }
 
@@ -32,10 +32,10 @@ export async function testStore(options: TestStoreOptions = {}): Promise<TestSto
   checkOptions('testStore()', options, { seed: true, start: true })
   const { seed = 1, start } = options
   if (!Number.isFinite(seed)) throw invalidArgument(`seed must be a finite number, got ${seed}`)
-  const startMs = start?.getTime()
+  const startMs = start?.getTime() ?? Date.now()
   if (Number.isNaN(startMs)) throw invalidArgument('start must be a valid Date')
   const world = new World(`testStore ${seed}`, { startMs })
-  const time = new LiveTime(world.timeline)
+  const time = new LiveTime(world.timeline, () => world.nodes.flatMap((node) => node.waits))
   world.network.conditions.latencyMs = 0
   world.network.conditions.rechunkChance = 0
   world.node(SERVER).disk.delays = { readMs: 0, writeMs: 0, syncMs: 0 }
