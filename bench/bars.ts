@@ -304,6 +304,7 @@ const FIGURE_BARS: readonly (Pick<Bar, 'part' | 'name' | 'bar'> & Partial<Pick<B
   ),
   { part: 'schemas', name: 'rate with id to that without', bar: 0.9, better: 'more' },
   { part: 'schemas', name: 'rate with full to that without', bar: 0.3, better: 'more' },
+  { part: 'kills', name: 'rate after ten kills, to before', bar: 0.9, better: 'more' },
   { part: 'queues', name: 'jobs, to BullMQ', bar: 3, better: 'more' },
   { part: 'queues', name: '200 jobs of 2 s', bar: 9 },
   { part: 'queues', name: 'memory for 90,000 delayed jobs', bar: 150 },

@@ -20,6 +20,7 @@ const PARTS = [
   'tables',
   'transactions',
   'process',
+  'kills',
   'retention',
   'archive',
   'history',

@@ -21,7 +21,7 @@ import { measureKafka, producerRate } from './protocols/kafka.ts'
 import { measureMemory } from './server/memory.ts'
 import { measureMillion } from './scale/million.ts'
 import { measureMirrors } from './storage/mirrors.ts'
-import { measureProcess } from './work/process.ts'
+import { measureKills, measureProcess } from './work/process.ts'
 import { measureOpening } from './server/opening.ts'
 import { measureDelayed } from './work/delayed.ts'
 import { measureQueues } from './work/queues.ts'
@@ -52,6 +52,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   P12: measureRestart,
   transactions: measureTransactions,
   process: measureProcess,
+  kills: measureKills,
   retention: measureRetention,
   archive: measureArchive,
   history: measureHistory,

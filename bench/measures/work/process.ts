@@ -1,8 +1,11 @@
 /** `group.process()` on a backlog, against the same pipeline as a transactional kafkajs loop on Kafka. */
 import { strictEqual } from 'node:assert/strict'
+import { join } from 'node:path'
 import kafkajs from 'kafkajs'
 import { connect } from 'millrace'
+import { Child } from '../../../interop/child.ts'
 import { buildJava } from '../../../interop/java.ts'
+import { bill, type Order, ordersIn, PARTITIONS } from '../../clients/billing.ts'
 import type { Options } from '../../options.ts'
 import type { Results } from '../../results.ts'
 import { KAFKA_PROJECT, startKafka } from '../../servers/kafka.ts'
@@ -13,16 +16,11 @@ const ORDERS = 200_000
 /** The clock starts after these, so that joining the group and compiling the code count on neither side. */
 const WARMUP = 40_000
 const CUSTOMERS = 1000
-const PARTITIONS = 4
 const FILL_BATCH = 5000
 /** The time that kafkajs takes for a call grows with the square of its messages. */
 const SEND_BATCH = 1000
 
-interface Order {
-  readonly id: number
-  readonly customer: string
-  readonly cents: number
-}
+const KILLS = { count: 10, orders: 600_000 }
 
 /** Fills the backlog and processes it. Calls `onOrder` for each order, and `onEnd` after the last commit. Resolves with one customer's total. */
 type Pipeline = (uri: string, hooks: { onOrder(): void; onEnd(): void }) => Promise<number | undefined>
@@ -51,8 +49,42 @@ export async function measureProcess(results: Results, { checkout }: Options): P
   }
 }
 
-function* backlog(): Generator<Order[]> {
-  for (let first = 0; first < ORDERS; first += FILL_BATCH)
+/** The rates count from the first order, so they include the search for an event that kills its worker. */
+export async function measureKills(results: Results, { checkout }: Options): Promise<void> {
+  const add = results.figuresOf('kills')
+  await using server = await MillraceServer.start({ checkout })
+  await using store = await connect(server.uri)
+  for (const batch of backlog(KILLS.orders)) await ordersIn(store).writeAll(batch)
+  const rateOf = async (group: string): Promise<number> => {
+    let [count, startMs] = [0, 0]
+    const total = await bill(store, group, {
+      onOrder() {
+        if (count++ === 0) startMs = performance.now()
+      },
+    })
+    strictEqual(total, (100 * KILLS.orders) / CUSTOMERS)
+    return (1000 * count) / (performance.now() - startMs)
+  }
+  await rateOf('warm-up')
+  const before = await rateOf('spared')
+  for (let nth = 1; nth <= KILLS.count; nth++) {
+    const args = [
+      join(import.meta.dirname, '../../clients/billing.ts'),
+      server.uri,
+      'killed',
+      `${1000 * nth}`,
+    ]
+    const worker = new Child({ name: 'worker', command: process.execPath, args })
+    strictEqual(await worker.ended, 'SIGKILL', worker.lastOutput)
+  }
+  const after = await rateOf('killed')
+  add('rate before', '/s', before)
+  add('rate after ten kills', '/s', after)
+  add('rate after ten kills, to before', '', after / before)
+}
+
+function* backlog(orders = ORDERS): Generator<Order[]> {
+  for (let first = 0; first < orders; first += FILL_BATCH)
     yield Array.from({ length: FILL_BATCH }, (_, at) => ({
       id: first + at,
       customer: `customer-${at % CUSTOMERS}`,
@@ -62,26 +94,8 @@ function* backlog(): Generator<Order[]> {
 
 const withProcess: Pipeline = async (uri, hooks) => {
   await using store = await connect(uri)
-  const options = {
-    key: ({ customer }: { customer: string }) => customer,
-    create: { partitions: PARTITIONS },
-  }
-  const orders = store.stream<Order>('bench/orders', options)
-  const bills = store.stream<Order & { total: number }>('bench/bills', options)
-  const audit = store.stream<Omit<Order, 'cents'>>('bench/audit', options)
-  const table = store.table<number>('bench/totals')
-  for (const batch of backlog()) await orders.writeAll(batch)
-  await orders.group('billing').process(
-    async ({ value: { id, customer, cents } }, step) => {
-      hooks.onOrder()
-      const total = await step.update(customer, (sum = 0) => sum + cents)
-      step.write(bills, { id, customer, cents, total })
-      step.write(audit, { id, customer })
-    },
-    { table, until: 'tail' },
-  )
-  hooks.onEnd()
-  return (await table.get('customer-0'))?.value
+  for (const batch of backlog()) await ordersIn(store).writeAll(batch)
+  return await bill(store, 'billing', hooks)
 }
 
 /** One transaction for each fetched batch of 1 MiB. The totals are in memory, with a changelog as in Kafka Streams. */
@@ -104,7 +118,7 @@ const withKafkajs: Pipeline = async (uri, hooks) => {
   const clients = [consumer, producer, filler, admin]
   const totals = new Map<string, number>()
   const message = (key: string, value: unknown): kafkajs.Message => ({ key, value: JSON.stringify(value) })
-  async function bill({ topic, partition, messages }: kafkajs.Batch): Promise<void> {
+  async function billBatch({ topic, partition, messages }: kafkajs.Batch): Promise<void> {
     const outputs: Record<'bills' | 'audit' | 'totals', kafkajs.Message[]> = {
       bills: [],
       audit: [],
@@ -150,7 +164,7 @@ const withKafkajs: Pipeline = async (uri, hooks) => {
     let left = ORDERS
     await new Promise<void>((resolve, reject) => {
       const eachBatch = async ({ batch }: kafkajs.EachBatchPayload): Promise<void> => {
-        await bill(batch).catch(reject)
+        await billBatch(batch).catch(reject)
         left -= batch.messages.length
         if (left === 0) resolve()
       }
