@@ -59,6 +59,11 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     symptom: /miscounted: /,
     edits: [['broker/queues/monitoring/history.ts', 'earlier + jobs.totals.acked', 'done.length']],
   },
+  'a worker starts all its handlers in one turn of the event loop': {
+    seed: 1,
+    symptom: /(starved|rewound): queues/,
+    edits: [['client/queue/pacer.ts', 'return this.#wasShort && nowMs < this.#turnEndMs', 'return true']],
+  },
   'a queue starts over after a promotion': {
     seed: 22,
     symptom: /accepted: queues/,

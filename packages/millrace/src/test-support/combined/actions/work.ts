@@ -18,6 +18,7 @@ import {
 import { checkVisit, type Written } from '../model.ts'
 import { DELAY_MS_MAX, HOUR_MS, type Run, type Work } from '../run.ts'
 import { idOf, SCOPE, scoped } from '../site.ts'
+import { consumeJobs } from './handlers.ts'
 import { checkJobs, controlQueue } from './jobs.ts'
 import { STRAY } from './writes.ts'
 
@@ -124,7 +125,7 @@ async function visitQueue(run: Run, own: Work, random: SimRandom, limit: number)
   // A failed job holds its key until it is a dead letter. The queue itself fails a job that a maximum would delete before its date.
   const isInOrder = ({ id, notBeforeMs }: Written): boolean =>
     !run.has('dead letters') || (!failed.has(id) && !(notBeforeMs && run.has('maximums')))
-  const handle = async (job: Job<Value>): Promise<void> => {
+  const checkDelivery = (job: Job<Value>): Written => {
     const record = feed.records.get(job.value.id) ?? fail(`phantom: ${name} got ${job.value.id}`)
     const { id, key, outcome, notBeforeMs = 0 } = record
     ok(
@@ -141,6 +142,11 @@ async function visitQueue(run: Run, own: Work, random: SimRandom, limit: number)
     if (ordered) run.count('a job runs in key order')
     if (ordered && record.partitionCounts[0]! < feed.partitions[0]!)
       run.count('an ordered job outlasts a growth')
+    return record
+  }
+  const handle = async (job: Job<Value>): Promise<void> => {
+    const record = checkDelivery(job)
+    const { id } = record
     const draw = failed.has(id) || postponed.has(id) || job.attempt > 1 ? 1 : random.fork(`job ${id}`).ratio()
     if (draw < 0.1 || job.attempt >= attempts) failed.add(id)
     try {
@@ -206,6 +212,8 @@ async function visitQueue(run: Run, own: Work, random: SimRandom, limit: number)
   await checkView(run, primary, feed, 'stream')
   await controlQueue(run, own, account, random)
   if (run.has('full budgets')) await withFullBudget(primary.servers, SCOPE, take)
+  if (random.fork('consumes').chance(0.4))
+    await consumeJobs(run, own, { account, checkDelivery }, random.fork('consume'))
   // Finishing jobs is how a scope gets below its quota again.
   const isOverQuota = run.has('quotas') && random.fork('quota').chance(0.5)
   if (isOverQuota) await primary.store.scope(SCOPE).update({ quota: { bytes: 1, graceMs: 0 } })
