@@ -24,7 +24,7 @@ import type { Partition } from '../partition/partition.ts'
 import { Gate } from './delivery/gate.ts'
 import { isRemoved, pruneRemoved } from './delivery/removed.ts'
 import { type Delivery, type Job, type Jobs, type JobState, SLICE_JOBS } from './jobs.ts'
-import { GenerationGate, type Survey } from './order/generations.ts'
+import { GenerationGate, POLL_MS, type Survey } from './order/generations.ts'
 import { GROWTH_BYTES, JOBS_MIN, QUEUE_BYTES, WORKER_BYTES } from './memory/sizes.ts'
 import { QueueHistory } from './monitoring/history.ts'
 import { findRecord, indexFrom, NO_RECORDS, readCommitted, type RecordCache } from './records.ts'
@@ -609,8 +609,12 @@ export class PartitionQueue {
     const { policy, counts, dueMs } = this.jobs
     if (this.#waiters.size === 0 || policy.paused) return undefined
     const mustEnd = [...this.#waiters].some(({ demand }) => demand.until !== undefined)
-    const ms =
-      Math.min(mustEnd || counts.delayed > 0 ? dueMs : Infinity, this.#opensMs, this.#wakeAgainMs) - this.#now
+    const nextMs = Math.min(
+      mustEnd || counts.delayed > 0 ? dueMs : Infinity,
+      this.#opensMs,
+      this.#wakeAgainMs,
+    )
+    const ms = Math.min(nextMs - this.#now, this.generations.isBlocking ? POLL_MS.max : Infinity)
     if (ms === Infinity) return undefined
     return {
       kind: mustEnd && counts.active === 0 ? 'required' : 'delay',

@@ -103,6 +103,18 @@ test('testStore: a worker that waits for the clock gets a warning that names the
   strictEqual((await receiving).length, 1)
 })
 
+test('testStore: an ordered queue passes a growth of its topic without an advance', async () => {
+  await using store = await testStore()
+  const jobs = store.stream<number>('shop/jobs', { key: String, create: { partitions: 1 } })
+  const queue = jobs.queue('work', { ordered: true })
+  await queue.create()
+  await jobs.write(0)
+  await jobs.update({ partitions: 2 })
+  await jobs.writeAll([1, 2, 3, 4, 5])
+  await queue.consume(({ value, attempt }) => ok(value > 0 || attempt > 4), { until: 'tail' })
+  strictEqual((await queue.info()).completed, 6)
+})
+
 function crashQueue(seeds: number, check: (done: number[]) => void): Promise<void> {
   let done: number[]
   const work = (store: Store) =>

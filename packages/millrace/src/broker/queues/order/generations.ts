@@ -19,7 +19,7 @@ const NONE = -1
 /** A suspension ends by itself, because the node that moves the queue may fail. */
 const SUSPENDED_MS = 30_000
 const ANSWER_MS = 1000
-const POLL_MS = { min: 50, max: 1000 }
+export const POLL_MS = { min: 50, max: 1000 }
 
 /** Of one partition, or of all. */
 export interface Progress {
