@@ -26,10 +26,10 @@ import { isRemoved, pruneRemoved } from './delivery/removed.ts'
 import { type Delivery, type Job, type Jobs, type JobState, SLICE_JOBS } from './jobs.ts'
 import { GenerationGate, POLL_MS, type Survey } from './order/generations.ts'
 import { GROWTH_BYTES, JOBS_MIN, QUEUE_BYTES, WORKER_BYTES } from './memory/sizes.ts'
+import { TooLateJobs } from './memory/too-late.ts'
 import { QueueHistory } from './monitoring/history.ts'
 import { findRecord, indexFrom, NO_RECORDS, readCommitted, type RecordCache } from './records.ts'
 import type { QueueTable, Room } from './table.ts'
-import { TooLateJobs } from './memory/too-late.ts'
 
 const READ_BYTES = 64 * 1024
 /** A delivery starts no further read once its records keep this much memory. */

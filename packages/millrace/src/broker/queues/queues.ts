@@ -261,7 +261,11 @@ export class Queues {
           last.offsets.push(offset)
         else batches.push({ lease, outcome, delayMs, error, stack, offsets: [offset] })
       }
-      const short = batches.map((one) => ({ ...one, error: shortened(one.error, QUEUE_LIMITS.errorLength) }))
+      const short = batches.map((one) => ({
+        ...one,
+        error: shortened(one.error, QUEUE_LIMITS.errorLength),
+        stack: shortened(one.stack, QUEUE_LIMITS.stackLength),
+      }))
       const answer = await this.call('settleJobs', topic, { queue, partition, batches: short }).catch(
         unlessMoving,
       )

@@ -71,16 +71,12 @@ export class QueueTable {
   }
 
   /** Undefined if the subscription has not started in this partition. The pages ascend, and are parsed one at a time. */
-  read(id: number): { cursor: Cursor; pages: IteratorObject<Page> } | undefined {
+  read(id: number): { cursor: Cursor; pages: Iterable<Page> } | undefined {
     const stored = this.#get(`${id}`) as (Cursor & { isResetting?: true }) | undefined
     if (stored === undefined) return undefined
     const { isResetting, ...cursor } = stored
     if (isResetting) this.reset(id, cursor)
-    // The queue can be deleted while it is loading.
-    const pages = this.#pageNumbers(id)
-      .values()
-      .map((number) => (this.#get(`${id}/${number}`) ?? []) as Page)
-    return { cursor, pages }
+    return { cursor, pages: this.#pages(id) }
   }
 
   /** Removes all pages and replaces the cursor. If a crash separates the frames, `read` finishes the reset. */
@@ -133,6 +129,11 @@ export class QueueTable {
   *#keys(first: string, last = ''): Generator<string> {
     for (const { key } of this.#table?.between(Buffer.from(first), Buffer.from(last)) ?? [])
       yield key.toString()
+  }
+
+  *#pages(id: number): Generator<Page> {
+    // The queue can be deleted while it is loading.
+    for (const number of this.#pageNumbers(id)) yield (this.#get(`${id}/${number}`) ?? []) as Page
   }
 
   #pageNumbers(id: number): number[] {

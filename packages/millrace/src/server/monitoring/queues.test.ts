@@ -1,10 +1,8 @@
 import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { dateOf } from '../../base/date.ts'
-import { QUEUE_LIMITS } from '../../protocol/admin/queues.ts'
 import { SimSites } from '../../test-support/mirrors/sim-sites.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import { slowTest } from '../../test-support/size.ts'
 import { ActivityService } from '../activity/service.ts'
 import type { Server } from '../server.ts'
 import { Metrics } from './metrics.ts'
@@ -87,7 +85,7 @@ test('metrics: a queue counts its jobs and its lag, also without workers after a
   })
 })
 
-slowTest('metrics: a queue at its limit is a problem in the statuses, until it has room again', async () => {
+test('metrics: a queue at its limit is a problem in the statuses, until it has room again', async () => {
   await simulate('queue-limit', async (world) => {
     const site = (await SimSites.start(world, ['eu'])).at('eu')
     const problems = async (): Promise<string> => {
@@ -98,10 +96,11 @@ slowTest('metrics: a queue at its limit is a problem in the statuses, until it h
       return found.problems.map(({ summary }) => summary).join()
     }
     const emails = site.store.stream<number>('shop/emails', { key: () => 'ada', create: { partitions: 1 } })
-    await emails.writeAll(Array.from({ length: QUEUE_LIMITS.jobs + 1 }, () => 0))
+    await emails.writeAll(Array.from({ length: 3000 }, () => 0))
     const queue = emails.queue('sending', { ordered: true })
+    site.server.store.stateMemory.bytesMax = 1_000_000
     await queue.receive({ limit: 2 })
-    match(await problems(), /shop\/emails.*sending.*limit/)
+    match(await problems(), /shop\/emails.*sending.*no room/)
     await queue.reset('tail')
     strictEqual(await problems(), '')
     await site.close()

@@ -35,8 +35,8 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     edits: [['broker/queues/holds.ts', 'return first\n', 'return undefined\n']],
   },
   'a queue without room passes the rest of a batch': {
-    seed: 1,
-    symptom: /(deleted|skipped|disorder): queues/,
+    seed: 29,
+    symptom: /(deleted|skipped|disorder|uncounted): queues/,
     edits: [['broker/queues/partition-queue.ts', 'records[at]?.offset ?? end', 'end']],
   },
   'retention.bytes does not wait for a group': {

@@ -36,7 +36,7 @@ function loading(change: (page: Page) => Page): () => void {
     (read) =>
       function (this: QueueTable, id) {
         const stored = read.call(this, id)
-        return stored && { ...stored, pages: stored.pages.map(change) }
+        return stored && { ...stored, pages: Array.from(stored.pages, change) }
       },
   )
 }
