@@ -22,55 +22,16 @@ import {
   type WorkerName,
 } from '../../protocol/admin/queues.ts'
 import { backoffMsOf, jitterMsOf, withExpired } from './delivery/retries.ts'
+import type { Job, JobState } from './job.ts'
 import { heapOf, shortened } from './memory/sizes.ts'
 import { Timers } from './memory/timers.ts'
+
+export type { Job, JobState }
 
 /** Part of the stored format. Jobs are stored in pages, so that a batch costs a few table entries. */
 const PAGE_OFFSETS = 64
 /** Work on more jobs than this is spread over several loop iterations. */
 export const SLICE_JOBS = 4096
-
-/** Stored as JSON. It is never modified, and the jobs of one delivery share it. */
-export interface JobState {
-  readonly status: JobStatus
-  readonly attempt: number
-  /** The end of the delay or the lease, in store time. */
-  readonly dueMs?: number | undefined
-  /** The wall-clock time for which the job is scheduled, until it is due. It replaces `dueMs`. */
-  readonly notBeforeMs?: number | undefined
-  /** Names the last delivery. It is removed when the lease expires. */
-  readonly lease?: string | undefined
-  readonly worker?: WorkerName | undefined
-  readonly error?: string | undefined
-  /** Of the last attempt, in store time. Only a failed job has `endedMs` and `stack`. */
-  readonly startedMs?: number | undefined
-  readonly endedMs?: number | undefined
-  readonly stack?: string | undefined
-  /** The attempt runs alone, or the next one must. */
-  readonly isAlone?: true | undefined
-  /** An attempt that had to run alone has expired beside long jobs, and did not count. The next one counts wherever it runs. */
-  readonly isExcused?: true | undefined
-  /** The leases that have expired without a verdict. Each can still acknowledge the job. */
-  readonly expired?: readonly string[] | undefined
-  /** An earlier delivery has acknowledged the job. It holds its key until this delivery ends, and then finishes. */
-  readonly isAcked?: true | undefined
-}
-
-export interface Job {
-  readonly offset: number
-  /** A digest of the key, or 0 without a key. In an unordered queue, see `Jobs.linkedTo`. */
-  key: number
-  state: JobState
-  /** Its neighbours among the jobs of its key. Only an ordered queue waits for `earlier`. */
-  earlier: Job | undefined
-  later: Job | undefined
-  /** An earlier job of its key has failed, and the queue is ordered. */
-  isBlocked: boolean
-  /** See `RecordCache`. */
-  cachedIn: number
-  /** Its index in `Timers`, while it is delayed or active. */
-  timerAt: number
-}
 
 /** Each run has the consecutive jobs that share a state. `keys` is present if one of them has a key. */
 export type Page = [offset: number, count: number, state: JobState, keys?: number[]][]
@@ -140,8 +101,9 @@ export class Jobs {
   readonly #timers = [this.#leases, this.#delays, this.#dates]
   readonly #lastOfKey = new Map<number, Job>()
   readonly #changedPages = new Set<number>()
-  readonly #withoutTexts = shared(({ worker: _, error, ...state }) => ({
+  readonly #withoutTexts = shared(({ error, ...state }) => ({
     ...state,
+    worker: undefined,
     error: error === EXPIRED ? error : error && NOT_KEPT,
     stack: undefined,
   }))

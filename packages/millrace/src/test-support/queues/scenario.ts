@@ -303,6 +303,16 @@ class Scenario {
 
   #fillBudget(stream: Stream<Value>): Promise<void> {
     return withFullBudget(this.#deployment.servers(), SOURCE.scope, async () => {
+      // Even a queue without room takes a few jobs.
+      if (this.#seen.fullBudgets === 0) {
+        const notBeforeMs = Math.ceil(this.#now) + 2000 * this.#deployment.slowness
+        const bulk = range(0, 30).map(() => this.#newJobs('bulk', notBeforeMs))
+        const writing = stream.writeAll(
+          bulk.flatMap(({ values }) => values),
+          { notBefore: new Date(notBeforeMs) },
+        )
+        if (await succeeds(writing)) for (const { end } of bulk) end('committed')
+      }
       await this.#pause(500)
       const { problems } = await stream.queue(SOURCE.queue).info()
       if (problems.some((one) => one.includes('has no room'))) this.#seen.fullBudgets++

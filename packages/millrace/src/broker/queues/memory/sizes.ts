@@ -1,5 +1,5 @@
 /** Estimates of the heap that queues take, in bytes. The table of a partition charges its own bytes. */
-import type { Job } from '../jobs.ts'
+import type { Job } from '../job.ts'
 
 /** A queue without jobs. Every queue stays loaded. */
 export const QUEUE_BYTES = 4096

@@ -1,5 +1,5 @@
 import { assert } from '../../../base/assert.ts'
-import type { Job, JobState } from '../jobs.ts'
+import type { Job, JobState } from '../job.ts'
 
 /** Jobs by time and then by offset, in a binary heap. A job takes 8 bytes, even if no other job shares its time. */
 export class Timers {

@@ -3,20 +3,30 @@
  * dead letter, whereas a deleted one is only a number. Each job is checked once for each value of `ageMsMax`.
  */
 import { nextLoopIteration, within } from '../../../base/concurrency/waiting.ts'
-import { type Job, SLICE_JOBS } from '../jobs.ts'
-import type { PartitionQueue } from '../partition-queue.ts'
+import type { OrderLog } from '../../partition/order-log.ts'
+import type { Partition } from '../../partition/partition.ts'
+import { type Job, type Jobs, SLICE_JOBS } from '../jobs.ts'
 
 /** A controller that is down must not hold up the other jobs. */
 const REFRESH_MS = 1000
 
+/** See `PartitionQueue`. */
+interface Queue {
+  readonly jobs: Jobs
+  readonly log: OrderLog
+  readonly partition: Partition
+  readonly signal: AbortSignal
+  changed(): void
+}
+
 export class TooLateJobs {
-  readonly #queue: PartitionQueue
+  readonly #queue: Queue
   #ageMsMax: number | undefined
   /** The jobs outside these offsets are known to fit `#ageMsMax`. */
   #from = Infinity
   #until = 0
 
-  constructor(queue: PartitionQueue) {
+  constructor(queue: Queue) {
     this.#queue = queue
   }
 
