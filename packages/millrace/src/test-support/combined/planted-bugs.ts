@@ -60,7 +60,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     edits: [['broker/queues/monitoring/history.ts', 'earlier + jobs.totals.acked', 'done.length']],
   },
   'a worker starts all its handlers in one turn of the event loop': {
-    seed: 1,
+    seed: 119,
     symptom: /(starved|rewound): queues/,
     edits: [['client/queue/pacer.ts', 'return this.#wasShort && nowMs < this.#turnEndMs', 'return true']],
   },

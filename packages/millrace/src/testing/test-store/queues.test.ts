@@ -40,7 +40,10 @@ test('testStore: a write wakes a waiting worker, and its lease expires with the 
 const YEAR_MS = 365 * 86_400_000
 
 test('testStore: a worker with until skips a delay from Date.now(), beside retention, a group and fake timers', async (t) => {
-  t.mock.timers.enable({ now: Date.UTC(2031, 0) })
+  t.mock.timers.enable({
+    apis: ['Date', 'setTimeout', 'setInterval', 'setImmediate'],
+    now: Date.UTC(2031, 0),
+  })
   await using store = await testStore()
   const jobs = jobsIn(store)
   await jobs.create({ metadata: true, retention: { ageMs: 60_000 } })
