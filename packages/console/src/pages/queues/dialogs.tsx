@@ -57,7 +57,7 @@ export function RetryAllDialog({ onClose, ...source }: Props & Source) {
 }
 
 export function PauseDialog({ isPaused, onClose, ...source }: Props & Source & { isPaused: boolean }) {
-  // The dialog keeps its action if somebody else pauses or resumes the queue meanwhile.
+  // The dialog keeps its action if another operator pauses or resumes the queue meanwhile.
   const [verb] = useState(isPaused ? 'Resume' : 'Pause')
   const run = async () => {
     await post(source, verb.toLowerCase())

@@ -18,8 +18,6 @@ export class Account {
   readonly openedMs: number
   /** The application has sent an acknowledgement, or the record could be gone before the promise began. */
   readonly settled: Set<number>
-  /** The jobs whose `ack()` has resolved. */
-  readonly acked: Set<number> = new Set()
   /** The application has cancelled their key after it wrote them. */
   readonly cancelled: Set<number> = new Set()
   /** Seen in the dead-letter stream, and when that was last. */

@@ -55,7 +55,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     edits: [['broker/queues/order/generations.ts', 'if (!this.#applies) return Infinity', 'return Infinity']],
   },
   'a queue counts only its last completed jobs': {
-    seed: 1,
+    seed: 11,
     symptom: /miscounted: /,
     edits: [['broker/queues/monitoring/history.ts', 'earlier + jobs.totals.acked', 'done.length']],
   },

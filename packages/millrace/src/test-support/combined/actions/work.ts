@@ -169,7 +169,6 @@ async function visitQueue(run: Run, own: Work, random: SimRandom, limit: number)
       }
       account.settled.add(id)
       await job.ack()
-      account.acked.add(id)
       progress.delivered.add(id)
     } catch (error) {
       if (!isMillraceError(error) || error.code !== 'lease-expired') throw error
