@@ -218,7 +218,11 @@ export class Consumer<T> {
     const settled = decision && this.#settle(lease, decision)
     this.#running--
     this.#fillSlots()
-    await settled
+    try {
+      await settled
+    } catch (error) {
+      this.#onRefused(error)
+    }
     this.#unsettled--
     if (isAlone) this.#isAlone = false
     this.#onChange?.()
@@ -226,33 +230,38 @@ export class Consumer<T> {
 
   /** Resolves when the slot is free. There is no decision if the job stays with an abandoned handler. */
   #handle(leased: Leased<T>, startMs: number): Promise<Decision | undefined> {
-    const { lease } = leased
+    const { handler } = this.#options
+    const { job, lease } = leased
     return new Promise((resolve) => {
-      const slot: Slot = { lease, startMs, abandon: (why) => resolve(this.#abandon(leased, handling, why)) }
-      const end = (decision: Decision): void => {
+      let decide: (decision: Decision) => void = resolve
+      const abandon: Slot['abandon'] = (why) =>
+        resolve(this.#abandon(leased, new Promise((late) => (decide = late)), why))
+      const slot = { lease, startMs, abandon }
+      const onReturn = (): void => {
         this.#slots.free(slot)
-        resolve(decision)
+        decide(ACK)
+      }
+      const onError = (error: unknown): void => {
+        this.#slots.free(slot)
+        decide(this.#decisionAfter(lease, error))
       }
       this.#slots.take(slot)
       // An operator skips a job because its handler hangs. The server then ignores the decision.
-      lease.onSkipped = () => end(ACK)
-      const handling = this.#callHandler(leased)
-      void handling.then(end)
+      lease.onSkipped = onReturn
+      try {
+        Promise.resolve(handler(job)).then(onReturn, onError)
+      } catch (error) {
+        onError(error)
+      }
     })
   }
 
-  async #callHandler({ job, lease }: Leased<T>): Promise<Decision> {
-    const { handler } = this.#options
+  #decisionAfter(lease: Lease, error: unknown): Decision {
     const stop = this.#stop
-    try {
-      await handler(job)
-      return ACK
-    } catch (error) {
-      if (lease.overdue !== undefined) return { outcome: 'retry', error: lease.overdue }
-      // A handler that fails because of a shutdown says nothing about its job.
-      if (stop.aborted && (job.signal.aborted || isAbortOf(stop, error))) return RELEASE
-      return { outcome: 'retry', error: error ?? `The handler threw ${String(error)}` }
-    }
+    if (lease.overdue !== undefined) return { outcome: 'retry', error: lease.overdue }
+    // A handler that fails because of a shutdown says nothing about its job.
+    if (stop.aborted && (lease.aborter.signal.aborted || isAbortOf(stop, error))) return RELEASE
+    return { outcome: 'retry', error: error ?? `The handler threw ${String(error)}` }
   }
 
   async #abandon(
@@ -273,15 +282,17 @@ export class Consumer<T> {
     if (await Promise.race([handling, nextLoopIteration(host.clock)])) return decision
     // This handler may still have effects, so the next job of its key must wait for it.
     this.#worker.leases.renew(lease)
-    void handling.then((late) => this.#settle(lease, late))
+    handling.then((late) => this.#settle(lease, late)).catch((error: unknown) => this.#onRefused(error))
     return undefined
   }
 
-  /** A handler's own verdict comes first. Never rejects. */
+  /** A handler's own verdict comes first. */
   #settle(lease: Lease, decision: Decision): Promise<void> {
-    return (lease.settlement?.done ?? this.#worker.leases.settle(lease, decision)).catch((error: unknown) => {
-      if (!isMillraceError(error) || error.code !== 'lease-expired') this.#failing.abort(error)
-    })
+    return lease.settlement?.done ?? this.#worker.leases.settle(lease, decision)
+  }
+
+  #onRefused(error: unknown): void {
+    if (!isMillraceError(error) || error.code !== 'lease-expired') this.#failing.abort(error)
   }
 
   async #waitFor(isMet: () => boolean, signal: AbortSignal = this.#stop): Promise<void> {
