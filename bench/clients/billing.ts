@@ -17,7 +17,7 @@ export const ordersIn = (store: Store): Stream<Order> => store.stream<Order>('be
 export async function bill(
   store: Store,
   group: string,
-  hooks: { onOrder(): void; onEnd?(): void },
+  hooks: { onOrder(step: unknown): void; onEnd?(): void },
 ): Promise<number | undefined> {
   const bills = store.stream<Order & { total: number }>('bench/bills', OPTIONS)
   const audit = store.stream<Omit<Order, 'cents'>>('bench/audit', OPTIONS)
@@ -26,7 +26,7 @@ export async function bill(
     .group(group)
     .process(
       async ({ value: { id, customer, cents } }, step) => {
-        hooks.onOrder()
+        hooks.onOrder(step)
         const total = await step.update(customer, (sum = 0) => sum + cents)
         step.write(bills, { id, customer, cents, total })
         step.write(audit, { id, customer })

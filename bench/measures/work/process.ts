@@ -56,13 +56,17 @@ export async function measureKills(results: Results, { checkout }: Options): Pro
   await using store = await connect(server.uri)
   for (const batch of backlog(KILLS.orders)) await ordersIn(store).writeAll(batch)
   const rateOf = async (group: string): Promise<number> => {
-    let [count, startMs] = [0, 0]
+    let [count, startMs, steps] = [0, 0, 0]
+    let lastStep: unknown
     const total = await bill(store, group, {
-      onOrder() {
+      onOrder(step) {
+        if (step !== lastStep) steps++
+        lastStep = step
         if (count++ === 0) startMs = performance.now()
       },
     })
     strictEqual(total, (100 * KILLS.orders) / CUSTOMERS)
+    add(`steps, ${group}`, '', steps)
     return (1000 * count) / (performance.now() - startMs)
   }
   await rateOf('warm-up')

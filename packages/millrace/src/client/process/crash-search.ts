@@ -9,6 +9,8 @@ import type { Stalls } from '../group/reader/stalls.ts'
 
 export const EVENTS_MAX = 32_768
 const PIECES_MAX = 64
+/** After this many pieces, two further rounds reach a single event of the largest step. */
+const PIECES_MIN = EVENTS_MAX / PIECES_MAX ** 2
 /** A new worker's steps reach their full size within this many, so they include the events at which the last one died. */
 const ANNOUNCED_STEPS = 8
 
@@ -19,6 +21,7 @@ export class CrashSearch {
   /** What this worker has committed in each segment that has had a crash. */
   readonly #survived = new Map<string, { readonly steps: number; readonly events: number }>()
   #isAnnounced = false
+  #hasRepeated = false
 
   constructor(stalls: Stalls) {
     this.#stalls = stalls
@@ -44,11 +47,22 @@ export class CrashSearch {
     }
     this.#isAnnounced = [...ends.keys()].some((segment) => this.#stalls.hasCrashed(segment))
     if (size === 1) await this.#stalls.noteStarted(first)
-    else if (this.#isAnnounced) {
-      const pieces = size < EVENTS_MAX ? PIECES_MAX : Math.min(PIECES_MAX, Math.sqrt(count))
-      await this.#stalls.noteStep(ends, Math.ceil(count / pieces))
-    }
+    else if (this.#isAnnounced)
+      await this.#stalls.noteStep(
+        ends,
+        Math.ceil(count / (size < EVENTS_MAX ? PIECES_MAX : this.#firstPieces(count))),
+      )
+    this.#hasRepeated ||= size < EVENTS_MAX
     return count
+  }
+
+  /**
+   * More pieces can save the search one crash. They do not in a very large step. Nor are they worth their cost to a worker that
+   * has survived earlier suspects, because something else kills this group's workers.
+   */
+  #firstPieces(count: number): number {
+    const pieces = Math.sqrt(count)
+    return this.#hasRepeated || pieces > PIECES_MAX ? Math.min(pieces, PIECES_MIN) : pieces
   }
 
   async afterCommit(events: Events): Promise<void> {

@@ -94,10 +94,14 @@ export class Notes {
 
   #countCrash(reader: string, state: GroupState): void {
     const step = this.#steps.get(reader)
-    for (const [segment, offset] of state.segmentsOf(reader) ?? []) {
-      const endOffset = step?.ends.get(segment) ?? -Infinity
-      const suspects =
-        endOffset > offset ? { endOffset, size: step!.size } : this.suspectsFrom(segment, offset)
+    const owned = [...(state.segmentsOf(reader) ?? [])]
+    const endOf = (segment: string): number => step?.ends.get(segment) ?? -Infinity
+    // An interrupted step replaces the suspects in all the reader's segments, or they would add up.
+    const wasInStep = owned.some(([segment, offset]) => endOf(segment) > offset)
+    for (const [segment, offset] of owned) {
+      const suspects = wasInStep
+        ? { endOffset: endOf(segment), size: step!.size }
+        : this.suspectsFrom(segment, offset)
       this.#crashes.set(segment, { offset, count: this.crashesAt(segment, offset) + 1, suspects })
     }
   }
