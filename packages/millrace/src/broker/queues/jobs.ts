@@ -246,7 +246,7 @@ export class Jobs {
           ? this.#ackLate(job)
           : 'expired'
       if (job.state.status !== 'active') return 'finished'
-      if (verdict.outcome === 'ack' && !job.state.isAcked) this.#countAck()
+      if (verdict.outcome === 'ack' && !job.state.isAcked) this.totals.acked++
       if (verdict.outcome === 'retry') this.totals.retried++
       const hasBackoff = verdict.outcome === 'retry' && verdict.delayMs === undefined
       this.#set(job, hasBackoff ? this.#withJitter(job, next(job.state)) : next(job.state))
@@ -323,15 +323,11 @@ export class Jobs {
   #ackLate(job: Job): SettleResult {
     const { state } = job
     if (state.isAcked) return 'finished'
-    this.#countAck()
+    this.totals.acked++
     // The next job of the key must not start while another worker still runs this one.
     const holdsKey = state.status === 'active' && this.policy.ordered && job.key !== 0
     this.#set(job, holdsKey ? { ...state, isAcked: true } : undefined)
     return 'ok'
-  }
-
-  #countAck(): void {
-    this.totals.acked++
   }
 
   #afterVerdict(

@@ -1,5 +1,4 @@
 /** The methods of a queue that operators use. None of them creates the queue. */
-import { isUint8Array } from 'node:util/types'
 import { dateOf } from '../../base/date.ts'
 import { redriveAll } from '../../protocol/admin/queue-operations.ts'
 import type { QueueSource } from '../../protocol/admin/queues.ts'
@@ -9,6 +8,7 @@ import { checkOptions } from '../options.ts'
 import type { StoreContext } from '../store-context.ts'
 import { checkedTime } from '../time/writer-time.ts'
 import type { Wait } from '../wire/segment-calls.ts'
+import { isBytes } from '../write/headers.ts'
 import type { JobInfo, Queue, RedriveCounts, RedriveOptions } from './types.ts'
 
 export class QueueAdmin {
@@ -54,7 +54,7 @@ export class QueueAdmin {
   cancel(key: string | Uint8Array, options: Wait = {}): Promise<void> {
     return this.#call(async () => {
       checkOptions('cancel()', options, { signal: true })
-      if (typeof key !== 'string' && !isUint8Array(key))
+      if (typeof key !== 'string' && !isBytes(key))
         throw invalidArgument('cancel() expects the key of the jobs, as a string or a Uint8Array')
       const request = { ...this.#source, key: Buffer.from(key).toString('base64') }
       await this.#controller.cancelJobs(request, options).catch(explainOutage)

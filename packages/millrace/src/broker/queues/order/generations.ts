@@ -12,7 +12,17 @@ import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
 import { partitionCounts, type Topic } from '../../../protocol/kafka/topics.ts'
 import type { FormatGate } from '../../../protocol/store-format.ts'
 import type { Partition } from '../../partition/partition.ts'
-import type { PartitionQueue } from '../partition-queue.ts'
+import type { Jobs } from '../jobs.ts'
+
+/** The part of `PartitionQueue` that the gate uses. */
+interface GatedQueue extends Pick<Partition, 'log'> {
+  readonly name: string
+  readonly jobs: Jobs
+  readonly partition: Partition
+  readonly signal: AbortSignal
+  isFinishedBefore(offset: number): boolean
+  changed(): void
+}
 
 /** No job may run until the leaders have been asked again. */
 const NONE = -1
@@ -59,7 +69,7 @@ export function generationOf(offset: number, growths: readonly number[]): number
 
 /** Decides which jobs of one partition may run. */
 export class GenerationGate {
-  readonly #queue: PartitionQueue
+  readonly #queue: GatedQueue
   readonly #survey: Survey
   readonly #asking = new CoalescedRuns(() => this.#ask())
   #suspensions = 0
@@ -67,7 +77,7 @@ export class GenerationGate {
   #isAnswered = true
   #isPolling = false
 
-  constructor(queue: PartitionQueue, survey: Survey) {
+  constructor(queue: GatedQueue, survey: Survey) {
     this.#queue = queue
     this.#survey = survey
   }
