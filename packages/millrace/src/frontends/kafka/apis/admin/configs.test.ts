@@ -104,6 +104,7 @@ test('topic configs: neither a new default nor a change of other configs changes
     for (const [name, config] of Object.entries(expected)) {
       await alter(client, name, SET, 'cleanup.policy', 'compact')
       await setAnother(client, name)
+      await alter(client, name, DELETE, 'cleanup.policy')
       if (config[1] !== ConfigSource.topic) await alter(client, name, DELETE, MS)
       deepStrictEqual(await described(client, name), config, name)
     }
