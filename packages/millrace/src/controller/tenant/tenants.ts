@@ -286,12 +286,15 @@ export class Tenants {
       const isEnforced = hasGraceEnded(record, limit, this.#parts.now())
       return sinceMs === undefined ? [] : [{ limit, sinceMs: Math.round(sinceMs), isEnforced }]
     })
+    const { streams, segments, guaranteedBytesPerSecond } = ledger.total
     return {
       scope,
       quota: record.quota,
       weight: record.weight,
       bytes,
-      ...ledger.total,
+      streams,
+      segments,
+      guaranteedBytesPerSecond,
       exceeded,
       isDeleted: state === 'deleted',
     }
