@@ -10,7 +10,7 @@ import { COMBINED_BUGS } from './planted-bugs.ts'
 import { ACTIONS, COMBINED, playCombined } from './scenario.ts'
 
 /** Cheap seeds that together cover every feature, action and effect. */
-const SEEDS = [4, 5, 22, 23, 41, 84]
+const SEEDS = [1005, 1012, 1031, 1053, 1063, 1103, 1104, 1106, 1134, 1140]
 
 /** An action proves nothing unless these follow from it. */
 const EFFECTS = [
@@ -31,7 +31,16 @@ const EFFECTS = [
   'a group continues in a topic',
   'a group continues in a set',
   'a job runs in key order',
-  'a job outlasts retention',
+  ...['group', 'queue'].flatMap((holder) => [
+    ...['retention by age', 'retention by size', 'retention.bytes', 'expiry'].map(
+      (deleter) => `${deleter} waits for a ${holder}`,
+    ),
+    ...['a maximum', 'truncation'].map((deleter) => `${deleter} takes from a ${holder}`),
+  ]),
+  'expiry waits for a group at a mirror',
+  'a job becomes a dead letter',
+  'a dead letter is sent back',
+  'a delayed job runs',
   'process() continues',
   'work needs a start after a promotion',
   'a mirror catches up',
