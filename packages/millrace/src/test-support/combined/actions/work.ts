@@ -68,8 +68,10 @@ async function start(run: Run, kind: Work['kind'], random: SimRandom): Promise<W
         primary.store.set(scoped('short-lived')).create({ prefix: DEAD_LETTER_PREFIX, ...limits }),
       )
     if (!ordered || !feed.mayHaveMisplacedKeys) await run.retry(create)
-    else if (!(await attempt(run, primary, feed, create)))
-      return void run.count('an ordered queue is refused')
+    else if (!(await attempt(run, primary, feed, create))) {
+      run.count('an ordered queue is refused')
+      return undefined
+    }
   } else {
     await run.retry(() => primary.stream(`${name}-out`).create())
     await run.retry(() => stream.group(name).create())
