@@ -26,8 +26,8 @@ import { hasJobs, type PartitionOffer, type QueueCalls as WorkerCalls } from './
 import { type Leader, Leaders, SLOW_MS } from './leaders.ts'
 import { shortened } from './memory/sizes.ts'
 import type { OperationCalls } from './operations/leader-calls.ts'
-import type { OrderCalls } from './order/order.ts'
 import { isSpelledAs } from '../../protocol/names.ts'
+import type { OrderCalls } from './order/calls.ts'
 
 const CALLS_AT_ONCE = 64
 /** The first job of each partition may exceed its share of a receive. This bounds their sum, if they have equal sizes. */

@@ -5,51 +5,33 @@ import type { QueueStart } from '../../../protocol/admin/queues.ts'
 import { rejection } from '../../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../../protocol/controller/service.ts'
 import { orderedQueuesOf, type Topic } from '../../../protocol/kafka/topics.ts'
-import type { Broker } from '../../broker.ts'
 import { isMoving, unlessMoving } from '../../env.ts'
 import { PARTITIONER_ADVICE } from '../../partition/key-order.ts'
-import type { PartitionName } from '../../partition/partitions.ts'
-import { offsetOf } from '../../partition/records.ts'
+import type { Partitions } from '../../partition/partitions.ts'
+import { offsetOf, type RecordsBroker } from '../../partition/records.ts'
 import { View } from '../../partition/view.ts'
 import { offsetOfArrival } from '../arrival.ts'
-import type { QueuePartition } from '../leader.ts'
+import type { QueueLeader, QueuePartition } from '../leader.ts'
 import type { PartitionQueue } from '../partition-queue.ts'
-import { eachPartition } from '../queues.ts'
+import { eachPartition, type Queues } from '../queues.ts'
+import type { Counted, KeyCheck, OrderCalls, Place } from './calls.ts'
 import { hasGenerations, type Progress, type Survey } from './generations.ts'
 import { firstMisplaced } from './placement.ts'
 
 const SURVEYS_MAX = 1000
 
-type Place = QueueStart | number
-
-/** The leader first asks the controller, if it knows fewer partitions. */
-interface Counted {
-  readonly partitions: number
-}
-
-interface KeyCheck {
-  /** The queue that is to be reset. The jobs that it already has are not checked. */
-  readonly queue?: string
-  /** A time means the records' timestamps, as it does for a share group. */
-  readonly byTimestamp?: boolean
-  /** See `KeyOrder.expectQueue`. */
-  readonly expectsQueue?: boolean
-}
-
-export interface OrderCalls {
-  queueProgress(request: QueuePartition & Counted & { confirms: boolean }): Promise<Progress>
-  suspendQueue(request: QueuePartition & Counted & { token: string; resumes: boolean }): Promise<object>
-  checkKeys(
-    request: PartitionName & Counted & KeyCheck & { from: Place },
-  ): Promise<{ misplaced: number | undefined }>
+type Parts = RecordsBroker & {
+  readonly partitions: Partitions
+  readonly queues: Queues
+  readonly queueLeader: QueueLeader
 }
 
 export class QueueOrder {
-  readonly #broker: Broker
+  readonly #broker: Parts
   /** The partitions of a node share a survey. */
   readonly #surveys = new LruCache<string, CoalescedRuns<Progress>>(SURVEYS_MAX)
 
-  constructor(broker: Broker) {
+  constructor(broker: Parts) {
     this.#broker = broker
   }
 
