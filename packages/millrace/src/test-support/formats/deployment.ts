@@ -54,6 +54,7 @@ export async function writeDeployment(world: World): Promise<string[]> {
   await us.store.site('eu').add({ uri: eu.uri })
   for (const name of ['orders', 'prices', 'logs']) await us.mirror(name).create({ from: 'eu' })
   await writeFormat10(eu)
+  await writeOrderedQueue(world, eu)
   await us.stream('forked').create({ tiering: ARCHIVED })
   await us.stream('forked').writeAll(values(1))
   await eu.mirror('forked').create({ from: 'us' })
@@ -179,6 +180,39 @@ async function writeFormat10(eu: Site): Promise<void> {
   await eu.store.table('my_table').put('key', 1)
 }
 
+/** A paused queue on a topic that has grown. It has a completed, a failed and a cancelled job, and one with an expired lease. */
+async function writeOrderedQueue(world: World, eu: Site): Promise<void> {
+  const stream = eu.stream('grown')
+  await stream.create({ partitions: 1 })
+  const queue = stream.queue('ordered', { ordered: true, leaseMs: 5000, jobsPerSecond: 100 })
+  await queue.create()
+  await stream.writeAll(values(1, 2, 3))
+  await stream.update({ partitions: 2 })
+  await stream.writeAll(values(4, 5))
+  await queue.reset('head')
+  const [first, second] = await queue.receive({ limit: 3 })
+  await first!.ack()
+  await second!.reject({
+    error: Object.assign(new Error('invalid'), { stack: 'Error: invalid\n    at handler' }),
+  })
+  await world.sleep(6000)
+  await queue.pause()
+  await queue.cancel('key 1')
+}
+
+async function useOrderedQueue(eu: Site): Promise<object> {
+  const queue = eu.stream('grown').queue('ordered')
+  const { paused, completed } = await queue.info()
+  const stacks = (await collect(queue.jobs({ status: 'failed' }))).map(({ stack }) => stack)
+  const ran: string[] = []
+  await queue.retry()
+  await queue.resume()
+  await queue.consume(({ value, attempt }) => ran.push(`${value.id} in attempt ${attempt}`), {
+    until: 'tail',
+  })
+  return { paused, completed, stacks, ran }
+}
+
 async function useFormat10(eu: Site): Promise<object> {
   const { store } = eu
   const stream = eu.stream('a_1')
@@ -257,7 +291,10 @@ export async function useDeployment(world: World): Promise<unknown> {
     topic: await useTopic(world, eu),
     work: await useWork(eu),
     users: await useUsers(world, eu),
-    ...(eu.server.store.format.allows('spellings') && { format10: await useFormat10(eu) }),
+    ...(eu.server.store.format.allows('spellings') && {
+      format10: await useFormat10(eu),
+      orderedQueue: await useOrderedQueue(eu),
+    }),
     mirrors: await useMirrors(world, eu, us),
   }
   for (const site of sites) await site.restore('backup')
