@@ -13,6 +13,7 @@ const ADDITIONS = {
   runStarts: [10, 'Storing where process() began'],
   scheduledTimes: [10, "Storing a job's date"],
   orderedGrowth: [10, 'An ordered queue with jobs from before partitions were added'],
+  keyChecks: [10, 'Checking the stored keys of several partitions for an ordered queue'],
   spellings: [10, 'Storing the spelling of a name'],
   lateAcks: [10, 'Storing the expired leases of a job'],
   queueGates: [10, 'Pausing a queue or limiting its rate'],

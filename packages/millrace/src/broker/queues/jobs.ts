@@ -36,6 +36,9 @@ export const SLICE_JOBS = 4096
 /** Each run has the consecutive jobs that share a state. `keys` is present if one of them has a key. */
 export type Page = [offset: number, count: number, state: JobState, keys?: number[]][]
 
+/** The changes that bring finished jobs back. */
+export type Rewind = 'reset' | 'redrive'
+
 export interface Cursor {
   next: number
   discarded: number
@@ -47,6 +50,8 @@ export interface Cursor {
   cancelled?: Readonly<Record<string, number>> | undefined
   /** See `GenerationGate`. */
   generation?: number
+  /** This change has brought jobs back here, and may not have reached the other partitions. */
+  incomplete?: Rewind | undefined
   suspended?: readonly (readonly [token: string, untilMs: number])[] | undefined
   /** By the id and the partition of a dead-letter stream: the dead letters before this offset have been sent back. */
   redriven?: Readonly<Record<string, Readonly<Record<number, number>>>>

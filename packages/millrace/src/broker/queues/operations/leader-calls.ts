@@ -182,7 +182,7 @@ export function operationCalls(broker: Parts): OperationCalls {
         return movingBack(queue.partition, async () => {
           const to = Math.max(await offsetIn(queue, 'head'), Math.min(wanted, queue.log.visible.stable))
           const from = queue.jobs.start
-          queue.generations.requireSuspended()
+          queue.generations.beforeRewind('reset')
           await queue.reset(to)
           return { partition: request.partition, from, to }
         })
@@ -237,7 +237,7 @@ function requeue(queue: PartitionQueue, { target, ...range }: Requeue): Requeued
   const letters = range.letters.filter(({ at }) => at >= before)
   if (letters.some(({ offset }) => offset < log.state.start))
     return { ...result, deletedBefore: log.state.start }
-  if (letters.length > 0) queue.generations.requireSuspended()
+  if (letters.length > 0) queue.generations.beforeRewind('redrive')
   result.next = range.next
   for (const { at, offset, key } of letters) {
     const job = jobs.all.get(offset)

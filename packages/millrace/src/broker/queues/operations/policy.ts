@@ -57,11 +57,17 @@ export async function changeQueue(
       readRights(broker, client, scope).requireOnStream(one, await broker.topics.resolveStored(scope, one))
   const isOrdered = policy?.ordered ?? before?.policy.ordered
   const orderedFor = isAdded && isOrdered ? await prepareOrder(broker, client, { ...change, stream }) : 0
+  const put = async (approval?: DeadLetterApproval): ReturnType<typeof changeQueue> => {
+    const result = await broker.queues.put({ ...change, orderedFor, approval })
+    if (orderedFor > 1)
+      await broker.queueOrder.confirmStart({ scope, queue, stream: stream! }, before === undefined)
+    return { ...result, isUpdate }
+  }
   if (!needsApproval) {
     const target = deadLetter === null ? undefined : await broker.deadLetters.find(deadLetter)
     // The worker must start even so. The queue keeps its failed jobs, and says why.
     if (target?.forDeadLetters === 'limited' && !target.alias) await adopt(client, target).catch(() => false)
-    return { ...(await broker.queues.put({ ...change, orderedFor })), isUpdate }
+    return put()
   }
 
   const { identity } = client.caller
@@ -71,7 +77,7 @@ export async function changeQueue(
   // A refused queue must not leave a dead-letter stream behind.
   await broker.env.topics('putQueue', { ...change, isDryRun: true })
   await prepareDeadLetters(broker, client, change, approval)
-  return { ...(await broker.queues.put({ ...change, orderedFor, approval })), isUpdate }
+  return put(approval)
 }
 
 /** Resolves with `CatalogChange.orderedFor`. */

@@ -133,7 +133,7 @@ export async function redrive(
         const sendAll = () =>
           eachPartition(topic, (one) => sendBack(one, { target: place, next }, groups.get(one)))
         await (letters.length > 0
-          ? broker.queueOrder.whileSuspended(topic, subscription.queue, sendAll)
+          ? broker.queueOrder.whileSuspended(topic, subscription.queue, 'redrive', sendAll)
           : sendAll())
         counts.foreign += records.length - letters.length
         return next
@@ -142,6 +142,7 @@ export async function redrive(
     }
     until[partition] = 0
   }
+  await broker.queueOrder.resume(topic, subscription.queue, 'redrive')
   return counts
 }
 

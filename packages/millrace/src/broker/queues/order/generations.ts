@@ -12,7 +12,7 @@ import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
 import { partitionCounts, type Topic } from '../../../protocol/kafka/topics.ts'
 import type { FormatGate } from '../../../protocol/store-format.ts'
 import type { Partition } from '../../partition/partition.ts'
-import type { Jobs } from '../jobs.ts'
+import type { Jobs, Rewind } from '../jobs.ts'
 
 /** The part of `PartitionQueue` that the gate uses. */
 interface GatedQueue extends Pick<Partition, 'log'> {
@@ -26,7 +26,7 @@ interface GatedQueue extends Pick<Partition, 'log'> {
 
 /** No job may run until the leaders have been asked again. */
 const NONE = -1
-/** A suspension ends by itself, because the node that moves the queue may fail. */
+/** A suspension ends by itself, because the node that moves the queue may fail. A partition that has moved waits for a repeat. */
 const SUSPENDED_MS = 30_000
 const ANSWER_MS = 1000
 export const POLL_MS = { min: 50, max: 1000 }
@@ -105,6 +105,9 @@ export class GenerationGate {
   }
 
   get problem(): string | undefined {
+    const { incomplete } = this.#queue.jobs.cursor
+    if (incomplete !== undefined && this.#suspended().length === 0)
+      return `A ${incomplete} was interrupted, and may have reached only some partitions. Its jobs wait, so that keys stay in order. Repeat the ${incomplete}`
     return this.#hasFailed && this.isBlocking
       ? `A job from before partitions were added to ${this.#queue.log.topic.name} has failed, and all jobs from after that wait for it. Fix its cause, and retry it`
       : undefined
@@ -160,17 +163,23 @@ export class GenerationGate {
     this.#hasFailed = false
   }
 
-  resume(token: string): void {
-    this.#queue.jobs.cursor.suspended = this.#suspended().filter(([one]) => one !== token)
+  /** `change` has reached all partitions. A reset replaces an incomplete redrive. */
+  resume(token: string, change: Rewind | undefined): void {
+    const { cursor } = this.#queue.jobs
+    if (change === 'reset' || change === cursor.incomplete) cursor.incomplete = undefined
+    cursor.suspended = this.#suspended().filter(([one]) => one !== token)
   }
 
   /** Call before finished jobs come back. The topic may have grown since the caller looked, or the caller may be very late. */
-  requireSuspended(): void {
-    if (this.#applies && this.#suspended().length === 0)
+  beforeRewind(change: Rewind): void {
+    if (!this.#applies) return
+    if (this.#suspended().length === 0)
       throw new KafkaError(
         Code.REQUEST_TIMED_OUT,
         `The queue ${this.#queue.name} was changed meanwhile. Retry`,
       )
+    const { cursor } = this.#queue.jobs
+    if (cursor.incomplete !== 'reset') cursor.incomplete = change
   }
 
   get #applies(): boolean {
@@ -192,7 +201,7 @@ export class GenerationGate {
     const own = this.progress()
     const isBusy = own.first <= generation && !own.hasFailed
     if (isBusy) this.#hasFailed = false
-    if (isBusy || !this.isBlocking || this.#suspended().length > 0) return
+    if (isBusy || !this.isBlocking || this.#suspended().length > 0 || cursor.incomplete) return
     const opens = ({ first, running }: Progress): boolean => first > generation && running <= first
     let all = await this.#survey(topic, queue.name, false)
     if (opens(all)) all = await this.#survey(topic, queue.name, true)

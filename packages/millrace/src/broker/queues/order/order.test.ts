@@ -8,6 +8,7 @@ import { partitionOfKey } from '../../../protocol/kafka/partitioner.ts'
 import { pack } from '../../../protocol/segment/envelope.ts'
 import { SimCluster } from '../../../test-support/cluster/sim-cluster.ts'
 import { securedServer } from '../../../test-support/harness/secured-server.ts'
+import { SecuredSite } from '../../../test-support/harness/secured-site.ts'
 import { range } from '../../../test-support/harness/values.ts'
 import { batchOf } from '../../../test-support/kafka/batches.ts'
 import { succeeded } from '../../../test-support/kafka/client.ts'
@@ -250,5 +251,66 @@ test('queue order: a growth under an ordered queue needs format 10', async () =>
     await queue.reset('head')
     deepStrictEqual(await rounds(queue), inRounds(1, 2))
     await sites.close()
+  })
+})
+
+for (const [change, failing] of [
+  ['reset', 'resetQueue'],
+  ['redrive', 'requeueJobs'],
+  ['redrive', 'resumeQueue'],
+] as const)
+  test(
+    `queue order: the jobs of a ${change} that fails at ${failing} wait until it is repeated`,
+    withBroker(async (broker) => {
+      const { stream } = await topicOf(broker.store)
+      const queue = stream.queue('work', { ...ORDERED, deadLetter: 'default/dead' })
+      for (const partitions of [1, 2]) {
+        await stream.update({ partitions })
+        await stream.write(partitions, { key: MOVES })
+        await queue.consume((job) => job.reject(), TAIL)
+      }
+      const { queues } = await broker.server.broker()
+      const call = queues.call.bind(queues)
+      queues.call = (name, topic, request, signal) =>
+        name === failing && request.partition === 0 && (request as { letters?: [] }).letters?.length !== 0
+          ? Promise.reject(new Error('The node fails'))
+          : call(name, topic, request, signal)
+      const rewind = (): Promise<unknown> => (change === 'reset' ? queue.reset('head') : queue.redrive())
+      await rejects(rewind())
+      await broker.world.sleep(60_000)
+      await broker.restart()
+      broker.events.length = 0
+      deepStrictEqual(await rounds(queue), [])
+      match((await queue.info()).problems.join(), new RegExp(`Repeat the ${change}`))
+      await rewind()
+      deepStrictEqual(await rounds(queue), [[1], [2]])
+    }),
+  )
+
+test(
+  'queue order: a key that is misplaced during the creation of the queue refuses it',
+  withBroker(async ({ store, client, server }) => {
+    const stream = store.stream('default/jobs')
+    await stream.create({ metadata: true, scaling: { segments: 2 } })
+    const { queues } = await server.broker()
+    const put = queues.put.bind(queues)
+    queues.put = async (change) => {
+      succeeded(await client.produce('jobs', [{ key: MOVES, value: '1' }]))
+      return put(change)
+    }
+    await rejects(stream.queue('work', ORDERED).create(), { code: 'conflict', message: /record 0:0/ })
+    await rejects(stream.queue('work').info(), { code: 'not-found' })
+  }),
+)
+
+test('queue order: a cluster of format 9 refuses an ordered queue over keys that it cannot check', async () => {
+  await simulate(1, async (world) => {
+    const site = new SecuredSite(world, {}, { isCluster: true, format: 9 })
+    await site.start()
+    const { stream, queue, write } = await topicOf(site.as('admin'), 2)
+    await write(1)
+    await rejects(queue.create(), { code: 'unsupported' })
+    await stream.queue('work', { ...ORDERED, from: 'tail' }).create()
+    await site.close()
   })
 })

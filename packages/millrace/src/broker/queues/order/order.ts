@@ -1,7 +1,7 @@
 /** What an ordered queue needs from all its partitions together. It runs on any node. */
 import { LruCache } from '../../../base/collections/lru.ts'
 import { CoalescedRuns } from '../../../base/concurrency/queues.ts'
-import type { QueueStart } from '../../../protocol/admin/queues.ts'
+import type { QueueSource, QueueStart } from '../../../protocol/admin/queues.ts'
 import { rejection } from '../../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../../protocol/controller/service.ts'
 import { orderedQueuesOf, type Topic } from '../../../protocol/kafka/topics.ts'
@@ -11,11 +11,12 @@ import type { Partitions } from '../../partition/partitions.ts'
 import { offsetOf, type RecordsBroker } from '../../partition/records.ts'
 import { View } from '../../partition/view.ts'
 import { offsetOfArrival } from '../arrival.ts'
+import type { Rewind } from '../jobs.ts'
 import type { QueueLeader, QueuePartition } from '../leader.ts'
 import type { PartitionQueue } from '../partition-queue.ts'
 import { eachPartition, type Queues } from '../queues.ts'
 import type { Counted, KeyCheck, OrderCalls, Place } from './calls.ts'
-import { hasGenerations, type Progress, type Survey } from './generations.ts'
+import { type GenerationGate, hasGenerations, type Progress, type Survey } from './generations.ts'
 import { firstMisplaced } from './placement.ts'
 
 const SURVEYS_MAX = 1000
@@ -54,16 +55,22 @@ export class QueueOrder {
 
   /** Call just before an ordered queue is created. Rejects with `conflict` if one of its keys could be in two partitions. */
   async prepareStart(topic: Topic, queue: string, from: QueueStart, byTimestamp: boolean): Promise<void> {
-    const advice = `${topic.kind === 'topic' ? PARTITIONER_ADVICE : "Write keyed events only with Millrace's client"}. Then note the time, and start the queue with that time as \`from\`, after an unordered queue has finished the earlier jobs`
     // Producers notice nothing of a queue that the first pass refuses. The second reads only what has arrived since.
     for (const expectsQueue of [false, true]) {
       const problem = await this.#keyProblem(topic, () => from, { byTimestamp, expectsQueue })
-      if (problem !== undefined)
-        throw rejection(
-          'conflict',
-          `The queue ${topic.scope}/${queue} cannot be ordered: ${problem}. ${advice}`,
-        )
+      if (problem !== undefined) throw cannotOrder(topic, queue, problem)
     }
+  }
+
+  /** Call after that. A partition that was opened in between has not expected the queue, so a misplaced key undoes the creation. */
+  async confirmStart(source: QueueSource, isOnlyStream: boolean): Promise<void> {
+    const { queues } = this.#broker
+    const { scope, queue, stream } = source
+    const topic = await queues.topicOf(source, Infinity)
+    const problem = await this.#keyProblem(topic, () => 'tail', { created: queue })
+    if (problem === undefined) return
+    await queues.delete({ scope, queue, ...(!isOnlyStream && { stream }) })
+    throw cannotOrder(topic, queue, problem)
   }
 
   /** Runs the reset of a queue's partitions to these places. Rejects with `conflict` like `prepareStart`. */
@@ -80,31 +87,36 @@ export class QueueOrder {
         'conflict',
         `The ordered queue ${topic.scope}/${queue} cannot go back that far: ${problem}. Run those jobs with an unordered queue`,
       )
-    return this.whileSuspended(topic, queue, reset)
+    return this.whileSuspended(topic, queue, 'reset', reset)
   }
 
   /** Runs a change that brings finished jobs back. A partition must not run them before the others have their earlier ones. */
-  async whileSuspended<T>(topic: Topic, queue: string, change: () => Promise<T>): Promise<T> {
+  async whileSuspended<T>(topic: Topic, queue: string, kind: Rewind, change: () => Promise<T>): Promise<T> {
     const { env, queues } = this.#broker
     if (!hasGenerations(topic, queue, env.store.format)) return change()
-    const request = {
-      queue,
-      partitions: topic.partitions.length,
-      token: env.host.random.bytes(6).toString('base64url'),
-    }
-    const tell = (partition: number, resumes: boolean): Promise<object> =>
-      queues.call('suspendQueue', topic, { ...request, partition, resumes })
-    let isPartial = false
-    try {
-      await eachPartition(topic, (partition) => tell(partition, false))
-      return await change().catch((error: unknown) => {
-        isPartial = isMoving(error) || !(error instanceof ControllerError)
-        throw error
-      })
-    } finally {
-      // After a partial change, the suspension gives the caller time to repeat it.
-      if (!isPartial) await eachPartition(topic, (partition) => tell(partition, true).catch(unlessMoving))
-    }
+    const token = env.host.random.bytes(6).toString('base64url')
+    const request = { queue, partitions: topic.partitions.length, token }
+    await eachPartition(topic, (partition) =>
+      queues.call('suspendQueue', topic, { ...request, partition }),
+    ).catch(async (error: unknown) => {
+      await this.resume(topic, queue, undefined, token).catch(unlessMoving)
+      throw error
+    })
+    const result = await change().catch(async (error: unknown) => {
+      // A redrive that stops with a refusal may need its jobs to run before it can continue.
+      if (error instanceof ControllerError && !isMoving(error)) await this.resume(topic, queue, kind, token)
+      throw error
+    })
+    await this.resume(topic, queue, kind, token)
+    return result
+  }
+
+  /** Ends a suspension. A redrive also calls it last, because an interrupted one may have left it nothing else to do. */
+  async resume(topic: Topic, queue: string, completes: Rewind | undefined, token = ''): Promise<void> {
+    const { env, queues } = this.#broker
+    const request = { queue, partitions: topic.partitions.length, token, completes }
+    if (hasGenerations(topic, queue, env.store.format))
+      await eachPartition(topic, (partition) => queues.call('resumeQueue', topic, { ...request, partition }))
   }
 
   /** See `TopicLeaders.growthProblem`. */
@@ -128,29 +140,39 @@ export class QueueOrder {
       return progress
     },
 
-    suspendQueue: async (request) => {
-      const queue = await this.#open(request)
-      queue.generations[request.resumes ? 'resume' : 'suspend'](request.token)
-      queue.changed()
-      await queue.durable()
-      return {}
-    },
+    suspendQueue: (request) => this.#changeGate(request, (gate) => gate.suspend(request.token)),
+    resumeQueue: (request) =>
+      this.#changeGate(request, (gate) => gate.resume(request.token, request.completes)),
 
-    checkKeys: async ({ from, queue, byTimestamp, expectsQueue, partitions, ...name }) => {
+    checkKeys: async ({ from, queue, created, byTimestamp, expectsQueue, partitions, ...name }) => {
       const broker = this.#broker
       const partition = await broker.partitions.open(name)
       const { log, follower } = partition
       if (log.topic.partitions.length < partitions) await follower.refresh.run()
       if (expectsQueue) partition.keyOrder.expectQueue()
       await follower.catchUp('all', log.signal)
-      const first = await (typeof from === 'object' && !byTimestamp
-        ? offsetOfArrival(partition, from.ms, log.signal)
-        : offsetOf(broker, new View(partition), from, log.signal))
-      const end =
-        queue === undefined ? log.state.end : (await broker.queueLeader.open({ ...name, queue })).jobs.start
+      const startOf = async (one: string): Promise<number> =>
+        (await broker.queueLeader.open({ ...name, queue: one })).jobs.start
+      const first = await (created !== undefined
+        ? startOf(created)
+        : typeof from === 'object' && !byTimestamp
+          ? offsetOfArrival(partition, from.ms, log.signal)
+          : offsetOf(broker, new View(partition), from, log.signal))
+      const end = queue === undefined ? log.state.end : await startOf(queue)
       await log.confirm()
       return { misplaced: await firstMisplaced(partition, first, end) }
     },
+  }
+
+  async #changeGate(
+    request: QueuePartition & Counted,
+    change: (gate: GenerationGate) => void,
+  ): Promise<object> {
+    const queue = await this.#open(request)
+    change(queue.generations)
+    queue.changed()
+    await queue.durable()
+    return {}
   }
 
   async #open(request: QueuePartition & Counted): Promise<PartitionQueue> {
@@ -166,9 +188,13 @@ export class QueueOrder {
   ): Promise<string | undefined> {
     const { env, queues } = this.#broker
     const partitions = topic.partitions.length
+    if (partitions === 1 || !topic.isFixed) return undefined
     // A node of the previous release does not know the call.
-    const mayBeMixed = env.cluster !== undefined && !env.store.format.allows('orderedGrowth')
-    if (partitions === 1 || !topic.isFixed || mayBeMixed) return undefined
+    if (env.cluster !== undefined && !env.store.format.allows('keyChecks')) {
+      if (topic.partitions.some((_, one) => (placeOf(one) ?? 'tail') !== 'tail'))
+        env.store.format.require('keyChecks')
+      return undefined
+    }
     const found = await eachPartition(topic, async (partition) => {
       const from = placeOf(partition)
       if (from === undefined) return undefined
@@ -182,4 +208,12 @@ export class QueueOrder {
         : 'is from a Kafka producer, or from before partitions were added'
     return `the record ${partition}:${found[partition]} of ${topic.scope}/${topic.name} ${why}, so a key can be in two partitions`
   }
+}
+
+function cannotOrder({ scope, kind }: Topic, queue: string, problem: string): Error {
+  const advice = kind === 'topic' ? PARTITIONER_ADVICE : "Write keyed events only with Millrace's client"
+  return rejection(
+    'conflict',
+    `The queue ${scope}/${queue} cannot be ordered: ${problem}. ${advice}. Then note the time, and start the queue with that time as \`from\`, after an unordered queue has finished the earlier jobs`,
+  )
 }
