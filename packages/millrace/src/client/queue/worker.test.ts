@@ -99,8 +99,8 @@ test(
     const consuming = stream
       .queue('work')
       .consume(
-        ({ value, signal }) =>
-          sleep(clock, value === 'finishes' ? 3000 : 1e6, value === 'stops' ? signal : undefined),
+        (job) =>
+          sleep(clock, job.value === 'finishes' ? 3000 : 1e6, job.value === 'stops' ? job.signal : undefined),
         { concurrency: 5 },
       )
     await world.sleep(1000)
