@@ -205,9 +205,9 @@ export class Jobs {
     return this.#blocksLater(this.#lastOfKey.get(key))
   }
 
-  /** Schedules or fails a job before its first attempt. */
+  /** Schedules or fails a job that waits. */
   replace(job: Job, state: JobState): void {
-    assert(job.state.attempt === 0 && job.state.status !== 'failed', 'The job has not started')
+    assert(job.state.status === 'waiting' || job.state.status === 'delayed', 'The job waits')
     this.#set(job, state)
   }
 

@@ -49,6 +49,8 @@ export interface Demand {
   readonly until?: number | undefined
 }
 
+type Extent = Pick<Demand, 'limit' | 'until'>
+
 export interface Offer {
   /** At most the demand's limit. */
   readonly ready: number
@@ -141,15 +143,22 @@ export class PartitionQueue {
     return this.#closing.signal
   }
 
-  /** Why the cursor cannot advance, or soon will not. */
+  /** Why jobs are held up. */
   get problem(): string | undefined {
+    return this.#overdueProblem ?? this.#readingProblem ?? this.generations.problem
+  }
+
+  /** Why the cursor cannot advance, or soon will not. */
+  get #readingProblem(): string | undefined {
     const { all, counts, cursor } = this.jobs
     const stalled = cursor.next >= this.log.visible.stable && this.partition.follower.problem
     if (stalled) return stalled.message
     const { bytes, problem } = this.room()
     if (problem === undefined || all.size < JOBS_MIN) return undefined
     const effect =
-      bytes > 0 ? 'will soon have no room for more jobs' : 'has no room for more jobs, so later events wait'
+      bytes > 0 && this.#roomToRead() > 0
+        ? 'will soon have no room for more jobs'
+        : 'has no room for more jobs, so later events wait'
     return `The queue ${effect} in ${this.log.name}: ${counts.delayed} are delayed, ${counts.waiting} are waiting, and ${counts.failed} have failed. ${problem}`
   }
 
@@ -184,6 +193,7 @@ export class PartitionQueue {
     if (this.generations.isBlocking) await this.generations.update()
     if (this.#mustRead(demand)) await this.#reading.run(() => this.#advance(demand))
     if (this.#tooLate.mayExist()) await this.#tooLate.failAll()
+    if (demand.until !== undefined) this.#requireReachable(demand.until)
     this.changed()
     const hasIsolated = this.#hasIsolated(demand)
     if (hasIsolated && !demand.isIdle) this.#drainingUntilMs = this.#now + this.jobs.policy.leaseMs
@@ -252,7 +262,21 @@ export class PartitionQueue {
       for (const offset of offsets)
         if (this.jobs.all.get(offset)?.state.lease === lease) this.#overdue = { offset, lease }
     this.changed()
-    return this.history.settle(offsets, lease, verdict, this.#now)
+    const results = this.history.settle(offsets, lease, verdict, this.#now)
+    if (verdict.outcome !== 'ack')
+      for (const job of offsets.flatMap((offset) => this.jobs.all.get(offset) ?? [])) this.#tooLate.note(job)
+    // No worker may ask again before retention comes. If the queue closes meanwhile, its next leader checks all jobs.
+    if (this.#tooLate.mayExist())
+      this.#tooLate.failAll().then(
+        () => this.changed(),
+        () => undefined,
+      )
+    return results
+  }
+
+  /** Advances the cursor to the offset without a worker, as far as there is room. */
+  readUntil(until: number): Promise<void> {
+    return this.#reading.run(() => this.#advance({ limit: Infinity, until }))
   }
 
   /** Undoes the `take` of these leases, also one that is still running. */
@@ -342,7 +366,9 @@ export class PartitionQueue {
     return {
       partition: log.index,
       ...counts,
-      ...cursor,
+      next: cursor.next,
+      discarded: cursor.discarded,
+      lost: cursor.lost,
       blocked,
       waiting: counts.waiting - blocked + log.countBetween(cursor.next, end),
       start,
@@ -350,11 +376,7 @@ export class PartitionQueue {
       completed: this.history.completed,
       oldest: oldest && this.reportOf(oldest),
       workers: this.#workerReports(),
-      problem:
-        this.#parts.deadLetters.problemOf(this) ??
-        this.#overdueProblem ??
-        this.problem ??
-        this.generations.problem,
+      problem: this.#parts.deadLetters.problemOf(this) ?? this.problem,
     }
   }
 
@@ -461,17 +483,40 @@ export class PartitionQueue {
     return jobs.start >= until && firstOf(jobs.failed, { limit: 1, until }).length === 0
   }
 
-  #mustRead({ limit, until = Infinity }: Demand): boolean {
+  #mustRead({ limit, until = Infinity }: Extent): boolean {
     const { ready, cursor } = this.jobs
     return (
       ready.size < limit &&
       cursor.next < Math.min(until, this.generations.limit, this.log.visible.stable) &&
-      this.roomForJobs() > 0
+      this.#roomToRead() > 0
     )
   }
 
+  /** The jobs behind one failed job could fill the budget, so they leave its last part to the scope's other queues. */
+  #roomToRead(): number {
+    const { blocked, all } = this.jobs
+    const room = this.roomForJobs()
+    if (blocked < JOBS_MIN || 2 * blocked < all.size) return room
+    return this.room().problem === undefined ? Math.ceil(room / 4) : 0
+  }
+
+  /** Throws INVALID_REQUEST if a worker would wait for ever for the offset. */
+  #requireReachable(until: number): void {
+    const { cursor } = this.jobs
+    if (
+      cursor.next < until &&
+      this.jobs.blocked > 0 &&
+      this.isFinishedBefore(cursor.next) &&
+      this.#roomToRead() <= 0
+    )
+      throw new KafkaError(
+        Code.INVALID_REQUEST,
+        `The queue ${this.name} cannot reach the tail of ${this.log.name}, because blocked jobs fill its memory. Retry its failed jobs`,
+      )
+  }
+
   /** A job that is ready waits for only one slice of delayed or blocked ones. */
-  async #advance(demand: Demand): Promise<void> {
+  async #advance(demand: Extent): Promise<void> {
     const { jobs, log } = this
     const sliceEnd = jobs.all.size + demand.limit + SLICE_JOBS
     for (
@@ -486,7 +531,7 @@ export class PartitionQueue {
   }
 
   /** Advances the cursor within one read. It adds a few jobs more than the demand, so that not each delivery stores the cursor. */
-  async #addJobs({ limit }: Demand): Promise<void> {
+  async #addJobs({ limit }: Extent): Promise<void> {
     const { jobs } = this
     const { cache, partition } = this.#parts
     const read = cache.get(this.#unread) ?? (await readCommitted(partition, jobs.cursor.next, READ_BYTES))
@@ -494,7 +539,7 @@ export class PartitionQueue {
     this.#requireOpen()
     this.#dropDeleted()
     const { next } = jobs.cursor
-    const sizeMax = jobs.all.size + this.roomForJobs()
+    const sizeMax = jobs.all.size + this.#roomToRead()
     const waiting: Job[] = []
     let at = indexFrom(records, next)
     for (; at < records.length && jobs.all.size < sizeMax && jobs.ready.size < limit + JOBS_MIN; at++) {
@@ -660,7 +705,7 @@ export class PartitionQueue {
   }
 }
 
-function firstOf(list: Jobs['all'], { limit, until = Infinity }: Pick<Demand, 'limit' | 'until'>): Job[] {
+function firstOf(list: Jobs['all'], { limit, until = Infinity }: Extent): Job[] {
   return list.slice(0, until, limit)
 }
 

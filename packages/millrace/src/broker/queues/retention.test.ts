@@ -192,3 +192,16 @@ test(
     strictEqual((await valuesOf(store.stream('shop/dead').read(TAIL))).length, 1)
   }),
 )
+
+for (const verdict of ['postpone', 'retry'] as const)
+  test(
+    `delayed jobs: ${verdict}() beyond ageMsMax makes a dead letter`,
+    withBroker(async ({ store, world }) => {
+      const stream = store.stream('jobs', { create: { metadata: true, ...limit(1) } })
+      await stream.write(1)
+      const [job] = await stream.queue('work', { deadLetter: 'dead' }).receive()
+      await job![verdict]({ delayMs: 2 * MINUTE_MS })
+      await world.sleep(3 * MINUTE_MS)
+      deepStrictEqual(await valuesOf(store.stream('dead').read(TAIL)), [1])
+    }),
+  )

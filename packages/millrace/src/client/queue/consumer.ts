@@ -237,17 +237,20 @@ export class Consumer<T> {
       const abandon: Slot['abandon'] = (why) =>
         resolve(this.#abandon(leased, new Promise((late) => (decide = late)), why))
       const slot = { lease, startMs, abandon }
-      const onReturn = (): void => {
+      const finish = (): void => {
         this.#slots.free(slot)
         decide(ACK)
       }
+      // A handler that watches its signal may have returned early because of it.
+      const onReturn = (): void =>
+        lease.isWatched && job.signal.aborted ? onError(job.signal.reason) : finish()
       const onError = (error: unknown): void => {
         this.#slots.free(slot)
         decide(this.#decisionAfter(lease, error))
       }
       this.#slots.take(slot)
       // An operator skips a job because its handler hangs. The server then ignores the decision.
-      lease.onSkipped = onReturn
+      lease.onSkipped = finish
       try {
         Promise.resolve(handler(job)).then(onReturn, onError)
       } catch (error) {

@@ -42,6 +42,7 @@ export class LeasedJob<T> implements Job<T> {
   }
 
   get signal(): AbortSignal {
+    this.#lease.isWatched = true
     return this.#lease.aborter.signal
   }
 

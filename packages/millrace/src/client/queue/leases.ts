@@ -34,6 +34,8 @@ export class Lease {
   onSkipped: (() => void) | undefined
   /** Set by the first verdict other than `renew`. */
   settlement: { readonly outcome: Verdict['outcome']; readonly done: Promise<void> } | undefined
+  /** The application has asked for `job.signal`. */
+  isWatched = false
   /** Made on first use, because it costs more than the rest of a job. */
   #aborter: AbortController | undefined
 

@@ -4,6 +4,7 @@ import { deferred } from '../../base/concurrency/deferred.ts'
 import { sleep } from '../../base/concurrency/waiting.ts'
 import { type ControllerClient, ControllerError } from '../../protocol/controller/service.ts'
 import { SimCluster } from '../../test-support/cluster/sim-cluster.ts'
+import { isServerFault } from '../../test-support/harness/events.ts'
 import { withBroker } from '../../test-support/kafka/sim-broker.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
@@ -347,7 +348,7 @@ for (const ordered of [false, true]) {
 
   test(
     `queue: a handler that times out frees its slot, and ${ordered ? 'holds its key' : 'is retried'}`,
-    withBroker(async ({ world }) => {
+    withBroker(async ({ world, events }) => {
       const { queue, reports } = await queueWith(world, ['a1', 'a2', 'b1'])
       const hung = deferred<void>()
       const signals: AbortSignal[] = []
@@ -363,6 +364,11 @@ for (const ordered of [false, true]) {
       strictEqual(done.join(), ordered ? 'b1' : 'a2,b1,a1')
       hung.reject(new Error('The socket has closed'))
       await consuming
+      const failing = events
+        .splice(0)
+        .filter(isServerFault)
+        .map(({ error }) => /exceeded its timeoutMs/.test(String(error)))
+      deepStrictEqual([...new Set(failing)], ordered ? [true] : [])
       deepStrictEqual([done.join(), (await queue.info()).problems], [ordered ? 'b1,a1,a2' : 'a2,b1,a1', []])
     }),
   )

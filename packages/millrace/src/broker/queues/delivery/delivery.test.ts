@@ -1,12 +1,13 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Queue } from '../../../client/queue/types.ts'
-import type { Store } from '../../../client/store.ts'
+import { contextOf, type Store } from '../../../client/store.ts'
 import { collect, range } from '../../../test-support/harness/values.ts'
 import { ShareConsumer } from '../../../test-support/kafka/share-consumer.ts'
 import { withBroker } from '../../../test-support/kafka/sim-broker.ts'
 import { simulate } from '../../../testing/sim/simulate.ts'
 import { SimSites } from '../../../test-support/mirrors/sim-sites.ts'
+import { digestOf } from '../partition-queue.ts'
 
 /** The first letter of a value is its key. */
 const jobsIn = (store: Store, partitions = 1) =>
@@ -186,3 +187,70 @@ test('queues: format 9 refuses a pause, a rate and a cancel, and its jobs can be
     await sites.close()
   })
 })
+
+test(
+  'queues: a handler that returns because of its signal has not finished its job',
+  withBroker(async ({ store, world }) => {
+    await jobsIn(store).write('a')
+    const queue = jobsIn(store).queue('work', { ordered: true })
+    const stop = new AbortController()
+    await queue.consume(
+      async ({ signal }) => {
+        stop.abort()
+        while (!signal.aborted) await world.sleep(700)
+      },
+      { signal: stop.signal },
+    )
+    await world.sleep(1000)
+    deepStrictEqual(await drain(queue), ['a'])
+  }),
+)
+
+for (const unread of [1, 1002])
+  test(
+    `queues: a paused queue with ${unread} unread jobs cancels more keys than its cursor can store, and reports none`,
+    withBroker(async ({ store }) => {
+      const stream = store.stream<string>('jobs', { key: String, create: { partitions: 1 } })
+      const queue = stream.queue('work')
+      await queue.create()
+      await queue.pause()
+      await stream.writeAll([...range(0, unread).map(String), 'kept'])
+      await queue.cancel('0')
+      const { partitions } = await contextOf(store).controller.describeQueue({
+        scope: 'default',
+        queue: 'work',
+      })
+      ok(!('cancelled' in partitions[0]!))
+      for (const key of range(1, 1002)) await queue.cancel(String(key))
+      await queue.resume()
+      deepStrictEqual(await drain(queue), ['kept'])
+    }),
+  )
+
+test(
+  'queues: a cancel spares a later job of its key, and a job whose key has the same digest',
+  withBroker(async ({ store, server }) => {
+    const queue = jobsIn(store).queue('work')
+    await jobsIn(store).writeAll(['a1', 'b1'])
+    await queue.create()
+    await queue.info()
+    const leader = await (await server.broker()).queueLeader.open({
+      scope: 'default',
+      topic: 'jobs',
+      partition: 0,
+      queue: 'work',
+    })
+    await leader.readUntil(2)
+    const { cancelling } = await leader.linking.run(async () => {
+      const call = queue.cancel('a')
+      await queue.info()
+      await jobsIn(store).write('a2')
+      await queue.info()
+      await leader.readUntil(3)
+      for (const job of leader.jobs.all.from(0)) leader.jobs.setKey(job, digestOf(Buffer.from('a')))
+      return { cancelling: call }
+    })
+    await cancelling
+    deepStrictEqual(await drain(queue), ['b1', 'a2'])
+  }),
+)

@@ -160,3 +160,24 @@ slowTest('queue budget: the limit of 100,000 jobs ends with format 9', async () 
     strictEqual((await queue.receive())[0]!.value, -1)
   })
 })
+
+test(
+  "queue budget: the jobs behind a failed one leave room for the scope's other queues",
+  withBroker(
+    async ({ store }) => {
+      const [jobs, mails] = ['jobs', 'mails'].map((name) => store.stream<number>(name, TOPIC))
+      const queue = jobs!.queue('work', { ordered: true })
+      await jobs!.write(0)
+      await (await queue.receive())[0]!.reject()
+      await jobs!.writeAll(range(0, 20_000).map(() => 0))
+      await rejects(
+        queue.consume(() => undefined, { until: 'tail' }),
+        /blocked jobs fill its memory/,
+      )
+      await mails!.writeAll(range(0, 2 * JOBS_MIN), LATER)
+      await mails!.write(-1)
+      strictEqual((await mails!.queue('mailing').receive({ waitMs: 100 })).length, 1)
+    },
+    { stateBytesMax: 4 * MIB },
+  ),
+)

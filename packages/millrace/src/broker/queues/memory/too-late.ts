@@ -1,5 +1,5 @@
 /**
- * Fails the scheduled jobs whose events retention would delete before their dates. A failed job is visible and can become a
+ * Fails the delayed jobs whose events retention would delete before their dates. A failed job is visible and can become a
  * dead letter, whereas a deleted one is only a number. Each job is checked once for each value of `ageMsMax`.
  */
 import { nextLoopIteration, within } from '../../../base/concurrency/waiting.ts'
@@ -30,7 +30,7 @@ export class TooLateJobs {
     this.#queue = queue
   }
 
-  /** Call it for each job that has just been scheduled. */
+  /** Call it for each job that has just been delayed. */
   note(job: Job): void {
     this.#followLimit()
     if (!this.#isTooLate(job)) return
@@ -56,9 +56,11 @@ export class TooLateJobs {
         if (isCurrent) continue
         return
       }
-      const error = `Its notBefore is beyond the stream's ageMsMax of ${this.#ageMsMax} ms. Raise that limit, and retry the job`
-      const failed = { status: 'failed', attempt: 0, error } as const
-      for (const job of late) jobs.replace(job, failed)
+      const error = `Its delay ends beyond the stream's ageMsMax of ${this.#ageMsMax} ms. Raise that limit, and retry the job`
+      for (const job of late) {
+        const { attempt, lease, worker, expired } = job.state
+        jobs.replace(job, { status: 'failed', attempt, lease, worker, expired, error })
+      }
       if (slice.length < SLICE_JOBS) [this.#from, this.#until] = [Infinity, 0]
       else {
         this.#from = slice.at(-1)!.offset + 1
@@ -77,7 +79,7 @@ export class TooLateJobs {
   }
 
   #isTooLate(job: Job): boolean {
-    if (this.#ageMsMax === undefined || job.state.attempt > 0) return false
+    if (this.#ageMsMax === undefined || job.state.status !== 'delayed') return false
     const { jobs, log } = this.#queue
     const arrivedMs = log.entries.segment.sparseIndex.ofEvent(job.offset)?.untilMs ?? log.container.time.now()
     return jobs.dueMsOf(job)! - arrivedMs > this.#ageMsMax

@@ -5,12 +5,14 @@ import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
 import { hashOfKey, pruneRemoved, REMOVED_MAX } from '../delivery/removed.ts'
 import type { Job } from '../jobs.ts'
 import { digestOf, type PartitionQueue } from '../partition-queue.ts'
+import { readCommitted } from '../records.ts'
 
 export async function cancelKey(queue: PartitionQueue, key: Buffer): Promise<void> {
   const { jobs, log, partition } = queue
   await partition.follower.catchUp('all', queue.signal)
   // An acknowledged event can be beyond the last stable offset, behind an open transaction.
   const { end } = log.state
+  if (isFull(queue)) await queue.linking.run(() => freeSlots(queue))
   cancelUnread(queue, key, end)
   if (!jobs.policy.ordered) await linkKeys(queue, end)
   const found: Job[] = []
@@ -18,6 +20,32 @@ export async function cancelKey(queue: PartitionQueue, key: Buffer): Promise<voi
   await readKeys(queue, candidates, (job, own) => own.equals(key) && found.push(job))
   for (const job of found)
     if (jobs.all.get(job.offset) === job && job.state.status !== 'active') jobs.remove(job)
+}
+
+function isFull({ jobs }: PartitionQueue): boolean {
+  return Object.keys(jobs.cursor.cancelled ?? {}).length >= REMOVED_MAX
+}
+
+/** Forgets the cancelled keys that have no unread event, and advances the cursor if that is not enough. Workers may be unable to. */
+async function freeSlots(queue: PartitionQueue): Promise<void> {
+  if (!isFull(queue)) return
+  const {
+    jobs: { cursor },
+    log,
+    partition,
+  } = queue
+  const { stable } = log.visible
+  const unused = new Map(Object.entries(cursor.cancelled!).filter(([, end]) => end <= stable))
+  const until = Math.max(0, ...unused.values())
+  for (let from = cursor.next; from < until; await nextLoopIteration(log.env.host.clock)) {
+    const { records, end } = await readCommitted(partition, from, QUEUE_LIMITS.batchBytes)
+    for (const { key, offset } of records) if (key !== null && offset >= from) unused.delete(hashOfKey(key))
+    from = Math.max(end, log.state.start, from + 1)
+  }
+  cursor.cancelled = Object.fromEntries(
+    Object.entries(cursor.cancelled ?? {}).filter(([hash, end]) => unused.get(hash) !== end),
+  )
+  if (isFull(queue)) await queue.readUntil(until)
 }
 
 function cancelUnread(queue: PartitionQueue, key: Buffer, end: number): void {
@@ -29,7 +57,7 @@ function cancelUnread(queue: PartitionQueue, key: Buffer, end: number): void {
   if (Object.keys(cancelled).length > REMOVED_MAX)
     throw new KafkaError(
       Code.INVALID_REQUEST,
-      `The queue ${name} has ${REMOVED_MAX} cancelled keys in ${log.name} whose events no worker has reached. Let workers catch up, and repeat the call`,
+      `The queue ${name} has ${REMOVED_MAX} cancelled keys in ${log.name} whose events no worker has reached. The queue has no room to read them. Cancel older jobs first, or repeat the call when some have finished`,
     )
   queue.requireRoomToRemove(Object.keys(cancelled).length - 1)
   cursor.cancelled = cancelled

@@ -127,7 +127,7 @@ export async function redrive(
       const first = from
       from = await broker.deadLetters.redrives.run(topic.scope, async () => {
         signal?.throwIfAborted()
-        const { records, next } = await read(parts, partition, first, end)
+        const { records, next } = untilKeyMoves(parts, await read(parts, partition, first, end))
         const letters = records.flatMap((record) => letterOf(parts, record) ?? [])
         const groups = Map.groupBy(letters, (letter) => letter.partition)
         const sendAll = () =>
@@ -146,12 +146,25 @@ export async function redrive(
   return counts
 }
 
-async function read(
-  { broker, target }: Parts,
-  partition: number,
-  from: number,
-  end: number,
-): Promise<{ records: KafkaRecord[]; next: number }> {
+interface Page {
+  readonly records: readonly KafkaRecord[]
+  readonly next: number
+}
+
+/** Partitions take a page side by side, and one may stop early. So a page must have an ordered key for only one of them. */
+function untilKeyMoves(parts: Parts, page: Page): Page {
+  const partitions = new Map<number, number>()
+  for (const [nth, record] of parts.subscription.policy.ordered ? page.records.entries() : []) {
+    const [key, partition] = [digestOf(record.key), letterOf(parts, record)?.partition]
+    if (key === 0 || partition === undefined) continue
+    if ((partitions.get(key) ?? partition) !== partition)
+      return { records: page.records.slice(0, nth), next: record.offset }
+    partitions.set(key, partition)
+  }
+  return page
+}
+
+async function read({ broker, target }: Parts, partition: number, from: number, end: number): Promise<Page> {
   const request = {
     scope: target.scope,
     topic: target.name,

@@ -1,7 +1,8 @@
 /** Shows the events beyond a queue's cursor as jobs. The cursor stays, so looking at a queue stores nothing and keeps no memory. */
-import { within } from '../../../base/concurrency/waiting.ts'
+import { nextLoopIteration, within } from '../../../base/concurrency/waiting.ts'
 import type { JobReport, PartitionReport } from '../../../protocol/admin/queues.ts'
 import type { KafkaRecord } from '../../../protocol/kafka/batch.ts'
+import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
 import { notBeforeOf, packedBytesOf } from '../../../protocol/segment/envelope.ts'
 import { isRemoved } from '../delivery/removed.ts'
 import { digestOf, type PartitionQueue } from '../partition-queue.ts'
@@ -9,6 +10,8 @@ import { readCommitted } from '../records.ts'
 
 /** How far a report looks for delayed jobs in one partition. */
 export const READ_AHEAD = { offsets: 1000, bytes: 1_048_576, ms: 1000 } as const
+/** Well below the deadline of a call. */
+const SEARCH_MS = 5000
 const READ_BYTES = 64 * 1024
 
 export function unreadJob({ log }: PartitionQueue, record: KafkaRecord): JobReport {
@@ -82,4 +85,34 @@ async function readAhead(queue: PartitionQueue): Promise<KafkaRecord[]> {
     }
   })
   return found
+}
+
+/** Offsets without a delay, so that a retry continues the search in a long backlog. */
+const searched = new WeakMap<PartitionQueue, { readonly from: number; to: number }>()
+
+/** Whether any unread event is a delayed job. Rejects with REQUEST_TIMED_OUT if the search needs another call. */
+export async function hasUnreadDelay(queue: PartitionQueue): Promise<boolean> {
+  const { log, jobs, partition } = queue
+  const { clock } = log.env.host
+  const [end, untilMs, { next }] = [log.visible.stable, clock.monotonicMs() + SEARCH_MS, jobs.cursor]
+  let range = searched.get(queue)
+  if (range === undefined || next < range.from) searched.set(queue, (range = { from: next, to: next }))
+  for (let from: number; (from = Math.max(range.to, next, log.state.start)) < end; ) {
+    if (clock.monotonicMs() > untilMs)
+      throw new KafkaError(
+        Code.REQUEST_TIMED_OUT,
+        `${log.name} is searched for delayed jobs up to offset ${from} of ${end}. Retry to continue`,
+      )
+    const read = await readCommitted(partition, from, READ_AHEAD.bytes)
+    if (
+      read.records.some(
+        (one) =>
+          one.offset >= from && unreadJob(queue, one).status === 'delayed' && !isRemoved(jobs.cursor, one),
+      )
+    )
+      return true
+    range.to = Math.max(read.end, from + 1)
+    await nextLoopIteration(clock)
+  }
+  return false
 }

@@ -29,6 +29,7 @@ export interface OrderCalls {
   resumeQueue(
     request: QueuePartition & Counted & { token: string; completes: Rewind | undefined },
   ): Promise<object>
+  findUnreadDelay(request: QueuePartition): Promise<{ exists: boolean }>
   checkKeys(
     request: PartitionName & Counted & KeyCheck & { from: Place },
   ): Promise<{ misplaced: number | undefined }>

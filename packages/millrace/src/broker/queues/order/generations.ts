@@ -8,6 +8,7 @@
 import { assert } from '../../../base/assert.ts'
 import { CoalescedRuns } from '../../../base/concurrency/queues.ts'
 import { pause, within } from '../../../base/concurrency/waiting.ts'
+import { QUEUE_LIMITS } from '../../../protocol/admin/queues.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
 import { partitionCounts, type Topic } from '../../../protocol/kafka/topics.ts'
 import type { FormatGate } from '../../../protocol/store-format.ts'
@@ -108,6 +109,14 @@ export class GenerationGate {
     const { incomplete } = this.#queue.jobs.cursor
     if (incomplete !== undefined && this.#suspended().length === 0)
       return `A ${incomplete} was interrupted, and may have reached only some partitions. Its jobs wait, so that keys stay in order. Repeat the ${incomplete}`
+    const { jobs, log, partition } = this.#queue
+    const delayed = this.#applies ? jobs.byStatus.delayed.first : undefined
+    if (
+      delayed &&
+      delayed.offset < growthOffsets(partition).at(-1)! &&
+      jobs.dueMsOf(delayed)! - log.container.time.now() > QUEUE_LIMITS.backoffMs
+    )
+      return `Job ${log.index}:${delayed.offset} is from before partitions were added to ${log.topic.name}, and all jobs from after that wait for its delay. To free them, write it again with its date, and then skip the original`
     return this.#hasFailed && this.isBlocking
       ? `A job from before partitions were added to ${this.#queue.log.topic.name} has failed, and all jobs from after that wait for it. Fix its cause, and retry it`
       : undefined

@@ -1,4 +1,4 @@
-import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, match, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Queue } from '../../../client/queue/types.ts'
 import type { Store } from '../../../client/store.ts'
@@ -14,7 +14,9 @@ import { batchOf } from '../../../test-support/kafka/batches.ts'
 import { succeeded } from '../../../test-support/kafka/client.ts'
 import { withBroker } from '../../../test-support/kafka/sim-broker.ts'
 import { SimSites } from '../../../test-support/mirrors/sim-sites.ts'
+import { withFullBudget } from '../../../test-support/queues/budget.ts'
 import { simulate } from '../../../testing/sim/simulate.ts'
+import { GenerationGate } from './generations.ts'
 
 const KEYS = range(0, 12).map(String)
 /** Of two partitions. */
@@ -133,7 +135,7 @@ test(
     await stream.update({ partitions: 2 })
     const { errorCode, errorMessage } = await produce(STAYS, 1)
     strictEqual(errorCode, Code.POLICY_VIOLATION)
-    match(errorMessage!, /murmur2_random/)
+    match(errorMessage!, /let the queue finish .*murmur2_random/)
     strictEqual((await produce(MOVES, 0)).errorCode, Code.NOT_LEADER_OR_FOLLOWER)
     await world.sleep(3000)
     strictEqual((await produce(MOVES, 0)).errorCode, Code.POLICY_VIOLATION)
@@ -256,7 +258,6 @@ test('queue order: a growth under an ordered queue needs format 10', async () =>
 
 for (const [change, failing] of [
   ['reset', 'resetQueue'],
-  ['redrive', 'requeueJobs'],
   ['redrive', 'resumeQueue'],
 ] as const)
   test(
@@ -272,7 +273,7 @@ for (const [change, failing] of [
       const { queues } = await broker.server.broker()
       const call = queues.call.bind(queues)
       queues.call = (name, topic, request, signal) =>
-        name === failing && request.partition === 0 && (request as { letters?: [] }).letters?.length !== 0
+        name === failing && request.partition === 0
           ? Promise.reject(new Error('The node fails'))
           : call(name, topic, request, signal)
       const rewind = (): Promise<unknown> => (change === 'reset' ? queue.reset('head') : queue.redrive())
@@ -314,3 +315,80 @@ test('queue order: a cluster of format 9 refuses an ordered queue over keys that
     await site.close()
   })
 })
+
+test(
+  'queue order: a delayed job behind a backlog refuses a growth, and one that is postponed later is reported',
+  withBroker(async ({ store }) => {
+    const { stream, queue } = await topicOf(store)
+    const later = { delayMs: 3_600_000 }
+    await queue.create()
+    await stream.writeAll(range(0, 1100), { key: STAYS })
+    await stream.write(-1, { key: MOVES, ...later })
+    await rejects(stream.update({ partitions: 2 }), { code: 'conflict', message: /has delayed jobs/ })
+    await queue.cancel(MOVES)
+    await stream.update({ partitions: 2 })
+    await (await queue.receive())[0]!.postpone(later)
+    match((await queue.info()).problems.join(), /Job 0:0 .* wait for its delay/)
+  }),
+)
+
+test(
+  'queue order: a redrive that runs out of room sends back no later job of a key',
+  withBroker(async ({ store, server }) => {
+    const { stream } = await topicOf(store)
+    const queue = stream.queue('work', { ...ORDERED, deadLetter: 'default/dead' })
+    await stream.writeAll(range(0, 40), { key: MOVES })
+    await stream.update({ partitions: 2 })
+    await stream.write(40, { key: MOVES })
+    await queue.consume((job) => job.reject(), TAIL)
+    await withFullBudget([server], 'default', () => rejects(queue.redrive(), { code: 'conflict' }))
+    const first = await rounds(queue)
+    await queue.redrive()
+    deepStrictEqual([...first, ...(await rounds(queue))].flat(), range(0, 41))
+  }),
+)
+
+test(
+  'queue order: a generation stays closed without a confirmed survey, or if a suspension overtakes it',
+  withBroker(async ({ store, server }) => {
+    const { stream, queue } = await topicOf(store)
+    await queue.create()
+    await stream.update({ partitions: 2 })
+    await stream.write(1, { key: MOVES })
+    const leader = await (await server.broker()).queueLeader.open({
+      scope: 'default',
+      topic: 'jobs',
+      partition: 1,
+      queue: 'work',
+    })
+    throws(() => leader.generations.beforeRewind('reset'), /changed meanwhile/)
+    for (const fault of ['stale', 'suspension', 'none']) {
+      const gate: GenerationGate = new GenerationGate(leader, async (_, __, confirms) => {
+        if (fault === 'suspension') gate.suspend('token')
+        return { first: fault === 'stale' && confirms ? 0 : 1, running: 0, hasFailed: false }
+      })
+      await gate.update()
+      strictEqual(gate.isBlocking, fault !== 'none', fault)
+      gate.resume('token', undefined)
+    }
+    const demand = { worker: { id: 'a', host: '' }, limit: 1, isIdle: true }
+    const how = { lease: 'lease', isAlone: false, isolated: false, bytesMax: 1000 }
+    deepStrictEqual(await leader.take(demand, how, async () => leader.generations.suspend('token')), [])
+  }),
+)
+
+test('queue order: a producer waits until a growth is complete in all partitions', (t) =>
+  withBroker(async ({ store, client, server, world }) => {
+    const { stream, queue } = await topicOf(store)
+    await queue.create()
+    await stream.update({ partitions: 2 })
+    const { env } = await server.broker()
+    const topics = env.topics.bind(env)
+    t.mock.method(env, 'topics', async (...call: Parameters<typeof topics>) => {
+      if (call[0] === 'settle') await world.sleep(1000)
+      return topics(...call)
+    })
+    const startMs = world.nowMs
+    succeeded(await client.produce({ topic: 'jobs', partition: 1 }, [{ key: MOVES, value: '1' }]))
+    ok(world.nowMs - startMs >= 1000)
+  })())

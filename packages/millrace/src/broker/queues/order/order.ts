@@ -4,7 +4,7 @@ import { CoalescedRuns } from '../../../base/concurrency/queues.ts'
 import type { QueueSource, QueueStart } from '../../../protocol/admin/queues.ts'
 import { rejection } from '../../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../../protocol/controller/service.ts'
-import { orderedQueuesOf, type Topic } from '../../../protocol/kafka/topics.ts'
+import { orderedQueuesOf, partitionCounts, type Topic } from '../../../protocol/kafka/topics.ts'
 import { isMoving, unlessMoving } from '../../env.ts'
 import { PARTITIONER_ADVICE } from '../../partition/key-order.ts'
 import type { Partitions } from '../../partition/partitions.ts'
@@ -13,6 +13,7 @@ import { View } from '../../partition/view.ts'
 import { offsetOfArrival } from '../arrival.ts'
 import type { Rewind } from '../jobs.ts'
 import type { QueueLeader, QueuePartition } from '../leader.ts'
+import { hasUnreadDelay } from '../operations/unread.ts'
 import type { PartitionQueue } from '../partition-queue.ts'
 import { eachPartition, type Queues } from '../queues.ts'
 import type { Counted, KeyCheck, OrderCalls, Place } from './calls.ts'
@@ -125,7 +126,13 @@ export class QueueOrder {
       const reports = await eachPartition(topic, (partition) =>
         this.#broker.queues.call('reportQueue', topic, { queue, partition, catchUp: true, readAhead: true }),
       )
-      const status = (['failed', 'delayed'] as const).find((one) => reports.some((report) => report[one] > 0))
+      let status = (['failed', 'delayed'] as const).find((one) => reports.some((report) => report[one] > 0))
+      if (status === undefined && this.#broker.env.store.format.allows('orderedGrowth')) {
+        const found = await eachPartition(topic, (partition) =>
+          this.#broker.queues.call('findUnreadDelay', topic, { queue, partition }),
+        )
+        if (found.some(({ exists }) => exists)) status = 'delayed'
+      }
       if (status !== undefined)
         return `the ordered queue ${queue} has ${status} jobs, and all later jobs would wait for them. ${status === 'failed' ? 'Retry them' : 'Let them run'} first`
     }
@@ -143,6 +150,10 @@ export class QueueOrder {
     suspendQueue: (request) => this.#changeGate(request, (gate) => gate.suspend(request.token)),
     resumeQueue: (request) =>
       this.#changeGate(request, (gate) => gate.resume(request.token, request.completes)),
+
+    findUnreadDelay: async (request) => ({
+      exists: await hasUnreadDelay(await this.#broker.queueLeader.open(request)),
+    }),
 
     checkKeys: async ({ from, queue, created, byTimestamp, expectsQueue, partitions, ...name }) => {
       const broker = this.#broker
@@ -204,7 +215,7 @@ export class QueueOrder {
     if (partition < 0) return undefined
     const why =
       topic.kind === 'topic'
-        ? 'is not in the partition of its key'
+        ? `is not in the partition of its key${partitionCounts(topic).length > 1 ? ', or is from before an earlier release added partitions' : ''}`
         : 'is from a Kafka producer, or from before partitions were added'
     return `the record ${partition}:${found[partition]} of ${topic.scope}/${topic.name} ${why}, so a key can be in two partitions`
   }
