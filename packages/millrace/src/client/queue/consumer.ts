@@ -57,6 +57,8 @@ export class Consumer<T> {
   /** A slot is free when its handler has returned, so the next jobs and the acknowledgements share a write to the log. */
   #running = 0
   #unsettled = 0
+  /** Handlers of ordered jobs that have lost their slots, and still hold their keys. */
+  #abandoned = 0
   /** A job that must run alone is not settled yet. */
   #isAlone = false
   #onChange: (() => void) | undefined
@@ -102,7 +104,11 @@ export class Consumer<T> {
     this.#releasePrefetched(0)
     this.#slots.stopIn(this.#options.graceMs)
     try {
-      await this.#waitFor(isIdle, anyOf(queueWorkers.stopping, this.#failing.signal))
+      // The application closes its store next, which would end the leases of abandoned handlers while they still have effects.
+      await this.#waitFor(
+        () => isIdle() && this.#abandoned === 0,
+        anyOf(queueWorkers.stopping, this.#failing.signal),
+      )
     } catch {
       for (const { lease } of this.#slots.taken) lease.aborter.abort(this.#stop.reason)
       await this.#waitFor(isIdle, closing).catch(() => undefined)
@@ -242,8 +248,10 @@ export class Consumer<T> {
         decide(ACK)
       }
       // A handler that watches its signal may have returned early because of it.
-      const onReturn = (): void =>
-        lease.isWatched && job.signal.aborted ? onError(job.signal.reason) : finish()
+      const onReturn = (): void => {
+        const problem: unknown = lease.refusal ?? (lease.isWatched ? job.signal.reason : undefined)
+        return problem === undefined ? finish() : onError(problem)
+      }
       const onError = (error: unknown): void => {
         this.#slots.free(slot)
         decide(this.#decisionAfter(lease, error))
@@ -285,7 +293,14 @@ export class Consumer<T> {
     if (await Promise.race([handling, nextLoopIteration(host.clock)])) return decision
     // This handler may still have effects, so the next job of its key must wait for it.
     this.#worker.leases.renew(lease)
-    handling.then((late) => this.#settle(lease, late)).catch((error: unknown) => this.#onRefused(error))
+    this.#abandoned++
+    handling
+      .then((late) => {
+        this.#abandoned--
+        this.#onChange?.()
+        return this.#settle(lease, late)
+      })
+      .catch((error: unknown) => this.#onRefused(error))
     return undefined
   }
 

@@ -71,14 +71,21 @@ export class LeasedJob<T> implements Job<T> {
     options: Parameters<Job<T>['retry']>[0],
     known: object,
   ): Promise<void> {
-    checkOptions<object>(`${outcome}()`, options ?? {}, known)
     const { delayMs, error, signal } = options ?? {}
-    if (
-      (delayMs !== undefined || outcome === 'postpone') &&
-      !(typeof delayMs === 'number' && delayMs >= 0 && delayMs <= QUEUE_LIMITS.delayMs)
-    )
-      throw invalidArgument(`delayMs must be a number from 0 to ${QUEUE_LIMITS.delayMs}, not ${delayMs}`)
-    signal?.throwIfAborted()
+    try {
+      checkOptions<object>(`${outcome}()`, options ?? {}, known)
+      if (
+        (delayMs !== undefined || outcome === 'postpone') &&
+        !(typeof delayMs === 'number' && delayMs >= 0 && delayMs <= QUEUE_LIMITS.delayMs)
+      )
+        throw invalidArgument(
+          `delayMs must be a number from 0 to ${QUEUE_LIMITS.delayMs}, not ${typeof delayMs === 'string' ? 'a string' : delayMs}`,
+        )
+      signal?.throwIfAborted()
+    } catch (refusal) {
+      if (outcome !== 'ack' && outcome !== 'renew') this.#lease.refusal = refusal
+      throw refusal
+    }
     const verdict = { outcome, delayMs: delayMs && Math.ceil(delayMs), error }
     await orAborted(this.#leases.settle(this.#lease, verdict), signal)
   }

@@ -36,6 +36,8 @@ export class Lease {
   settlement: { readonly outcome: Verdict['outcome']; readonly done: Promise<void> } | undefined
   /** The application has asked for `job.signal`. */
   isWatched = false
+  /** Why a call that was to return the job has failed. Its handler may not have awaited it, and must not acknowledge the job. */
+  refusal: unknown
   /** Made on first use, because it costs more than the rest of a job. */
   #aborter: AbortController | undefined
 

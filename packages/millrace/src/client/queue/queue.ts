@@ -1,6 +1,7 @@
 /** `stream.queue()`. */
 import { Mutex } from '../../base/concurrency/mutex.ts'
 import { orAborted } from '../../base/concurrency/waiting.ts'
+import type { ClockWait } from '../../base/host.ts'
 import {
   type JobStatus,
   QUEUE_LIMITS,
@@ -99,6 +100,13 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
       const worker = (this.#receiver ??= new QueueWorker(this.#parts, { renews: false }))
       const { clock } = this.#parts.context.host
       const untilMs = clock.monotonicMs() + waitMs
+      // In `testStore()`, the wait passes in real time like a handler's limit, so the test can still write a job.
+      const wait = (): ClockWait => ({
+        kind: 'handler',
+        ms: Math.max(0, untilMs - clock.monotonicMs()),
+        queue: this.#parts.source.queue,
+      })
+      const unwatch = waitMs > 0 && waitMs < Infinity ? clock.watch?.(wait) : undefined
       try {
         return await worker.receive({ limit, waitMs, streamId }, signal).catch(async (error: unknown) => {
           if (!isNotFound(error)) throw error
@@ -107,6 +115,8 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
         })
       } catch (error) {
         throw await this.#explainDeletion(error, { signal })
+      } finally {
+        unwatch?.()
       }
     })
   }

@@ -90,7 +90,7 @@ export interface QueueConsumeOptions extends Wait {
   readonly timeoutMs?: number | undefined
   /**
    * How long the running handlers may continue after a stop. Then `job.signal` aborts, and their jobs return to the queue without
-   * using an attempt. In an ordered queue, a job keeps its key until its handler ends. The default is 25,000.
+   * using an attempt. In an ordered queue, the call waits until its handlers end, because they hold their keys. The default is 25,000.
    */
   readonly graceMs?: number | undefined
   /** Resolves once the events that were written before the call are finished, have failed or wait for a failed job, in whichever worker. */

@@ -385,12 +385,16 @@ for (const ordered of [false, true]) {
       )
       await world.sleep(1000)
       stop.abort()
-      await consuming
+      strictEqual(
+        await Promise.race([consuming.then(() => false), world.sleep(60_000).then(() => true)]),
+        ordered,
+      )
       await world.sleep(40_000)
       strictEqual(
         (await queue.receive({ limit: 5 })).map(({ value, attempt }) => `${value} ${attempt}`).join(),
         ordered ? 'stops 1,waits 1' : 'stops 1,hangs 1,waits 1',
       )
+      await consuming
       await rejects(queue.consume(String, { until: 'tail', signal: stop.signal }), { name: 'AbortError' })
     }),
   )

@@ -145,3 +145,9 @@ test('crashTest: finds a handler that is not idempotent', () =>
     crashQueue(30, (done) => strictEqual(done.length, 8, 'A job ran twice')),
     /A job ran twice/,
   ))
+
+test('testStore: a receive ends after its waitMs, before a delayed job is due', async () => {
+  await using store = await testStore()
+  await jobsIn(store).write(1, { delayMs: YEAR_MS })
+  deepStrictEqual(await jobsIn(store).queue('work').receive({ waitMs: 1000 }), [])
+})

@@ -254,3 +254,30 @@ test(
     deepStrictEqual(await drain(queue), ['b1', 'a2'])
   }),
 )
+
+test(
+  'queues: partitions with less than one job a second take turns',
+  withBroker(async ({ store, world }) => {
+    const stream = jobsIn(store, 8)
+    await stream.writeAll(range(0, 100).map((nth) => String.fromCodePoint(48 + nth)))
+    const times: number[] = []
+    await stream
+      .queue('work', { jobsPerSecond: 1 })
+      .consume(() => times.push(world.nowMs), { concurrency: 50, until: 'tail' })
+    ok(
+      times.slice(2).every((ms, nth) => ms - times[nth]! > 900),
+      times.join(),
+    )
+    ok(times[30]! - times[0]! < 35_000)
+  }),
+)
+
+test(
+  'queues: a refused postpone fails the attempt, even if the handler does not await it',
+  withBroker(async ({ store }) => {
+    await jobsIn(store).write('a')
+    const queue = jobsIn(store).queue('work', { attempts: 1 })
+    await queue.consume(({ postpone }) => void postpone({ delayMs: NaN }).catch(String), { until: 'tail' })
+    strictEqual((await queue.info()).failed, 1)
+  }),
+)

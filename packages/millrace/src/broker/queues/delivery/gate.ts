@@ -5,11 +5,11 @@ import type { Jobs } from '../jobs.ts'
 
 export class Gate {
   readonly #jobs: Pick<Jobs, 'policy'>
-  readonly #log: Pick<OrderLog, 'topic'>
+  readonly #log: Pick<OrderLog, 'topic' | 'index'>
   #tokens = Infinity
   #filledMs = 0
 
-  constructor(jobs: Pick<Jobs, 'policy'>, log: Pick<OrderLog, 'topic'>) {
+  constructor(jobs: Pick<Jobs, 'policy'>, log: Pick<OrderLog, 'topic' | 'index'>) {
     this.#jobs = jobs
     this.#log = log
   }
@@ -22,7 +22,7 @@ export class Gate {
         ? Infinity
         : Math.min(Math.max(1, rate), this.#tokens + (rate * Math.max(0, nowMs - this.#filledMs)) / 1000)
     this.#filledMs = nowMs
-    return this.#jobs.policy.paused ? 0 : Math.floor(this.#tokens)
+    return this.#jobs.policy.paused || this.#untilTurnMs(nowMs) > 0 ? 0 : Math.floor(this.#tokens)
   }
 
   spend(count: number): void {
@@ -33,7 +33,17 @@ export class Gate {
   /** When the rate allows the next job. Infinity unless only the rate prevents a delivery. */
   opensMs(nowMs: number): number {
     if (this.#jobs.policy.paused || this.allowance(nowMs) > 0) return Infinity
-    return nowMs + Math.ceil((1000 * (1 - this.#tokens)) / this.#rate)
+    const filledMs = nowMs + Math.ceil((1000 * (1 - this.#tokens)) / this.#rate)
+    return filledMs + Math.ceil(this.#untilTurnMs(filledMs))
+  }
+
+  /** With less than one job a second each, partitions take turns by store time. Their buckets together would exceed the burst. */
+  #untilTurnMs(nowMs: number): number {
+    const periodMs = 1000 / this.#rate
+    if (periodMs <= 1000) return 0
+    const shareMs = periodMs / this.#log.topic.partitions.length
+    const sinceMs = (nowMs - this.#log.index * shareMs) % periodMs
+    return sinceMs < Math.max(1000, shareMs) ? 0 : periodMs - sinceMs
   }
 
   get #rate(): number {

@@ -225,6 +225,6 @@ function cannotOrder({ scope, kind }: Topic, queue: string, problem: string): Er
   const advice = kind === 'topic' ? PARTITIONER_ADVICE : "Write keyed events only with Millrace's client"
   return rejection(
     'conflict',
-    `The queue ${scope}/${queue} cannot be ordered: ${problem}. ${advice}. Then note the time, and start the queue with that time as \`from\`, after an unordered queue has finished the earlier jobs`,
+    `The queue ${scope}/${queue} cannot be ordered: ${problem}. Stop the producers, let an unordered queue finish the stored jobs, and delete it. Then create this queue with from: 'tail', and restart the producers. ${advice}`,
   )
 }
