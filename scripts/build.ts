@@ -27,8 +27,8 @@ export const OPTIONAL_PACKAGES: readonly { readonly folder: string; readonly bui
 
 /** Entry points. Everything that they import is published. */
 const LIBRARIES = ['index', 'server/index', 'testing/index']
-const WORKER = 'schemas/node-worker'
-const SHIPPED = [...LIBRARIES, WORKER, 'cli/main']
+const WORKERS = ['schemas/node-worker', 'client/queue/node-renewal-thread']
+const SHIPPED = [...LIBRARIES, ...WORKERS, 'cli/main']
 const WEB = 'web/index'
 /** One JavaScript file per source file, before bundling. */
 const COMPILED = join(ROOT, 'dist/compiled')
@@ -67,7 +67,10 @@ export async function build(): Promise<void> {
     cpSync(join(SOURCE, file), target)
   }
   writeFileSync(join(PACKAGE, 'dist/cjs/package.json'), '{ "type": "commonjs" }\n')
-  await Promise.all([bundle('esm', SHIPPED, 'dist'), bundle('cjs', [...LIBRARIES, WORKER, WEB], 'dist/cjs')])
+  await Promise.all([
+    bundle('esm', SHIPPED, 'dist'),
+    bundle('cjs', [...LIBRARIES, ...WORKERS, WEB], 'dist/cjs'),
+  ])
   mkdirSync(join(PACKAGE, 'dist/web'))
   writeFileSync(join(PACKAGE, `dist/${WEB}.js`), await webBundle({ minify: false }))
   // The declarations are CommonJS, because an ES module can import those, but not the reverse.

@@ -315,6 +315,27 @@ function checkTestStore(node: string, directory: string): void {
   expect(run(node, ['tested.mjs'], { cwd: directory }).trim(), 'first\nsecond', 'events of the test store')
 }
 
+/** Both builds find the thread that renews leases, and the thread does not keep the program alive. */
+function checkRenewalThread(node: string, directory: string, controller: string): void {
+  const program = (folder: string): string => `(async () => {
+    require('node:diagnostics_channel').subscribe('millrace', ({ kind, error }) => console.log(kind, error))
+    process.on('worker', () => console.log('thread'))
+    const store = await require('./node_modules/millrace/${folder}/index.js').connect('${controller}')
+    const jobs = store.stream('demo/jobs', { key: null })
+    await jobs.queue('work').create()
+    await jobs.write(42)
+    await jobs.queue('work').consume(({ value }) => console.log(value), { until: 'tail' })
+  })()`
+  for (const folder of ['dist', 'dist/cjs']) {
+    const args = ['--input-type=commonjs', '--eval', program(folder)]
+    expect(
+      run(node, args, { cwd: directory, timeout: 25_000 }).trim(),
+      'thread\n42',
+      `output of a queue's worker, with ${folder}`,
+    )
+  }
+}
+
 async function checkCommands(node: string, directory: string): Promise<void> {
   const command = join(directory, 'node_modules/millrace/bin/millrace.js')
   const { version } = JSON.parse(readFileSync(join(PACKAGE, 'package.json'), 'utf8')) as { version: string }
@@ -330,6 +351,7 @@ async function checkCommands(node: string, directory: string): Promise<void> {
     const input = Array.from({ length: 1000 }, (_, index) => `${index + 1}\n`).join('')
     run(node, [command, 'write', 'demo/orders', '--key-field', '1'], { cwd: directory, env, input })
     expect(run(node, [command, 'read', 'demo/orders'], { cwd: directory, env }), input, 'events read')
+    checkRenewalThread(node, directory, controller)
     server.kill('SIGTERM')
     expect(String((await once(server, 'exit'))[0]), '0', 'status of the server')
   } finally {

@@ -4,6 +4,7 @@
  */
 import { type ErrorCode, MillraceError } from './client/errors.ts'
 import type { Report } from './client/diagnostics.ts'
+import type { LoadStallGuard } from './client/queue/workers.ts'
 import { Gate } from './client/wire/gate.ts'
 import { connectLocalController } from './client/wire/local-controller.ts'
 import { createStore, type EngineStats, type Store } from './client/store.ts'
@@ -32,6 +33,8 @@ const LEAVE_MS = 1000
 export interface EmbedOptions extends Omit<ServerOptions, 'onEvent'> {
   /** Whether to join a process that owns the directory. Otherwise `embed` rejects with `locked`. */
   readonly join?: boolean | undefined
+  /** Whether queue workers keep their leases while the event loop is blocked. It needs Node's host. */
+  readonly guardsStalls?: boolean | undefined
 }
 
 export interface Embedded {
@@ -54,11 +57,18 @@ export async function embed(options: EmbedOptions, report: Report | undefined): 
   else await directory.hold()
   const connectController = (): ControllerClient =>
     directory.gate.controller(connectLocalController(directory.host, CONTROLLER_ADDRESS))
+  const loadStallGuard: LoadStallGuard = async () => {
+    const { StallGuard } = await import('./client/queue/node-stall-guard.ts')
+    const isOwner = (): boolean =>
+      directory.server !== undefined && directory.server.store.failure === undefined
+    return new StallGuard({ target: socketFiles(options.data).controller, isOwner })
+  }
   const store = createStore({
     host: directory.host,
     controller: connectController(),
     report,
     engineStats: () => directory.stats(),
+    loadStallGuard: options.guardsStalls ? loadStallGuard : undefined,
     onClose: () => directory.close(),
   })
   return {

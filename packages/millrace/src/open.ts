@@ -202,6 +202,7 @@ export async function openDirectory(path: string, options: OpenOptions = {}): Pr
       stateBytesMax: halfOfHeap(),
       holder: 'an application that opened it',
       join,
+      guardsStalls: true,
       archive: archiveOf(options, data),
       ...ports,
       ...(await reportsOf(options)),

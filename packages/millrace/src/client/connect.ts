@@ -54,8 +54,13 @@ export async function connect(uri: string, options: ConnectOptions = {}): Promis
   if (address.credentials !== undefined && options.credentials !== undefined)
     throw invalidArgument('Pass credentials either in the address or as `credentials`, not both')
   const credentials = address.credentials ?? options.credentials
-  const reached = await orInvalid(() => connectController({ uri: address.shown, tls }))
-  const controller = credentials === undefined ? reached : withCredentials(reached, credentials)
+  const target = { uri: address.shown, tls }
+  const reached = await orInvalid(() => connectController(target))
+  let latestHeader: string | undefined
+  const controller =
+    credentials === undefined
+      ? reached
+      : withCredentials(reached, credentials, (header) => (latestHeader = header))
   try {
     await orAborted(controller.getControllerServerList({}, { signal }), signal)
   } catch (error) {
@@ -78,7 +83,16 @@ export async function connect(uri: string, options: ConnectOptions = {}): Promis
   const host = address.isSecure ? withTls(nodeHost(), tls) : nodeHost()
   // A client certificate also authenticates.
   const hasCredentials = (credentials ?? tls?.cert) !== undefined
-  return createStore({ host, controller, hasCredentials, report: nodeReport })
+  return createStore({
+    host,
+    controller,
+    hasCredentials,
+    report: nodeReport,
+    async loadStallGuard() {
+      const { StallGuard } = await import('./queue/node-stall-guard.ts')
+      return new StallGuard({ target, authorization: () => latestHeader })
+    },
+  })
 }
 
 /** Wraps a host so that all outgoing connections use TLS. */

@@ -116,6 +116,12 @@ export type Diagnostic =
       readonly attempt: number
     }
   | {
+      /** The thread that renews leases for `queue.consume()` cannot run. Jobs still run, but a blocked event loop can lose their leases. */
+      readonly kind: 'renewal-thread-failed'
+      /** The cause. */
+      readonly error: unknown
+    }
+  | {
       /** A group's segment count, published when reading starts and whenever the count changes. */
       readonly kind: 'segments-changed'
       /** The group, as `scope/group`. */

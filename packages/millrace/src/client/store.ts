@@ -18,7 +18,7 @@ import {
   siteHandle,
 } from './metadata/mirror.ts'
 import { parseSpelledName } from './metadata/stream-name.ts'
-import { QueueWorkers } from './queue/workers.ts'
+import { type LoadStallGuard, QueueWorkers } from './queue/workers.ts'
 import { checkOptions } from './options.ts'
 import { listStreams, resolvePrefix } from './metadata/listing.ts'
 import { StreamHandle } from './stream-handle.ts'
@@ -258,6 +258,7 @@ export interface StoreParts {
   readonly keepAliveMs?: number | undefined
   /** Lets many clients in one process share these, which keep megabytes while they are idle. */
   readonly caches?: Pick<StoreContext, 'slabs' | 'keyHashes'> | undefined
+  readonly loadStallGuard?: LoadStallGuard | undefined
   /** Called last when the store closes. */
   readonly onClose?: (() => Promise<void>) | undefined
 }
@@ -342,7 +343,7 @@ class StoreHandle implements Store {
       open: new Set(),
       sharedReads: new Map(),
       tableWatchers: new Set(),
-      queueWorkers: new QueueWorkers(host.clock),
+      queueWorkers: new QueueWorkers(host.clock, parts.loadStallGuard),
       sinks: new Set(),
     }
   }
@@ -464,6 +465,7 @@ class StoreHandle implements Store {
     if (writerTimes.size > 0)
       await Promise.all([...writerTimes.values()].map((time) => time.close(CLOSE_MS_MAX)))
     this.#closing.abort(storeClosed())
+    queueWorkers.guard?.close()
     for (const sink of sinks) sink.close()
     // A writer reports failed events from its own `close`, not from the store's.
     await Promise.allSettled([...open].map((closeable) => closeable.close()))

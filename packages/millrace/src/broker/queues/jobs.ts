@@ -15,6 +15,7 @@ import { assert, unreachable } from '../../base/assert.ts'
 import { OffsetList } from '../../base/collections/offset-list.ts'
 import {
   type JobStatus,
+  localLeases,
   QUEUE_LIMITS,
   type QueuePolicy,
   type SettleResult,
@@ -276,10 +277,15 @@ export class Jobs {
           ? NEW
           : { ...state, status: 'waiting', dueMs: undefined, notBeforeMs: undefined },
     )
+    const renewed = shared((state) => this.#afterVerdict(state, { outcome: 'renew' }, nowMs))
     for (const timers of this.#timers)
       for (let left = timers === this.#leases ? Infinity : SLICE_JOBS; left > 0; left--) {
         const job = timers.first
         if (job === undefined || this.dueMsOf(job)! > nowMs) break
+        if (job.state.status === 'active' && localLeases.has(job.state.lease!)) {
+          this.#set(job, renewed(job.state))
+          continue
+        }
         if (job.state.status === 'active') this.totals.expired++
         this.#set(job, this.#withJitter(job, next(job.state)))
       }

@@ -66,7 +66,7 @@ export class Consumer<T> {
   constructor(parts: WorkerParts<T>, options: ConsumerOptions<T>) {
     this.#context = parts.context
     this.#options = options
-    this.#worker = new QueueWorker(parts, { renews: true })
+    this.#worker = new QueueWorker(parts, { renews: true, timeoutMs: options.timeoutMs })
     this.#queue = `${parts.source.scope}/${parts.source.queue}`
     this.#pacer = new Pacer(parts.context.host.clock, () => this.#fillSlots())
     this.#slots = new Slots(parts.context.host.clock, options.timeoutMs)
@@ -126,6 +126,8 @@ export class Consumer<T> {
           this.#running < concurrency &&
           this.#unsettled <= 2 * concurrency * this.#prefetch.factor,
       )
+      const guarding = queueWorkers.startGuard()
+      if (guarding !== undefined) await guarding
       // Handlers that end together share one request.
       await nextLoopIteration(host.clock)
       const isIdle = this.#running === 0 && queueWorkers.consumers === 1

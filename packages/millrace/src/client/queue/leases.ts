@@ -12,12 +12,23 @@ import {
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { asMillraceError, MillraceError } from '../errors.ts'
 import type { StoreContext } from '../store-context.ts'
+import type { StallGuard } from './node-stall-guard.ts'
 
 const CHECKS_PER_LEASE = 10
 /** A lease is renewed when this share of it is left, so that there is time for a fail-over. */
 const RENEW_BELOW = 0.7
 
+/** Only `consume()` renews leases. `timeoutMs` is the time limit of its handlers. */
+export type Renewal = { readonly renews: false } | { readonly renews: true; readonly timeoutMs: number }
+
+export interface Sent {
+  readonly id: string
+  readonly sentMs: number
+}
+
 export class Lease {
+  /** The `lease` of the request, which all its jobs share. */
+  readonly id: string
   readonly receipt: string
   readonly jobId: string
   readonly lengthMs: number
@@ -44,8 +55,9 @@ export class Lease {
   constructor(
     { receipt, partition, offset, attempt }: ReceivedJob,
     { leaseMs, waitedMs = 0, attempts = Infinity }: Received,
-    sentMs: number,
+    { id, sentMs }: Sent,
   ) {
+    this.id = id
     this.receipt = receipt
     this.jobId = `${partition}:${offset}`
     this.attempt = attempt
@@ -56,6 +68,10 @@ export class Lease {
 
   get aborter(): AbortController {
     return (this.#aborter ??= new AbortController())
+  }
+
+  extendTo(endMs: number): void {
+    this.endMs = Math.max(this.endMs, endMs)
   }
 }
 
@@ -75,22 +91,24 @@ export class Leases {
   readonly held: Set<Lease> = new Set()
   readonly #context: StoreContext
   readonly #source: QueueSource
-  readonly #renews: boolean
+  readonly #how: Renewal
   readonly #pending: Pending[] = []
   /** The leases of the receives that have to be cancelled, oldest first. */
   readonly #unseen: string[] = []
   readonly #calls = new Set<Promise<void>>()
   #hasTimer = false
 
-  constructor(context: StoreContext, source: QueueSource, { renews }: { readonly renews: boolean }) {
+  constructor(context: StoreContext, source: QueueSource, how: Renewal) {
     this.#context = context
     this.#source = source
-    this.#renews = renews
+    this.#how = how
   }
 
-  add(lease: Lease): void {
-    this.held.add(lease)
-    this.#checkLater(lease.lengthMs)
+  /** Takes the leases of one receive. */
+  add(leases: readonly Lease[]): void {
+    for (const lease of leases) this.held.add(lease)
+    if (this.#how.renews) this.#guard?.hold(leases, this.#source, this.#how.timeoutMs)
+    this.#checkLater(leases[0]!.lengthMs)
   }
 
   /** Retries until the server has answered. Repeating a job's outcome returns the first call's result. */
@@ -189,12 +207,14 @@ export class Leases {
           controllerOnce.settleJobs({ ...this.#source, jobs }, { signal: closing }),
           closing,
         ).catch(unlessTransient)
+        const renewed: Lease[] = []
         left = left.filter(({ lease, verdict, resolve, reject }, nth) => {
           const result = answer?.results[nth] ?? 'unavailable'
           if (result === 'unavailable') return true
           // The reply to an earlier attempt may be lost.
           if (result === 'ok' || (result === 'finished' && isRepeat && verdict.outcome !== 'renew')) {
-            lease.endMs = sentMs + lease.lengthMs
+            lease.extendTo(sentMs + lease.lengthMs)
+            if (verdict.outcome === 'renew') renewed.push(lease)
             this.#reportFailure(lease, verdict)
             resolve()
           } else if (verdict.outcome === 'renew' && lease.settlement !== undefined)
@@ -205,10 +225,12 @@ export class Leases {
           }
           return false
         })
+        this.#guard?.extend(renewed)
       }
     } catch (error) {
       for (const { reject } of batch) reject(asMillraceError(error, this.#stream))
     }
+    this.#guard?.drop(batch.filter(({ verdict }) => verdict.outcome !== 'renew').map(({ lease }) => lease))
   }
 
   #reportFailure({ jobId: job, attempt, isLastAttempt }: Lease, { outcome, error }: Decision): void {
@@ -229,6 +251,7 @@ export class Leases {
     const { host, closing } = this.#context
     const nowMs = host.clock.monotonicMs()
     this.#hasTimer = false
+    this.#guard?.refresh(nowMs)
     for (const lease of this.held) {
       const left = (lease.endMs - nowMs) / lease.lengthMs
       if (left <= 0 || closing.aborted) {
@@ -236,12 +259,13 @@ export class Leases {
         continue
       }
       this.#checkLater(lease.lengthMs)
-      if (this.#renews && lease.renewal === undefined && left <= RENEW_BELOW) this.renew(lease)
+      if (this.#how.renews && lease.renewal === undefined && left <= RENEW_BELOW) this.renew(lease)
     }
   }
 
   #expire(lease: Lease): MillraceError {
     const error = this.#expired(lease)
+    this.#guard?.drop([lease])
     if (this.held.delete(lease)) lease.aborter.abort(error)
     if (!lease.isLost)
       this.#context.report({
@@ -257,6 +281,10 @@ export class Leases {
   #expired({ jobId }: Lease): MillraceError {
     const problem = `The lease of job ${jobId} in the queue ${this.#queue} has expired, or the job is settled. Nothing was changed. To keep a job for longer, renew it or raise leaseMs`
     return new MillraceError('lease-expired', problem, { stream: this.#stream })
+  }
+
+  get #guard(): StallGuard | undefined {
+    return this.#how.renews ? this.#context.queueWorkers.guard : undefined
   }
 
   get #queue(): string {

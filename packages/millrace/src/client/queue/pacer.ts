@@ -1,6 +1,6 @@
 /**
  * Decides when a worker starts its next handler. Handlers may block the event loop. If all started in one turn of it, no
- * acknowledgement or renewal would leave before the last had ended.
+ * acknowledgement or renewal would leave before the last had ended. `StallGuard` only renews, and not in every runtime.
  */
 import type { Clock } from '../../base/host.ts'
 

@@ -16,7 +16,7 @@ import { isMillraceError, type MillraceError } from '../errors.ts'
 import { type EventBatch, EventCursor, type EventForm } from '../read/events.ts'
 import type { StoreContext } from '../store-context.ts'
 import { LeasedJob } from './job.ts'
-import { type Decision, Lease, Leases, unlessTransient } from './leases.ts'
+import { type Decision, Lease, Leases, type Renewal, type Sent, unlessTransient } from './leases.ts'
 import type { Job } from './types.ts'
 
 export interface WorkerParts<T> {
@@ -37,7 +37,7 @@ export class QueueWorker<T> {
   #alone: Lease | 'asking' | undefined
   #needsIdle = false
 
-  constructor(parts: WorkerParts<T>, how: { readonly renews: boolean }) {
+  constructor(parts: WorkerParts<T>, how: Renewal) {
     const { random, processes } = parts.context.host
     this.#parts = parts
     this.#name = { id: random.bytes(6).toString('hex'), host: processes.hostname?.() ?? '' }
@@ -92,7 +92,7 @@ export class QueueWorker<T> {
       queueWorkers.calls++
       try {
         const received = await orAborted(controllerOnce.receiveJobs(request, { signal }), signal)
-        return { ...received, jobs: await this.#decode(received, sentMs, signal) }
+        return { ...received, jobs: await this.#decode(received, { id: lease, sentMs }, signal) }
       } catch (error) {
         if (!signal.aborted) unlessTransient(error)
         this.leases.cancel(lease)
@@ -103,12 +103,12 @@ export class QueueWorker<T> {
   }
 
   /** It rejects the jobs that cannot be decoded, and acknowledges tombstones. */
-  async #decode(received: Received, sentMs: number, signal: AbortSignal): Promise<Delivery<T>['jobs']> {
+  async #decode(received: Received, sent: Sent, signal: AbortSignal): Promise<Delivery<T>['jobs']> {
     const { jobs } = received
     if (jobs.length === 0) return []
     const { context, source, form } = this.#parts
-    const leases = jobs.map((job) => new Lease(job, received, sentMs))
-    for (const lease of leases) this.leases.add(lease)
+    const leases = jobs.map((job) => new Lease(job, received, sent))
+    this.leases.add(leases)
     const settled: Promise<unknown>[] = []
     // Only the first decision on a job counts. If it fails, the lease expires, and the job is delivered again.
     const settle = (lease: Lease, decision: Decision): void =>

@@ -5,15 +5,22 @@ import { within } from '../../base/concurrency/waiting.ts'
 import type { Clock } from '../../base/host.ts'
 import { DRAIN_MS } from '../../protocol/admin/queues.ts'
 import { storeClosed } from '../errors.ts'
+import type { StallGuard } from './node-stall-guard.ts'
 
 /** Bounds the pause of `alone`: a handler may run for hours, or wait for the job of another queue. */
 const ISOLATION_MS_MAX = 10_000
+
+export type LoadStallGuard = () => Promise<StallGuard>
 
 export class QueueWorkers {
   /** Running calls of `consume()`. */
   consumers = 0
   /** Receives, verdicts and cancellations that the server has not answered. */
   calls = 0
+  /** Set by the first `consume()`, except in simulations. */
+  guard: StallGuard | undefined
+  readonly #loadGuard: LoadStallGuard | undefined
+  #loading: Promise<StallGuard> | undefined
   readonly #clock: Clock
   readonly #stopping = new AbortController()
   readonly #turns = new Mutex()
@@ -23,7 +30,8 @@ export class QueueWorkers {
   #onIdle: (() => void) | undefined
   #pause: Promise<void> | undefined
 
-  constructor(clock: Clock) {
+  constructor(clock: Clock, loadGuard: LoadStallGuard | undefined) {
+    this.#loadGuard = loadGuard
     this.#clock = clock
   }
 
@@ -41,6 +49,13 @@ export class QueueWorkers {
     return this.#pause
   }
 
+  /** Resolves when the next leases would survive a blocked event loop. */
+  startGuard(): Promise<void> | undefined {
+    if (this.guard !== undefined) return this.guard.ready()
+    this.#loading ??= this.#loadGuard?.()
+    return this.#loading?.then((guard) => (this.stopping.aborted ? undefined : (this.guard = guard).ready()))
+  }
+
   stop(): void {
     this.#stopping.abort(storeClosed())
   }
@@ -51,6 +66,7 @@ export class QueueWorkers {
   }
 
   onHandlerEnd(): void {
+    this.guard?.onProgress()
     if (--this.#handlers === 0) this.#onIdle?.()
   }
 

@@ -29,10 +29,15 @@ export type Credentials =
  */
 export type CredentialsSource = Credentials | (() => Credentials | Promise<Credentials>)
 
-export function withCredentials(controller: ControllerClient, source: CredentialsSource): ControllerClient {
+export function withCredentials(
+  controller: ControllerClient,
+  source: CredentialsSource,
+  onHeader?: (header: string) => void,
+): ControllerClient {
   const fixed = typeof source === 'function' ? undefined : headerOf(source)
   const service = serviceOf(async (rpc, request, context) => {
     const header = fixed ?? headerOf(await (source as () => Credentials | Promise<Credentials>)())
+    onHeader?.(header)
     const metadata = { ...context.metadata, [AUTHORIZATION]: header }
     return callByName(controller, { rpc, request, context: { ...context, metadata } })
   })

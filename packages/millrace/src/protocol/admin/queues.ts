@@ -31,6 +31,12 @@ export const QUEUE_LIMITS = {
   delayMs: 1e12,
 } as const
 
+/**
+ * The leases that `consume()` holds on embedded stores in this thread, with their numbers of unsettled jobs. A leader in the same
+ * thread does not end them, because its own progress proves that their worker is alive. Leases are random, so stores can share this map.
+ */
+export const localLeases: Map<string, number> = new Map()
+
 /** How long a worker waits for its running jobs before it takes one that must run alone. A job may run for hours, or hang. */
 export const DRAIN_MS = 10_000
 
