@@ -15,7 +15,7 @@ export const orderCases: readonly KafkaCase[] = [
   },
 ]
 
-async function keyOrder({ brokers, store }: Scene): Promise<void> {
+async function keyOrder({ brokers, store, server }: Scene): Promise<void> {
   const streamOf = (name: string) => store.stream<number>(`default/${name}`)
   const queueOf = (name: string) => streamOf(name).queue(name, { ordered: true })
   const cat = (topic: string, value: number, options: readonly string[] = []) =>
@@ -28,13 +28,24 @@ async function keyOrder({ brokers, store }: Scene): Promise<void> {
   await queueOf('segments').create()
   await assert.rejects(cat('segments', 0, MURMUR2), /Policy violation/)
 
-  const producer = new kafkajs.Kafka({ brokers: brokers.split(','), logLevel: 0 }).producer({
-    createPartitioner: kafkajs.Partitioners.DefaultPartitioner,
-  })
+  const newProducer = (): kafkajs.Producer =>
+    new kafkajs.Kafka({ brokers: brokers.split(','), logLevel: 0 }).producer({
+      createPartitioner: kafkajs.Partitioners.DefaultPartitioner,
+    })
+  let producer = newProducer()
   await producer.connect()
   await using _ = { [Symbol.asyncDispose]: () => producer.disconnect() }
-  const send = async (topic: string, value: number): Promise<void> => {
-    for (const key of KEYS) await producer.send({ topic, messages: [{ key, value: `${value}` }] })
+  const send = async (topic: string, value: number, mayRestart = false): Promise<void> => {
+    for (const key of KEYS) {
+      const record = { topic, messages: [{ key, value: `${value}` }] }
+      await producer.send(record).catch(async (error: kafkajs.KafkaJSProtocolError) => {
+        if (!mayRestart || error.type !== 'POLICY_VIOLATION') throw error
+        mayRestart = false
+        await producer.disconnect()
+        await (producer = newProducer()).connect()
+        await producer.send(record)
+      })
+    }
   }
   await assert.rejects(send('segments', 0), { type: 'POLICY_VIOLATION' })
   await cat('jobs', 0, MURMUR2)
@@ -42,8 +53,8 @@ async function keyOrder({ brokers, store }: Scene): Promise<void> {
   await send('jobs', 1)
   await streamOf('jobs').update({ partitions: 5 })
   for (const key of KEYS) await streamOf('jobs').write(2, { key })
-  // KafkaJS still routes by two partitions.
-  await send('jobs', 3)
+  // KafkaJS still routes by two partitions. A cluster refuses that for good, and the guide says to restart the producer.
+  await send('jobs', 3, server.cluster !== undefined)
   await cat('jobs', 4, [...MURMUR2, '-X', 'transactional.id=kcat'])
   const got = new Map(KEYS.map((key) => [key, [] as number[]]))
   await queueOf('jobs').consume(({ key, value }) => void got.get(key!)!.push(value), {
