@@ -67,11 +67,12 @@ test('queue: handlers block the event loop', { concurrency: true }, async (group
           logins: { open: (options) => openLogins({ host: nodeHost(), stored, ...options }) },
         },
       })
+      await using _ = { [Symbol.asyncDispose]: () => server.close() }
       const opening = `connect('tls://127.0.0.1:${server.controllerAddress!.port}', {
         tls: { ca: ${JSON.stringify(AUTHORITY.cert)} },
         credentials: async () => ({ user: 'ada', password: 'secret' }),
       })`
-      await checkKeepsLeases(t, opening).finally(() => server.close())
+      await checkKeepsLeases(t, opening)
     }),
 
     group.test('queue: a blocked worker that owns its directory keeps its leases', (t) =>
@@ -80,8 +81,8 @@ test('queue: handlers block the event loop', { concurrency: true }, async (group
 
     group.test('queue: a blocked worker that has joined a directory keeps its leases', async (t) => {
       const data = directoryFor(t)
-      const owner = await open(data)
-      await checkKeepsLeases(t, `open(${JSON.stringify(data)})`).finally(() => owner.close())
+      await using _ = await open(data)
+      await checkKeepsLeases(t, `open(${JSON.stringify(data)})`)
     }),
 
     group.test('queue: a worker that blocks for ever loses its lease', async (t) => {
@@ -105,11 +106,11 @@ test('queue: handlers block the event loop', { concurrency: true }, async (group
 
     group.test('queue: a worker without the renewal thread reports that, and runs its jobs', async (t) => {
       const data = directoryFor(t)
-      const owner = await open(data)
+      await using _ = await open(data)
       const code = `
         process.versions.bun = '1'
         await queue.consume(() => console.log('ran'), { until: 'tail' })`
-      const { stdout } = await run(t, `open(${JSON.stringify(data)})`, code).finally(() => owner.close())
+      const { stdout } = await run(t, `open(${JSON.stringify(data)})`, code)
       strictEqual(stdout, `renewal-thread-failed\n${'ran\n'.repeat(4)}`)
     }),
   ])
