@@ -9,7 +9,7 @@ import type { PartitionName } from './partitions.ts'
 import { findByTime, type Found, readBatches } from './reader.ts'
 import type { LeaderCall, View, ViewName } from './view.ts'
 
-const TIMESTAMP = { latest: -1, earliest: -2, max: -3 }
+export const TIMESTAMP = { latest: -1, earliest: -2, max: -3 }
 /** How long a call waits for a partition that is moving or catching up. */
 const READY = { ms: 10_000, code: Code.REQUEST_TIMED_OUT }
 

@@ -1,11 +1,11 @@
 /** Fetch and ListOffsets. There are no fetch sessions: clients then send full requests (KIP-227). */
-import { untilAborted } from '../../../base/concurrency/waiting.ts'
+import { untilAborted, within } from '../../../base/concurrency/waiting.ts'
 import type { RequestOf } from '../../../protocol/kafka/codec.ts'
 import { Code, isKafkaError, KafkaError } from '../../../protocol/kafka/errors.ts'
 import { isSwitchedAway } from '../../../broker/aliases.ts'
 import { TruncatedError } from '../../../broker/partition/entries.ts'
 import { readBatches } from '../../../broker/partition/reader.ts'
-import { offsetAt, readStable } from '../../../broker/partition/records.ts'
+import { offsetAt, readStable, TIMESTAMP } from '../../../broker/partition/records.ts'
 import type { Base } from '../../../broker/partition/state.ts'
 import type { View } from '../../../broker/partition/view.ts'
 import { withTimeout } from '../../../broker/env.ts'
@@ -134,6 +134,10 @@ export const FETCH_APIS: Handlers = {
           { ms: OPEN_MS, code: notYet },
           async (signal) => {
             const view = await call.open(topic, partitionIndex, signal)
+            const { log, follower } = view.partition
+            // A consumer that overtakes the numbering of old events takes the high watermark for the end, as `kcat -e` does.
+            if (timestamp === TIMESTAMP.earliest && !log.isTopic)
+              await within(broker.env.host.clock, OPEN_MS / 2, (over) => follower.catchUp('all', over))
             return offsetAt(broker, view, timestamp, {
               isCommitted: isolationLevel === READ_COMMITTED,
               signal,
