@@ -756,6 +756,7 @@ function assemble(
     records: queueRecords,
     locks: queue,
     containers,
+    random: host.random,
   })
   return { ...shared, tenants, watermarks, retainer, expirer, resolver, sets, mirrors, queues }
 }

@@ -15,6 +15,7 @@ const ADDITIONS = {
   orderedGrowth: [10, 'An ordered queue with jobs from before partitions were added'],
   keyChecks: [10, 'Checking the stored keys of several partitions for an ordered queue'],
   spellings: [10, 'Storing the spelling of a name'],
+  queueUids: [10, 'Storing the identity of a queue'],
   lateAcks: [10, 'Storing the expired leases of a job'],
   queueGates: [10, 'Pausing a queue or limiting its rate'],
   cancelledKeys: [10, 'Cancelling jobs by key'],

@@ -7,6 +7,7 @@ import { Mutex } from '../../base/concurrency/mutex.ts'
 import { nextLoopIteration } from '../../base/concurrency/waiting.ts'
 import type { ClockWait, Timer } from '../../base/host.ts'
 import {
+  incarnationOf,
   type JobReport,
   type PartitionReport,
   type SettleResult,
@@ -85,6 +86,7 @@ export interface QueueParts {
 export class PartitionQueue {
   readonly name: string
   readonly id: number
+  readonly incarnation: string
   readonly log: OrderLog
   /** Call `changed` after a direct change. */
   readonly jobs: Jobs
@@ -117,11 +119,12 @@ export class PartitionQueue {
   #overdue: { readonly offset: number; readonly lease: string } | undefined
 
   /** The cursor of `jobs` must be in the table. */
-  constructor(parts: QueueParts, { queue, id }: Subscription, jobs: Jobs) {
+  constructor(parts: QueueParts, subscription: Subscription, jobs: Jobs) {
     this.#parts = parts
-    this.name = queue
-    this.id = id
+    this.name = subscription.queue
+    this.id = subscription.id
     this.log = parts.partition.log
+    this.incarnation = incarnationOf(this.log.topic.id, subscription)
     this.jobs = jobs
     this.generations = new GenerationGate(this, parts.survey)
     this.history = new QueueHistory(this.log, jobs)

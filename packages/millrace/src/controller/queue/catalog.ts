@@ -6,6 +6,7 @@
  */
 import type { KeyedQueue } from '../../base/concurrency/queues.ts'
 import { isDeepStrictEqual } from '../../base/equal.ts'
+import type { Random } from '../../base/host.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import type { UserReference } from '../../protocol/access/user-reference.ts'
 import {
@@ -55,6 +56,7 @@ interface Parts {
   readonly records: Records<QueueRecord>
   readonly locks: KeyedQueue
   readonly containers: number
+  readonly random: Random
 }
 
 type Addition = CatalogChange & { readonly stream: string; readonly policy: QueuePolicy }
@@ -174,7 +176,7 @@ export class Catalog {
 
   /** Checks a new subscription before anything is written. Resolves with the step that begins it. */
   async #prepare(open: ScopeTable, added: Addition): Promise<() => Promise<void>> {
-    const { streams, containers } = this.#parts
+    const { streams, containers, random } = this.#parts
     const { scope, stream, queue, policy, from = 'head', mayAddStream } = added
     const name = `${scope}/${stream}`
     const checked = await this.#streamToRead(open, stream)
@@ -203,6 +205,7 @@ export class Catalog {
       const subscription = {
         queue,
         id,
+        ...(streams.format.allows('queueUids') && { uid: random.bytes(8).toString('hex') }),
         policy,
         from,
         partitions,

@@ -141,12 +141,19 @@ export interface Subscription {
   readonly queue: string
   /** The `version` that added it. A queue that is created again gets another one. */
   readonly id: number
+  /** Random, because `id` can repeat after a restore. A copy of the queue keeps it. Absent if the queue was created in format 9. */
+  readonly uid?: string
   readonly policy: QueuePolicy
   readonly from: QueueStart
   /** `from` applies to this many partitions. Those that are added later start at their head. */
   readonly partitions: number
   /** Only Kafka's clients have subscribed. It stops holding back retention after 7 days without a worker. */
   readonly isShareGroup?: true
+}
+
+/** Names a queue in its dead letters, because a new queue does not know what an earlier one has sent back. */
+export function incarnationOf(topicId: string, { id, uid }: Pick<Subscription, 'id' | 'uid'>): string {
+  return uid ?? `${topicId}/${id}`
 }
 
 export interface StreamQueues {

@@ -176,7 +176,7 @@ export class DeadLetters {
     const origin = {
       stream: `${scope}/${log.topic.name}`,
       queue: `${scope}/${queue.name}`,
-      incarnation: incarnationOf(log.topic, queue.id),
+      incarnation: queue.incarnation,
     }
     const letters = (await queue.recordsOf(wanted, QUEUE_LIMITS.batchBytes))
       .filter(({ job }) => isFailed(job))
@@ -201,11 +201,6 @@ export class DeadLetters {
     if (errors.length > 0) throw errors[0]
     return true
   }
-}
-
-/** Offsets mean something only in one incarnation of a stream, and a new queue does not know what an earlier one has sent back. */
-export function incarnationOf(topic: Topic, queueId: number): string {
-  return `${topic.id}/${queueId}`
 }
 
 function hasLetters({ jobs, signal }: PartitionQueue): boolean {
