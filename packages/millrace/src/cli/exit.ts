@@ -47,6 +47,7 @@ const CLIENT_EXITS: Readonly<Record<ErrorCode, number>> = {
   'reader-replaced': Exit.failed,
   'lease-expired': Exit.failed,
   'not-retained': Exit.failed,
+  'position-lost': Exit.failed,
   'disk-full': Exit.failed,
   'memory-full': Exit.failed,
   'quota-exceeded': Exit.failed,

@@ -19,6 +19,7 @@ import {
   invalidValue,
   isMillraceError,
   MillraceError,
+  positionLost,
   readerReplaced,
   schemaIncompatible,
   segmentNotOpen,
@@ -67,6 +68,7 @@ const EXAMPLES: Readonly<Record<ErrorCode, unknown>> = {
   conflict: new MillraceError('conflict', 'The segment has grown'),
   'segment-not-open': segmentNotOpen(S, '1.#epoch.0'),
   'not-retained': fromSegment('truncated', `${SEGMENT} starts at 100`),
+  'position-lost': positionLost(S, 'it was recreated'),
   'wrong-store': new Reachability(
     nodeHost().clock,
     () => undefined,
@@ -125,6 +127,10 @@ const SNAPSHOT: Readonly<Record<ErrorCode, readonly [retryable: boolean, message
     'Segment 1.#epoch.0 of shop/orders is not open. stream.info() lists the open segments',
   ],
   'not-retained': [false, 'shop/orders/0.#epoch.0 starts at 100'],
+  'position-lost': [
+    false,
+    'The position is not in the history of shop/orders: it was recreated. Read from an earlier position, or from the head',
+  ],
   'txn-aborted': [false, `Transaction ${T.transaction} of shop/orders was aborted`],
   'txn-committed': [
     false,

@@ -37,6 +37,11 @@ export function streamReplaced(stream: string): MillraceError {
   return new MillraceError('stream-not-found', problem, { stream })
 }
 
+export function positionLost(stream: string, reason: string): MillraceError {
+  const problem = `The position is not in the history of ${stream}: ${reason}. Read from an earlier position, or from the head`
+  return new MillraceError('position-lost', problem, { stream })
+}
+
 export function streamSealed(stream: string): MillraceError {
   return new MillraceError('stream-sealed', `Stream ${stream} is sealed and accepts no more events`, {
     stream,

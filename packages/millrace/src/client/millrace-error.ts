@@ -18,6 +18,7 @@ const RETRYABLE = {
   conflict: false,
   'segment-not-open': false,
   'not-retained': false,
+  'position-lost': false,
   'txn-aborted': false,
   'txn-committed': false,
   'txn-not-found': false,

@@ -51,7 +51,7 @@ import {
 } from './identity.ts'
 import { lostRoster } from './lost-roster.ts'
 import { ClusterError, type ClusterEvent, type ClusterOptions } from './options.ts'
-import type { Roster } from './roster.ts'
+import { eraOf, type Roster } from './roster.ts'
 import { Rosters } from './rosters.ts'
 import { SelfCheck } from './self-check.ts'
 import type { NodeUsers } from './users/node-users.ts'
@@ -276,6 +276,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
       directory,
       identity: storeIdentity,
       format: new FormatGate(() => rosters.current.format),
+      era: () => eraOf(rosters.current),
       lock,
       log,
       containers,

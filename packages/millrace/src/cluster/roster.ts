@@ -4,6 +4,8 @@
  */
 import { assert } from '../base/assert.ts'
 import { type Address, showAddress } from '../base/host.ts'
+import { type Era, firstEra } from '../protocol/era.ts'
+import { FormatGate } from '../protocol/store-format.ts'
 import type { MemberId } from '../segment-store/shared-log/backend.ts'
 import type { Ended, Saved } from '../segment-store/shared-log/replay.ts'
 
@@ -69,6 +71,8 @@ export interface Roster {
   readonly store: string
   /** The id that clients and sites see: 16 hex digits. A restore or a take-over makes a new one. */
   readonly instance: string
+  /** Absent during the first era of the instance. See `eraOf`. */
+  readonly era?: Era
   /** Where nodes have reached the archive, latest first. At any other location it may be a copy. */
   readonly locations: readonly Location[]
   /** The `RunObject` of the last admission or take-over. A bucket without it is an older copy. */
@@ -91,6 +95,10 @@ export interface Roster {
   readonly saved?: readonly Saved[]
   /** The brokers that have left, latest first. Nodes have no state, so this is where one finds its id again. */
   readonly formerBrokers?: readonly (Broker & Pick<Member, 'name'>)[]
+}
+
+export function eraOf({ era, instance }: Roster): Era {
+  return era ?? firstEra(instance)
 }
 
 export function memberOf({ members }: Roster, id: MemberId | undefined): Member | undefined {
@@ -219,6 +227,12 @@ export function moved(roster: Roster, container: number, to: MemberId): Roster |
 export function withoutEnded(roster: Roster, members: readonly MemberId[]): Roster | undefined {
   const ended = roster.ended.filter(({ member }) => !members.includes(member))
   return ended.length === roster.ended.length ? undefined : { ...roster, ended }
+}
+
+/** Begins an era, which the caller draws with `newEra`. Format 9 has no marks, so it stores no era. */
+export function withEra(roster: Roster, era: Era): Roster | undefined {
+  const isStored = new FormatGate(() => roster.format).allows('eras')
+  return isStored && roster.era !== era ? { ...roster, era } : undefined
 }
 
 export function backedUp(roster: Roster, atMs: number): Roster | undefined {

@@ -7,6 +7,7 @@ import { rejection } from './controller/rejection.ts'
 /** Each addition with its first format, and its name in a refusal. */
 const ADDITIONS = {
   mirroredMarks: [10, 'Marking a stream that has had a mirror'],
+  eras: [10, 'Beginning a new era'],
   exactMembers: [10, 'A set with a list of members'],
   largeQueues: [10, 'A queue with more than 100,000 jobs in a partition'],
   jobHistory: [10, 'The history of jobs'],

@@ -25,6 +25,8 @@ export const ARCHIVE_NAME = 'archive'
 export const MOVED_NAME = 'moved'
 /** Present until a restore into the directory is complete. */
 export const RESTORING_NAME = 'restoring'
+/** Present if the store has left its first era. */
+export const ERA_NAME = 'era'
 /** The time of the last complete backup. */
 export const BACKED_UP_NAME = 'backed-up'
 /** The subdirectory in which a node of a cluster keeps its cache. */

@@ -6,10 +6,19 @@ import { inBackground } from './background.ts'
 import type { Host } from '../base/host.ts'
 import { ObjectStoreError } from '../base/object-store.ts'
 import type { Tasks } from '../base/concurrency/tasks.ts'
+import { firstEra } from '../protocol/era.ts'
 import { lockedDisk } from './locked-disk.ts'
 import { BlockCache } from './container/block-cache.ts'
 import { Container, type OnCorruptRead } from './container/container.ts'
-import { ARCHIVE_NAME, BACKED_UP_NAME, markBegun, openIdentity, refuseForeignDirectory } from './identity.ts'
+import {
+  ARCHIVE_NAME,
+  BACKED_UP_NAME,
+  ERA_NAME,
+  markBegun,
+  openIdentity,
+  publicIdOf,
+  refuseForeignDirectory,
+} from './identity.ts'
 import { SegmentLoads } from './load/segment-loads.ts'
 import { LogError } from './log/durable-log.ts'
 import { type FileLogOptions, openFileLog } from './log/file-log.ts'
@@ -87,6 +96,9 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
       )
     const identity = await openIdentity(host, options)
     const { storeId, containers: count } = identity
+    const era = names.includes(ERA_NAME)
+      ? await (await import('./era-file.ts')).readEra(host, directory)
+      : firstEra(publicIdOf(identity))
     const tiering = hasFile || url !== undefined ? await import('./archive/archive.ts') : undefined
     opened = await tiering?.openArchive(
       host,
@@ -148,7 +160,18 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
         onEvent,
       })
     const format = new FormatGate(() => identity.version)
-    store = new SegmentStore({ ...shared, archive, host, directory, identity, format, lock, log, containers })
+    store = new SegmentStore({
+      ...shared,
+      archive,
+      host,
+      directory,
+      identity,
+      format,
+      era: () => era,
+      lock,
+      log,
+      containers,
+    })
     if (names.includes(BACKED_UP_NAME)) store.backedUpMs = await readBackedUpMs(disk, directory)
     await markBegun({ disk: host.disk, directory })
     // Otherwise processes that exit before the log rolls over would accumulate files. This comes last, so that startup

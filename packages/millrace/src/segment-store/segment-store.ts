@@ -6,6 +6,7 @@ import { Histogram } from '../base/collections/histogram.ts'
 import type { Host, Lock, Timer } from '../base/host.ts'
 import type { StoredBytes } from '../protocol/admin/tenants.ts'
 import { nextLoopIteration, within } from '../base/concurrency/waiting.ts'
+import type { Era } from '../protocol/era.ts'
 import { containerOf } from '../protocol/hash.ts'
 import { tableOfStream } from '../protocol/names.ts'
 import { TABLE_ID } from '../protocol/segment/segment-attributes.ts'
@@ -62,6 +63,7 @@ export interface SegmentStoreParts {
   readonly directory: string
   readonly identity: StoreIdentity
   readonly format: FormatGate
+  readonly era: () => Era
   readonly lock: Lock
   readonly log: DurableLog
   readonly cache: BlockCache
@@ -138,6 +140,11 @@ export class SegmentStore {
   /** See `publicIdOf`. */
   get publicId(): string {
     return publicIdOf(this.#parts.identity)
+  }
+
+  /** The era of a cluster can change while its nodes run. */
+  get era(): Era {
+    return this.#parts.era()
   }
 
   get format(): FormatGate {

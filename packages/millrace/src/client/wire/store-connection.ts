@@ -17,6 +17,7 @@ import {
   type Timer,
 } from '../../base/host.ts'
 import { orAborted, untilAborted } from '../../base/concurrency/waiting.ts'
+import { type Era, NO_ERA } from '../../protocol/era.ts'
 import { ProtocolError } from '../../protocol/protocol-error.ts'
 import { type AppendHead, encodeAppendBlockEnd, readDataAppended } from '../../protocol/wire/bulk.ts'
 import { decodeMessage, encodeMessage } from '../../protocol/wire/codec.ts'
@@ -28,7 +29,7 @@ import {
   WIRE_VERSION_OLDEST,
 } from '../../protocol/wire/commands.ts'
 import { FrameReader } from '../../protocol/wire/frame-reader.ts'
-import { encodeHello, storeIdOfHello } from '../../protocol/wire/hello.ts'
+import { encodeHello, eraOfHello, storeIdOfHello } from '../../protocol/wire/hello.ts'
 import { asPoolingAdvice, type PoolingAdvice } from '../../protocol/wire/pooling-advice.ts'
 import { requestIdOf, sequenceOf } from '../../protocol/wire/request-id.ts'
 import type { Wait } from './segment-calls.ts'
@@ -176,6 +177,7 @@ export class StoreConnection {
   readonly #storeId: string | undefined
   /** The store id in the segment store's hello. */
   #peerStoreId: string | undefined
+  #era: Era | undefined
   readonly #onAnswered: (() => void) | undefined
   readonly #onAdvice: ConnectionOptions['onAdvice']
   #hasAnswered = false
@@ -247,12 +249,17 @@ export class StoreConnection {
       data: (chunk) => this.#receive(chunk),
       closed: (error) => this.#end(error),
     })
-    connection.write(encodeHello(storeId))
+    connection.write(encodeHello(storeId, NO_ERA))
   }
 
   /** The command that reads events. Pravega's server would close the connection at `read-records`. */
   get readKind(): 'read-records' | 'read-segment' {
     return this.#peerStoreId === undefined ? 'read-segment' : 'read-records'
+  }
+
+  /** The era in the segment store's hello. Undefined for Pravega and for earlier versions of Millrace. */
+  get era(): Era | undefined {
+    return this.#era
   }
 
   /** Whether the store has replied to any request. */
@@ -476,7 +483,7 @@ export class StoreConnection {
   #decode(): AnyMessage | undefined {
     try {
       const frame = this.#frames.next()
-      if (frame?.kind === 'hello') this.#peerStoreId = storeIdOfHello(frame)
+      if (frame?.kind === 'hello') [this.#peerStoreId, this.#era] = [storeIdOfHello(frame), eraOfHello(frame)]
       return frame && decodeMessage(frame)
     } catch (error) {
       if (!(error instanceof ProtocolError)) throw error

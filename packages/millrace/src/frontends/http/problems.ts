@@ -44,6 +44,7 @@ const STATUSES: Readonly<Record<ErrorCode, number>> = {
   'txn-not-found': 404,
   conflict: 409,
   'schema-incompatible': 409,
+  'position-lost': 410,
   'group-mismatch': 409,
   'reader-replaced': 409,
   'lease-expired': 409,

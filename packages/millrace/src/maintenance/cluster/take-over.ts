@@ -71,9 +71,9 @@ async function takeOver(storage: Storage, options: TakeOverOptions): Promise<Tak
     }
     const next = nextRoster(roster, (unchanged) => {
       const emptied = ended.reduce((rest, one) => evicted(rest, one)!, unchanged)
-      const { backedUpMs: _, ...withoutBackup } = emptied
+      const { backedUpMs: _, era: __, ...inherited } = emptied
       return {
-        ...(isMoved ? emptied : { ...withoutBackup, instance: host.random.bytes(8).toString('hex') }),
+        ...(isMoved ? emptied : { ...inherited, instance: host.random.bytes(8).toString('hex') }),
         locations: [{ url: archive }],
         runObject: runObject.name,
         takenOverAt: unchanged.version,

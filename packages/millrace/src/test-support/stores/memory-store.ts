@@ -52,6 +52,7 @@ export function memoryStore(
     directory: 'memory',
     identity: { storeId: Buffer.alloc(16), containers: count, version: VERSION },
     format: new FormatGate(() => VERSION),
+    era: () => 1,
     lock,
     log,
     cache,
