@@ -8,6 +8,7 @@ import { Copiers } from './copying/copiers.ts'
 import { WatermarkCopies } from './copying/watermarks.ts'
 import { Failover } from './failover.ts'
 import { GroupCopies } from './groups/group-copies.ts'
+import { LaterRounds } from './groups/later-rounds.ts'
 import { millraceSource } from './sources/millrace-source.ts'
 import type { MirrorParts } from './parts.ts'
 import { pravegaSourceOf } from './sources/pravega-source.ts'
@@ -31,7 +32,13 @@ export class Mirroring {
   constructor(parts: MirrorParts) {
     this.#parts = parts
     const sites = (this.sites = new Sites(parts))
-    const groupCopies = new GroupCopies(parts)
+    const laterRounds: LaterRounds = new LaterRounds({
+      ...parts,
+      sites,
+      copiers: () => copiers,
+      rules: () => this.#rules,
+    })
+    const groupCopies = new GroupCopies({ ...parts, laterRounds })
     const topicCopies = new TopicCopies(parts)
     const failover: Failover = new Failover({
       ...parts,

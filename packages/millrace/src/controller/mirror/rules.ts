@@ -34,6 +34,8 @@ interface Running {
   done: Promise<void>
   /** The streams that the rule last selected. */
   selected: readonly string[]
+  /** When the last finished search for streams began, on the monotonic clock. */
+  searchedMs?: number
   /** Why a mirror does not exist yet, by stream. `*` stands for the streams that could not be listed. */
   waiting: ReadonlyMap<string, string>
 }
@@ -110,6 +112,22 @@ export class Rules {
   streamsOfAlias(name: MirrorName): readonly string[] {
     const running = this.#running.get(keyOf(name))
     return running?.rule.kind === 'alias' ? running.selected : []
+  }
+
+  /** The streams that aliases, sets and scopes last stood for at a site, as `scope/stream`. */
+  selectedAt(site: string): string[] {
+    return this.#searching(site).flatMap(({ rule, selected }) =>
+      selected.map((one) => scopedName(rule.scope, one)),
+    )
+  }
+
+  /** The scopes in which a rule may yet find a stream that the site had at this time of the monotonic clock. */
+  unsearchedSince(site: string, ms: number): string[] {
+    return this.#searching(site).flatMap(({ rule, searchedMs = ms }) => (searchedMs > ms ? [] : rule.scope))
+  }
+
+  #searching(site: string): Running[] {
+    return [...this.#running.values()].filter(({ rule }) => rule.site === site && rule.kind !== 'stream')
   }
 
   /** The mirrors that do not exist yet. */
@@ -254,9 +272,11 @@ export class Rules {
           await this.#forget(rule)
           return this.#release(rule)
         }
+        const startMs = host.clock.monotonicMs()
         const names = rule.kind === 'stream' ? [rule.stream!] : await orAborted(this.selected(rule), signal)
         running.selected = names
         running.waiting = await this.createMissing(rule, names, signal)
+        if (!signal.aborted) running.searchedMs = startMs
         if (!signal.aborted) await orAborted(this.#hold(rule, true), signal)
         if (rule.kind === 'stream' && running.waiting.size === 0 && !signal.aborted)
           return await this.#forget(rule)

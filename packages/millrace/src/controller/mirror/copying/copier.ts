@@ -56,6 +56,14 @@ export interface CopierParts extends MirrorParts {
   onEnd(copier: Copier): void
 }
 
+/** A round that has brought all that the source had. */
+export interface FullRound extends Pick<Round, 'run' | 'term'> {
+  /** When the mirror asked for it, on the monotonic clock. */
+  readonly askedMs: number
+  /** The source has stepped down for this site, so no later round brings more. */
+  readonly isFinal: boolean
+}
+
 interface RoundOptions {
   readonly signal?: AbortSignal
   /** Lets the source wait for news. */
@@ -79,6 +87,7 @@ const SAVE_MS = 60_000
 
 export class Copier {
   readonly replica: Replica
+  fullRound: FullRound | undefined
   readonly #parts: CopierParts
   #record: MirroredRecord
   #loops: { readonly stop: AbortController; readonly ended: Promise<unknown> } | undefined
@@ -291,6 +300,7 @@ export class Copier {
     })
     const sinceEpoch = currentEpoch(record)
     const unless = waits && this.#failure === undefined ? this.#last?.digest : undefined
+    const askedMs = this.#nowMs
     const given = await source.round({ sinceEpoch, unless, copied: incarnationOf(record) }, { signal })
     // A restore copies only this stream, and links it to the next one at the end.
     const round =
@@ -355,7 +365,11 @@ export class Copier {
     if (!round.isPartial) await this.#complete(round)
     for (const hook of hooks) await hook.afterRound?.({ ...context, record: this.#record }, round)
     this.#last = round
-    if (!round.isPartial) await this.#noteCaughtUp(takenMs)
+    if (!round.isPartial) {
+      const { run, term, successor } = round
+      this.fullRound = { askedMs, run, term, isFinal: successor === this.#parts.storeId }
+      await this.#noteCaughtUp(takenMs)
+    }
     this.#isIdle = !round.isPartial && this.#lagBytes === 0
     return round
   }

@@ -15,7 +15,7 @@ import { rejectionOf } from '../../stream/refusal.ts'
 import { newSegment } from '../../stream/segment.ts'
 import type { ScopeTable } from '../../stream/streams.ts'
 import { releaseCopiedGroups } from '../groups/finished.ts'
-import { Copier, type CopierHooks, type CopierParts } from './copier.ts'
+import { Copier, type CopierHooks, type CopierParts, type FullRound } from './copier.ts'
 import type { MirrorParts } from '../parts.ts'
 import type { MirroredRecord } from './replica.ts'
 import type { SiteConnection, Sites } from '../sites.ts'
@@ -69,6 +69,11 @@ export class Copiers {
   /** Whether the stream is a mirror that has not stopped. */
   isRunning(name: string): boolean {
     return this.#copiers.get(name)?.isStopped === false
+  }
+
+  /** The last one since this controller started. */
+  fullRoundOf(name: string): FullRound | undefined {
+    return this.#copiers.get(name)?.fullRound
   }
 
   isStalled(name: string): boolean {

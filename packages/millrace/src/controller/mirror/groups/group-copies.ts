@@ -7,16 +7,21 @@ import { chainOf } from '../../names/chain.ts'
 import { membersOf } from '../../sets/members.ts'
 import type { CopierHooks, CopyContext } from '../copying/copier.ts'
 import { GroupCopier, type GroupTarget } from './groups.ts'
+import type { LaterRounds } from './later-rounds.ts'
 import type { MirrorParts } from '../parts.ts'
+
+interface Parts extends MirrorParts {
+  readonly laterRounds: LaterRounds
+}
 
 const COPY_MS_MAX = 60_000
 
 export class GroupCopies implements CopierHooks {
-  readonly #parts: MirrorParts
+  readonly #parts: Parts
   /** By `scope/stream`, only those that wait for data. */
   readonly #waiting = new Map<string, GroupCopier>()
 
-  constructor(parts: MirrorParts) {
+  constructor(parts: Parts) {
     this.#parts = parts
   }
 
