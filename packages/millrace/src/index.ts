@@ -79,6 +79,7 @@ export type { AliasInfo } from './protocol/admin/aliases.ts'
 export type { Mirror, MirrorOptions, Site } from './client/metadata/mirror.ts'
 export type {
   MirrorStatus,
+  PromoteOptions,
   Promotion,
   Rejoining,
   RejoinOptions,

@@ -22,6 +22,7 @@ import type { Marker } from './partition/partition.ts'
 import { type PartitionName, Partitions } from './partition/partitions.ts'
 import { type RecordCalls, recordCalls } from './partition/records.ts'
 import type { ViewName } from './partition/view.ts'
+import { copyCalls, type CopyCalls } from './queues/copies/calls.ts'
 import { type HoldCalls, QueueHolds } from './queues/holds.ts'
 import { type QueueCalls, QueueLeader } from './queues/leader.ts'
 import { DeadLetters } from './queues/operations/dead-letters.ts'
@@ -81,6 +82,7 @@ export interface BrokerCalls
     QueueCalls,
     OperationCalls,
     OrderCalls,
+    CopyCalls,
     HoldCalls {
   /** With `unreadFrom`, it also answers with the lag of a group that has committed this offset. */
   endOffset(request: ViewName & { unreadFrom?: number }): Promise<{ offset: number; lagMs?: number }>
@@ -294,6 +296,7 @@ export class Broker {
   readonly #calls: BrokerCalls = {
     ...recordCalls(this),
     ...operationCalls(this),
+    ...copyCalls(this),
     ...this.aliases.calls,
     ...this.mirrors.calls,
     ...this.leaders.calls,

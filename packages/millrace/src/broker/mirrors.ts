@@ -1,6 +1,7 @@
 /** The broker's part in mirrors: cuts and offsets for the controller, and the transactions that a promotion leaves open. */
 import { mapInParallel } from '../base/concurrency/queues.ts'
-import { sleep } from '../base/concurrency/waiting.ts'
+import { orAborted, sleep } from '../base/concurrency/waiting.ts'
+import type { QueueRead, QueueRoom, QueueState, QueueWrite } from '../protocol/admin/queue-copies.ts'
 import { Code, KafkaError } from '../protocol/kafka/errors.ts'
 import type { GroupOffsets, MirroredTopics, PartitionCut } from '../protocol/kafka/mirrors.ts'
 import type { Topic } from '../protocol/kafka/topics.ts'
@@ -11,6 +12,8 @@ import type { Commit, SourceCommit } from './groups/offsets.ts'
 import type { Partition } from './partition/partition.ts'
 import type { PartitionName, Partitions } from './partition/partitions.ts'
 import type { ViewName } from './partition/view.ts'
+import type { CopyCalls } from './queues/copies/calls.ts'
+import type { QueueCalls } from './queues/leader.ts'
 import type { Shards } from './shards.ts'
 import { type BrokerEnv, withTimeout, unlessMoving } from './env.ts'
 
@@ -42,15 +45,17 @@ export interface MirrorCalls {
   replaceOffsets(request: { scope: string; id: string; topicId: string; commits: Commit[] }): Promise<object>
 }
 
+type Calls = MirrorCalls & CopyCalls & Pick<QueueCalls, 'reportQueue'>
+
 interface Parts {
   readonly env: BrokerEnv
   readonly partitions: Partitions
   readonly groups: Shards<GroupCoordinator>
-  call<N extends keyof MirrorCalls>(
+  call<N extends keyof Calls>(
     container: number,
     name: N,
-    request: Parameters<MirrorCalls[N]>[0],
-  ): Promise<Awaited<ReturnType<MirrorCalls[N]>>>
+    request: Parameters<Calls[N]>[0],
+  ): Promise<Awaited<ReturnType<Calls[N]>>>
   abortTransactionsIn(scope: string, topic: string): Promise<void>
 }
 
@@ -80,6 +85,25 @@ export class Mirrors implements MirroredTopics {
 
   async endTransactions(topic: Topic): Promise<void> {
     await this.#atLeaders(topic, (leader, name) => this.#parts.call(leader, 'endTransactions', name))
+  }
+
+  readQueue(topic: Topic, read: QueueRead): Promise<QueueState> {
+    return this.#aboutQueues('readQueueState', topic, read)
+  }
+
+  async writeQueue(topic: Topic, write: QueueWrite): Promise<void> {
+    await this.#aboutQueues('writeQueueState', topic, write)
+  }
+
+  queueRoom(topic: Topic, partition: number): Promise<QueueRoom> {
+    return this.#aboutQueues('queueRoom', topic, { partition })
+  }
+
+  async countUnfinished(topic: Topic, queue: string): Promise<number> {
+    const reports = await this.#atLeaders(topic, (_, { partition }) =>
+      this.#aboutQueues('reportQueue', topic, { partition, queue, catchUp: true }),
+    )
+    return reports.reduce((sum, one) => sum + one.waiting + one.delayed + one.active + one.blocked, 0)
   }
 
   async committedOffsets({ scope, id: topicId }: Topic): ReturnType<MirroredTopics['committedOffsets']> {
@@ -206,6 +230,19 @@ export class Mirrors implements MirroredTopics {
         ...partition,
         ...(alias && { topic: alias.topic, left: { id: alias.id, switches: alias.switches } }),
       }),
+    )
+  }
+
+  #aboutQueues<N extends keyof CopyCalls | 'reportQueue'>(
+    name: N,
+    topic: Topic,
+    request: Omit<Parameters<Calls[N]>[0], 'scope' | 'topic' | 'version'> & { partition: number },
+  ): Promise<Awaited<ReturnType<Calls[N]>>> {
+    const broker = this.#parts
+    const { id } = broker.partitions.containerOf(topic, request.partition)
+    const whole = { ...request, scope: topic.scope, topic: topic.name, version: topic.queues!.version }
+    return withTimeout(broker.env.host.clock, READY, (late) =>
+      orAborted(broker.call(id, name, whole as never), late),
     )
   }
 

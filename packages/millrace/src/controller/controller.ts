@@ -736,6 +736,7 @@ function assemble(
     }),
     ...shared,
     watermarks,
+    queues: () => queues,
     host,
     segments,
     containers,

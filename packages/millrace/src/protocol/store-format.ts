@@ -18,6 +18,7 @@ const ADDITIONS = {
   spellings: [10, 'Storing the spelling of a name'],
   queueUids: [10, 'Storing the identity of a queue'],
   lateAcks: [10, 'Storing the expired leases of a job'],
+  queueCopies: [10, 'Copying queues between sites'],
   queueGates: [10, 'Pausing a queue or limiting its rate'],
   cancelledKeys: [10, 'Cancelling jobs by key'],
 } as const

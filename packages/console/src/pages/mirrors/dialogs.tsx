@@ -10,9 +10,25 @@ interface Props {
   onClose(): void
 }
 
+interface Promoted {
+  isFenced?: boolean
+  pausedQueues?: { name: string; mayRepeat?: number }[]
+}
+
+function showPromoted({ name, site }: MirrorStatus, streams: Promoted[]): string {
+  const paused = streams
+    .flatMap(({ pausedQueues = [] }) => pausedQueues)
+    .map(
+      (queue) =>
+        `. The queue ${queue.name} is paused, and ${queue.mayRepeat ?? 'some'} of its jobs may run again`,
+    )
+  return `Promoted ${name}${streams[0]?.isFenced === false ? `, but ${site} is not fenced` : ''}${paused.join('')}`
+}
+
 export function Promote({ mirror, onClose }: Props) {
   const { name, site } = mirror
   const [mode, setMode] = useState<'planned' | 'forced'>('planned')
+  const [withoutQueues, setWithoutQueues] = useState(false)
   const force = mode === 'forced'
   const planned = (
     <p>
@@ -39,14 +55,12 @@ export function Promote({ mirror, onClose }: Props) {
     <ActionDialog
       title={`Promote ${name}`}
       action={force ? 'Force promotion' : 'Promote'}
-      danger={force}
+      danger={force || withoutQueues}
       confirm={name}
       run={() =>
-        call<{ streams: { isFenced?: boolean }[] }>('POST', `mirrors/${name}/promote`, {
-          json: { force },
-        }).then(({ streams }) =>
-          streams[0]?.isFenced === false ? `Promoted ${name}, but ${site} is not fenced` : `Promoted ${name}`,
-        )
+        call<{ streams: Promoted[] }>('POST', `mirrors/${name}/promote`, {
+          json: { force, withoutQueues },
+        }).then(({ streams }) => showPromoted(mirror, streams))
       }
       onClose={onClose}
       preview={force ? forced : planned}
@@ -57,6 +71,14 @@ export function Promote({ mirror, onClose }: Props) {
         value={mode}
         onChange={setMode}
       />
+      <label className="row">
+        <input
+          type="checkbox"
+          checked={withoutQueues}
+          onChange={({ target }) => setWithoutQueues(target.checked)}
+        />
+        Give up the queues and their progress
+      </label>
     </ActionDialog>
   )
 }

@@ -123,7 +123,10 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
     const { hold } = await withTimeout(broker.env.host.clock, HOLD, (late) =>
       orAborted(answer, signal, late),
     ).catch((error: unknown) => {
-      if (isNotHere(error) || isKafkaError(error, Code.GROUP_ID_NOT_FOUND)) return asUnavailable(error)
+      const hasEnded = [Code.GROUP_ID_NOT_FOUND, Code.POLICY_VIOLATION].some((code) =>
+        isKafkaError(error, code),
+      )
+      if (isNotHere(error) || hasEnded) return asUnavailable(error)
       throw error
     })
     return hold

@@ -4,6 +4,8 @@
  * and so does a queue that is about to move back.
  */
 import { within } from '../../base/concurrency/waiting.ts'
+import { allQueuesOf } from '../../protocol/admin/queues.ts'
+import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { Deletion, PartitionHold } from '../../protocol/kafka/topics.ts'
 import { cutBefore } from '../cleaner/places.ts'
 import { unlessMoving } from '../env.ts'
@@ -61,6 +63,7 @@ export class QueueHolds {
         queue: name,
         offset: jobs.all.from(0).next().value?.offset ?? jobs.cursor.next,
       }))
+      .concat(dormantHolds(partition.log))
       .toSorted((a, b) => a.offset - b.offset)
     await Promise.all(queues.map((queue) => queue.durable()))
     return first
@@ -80,6 +83,9 @@ export class QueueHolds {
         end = log.state.end
       })
       const first = await cleaner.holdLock.run(() => this.first(partition))
+      // A mirror's partition also takes an older answer of the controller, which may lack a queue.
+      if ((log.topic.queues?.version ?? 0) < version)
+        throw new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, `The queues of ${log.name} are changing. Retry`)
       await log.confirm()
       if (first === undefined || first.offset >= end) return {}
       const wanted = deletion.map(([id, offset]) => ({ id: BigInt(id), offset }))
@@ -97,8 +103,10 @@ export class QueueHolds {
   async #holding(partition: Partition): Promise<PartitionQueue[]> {
     const { log } = partition
     const { version = 0, all = [] } = log.topic.queues ?? {}
-    // The stream has stepped down, which has ended its queues.
-    if (log.isCopy && all.length === 0) new QueueTable(log).removeAll((id) => id <= version)
+    if (log.isCopy)
+      new QueueTable(log).removeAll(
+        (id) => id <= version && !allQueuesOf(log.topic.queues).some((one) => one.id === id),
+      )
     const shareGroups = new Set(all.flatMap(({ id, isShareGroup }) => (isShareGroup ? id : [])))
     const queues = await this.#parts.queueLeader.allOf(partition)
     return queues.filter(
@@ -117,6 +125,19 @@ export class QueueHolds {
     if (queue.log.env.store.takesSmallChanges) table.setUsedMs(queue.id, Math.ceil(time.now()))
     return false
   }
+}
+
+/** Of the queues that are not loaded because of a mirror. A promotion or a step-down changes the record before the order log. */
+function dormantHolds(log: Partition['log']): { queue: string; offset: number }[] {
+  const { queues } = log.topic
+  const table = new QueueTable(log)
+  return (log.isCopy ? allQueuesOf(queues) : (queues?.dormant ?? [])).flatMap(
+    ({ queue, id, isShareGroup }) => {
+      const usedMs = isShareGroup && table.usedMs(id)
+      const isAbandoned = usedMs !== undefined && log.container.time.ageOf(usedMs) > ABANDONED_MS + 2 * USE_MS
+      return isAbandoned ? [] : { queue, offset: table.oldest(id) }
+    },
+  )
 }
 
 /** As a failing task, the problem reaches the log, the metrics and every status. */

@@ -14,6 +14,7 @@ import type {
   Verdict,
 } from '../../protocol/admin/queues.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { mirrorProblem } from '../../protocol/kafka/topics.ts'
 import { pack } from '../../protocol/segment/envelope.ts'
 import type { Partition } from '../partition/partition.ts'
 import type { PartitionName, Partitions } from '../partition/partitions.ts'
@@ -254,7 +255,7 @@ export class QueueLeader {
       }
       this.#loaded.set(partition, loaded)
     }
-    const { version = 0, all = [] } = log.topic.queues ?? {}
+    const { version = 0, all = [], dormant = [] } = log.topic.queues ?? {}
     if (version <= loaded.subscriptions.version) return loaded
     loaded.subscriptions = { version, all }
     const policies = new Map(all.map(({ id, policy }) => [id, policy]))
@@ -266,7 +267,9 @@ export class QueueLeader {
         queue.close(noQueue(partition, name))
         loaded.queues.delete(name)
       }
-    loaded.table.removeAll((id) => id <= version && !policies.has(id))
+    loaded.table.removeAll(
+      (id) => id <= version && !policies.has(id) && !dormant.some((one) => one.id === id),
+    )
     return loaded
   }
 
@@ -332,6 +335,8 @@ export function hasJobs({ ready, hasIsolated }: Offer): boolean {
 }
 
 function noQueue({ log: { topic } }: Partition, queue: string): KafkaError {
+  if (topic.mirrorOf !== undefined)
+    return new KafkaError(Code.POLICY_VIOLATION, mirrorProblem(topic.name, topic.mirrorOf))
   return new KafkaError(
     Code.GROUP_ID_NOT_FOUND,
     `The stream ${topic.scope}/${topic.name} has no queue ${queue}`,

@@ -79,6 +79,30 @@ export class QueueTable {
     return { cursor, pages: this.#pages(id) }
   }
 
+  /** The lowest offset that is not finished, or 0 without a cursor. */
+  oldest(id: number): number {
+    const stored = this.read(id)
+    const [page] = stored?.pages ?? []
+    return Math.min(stored?.cursor.next ?? 0, page?.[0]?.[0] ?? Infinity)
+  }
+
+  pageCount(id: number): number {
+    return this.#pageNumbers(id).length
+  }
+
+  /** About `bytesMax` of the pages from a number on, and the number of the next one. */
+  slice(id: number, from: number, bytesMax: number): { pages: [number, Page][]; next?: number } {
+    const pages: [number, Page][] = []
+    let bytes = 0
+    for (const number of this.#pageNumbers(id).filter((one) => one >= from)) {
+      if (bytes >= bytesMax) return { pages, next: number }
+      const { value } = this.#table!.get(Buffer.from(`${id}/${number}`))!
+      bytes += value.length
+      pages.push([number, JSON.parse(value.toString()) as Page])
+    }
+    return { pages }
+  }
+
   /** Removes all pages and replaces the cursor. If a crash separates the frames, `read` finishes the reset. */
   reset(id: number, cursor: Cursor): void {
     if (this.#log.env.store.format.allows('largeQueues'))

@@ -24,6 +24,7 @@ interface Options extends VerbOptions {
   readonly groups?: boolean | string[]
   readonly wait?: boolean
   readonly force?: boolean
+  readonly withoutQueues?: boolean
 }
 
 const POLL_MS = 250
@@ -140,14 +141,15 @@ export function mirrorCommand(terminal: Terminal): Command {
   )
   addVerb(command, 'promote', ['<name>'], 'make a mirror writable, and its source read-only')
     .option('--force', 'do not ask the source; the events that have not arrived will be missing')
+    .option('--without-queues', 'give up the queues and their progress at both sites')
     .option('--yes', 'skip the confirmation prompt of --force')
     .action(
       onMirror(async (mirror, options) => {
-        const { force = false, yes = false } = options
+        const { force = false, yes = false, withoutQueues } = options
         if (force)
           await terminal.confirm(`Promote ${mirror.name} without the events that have not arrived?`, yes)
-        for (const one of await withProgress(terminal, mirror, mirror.promote({ force })))
-          await terminal.result(options, one, showPromotion(one))
+        for (const one of await withProgress(terminal, mirror, mirror.promote({ force, withoutQueues })))
+          await terminal.result(options, one, [showPromotion(one), ...showPaused(one)].join('\n'))
       }),
     )
   addVerb(
@@ -249,6 +251,13 @@ function showPromotion(promotion: Promotion): string {
     missingMs === undefined ? 'Events of any age' : `Events of the last ${showSeconds(missingMs)}`
   const amount = missingBytes ? `, at least ${showBytes(missingBytes)}` : ''
   return `Promoted ${name} to term ${term}. ${period} may be missing${amount}. ${fencing}`
+}
+
+function showPaused({ pausedQueues = [] }: Promotion): string[] {
+  return pausedQueues.map(({ name, mayRepeat }) => {
+    const jobs = mayRepeat === undefined ? 'Later jobs' : `Up to ${showCount(mayRepeat, 'job')}`
+    return `The queue ${name} is paused at its oldest unfinished job. ${jobs} may run again. To continue, run \`millrace queue resume ${name}\``
+  })
 }
 
 function showRejoining({ name, site, unreplicated }: Rejoining): string {

@@ -5,6 +5,7 @@ import { type ControllerService, withSpelling } from '../../protocol/controller/
 import {
   type MirrorName,
   type MirrorStatus,
+  type PromoteOptions,
   type Promotion,
   type Rejoining,
   type RejoinOptions,
@@ -64,9 +65,10 @@ export interface Mirror {
    * `force` it does not ask the source, and the events that have not arrived are missing.
    *
    * @throws `conflict` before the first copy is complete, or without `force` while the source has prepared transactions.
+   * @throws `conflict` without `withoutQueues`, if the stream's queues cannot move with it. Nothing has changed then.
    * @throws `unavailable` without `force`, if the source does not answer.
    */
-  promote(options?: Wait & { readonly force?: boolean | undefined }): Promise<readonly Promotion[]>
+  promote(options?: Wait & PromoteOptions): Promise<readonly Promotion[]>
   /**
    * Makes the old source a mirror, after a forced promotion at another site. Events that only the old source has move
    * to the stream `NAME.unreplicated`, and the stream is then copied again.
@@ -155,9 +157,9 @@ export function mirrorHandle(shared: ControllerService, text: string): Mirror {
     status: (options = {}) => listMirrors(controller, target, options),
     promote: (options = {}) =>
       called(name, async () => {
-        checkOptions('promote()', options, { force: true, signal: true })
-        const { force, signal } = options
-        const { streams } = await controller.promoteMirror({ ...target, force }, { signal })
+        checkOptions('promote()', options, { force: true, withoutQueues: true, signal: true })
+        const { force, withoutQueues, signal } = options
+        const { streams } = await controller.promoteMirror({ ...target, force, withoutQueues }, { signal })
         return spelled(controller, streams, { signal })
       }),
     rejoin: (options = {}) =>

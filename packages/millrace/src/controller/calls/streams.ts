@@ -2,7 +2,7 @@
 import type { Clock } from '../../base/host.ts'
 import { checkPolicy } from '../../client/metadata/policy.ts'
 import { type PolicyUpdate, updatedConfig } from '../../client/metadata/policy-patch.ts'
-import { DEAD_LETTER_TAG } from '../../protocol/admin/queues.ts'
+import { allQueuesOf, DEAD_LETTER_TAG } from '../../protocol/admin/queues.ts'
 import {
   CreateStreamStatus,
   type CutMap,
@@ -375,7 +375,7 @@ export function streamCalls(
         transactionLifetimeMs: BigInt(Math.floor(transactions.lifetimeMs)),
         ...(truncatedWriteMs !== undefined && { truncatedWriteMs: BigInt(Math.floor(truncatedWriteMs)) }),
         ...(expiryBlockedBy && { expiryBlockedBy }),
-        ...(record.queues?.all.some(({ queue }) => queue === holder) && { heldByQueue: holder }),
+        ...(allQueuesOf(record.queues).some(({ queue }) => queue === holder) && { heldByQueue: holder }),
         ...(record.continues && { earlierEpochs: BigInt(record.continues.epochs ?? 0) }),
         ...(hasArchive && { hasArchive }),
         ...(record.mirror && { isMirror: true }),

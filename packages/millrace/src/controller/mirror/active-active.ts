@@ -3,6 +3,7 @@ import { isDeepStrictEqual } from '../../base/equal.ts'
 import { retentionOf } from '../../client/metadata/policy.ts'
 import type { Round } from '../../protocol/admin/mirror-rounds.ts'
 import type { Retention } from '../../protocol/admin/policy.ts'
+import type { SetSettings } from '../../protocol/admin/sets.ts'
 import type { StreamName } from '../../protocol/names.ts'
 import { localMemberOf, selects } from '../sets/settings.ts'
 import { retentionInForce, type StreamRecord } from '../stream/lifecycle.ts'
@@ -14,6 +15,20 @@ export function comparedRetention(record: StreamRecord): Retention | null {
   return retentionOf(retentionInForce(record)) ?? null
 }
 
+/** The set that several sites write to, if the stream takes the writes of that site. */
+export async function setOfSites(
+  { names }: Pick<MirrorParts, 'names'>,
+  open: ScopeTable,
+  stream: string,
+  site: string,
+): Promise<{ name: string; settings: SetSettings } | undefined> {
+  if (!stream.endsWith(`.${site}`)) return undefined
+  const name = stream.slice(0, -site.length - 1)
+  const set = await names.find(open, name)
+  if (set?.kind !== 'set' || (set.settings.writesTo ?? stream) === stream) return undefined
+  return { name, settings: set.settings }
+}
+
 /** See `MirrorStatus.warning`. It gives no values, because its reader may have no right on this site's own member. */
 export async function warningOf(
   { names, streams }: Pick<MirrorParts, 'names' | 'streams'>,
@@ -21,11 +36,10 @@ export async function warningOf(
   { retention }: Round,
 ): Promise<string | undefined> {
   const { site } = record.mirror
-  if (!stream.endsWith(`.${site}`)) return undefined
-  const name = stream.slice(0, -site.length - 1)
-  const set = await names.find(open, name)
-  if (set?.kind !== 'set' || set.settings.writesTo === undefined) return undefined
-  const own = await streams.peek(open, set.settings.writesTo)
+  const set = await setOfSites({ names }, open, stream, site)
+  if (set === undefined) return undefined
+  const { name } = set
+  const own = await streams.peek(open, set.settings.writesTo!)
   if (own === undefined || own.mirror !== undefined) return undefined
   if (set.settings.prefix === `${name}.`)
     return 'Its set selects by prefix, and may include unrelated streams. Finish the upgrade, and repeat `millrace stream create --sites`'

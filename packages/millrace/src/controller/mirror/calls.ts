@@ -9,6 +9,8 @@ import { WatermarkCopies } from './copying/watermarks.ts'
 import { Failover } from './failover.ts'
 import { GroupCopies } from './groups/group-copies.ts'
 import { LaterRounds } from './groups/later-rounds.ts'
+import { QueueCopies } from './queues/copies.ts'
+import { queueSourceCalls } from './queues/source.ts'
 import { millraceSource } from './sources/millrace-source.ts'
 import type { MirrorParts } from './parts.ts'
 import { pravegaSourceOf } from './sources/pravega-source.ts'
@@ -40,8 +42,10 @@ export class Mirroring {
     })
     const groupCopies = new GroupCopies({ ...parts, laterRounds })
     const topicCopies = new TopicCopies(parts)
+    const queueCopies = new QueueCopies({ ...parts, sites, laterRounds })
     const failover: Failover = new Failover({
       ...parts,
+      queueCopies,
       sites,
       copiers: () => copiers,
       async copyGroups(copier, options) {
@@ -60,6 +64,7 @@ export class Mirroring {
         schemaHooks(parts, sites),
         topicCopies,
         groupCopies,
+        queueCopies,
         new AliasCopies({ ...parts, sites, copiers: () => copiers, rules: () => this.#rules }),
       ],
       isSelected: (...mirror) => this.#rules.covers(...mirror),
@@ -81,9 +86,10 @@ export class Mirroring {
     const mirrors = (): Promise<MirrorStatus[]> => this.resume().then(() => this.statuses())
     this.calls = {
       ...new Rounds({ ...parts, isStalled: (name) => copiers.isStalled(name) }).calls,
+      ...queueSourceCalls(parts),
       stepDown: (request, call) => failover.stepDown(request, call),
       restoreStream: (request, call) =>
-        restoreStream({ ...parts, sites, copiers, failover, groupCopies }, request, call),
+        restoreStream({ ...parts, sites, copiers, failover, queueCopies, groupCopies }, request, call),
       describeStore: async () => ({ storeId: parts.storeId }),
       addSite: ({ site, ...settings }) => sites.add(site, settings),
       listSites: async () => ({ sites: await sites.list() }),
@@ -103,6 +109,7 @@ export class Mirroring {
         refresh: (open, stream) =>
           copiers.paused(open, stream, async (copier) => copier?.round().catch(() => undefined)),
         promote: (...call) => failover.promote(...call),
+        checkQueues: (...call) => failover.checkQueues(...call),
         rejoin: (...call) => failover.rejoin(...call),
         rejoinOne: (...call) => failover.rejoinOne(...call),
         delete: (open, stream) => copiers.delete(open, stream),

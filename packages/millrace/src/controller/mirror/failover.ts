@@ -7,6 +7,7 @@ import { sleep, withDeadline } from '../../base/concurrency/waiting.ts'
 import { mapInParallel, toArray } from '../../base/concurrency/queues.ts'
 import { isDeepStrictEqual } from '../../base/equal.ts'
 import { deferred } from '../../base/concurrency/deferred.ts'
+import { allQueuesOf } from '../../protocol/admin/queues.ts'
 import { parseRejection, rejection } from '../../protocol/controller/rejection.ts'
 import { includes, streamResource } from '../../protocol/access/resources.ts'
 import { type CallContext, ControllerError } from '../../protocol/controller/service.ts'
@@ -32,6 +33,7 @@ import {
   changeStream,
   deletion,
   type Permit,
+  type StreamChange,
   type StreamEnd,
   type StreamRecord,
   withAttributesPending,
@@ -39,7 +41,7 @@ import {
 import type { MirrorRecord } from '../stream/mirror.ts'
 import { bordersOf, cutAt } from '../stream/partitions.ts'
 import { withSubscriptions } from '../stream/queues.ts'
-import { rejectionOf } from '../stream/refusal.ts'
+import { refuse, rejectionOf } from '../stream/refusal.ts'
 import type { ScopeTable, StreamOutcome } from '../stream/streams.ts'
 import { MIRROR_SUBSCRIBER } from '../stream/subscribers.ts'
 import type { EndSteps } from '../transaction/transactions.ts'
@@ -59,8 +61,10 @@ import {
   unreplicated,
 } from './forks.ts'
 import type { MirrorParts } from './parts.ts'
+import type { QueueCopies } from './queues/copies.ts'
+import { stepDownProblem } from './queues/source.ts'
 import { pravegaSourceOf } from './sources/pravega-source.ts'
-import { checkGroups, type Fencing, type Promoted } from './selection.ts'
+import { checkGroups, type Fencing, type Promoted, type Promoting } from './selection.ts'
 import type { Sites } from './sites.ts'
 import { SourceLost } from './sources/source.ts'
 import {
@@ -74,6 +78,7 @@ import { bareName, reasonOf } from './rules.ts'
 
 interface Parts extends MirrorParts {
   readonly sites: Sites
+  readonly queueCopies: QueueCopies
   readonly copiers: () => Copiers
   /** Copies the positions of reader groups and Kafka's offsets. `isFinal` after the last round of a promotion. */
   copyGroups(copier: Copier, options: { isFinal: boolean }): Promise<void>
@@ -131,7 +136,8 @@ export class Failover implements CopierHooks {
    * Also promotes the mirrors that switches have linked to the stream, oldest first, because readers pass from one to the
    * next. The promotion of the first one decides that of all. Repeating it after a success changes nothing.
    */
-  async promote(open: ScopeTable, stream: string, { force }: { force: boolean }): Promise<Promoted[]> {
+  async promote(open: ScopeTable, stream: string, options: Promoting): Promise<Promoted[]> {
+    const { force } = options
     const { streams } = this.#parts
     // The source may have been switched a moment ago.
     if (!force && (await streams.peek(open, stream))?.continuedIn === undefined)
@@ -140,7 +146,7 @@ export class Failover implements CopierHooks {
     if (before !== undefined) await finishSwitch(this.#parts, open, before)
     const first = (await streamsBefore(streams, open, stream)).at(-1) ?? stream
     const chain = await toArray(chainOf(streams, open, first))
-    for (const later of chain.slice(1)) await this.#requirePromotable(open, later, force)
+    for (const later of chain.slice(1)) await this.#requirePromotable(open, later, options)
     const promoted: Promoted[] = []
     try {
       for await (const one of chainOf(streams, open, first)) {
@@ -150,7 +156,7 @@ export class Failover implements CopierHooks {
           return mirror === undefined ? one === stream : force || !mirror.stop || continuedIn === undefined
         }
         try {
-          if (await isDue()) promoted.push(await this.#promote(open, one, force))
+          if (await isDue()) promoted.push(await this.#promote(open, one, options))
         } catch (error) {
           if (await isDue()) throw error
         }
@@ -160,6 +166,19 @@ export class Failover implements CopierHooks {
         this.promoteNext(open, one)
     }
     return promoted
+  }
+
+  /** Lets the queues of one stream refuse the promotion of a set or a scope, before any stream has moved. */
+  checkQueues(open: ScopeTable, stream: string, { force }: Promoting): Promise<void> {
+    const { copiers, queueCopies } = this.#parts
+    return copiers().paused(open, stream, async (copier) => {
+      if (copier === undefined) return
+      if (force) return queueCopies.requireFreeNames(copier.replica)
+      // The stream's own promotion reports a round that fails.
+      const round = await copier.round().catch(() => undefined)
+      if (round && !round.isPartial && !round.isMirror)
+        await queueCopies.prepare(await copier.context(), round)
+    })
   }
 
   /** Finishes the promotion of linked streams in the background, if it was interrupted after this one. */
@@ -173,7 +192,7 @@ export class Failover implements CopierHooks {
       if (promotesNext === undefined || link === undefined) return
       const next = await streams.peek(open, link.stream)
       if (leadsInto(link, link.stream, next)) {
-        if (next!.mirror !== undefined) await this.#promote(open, link.stream, promotesNext.force)
+        if (next!.mirror !== undefined) await this.#promote(open, link.stream, promotesNext)
         this.promoteNext(open, link.stream)
       }
       await this.#change(open, stream, (now) => ({ ...now, promotesNext: undefined }))
@@ -181,22 +200,27 @@ export class Failover implements CopierHooks {
   }
 
   /** A later stream of a switch must refuse before an earlier one is promoted. */
-  #requirePromotable(open: ScopeTable, stream: string, force: boolean): Promise<void> {
+  #requirePromotable(open: ScopeTable, stream: string, options: Promoting): Promise<void> {
+    const { force, withoutQueues, call } = options
     return this.#parts.copiers().paused(open, stream, async (copier) => {
       if (copier === undefined) return
       await this.#parts.streams.requireAllowed(open, stream, 'promote')
+      await this.#parts.queueCopies.noteCaller(copier.replica, call)
+      if (force && !withoutQueues) await this.#parts.queueCopies.requireFreeNames(copier.replica)
       if (force || (await copier.replica.record()).continuedIn !== undefined) return
-      await this.#askToStepDown(copier, await this.#prepare(copier), { dryRun: true })
+      await this.#askToStepDown(copier, await this.#prepare(copier), { withoutQueues, dryRun: true })
     })
   }
 
-  #promote(open: ScopeTable, stream: string, force: boolean): Promise<Promoted> {
+  #promote(open: ScopeTable, stream: string, { force, withoutQueues, call }: Promoting): Promise<Promoted> {
+    const { queueCopies } = this.#parts
     const name = scopedName(open.scope, stream)
     return this.#parts.copiers().paused(open, stream, async (copier) => {
       if (copier === undefined) {
         const { term, fencing } = (await this.#parts.streams.read(open, stream)) ?? {}
         if (term === undefined) throw rejection('not-found', `There is no mirror ${name}`)
-        return { name, term, fencing: fencing && this.#outcomeOf(this.#tryFence(open, stream)) }
+        const paused = force && (await queueCopies.report(open, stream))
+        return { name, term, ...paused, fencing: fencing && this.#outcomeOf(this.#tryFence(open, stream)) }
       }
       await this.#parts.streams.requireAllowed(open, stream, 'promote')
       if ((await copier.replica.record()).mirror.isRestore)
@@ -205,7 +229,10 @@ export class Failover implements CopierHooks {
           `${name} is being restored. To finish, run \`millrace stream restore ${name} --from ${copier.site}\``,
         )
       await finishSwitch(this.#parts, open, stream)
-      return { name, ...(await (force ? this.#force(copier) : this.#handOver(copier))) }
+      await queueCopies.noteCaller(copier.replica, call)
+      if (!force) return { name, ...(await this.#handOver(copier, withoutQueues)) }
+      await (withoutQueues ? queueCopies.drop(copier.replica) : queueCopies.requireFreeNames(copier.replica))
+      return { name, ...(await this.#force(copier)), ...(await queueCopies.report(open, stream)) }
     })
   }
 
@@ -247,6 +274,8 @@ export class Failover implements CopierHooks {
           await new SourceTopics(this.#parts).endTransactions({ scope, stream })
           await this.#demote(open, stream, { term, mirror })
         } else {
+          const refusal = stepDownProblem(record, request.queues)
+          if (refusal !== undefined) return { refusal }
           const outcome = await this.#stepDownAsPlanned(open, request, mirror)
           if (typeof outcome === 'object' && outcome.refused.code === 'prepared')
             return { refusal: outcome.refused.reason, hasPrepared: true }
@@ -262,7 +291,7 @@ export class Failover implements CopierHooks {
 
   #stepDownAsPlanned(
     open: ScopeTable,
-    { scope, stream, term, dryRun }: StepDownRequest,
+    { scope, stream, term, dryRun, queues }: StepDownRequest,
     mirror: MirrorRecord,
   ): Promise<StreamOutcome> {
     const { transactions, watermarks } = this.#parts
@@ -275,7 +304,7 @@ export class Failover implements CopierHooks {
     return transactions.retryWhilePrepared(name, STEP_DOWN_WAIT_MS, async () =>
       dryRun
         ? (transactions.refusalIfPrepared(name, 'hand over the stream') ?? 'done')
-        : transactions.endStream(open, stream, demotion({ term, mirror }, 'stepDown'), steps),
+        : transactions.endStream(open, stream, demotion(this.#parts, { term, mirror }, { queues }), steps),
     )
   }
 
@@ -538,7 +567,7 @@ export class Failover implements CopierHooks {
     return round
   }
 
-  async #handOver(copier: Copier): Promise<Omit<Promotion, 'name'>> {
+  async #handOver(copier: Copier, withoutQueues?: boolean): Promise<Omit<Promotion, 'name'>> {
     const { sites, storeId } = this.#parts
     const { replica, site } = copier
     let round = await this.#prepare(copier)
@@ -550,25 +579,28 @@ export class Failover implements CopierHooks {
         pravegaSourceOf(connection.context, replica.name, storeId).seal({ signal }),
       )
     } else {
-      const { isReversed } = await this.#askToStepDown(copier, round)
+      const { isReversed } = await this.#askToStepDown(copier, round, { withoutQueues })
       source = isReversed ? 'mirror' : 'read-only'
     }
     round = await this.catchUp(copier)
     if (!this.#isHandedOver(await replica.record(), round))
       throw rejection('conflict', `The stream at site ${site} has been promoted again meanwhile`)
-    return { term: await this.#takeOver(copier, round), source }
+    return { term: await this.#takeOver(copier, round, withoutQueues), source }
   }
 
   /** Rejects if the source refuses. */
   async #askToStepDown(
-    { replica, site }: Copier,
+    copier: Copier,
     round: Round,
-    options?: Pick<StepDownRequest, 'dryRun'>,
+    { dryRun, withoutQueues }: { readonly dryRun?: boolean; readonly withoutQueues: boolean | undefined },
   ): Promise<StepDownResponse> {
-    const { sites, storeId } = this.#parts
+    const { sites, storeId, queueCopies } = this.#parts
+    const { replica, site } = copier
+    let queues: StepDownRequest['queues'] = withoutQueues ? 'delete' : undefined
+    if (!withoutQueues && !round.isMirror) queues = await queueCopies.prepare(await copier.context(), round)
     const term = (round.term ?? 0) + (round.successor === storeId ? 0 : 1)
     const { groups } = (await replica.record()).mirror
-    const request = { ...replica.name, successor: storeId, term, groups, ...options }
+    const request = { ...replica.name, successor: storeId, term, groups, queues, dryRun }
     const response = await sites.ask(site, (calls, signal) => calls.stepDown(request, { signal }))
     if (response.refusal === undefined) return response
     const subject = response.hasPrepared ? `Site ${site}` : `The stream at site ${site} cannot step down`
@@ -611,12 +643,15 @@ export class Failover implements CopierHooks {
     return !round.isPartial && (mirror.isMigrating ? round.isSealed : round.successor === this.#parts.storeId)
   }
 
-  async #takeOver(copier: Copier, { term = 1 }: Round): Promise<number> {
+  async #takeOver(copier: Copier, round: Round, withoutQueues?: boolean): Promise<number> {
+    const { queueCopies } = this.#parts
+    const { term = 1 } = round
+    await (withoutQueues
+      ? queueCopies.drop(copier.replica)
+      : queueCopies.copyExactly(await copier.context(), round))
     await this.#parts.copyGroups(copier, { isFinal: true })
-    await copier.replica.change(
-      (record) =>
-        withHomesInPlace(asSource({ ...record, term }, { force: false }), this.#parts.host.clock.now()),
-      'promote',
+    await queueCopies.activate(copier.replica, { isExact: true }, (record) =>
+      withHomesInPlace(asSource({ ...record, term }, { force: false }), this.#parts.host.clock.now()),
     )
     return term
   }
@@ -693,7 +728,9 @@ export class Failover implements CopierHooks {
       ...(record.forks ?? []),
       { id: host.random.bytes(8).toString('hex'), epoch, lengths, ...(logs.length > 0 && { logs }) },
     ]
-    await replica.change((now) => finish(asSource({ ...now, term, forks }, { force: true })), 'promote')
+    await this.#parts.queueCopies.activate(replica, { isExact: record.mirror.isRestore === true }, (now) =>
+      finish(asSource({ ...now, term, forks }, { force: true })),
+    )
     return term
   }
 
@@ -706,7 +743,7 @@ export class Failover implements CopierHooks {
     requireDone(
       open,
       stream,
-      await this.#parts.transactions.endStream(open, stream, demotion(fields, 'progress')),
+      await this.#parts.transactions.endStream(open, stream, demotion(this.#parts, fields)),
     )
   }
 
@@ -720,18 +757,27 @@ export class Failover implements CopierHooks {
   }
 }
 
-function demotion(fields: Pick<MirroredRecord, 'term' | 'mirror'>, as: 'stepDown' | 'progress'): StreamEnd {
-  const to = (record: StreamRecord): { record: StreamRecord } => ({
+/** The queues are frozen, because their work continues at the other site. */
+function demotion(
+  { streams }: MirrorParts,
+  fields: Pick<MirroredRecord, 'term' | 'mirror'>,
+  planned?: Pick<StepDownRequest, 'queues'>,
+): StreamEnd {
+  const freezes = planned?.queues !== 'delete' && streams.format.allows('queueCopies')
+  const demoted = (record: StreamRecord): StreamChange => ({
     record: withAttributesPending({
-      // The work continues at the other site, so their positions here would repeat it after a fail-back.
-      ...(record.queues ? withSubscriptions(record, []) : record),
+      ...(record.queues ? withSubscriptions(record, [], freezes ? allQueuesOf(record.queues) : []) : record),
       ...fields,
       ...(!record.mirror && { wasSource: true }),
       mirror: { ...(!record.mirror && { expireAfterMs: periodOf(record) }), ...fields.mirror },
       promotesNext: undefined,
     }),
   })
-  return { kind: 'change', as, to }
+  const to = (record: StreamRecord): StreamChange => {
+    const problem = planned && stepDownProblem(record, planned.queues)
+    return problem ? refuse('conflict', `The stream cannot step down: ${problem}`) : demoted(record)
+  }
+  return { kind: 'change', as: planned ? 'stepDown' : 'progress', to }
 }
 
 function requireDone(open: ScopeTable, stream: string, outcome: StreamOutcome): void {

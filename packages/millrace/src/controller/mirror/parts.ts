@@ -10,6 +10,7 @@ import type { StreamName } from '../../protocol/names.ts'
 import type { Aliases } from '../aliases/aliases.ts'
 import type { MirrorLedger } from '../expiry/mirror-ledger.ts'
 import type { Names } from '../names/names.ts'
+import type { Catalog } from '../queue/catalog.ts'
 import type { LazyRegistry } from '../registry/lazy.ts'
 import type { Holds } from '../retention/holds.ts'
 import type { Scopes } from '../scopes.ts'
@@ -44,6 +45,7 @@ export interface MirrorParts extends SiteOptions {
   readonly transactions: Transactions
   readonly watermarks: Pick<Watermarks, 'flush'>
   readonly holds: Holds
+  readonly queues: () => Catalog
   readonly names: Names
   readonly ledger: MirrorLedger
   readonly aliases: Aliases

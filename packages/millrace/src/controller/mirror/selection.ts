@@ -36,12 +36,19 @@ interface Parts extends MirrorParts {
   /** Sorted by name. */
   mirrors(): Promise<readonly MirrorStatus[]>
   create(rule: Rule, stream: string): Promise<'created' | 'exists'>
-  promote(open: ScopeTable, stream: string, options: { force: boolean }): Promise<Promoted[]>
+  promote(open: ScopeTable, stream: string, options: Promoting): Promise<Promoted[]>
+  checkQueues(open: ScopeTable, stream: string, options: Promoting): Promise<void>
   /** Tries one round of a mirror, whose status shows a failure. */
   refresh(open: ScopeTable, stream: string): Promise<unknown>
   rejoin(open: ScopeTable, stream: string, options: RejoinOptions): Promise<Rejoining[]>
   rejoinOne(open: ScopeTable, stream: string, options: RejoinOptions): Promise<Rejoining>
   delete(open: ScopeTable, stream: string): Promise<unknown>
+}
+
+export interface Promoting {
+  readonly force: boolean
+  readonly withoutQueues?: boolean
+  readonly call?: CallContext | undefined
 }
 
 export type Fencing = Pick<Promotion, 'isFenced' | 'unfencedReason' | 'missingBytes'>
@@ -116,11 +123,16 @@ export function selectionCalls(parts: Parts): Calls {
   }
 
   /** A planned promotion under a rule. Until the source steps down, it may expire and be created again. */
-  async function promoteUnlessExpired(rule: Rule, open: ScopeTable, stream: string): Promise<Promoted[]> {
+  async function promoteUnlessExpired(
+    rule: Rule,
+    open: ScopeTable,
+    stream: string,
+    options: Promoting,
+  ): Promise<Promoted[]> {
     const before = await streams.peek(open, stream)
     try {
       if (before?.mirror?.isComplete === false) await parts.refresh(open, stream)
-      return await parts.promote(open, stream, { force: false })
+      return await parts.promote(open, stream, options)
     } catch (error) {
       if (parseRejection(error)?.code === 'unavailable') throw error
       await parts.refresh(open, stream)
@@ -132,7 +144,7 @@ export function selectionCalls(parts: Parts): Calls {
       if (!exists) return []
       await parts.create(rule, stream)
       await parts.refresh(open, stream)
-      return parts.promote(open, stream, { force: false })
+      return parts.promote(open, stream, options)
     }
   }
 
@@ -190,7 +202,8 @@ export function selectionCalls(parts: Parts): Calls {
       return { mirrors }
     },
 
-    async promoteMirror({ force, ...name }) {
+    async promoteMirror({ force, withoutQueues, ...name }, call) {
+      const options = { force: force === true, withoutQueues: withoutQueues === true, call }
       const rule = await rules.find(checked(name))
       // A planned promotion must not leave behind a stream that the rule has not seen yet.
       const selected =
@@ -205,10 +218,12 @@ export function selectionCalls(parts: Parts): Calls {
       const named = kind === 'alias' && selected?.length ? selected : all
       const mirrors = kind === 'stream' ? all : await mirrorsAmong(open, named)
       if (mirrors.length === 0 && rule === undefined) throw noMirror(name)
+      if (mirrors.length > 1 && !options.withoutQueues)
+        await mapInParallel(mirrors, STREAMS_AT_ONCE, (one) => parts.checkQueues(open, one, options))
       const promoted = await forEach(open, mirrors, (one) =>
         rule && followsExpiry(rule) && force !== true
-          ? promoteUnlessExpired(rule, open, one)
-          : parts.promote(open, one, { force: force === true }),
+          ? promoteUnlessExpired(rule, open, one, options)
+          : parts.promote(open, one, options),
       )
       await rules.remove(name)
       // The streams of a switch promote each other. Only the call that did so knows `source`.

@@ -304,8 +304,15 @@ export async function withTopic(
   // A topic that no client has opened already has a name and configs, and only a round with partitions carries those.
   const isUsed = (record?.mirror === undefined ? record?.topic : record.topic?.layout) !== undefined
   if (record === undefined || !(isUsed || evenIfUnused)) return
+  await atBroker(parts, (broker) => work(broker, topicOf(name, record), record))
+}
+
+export async function atBroker<T>(
+  parts: MirrorParts,
+  work: (broker: MirroredTopics) => Promise<T>,
+): Promise<T> {
   try {
-    await work(await parts.topics(), topicOf(name, record), record)
+    return await work(await parts.topics())
   } catch (error) {
     throw error instanceof KafkaError ? new ControllerError('unavailable', error.message) : error
   }

@@ -10,11 +10,14 @@ import type { Random } from '../../base/host.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import type { UserReference } from '../../protocol/access/user-reference.ts'
 import {
+  allQueuesOf,
   type CatalogChange,
   DEFAULT_QUEUE_POLICY,
+  type DormantQueue,
   QUEUE_LIMITS,
   type QueueCatalog,
   type QueueDefinition,
+  type QueueFlags,
   type QueuePolicy,
   type Subscription,
 } from '../../protocol/admin/queues.ts'
@@ -36,13 +39,9 @@ import { hasEarlierLayout, withLayout } from '../topics.ts'
 
 const PREFIX = 'q/'
 
-interface QueueRecord {
+interface QueueRecord extends QueueFlags {
   readonly policy: QueuePolicy
   readonly streams: readonly string[]
-  /** It was created without a stream, or was configured as a share group. So it outlives its streams. */
-  readonly isStandalone?: true
-  /** A user has chosen `keepFailed`. Otherwise the first native worker turns it on. */
-  readonly isKeepFailedSet?: true
   readonly deadLetterSetBy?: UserReference
 }
 
@@ -106,9 +105,50 @@ export class Catalog {
     },
   }
 
+  async flagsOf(open: ScopeTable, queue: string): Promise<QueueFlags> {
+    const { isStandalone, isKeepFailedSet } =
+      (await this.#parts.records.get(keyOf(open, queue)))?.record ?? {}
+    return { ...(isStandalone && { isStandalone }), ...(isKeepFailedSet && { isKeepFailedSet }) }
+  }
+
+  /** A stream of an unrelated queue that has the name of this copy. The streams of one share group arrive one by one. */
+  async rivalOf(
+    open: ScopeTable,
+    { queue, policy, isShareGroup }: Subscription,
+  ): Promise<string | undefined> {
+    const { records, streams } = this.#parts
+    for (const stream of (await records.get(keyOf(open, queue)))?.record.streams ?? []) {
+      const record = await streams.read(open, stream)
+      const own = subscriptionOf(record, queue)
+      if (own === undefined) continue
+      const isAlike = isDeepStrictEqual({ ...own.policy, paused: false }, { ...policy, paused: false })
+      if (!isAlike || !(isShareGroup || own.isShareGroup || record!.term !== undefined)) return stream
+    }
+    return undefined
+  }
+
+  /** Defines the dormant queues of a mirror. `subscribe` then promotes it, while no other change can unlist its stream. */
+  adopt(
+    at: ScopeTable & { readonly stream: string },
+    queues: readonly DormantQueue[],
+    setBy: UserReference | undefined,
+    subscribe: (all: readonly Subscription[]) => Promise<void>,
+  ): Promise<void> {
+    // Promotions take the locks in the same order.
+    const sorted = queues.toSorted((a, b) => (a.queue < b.queue ? -1 : 1))
+    const next = (all: readonly Subscription[]): Promise<void> => {
+      const one = sorted[all.length]
+      if (one === undefined) return subscribe(all)
+      return this.#parts.locks.run(idOf(keyOf(at, one.queue)), async () =>
+        next([...all, await this.#adopt(at, one, setBy)]),
+      )
+    }
+    return next([])
+  }
+
   /** A step of deleting a stream. It runs under the stream's lock, so it cannot take a queue's. */
   async removeStream(open: ScopeTable, stream: string, record: StreamRecord): Promise<void> {
-    for (const { queue } of subscriptionsOf(record)) await this.#unlist(keyOf(open, queue), stream)
+    for (const { queue } of allQueuesOf(record.queues)) await this.#unlist(keyOf(open, queue), stream)
   }
 
   /** A step of deleting a scope. It removes the records without a subscription, and resolves with whether there was one. */
@@ -122,6 +162,35 @@ export class Catalog {
           hasRemoved = true
       }
     return hasRemoved
+  }
+
+  async #adopt(
+    at: ScopeTable & { readonly stream: string },
+    { flags, ...subscription }: DormantQueue,
+    setBy: UserReference | undefined,
+  ): Promise<Subscription> {
+    const { records } = this.#parts
+    const { queue } = subscription
+    const key = keyOf(at, queue)
+    const stored = await records.get(key)
+    const others = (await this.#definitionOf(at, queue, stored?.record))?.streams ?? []
+    const policy = {
+      ...subscription.policy,
+      ...(others.length > 0 && stored!.record.policy.paused && { paused: true }),
+    }
+    const record = {
+      ...(flags ?? (await this.flagsOf(at, queue))),
+      policy,
+      streams: [...others, at.stream],
+      ...(policy.deadLetter !== null && setBy && { deadLetterSetBy: setBy }),
+    }
+    if (
+      (await this.rivalOf(at, subscription)) !== undefined ||
+      (await records.put(key, record, stored)) === undefined
+    )
+      throw rejection('unavailable', `The queue ${at.scope}/${queue} was changed meanwhile. Retry`)
+    for (const one of others) await this.#update(at, one, queue, (present) => ({ ...present, policy }))
+    return { ...subscription, policy }
   }
 
   async #put(open: ScopeTable, request: CatalogChange): ReturnType<QueueCatalog['putQueue']> {
@@ -362,7 +431,7 @@ function refusalOf(
     )
   if (from === undefined && record.term !== undefined)
     return refusal(
-      `it was ${record.restoredFrom === undefined ? 'promoted from a mirror' : 'restored from a backup'}, and queues are not copied. Say where to start with \`from\`: 'head' skips no job but repeats finished ones, and a time before the oldest unfinished job repeats fewer`,
+      `it was ${record.restoredFrom === undefined ? 'promoted from a mirror' : 'restored from a backup'} without this queue, so some jobs may be finished. Say where to start with \`from\`: 'head' skips no job but repeats finished ones, and a time before the oldest unfinished job repeats fewer`,
     )
   return undefined
 }

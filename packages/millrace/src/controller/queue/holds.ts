@@ -1,6 +1,7 @@
 /** Asks the leaders of a stream's partitions what their queues still need. broker/queues/holds.ts answers, and says why that is safe. */
 import { inParallel } from '../../base/concurrency/queues.ts'
 import { type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
+import { allQueuesOf } from '../../protocol/admin/queues.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import type { TopicLeaders } from '../../protocol/kafka/topics.ts'
 import { segmentNameOfId } from '../../protocol/names.ts'
@@ -9,7 +10,7 @@ import { positionOf } from '../retention/holds.ts'
 import { advanced, retainedPart } from '../retention/requested-cuts.ts'
 import { findSegment } from '../stream/history.ts'
 import type { StreamRecord } from '../stream/lifecycle.ts'
-import { type FindQueueHold, type QueueHold, subscriptionsOf } from '../stream/queues.ts'
+import type { FindQueueHold, QueueHold } from '../stream/queues.ts'
 import type { Streams } from '../stream/streams.ts'
 import { segmentsByPartition, topicOf } from '../topics.ts'
 
@@ -21,7 +22,7 @@ interface Parts {
 
 export function queueHolds({ streams, segments, leaders }: Parts): FindQueueHold {
   return async (at, record, cut) => {
-    if (leaders === undefined || subscriptionsOf(record).length === 0) return undefined
+    if (leaders === undefined || allQueuesOf(record.queues).length === 0) return undefined
     const ask = <T>(question: (known: StreamRecord) => T): Promise<T> =>
       streams.ask(at, at.stream, { record, question })
     const lengthOf = async (id: bigint): Promise<number> =>

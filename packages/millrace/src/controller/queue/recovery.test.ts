@@ -30,7 +30,7 @@ async function drain(queue: Queue<string>): Promise<string[]> {
 }
 
 for (const force of sized([true], [false, true]))
-  test(`queue recovery: a ${force ? 'forced' : 'planned'} promotion and its fail-back each need a start`, () =>
+  test(`queue recovery: a ${force ? 'forced' : 'planned'} promotion without queues and its fail-back each need a start`, () =>
     play(['eu', 'us'], {}, async (sites) => {
       const [eu, us] = [sites.at('eu'), sites.at('us')]
       const isFollowing = async ({ store }: SimSite) => (await store.mirrors())[0]?.state === 'following'
@@ -43,7 +43,7 @@ for (const force of sized([true], [false, true]))
       await us.store.mirror(NAME).create({ from: 'eu' })
       await sites.until(() => isFollowing(us))
       const waiting = rejects(old.receive(), { code: 'read-only' })
-      await us.store.mirror(NAME).promote({ force })
+      await us.store.mirror(NAME).promote({ force, withoutQueues: true })
       await waiting
       await rejects(streamAt(us).queue('work').create(), /promoted from a mirror.*`from`/)
       await streamAt(us).queue('work', { from: 'head' }).create()
@@ -56,7 +56,7 @@ for (const force of sized([true], [false, true]))
       deepStrictEqual(await drain(streamAt(us).queue('work')), ['a', 'b'])
       if (force) await eu.store.mirror(NAME).rejoin()
       await sites.until(() => isFollowing(eu))
-      await eu.store.mirror(NAME).promote()
+      await eu.store.mirror(NAME).promote({ withoutQueues: true })
       await rejects(old.receive(), { code: 'not-found' })
       await rejects(streamAt(eu).queue('work').create(), /promoted from a mirror.*`from`/)
       await streamAt(eu).queue('work', { from: 'tail' }).create()

@@ -4,7 +4,7 @@ import { inParallel, mapInParallel } from '../../base/concurrency/queues.ts'
 import type { Cut } from '../../client/metadata/metadata.ts'
 import { cutSince } from '../../client/read/time-cut.ts'
 import { isSegmentError, knownState, type SegmentCalls } from '../../client/wire/segment-calls.ts'
-import { DEAD_LETTER_TAG } from '../../protocol/admin/queues.ts'
+import { allQueuesOf, DEAD_LETTER_TAG } from '../../protocol/admin/queues.ts'
 import { RetentionType } from '../../protocol/controller/messages.ts'
 import { segmentNameOfId, type StreamName } from '../../protocol/names.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
@@ -31,7 +31,6 @@ import {
   type Permit,
   type StreamRecord,
 } from '../stream/lifecycle.ts'
-import { subscriptionsOf } from '../stream/queues.ts'
 import type { StreamSelection } from '../stream/records.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import type { ReadByAll } from '../stream/subscribers.ts'
@@ -304,7 +303,7 @@ class RetainedStream {
     const measured = await this.measure()
     const isUneven = measured.extents.size > 1 && (await measured.bytesAfter(measured.head)) > limits.min
     const verdict =
-      isUneven && subscriptionsOf(this.#record).length === 0
+      isUneven && allQueuesOf(this.#record.queues).length === 0
         ? await this.#mayDelete(measured.tail)
         : undefined
     const read = verdict?.released ?? 'no-subscribers'

@@ -35,8 +35,9 @@ export function checkRecord(before: StreamRecord, after: StreamRecord): void {
   )
   assert(
     !after.queues?.all.length || (after.mirror === undefined && !isCompacted(after.topic?.configs ?? {})),
-    'Mirrors and compacted topics have no queues',
+    'Mirrors and compacted topics have no working queues',
   )
+  assert(!after.queues?.dormant?.length || after.mirror !== undefined, 'Only a mirror has dormant queues')
   const layout = after.topic?.layout
   assert(kind !== 'topic' || layout !== undefined, 'A topic has partitions')
   // A mirror learns of new partitions before it has copied their epoch.

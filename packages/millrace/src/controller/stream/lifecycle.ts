@@ -179,7 +179,7 @@ export interface StreamRecord extends History {
   readonly hasPendingAttributes?: true
   /** Present for the kind `topic`, and for another stream once Kafka's clients have used it. */
   readonly topic?: TopicRecord
-  /** Absent if the stream has never had a queue. It is never mirrored. */
+  /** Absent if the stream has never had a queue. */
   readonly queues?: StreamQueues
   /** Set when the switch of an alias seals the stream. */
   readonly continuedIn?: Continuation

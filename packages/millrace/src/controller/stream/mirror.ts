@@ -1,4 +1,5 @@
 /** The part of a stream's record that makes it a mirror. `controller/mirror/` does the copying. */
+import type { UserReference } from '../../protocol/access/user-reference.ts'
 import type { Continuation } from '../../protocol/admin/aliases.ts'
 import type { Round, RoundEpoch, RoundSegment } from '../../protocol/admin/mirror-rounds.ts'
 
@@ -41,6 +42,8 @@ export interface MirrorRecord {
   readonly expireAfterMs?: number | undefined
   /** It was created by the name of its stream or alias, so it stays when its source expires. */
   readonly isKept?: true | undefined
+  /** Who last asked for a promotion or a restore. It becomes `deadLetterSetBy` of the queues. */
+  readonly promotedBy?: UserReference | undefined
   readonly rescue?: Rescue | undefined
   /** The fields with which the stream begins again once it is deleted. */
   readonly restart?: object | undefined

@@ -1,5 +1,5 @@
 /** The part of a stream's record that lists its work queues. `controller/queue/` manages them. */
-import type { Subscription } from '../../protocol/admin/queues.ts'
+import type { DormantQueue, Subscription } from '../../protocol/admin/queues.ts'
 import type { CutMap } from '../../protocol/controller/messages.ts'
 import type { StreamRecord } from './lifecycle.ts'
 
@@ -28,8 +28,19 @@ export function nextQueuesVersion({ queues }: StreamRecord): number {
   return (queues?.version ?? 0) + 1
 }
 
-export function withSubscriptions(record: StreamRecord, all: readonly Subscription[]): StreamRecord {
-  return { ...record, queues: { version: nextQueuesVersion(record), all } }
+export function dormantOf(record: StreamRecord): readonly DormantQueue[] {
+  return record.queues?.dormant ?? []
+}
+
+export function withSubscriptions(
+  record: StreamRecord,
+  all: readonly Subscription[],
+  dormant: readonly DormantQueue[] = dormantOf(record),
+): StreamRecord {
+  return {
+    ...record,
+    queues: { version: nextQueuesVersion(record), all, ...(dormant.length > 0 && { dormant }) },
+  }
 }
 
 export function haveSameQueues(one: StreamRecord, other: StreamRecord): boolean {

@@ -6,6 +6,7 @@ import type { GroupOffsets, TopicRound } from '../kafka/mirrors.ts'
 import type { KeyRange } from '../key-range.ts'
 import type { StreamName } from '../names.ts'
 import type { Continuation, Continues } from './aliases.ts'
+import type { QueueListing, QueueRead, QueueState } from './queue-copies.ts'
 
 /** Tells a stream from others of its name, and from its own forks and restored backups. See `Round` for the fields. */
 export interface Incarnation {
@@ -101,6 +102,8 @@ export interface Round {
   readonly digest?: string | undefined
   /** Present if the stream has order logs, unless it is an incomplete mirror. Only a topic has it in a partial round. */
   readonly topic?: TopicRound | undefined
+  /** The version and the number of the stream's queues. Pravega and older releases omit it. */
+  readonly queues?: { readonly version: number; readonly count: number } | undefined
   /** The retention in force, or null for none. A mirror only compares it. Pravega and older releases omit it. */
   readonly retention?: Retention | null | undefined
   /** What a new mirror takes over. The scaling policy applies once it is promoted. */
@@ -151,6 +154,9 @@ export interface MirrorSourceService {
   stepDown(request: StepDownRequest, call?: CallContext): Promise<StepDownResponse>
   /** Opens the stream as a Kafka topic, as a consumer would. Lists the groups that the caller may read, also those of its aliases. */
   getTopicOffsets(request: StreamName, call?: CallContext): Promise<{ readonly groups: readonly GroupOffsets[] }>
+  listSourceQueues(request: StreamName, call?: CallContext): Promise<QueueListing>
+  /** Rejects with `not-found` also if the caller may not read the queue. */
+  readSourceQueue(request: StreamName & Omit<QueueRead, 'id'> & { readonly uid: string }, call?: CallContext): Promise<QueueState>
   /** Subscribes a mirror to the stream, moves its position, or removes it. */
   holdForMirror(request: HoldRequest, call?: CallContext): Promise<object>
   /** While a scope is held, its streams do not expire before the holder has copied them. */
@@ -180,6 +186,8 @@ export interface StepDownRequest extends StreamName {
         readonly continuedIn?: Continuation | undefined
       }
     | undefined
+  /** Without `forced`: the version of the queues that the successor can take over. Older releases omit it. */
+  readonly queues?: number | 'delete' | undefined
   /** Without `forced`: changes nothing, and only waits for prepared transactions. */
   readonly dryRun?: boolean | undefined
 }

@@ -41,6 +41,21 @@ export interface Promotion {
   readonly missingBytes?: number | undefined
   /** After a forced promotion: what the source stored in this last period may be missing. Absent if unknown. */
   readonly missingMs?: number | undefined
+  /**
+   * After a forced promotion: the queues that wait for `resume()`, as `scope/queue`. Each continues at its oldest unfinished job.
+   * At most `mayRepeat` of its jobs have already run at the old source. That number is absent if a partition has not answered.
+   */
+  readonly pausedQueues?:
+    | readonly { readonly name: string; readonly mayRepeat?: number | undefined }[]
+    | undefined
+}
+
+/** How a mirror is promoted. */
+export interface PromoteOptions {
+  /** Does not ask the source. The events that have not arrived are missing, and queues are paused. Default: false. */
+  readonly force?: boolean | undefined
+  /** Gives up the stream's queues and their progress at both sites. A new queue then needs `from`. Default: false. */
+  readonly withoutQueues?: boolean | undefined
 }
 
 /** How a stream rejoins a site that was promoted. */
@@ -91,10 +106,10 @@ export interface MirrorService extends MirrorSourceService {
   createMirror(request: MirrorRequest, call?: CallContext): Promise<{ readonly created: boolean }>
   /** Without `scope`, all mirrors. Holds only the streams that the caller may see. */
   listMirrors(request: { readonly scope?: string | undefined; readonly stream?: string | undefined }, call?: CallContext): Promise<{ readonly mirrors: readonly MirrorStatus[] }>
-  promoteMirror(request: MirrorName & { readonly force?: boolean | undefined }, call?: CallContext): Promise<{ readonly streams: readonly Promotion[] }>
+  promoteMirror(request: MirrorName & PromoteOptions, call?: CallContext): Promise<{ readonly streams: readonly Promotion[] }>
   rejoinMirror(request: MirrorName & RejoinOptions, call?: CallContext): Promise<{ readonly streams: readonly Rejoining[] }>
   /** Brings a deleted stream back from a site. After `copying`, repeat it once the mirror is complete. Rejects with `conflict` if the name is taken. */
-  restoreStream(request: { readonly scope: string; readonly stream: string; readonly from: string }, call?: CallContext): Promise<StreamRestore>
+  restoreStream(request: { readonly scope: string; readonly stream: string; readonly from: string; readonly withoutQueues?: boolean | undefined }, call?: CallContext): Promise<StreamRestore>
   /** Deletes the local copies, and takes in no later streams. Returns them as `scope/stream`. */
   deleteMirror(request: MirrorName, call?: CallContext): Promise<{ readonly streams: readonly string[] }>
 }

@@ -156,10 +156,29 @@ export function incarnationOf(topicId: string, { id, uid }: Pick<Subscription, '
   return uid ?? `${topicId}/${id}`
 }
 
+/** The part of a queue's definition that its subscriptions lack. */
+export interface QueueFlags {
+  /** It was created without a stream, or was configured as a share group. So it outlives its streams. */
+  readonly isStandalone?: true
+  /** A user has chosen `keepFailed`. Otherwise the first native worker turns it on. */
+  readonly isKeepFailedSet?: true
+}
+
+/** A queue of a mirror. It delivers nothing and holds retention, until a promotion makes it a subscription. */
+export interface DormantQueue extends Subscription {
+  /** Absent if a step-down has frozen the queue, whose definition is then at this site. */
+  readonly flags?: QueueFlags
+}
+
+export function allQueuesOf(queues: StreamQueues | undefined): readonly DormantQueue[] {
+  return [...(queues?.all ?? []), ...(queues?.dormant ?? [])]
+}
+
 export interface StreamQueues {
   /** Rises with each change, so a leader can tell a deleted queue from one that it has not heard of yet. See also `fenceHolds`. */
   readonly version: number
   readonly all: readonly Subscription[]
+  readonly dormant?: readonly DormantQueue[]
 }
 
 export interface QueueChange extends QueueName, Pick<QueueSource, 'spelling'> {

@@ -429,6 +429,20 @@ const ADMIN: { readonly [N in keyof AdminService]: AdminEntry<N> } = {
     rights: stream('read'),
     streamPath: null,
   },
+  listSourceQueues: {
+    ...ROUTINE,
+    servedBy: 'mirrors',
+    names: ['scope', 'stream'],
+    rights: stream('read'),
+    streamPath: null,
+  },
+  readSourceQueue: {
+    ...ROUTINE,
+    servedBy: 'mirrors',
+    names: ['scope', 'stream'],
+    rights: stream('read'),
+    streamPath: null,
+  },
   // A hold has the power of a group's position, so it needs the same rights.
   holdForMirror: {
     ...ROUTINE,

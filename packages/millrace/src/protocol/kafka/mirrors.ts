@@ -1,4 +1,5 @@
 /** What the controller asks a broker about a mirrored topic, at the source and at the mirror. What crosses a link is plain JSON. */
+import type { QueueRead, QueueRoom, QueueState, QueueWrite } from '../admin/queue-copies.ts'
 import type { Topic } from './topics.ts'
 
 /** The attribute of an order log with the position of its last complete snapshot. */
@@ -91,6 +92,12 @@ export interface MirroredTopics {
   cut(topic: Topic): Promise<PartitionCut[]>
   /** Aborts the open transactions, waits for all markers, and admits no new transaction for some seconds. */
   endTransactions(topic: Topic): Promise<void>
+  readQueue(topic: Topic, read: QueueRead): Promise<QueueState>
+  /** Changes a dormant queue, and resolves when that is durable. */
+  writeQueue(topic: Topic, write: QueueWrite): Promise<void>
+  queueRoom(topic: Topic, partition: number): Promise<QueueRoom>
+  /** Of a working queue, in all partitions. */
+  countUnfinished(topic: Topic, queue: string): Promise<number>
   /** Takes all order logs of one topic. It needs no open partition. */
   planRescue(logs: readonly ForkedLog[]): Promise<RescuePlan>
   /** `resource` is what the rights on the group are granted for. */

@@ -38,44 +38,50 @@ ${stepsFor('shop/orders')}`
 export function addRestoreVerbs(command: Command, terminal: Terminal): void {
   addVerb(command, 'restore', ['<stream>'], 'bring a deleted stream back from a backup')
     .requiredOption('--from <site>', 'the site that serves the backup')
+    .option('--without-queues', "leave out the stream's queues")
     .addHelpText('after', HELP)
-    .action(async (text: string, options: VerbOptions & { readonly from: string }) => {
-      const { from } = options
-      const { scope, name } = parseName(text)
-      const { name: spelling } = splitName(text)
-      const stream = scopedName(scope, spelling)
-      if (from.includes('/'))
-        throw new CommandError(
-          Exit.usage,
-          `--from takes the name of a site, not a path or a URL. Serve the backup as a site first:\n${stepsFor(stream)}`,
-        )
-      const { state, movedGroups, omitted } = await withProgress(terminal, (watched) =>
-        withController(options, (controller) =>
-          restore(
-            withSpelling(controller, { scope, stream: name, spelling }),
-            { scope, stream: name, from },
-            watched,
+    .action(
+      async (
+        text: string,
+        options: VerbOptions & { readonly from: string; readonly withoutQueues?: boolean },
+      ) => {
+        const { from, withoutQueues } = options
+        const { scope, name } = parseName(text)
+        const { name: spelling } = splitName(text)
+        const stream = scopedName(scope, spelling)
+        if (from.includes('/'))
+          throw new CommandError(
+            Exit.usage,
+            `--from takes the name of a site, not a path or a URL. Serve the backup as a site first:\n${stepsFor(stream)}`,
+          )
+        const { state, movedGroups, omitted } = await withProgress(terminal, (watched) =>
+          withController(options, (controller) =>
+            restore(
+              withSpelling(controller, { scope, stream: name, spelling }),
+              { scope, stream: name, from, withoutQueues },
+              watched,
+            ),
           ),
-        ),
-      )
-      const flags = flagsOf(omitted)
-      const update = flags.length === 0 ? undefined : `millrace stream update ${stream} ${flags.join(' ')}`
-      const lines = [
-        state === 'restored'
-          ? `Restored the stream ${stream} from ${from}.`
-          : `The stream ${stream} was already restored from ${from}.`,
-        ...movedGroups.map((group) => `Moved the group ${group} back to a position that the backup has.`),
-        ...(omitted.retention
-          ? ['Retention is off, because it could delete the restored events at once.']
-          : []),
-        ...(update === undefined ? [] : ['To restore the rest of the policy, run:', `  ${update}`]),
-      ]
-      await terminal.result(
-        options,
-        { stream, from, restored: state === 'restored', movedGroups, omitted, command: update },
-        lines.join('\n'),
-      )
-    })
+        )
+        const flags = flagsOf(omitted)
+        const update = flags.length === 0 ? undefined : `millrace stream update ${stream} ${flags.join(' ')}`
+        const lines = [
+          state === 'restored'
+            ? `Restored the stream ${stream} from ${from}.`
+            : `The stream ${stream} was already restored from ${from}.`,
+          ...movedGroups.map((group) => `Moved the group ${group} back to a position that the backup has.`),
+          ...(omitted.retention
+            ? ['Retention is off, because it could delete the restored events at once.']
+            : []),
+          ...(update === undefined ? [] : ['To restore the rest of the policy, run:', `  ${update}`]),
+        ]
+        await terminal.result(
+          options,
+          { stream, from, restored: state === 'restored', movedGroups, omitted, command: update },
+          lines.join('\n'),
+        )
+      },
+    )
   addVerb(command, 'undelete', ['[stream]'], 'explain how to get a deleted stream back').action(
     (stream: string = 'NAME') => {
       throw new CommandError(
@@ -89,7 +95,7 @@ export function addRestoreVerbs(command: Command, terminal: Terminal): void {
 /** Each `restoreStream` is audited, so the wait uses the mirror's status. */
 async function restore(
   controller: ControllerService,
-  request: StreamName & { readonly from: string },
+  request: Parameters<ControllerService['restoreStream']>[0],
   watched: Watched,
 ): Promise<Restored> {
   const { scope, stream } = request
@@ -100,7 +106,7 @@ async function restore(
     )
     if (result.state !== 'copying') return result
     await awaitCopy(controller, { scope, stream }, watched)
-    watched.onProgress('Restoring the groups', 0)
+    watched.onProgress('Restoring the groups and queues', 0)
   }
 }
 

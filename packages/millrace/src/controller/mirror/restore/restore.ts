@@ -6,7 +6,7 @@
  */
 import { policyOf } from '../../../client/metadata/policy.ts'
 import type { SegmentRange } from '../../../protocol/admin/mirror-rounds.ts'
-import type { SiteInfo, StreamRestore } from '../../../protocol/admin/mirrors.ts'
+import type { MirrorService, SiteInfo, StreamRestore } from '../../../protocol/admin/mirrors.ts'
 import { rejection } from '../../../protocol/controller/rejection.ts'
 import { isDeleting } from '../../../protocol/kafka/topics.ts'
 import { scopedName, type StreamName } from '../../../protocol/names.ts'
@@ -15,6 +15,7 @@ import { withConfigs } from '../../stream/topic-configs.ts'
 import type { Copier } from '../copying/copier.ts'
 import type { Copiers } from '../copying/copiers.ts'
 import type { Failover } from '../failover.ts'
+import type { QueueCopies } from '../queues/copies.ts'
 import { checked } from '../selection.ts'
 import { requireSpellingAt, type Sites } from '../sites.ts'
 import { TopicCopies } from '../topics.ts'
@@ -27,12 +28,13 @@ interface Parts extends GroupParts {
   readonly sites: Sites
   readonly copiers: Copiers
   readonly failover: Failover
+  readonly queueCopies: QueueCopies
 }
 
 /** See `MirrorService.restoreStream`. */
 export async function restoreStream(
   parts: Parts,
-  { scope, stream, from: site }: StreamName & { readonly from: string },
+  { scope, stream, from: site, withoutQueues }: Parameters<MirrorService['restoreStream']>[0],
   call?: CallContext,
 ): Promise<StreamRestore> {
   const { scopes, streams, sites, copiers } = parts
@@ -46,7 +48,7 @@ export async function restoreStream(
   const record = open && (await streams.read(open, stream))
   if (open === undefined || record === undefined) {
     await requireSpellingAt(sites, site, name, call)
-    await begin(parts, name, site)
+    await begin(parts, name, site, withoutQueues === true)
     return { state: 'copying' }
   }
   const { mirror } = record
@@ -65,7 +67,11 @@ export async function restoreStream(
   if (mirror?.isComplete === false) return { state: 'copying' }
 
   const theirs = policyOf(await sites.ask(site, (at, signal) => at.getStreamConfiguration(name, { signal })))
-  const moved = await copiers.paused(open, stream, async (copier) => copier && finish(parts, copier))
+  const moved = await copiers.paused(
+    open,
+    stream,
+    async (copier) => copier && finish(parts, copier, withoutQueues === true, call),
+  )
   const ours = policyOf(await parts.service().getStreamConfiguration(name))
   const omitted = (['retention', 'tiering', 'guarantee', 'expireAfterMs'] as const).filter(
     (part) => theirs[part] && !ours[part],
@@ -77,7 +83,12 @@ export async function restoreStream(
   }
 }
 
-async function begin({ scopes, sites, copiers }: Parts, name: StreamName, site: string): Promise<void> {
+async function begin(
+  { scopes, sites, copiers, queueCopies }: Parts,
+  name: StreamName,
+  site: string,
+  withoutQueues: boolean,
+): Promise<void> {
   const { scope, stream } = name
   const { round, loss } = await sites.ask(site, (at, signal) =>
     at.getMirrorRound({ ...name, findsLoss: true }, { signal }),
@@ -89,6 +100,7 @@ async function begin({ scopes, sites, copiers }: Parts, name: StreamName, site: 
     )
   if (loss !== undefined)
     throw refusalOfLoss(scopedName(scope, stream), (await sites.connect(site)).info, loss)
+  if (!withoutQueues) await queueCopies.check({ ...name, site, isRestore: true }, round)
   await scopes.create(scope)
   const open = await scopes.open(scope)
   if (open === undefined) throw rejection('conflict', `The scope ${scope} is being deleted`)
@@ -107,14 +119,24 @@ function refusalOfLoss(stream: string, site: SiteInfo, { segment, from, to }: Se
 }
 
 /** Resolves with the reader groups that it has moved. */
-async function finish(parts: Parts, copier: Copier): Promise<string[]> {
+async function finish(
+  parts: Parts,
+  copier: Copier,
+  withoutQueues: boolean,
+  call?: CallContext,
+): Promise<string[]> {
+  const { queueCopies } = parts
   const { record, connection, replica } = await copier.context()
   let moved: string[] = []
   if (record.mirror.stop?.code !== 'promoting') {
     await requestOffsets(parts, await copier.context())
-    const { topic } = await parts.failover.catchUp(copier)
+    const round = await parts.failover.catchUp(copier)
+    if (!withoutQueues) {
+      await queueCopies.prepare(await copier.context(), round)
+      await queueCopies.copyExactly(await copier.context(), round)
+    }
     // No command of ours sets this limit, and the backup is already within it.
-    const bytes = topic?.configs['retention.bytes']
+    const bytes = round.topic?.configs['retention.bytes']
     if (bytes !== undefined)
       await replica.change((now) =>
         withConfigs(now, { changes: { 'retention.bytes': bytes }, replaces: false }, undefined),
@@ -124,6 +146,8 @@ async function finish(parts: Parts, copier: Copier): Promise<string[]> {
     moved = await restoreGroups(parts, await copier.context())
     await restoreOffsets(parts, await copier.context())
   }
+  await (withoutQueues ? queueCopies.drop(replica) : queueCopies.requireFreeNames(replica))
+  await queueCopies.noteCaller(replica, call)
   const reason = 'The restore is unfinished. Run `millrace stream restore` again'
   await parts.failover.fork(copier, reason, (now) => ({
     ...withoutRetention(now),

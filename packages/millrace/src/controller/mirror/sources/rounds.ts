@@ -2,6 +2,7 @@
 import { mapInParallel } from '../../../base/concurrency/queues.ts'
 import { anyOf, pause } from '../../../base/concurrency/waiting.ts'
 import { unlessMissing } from '../../../client/wire/segment-calls.ts'
+import { allQueuesOf } from '../../../protocol/admin/queues.ts'
 import { type CallContext, ControllerError } from '../../../protocol/controller/service.ts'
 import { SEGMENTS_MAX } from '../../../protocol/limits.ts'
 import type {
@@ -62,7 +63,7 @@ export class Rounds {
     this.#run = uuidHex(randomUuid(parts.host.random))
   }
 
-  readonly calls: Omit<MirrorSourceService, 'stepDown'> = {
+  readonly calls: Omit<MirrorSourceService, 'stepDown' | 'listSourceQueues' | 'readSourceQueue'> = {
     getMirrorRound: async (request, call) => {
       const found = await this.#next(request, call)
       if (await this.#hasExpired(request, found.round)) return { isExpired: true }
@@ -194,6 +195,7 @@ export class Rounds {
       topic,
       run: this.#run,
       commits: [this.#run, commits, ...(topic?.cuts ?? []).map(({ log }) => log.to)].join('/'),
+      queues: { version: record.queues?.version ?? 0, count: allQueuesOf(record.queues).length },
       retention: comparedRetention(record),
       settings: {
         spelling,

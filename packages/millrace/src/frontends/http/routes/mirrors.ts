@@ -1,7 +1,7 @@
 /** `/api/sites` and `/api/mirrors`. */
 import type { FastifyRequest } from 'fastify'
 import type { Mirror, MirrorOptions } from '../../../client/metadata/mirror.ts'
-import type { SiteSettings } from '../../../protocol/admin/mirrors.ts'
+import type { PromoteOptions, SiteSettings } from '../../../protocol/admin/mirrors.ts'
 import { scopedName } from '../../../protocol/names.ts'
 import { arrayOf, BOOLEAN, object, response, type Schema, SCOPE, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
@@ -55,8 +55,12 @@ const PROMOTION = object(
       ...MS,
       description: 'With `force`: what the source stored in this last period may be missing',
     },
+    pausedQueues: {
+      ...arrayOf(object({ name: TEXT, mayRepeat: COUNT }, ['mayRepeat'])),
+      description: 'With `force`: the queues to resume, and at most how many of their jobs have already run',
+    },
   },
-  ['source', 'isFenced', 'unfencedReason', 'missingBytes', 'missingMs'],
+  ['source', 'isFenced', 'unfencedReason', 'missingBytes', 'missingMs', 'pausedQueues'],
 )
 const REJOINING = object({ name: TEXT, site: TEXT, unreplicated: object({ stream: TEXT, events: COUNT }) }, [
   'unreplicated',
@@ -170,7 +174,7 @@ function addMirrorRoutes(
     },
   )
 
-  route<{ force?: boolean }>(
+  route<PromoteOptions>(
     `POST ${path}/promote`,
     {
       operationId: `promote${id}`,
@@ -180,6 +184,7 @@ function addMirrorRoutes(
           ...BOOLEAN,
           description: 'Does not ask the source. Events that have not arrived are missing',
         },
+        withoutQueues: { ...BOOLEAN, description: 'Gives up the queues and their progress at both sites' },
       }),
       response: ok('Promoted', { streams: arrayOf(PROMOTION) }),
     },

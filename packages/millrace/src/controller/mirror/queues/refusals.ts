@@ -1,0 +1,85 @@
+/** Why the queues of a stream cannot move to this site. These checks need only their definitions, and change nothing. */
+import type { QueueListing } from '../../../protocol/admin/queue-copies.ts'
+import type { Subscription } from '../../../protocol/admin/queues.ts'
+import { rejection } from '../../../protocol/controller/rejection.ts'
+import { ControllerError } from '../../../protocol/controller/service.ts'
+import type { StreamName } from '../../../protocol/names.ts'
+import { setOfSites } from '../active-active.ts'
+import type { MirrorParts } from '../parts.ts'
+import type { Sites } from '../sites.ts'
+import { findDeadLetters } from './source.ts'
+
+export interface Move extends StreamName {
+  readonly site: string
+  readonly isRestore?: boolean | undefined
+}
+
+export function refusal({ scope, stream }: StreamName, reason: string): Error {
+  return rejection(
+    'conflict',
+    `Cannot take over the queues of ${scope}/${stream}: ${reason}. To give up the queues and their progress instead, pass --without-queues or \`withoutQueues\``,
+  )
+}
+
+export async function requireMovable(parts: MirrorParts, move: Move, listing: QueueListing): Promise<void> {
+  const { scope, stream, site, isRestore } = move
+  if (listing.hasHidden)
+    throw refusal(
+      move,
+      `the credentials for site ${site} may not read all of them. Grant \`read\` on their groups`,
+    )
+  if (listing.queues.length === 0) return
+  if (!parts.streams.format.allows('queueCopies') || !(listing.canFreeze || isRestore))
+    throw refusal(move, 'copying them needs format 10. Run `millrace upgrade --finish` at both sites')
+  const open = await parts.scopes.open(scope)
+  if (open && !isRestore && (await setOfSites(parts, open, stream, site)))
+    throw refusal(
+      move,
+      `it is written at several sites, and each site runs its own jobs. Finish them at site ${site}`,
+    )
+  await requireFreeNames(
+    parts,
+    move,
+    listing.queues.map(({ subscription }) => subscription),
+  )
+  for (const { subscription, deadLetterId } of listing.queues) {
+    if (deadLetterId === undefined) continue
+    const local = await findDeadLetters(parts, subscription)
+    const subject = `${subscription.policy.deadLetter}, the dead-letter stream of ${subscription.queue},`
+    if (isRestore && local === undefined) throw refusal(move, `${subject} is missing. Restore that first`)
+    if (!isRestore && (local?.id !== deadLetterId || local.record.mirror?.stop !== undefined))
+      throw refusal(move, `${subject} has no running mirror here. Create one`)
+  }
+}
+
+export async function requireFreeNames(
+  parts: MirrorParts,
+  move: Move,
+  queues: readonly Subscription[],
+): Promise<void> {
+  const open = await parts.scopes.open(move.scope)
+  for (const one of open ? queues : []) {
+    const other = await parts.queues().rivalOf(open!, one)
+    if (other !== undefined)
+      throw refusal(
+        move,
+        `this site has another queue named ${one.queue}, which reads ${move.scope}/${other}. Delete that queue`,
+      )
+  }
+}
+
+/** For a source of an earlier release, which would delete its queues when it steps down. */
+export async function requireNoQueues(sites: Sites, move: Move): Promise<void> {
+  const { scope, stream, site } = move
+  const mayHaveQueues = await sites.ask(site, (at, signal) =>
+    at.listQueues({ scope }, { signal }).then(
+      ({ definitions }) => definitions.some(({ streams }) => streams.includes(stream)),
+      (error: unknown) => {
+        if (error instanceof ControllerError && error.code === 'permission-denied') return true
+        throw error
+      },
+    ),
+  )
+  if (mayHaveQueues)
+    throw refusal(move, `site ${site} runs a release that cannot hand queues over. Upgrade it`)
+}
