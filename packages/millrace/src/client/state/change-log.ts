@@ -44,6 +44,8 @@ export interface LogSubject<Change> {
 }
 
 export class ChangeLog<Change> {
+  /** As of the last read. */
+  isSealed = false
   readonly #parts: ChangeLogParts
   readonly #subject: LogSubject<Change>
   readonly #segment: string
@@ -54,6 +56,10 @@ export class ChangeLog<Change> {
     this.#subject = subject
     this.#segment = subject.segment
     this.#writer = new ConditionalWriter(parts, subject.segment, parts.author)
+  }
+
+  get segment(): string {
+    return this.#segment
   }
 
   /** An error that names the log. `problem` is the rest of the sentence. */
@@ -87,7 +93,8 @@ export class ChangeLog<Change> {
    */
   read(from: number, onChange: OnChange): Promise<number | 'truncated'> {
     return this.#call(async () => {
-      const { startOffset, writeOffset } = await this.#parts.segments.segmentState(this.#segment)
+      const { startOffset, writeOffset, sealed } = await this.#parts.segments.segmentState(this.#segment)
+      this.isSealed = sealed
       if (from < startOffset) return 'truncated'
       if (from > writeOffset)
         throw this.failure('data-loss', 'went back in time: the store was restored from an older backup')

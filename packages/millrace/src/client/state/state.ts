@@ -1,7 +1,7 @@
 /** The `State` handle that `store.state` returns. It does no I/O until it is used. */
 import { Mutex } from '../../base/concurrency/mutex.ts'
 import { anyOf, orAborted, pause, throwIfAborted } from '../../base/concurrency/waiting.ts'
-import { type SpelledName } from '../../protocol/names.ts'
+import { type SpelledName, splitSegmentId } from '../../protocol/names.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import {
   asMillraceError,
@@ -11,7 +11,7 @@ import {
   streamNotFound,
   streamSealed,
 } from '../errors.ts'
-import { StreamMetadata } from '../metadata/metadata.ts'
+import { type Segment, StreamMetadata } from '../metadata/metadata.ts'
 import { checkOptions } from '../options.ts'
 import type { Closeable, StoreContext } from '../store-context.ts'
 import { ScaleType } from '../../protocol/controller/messages.ts'
@@ -111,12 +111,19 @@ export class StateHandle<S, C> implements State<S, C> {
     // The lock is held until an abandoned append has ended, so that later calls see its outcome.
     const changed = this.#mutex.run(async () => {
       throwIfAborted(signals)
-      const replica = await this.#latest()
-      const state = await replica.update(({ value }) => {
+      const propose = ({ value }: { readonly value: S }): Proposal<unknown, S> => {
         throwIfAborted(signals)
         // The application gets copies, because a change to the replica would end up in the next snapshot.
         return this.#propose(value, decide(structuredClone(value)))
-      })
+      }
+      let replica = await this.#latest()
+      if (replica.sealedSegment !== undefined) {
+        // A read writes nothing, so that it also works at a mirror.
+        const { updates, result } = propose(replica.state)
+        if (updates.length === 0) return result
+        replica = await this.#open(replica, { writes: true })
+      }
+      const state = await replica.update(propose)
       // The change is durable, so a failure here must not invite a retry. A later change compacts instead.
       await replica.compactIfNeeded().catch(() => undefined)
       return state
@@ -135,10 +142,15 @@ export class StateHandle<S, C> implements State<S, C> {
     signal.addEventListener('abort', wake)
     let stopListening: (() => void) | undefined
     try {
-      const opening = this.#mutex.run(() => this.#latest())
-      const replica = await orAborted(opening, signal)
-      stopListening = replica.onChange(wake)
+      const latest = (): Promise<Replica<S>> =>
+        orAborted(
+          this.#mutex.run(() => this.#latest()),
+          signal,
+        )
+      let replica = await latest()
       for (let shown: string | undefined; ; ) {
+        // The long poll of a sealed segment would return at once.
+        if (replica.sealedSegment === undefined) stopListening ??= replica.onChange(wake)
         changed = new AbortController()
         // A compaction, or changes that cancel out, leave the state as it was.
         const text = JSON.stringify(replica.state.value)
@@ -146,6 +158,10 @@ export class StateHandle<S, C> implements State<S, C> {
         shown = text
         await pause(this.#context.host.clock, FETCH_MS, changed.signal)
         await orAborted(this.#fetch(replica), signal)
+        if (replica.sealedSegment === undefined) continue
+        stopListening?.()
+        stopListening = undefined
+        replica = await latest()
       }
     } catch (error) {
       if (!signal.aborted) throw asMillraceError(error, this.#metadata.stream)
@@ -186,26 +202,56 @@ export class StateHandle<S, C> implements State<S, C> {
     if (known !== undefined) {
       try {
         await this.#fetch(known)
-        return known
+        const hasSuccessor = known.sealedSegment !== undefined && (await this.#metadata.current()).length > 0
+        return hasSuccessor ? await this.#open(known, { writes: false }) : known
       } catch (error) {
         if (!isMillraceError(error) || !['stream-not-found', 'data-loss'].includes(error.code)) throw error
       }
     }
-    const replica = this.#replicaOf(await this.#segment())
+    return this.#open(undefined, { writes: false })
+  }
+
+  /**
+   * A forced promotion or a stream restore seals the segment. The first change afterwards begins the next one with a snapshot.
+   * Until then, the state is in an earlier segment. `known` must be fetched.
+   */
+  async #open(known: Replica<S> | undefined, { writes }: { readonly writes: boolean }): Promise<Replica<S>> {
+    const segment = await this.#segment()
+    const replica = this.#replicaOf(segment.name)
     await this.#fetch(replica)
-    await replica.initialize((decodeJsonChange(this.#initial) as { init: unknown }).init)
+    const earlier = replica.isInitialized ? undefined : await this.#before(segment, known)
+    if (earlier !== undefined && !writes) return (this.#replica = earlier)
+    await replica.initialize(
+      earlier ? earlier.state.value : (decodeJsonChange(this.#initial) as { init: unknown }).init,
+    )
     return (this.#replica = replica)
+  }
+
+  /** The last predecessor that has a state. */
+  async #before({ id }: Segment, known: Replica<S> | undefined): Promise<Replica<S> | undefined> {
+    const { epoch } = splitSegmentId(id)
+    if (epoch === 0) return undefined
+    if ((await this.#metadata.head()).has(id)) throw this.#truncated()
+    const [segment, other] = await this.#metadata.ofEpoch(epoch - 1)
+    if (segment === undefined || other !== undefined) throw this.#unsuitable()
+    if (known?.sealedSegment === segment.name) return known
+    const replica = this.#replicaOf(segment.name)
+    await this.#fetch(replica)
+    return replica.isInitialized ? replica : this.#before(segment, known)
   }
 
   async #fetch(replica: Replica<S>): Promise<void> {
     await replica.fetch()
-    if (!replica.hasGap) return
-    const { stream } = this.#metadata
-    const problem = `The state ${stream} was truncated past its last snapshot. Delete the stream to start over`
-    throw new MillraceError('data-loss', problem, { stream })
+    if (replica.hasGap) throw this.#truncated()
   }
 
-  async #segment(): Promise<string> {
+  #truncated(): Error {
+    const { stream } = this.#metadata
+    const problem = `The state ${stream} was truncated past its last snapshot. Delete the stream to start over`
+    return new MillraceError('data-loss', problem, { stream })
+  }
+
+  async #segment(): Promise<Segment> {
     const metadata = this.#metadata
     const segments = await metadata.writable().catch(async (error: unknown) => {
       if (!isMillraceError(error) || error.code !== 'stream-not-found') throw error
@@ -217,13 +263,17 @@ export class StateHandle<S, C> implements State<S, C> {
       ).create(policy)
       return metadata.writable()
     })
-    // After a scale, even back to one segment, the earlier changes are in other segments.
-    const [head, config] = await Promise.all([metadata.head(), metadata.config()])
+    // `head` refuses an alias or a set.
+    const [config] = await Promise.all([metadata.config(), metadata.head()])
     const isFixed = config.scalingPolicy.scaleType === ScaleType.FIXED_NUM_SEGMENTS
     const isKept = policyOf(config).retention === undefined
-    if (isFixed && isKept && segments.length === 1 && head.has(segments[0]!.id)) return segments[0]!.name
-    throw invalidArgument(
-      `Stream ${metadata.stream} cannot hold a state: it must have one segment, never scale, and have no retention policy`,
+    if (isFixed && isKept && segments.length === 1) return segments[0]!
+    throw this.#unsuitable()
+  }
+
+  #unsuitable(): Error {
+    return invalidArgument(
+      `Stream ${this.#metadata.stream} cannot hold a state: it must have one segment, never scale, and have no retention policy`,
     )
   }
 

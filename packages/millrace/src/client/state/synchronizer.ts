@@ -110,6 +110,11 @@ export class Synchronizer<State extends object, Init, Update> {
     return this.#state
   }
 
+  /** The log's segment, if the last fetch has found it sealed. */
+  get sealedSegment(): string | undefined {
+    return this.#log.isSealed ? this.#log.segment : undefined
+  }
+
   get isInitialized(): boolean {
     return this.#state !== undefined
   }
