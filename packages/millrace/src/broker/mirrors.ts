@@ -42,6 +42,13 @@ export interface MirrorCalls {
     commits: SourceCommit[]
     sinceMs: number
   }): Promise<object>
+  deleteCopiedOffsets(request: {
+    scope: string
+    id: string
+    topicId: string
+    partitions: number[]
+    sinceMs: number
+  }): Promise<object>
   replaceOffsets(request: { scope: string; id: string; topicId: string; commits: Commit[] }): Promise<object>
 }
 
@@ -142,6 +149,31 @@ export class Mirrors implements MirroredTopics {
     })
   }
 
+  async deleteOffsets(topic: Topic, copies?: Parameters<MirroredTopics['deleteOffsets']>[1]): Promise<void> {
+    const broker = this.#parts
+    const { scope, id: topicId } = topic
+    const kept = new Map(
+      copies?.source.map(({ group, offsets }) => [group, new Set(offsets.map((one) => one.partition))]),
+    )
+    await mapInParallel(await this.committedOffsets(topic), CALLS_AT_ONCE, async ({ group: id, offsets }) => {
+      const container = broker.groups.containerOf(scope, id)
+      // Only a copy has no age.
+      const partitions = offsets.flatMap(({ partition, ageMs }) =>
+        ageMs !== undefined || kept.get(id)?.has(partition) ? [] : partition,
+      )
+      if (copies === undefined)
+        await broker.call(container, 'replaceOffsets', { scope, id, topicId, commits: [] })
+      else if (partitions.length > 0)
+        await broker.call(container, 'deleteCopiedOffsets', {
+          scope,
+          id,
+          topicId,
+          partitions,
+          sinceMs: copies.sinceMs,
+        })
+    })
+  }
+
   /**
    * Ends the transactions whose coordinator is at the former source. One that has committed in another partition commits here
    * too, and any other is aborted. Never rejects.
@@ -209,6 +241,11 @@ export class Mirrors implements MirroredTopics {
     committedOffsets: async ({ scope, container, topicId }) => {
       const coordinators = this.#parts.groups.within(scope, container)
       return { groups: (await Promise.all(coordinators.map((own) => own.committedIn(topicId)))).flat() }
+    },
+
+    deleteCopiedOffsets: async ({ scope, id, topicId, partitions, sinceMs }) => {
+      await this.#parts.groups.of(scope, id).deleteCopies(id, topicId, new Set(partitions), sinceMs)
+      return {}
     },
 
     replaceOffsets: async ({ scope, id, topicId, commits }) => {

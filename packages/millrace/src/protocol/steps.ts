@@ -27,6 +27,9 @@ export interface Progress {
 /** With the longest names, these fit in one request. */
 export const INPUTS_PER_CALL = 200
 
+/** A group remembers this many outputs. */
+export const OUTPUTS_MAX = 100
+
 export type Starts = readonly (readonly [segment: string, offset: number])[]
 
 export interface ProcessingRequest {
@@ -42,6 +45,8 @@ export interface ProcessingRequest {
   readonly starts?: Starts
   /** From a running worker: the streams, as `scope/stream`, whose events it has just fetched. */
   readonly fetched?: readonly string[]
+  /** The streams, as `scope/stream`, to which the worker is about to commit for the first time. Older workers omit it. */
+  readonly outputs?: readonly string[]
 }
 
 export type RunName = Pick<ProcessingRequest, 'scope' | 'readerGroup' | 'generation'>

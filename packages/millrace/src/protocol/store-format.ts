@@ -12,6 +12,8 @@ const ADDITIONS = {
   largeQueues: [10, 'A queue with more than 100,000 jobs in a partition'],
   jobHistory: [10, 'The history of jobs'],
   runStarts: [10, 'Storing where process() began'],
+  groupOutputs: [10, 'Storing the outputs of process()'],
+  groupTerms: [10, 'Storing the term in which a group was created'],
   scheduledTimes: [10, "Storing a job's date"],
   orderedGrowth: [10, 'An ordered queue with jobs from before partitions were added'],
   keyChecks: [10, 'Checking the stored keys of several partitions for an ordered queue'],

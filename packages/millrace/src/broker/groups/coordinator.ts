@@ -250,7 +250,7 @@ export class GroupCoordinator {
     }
     return this.#durably(() => {
       const group = this.#groups.get(id) ?? this.#newGroup(id)
-      if (group.joinedMs > sinceMs || group.membership.summary().memberCount > 0) return
+      if (belongsHere(group, sinceMs)) return
       if (group.membership instanceof ShareGroup) return
       const changed = commits
         .filter((commit) => isNewer(commit, group.offsets.find(commit)))
@@ -258,6 +258,17 @@ export class GroupCoordinator {
       if (changed.length === 0) return
       group.offsets.commit(changed, this.#parts.time.now())
       this.#groups.set(id, group)
+    })
+  }
+
+  /** Undoes `copy` in these partitions, unless the group belongs to this site. */
+  deleteCopies(id: string, topicId: string, partitions: ReadonlySet<number>, sinceMs: number): Promise<void> {
+    return this.#durably(() => {
+      const group = this.#groups.get(id)
+      if (group === undefined || belongsHere(group, sinceMs)) return
+      group.offsets.remove(
+        (one) => one.isCopy === true && one.topicId === topicId && partitions.has(one.partition),
+      )
     })
   }
 
@@ -502,4 +513,8 @@ function overheadOf({
 }): number {
   if (invited !== undefined) return OVERHEAD_BYTES.group + invited.length * OVERHEAD_BYTES.invited
   return memberId === undefined ? OVERHEAD_BYTES.other + topic.length : OVERHEAD_BYTES.member
+}
+
+function belongsHere({ joinedMs, membership }: Group, sinceMs: number): boolean {
+  return joinedMs > sinceMs || membership.summary().memberCount > 0
 }

@@ -12,6 +12,7 @@ import {
   encodeProgress,
   FIRST_INPUT,
   NO_PROGRESS,
+  OUTPUTS_MAX,
   type Progress,
   progressKey,
   runKey,
@@ -58,20 +59,29 @@ interface Prepared {
   readonly change: TableChange
 }
 
+interface CommitterRun extends Pick<DecidedBy, 'table' | 'run'> {
+  /** See `ProcessingRequest.outputs`. False if the run has ended. */
+  readonly addOutputs: (streams: readonly string[]) => Promise<boolean>
+}
+
 export class Committer {
   readonly #identity: GroupIdentity
   readonly #table: string
   readonly #run: string
   readonly #wait: Wait
+  readonly #addOutputs: CommitterRun['addOutputs']
+  /** Those that the controller has been told of. */
+  readonly #outputs = new Set<string>()
   /** Recent transactions that are known to be readable. */
   readonly #finished = new Set<string>()
   /** The segments without progress in the last snapshot. */
   #freshCount = 0
 
-  constructor(identity: GroupIdentity, { table, run }: Pick<DecidedBy, 'table' | 'run'>, wait: Wait) {
+  constructor(identity: GroupIdentity, { table, run, addOutputs }: CommitterRun, wait: Wait) {
     this.#identity = identity
     this.#table = table
     this.#run = run
+    this.#addOutputs = addOutputs
     this.#wait = wait
   }
 
@@ -132,6 +142,7 @@ export class Committer {
     )
     try {
       const transactions = await Promise.all(writes)
+      if (!(await this.#announce(transactions))) return false
       const entries = Array.from(ends, ([segment, { offset }]) => {
         const { step, skipped, condition } = progress.get(segment)!
         return {
@@ -183,6 +194,16 @@ export class Committer {
       removals: pruned.map(({ key, version }) => ({ key, condition: version })),
       checks: [],
     })
+  }
+
+  /** Mirrors hold the group's position back for its outputs, so each must be known before its first commit. */
+  async #announce(transactions: Progress['transactions']): Promise<boolean> {
+    const added = [...new Set(transactions.map(({ stream }) => stream))]
+      .filter((stream) => !this.#outputs.has(stream))
+      .slice(0, OUTPUTS_MAX + 1 - this.#outputs.size)
+    if (added.length > 0 && !(await this.#addOutputs(added))) return false
+    for (const stream of added) this.#outputs.add(stream)
+    return true
   }
 
   async #deletedAmong(inputs: readonly string[]): Promise<readonly string[]> {

@@ -94,7 +94,13 @@ async function work<T, V>(parts: ProcessParts<T>, call: Call<T, V>, overdue: Abo
   for (let create = true; ; create = false) {
     const group = await orAborted(parts.group({ create }), signal)
     const { groupId, generation } = group.state.config
-    const request = { ...names, groupId: showUuid(groupId), generation: Number(generation), isFromHead }
+    const request = {
+      ...names,
+      groupId: showUuid(groupId),
+      generation: Number(generation),
+      isFromHead,
+      outputs: [],
+    }
     // The controller knows only the table's stored name, so it cannot refuse another spelling.
     if (names.table.includes('.')) await table!.segment.ensure({ signal })
     const begun = begunIn(group.state)
@@ -103,9 +109,12 @@ async function work<T, V>(parts: ProcessParts<T>, call: Call<T, V>, overdue: Abo
       { signal },
     )
     if ('run' in started) {
+      const addOutputs = async (outputs: readonly string[]): Promise<boolean> =>
+        'run' in
+        (await context.controller.startProcessing({ ...request, fetched: [], outputs }, { signal: overdue }))
       const committer = new Committer(
         identity,
-        { table: progressTableOf(names), run: started.run },
+        { table: progressTableOf(names), run: started.run, addOutputs },
         { signal: overdue },
       )
       const isCurrent = (): boolean => group.state.config.generation === generation

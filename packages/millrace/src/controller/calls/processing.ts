@@ -7,19 +7,16 @@ import { ControllerError, type ControllerService } from '../../protocol/controll
 import { groupStreamOf, parseScopedName, segmentNameOfId } from '../../protocol/names.ts'
 import { TABLE_ID } from '../../protocol/segment/segment-attributes.ts'
 import {
-  decodeProgress,
   INPUTS_PER_CALL,
   isProgressTable,
   type ProcessingRequest,
-  progressKey,
   progressTableOf,
   runKey,
   type RunName,
 } from '../../protocol/steps.ts'
 import type { GroupRecord, ProcessingRun } from '../group/record.ts'
-import { endRunsIn, skipInRun } from '../group/runs.ts'
+import { endRunsIn, processedOffsets, skipInRun } from '../group/runs.ts'
 import { readGroup } from '../mirror/groups/group-log.ts'
-import { unlessCorrupt } from '../records/fallback-tables.ts'
 import type { Scopes } from '../scopes.ts'
 import { currentSegments } from '../stream/history.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
@@ -27,6 +24,7 @@ import { isSameId } from '../stream/subscribers.ts'
 import type { Transactions } from '../transaction/transactions.ts'
 
 const SEGMENT_NAME_MAX = 600
+const CONTINUE = 'To continue without skipping an event, call group.reset(await group.checkpoint())'
 
 interface Parts {
   readonly scopes: Scopes
@@ -44,14 +42,16 @@ export function processingCalls(
   const { scopes, segments, transactions } = parts
   return {
     async startProcessing(request) {
-      const { scope, readerGroup, table, fetched = [] } = request
+      const { scope, readerGroup, table, fetched = [], outputs = [] } = request
+      requireNames('outputs', outputs)
       requireNames('fetched', fetched)
       requireStarts(request.starts ?? [])
       if (!/^(?:[A-Za-z0-9.-]{1,255}\/[A-Za-z0-9.-]{1,250})?$/.test(table))
         throw new ControllerError('invalid-argument', 'The table of process() must be named as scope/table')
       const open = await scopes.open(scope)
       if (open === undefined) return { retry: 'stale' }
-      const response = await scopes.groups.startRun(open, readerGroup, (record) =>
+      const results = { outputs, isPartial: request.outputs === undefined }
+      const response = await scopes.groups.startRun(open, readerGroup, results, (record) =>
         runOf(parts, open, record, request),
       )
       return request.fetched && 'run' in response ? { run: response.run } : response
@@ -60,10 +60,7 @@ export function processingCalls(
     async getProcessedOffsets({ inputs, ...name }) {
       requireNames('inputs', inputs)
       const run = await currentRun(parts, name)
-      if (run === undefined) return { offsets: [] }
-      const keys = inputs.map((input) => progressKey(run.id, input))
-      const entries = (await unlessCorrupt(unlessMissing(segments.readTable(run.segment, keys)))) ?? []
-      return { offsets: entries.map((entry) => (entry && decodeProgress(entry.value)?.offset) ?? 0) }
+      return { offsets: run === undefined ? [] : await processedOffsets(segments, run, inputs) }
     },
 
     async skipInRun(request) {
@@ -101,8 +98,10 @@ async function currentRun(
   return hasMoved(run, await siteOf(parts, config)) ? undefined : run
 }
 
-function requireNames(field: string, names: unknown): void {
-  if (!Array.isArray(names) || !names.every((name) => typeof name === 'string' && name.includes('/')))
+export function requireNames(field: string, names: unknown): void {
+  const isName = (name: unknown): boolean =>
+    typeof name === 'string' && name.includes('/') && name.length <= SEGMENT_NAME_MAX
+  if (!Array.isArray(names) || !names.every(isName))
     throw new ControllerError('invalid-argument', `\`${field}\` must be a list of full names`)
 }
 
@@ -152,22 +151,27 @@ async function runOf(
           : `its progress is in the table ${run.table}`,
         'Pass the same `table` in every worker. To change it, reset the group first',
       )
+    if (hasNew(run.promoted, moves.promoted))
+      throw refusal(
+        'its stream was restored or has been at another site, and tables are not mirrored',
+        CONTINUE,
+      )
     const [running] = (await unlessMissing(parts.segments.readTable(segment, [runKey(run.id)]))) ?? []
     if (running === undefined) throw refusal(`the table ${table || segment} was deleted with its progress`)
-    if (hasNew(run.promoted, moves.promoted))
-      throw refusal('its stream was restored or has been at another site, and tables are not mirrored')
     return run
   }
   const isPromoted = moves.promoted.length > 0
   if ((hasMirror || isPromoted) && (await isCopy(parts, open, readerGroup)))
     throw refusal(
-      'its position is a copy from another site or a backup, without the exact progress and the table',
+      'its position is a copy from another site or a backup, and tables are not mirrored',
+      CONTINUE,
     )
   const hasStart =
     request.isFromHead || generation > 0n || config.startingStreamCuts.some(({ cut }) => cut.size > 0)
   if (isPromoted && !hasStart)
     throw refusal(
       'its stream is a promoted mirror or was restored, so its events may have been processed already',
+      CONTINUE,
     )
   if (table !== '' && (await unlessMissing(parts.segments.attribute(segment, TABLE_ID))) === undefined)
     return 'no-table'

@@ -19,6 +19,7 @@ import {
   subscribedMembers,
   subscriptionsOf,
   updateGroup,
+  withResults,
 } from './record.ts'
 import { type KeyedQueue, toArray } from '../../base/concurrency/queues.ts'
 import { GROUP_STREAM_ROLLOVER_BYTES, TEXT_BYTES_PER_SEGMENT } from '../limits.ts'
@@ -31,6 +32,8 @@ import { Workflow } from '../records/workflow.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import type { ProcessingResponse } from '../../protocol/steps.ts'
 import { beginRun, deleteHiddenTable, endRun } from './runs.ts'
+import type { Results } from '../../protocol/admin/mirror-progress.ts'
+import { unlessCorrupt } from '../records/fallback-tables.ts'
 
 interface GroupKey extends RecordKey {
   readonly scope: string
@@ -116,6 +119,7 @@ export class Groups {
   startRun(
     scope: ScopeTable,
     group: string,
+    results: Results,
     choose: (record: GroupRecord) => Promise<ProcessingRun | 'stale' | 'no-table'>,
   ): Promise<ProcessingResponse> {
     return this.#workflow.change<ProcessingResponse>(keyOf(scope, group), async (record) => {
@@ -124,8 +128,39 @@ export class Groups {
       if (typeof run === 'string') return { answer: { retry: run } }
       const answer = { run: run.id, ...(run.starts && { starts: run.starts }) }
       if (run.id !== record.run?.id) await beginRun(this.#segments, run)
-      return run === record.run ? { answer } : { next: { ...record, run }, answerFor: () => answer }
+      const next = this.#withResults(record, results)
+      return run === record.run && next === record
+        ? { answer }
+        : { next: { ...next, run }, answerFor: () => answer }
     })
+  }
+
+  /** For a position that was copied from another site. */
+  addResults(scope: ScopeTable, group: string, results: Results): Promise<void> {
+    return this.#workflow.change<void>(keyOf(scope, group), (record) => {
+      const next = record && this.#withResults(record, results)
+      return next === undefined || next === record
+        ? { answer: undefined }
+        : { next, answerFor: () => undefined }
+    })
+  }
+
+  #withResults(record: GroupRecord, results: Results): GroupRecord {
+    return this.#streams.format.allows('groupOutputs') ? withResults(record, results) : record
+  }
+
+  /** Lets a mirror tell a group that replaces its own from one that has only the same name. */
+  async #originOf(config: ReaderGroupConfiguration): Promise<Pick<GroupRecord, 'createdIn'>> {
+    if (!this.#streams.format.allows('groupTerms')) return {}
+    let terms = 0
+    for await (const stream of this.streamsOf(config)) {
+      const { scope, name } = parseScopedName(stream)
+      const found = await this.#scopes.find(scope)
+      const record = found && (await this.#streams.peek(found, name))
+      if (record?.mirror !== undefined) return { createdIn: 'mirror' }
+      if (record?.continuedIn === undefined) terms += (record?.term ?? 0) + (record?.continues?.terms ?? 0)
+    }
+    return terms === 0 ? {} : { createdIn: terms }
   }
 
   /** The streams, as `scope/stream`, that the names in a configuration stand for. */
@@ -150,7 +185,11 @@ export class Groups {
         if (record !== undefined) return { answer: record.config }
         reserve(sizeOf(config))
         if (!(await this.#canSubscribe(config))) return { answer: { refused: 'no-stream' } }
-        return { next: { state: { kind: 'creating' }, config, joined, ...spelled }, earlyAnswer: config }
+        const origin = await unlessCorrupt(this.#originOf(config))
+        return {
+          next: { state: { kind: 'creating' }, config, joined, ...spelled, ...origin },
+          earlyAnswer: config,
+        }
       }),
     )
   }

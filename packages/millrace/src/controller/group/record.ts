@@ -5,7 +5,8 @@ import {
   type StreamCut,
 } from '../../protocol/controller/messages.ts'
 import { scopedName } from '../../protocol/names.ts'
-import type { Starts } from '../../protocol/steps.ts'
+import type { GroupProgress, Results } from '../../protocol/admin/mirror-progress.ts'
+import { OUTPUTS_MAX, type Starts } from '../../protocol/steps.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 
 export type GroupState =
@@ -25,6 +26,9 @@ export interface GroupRecord {
   readonly joined?: Joined | undefined
   /** The latest run of `group.process()`. It has ended if it is of an earlier generation. */
   readonly run?: ProcessingRun | undefined
+  /** The outputs of all runs, also at other sites, because a reset can keep the position that they have reached. */
+  readonly results?: Results
+  readonly createdIn?: GroupProgress['createdIn']
 }
 
 /** The processing of one generation of a group, and the table that has its progress. */
@@ -72,7 +76,24 @@ export function updateGroup(record: GroupRecord, config: ReaderGroupConfiguratio
     config: next,
     ...(record.spelling !== undefined && { spelling: record.spelling }),
     ...(record.run && { run: record.run }),
+    ...(record.results && { results: record.results }),
+    ...(record.createdIn !== undefined && { createdIn: record.createdIn }),
   }
+}
+
+/** Undefined if the group has never used `process()`. A run from before format 10 has not recorded its outputs. */
+export function resultsOf({ run, results }: GroupRecord): Results | undefined {
+  return results ?? (run && { outputs: [], isPartial: true })
+}
+
+/** Returns the same record if it has these results already. */
+export function withResults(record: GroupRecord, added: Results): GroupRecord {
+  const known = resultsOf(record)
+  const all = [...new Set([...(known?.outputs ?? []), ...added.outputs])]
+  const outputs = all.slice(0, OUTPUTS_MAX)
+  const isPartial = known?.isPartial || added.isPartial || all.length > OUTPUTS_MAX || undefined
+  if (known?.outputs.length === outputs.length && known.isPartial === isPartial) return record
+  return { ...record, results: { outputs, ...(isPartial && { isPartial }) } }
 }
 
 function streamOf({ streamInfo }: StreamCut): string {

@@ -54,6 +54,36 @@ export async function skipInRun(
   throw new ControllerError('aborted', `The progress of ${input} in ${segment} keeps changing`)
 }
 
+/** How far the run has committed each input. Empty if its table is deleted or corrupt. */
+export async function processedOffsets(
+  segments: SegmentCalls,
+  { id, segment }: ProcessingRun,
+  inputs: readonly string[],
+): Promise<number[]> {
+  const keys = inputs.map((input) => progressKey(id, input))
+  const entries = (await unlessCorrupt(unlessMissing(segments.readTable(segment, keys)))) ?? []
+  return entries.map((entry) => (entry && decodeProgress(entry.value)?.offset) ?? 0)
+}
+
+/** Afterwards, the run's progress is final. */
+export async function fenceRun(
+  segments: SegmentCalls,
+  transactions: Transactions,
+  { id, segment }: Pick<ProcessingRun, 'id' | 'segment'>,
+): Promise<void> {
+  await remove(segments, segment, [runKey(id)])
+  await transactions.endSteps('run', id)
+}
+
+function remove(segments: SegmentCalls, table: string, keys: readonly Buffer[]): Promise<void> {
+  return untilKnown(() =>
+    segments.removeFromTable(
+      table,
+      keys.map((key) => ({ key, condition: 'any' })),
+    ),
+  )
+}
+
 /** Fences the run's workers, decides their transactions, and only then removes the progress that decides them. */
 export async function endRun(
   segments: SegmentCalls,
@@ -61,21 +91,17 @@ export async function endRun(
   run: Pick<ProcessingRun, 'id' | 'segment'>,
 ): Promise<void> {
   const { id, segment } = run
-  const remove = (keys: readonly Buffer[]): Promise<void> =>
-    untilKnown(() =>
-      segments.removeFromTable(
-        segment,
-        keys.map((key) => ({ key, condition: 'any' })),
-      ),
-    )
   const end = async (): Promise<void> => {
-    await remove([runKey(id)])
-    await transactions.endSteps('run', id)
+    await fenceRun(segments, transactions, run)
     const page = { count: PAGE_ENTRIES, fromKey: progressKey(id, ''), toKey: progressKey(id, '\xff') }
     for (;;) {
       const { entries } = await segments.listTable(segment, page)
       if (entries.length === 0) break
-      await remove(entries.map(({ key }) => key))
+      await remove(
+        segments,
+        segment,
+        entries.map(({ key }) => key),
+      )
     }
   }
   // A reset is how a group gets away from a deleted or corrupt table.

@@ -21,6 +21,8 @@ import { schemaHooks } from './schemas.ts'
 import { selectionCalls } from './selection.ts'
 import { Sites } from './sites.ts'
 import { TopicCopies } from './topics.ts'
+import { KeyCopies } from './copying/keys.ts'
+import { progressCalls } from './sources/progress.ts'
 
 export class Mirroring {
   readonly sites: Sites
@@ -41,6 +43,7 @@ export class Mirroring {
       rules: () => this.#rules,
     })
     const groupCopies = new GroupCopies({ ...parts, laterRounds })
+    const keyCopies = new KeyCopies({ ...parts, sites, laterRounds })
     const topicCopies = new TopicCopies(parts)
     const queueCopies = new QueueCopies({ ...parts, sites, laterRounds })
     const failover: Failover = new Failover({
@@ -48,9 +51,11 @@ export class Mirroring {
       queueCopies,
       sites,
       copiers: () => copiers,
+      awaitOutputs: (context) => groupCopies.awaitOutputs(context),
       async copyGroups(copier, options) {
         await groupCopies.copy(await copier.context(), options)
         await topicCopies.periodic(await copier.context())
+        await keyCopies.copy(await copier.context(), options)
       },
     })
     this.#failover = failover
@@ -66,6 +71,7 @@ export class Mirroring {
         groupCopies,
         queueCopies,
         new AliasCopies({ ...parts, sites, copiers: () => copiers, rules: () => this.#rules }),
+        keyCopies,
       ],
       isSelected: (...mirror) => this.#rules.covers(...mirror),
       sourceOf: ({ info, context, holder }, name) =>
@@ -86,10 +92,15 @@ export class Mirroring {
     const mirrors = (): Promise<MirrorStatus[]> => this.resume().then(() => this.statuses())
     this.calls = {
       ...new Rounds({ ...parts, isStalled: (name) => copiers.isStalled(name) }).calls,
+      ...progressCalls(parts),
       ...queueSourceCalls(parts),
       stepDown: (request, call) => failover.stepDown(request, call),
       restoreStream: (request, call) =>
-        restoreStream({ ...parts, sites, copiers, failover, queueCopies, groupCopies }, request, call),
+        restoreStream(
+          { ...parts, sites, copiers, failover, keyCopies, queueCopies, groupCopies },
+          request,
+          call,
+        ),
       describeStore: async () => ({ storeId: parts.storeId }),
       addSite: ({ site, ...settings }) => sites.add(site, settings),
       listSites: async () => ({ sites: await sites.list() }),

@@ -48,7 +48,7 @@ import type { EndSteps } from '../transaction/transactions.ts'
 import { chainOf, leadsInto, streamsBefore } from '../names/chain.ts'
 import { finishSwitch, requireSameAliases, SWITCH_WAIT, unfinishedBefore } from './aliases.ts'
 import type { MirroredRecord } from './copying/replica.ts'
-import type { Copier, CopierHooks } from './copying/copier.ts'
+import type { Copier, CopierHooks, CopyContext } from './copying/copier.ts'
 import { beginningOf, type Copiers } from './copying/copiers.ts'
 import {
   compareRange,
@@ -75,12 +75,15 @@ import {
   withTopicPromoted,
 } from './topics.ts'
 import { bareName, reasonOf } from './rules.ts'
+import { rewindProcessing } from './groups/outdated.ts'
 
 interface Parts extends MirrorParts {
   readonly sites: Sites
   readonly queueCopies: QueueCopies
   readonly copiers: () => Copiers
-  /** Copies the positions of reader groups and Kafka's offsets. `isFinal` after the last round of a promotion. */
+  /** See `GroupCopies`. */
+  awaitOutputs(context: CopyContext): Promise<void>
+  /** Copies idempotency keys, the positions of reader groups and Kafka's offsets. `isFinal` after the last round of a promotion. */
   copyGroups(copier: Copier, options: { isFinal: boolean }): Promise<void>
 }
 
@@ -141,7 +144,7 @@ export class Failover implements CopierHooks {
     const { streams } = this.#parts
     // The source may have been switched a moment ago.
     if (!force && (await streams.peek(open, stream))?.continuedIn === undefined)
-      await this.#parts.copiers().paused(open, stream, async (copier) => copier && this.catchUp(copier))
+      await this.#catchUpWithOutputs(open, stream)
     const before = (await streams.peek(open, stream))?.continues?.stream
     if (before !== undefined) await finishSwitch(this.#parts, open, before)
     const first = (await streamsBefore(streams, open, stream)).at(-1) ?? stream
@@ -178,6 +181,24 @@ export class Failover implements CopierHooks {
       const round = await copier.round().catch(() => undefined)
       if (round && !round.isPartial && !round.isMirror)
         await queueCopies.prepare(await copier.context(), round)
+    })
+  }
+
+  async #catchUpWithOutputs(open: ScopeTable, stream: string): Promise<void> {
+    const { copiers, awaitOutputs, closing } = this.#parts
+    const context = await copiers().paused(
+      open,
+      stream,
+      async (copier) => copier && this.catchUp(copier).then(() => copier.context()),
+    )
+    if (context === undefined || context.fullRound?.isFinal) return
+    await awaitOutputs(context).catch((error: unknown) => {
+      closing.throwIfAborted()
+      const code = parseRejection(error)?.code === 'conflict' ? 'conflict' : 'unavailable'
+      throw rejection(
+        code,
+        `Cannot copy the groups from site ${context.record.mirror.site}: ${reasonOf(error)}`,
+      )
     })
   }
 
@@ -495,6 +516,7 @@ export class Failover implements CopierHooks {
       const { hasForked, hasOlder } = found
       let { rescue } = mirror
       if (!hasForked && rescue === undefined) {
+        if (forksOnlyIn(round, before).length > 0) await rewindProcessing(this.#parts, open, stream)
         await this.#change(open, stream, (now) =>
           withAttributesPending({ ...now, forks: round.forks, mirror }),
         )
@@ -524,6 +546,8 @@ export class Failover implements CopierHooks {
         await this.#change(open, stream, (now) => ({ ...now, mirror: { ...mirror, stop, rescue: staged } }))
         rescue = staged
       }
+      await rewindProcessing(this.#parts, open, stream)
+      await this.#parts.transactions.forgetKeys({ table: open.table, stream, firstNumber: round.firstNumber })
       // The name is never free, or a writer would create a new stream under it.
       const restart = beginningOf(round, { stream: name, containers: this.#parts.containers })
       const to = (now: StreamRecord) => deletion({ ...now, mirror: { ...mirror, restart } }, permit)

@@ -76,12 +76,17 @@ export class SourceTopics {
   }
 
   /** See `MirrorSourceService.getTopicOffsets`. */
-  async offsets(name: StreamName, call?: CallContext): Promise<{ groups: GroupOffsets[] }> {
+  async offsets(
+    name: StreamName,
+    call?: CallContext,
+  ): Promise<{ groups: GroupOffsets[]; topicIds: string[] }> {
+    const topicIds: string[] = []
     const groups: GroupOffsets[] = []
     const list = async (broker: MirroredTopics, topic: Topic): Promise<void> => {
       await broker.open(topic)
       for (const named of await withAliases(this.#parts, topic)) {
         await broker.finishSwitch(named)
+        topicIds.push(named.id)
         for (const { resource, ...group } of await broker.committedOffsets(named))
           if (
             call?.identity === undefined ||
@@ -91,7 +96,7 @@ export class SourceTopics {
       }
     }
     await withTopic(this.#parts, name, list, { evenIfUnused: true })
-    return { groups }
+    return { groups, topicIds }
   }
 }
 
@@ -147,18 +152,33 @@ export class TopicCopies implements CopierHooks {
     const { groups: wanted } = record.mirror
     const sinceMs = record.topic?.mirroredSinceMs
     if (wanted === false || sinceMs === undefined) return
-    const { groups } = await connection.context.controllerOnce.getTopicOffsets(name, { signal })
+    const { groups, topicIds = [] } = await connection.context.controllerOnce.getTopicOffsets(name, {
+      signal,
+    })
     const chosen = groups.filter(
       ({ group }) =>
         wanted === true || wanted.includes(group) || wanted.includes(scopedName(name.scope, group)),
     )
-    if (chosen.length === 0) return
     await withTopic(this.#parts, name, async (broker, topic) => {
       // After a switch, the mirror of the next stream copies the alias's offsets.
       for (const named of record.continuedIn ? [topic] : await withAliases(this.#parts, topic)) {
         const own = chosen.filter(({ topicId }) => topicId === named.id)
         if (own.length > 0) await broker.copyOffsets(named, own, sinceMs)
+        // The source may have deleted offsets, or lost them in a restore.
+        if (topicIds.includes(named.id))
+          await broker.deleteOffsets(named, {
+            source: groups.filter(({ topicId }) => topicId === named.id),
+            sinceMs,
+          })
       }
+    })
+  }
+
+  /** For a mirror that is deleted. A coordinator notices a deletion only if the topic's id stays away. */
+  deleteOffsets(name: StreamName): Promise<void> {
+    return withTopic(this.#parts, name, async (broker, topic, { continuedIn }) => {
+      for (const named of continuedIn ? [topic] : await withAliases(this.#parts, topic))
+        await broker.deleteOffsets(named)
     })
   }
 

@@ -20,6 +20,7 @@ import { pagesOf, untilKnown } from '../records/records.ts'
 import type { Time } from './finished.ts'
 import type { TransactionLimits } from './lifecycle.ts'
 import type { StreamIncarnation } from './numbers.ts'
+import type { KeyCursor, KeyPage } from '../../protocol/admin/mirror-progress.ts'
 
 interface StoredKey {
   readonly digest: string
@@ -27,6 +28,9 @@ interface StoredKey {
   /** How many keys the table had received before this one. */
   readonly number: number
 }
+
+/** A key that is copied from another site has an age. */
+type NewKey = Idempotency & { readonly ageMs?: number }
 
 const KEY_CODEC: RecordCodec<StoredKey> = plainCodec('idempotency key')
 const COUNT_CODEC: RecordCodec<number> = plainCodec('idempotency key count')
@@ -37,6 +41,8 @@ const COUNT = Buffer.from('count')
 const SWEEP_MS = 3_600_000
 /** One more than a batch of commits can push out, so that one page also shows where to stop. */
 const PAGE_KEYS = TRANSACTION_BATCH_MAX + 1
+const LISTED_KEYS = 1000
+const KEY_PREFIX = 'k/'
 
 interface Dependencies {
   readonly segments: SegmentCalls
@@ -71,8 +77,31 @@ export class IdempotencyKeys {
     return this.#unlessOld(entry)?.digest
   }
 
+  /** See `ProgressSourceService.getIdempotencyKeys`. */
+  async list(stream: StreamIncarnation, after: KeyCursor | undefined): Promise<KeyPage> {
+    const { segments, time } = this.#parts
+    const table = tableOf(stream)
+    // An empty table is deleted, and the next one repeats its numbers. So only the cursor's own key proves it valid.
+    const [entry] = (after && (await unlessMissing(segments.readTable(table, [entryKey(after.key)])))) ?? []
+    const last = entry && decode(KEY_CODEC, entry)
+    const from = last?.atMs === after?.atMs ? after : undefined
+    const continuationToken = from?.token === undefined ? undefined : Buffer.from(from.token, 'base64')
+    const page = await unlessMissing(segments.listTable(table, { count: LISTED_KEYS, continuationToken }))
+    const found = (page?.entries ?? [])
+      .filter(({ key }) => !key.equals(COUNT))
+      .map((one) => ({ ...decode(KEY_CODEC, one), key: one.key.toString('utf8', KEY_PREFIX.length) }))
+      .filter(({ number }) => from === undefined || number > last!.number)
+    const newest = found.at(-1) ?? from
+    const next = page?.continuationToken?.toString('base64')
+    return {
+      keys: found.map(({ key, digest, atMs }) => ({ key, digest, ageMs: time.ageOf(atMs) })),
+      cursor: newest && { key: newest.key, atMs: newest.atMs, token: next ?? from?.token },
+      hasMore: next !== undefined,
+    }
+  }
+
   /** Idempotent. A corrupt table is skipped, so that it cannot block the stream. Its lookups fail anyway. */
-  async add(stream: StreamIncarnation, keys: readonly Idempotency[]): Promise<void> {
+  async add(stream: StreamIncarnation, keys: readonly NewKey[]): Promise<void> {
     const table = tableOf(stream)
     const add = async (): Promise<void> => {
       await this.#put(table, keys)
@@ -88,16 +117,18 @@ export class IdempotencyKeys {
     if (this.#parts.hasTable?.(table) === true) await this.#changes.run(table, () => this.#delete(table))
   }
 
-  async #put(table: string, keys: readonly Idempotency[]): Promise<void> {
+  async #put(table: string, keys: readonly NewKey[]): Promise<void> {
     const { segments, time } = this.#parts
     const read = segments.readTable(table, [COUNT, ...keys.map(({ key }) => entryKey(key))])
     const [count, ...present] = (await unlessMissing(read)) ?? []
     if (count === undefined) await this.#create(table)
     let number = count === undefined ? 0 : decode(COUNT_CODEC, count)
-    const atMs = time.now()
+    const nowMs = time.now()
     const updates = keys
-      .filter((_, index) => this.#unlessOld(present[index]) === undefined)
-      .map(({ key, digest }) => update(KEY_CODEC, entryKey(key), { digest, atMs, number: number++ }))
+      .filter(({ digest }, index) => this.#unlessOld(present[index])?.digest !== digest)
+      .map(({ key, digest, ageMs = 0 }) =>
+        update(KEY_CODEC, entryKey(key), { digest, atMs: nowMs - Math.floor(ageMs), number: number++ }),
+      )
     await segments.updateTable(table, [...updates, update(COUNT_CODEC, COUNT, number)])
   }
 
@@ -112,7 +143,7 @@ export class IdempotencyKeys {
   async #delete(table: string): Promise<void> {
     const { segments } = this.#parts
     await segments.deleteTable(table)
-    await segments.removeFromTable(INDEX, [{ key: Buffer.from(table), condition: 'any' }])
+    await unlessMissing(segments.removeFromTable(INDEX, [{ key: Buffer.from(table), condition: 'any' }]))
   }
 
   /** Removes the oldest keys while they are beyond a limit. Resolves with whether any key is left. */
@@ -181,7 +212,7 @@ function tableOf({ table, stream, firstNumber }: StreamIncarnation): string {
 }
 
 function entryKey(key: string): Buffer {
-  return Buffer.from(`k/${key}`)
+  return Buffer.from(KEY_PREFIX + key)
 }
 
 function update<T>(codec: RecordCodec<T>, key: Buffer, record: T): TableUpdate {

@@ -1,5 +1,10 @@
 /** Decides a transaction of `group.process()` by the table that holds its step. */
-import { isConditionFailure, isSegmentError, type SegmentCalls } from '../../client/wire/segment-calls.ts'
+import {
+  isConditionFailure,
+  isSegmentError,
+  type SegmentCalls,
+  unlessMissing,
+} from '../../client/wire/segment-calls.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { decodeProgress, encodeProgress, NO_PROGRESS, progressKey, runKey } from '../../protocol/steps.ts'
 import { showUuid } from '../../protocol/uuid.ts'
@@ -49,4 +54,12 @@ export async function outcomeOfStep(
       if (!isConditionFailure(error) && !isSegmentError(error, 'unknown-outcome')) throw error
     }
   throw new ControllerError('aborted', `The progress of ${input} in ${table} keeps changing`)
+}
+
+/** Whether the transaction's step has passed its commit point. Unlike `outcomeOfStep`, this fences nothing. */
+export async function isStepCommitted(segments: SegmentCalls, { id, stored }: Transaction): Promise<boolean> {
+  if (stored?.record.decidedBy === undefined) return false
+  const { table, run, input } = stored.record.decidedBy
+  const [entry] = (await unlessMissing(segments.readTable(table, [progressKey(run, input)]))) ?? []
+  return (entry && decodeProgress(entry.value))?.transactions.some((one) => one.id === showUuid(id)) === true
 }

@@ -66,7 +66,8 @@ import {
   TRANSACTIONS_TABLE,
 } from './record.ts'
 import { TransactionSettler } from './settler.ts'
-import { outcomeOfStep } from './step-outcome.ts'
+import { isStepCommitted, outcomeOfStep } from './step-outcome.ts'
+import type { AgedKey, KeyCursor, KeyPage } from '../../protocol/admin/mirror-progress.ts'
 
 export interface NewTransaction {
   /** Sixteen characters. */
@@ -253,6 +254,8 @@ export class Transactions {
   ): Promise<UsedKey | undefined> {
     const name = { scope: scope.scope, stream }
     const record = await this.#parts.streams.describe(scope, name)
+    // The new source may lack the events of a fenced stream, so its keys must not acknowledge a write.
+    if (record.mirror?.stop !== undefined) return undefined
     // Memory first: a key that leaves it is in the table by then.
     const unfinished = this.#byStream.get(scopedName(name.scope, stream))?.withKey(key) ?? []
     const holder = unfinished.find((one) => ['committing', 'committed'].includes(stateOf(one)))
@@ -265,6 +268,29 @@ export class Transactions {
     return holder === undefined || (await this.state(nameOf(holder))) === 'committed'
       ? 'committed'
       : 'committing'
+  }
+
+  /** Covers every commit that is readable. See `ProgressSourceService.getIdempotencyKeys`. */
+  async listKeys(scope: ScopeTable, stream: string, after: KeyCursor | undefined): Promise<KeyPage> {
+    const record = await this.#parts.streams.peek(scope, stream)
+    if (record === undefined) return { keys: [] }
+    await this.#recordReported({ scope: scope.scope, stream })
+    return this.#keys.list(incarnationOf(scope, stream, record), after)
+  }
+
+  /** For a mirror that has the events of these keys. */
+  async addKeys(scope: ScopeTable, stream: string, keys: readonly AgedKey[]): Promise<void> {
+    const name = { scope: scope.scope, stream }
+    const record = await this.#parts.streams.describe(scope, name)
+    assert(record.mirror !== undefined, 'Only a mirror gets the keys of another site')
+    await this.#keys.add(incarnationOf(scope, stream, record), keys)
+    // The mirrors of this mirror ask for keys only after a commit.
+    this.noteCommit(name)
+  }
+
+  /** Call before a mirror begins. It shares its incarnation with earlier copies, whose events it may never get. */
+  forgetKeys(stream: StreamIncarnation): Promise<void> {
+    return this.#keys.forget(stream)
   }
 
   async create(scope: ScopeTable, streamName: string, terms: Terms): Promise<NewTransaction> {
@@ -431,11 +457,43 @@ export class Transactions {
 
   /** Decides the open transactions of a run or a table of `process()`. Those of committed steps refuse the abort, and commit. */
   async endSteps(of: 'run' | 'table', name: string): Promise<void> {
+    const steps = this.#allUnfinished().filter(({ stored }) => stored?.record.decidedBy?.[of] === name)
+    await mapInParallel(steps, CALL_CONCURRENCY, (one) => this.abort(nameOf(one)))
+  }
+
+  /** Resolves once the committed steps of a run, or those with an output, are readable. Steps in flight go on. */
+  async finishSteps(of: { readonly run: string } | StreamName): Promise<void> {
+    const steps = this.#allUnfinished().filter(({ stored, stream }) =>
+      'run' in of
+        ? stored?.record.decidedBy?.run === of.run
+        : stream.scope === of.scope && stream.name === of.stream,
+    )
+    await inParallel(steps, CALL_CONCURRENCY, async (one) => {
+      if (stateOf(one) === 'open' && (await isStepCommitted(this.#parts.segments, one)))
+        await this.commit(nameOf(one))
+      await this.#settler.settle(one.stream, () => stateOf(one) !== 'committing')
+      if (stateOf(one) === 'committing')
+        throw new ControllerError(
+          'unavailable',
+          `A commit to ${scopedName(one.stream.scope, one.stream.name)} is unfinished`,
+        )
+    })
+  }
+
+  #allUnfinished(): Transaction[] {
     if (!this.#isLoaded)
       throw this.#loadFailure ?? new ControllerError('unavailable', 'The controller is starting')
-    const all = [...this.#byStream.values()].flatMap(({ unfinished }) => [...unfinished.values()])
-    const steps = all.filter(({ stored }) => stored?.record.decidedBy?.[of] === name)
-    await mapInParallel(steps, CALL_CONCURRENCY, (one) => this.abort(nameOf(one)))
+    return [...this.#byStream.values()].flatMap(({ unfinished }) => [...unfinished.values()])
+  }
+
+  /** A commit that was reported to a client must appear in the lists of outcomes and keys. */
+  async #recordReported(name: StreamName): Promise<void> {
+    const stream = this.#byStream.get(scopedName(name.scope, name.stream))
+    const reported = stream?.knownCommitted() ?? []
+    if (stream !== undefined)
+      await this.#settler.settle(stream, () =>
+        reported.every((one) => !stream.unfinished.has(one.id) || stream.isBlocked(one)),
+      )
   }
 
   /**
@@ -483,13 +541,7 @@ export class Transactions {
   ): Promise<readonly FinishedTransaction[]> {
     const record = await this.#parts.streams.describe(scope, name)
     assert(scope !== undefined, 'A stream that is described is in a scope')
-    const stream = this.#byStream.get(scopedName(name.scope, name.stream))
-    // A commit that was reported to a client must appear in the list.
-    const reported = stream?.knownCommitted() ?? []
-    if (stream !== undefined)
-      await this.#settler.settle(stream, () =>
-        reported.every((one) => !stream.unfinished.has(one.id) || stream.isBlocked(one)),
-      )
+    await this.#recordReported(name)
     return this.#finished.newest(incarnationOf(scope, name.stream, record))
   }
 

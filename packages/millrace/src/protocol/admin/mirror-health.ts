@@ -30,7 +30,10 @@ export interface MirrorStatus {
   readonly state: 'waiting' | 'copying' | 'following' | 'failing' | 'stopped'
   /** Why the mirror is waiting, failing or stopped. */
   readonly reason?: string | undefined
-  /** For a name that several sites write to: says that they differ in retention, kind or partitions. Up to 5 seconds old. */
+  /**
+   * Names the outputs of `process()` that are not copied. For a name that several sites write to, says that they differ in
+   * retention, kind or partitions. Up to 5 seconds old.
+   */
   readonly warning?: string | undefined
   /** Rises with each promotion. */
   readonly term?: number | undefined

@@ -27,6 +27,8 @@ export interface RoundRequest {
   readonly unless?: string | undefined
   /** Also asks for `loss`, which costs requests to the source's archive. */
   readonly findsLoss?: boolean | undefined
+  /** First makes the outputs of committed steps readable. A backup has no worker that would. */
+  readonly finishesSteps?: boolean | undefined
 }
 
 /** The bytes of a segment, from `from` to before `to`. */
@@ -98,6 +100,8 @@ export interface Round {
   readonly run?: string | undefined
   /** Changes with every commit of a transaction, and with `run`. Absent if the source cannot cut between commits. */
   readonly commits?: string | undefined
+  /** The source answers the calls of `ProgressSourceService`. Pravega and older releases do not. */
+  readonly tellsProgress?: true | undefined
   /** Changes with any other field. Without it, the mirror pauses between rounds that bring nothing. */
   readonly digest?: string | undefined
   /** Present if the stream has order logs, unless it is an incomplete mirror. Only a topic has it in a partial round. */
@@ -152,8 +156,8 @@ export interface MirrorSourceService {
   getMirrorRound(request: StreamName & RoundRequest, call?: CallContext): Promise<{ readonly round?: Round; readonly loss?: SegmentRange; readonly isExpired?: true }>
   /** Makes the source a mirror of its successor. Idempotent. */
   stepDown(request: StepDownRequest, call?: CallContext): Promise<StepDownResponse>
-  /** Opens the stream as a Kafka topic, as a consumer would. Lists the groups that the caller may read, also those of its aliases. */
-  getTopicOffsets(request: StreamName, call?: CallContext): Promise<{ readonly groups: readonly GroupOffsets[] }>
+  /** Opens the stream as a Kafka topic, as a consumer would. Lists the groups that the caller may read, also those of its aliases. `topicIds` has the id of each of those names. */
+  getTopicOffsets(request: StreamName, call?: CallContext): Promise<{ readonly groups: readonly GroupOffsets[]; readonly topicIds?: readonly string[] }>
   listSourceQueues(request: StreamName, call?: CallContext): Promise<QueueListing>
   /** Rejects with `not-found` also if the caller may not read the queue. */
   readSourceQueue(request: StreamName & Omit<QueueRead, 'id'> & { readonly uid: string }, call?: CallContext): Promise<QueueState>

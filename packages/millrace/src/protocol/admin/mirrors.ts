@@ -1,4 +1,5 @@
 /** Sites and mirrors, as the controller's calls, our client and HTTP describe them. */
+import type { ProgressSourceService } from './mirror-progress.ts'
 import type { CallContext } from '../controller/call-context.ts'
 import type { MirrorSourceService } from './mirror-rounds.ts'
 import type { MirrorStatus, Rejoining, SiteInfo } from './mirror-health.ts'
@@ -94,7 +95,7 @@ export type StreamRestore =
 
 /** A call on a set or a scope applies to each of its mirrored streams. Lists are sorted by name. */
 /* biome-ignore format: one line an RPC */
-export interface MirrorService extends MirrorSourceService {
+export interface MirrorService extends ProgressSourceService, MirrorSourceService {
   /** Lets a site recognize this store. */
   describeStore(request: object, call?: CallContext): Promise<{ readonly storeId: string }>
   /** Connects to the site first. Replaces the address and credentials of an existing site, if it is the same store or address. */

@@ -422,6 +422,20 @@ const ADMIN: { readonly [N in keyof AdminService]: AdminEntry<N> } = {
     rights: stream('update'),
     streamPath: null,
   },
+  getGroupProgress: {
+    ...ROUTINE,
+    servedBy: 'mirrors',
+    names: ['scope', 'readerGroup'],
+    rights: group('read'),
+    streamPath: null,
+  },
+  getIdempotencyKeys: {
+    ...ROUTINE,
+    servedBy: 'mirrors',
+    names: ['scope', 'stream'],
+    rights: stream('read'),
+    streamPath: null,
+  },
   getTopicOffsets: {
     ...ROUTINE,
     servedBy: 'mirrors',

@@ -107,6 +107,11 @@ export interface MirroredTopics {
    * source, or 0 if it never was. See `GroupCoordinator.copy`. With `replace`, each group gets exactly these offsets in the topic.
    */
   copyOffsets(topic: Topic, groups: readonly GroupOffsets[], sinceMs: number | 'replace'): Promise<void>
+  /** Deletes all offsets in the topic. With `copies`, it deletes only the copied ones that the source no longer has. */
+  deleteOffsets(
+    topic: Topic,
+    copies?: { readonly source: readonly GroupOffsets[]; readonly sinceMs: number },
+  ): Promise<void>
 }
 
 /** The bytes of an entry that `placeOfEntry` needs. */

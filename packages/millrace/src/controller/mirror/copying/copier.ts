@@ -32,6 +32,8 @@ export interface CopyContext {
   readonly source: MirrorSource
   readonly record: MirroredRecord
   readonly replica: Replica
+  /** The last one before this context was made. */
+  readonly fullRound: FullRound | undefined
   readonly budget: ByteBudget
   readonly signal: AbortSignal
 }
@@ -43,6 +45,8 @@ export interface CopierHooks {
   afterRound?(context: CopyContext, round: Round): Promise<void>
   /** Runs every 5 s, beside the rounds, with the cut at which the last complete one ended. */
   periodic?(context: CopyContext, cut: CutMap): Promise<void>
+  /** Sentences for the status. */
+  warnings?(replica: Replica): Iterable<string>
 }
 
 export interface CopierParts extends MirrorParts {
@@ -57,7 +61,7 @@ export interface CopierParts extends MirrorParts {
 }
 
 /** A round that has brought all that the source had. */
-export interface FullRound extends Pick<Round, 'run' | 'term'> {
+export interface FullRound extends Pick<Round, 'run' | 'term' | 'commits' | 'tellsProgress'> {
   /** When the mirror asked for it, on the monotonic clock. */
   readonly askedMs: number
   /** The source has stepped down for this site, so no later round brings more. */
@@ -149,12 +153,14 @@ export class Copier {
     const isSwitching = this.#last?.continuedIn !== undefined && this.#record.continuedIn === undefined
     const working = mirror.isComplete && this.#cut !== undefined && !isSwitching ? 'following' : 'copying'
     const isCurrent = this.#isIdle && this.#failure === undefined && silentMs <= PROBE_MS && !mirror.stop
+    const warnings = this.#parts.hooks.flatMap((hook) => [...(hook.warnings?.(this.replica) ?? [])])
+    if (this.#warning !== undefined) warnings.unshift(this.#warning)
     return {
       name: scopedName(scope, stream),
       site: mirror.site,
       state: mirror.stop ? 'stopped' : failure === undefined ? working : 'failing',
       reason: reason && withSegmentNumbers(reason),
-      ...(this.#warning !== undefined && { warning: this.#warning }),
+      ...(warnings.length > 0 && { warning: warnings.join('. ') }),
       term: term ?? 0,
       isComplete: mirror.isComplete,
       // The name may belong to a new stream, of any size.
@@ -192,6 +198,7 @@ export class Copier {
       record,
       signal,
       replica: this.replica,
+      fullRound: this.fullRound,
       ...(await this.#parts.connect(record.mirror.site, name)),
     }
   }
@@ -266,7 +273,8 @@ export class Copier {
         if (hold !== undefined && !isDeepStrictEqual(hold, held)) await context.source.hold(hold, { signal })
         held = hold
         this.#warning = this.#last && (await warningOf(this.#parts, context, this.#last))
-        if (cut !== undefined) for (const hook of this.#parts.hooks) await hook.periodic?.(context, cut)
+        if (cut !== undefined && context.fullRound !== undefined)
+          for (const hook of this.#parts.hooks) await hook.periodic?.(context, cut)
         this.#periodicFailure = undefined
         tasks.clear(task)
       } catch (error) {
@@ -366,8 +374,15 @@ export class Copier {
     for (const hook of hooks) await hook.afterRound?.({ ...context, record: this.#record }, round)
     this.#last = round
     if (!round.isPartial) {
-      const { run, term, successor } = round
-      this.fullRound = { askedMs, run, term, isFinal: successor === this.#parts.storeId }
+      const { run, term, commits, tellsProgress, successor } = round
+      this.fullRound = {
+        askedMs,
+        run,
+        term,
+        commits,
+        tellsProgress,
+        isFinal: successor === this.#parts.storeId,
+      }
       await this.#noteCaughtUp(takenMs)
     }
     this.#isIdle = !round.isPartial && this.#lagBytes === 0

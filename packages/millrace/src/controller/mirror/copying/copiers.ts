@@ -20,6 +20,8 @@ import type { MirrorParts } from '../parts.ts'
 import type { MirroredRecord } from './replica.ts'
 import type { SiteConnection, Sites } from '../sites.ts'
 import { type MirrorSource, SourceLost } from '../sources/source.ts'
+import { deleteCopies, rewindProcessing } from '../groups/outdated.ts'
+import { TopicCopies } from '../topics.ts'
 
 interface Parts extends MirrorParts {
   readonly sites: Sites
@@ -145,6 +147,11 @@ export class Copiers {
             ...(isKept && { isKept }),
           },
         }
+        await this.#parts.transactions.forgetKeys({
+          table: open.table,
+          stream,
+          firstNumber: round.firstNumber,
+        })
         if ((await streams.create(open, stream, settings, fields)) === 'exists') throw taken
         return 'created'
       } finally {
@@ -155,7 +162,23 @@ export class Copiers {
 
   /** Deletes the local copy. Resolves with false if the stream is not a mirror. */
   delete(open: ScopeTable, stream: string): Promise<boolean> {
-    return this.#halted(open, stream, () => this.#delete(open, stream, 'deletion'))
+    return this.#halted(open, stream, async () => {
+      await this.#dropProgress(open, stream)
+      return this.#delete(open, stream, 'deletion')
+    })
+  }
+
+  /** The next mirror of this name has the same segment numbers and topic id, but may have other events. */
+  async #dropProgress(open: ScopeTable, stream: string): Promise<void> {
+    const parts = this.#parts
+    const { mirror, continuedIn } = (await parts.streams.peek(open, stream)) ?? {}
+    if (mirror === undefined || mirror.isRestore) return
+    await parts.streams.requireAllowed(open, stream, 'deleteMirror')
+    // Deleting a mirror is the way out of corruption, so a failure here must not prevent it.
+    if (mirror.stop?.code === 'forked' && !continuedIn)
+      await rewindProcessing(parts, open, stream).catch(parts.onFailure)
+    await deleteCopies(parts, open, stream).catch(parts.onFailure)
+    await new TopicCopies(parts).deleteOffsets({ scope: open.scope, stream }).catch(parts.onFailure)
   }
 
   /** Decides again about the copies of expired streams that have stayed, because a rule or a holder may have changed. */

@@ -139,13 +139,16 @@ test(
       {
         ...contextOf(us.store),
         queue: queue as unknown as KeyedQueue,
+        addResults: async () => undefined,
         termOf: async () => 0,
         resolve: async () => ({ kind: 'stream', chains: [[NAME]] }),
       },
       { scope: 'shop', stream: 'orders' },
     )
-    for (let copy = 0; copy < 2; copy++) await copier.copy({ source: contextOf(eu.store), groups: true })
-    deepStrictEqual([tries, copier.isWaiting], [2, true])
+    const copy = { source: contextOf(eu.store) }
+    await copier.store('shop/team', (await copier.fetch('shop/team', copy))!, copy)
+    await copier.retry(copy)
+    deepStrictEqual([tries, copier.isWaiting('shop/team')], [2, true])
     sites.heal()
   }),
 )

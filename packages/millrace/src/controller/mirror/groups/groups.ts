@@ -21,7 +21,6 @@ import { type KeyRange, shareKeys } from '../../../protocol/key-range.ts'
 import {
   groupStreamOf,
   parseScopedName,
-  scopedName,
   segmentIdOfName,
   type StreamName,
   streamOfSegment,
@@ -35,6 +34,7 @@ import { CALL_CONCURRENCY, CONFLICTS_MAX } from '../../limits.ts'
 import { emptyState } from '../../sets/group-log.ts'
 import { type GroupSnapshot, readGroup, writeGroup } from './group-log.ts'
 import { findSpelling } from '../../../client/metadata/stream-name.ts'
+import type { GroupProgress, Results } from '../../../protocol/admin/mirror-progress.ts'
 
 interface Side {
   readonly controller: ControllerService
@@ -45,6 +45,7 @@ export interface GroupTarget extends Side {
   readonly queue: KeyedQueue
   /** The term of a local `scope/stream` that is a mirror or was promoted. Undefined for all others. */
   termOf(stream: string): Promise<number | undefined>
+  addResults(group: string, results: Results): Promise<void>
   /** What a local `scope/name` stands for. */
   resolve(
     name: string,
@@ -56,15 +57,13 @@ type Chain = readonly string[]
 
 export interface GroupCopy extends Wait {
   readonly source: Side
-  /** All groups of the stream's scope that read it, or only these. A name is `group` or `scope/group`. */
-  readonly groups: true | readonly string[]
   /** The source accepts no more writes, and the mirror has all its events. */
   readonly isFinal?: boolean
   /** The source was sealed for the promotion, and the mirror stays open. */
   readonly isMigrating?: boolean | undefined
 }
 
-export interface Group extends GroupSnapshot {
+export interface Group extends GroupSnapshot, Pick<GroupProgress, 'results' | 'createdIn'> {
   readonly config: GroupConfig
 }
 
@@ -86,35 +85,27 @@ export class GroupCopier {
     this.#metadata = new StreamMetadata(local.controller, name)
   }
 
-  get isWaiting(): boolean {
-    return this.#waiting.size > 0
+  isWaiting(name: string): boolean {
+    return this.#waiting.has(name)
   }
 
-  /** A group that fails does not hold up the others. */
-  async copy(copy: GroupCopy): Promise<void> {
-    const { source, groups, isFinal = false } = copy
-    const { scope } = this.#metadata.info
+  /** Tries the positions that were ahead of the data again. */
+  async retry(copy: GroupCopy): Promise<void> {
     // A position that is still ahead is added again, so iterating the map itself would never end.
     for (const [name, group] of Array.from(this.#waiting)) {
       this.#waiting.delete(name)
-      if (!isFinal) await this.#store(name, group, copy)
+      if (!copy.isFinal) await this.store(name, group, copy)
     }
-    const names = groups === true ? await listGroups(source.controller, scope, copy) : groups
-    const failures: unknown[] = []
-    await inParallel([...names], CALL_CONCURRENCY, async (given) => {
-      const name = given.includes('/') ? given : scopedName(scope, given)
-      try {
-        const group = this.#waiting.has(name) ? undefined : await fetchGroup(source, name, copy)
-        if (group !== undefined) await this.#store(name, group, copy)
-      } catch (error) {
-        const isHidden = error instanceof ControllerError && error.code === 'permission-denied'
-        if (!isHidden || groups !== true) failures.push(error)
-      }
-    })
-    if (failures.length > 0) throw failures[0]
   }
 
-  #store(name: string, source: Group, copy: GroupCopy): Promise<void> {
+  /** The source's group, if it reads this stream. */
+  async fetch(name: string, copy: GroupCopy): Promise<Group | undefined> {
+    const group = await fetchGroup(copy.source, name, copy)
+    const shared = group?.state && (await this.#shared(group.config, group.state))
+    return shared?.chains.flat().includes(this.#metadata.stream) ? group : undefined
+  }
+
+  store(name: string, source: Group, copy: GroupCopy): Promise<void> {
     // The mirrors of a group's streams take turns.
     return this.#local.queue.run(`copy group ${name}`, async () => {
       for (let attempt = 0; attempt < CONFLICTS_MAX; attempt++)
@@ -133,6 +124,10 @@ export class GroupCopier {
     if (!streams.has(own)) return true
     let local = await fetchGroup(this.#local, name, copy)
     const isSameGroup = local?.config.groupId === config.groupId
+    if (local !== undefined && !isSameGroup && source.createdIn !== undefined) {
+      const { scope, readerGroup } = infoOf(name, config)
+      local = { ...local, createdIn: (await controller.getGroupProgress({ scope, readerGroup })).createdIn }
+    }
     // Before a rejoin, the group may have read events that a forced promotion has lost. It cannot continue from there.
     const used = isSameGroup && term > 0 && local?.isUsed === true ? local.state : undefined
     const isBeyondFork = used !== undefined && (await this.#isBeyondFork(used, copy))
@@ -168,6 +163,7 @@ export class GroupCopier {
     local = await fetchGroup(this.#local, name, copy)
     if (local === undefined) throw new Error(`The group ${name} could not be created at the mirror`)
     if (local.config.groupId !== config.groupId || isKept(local)) return true
+    if (source.results !== undefined) await this.#local.addResults(name, source.results)
 
     const unassigned = new Map(parts.flatMap((part) => [...part.unassigned]))
     const init: CompactGroup = {
@@ -277,9 +273,7 @@ export class GroupCopier {
   async #fallback(chain: Chain, previous: GroupState | undefined, wait: Wait): Promise<Part> {
     const copied = previous && partOf(previous, chain)
     if (copied !== undefined && copied.unassigned.size > 0) return copied
-    const stream = chain[0]!
-    const start = await startOf(newGroupConfig(stream, {}, UUID_ZERO), this.#metadata.of(stream), wait)
-    return partOf(new GroupState(start), chain)
+    return headPart(this.#metadata.of(chain[0]!), wait)
   }
 
   /** Lets local retention pass what the group has read, as its readers do at the source. */
@@ -311,12 +305,14 @@ export class GroupCopier {
 }
 
 function mayReplace(local: Group, source: Group, term: number): boolean {
-  const isUnusedCopy = local.copiedAt !== undefined && !local.isUsed
-  if (isUnusedCopy || local.config.groupId !== source.config.groupId) return isUnusedCopy
-  return (
-    local.state === undefined ||
-    ((source.isUsed || source.isReset) && (!local.isUsed || term > (local.copiedTerm ?? 0)))
-  )
+  if (local.copiedAt !== undefined && !local.isUsed) return true
+  if (local.config.groupId !== source.config.groupId) {
+    // A group that was created on a mirror belongs to its site. Any other gives way to one from after a later promotion.
+    const since = local.copiedTerm ?? local.createdIn ?? 0
+    return since !== 'mirror' && typeof source.createdIn === 'number' && source.createdIn > since
+  }
+  const hasMoved = source.isUsed || source.isReset
+  return local.state === undefined || (hasMoved && (!local.isUsed || term > (local.copiedTerm ?? 0)))
 }
 
 function bytesOf(init: CompactGroup): Buffer {
@@ -331,6 +327,39 @@ export function partOf(state: GroupState, chain: Chain): Part {
   const future = new Map(waiting.map(([segment, ids]) => [segment, [...ids]]))
   const ranges = new Map([...unassigned.keys(), ...future.keys()].map((one) => [one, state.rangeOf(one)]))
   return { unassigned, future, ranges }
+}
+
+/** The position of a new group. */
+export async function headPart(metadata: StreamMetadata, wait: Wait): Promise<Part> {
+  const start = await startOf(newGroupConfig(metadata.stream, {}, UUID_ZERO), metadata, wait)
+  return partOf(new GroupState(start), [metadata.stream])
+}
+
+/** The streams in which a group has segments left. */
+export function streamsIn(state: GroupState): string[] {
+  return [...new Set([...state.positions().keys(), ...[...state.future.keys()].map(streamOfSegment)])]
+}
+
+/** The state without its readers, and with another position in these streams. */
+export function withPart(state: GroupState, streams: readonly string[], part: Part): CompactGroup {
+  const replaced = new Set(streams)
+  const others = partOf(
+    state,
+    streamsIn(state).filter((one) => !replaced.has(one)),
+  )
+  const unassigned = new Map([...others.unassigned, ...part.unassigned])
+  return {
+    ...emptyState(state.config),
+    unassigned,
+    lastRead: unassigned,
+    future: new Map([...others.future, ...part.future]),
+    ranges: new Map([...others.ranges, ...part.ranges]),
+    endSegments: state.endSegments,
+  }
+}
+
+export function isDenied(error: unknown): boolean {
+  return error instanceof ControllerError && error.code === 'permission-denied'
 }
 
 export async function listGroups(

@@ -15,18 +15,12 @@ import { forksOnlyIn } from '../forks.ts'
 import type { MirrorParts } from '../parts.ts'
 import type { Rules } from '../rules.ts'
 import type { Sites } from '../sites.ts'
+import type { Results } from '../../../protocol/admin/mirror-progress.ts'
 
 interface Parts extends MirrorParts {
   readonly sites: Sites
   readonly copiers: () => Copiers
   readonly rules: () => Rules
-}
-
-/** The streams that have the results of some work, as stored `scope/stream`. */
-export interface Results {
-  readonly outputs: readonly string[]
-  /** The work may have further outputs, so all mirrors of the site are awaited. */
-  readonly isPartial?: boolean | undefined
 }
 
 /** Progress that was read at the source. Its results must have been readable there by then. */

@@ -15,13 +15,16 @@ import { UUID_ZERO } from '../../../protocol/uuid.ts'
 import { StoredGroupLog } from '../../group/stored-log.ts'
 import { CALL_CONCURRENCY, CONFLICTS_MAX } from '../../limits.ts'
 import { chainOf, streamsBefore } from '../../names/chain.ts'
-import { emptyState } from '../../sets/group-log.ts'
 import { currentEpoch, firstNumber, nextSegmentNumber } from '../../stream/history.ts'
 import type { ScopeTable } from '../../stream/streams.ts'
 import type { CopyContext } from '../copying/copier.ts'
 import type { GroupCopies } from '../groups/group-copies.ts'
-import { fetchGroup, type Group, listGroups, type Part, partOf } from '../groups/groups.ts'
+import { fetchGroup, type Group, listGroups, type Part, partOf, withPart } from '../groups/groups.ts'
 import type { MirrorParts } from '../parts.ts'
+import type { Results } from '../../../protocol/admin/mirror-progress.ts'
+import { resultsOf } from '../../group/record.ts'
+import { afterSteps } from '../groups/processed.ts'
+import { peekStream } from '../sources/progress.ts'
 
 export interface GroupParts extends MirrorParts {
   readonly groupCopies: GroupCopies
@@ -100,7 +103,9 @@ class GroupRestore {
   async move(open: ScopeTable, group: string): Promise<boolean> {
     const { stream } = this.#metadata
     const name = scopedName(open.scope, group)
-    const { config, joined } = (await this.#parts.scopes.groups.record(open, group)) ?? {}
+    const stored = await this.#parts.scopes.groups.record(open, group)
+    const { config, joined } = stored ?? {}
+    const results = stored && resultsOf(stored)
     const { name: own, record } = this.#context
     if (!config?.startingStreamCuts.some(({ streamInfo }) => streamInfo.scope === own.scope)) return false
     const hasJoined = open.scope === own.scope && joined?.get(own.stream) === firstNumber(record)
@@ -109,27 +114,19 @@ class GroupRestore {
       if (found?.state === undefined || !(hasJoined || (await this.#isReader(found.state)))) return false
       const { state, segment, end } = found
       const before = partOf(state, [stream])
+      const isLost =
+        (await this.#hasLostPosition(state, { readsSet: joined !== undefined })) ||
+        (results !== undefined && (await this.#mayHaveLost(results)))
       const part = await this.#withinBackup(
-        (await this.#hasLostPosition(state, { readsSet: joined !== undefined }))
+        isLost
           ? await this.#savedState(name)
-          : state,
+          : results
+            ? await afterSteps(this.#parts.service(), name, state, this.#context)
+            : state,
       )
       const isMoved = !isDeepStrictEqual(part.unassigned, before.unassigned)
       if (!isMoved && part.future.size === before.future.size && state.readers.length === 0) return false
-      const streams = [...state.positions().keys(), ...[...state.future.keys()].map(streamOfSegment)]
-      const others = partOf(
-        state,
-        [...new Set(streams)].filter((one) => one !== stream),
-      )
-      const unassigned = new Map([...others.unassigned, ...part.unassigned])
-      const next = {
-        ...emptyState(state.config),
-        unassigned,
-        lastRead: unassigned,
-        future: new Map([...others.future, ...part.future]),
-        ranges: new Map([...others.ranges, ...part.ranges]),
-        endSegments: state.endSegments,
-      }
+      const next = withPart(state, [stream], part)
       if (await new StoredGroupLog(this.#parts.segments, segment, end).replace(next)) return isMoved
     }
     throw rejection('conflict', `The group ${name} keeps changing. Stop its readers, and restore again`)
@@ -175,11 +172,25 @@ class GroupRestore {
       )
   }
 
+  /** An output that was deleted too returns with only the results that the backup has. */
+  async #mayHaveLost({ outputs, isPartial }: Results): Promise<boolean> {
+    const { storeId } = this.#context.connection.info
+    const records = await mapInParallel(outputs, CALL_CONCURRENCY, (one) => peekStream(this.#parts, one))
+    return (
+      isPartial === true ||
+      records.some((one) => !one || one.mirror?.isRestore || one.restoredFrom === storeId)
+    )
+  }
+
   /** The group in the backup, or else a new one at the head. */
   async #savedState(name: string): Promise<GroupState> {
     const { stream } = this.#metadata
-    const saved = (await fetchGroup(this.#context.connection.context, name, this.#context))?.state
-    if (saved !== undefined && partOf(saved, this.#linked.all).unassigned.size > 0) return saved
+    const { connection, fullRound } = this.#context
+    const saved = (await fetchGroup(connection.context, name, this.#context))?.state
+    if (saved !== undefined && partOf(saved, this.#linked.all).unassigned.size > 0)
+      return fullRound?.tellsProgress
+        ? afterSteps(connection.context.controller, name, saved, this.#context)
+        : saved
     return new GroupState(await startOf(newGroupConfig(stream, {}, UUID_ZERO), this.#metadata, this.#context))
   }
 

@@ -23,12 +23,14 @@ import { type GroupParts, restoreGroups } from './groups.ts'
 import { restoreSets, restoreSwitch } from './names.ts'
 import { requestOffsets, restoreOffsets } from './offsets.ts'
 import { type CallContext } from '../../../protocol/controller/service.ts'
+import type { KeyCopies } from '../copying/keys.ts'
 
 interface Parts extends GroupParts {
   readonly sites: Sites
   readonly copiers: Copiers
   readonly failover: Failover
   readonly queueCopies: QueueCopies
+  readonly keyCopies: KeyCopies
 }
 
 /** See `MirrorService.restoreStream`. */
@@ -91,7 +93,7 @@ async function begin(
 ): Promise<void> {
   const { scope, stream } = name
   const { round, loss } = await sites.ask(site, (at, signal) =>
-    at.getMirrorRound({ ...name, findsLoss: true }, { signal }),
+    at.getMirrorRound({ ...name, findsLoss: true, finishesSteps: true }, { signal }),
   )
   if (round === undefined)
     throw rejection(
@@ -130,7 +132,11 @@ async function finish(
   let moved: string[] = []
   if (record.mirror.stop?.code !== 'promoting') {
     await requestOffsets(parts, await copier.context())
+    // Reading the keys needs a round before it, and installing them one after it.
+    await parts.failover.catchUp(copier)
+    const keys = await parts.keyCopies.read(await copier.context())
     const round = await parts.failover.catchUp(copier)
+    await keys?.install(await copier.context())
     if (!withoutQueues) {
       await queueCopies.prepare(await copier.context(), round)
       await queueCopies.copyExactly(await copier.context(), round)

@@ -65,6 +65,8 @@ export class Rounds {
 
   readonly calls: Omit<MirrorSourceService, 'stepDown' | 'listSourceQueues' | 'readSourceQueue'> = {
     getMirrorRound: async (request, call) => {
+      if (request.finishesSteps)
+        await this.#parts.transactions.finishSteps({ scope: request.scope, stream: request.stream })
       const found = await this.#next(request, call)
       if (await this.#hasExpired(request, found.round)) return { isExpired: true }
       const loss = found.round && request.findsLoss && (await findLoss(this.#parts, request, call?.signal))
@@ -194,6 +196,7 @@ export class Rounds {
       isPartial,
       topic,
       run: this.#run,
+      tellsProgress: true,
       commits: [this.#run, commits, ...(topic?.cuts ?? []).map(({ log }) => log.to)].join('/'),
       queues: { version: record.queues?.version ?? 0, count: allQueuesOf(record.queues).length },
       retention: comparedRetention(record),
