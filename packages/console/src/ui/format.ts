@@ -69,7 +69,7 @@ export { withSegmentNumbers as segment }
 
 /** The stream, the segment's number and the offset in an event pointer. Undefined for other texts. */
 export function placeOf(pointer: string): { stream: string; segment: string; offset: string } | undefined {
-  const [, stream = '', id, offset] = /^(.*)\/([^/]*):(\d+)-\d+$/.exec(pointer) ?? []
+  const [, stream = '', id, offset] = /^(.*)\/([^/]*):(\d+)-\d+(?:@\w+)?$/.exec(pointer) ?? []
   return id === undefined
     ? undefined
     : { stream, segment: withSegmentNumbers(id), offset: count(Number(offset)) }

@@ -8,7 +8,7 @@ import { offsetsOf } from '../protocol/position.ts'
 import { failsWith } from '../test-support/harness/client.ts'
 import { cutOf } from '../test-support/harness/controller.ts'
 import { sorted } from '../test-support/harness/group.ts'
-import { valuesOf } from '../test-support/harness/values.ts'
+import { untagged, valuesOf } from '../test-support/harness/values.ts'
 import { embeddedStore } from '../test-support/stores/embedded-store.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import type { World } from '../testing/sim/world.ts'
@@ -48,7 +48,7 @@ test(
     await orders.writeAll([order(2, 'bob'), order(3, 'ada')])
     const seen: [string | undefined, number, string][] = []
     for await (const { key, value, pointer } of orders.read({ until: 'tail' }))
-      seen.push([key, value.id, pointer])
+      seen.push([key, value.id, untagged(pointer)])
     deepStrictEqual(seen, [
       ['ada', 1, 'shop/orders/0.#epoch.0:0-33'],
       ['bob', 2, 'shop/orders/0.#epoch.0:33-33'],
@@ -132,7 +132,7 @@ test(
     for await (const event of orders.read({ until: 'tail' })) {
       const { key, pointer } = event
       strictEqual(key, order(1).customer)
-      match(pointer, /^shop\/orders\/0\.#epoch\.0:0-\d+$/)
+      match(pointer, /^shop\/orders\/0\.#epoch\.0:0-\d+@\w{10}$/)
       deepStrictEqual(JSON.parse(JSON.stringify(event)), {
         value: order(1),
         key,
@@ -279,7 +279,7 @@ test(
       orders.truncate(cutAt(0, Infinity)),
       failsWith('invalid-argument', /partly before the head/),
     )
-    strictEqual(await orders.cut('head'), cutAt(Infinity, 0))
+    strictEqual(untagged(await orders.cut('head')), cutAt(Infinity, 0))
   }),
 )
 
@@ -489,7 +489,7 @@ test(
       (error) =>
         failsWith('decode', /at shop\/mixed\/0\.#epoch\.0:9-11/)(error) &&
         isMillraceError(error) &&
-        error.pointer === 'shop/mixed/0.#epoch.0:9-11',
+        untagged(error.pointer) === 'shop/mixed/0.#epoch.0:9-11',
     )
     deepStrictEqual(seen, [1])
     deepStrictEqual(await valuesOf(numbers.read({ until: 'tail', onDecodeError: 'skip' })), [1, 3])

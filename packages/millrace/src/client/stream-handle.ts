@@ -1,5 +1,6 @@
 /** The `Stream` handle that `store.stream` returns. It does no I/O until it is used. */
 import { orAborted } from '../base/concurrency/waiting.ts'
+import type { EventPointer } from '../protocol/event-pointer.ts'
 import {
   groupStreamOf,
   scopedName,
@@ -14,9 +15,9 @@ import type { IndexQuery } from '../protocol/segment/segment-index.ts'
 import { StreamChanges } from './metadata/changes.ts'
 import type { Stream } from './stream.ts'
 import { Completion } from './write/completion.ts'
-import { showCut, showCuts, showPravegaCuts, type StreamCut } from './read/cuts.ts'
+import { checkPointer, showCut, showCuts, showPravegaCuts, type StreamCut, withTags } from './read/cuts.ts'
 import { type Position, writtenPosition } from './read/positions.ts'
-import { seek, type SeekOptions } from './read/seek.ts'
+import { allWithTags, seek, type SeekOptions } from './read/seek.ts'
 import { asMillraceError, invalidArgument, isMillraceError, MillraceError, partlyWritten } from './errors.ts'
 import { DelayLimit } from './write/delay-limit.ts'
 import {
@@ -409,6 +410,11 @@ export class StreamHandle<T> implements Stream<T> {
     return this.#call(() => unlessMissing(this.#context.segments.ask(segment, question, wait)))
   }
 
+  /** For front ends. Not part of the public API. */
+  checkPointer(pointer: EventPointer, wait: Wait): Promise<void> {
+    return this.#call(() => checkPointer(this.#metadata, this.#context.segments, pointer, wait))
+  }
+
   /** What `truncate` would delete, and where. For front ends. Not part of the public API. */
   previewTruncate(at: Position, wait: Wait): Promise<{ events: number; bytes: number; cut: StreamCut }> {
     return this.#call(async () => {
@@ -420,7 +426,11 @@ export class StreamHandle<T> implements Stream<T> {
       const before = await partsAfter(parts, { cut: await this.#metadata.head(wait) }, wait)
       const after = await partsAfter(parts, { cut }, wait)
       const { skipped: events, skippedBytes: bytes } = await movementOf(parts, { before, after }, wait)
-      return { events, bytes, cut: showCut(this.#metadata.info, cut) }
+      return {
+        events,
+        bytes,
+        cut: showCut(this.#metadata.info, await withTags(this.#metadata, this.#context.segments, cut, wait)),
+      }
     })
   }
 
@@ -500,8 +510,9 @@ export class StreamHandle<T> implements Stream<T> {
       const { signal, format } = options
       if (format !== undefined && format !== 'pravega')
         throw invalidArgument(`format must be 'pravega' or omitted, not '${String(format)}'`)
-      const show = format === undefined ? showCuts : showPravegaCuts
-      return show(await this.#orCreateIfAsked(() => this.#seek(at, { signal }), options))
+      const cuts = await this.#orCreateIfAsked(() => this.#seek(at, { signal }), options)
+      if (format === 'pravega') return showPravegaCuts(cuts)
+      return showCuts(await allWithTags(this.#metadata, this.#context.segments, cuts, { signal }))
     })
   }
 
@@ -726,8 +737,11 @@ export class StreamHandle<T> implements Stream<T> {
       }
       from = await startOfLast(search, this.#metadata, range).finally(() => connections.pool.close())
     }
+    const { segments } = this.#context
+    from = await allWithTags(this.#metadata, segments, from, { signal })
     return new StreamSource({ ...this.#connections(meter), onHeld }, this.#metadata, {
       ...common,
+      segments,
       kind,
       from,
       until,

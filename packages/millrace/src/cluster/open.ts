@@ -276,12 +276,13 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
       directory,
       identity: storeIdentity,
       format: new FormatGate(() => rosters.current.format),
-      era: () => eraOf(rosters.current),
+      era: eraOf(rosters.current),
       lock,
       log,
       containers,
     })
     opened.store = store
+    rosters.onChange((next) => store.setEra(eraOf(next)))
     // Starts the tracking of growth.
     store.loads.grown.take()
     const dependencies = (): Dependency[] => [

@@ -19,8 +19,9 @@ import {
 import { openStorage } from './cluster/storage.ts'
 import { kindOf } from '../cluster/open.ts'
 import { ClusterError, type ClusterOptions } from '../cluster/options.ts'
-import type { Roster } from '../cluster/roster.ts'
+import { type Roster, withEra } from '../cluster/roster.ts'
 import { createVersion, firstVersion, markCommitted } from '../cluster/users/versions.ts'
+import { newEra } from '../protocol/era.ts'
 import { readArchiveFile, readOwnArchiveFile } from '../segment-store/archive/archive-file.ts'
 import { padded } from '../segment-store/archive/chunk-format.ts'
 import type { Objects } from '../segment-store/archive/objects.ts'
@@ -247,10 +248,12 @@ async function finish(
   }
   if ((await readIdentity(objects)) !== undefined) return
   if (hasAuthentication) await lockCluster(objects)
+  const first = firstRoster(host, identity, objects.store.url)
   // The roster tells the nodes that this back end is the one with the journal.
   if ((await backend.membership.read()) === undefined)
     await backend.membership.propose({
-      ...firstRoster(host, identity, objects.store.url),
+      // The store keeps its id, and may have left that id's first era.
+      ...(withEra(first, newEra(host)) ?? first),
       instance,
       lastMember: member,
       ...(users !== undefined && { users }),

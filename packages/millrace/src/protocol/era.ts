@@ -17,3 +17,27 @@ export function firstEra(publicId: string): Era {
 export function newEra({ random }: Pick<Host, 'random'>): Era {
   return firstEra(random.bytes(6).toString('hex'))
 }
+
+/**
+ * The eras that wrote a segment, as pairs of an offset and an era in ascending order. The era applies from that offset on.
+ * An offset has the era of the byte before it, and offset 0 has that of the segment's creation.
+ */
+export type Marks = readonly number[]
+
+export const NO_MARKS: Marks = []
+
+export function eraAt(marks: Marks | undefined, offset: number): Era {
+  if (marks !== undefined)
+    for (let at = marks.length - 2; at >= 0; at -= 2) if (marks[at]! <= offset) return marks[at + 1]!
+  return NO_ERA
+}
+
+/** Whether two tags prove different histories. A missing tag proves nothing: a mirror of format 9 drops its source's. */
+export function tagsDiffer(one: Era, other: Era): boolean {
+  return one !== other && one !== NO_ERA && other !== NO_ERA
+}
+
+/** The text of a tag in a position or a pointer. Its fixed length shows whether the text was cut off. */
+export function showTag(tag: Era): string {
+  return tag.toString(36).padStart(10, '0')
+}

@@ -1,20 +1,32 @@
 /**
- * The text of a position, such as `p1x3kq8zt2c_0.0.5s_0.1.ai`. It is safe in URLs. A tag that identifies the stream is
+ * The text of a position, such as `p1x3kq8zt2c_0.0.5s_0.1.ai`. It is safe in URLs. A hash of the stream's name is
  * followed by the epoch, number and offset of each segment, all in base 36. A position in a set repeats that for each
  * member. Pravega's text for a stream cut is compressed, which is too slow for every event.
+ *
+ * An offset may be followed by a dot and a tag, which names the history that it belongs to. A tag also applies to the later
+ * offsets that have none. The tag `0` ends that.
  */
+import { type Era, NO_ERA, showTag } from './era.ts'
 import { murmur3OfText } from './murmur3.ts'
 import { scopedName, segmentIdOf, splitSegmentId } from './names.ts'
 import { ProtocolError } from './protocol-error.ts'
 import { looksLikeStreamCut, parseStreamCut } from './stream-cut.ts'
 
-type Offsets = ReadonlyMap<bigint, number>
+/** An offset for each segment id. A copy of the map has no tags. */
+export interface Offsets extends ReadonlyMap<bigint, number> {
+  readonly tags?: ReadonlyMap<bigint, Era>
+}
+
+/** The tags are not enumerable, so the controller and the state of groups get only the offsets. */
+export function tagged(offsets: Map<bigint, number>, tags: ReadonlyMap<bigint, Era>): Offsets {
+  return Object.defineProperty(offsets, 'tags', { value: tags })
+}
 
 /** Pravega's text is compressed, so a short one can name millions of segments. */
 const SEGMENTS_MAX = 100_000
 const TAG = /^p[\da-z]{1,10}$/
 const BEGINNING = /^p([\da-z]{1,10}_|[\da-z]{10}$)/
-const SEGMENT = /^([\da-z]{1,6})\.([\da-z]{1,6})\.(-1|[\da-z]{1,10})$/
+const SEGMENT = /^([\da-z]{1,6})\.([\da-z]{1,6})\.(-1|[\da-z]{1,10})(?:\.(0|[\da-z]{10}))?$/
 
 /** Takes `scope/stream` in either spelling. With a weaker hash, similar names would accept each other's positions. */
 export function tagOf(stream: string): string {
@@ -26,16 +38,20 @@ export function tagOf(stream: string): string {
 /** The text before and after the offset of one segment. `cuts` is keyed by `scope/stream`. Equal cuts give equal text. */
 export function textAround(
   cuts: ReadonlyMap<string, Offsets>,
-  omitted?: { readonly stream: string; readonly id: bigint },
+  omitted?: { readonly stream: string; readonly id: bigint; readonly tag: Era },
 ): readonly [string, string] {
-  let [before, text] = ['', '']
+  let [before, text, lastTag] = ['', '', NO_ERA]
   for (const [nth, stream] of [...cuts.keys()].toSorted().entries()) {
     text += `${nth === 0 ? '' : '_'}${tagOf(stream)}`
-    for (const [id, offset] of [...cuts.get(stream)!].toSorted(([one], [other]) => (one < other ? -1 : 1))) {
+    const cut = cuts.get(stream)!
+    for (const [id, offset] of [...cut].toSorted(([one], [other]) => (one < other ? -1 : 1))) {
       const { epoch, number } = splitSegmentId(id)
       text += `_${epoch.toString(36)}.${number.toString(36)}.`
-      if (id === omitted?.id && stream === omitted.stream) [before, text] = [text, '']
+      let tag = cut.tags?.get(id) ?? NO_ERA
+      if (id === omitted?.id && stream === omitted.stream) [before, text, tag] = [text, '', omitted.tag]
       else text += offset.toString(36)
+      if (tag !== lastTag) text += tag === NO_ERA ? '.0' : `.${showTag(tag)}`
+      lastTag = tag
     }
   }
   return [before, text]
@@ -46,7 +62,7 @@ export function looksLikePosition(text: string): boolean {
   return text.split(',').every((part) => BEGINNING.test(part) || looksLikeStreamCut(part))
 }
 
-/** The offsets of each stream, by its tag. Also takes Pravega's text, and several of either with commas between them. */
+/** The offsets of each stream, by `tagOf` its name. Also takes Pravega's text, and several of either with commas between them. */
 export function parsePosition(text: string): ReadonlyMap<string, Offsets> {
   const cuts = new Map<string, Offsets>()
   let segments = 0
@@ -63,10 +79,15 @@ export function parsePosition(text: string): ReadonlyMap<string, Offsets> {
     }
     const parts = one.split('_', SEGMENTS_MAX + 1)
     count(parts.length)
-    let offsets = new Map<bigint, number>()
+    let [offsets, tags, lastTag] = [new Map<bigint, number>(), new Map<bigint, Era>(), NO_ERA]
     for (const part of parts)
-      if (TAG.test(part)) cuts.set(part, (offsets = new Map<bigint, number>()))
-      else addSegment(offsets, part)
+      if (TAG.test(part))
+        cuts.set(part, tagged((offsets = new Map<bigint, number>()), (tags = new Map<bigint, Era>())))
+      else {
+        const { id, tag = lastTag } = addSegment(offsets, part)
+        if (tag !== NO_ERA) tags.set(id, tag)
+        lastTag = tag
+      }
   }
   return cuts
 }
@@ -76,13 +97,14 @@ export function offsetsOf(text: string): Offsets {
   return [...parsePosition(text).values()][0]!
 }
 
-function addSegment(offsets: Map<bigint, number>, part: string): void {
-  const [epoch = 0, number = 0, offset] =
+function addSegment(offsets: Map<bigint, number>, part: string): { id: bigint; tag: Era | undefined } {
+  const [epoch = 0, number = 0, offset, tag] =
     SEGMENT.exec(part)
       ?.slice(1)
-      .map((digits) => Number.parseInt(digits, 36)) ?? []
+      .map((digits?: string) => (digits === undefined ? undefined : Number.parseInt(digits, 36))) ?? []
   const id = Math.max(epoch, number) < 2 ** 31 ? segmentIdOf({ epoch, number }) : undefined
   if (offset === undefined || id === undefined || offsets.has(id))
     throw new ProtocolError('malformed', 'it is corrupt. Pass it exactly as you received it')
   offsets.set(id, offset)
+  return { id, tag }
 }

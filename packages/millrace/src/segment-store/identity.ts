@@ -8,6 +8,7 @@
  */
 import { crc32 } from 'node:zlib'
 import { type Disk, DiskError, type Host, LOCK_NAME } from '../base/host.ts'
+import { type Era, newEra } from '../protocol/era.ts'
 import { CONTAINERS_DEFAULT } from './limits.ts'
 import { type HeldFile, LogError } from './log/durable-log.ts'
 import { type DiskDirectory, readStart, readWholeFile } from './log/files/files.ts'
@@ -25,7 +26,7 @@ export const ARCHIVE_NAME = 'archive'
 export const MOVED_NAME = 'moved'
 /** Present until a restore into the directory is complete. */
 export const RESTORING_NAME = 'restoring'
-/** Present if the store has left its first era. */
+/** Present if the store has left its first era. It holds two copies of a uint48 era and its CRC-32. */
 export const ERA_NAME = 'era'
 /** The time of the last complete backup. */
 export const BACKED_UP_NAME = 'backed-up'
@@ -42,6 +43,7 @@ export const VERSION = 10
 /** The oldest format that this release opens. Earlier ones were never released. */
 export const VERSION_MIN = 9
 const BYTES = 36
+const ERA_BYTES = 10
 const CONTAINERS_MAX = 4096
 
 /**
@@ -283,6 +285,29 @@ function encode({ storeId, containers, version }: StoreIdentity): Buffer {
   bytes.writeUInt32BE(containers, 28)
   bytes.writeUInt32BE(crc32(bytes.subarray(0, BYTES - 4)), BYTES - 4)
   return bytes
+}
+
+/** The caller must hold the directory's lock, and the store must not be open. */
+export async function beginEra(host: Host, directory: string): Promise<Era> {
+  const [era, bytes] = [newEra(host), Buffer.alloc(ERA_BYTES)]
+  bytes.writeUIntBE(era, 0, 6)
+  bytes.writeUInt32BE(crc32(bytes.subarray(0, 6)), 6)
+  await writeTwice({ disk: host.disk, directory }, ERA_NAME, bytes)
+  return era
+}
+
+/** A corrupt file is replaced, because a needless era invalidates no position. */
+export async function readEra(host: Host, directory: string): Promise<Era> {
+  const era = await readEither({ disk: host.disk, directory }, ERA_NAME, {
+    bytesMax: ERA_BYTES,
+    decode: decodeEra,
+  })
+  return era ?? beginEra(host, directory)
+}
+
+function decodeEra(bytes: Buffer): Era | undefined {
+  const isIntact = bytes.length === ERA_BYTES && crc32(bytes.subarray(0, 6)) === bytes.readUInt32BE(6)
+  return isIntact ? bytes.readUIntBE(0, 6) : undefined
 }
 
 function noStore(directory: string): DiskError {

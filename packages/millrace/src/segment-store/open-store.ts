@@ -6,17 +6,19 @@ import { inBackground } from './background.ts'
 import type { Host } from '../base/host.ts'
 import { ObjectStoreError } from '../base/object-store.ts'
 import type { Tasks } from '../base/concurrency/tasks.ts'
-import { firstEra } from '../protocol/era.ts'
+import { firstEra, NO_ERA } from '../protocol/era.ts'
 import { lockedDisk } from './locked-disk.ts'
 import { BlockCache } from './container/block-cache.ts'
 import { Container, type OnCorruptRead } from './container/container.ts'
 import {
   ARCHIVE_NAME,
   BACKED_UP_NAME,
+  beginEra,
   ERA_NAME,
   markBegun,
   openIdentity,
   publicIdOf,
+  readEra,
   refuseForeignDirectory,
 } from './identity.ts'
 import { SegmentLoads } from './load/segment-loads.ts'
@@ -96,15 +98,17 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
       )
     const identity = await openIdentity(host, options)
     const { storeId, containers: count } = identity
-    const era = names.includes(ERA_NAME)
-      ? await (await import('./era-file.ts')).readEra(host, directory)
-      : firstEra(publicIdOf(identity))
     const tiering = hasFile || url !== undefined ? await import('./archive/archive.ts') : undefined
     opened = await tiering?.openArchive(
       host,
       { ...options.archive, directory, identity, hasFile },
       options.onArchive,
     )
+    const format = new FormatGate(() => identity.version)
+    let era = firstEra(publicIdOf(identity))
+    // A directory that takes its archive over is a copy, and may have the id of the original.
+    if (takeOver && format.allows('eras')) era = await beginEra(host, directory)
+    else if (names.includes(ERA_NAME)) era = await readEra(host, directory)
     const { newContainer, ...shared } = sharedByContainers(
       { ...options, host },
       {
@@ -159,7 +163,6 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
         tasks: options.tasks,
         onEvent,
       })
-    const format = new FormatGate(() => identity.version)
     store = new SegmentStore({
       ...shared,
       archive,
@@ -167,7 +170,7 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
       directory,
       identity,
       format,
-      era: () => era,
+      era,
       lock,
       log,
       containers,
@@ -194,7 +197,7 @@ export function sharedByContainers(
     isNode = false,
     store,
   }: { hasArchive: boolean; isNode?: boolean; store: () => SegmentStore | undefined },
-): Pick<SegmentStoreParts, 'cache' | 'inFlight' | 'stateMemory' | 'loads' | 'time'> & {
+): Pick<SegmentStoreParts, 'cache' | 'inFlight' | 'marking' | 'stateMemory' | 'loads' | 'time'> & {
   newContainer(id: number, stateMemory?: StateMemory): Container
 } {
   const { host } = options
@@ -203,6 +206,7 @@ export function sharedByContainers(
     // History and the tail each get half of the cache, so that neither can push the other out.
     cache: new BlockCache({ bytesMax: hasArchive ? Math.ceil(cacheBytesMax / 2) : cacheBytesMax }),
     inFlight: { bytes: 0 },
+    marking: { era: NO_ERA },
     stateMemory: new StateMemory(options.stateBytesMax),
     loads: new SegmentLoads(host.clock),
     time: new StoreTime(host, options.onClock, { isNode }),

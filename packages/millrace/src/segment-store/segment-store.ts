@@ -6,7 +6,7 @@ import { Histogram } from '../base/collections/histogram.ts'
 import type { Host, Lock, Timer } from '../base/host.ts'
 import type { StoredBytes } from '../protocol/admin/tenants.ts'
 import { nextLoopIteration, within } from '../base/concurrency/waiting.ts'
-import type { Era } from '../protocol/era.ts'
+import { type Era, NO_ERA } from '../protocol/era.ts'
 import { containerOf } from '../protocol/hash.ts'
 import { tableOfStream } from '../protocol/names.ts'
 import { TABLE_ID } from '../protocol/segment/segment-attributes.ts'
@@ -63,7 +63,9 @@ export interface SegmentStoreParts {
   readonly directory: string
   readonly identity: StoreIdentity
   readonly format: FormatGate
-  readonly era: () => Era
+  readonly era: Era
+  /** See `ContainerOptions`. */
+  readonly marking: { era: Era }
   readonly lock: Lock
   readonly log: DurableLog
   readonly cache: BlockCache
@@ -96,6 +98,7 @@ export class SegmentStore {
   backedUpMs: number | undefined
   /** Called when `diskSpace` may have changed. */
   onDiskSpace: () => void = () => undefined
+  onNewEra: () => void = () => undefined
   /** Set by the server before the first request. */
   topics: TopicHooks | undefined
   /** In a cluster: the containers that are on their way to or from this node. Requests for them wait. */
@@ -103,6 +106,7 @@ export class SegmentStore {
   readonly #parts: SegmentStoreParts
   /** Caches the hash of segment names, which is slow and needed for every read. Cleared after deletions. */
   readonly #containerOf = new Map<string, Container>()
+  #era: Era
   #closed = false
   #onFull: () => void = () => undefined
   #timeTimer: Timer | undefined
@@ -112,6 +116,8 @@ export class SegmentStore {
 
   constructor(parts: SegmentStoreParts) {
     this.#parts = parts
+    this.#era = parts.era
+    this.setEra(parts.era)
     this.archive = parts.archive
     this.host = parts.host
     this.time = parts.time
@@ -144,7 +150,15 @@ export class SegmentStore {
 
   /** The era of a cluster can change while its nodes run. */
   get era(): Era {
-    return this.#parts.era()
+    return this.#era
+  }
+
+  /** In a cluster: call when the era or the format may have changed. */
+  setEra(era: Era): void {
+    const isNew = era !== this.#era
+    this.#era = era
+    this.#parts.marking.era = this.format.allows('eras') ? era : NO_ERA
+    if (isNew) this.onNewEra()
   }
 
   get format(): FormatGate {

@@ -38,7 +38,7 @@ test(
         events.filter(({ key }) => key === customer).map(({ text }) => text),
         lines.filter((line) => line.startsWith(`${customer} `)),
       )
-    match(events[0]?.pointer ?? '', /^demo\/orders\/\d\.#epoch\.0:0-\d+$/)
+    match(events[0]?.pointer ?? '', /^demo\/orders\/\d\.#epoch\.0:0-\d+@\w{10}$/)
   }),
 )
 
@@ -50,9 +50,10 @@ test(
     deepStrictEqual(summary, { stream: 'default/bytes', events: 1, bytes: 1, durable: true })
     strictEqual(typeof ms, 'number')
     const read = await run(['read', 'bytes', '--json'])
+    const tag = /@(\w{10})/.exec(read.stdout)![1]
     deepStrictEqual(JSON.parse(read.stdout), {
-      pointer: 'default/bytes/0.#epoch.0:0-9',
-      position: `${tagOf('default/bytes')}_0.0.9`,
+      pointer: `default/bytes/0.#epoch.0:0-9@${tag}`,
+      position: `${tagOf('default/bytes')}_0.0.9.${tag}`,
       base64: '/w==',
     })
   }),

@@ -212,6 +212,7 @@ class BackwardCounter<T> {
     const progress = new StreamProgress(metadata, {
       ...range,
       host: connections.host,
+      segments: this.#search.segments,
       readers: {
         add: (claim, { endOffset }) => void ends.set(claim, endOffset),
         remove: (claim) => void ends.delete(claim),
@@ -222,6 +223,8 @@ class BackwardCounter<T> {
     // The map grows during iteration.
     for (const [claim, endOffset] of ends) {
       const part = parts.get(claim.id)
+      // No read supplies the marks here, so the caller fetches the tags.
+      claim.marks = undefined
       claim.ack(part?.at ?? 0)
       if (endOffset === undefined && part?.isBegun !== true)
         await progress.handle(
@@ -229,6 +232,6 @@ class BackwardCounter<T> {
           signal,
         )
     }
-    return progress.position
+    return new Map(progress.position)
   }
 }

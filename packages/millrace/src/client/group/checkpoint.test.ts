@@ -674,7 +674,7 @@ test(
     await orders.create()
     for (const until of [undefined, 'tail'])
       await rejects(idsOf(orders.read({ from, until })), {
-        code: 'stream-not-found',
+        code: 'position-lost',
         message: /deleted and recreated/,
       })
   }),

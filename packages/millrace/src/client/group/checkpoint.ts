@@ -16,7 +16,7 @@ import {
   streamNotFound,
 } from '../errors.ts'
 import { withProcessed } from '../process/offsets.ts'
-import { lastSegments, tailOf, showCut, type StreamCut } from '../read/cuts.ts'
+import { lastSegments, showCut, type StreamCut, tailOf, withTags } from '../read/cuts.ts'
 import {
   allSuccessors,
   omittedPredecessors,
@@ -99,7 +99,7 @@ async function cutsOf(
         ? reading.get(stream)
         : await cutOf({ ...identity, metadata: one }, reported.of(stream), wait)
       if (cut === undefined) isKnown = false
-      else cuts[stream] = showCut(one.info, cut)
+      else cuts[stream] = showCut(one.info, await withTags(one, identity.context.segments, cut, wait))
     }
     // A deleted member of a set has nothing left to read.
     await (streams.length === 1 ? add() : unlessNotFound(add()))

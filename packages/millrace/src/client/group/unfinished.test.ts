@@ -116,7 +116,7 @@ test(
       'x',
       `${pointer}0`,
       pointer.replace(/:\d+/, ':3'),
-      pointer.replace(/:\d+/, ':9999'),
+      pointer.replace(/:.*/, ':9999-40'),
     ])
       await rejects(group.skip(forged, { andEarlier: true }), { code: 'invalid-argument' })
     await group.skip(pointer, { andEarlier: true })

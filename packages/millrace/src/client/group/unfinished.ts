@@ -2,6 +2,7 @@
 import { within } from '../../base/concurrency/waiting.ts'
 import { previewOf } from '../../protocol/admin/event-preview.ts'
 import { type Assignment, UNFINISHED_MAX, type UnfinishedEvent } from '../../protocol/admin/resource-views.ts'
+import { eraAt } from '../../protocol/era.ts'
 import { type EventPointer, parseEventPointer, showEventPointer } from '../../protocol/event-pointer.ts'
 import { parseScopedName, streamOfSegment } from '../../protocol/names.ts'
 import { isJobGroup } from '../../protocol/reader-group/group-config.ts'
@@ -10,6 +11,7 @@ import type { GroupUpdate } from '../../protocol/reader-group/group-updates.ts'
 import { unpack } from '../../protocol/segment/envelope.ts'
 import { invalidArgument, MillraceError } from '../errors.ts'
 import { skipInRun, withProcessed } from '../process/offsets.ts'
+import { checkPointer } from '../read/cuts.ts'
 import { EventWalker } from '../read/event-walker.ts'
 import { SegmentReaders } from '../read/segment-readers.ts'
 import { openPool } from '../store-context.ts'
@@ -97,6 +99,7 @@ export async function skipEvent(
       (one) => one.segment === segment,
     )
     if (position === undefined || part === undefined) throw refusal('it is not reading that segment now')
+    await checkPointer(identity.metadata, identity.context.segments, pointer, { signal })
     if (part.from > offset) throw refusal('it has already passed that event')
     const processed = (
       await withProcessed(identity, config, new Map([[segment, part.from]]), { signal })
@@ -105,7 +108,7 @@ export async function skipEvent(
     const found = await findEvent(identity, { ...part, from, bytes: part.from + part.bytes - from }, offset, {
       signal,
     })
-    if (found?.shown.event !== showEventPointer(pointer))
+    if (found?.shown.event.split('@')[0] !== showEventPointer({ segment, offset, lengthBytes }))
       throw invalidArgument(`There is no event ${text}. Use the pointer of an event, as readers get it`)
     if (found.earlier > 0 && processed < offset && !andEarlier)
       throw refusal(
@@ -180,6 +183,7 @@ export async function findEvent(
           segment,
           offset: walker.offset,
           lengthBytes: endOffset - walker.offset,
+          era: eraAt(chunk.marks, endOffset),
         })
         return { shown: { event, ...previewOf(content) }, earlier }
       }

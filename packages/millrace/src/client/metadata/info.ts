@@ -6,13 +6,14 @@ import type { ExpiryObstacle } from '../../protocol/admin/policy.ts'
 import { PARTITION_SEGMENTS, partitionSegmentName } from '../../protocol/kafka/topics.ts'
 import { scopedName, shownName, showSegmentId } from '../../protocol/names.ts'
 import { ORDER_LOG } from '../../protocol/segment/segment-attributes.ts'
-import { showCut, type StreamCut, tailOf } from '../read/cuts.ts'
+import { showCut, type StreamCut, taggedBy, tailOf } from '../read/cuts.ts'
 import { type Counted, countEvents, type Part } from './counts.ts'
 import { policyOf, type StreamPolicy } from './policy.ts'
 import {
   isSegmentError,
   knownState,
   type SegmentCalls,
+  type SegmentState,
   unlessMissing,
   type Wait,
 } from '../wire/segment-calls.ts'
@@ -131,7 +132,7 @@ async function describeOnce(
     sealed: current.length === 0,
     ...(next && { continuedIn: metadata.ofSegment(next.name).stream }),
     ...(mirror && { mirror }),
-    head: showCut(metadata.info, head),
+    head: showCut(metadata.info, taggedBy(head, new Map(found.map(({ id, state }) => [id, state])))),
     tail: showCut(metadata.info, tail),
     bytes,
     ...(hasArchive && { tiers: { local: bytes - sumOf('evicted'), archived, waiting } }),
@@ -160,6 +161,7 @@ interface Stored extends Archived {
 }
 
 interface Content extends Counted, Stored {
+  readonly state: SegmentState | undefined
   readonly isCorrupt: boolean
   readonly writtenMs: number | undefined
 }
@@ -180,7 +182,7 @@ async function contentOf(
     hasArchive && from < to ? archivedOf(segments, part, wait) : NOT_ARCHIVED,
     segments.ask(segment, { about: 'written', value: 0 }, wait).catch(unlessGone),
   ])
-  return { bytes: to - from, isCorrupt, writtenMs, ...counted, ...archived }
+  return { state, bytes: to - from, isCorrupt, writtenMs, ...counted, ...archived }
 }
 
 /** What the order logs and bases of a topic store. */

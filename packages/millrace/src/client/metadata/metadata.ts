@@ -24,6 +24,7 @@ import {
   type StreamName,
   streamOfSegment,
 } from '../../protocol/names.ts'
+import type { Offsets } from '../../protocol/position.ts'
 import {
   type ErrorCode,
   invalidArgument,
@@ -47,7 +48,7 @@ export interface Segment extends KeyRange, Pick<SegmentRange, 'kind' | 'partitio
 }
 
 /** A position in a stream: an offset for each segment id. */
-export type Cut = ReadonlyMap<bigint, number>
+export type Cut = Offsets
 
 /** A position in several streams, by `scope/stream`. */
 export type Cuts = ReadonlyMap<string, Cut>

@@ -56,7 +56,7 @@ export class SplitsSource implements EventSource {
       const split = splits[index]!
       switch (chunk.kind) {
         case 'events':
-          return { segment, offset: chunk.offset, data: chunk.data, form: chunk.form }
+          return { segment, offset: chunk.offset, data: chunk.data, form: chunk.form, marks: chunk.marks }
         case 'compacted':
           break
         case 'gap': {

@@ -1,15 +1,19 @@
-/** Cuts: their text, and those at the ends of a stream. */
+/** Cuts: their text, their tags, and those at the ends of a stream. */
+import { mapInParallel } from '../../base/concurrency/queues.ts'
+import { type Era, eraAt, type Marks, NO_ERA, tagsDiffer } from '../../protocol/era.ts'
+import type { EventPointer } from '../../protocol/event-pointer.ts'
 import {
   parseScopedName,
   scopedName,
   segmentIdOfName,
+  splitSegmentId,
   type StreamName,
   streamOfSegment,
 } from '../../protocol/names.ts'
 import { ProtocolError } from '../../protocol/protocol-error.ts'
-import { looksLikePosition, parsePosition, tagOf, textAround } from '../../protocol/position.ts'
+import { looksLikePosition, parsePosition, tagged, tagOf, textAround } from '../../protocol/position.ts'
 import { showStreamCut } from '../../protocol/stream-cut.ts'
-import { invalidArgument, type MillraceError } from '../errors.ts'
+import { invalidArgument, type MillraceError, positionLost } from '../errors.ts'
 import {
   isSegmentError,
   type KnownState,
@@ -19,11 +23,14 @@ import {
   type Wait,
 } from '../wire/segment-calls.ts'
 import type { Cut, Cuts, StreamMetadata } from '../metadata/metadata.ts'
+import { SEGMENTS_AT_ONCE } from './segment-order.ts'
 
 /**
  * An exact position in a stream, an alias or a set: opaque text that is safe in URLs. You can store it, and pass it
  * wherever this client, `millrace/web`, HTTP, the command line or the console takes a position. They all also accept
  * the text of `StreamCut.asText()` from Pravega's Java client.
+ *
+ * A position from another store, or from events that a restore has lost, fails with `position-lost`.
  */
 export type StreamCut = string
 
@@ -37,9 +44,18 @@ export function showCuts(cuts: Cuts): StreamCut {
 }
 
 /** Returns a function that shows the cuts with one segment at another offset. It is fast enough for every event. */
-export function positionsIn(cuts: Cuts, segment: string): (offset: number) => StreamCut {
-  const [before, after] = textAround(cuts, { stream: streamOfSegment(segment), id: segmentIdOfName(segment) })
-  return (offset) => before + offset.toString(36) + after
+export function positionsIn(
+  cuts: Cuts,
+  segment: string,
+  marks: Marks | undefined,
+): (offset: number) => StreamCut {
+  const [stream, id] = [streamOfSegment(segment), segmentIdOfName(segment)]
+  let [before, after, shownTag] = ['', '', -1]
+  return (offset) => {
+    const tag = eraAt(marks, offset)
+    if (tag !== shownTag) [before, after] = textAround(cuts, { stream, id, tag: (shownTag = tag) })
+    return before + offset.toString(36) + after
+  }
 }
 
 /** The text that Java's `StreamCut.from` reads. Commas separate the members of a set. */
@@ -80,26 +96,125 @@ export function parseCuts(text: StreamCut): ParsedCuts {
 }
 
 /**
- * Rejects with `invalid-argument` if the cut is past the end of the stream. The store would treat such offsets as the
- * tail, and readers would silently skip new events until the stream reached them.
+ * The tag of an offset is its era. That of -1 also covers the final length, because a forced promotion or a restore can seal
+ * a segment earlier. Undefined if the segment has not reached the offset.
+ */
+export function tagAt({ marks, writeOffset, sealed }: SegmentState, offset: number): Era | undefined {
+  if (offset >= 0) return offset <= writeOffset ? eraAt(marks, offset) : undefined
+  if (!sealed) return undefined
+  const era = eraAt(marks, writeOffset)
+  return era === NO_ERA ? era : (era + writeOffset) % 2 ** 48
+}
+
+/** Throws `position-lost` unless the segment has the bytes before a tagged offset. */
+export function checkTag(segment: string, state: SegmentState, offset: number, tag: Era): void {
+  if (tag === NO_ERA) return
+  const own = tagAt(state, offset)
+  if (own === undefined || tagsDiffer(own, tag)) throw otherHistory(segment)
+}
+
+export function otherHistory(segment: string): MillraceError {
+  return positionLost(
+    streamOfSegment(segment),
+    `${segment} lacks the events before it. They were lost in a restore or a forced promotion, or are in another store`,
+  )
+}
+
+/** Rejects with `position-lost` if the pointer is from another history. */
+export async function checkPointer(
+  metadata: StreamMetadata,
+  segments: SegmentCalls,
+  { segment, offset, lengthBytes, era = NO_ERA }: EventPointer,
+  wait: Wait,
+): Promise<void> {
+  if (era === NO_ERA) return
+  const id = segmentIdOfName(segment)
+  const cut = tagged(new Map([[id, offset + lengthBytes]]), new Map([[id, era]]))
+  await checkReached(metadata.ofSegment(segment), segments, { cut, wait })
+}
+
+/** Fetches the tags of a cut, unless it has them. */
+export async function withTags(
+  metadata: StreamMetadata,
+  segments: SegmentCalls,
+  cut: Cut,
+  wait: Wait,
+): Promise<Cut> {
+  return cut.tags === undefined ? taggedBy(cut, await statesOf(metadata, segments, cut, wait)) : cut
+}
+
+export function taggedBy(cut: Cut, states: ReadonlyMap<bigint, SegmentState | undefined>): Cut {
+  const tags = new Map(cut.tags)
+  for (const [id, offset] of cut) {
+    const state = states.get(id)
+    const tag = (state && tagAt(state, offset)) ?? NO_ERA
+    if (tag !== NO_ERA) tags.set(id, tag)
+  }
+  return tagged(new Map(cut), tags)
+}
+
+async function statesOf(
+  metadata: StreamMetadata,
+  segments: SegmentCalls,
+  cut: Cut,
+  wait: Wait,
+): Promise<ReadonlyMap<bigint, SegmentState | undefined>> {
+  const stateOf = async (id: bigint) =>
+    [id, await stateUnlessLost(segments.segmentState(metadata.nameOf(id), wait))] as const
+  return new Map(await mapInParallel([...cut.keys()], SEGMENTS_AT_ONCE, stateOf))
+}
+
+/**
+ * Rejects with `position-lost` if the cut's tags are from another history. Rejects with `invalid-argument` if an untagged
+ * offset is past the end of its segment: the store would treat it as the tail, and readers would silently skip new events.
+ * Resolves with the cut and all its tags. `isOfSet` accepts a cut of an earlier incarnation, which a set's reader handles.
  */
 export async function checkReached(
   metadata: StreamMetadata,
   segments: SegmentCalls,
-  { cut, wait }: { cut: Cut; wait: Wait },
-): Promise<void> {
-  const check = async ([id, offset]: readonly [bigint, number]): Promise<void> => {
-    const name = metadata.nameOf(id)
-    const end = (await stateUnlessLost(segments.segmentState(name, wait)))?.writeOffset
-    if (end === undefined || offset <= end) return
-    const problem = `The position is past the end of ${metadata.stream}: ${name} ends at ${end}, before offset ${offset}`
+  { cut, wait, isOfSet }: { cut: Cut; wait: Wait; isOfSet?: () => Promise<boolean> },
+): Promise<Cut> {
+  const states = await statesOf(metadata, segments, cut, wait)
+  for (const [id, state] of states) {
+    if (state === undefined) continue
+    const [name, offset] = [metadata.nameOf(id), cut.get(id)!]
+    checkTag(name, state, offset, cut.tags?.get(id) ?? NO_ERA)
+    if (offset <= state.writeOffset) continue
+    const problem = `The position is past the end of ${metadata.stream}: ${name} ends at ${state.writeOffset}, before offset ${offset}`
     throw invalidArgument(`${problem}. Was the store restored from an older backup, or recreated?`)
   }
-  await Promise.all([...cut].filter(([, offset]) => offset > 0).map(check))
+  const missing = [...(cut.tags?.keys() ?? [])].filter((id) => states.get(id) === undefined)
+  const unknown = await findUnknown(metadata, missing, wait)
+  if (unknown !== undefined) {
+    const head = [...(await metadata.head(wait)).keys()]
+    if (head.some((id) => splitSegmentId(id).number <= splitSegmentId(unknown).number))
+      throw otherHistory(metadata.nameOf(unknown))
+    if ((await isOfSet?.()) !== true)
+      throw positionLost(metadata.stream, 'the stream was deleted and recreated')
+  }
+  return taggedBy(cut, states)
+}
+
+/** One of these missing segments that the stream has never had. The others were truncated, which readers report. */
+async function findUnknown(
+  metadata: StreamMetadata,
+  ids: readonly bigint[],
+  wait: Wait,
+): Promise<bigint | undefined> {
+  let last: readonly bigint[] | undefined
+  // In steps, because a forged position can name 100,000 segments.
+  for (let at = 0; at < ids.length; at += SEGMENTS_AT_ONCE) {
+    const some = ids.slice(at, at + SEGMENTS_AT_ONCE)
+    const afters = await Promise.all(some.map((id) => metadata.after(id, wait)))
+    if (afters.includes('sealed')) last ??= await lastSegments(metadata, wait)
+    for (const [nth, id] of some.entries())
+      if (afters[nth] === 'replaced' || (afters[nth] === 'sealed' && !last!.includes(id))) return id
+  }
+  return undefined
 }
 
 /** Undefined if the segment is deleted or corrupt. It may have been longer, and readers report what they miss. */
-async function stateUnlessLost(state: Promise<SegmentState>): Promise<SegmentState | undefined> {
+export async function stateUnlessLost(state: Promise<SegmentState>): Promise<SegmentState | undefined> {
   try {
     return await state
   } catch (error) {
@@ -127,12 +242,13 @@ export async function tailOf(
   open?: readonly bigint[],
 ): Promise<Cut> {
   const tail = new Map<bigint, number>()
-  for (const [id, { writeOffset, isCorrupt }] of await lastStates(metadata, segments, wait, open)) {
+  const states = new Map(await lastStates(metadata, segments, wait, open))
+  for (const [id, { writeOffset, isCorrupt }] of states) {
     const isBroken = isCorrupt && breaks !== undefined
     if (isBroken) breaks.set(id, writeOffset)
     tail.set(id, isBroken ? writeOffset + 1 : writeOffset)
   }
-  return tail
+  return taggedBy(tail, states)
 }
 
 async function lastStates(

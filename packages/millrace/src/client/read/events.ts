@@ -1,5 +1,6 @@
 /** Decodes events one at a time from the batches that segment readers deliver. */
 import { dateOf } from '../../base/date.ts'
+import type { Marks } from '../../protocol/era.ts'
 import {
   ENVELOPE_BYTES,
   isTombstone,
@@ -43,8 +44,8 @@ export interface Event<T> {
   /** The `scope/stream` that stores the event. Through an alias or a set, it differs from the name that you read. */
   readonly stream: string
   /**
-   * The event's address, in the string format of Pravega's `EventPointer`. It is unique within the store and stays the
-   * same on redelivery, so it works as an idempotency key.
+   * The event's address, which works as an idempotency key. It stays the same on redelivery, in mirrors and after a
+   * restore, and no other event gets it. The part before `@` is the string format of Pravega's `EventPointer`.
    */
   readonly pointer: string
   /**
@@ -76,6 +77,7 @@ export interface Claim {
 
 export interface EventBatch extends StoredEvents {
   readonly segment: string
+  readonly marks?: Marks | undefined
   /** See `StreamNames`. The default is the name that the application reads. */
   readonly stream?: string | undefined
   /** Only for readers of a group. */
@@ -136,7 +138,7 @@ export class EventCursor<T> {
     this.#hasTombstones = options.tombstones === true
     this.data = batch.data
     this.stream = batch.stream ?? form.stream
-    this.#pointers = new EventPointers(batch.segment)
+    this.#pointers = new EventPointers(batch.segment, batch.marks)
   }
 
   /** Where the last event that `next` has passed ends in the segment. */

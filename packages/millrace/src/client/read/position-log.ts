@@ -2,6 +2,8 @@
  * Remembers a reader's position at each batch, for events that are asked for theirs later. A copy for each batch would
  * take time in proportion to the number of segments, so batches share one copy and a list of the changes since.
  */
+import type { Era, Marks } from '../../protocol/era.ts'
+import { tagged } from '../../protocol/position.ts'
 import type { Cuts } from '../metadata/metadata.ts'
 import { positionsIn, type StreamCut } from './cuts.ts'
 import type { SegmentClaim } from './stream-progress.ts'
@@ -11,7 +13,12 @@ const CHANGES_MIN = 32
 export class PositionLog {
   readonly #first: Cuts
   readonly #changesMax: number
-  readonly #changes: { readonly stream: string; readonly id: bigint; readonly offset: number }[] = []
+  readonly #changes: {
+    readonly stream: string
+    readonly id: bigint
+    readonly offset: number
+    readonly tag: Era
+  }[] = []
 
   constructor(first: Cuts) {
     this.#first = first
@@ -23,20 +30,26 @@ export class PositionLog {
   }
 
   /** The segment must be in the first position. */
-  record({ progress, id, offset }: SegmentClaim): void {
-    this.#changes.push({ stream: progress.metadata.stream, id, offset })
+  record({ progress, id, offset, tag }: SegmentClaim): void {
+    this.#changes.push({ stream: progress.metadata.stream, id, offset, tag })
   }
 
   /** Returns a function that shows the present position, with one segment at another offset. */
-  positionsIn(segment: string): (offset: number) => StreamCut {
+  positionsIn(segment: string, marks: Marks | undefined): (offset: number) => StreamCut {
     const count = this.#changes.length
     let show: ((offset: number) => StreamCut) | undefined
-    return (offset) => (show ??= positionsIn(this.#after(count), segment))(offset)
+    return (offset) => (show ??= positionsIn(this.#after(count), segment, marks))(offset)
   }
 
   #after(count: number): Cuts {
-    const cuts = new Map([...this.#first].map(([stream, cut]) => [stream, new Map(cut)]))
-    for (const { stream, id, offset } of this.#changes.slice(0, count)) cuts.get(stream)!.set(id, offset)
-    return cuts
+    const copies = new Map(
+      [...this.#first].map(([stream, cut]) => [stream, { offsets: new Map(cut), tags: new Map(cut.tags) }]),
+    )
+    for (const { stream, id, offset, tag } of this.#changes.slice(0, count)) {
+      const { offsets, tags } = copies.get(stream)!
+      offsets.set(id, offset)
+      tags.set(id, tag)
+    }
+    return new Map([...copies].map(([stream, { offsets, tags }]) => [stream, tagged(offsets, tags)]))
   }
 }

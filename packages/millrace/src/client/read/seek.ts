@@ -3,7 +3,16 @@ import { mapInParallel } from '../../base/concurrency/queues.ts'
 import type { Cut, Cuts, StreamMetadata } from '../metadata/metadata.ts'
 import { chainOf, type Link, resolve, unlessMemberDeleted, unlessNotFound } from '../metadata/resolve.ts'
 import type { StoreContext } from '../store-context.ts'
-import { checkReached, cutOfAnother, type CutOptions, parseCuts, type ParsedCuts, tailOf } from './cuts.ts'
+import type { SegmentCalls, Wait } from '../wire/segment-calls.ts'
+import {
+  checkReached,
+  cutOfAnother,
+  type CutOptions,
+  parseCuts,
+  type ParsedCuts,
+  tailOf,
+  withTags,
+} from './cuts.ts'
 import { type Position, timeOf } from './positions.ts'
 import { SEGMENTS_AT_ONCE } from './segment-order.ts'
 import { cutAtTime } from './time-cut.ts'
@@ -11,7 +20,7 @@ import { cutAtTime } from './time-cut.ts'
 export interface SeekOptions extends CutOptions {
   /** Older events may be deleted. */
   readonly deletes?: boolean
-  /** For truncation, where the controller checks for itself whether the cut is past the end. */
+  /** For truncation, where the controller checks for itself whether an untagged cut is past the end. */
   readonly mayBeBeyond?: boolean
   /** When the application asked, on the monotonic clock. An age counts from then. */
   readonly askedMs?: number
@@ -32,11 +41,12 @@ export async function seek(
   if (time === 'head') return metadata.heads(wait)
   if (typeof time === 'string' && time !== 'tail') {
     const cuts = await ownCuts(metadata, parseCuts(time), options)
-    if (options.mayBeBeyond !== true)
-      await mapInParallel([...cuts], SEGMENTS_AT_ONCE, ([stream, cut]) =>
-        checkReached(metadata.of(stream), segments, { cut, wait }),
-      )
-    return cuts
+    const isOfSet = async (): Promise<boolean> => (await metadata.kindOf([...cuts.keys()], wait)) === 'set'
+    return mapCuts(cuts, async (stream, cut) => {
+      if (options.mayBeBeyond === true && !cut.tags?.size) return cut
+      const checking = checkReached(metadata.of(stream), segments, { cut, wait, isOfSet })
+      return (await unlessMemberDeleted(metadata, checking, wait)) ?? cut
+    })
   }
   const find = async (chain: readonly Link[]): Promise<readonly [string, Cut]> => {
     const [{ metadata: one, entry }, ...later] =
@@ -53,6 +63,26 @@ export async function seek(
     unlessMemberDeleted(metadata, find(chain), wait),
   )
   return new Map(found.filter((one) => one !== undefined))
+}
+
+/** For cuts that the application gets as text. */
+export function allWithTags(
+  metadata: StreamMetadata,
+  segments: SegmentCalls,
+  cuts: Cuts,
+  wait: Wait,
+): Promise<Cuts> {
+  return mapCuts(cuts, (stream, cut) => withTags(metadata.of(stream), segments, cut, wait))
+}
+
+async function mapCuts(cuts: Cuts, map: (stream: string, cut: Cut) => Promise<Cut>): Promise<Cuts> {
+  return new Map(
+    await mapInParallel(
+      [...cuts],
+      SEGMENTS_AT_ONCE,
+      async ([stream, cut]) => [stream, await map(stream, cut)] as const,
+    ),
+  )
 }
 
 async function chainsOf(

@@ -11,6 +11,7 @@
 import type { ByteBudget } from '../../base/concurrency/byte-budget.ts'
 import { NetworkError } from '../../base/host.ts'
 import { Backoff, UNTIL_DONE } from '../../base/concurrency/waiting.ts'
+import { type Era, eraAt, type Marks, NO_ERA, tagsDiffer } from '../../protocol/era.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import type { Message } from '../../protocol/wire/commands.ts'
 import { decodeFailed, MillraceError } from '../errors.ts'
@@ -23,6 +24,7 @@ import { eventAfterCorruption, eventBytesAt } from './corruption.ts'
 import { Credit } from './credit.ts'
 import { EventWalker, isOfTopic } from './event-walker.ts'
 import { Form } from '../../protocol/segment/segment-attributes.ts'
+import { checkTag, otherHistory } from './cuts.ts'
 
 const REPLIES_MAX = 2
 /** The memory of an idle reader, with its parked read at the store. */
@@ -41,9 +43,10 @@ export type Chunk =
       readonly isStartOfReply?: boolean
       /** See `StoredEvents`. */
       readonly form?: number
+      readonly marks?: Marks | undefined
     }
   /** Compaction has removed the events between the previous chunk and this offset. */
-  | { readonly kind: 'compacted'; readonly to: number }
+  | { readonly kind: 'compacted'; readonly to: number; readonly marks?: Marks | undefined }
   /**
    * Events lost to truncation or, if `error` is set, to corruption. `to` is undefined if the segment's container is
    * corrupt, because the length of the gap is unknown.
@@ -68,6 +71,8 @@ export type Chunk =
 export interface SegmentReaderOptions {
   readonly segment: string
   readonly offset: number
+  /** The tag of `offset`. If it is given, reading fails with `position-lost` once the store has another history. */
+  readonly tag?: Era | undefined
   /** Reading stops at the first event at or after this offset. */
   readonly endOffset?: number | undefined
   /** For untrusted data: an event that claims to be larger, or to extend past `endOffset`, is invalid. */
@@ -125,6 +130,11 @@ export class SegmentReader {
   #isLeft = false
   /** Undefined for a plain segment, and until the first reply. */
   #form: number | undefined
+  /** Those of the last reply. */
+  #marks: Marks | undefined
+  /** The last offset whose tag is known, and that tag. */
+  #taggedOffset: number
+  #tag: Era
   readonly #backoff: Backoff
   readonly #listener: Listener = {
     reply: (reply) => this.#handle(reply),
@@ -142,6 +152,8 @@ export class SegmentReader {
     this.#credit = new Credit(options.budget)
     this.#offset = options.offset
     this.#eventOffset = options.offset
+    this.#taggedOffset = options.offset
+    this.#tag = options.tag ?? NO_ERA
     this.#endOffset = options.endOffset ?? Number.POSITIVE_INFINITY
     this.#backoff = new Backoff(parts.host)
   }
@@ -258,6 +270,7 @@ export class SegmentReader {
       const info = await connection.request(request, { signal: this.#stopped.signal })
       // The next read reports any other problem.
       if (info.kind !== 'stream-segment-info' || !info.exists) return 'continues'
+      checkTag(segment, info, this.#taggedOffset, this.#tag)
       if (this.#isAtBreak && this.#offset === info.writeOffset && !info.sealed) return 'repaired'
       if (this.#offset <= info.writeOffset) return 'continues'
       const problem = `${segment} ends at ${info.writeOffset}, but was read up to ${this.#offset}: the store was restored from an older backup`
@@ -431,6 +444,9 @@ export class SegmentReader {
       )
       return this.#end({ kind: 'failed', error })
     }
+    if (tagsDiffer(this.#tag, eraAt(reply.marks, this.#taggedOffset)))
+      return this.#end({ kind: 'failed', error: otherHistory(this.segment) })
+    this.#marks = reply.marks
     this.#atTail = atTail
     if (reply.kind === 'records-read') {
       if (this.#mustWait(reply.form)) return this.#endSession('early')
@@ -440,6 +456,10 @@ export class SegmentReader {
     if (data.length > 0 && !this.#credit.growTo(wantedBytes)) return void this.#awaitCredit(wantedBytes)
     const error =
       reply.kind === 'records-read' && isOfTopic(reply.form) ? this.#addRecords(reply) : this.#addReply(data)
+    if (this.#options.tag !== undefined && this.#offset > offset) {
+      this.#taggedOffset = this.#eventOffset
+      this.#tag = eraAt(reply.marks, this.#eventOffset)
+    }
     if (error !== undefined) return this.#endInvalid(error)
     // The rest of an event may come with bytes after `endOffset`, up to the end of the segment, which are not read then.
     if (endOfSegment && this.#eventOffset < this.#endOffset) {
@@ -463,7 +483,7 @@ export class SegmentReader {
   }
 
   #addRecords(reply: Message<'records-read'>): MillraceError | undefined {
-    const { offset, data, form, next } = reply
+    const { offset, data, form, next, marks } = reply
     const walker = new EventWalker(reply)
     let [end, endOffset] = [0, offset]
     while (walker.next() && walker.offset < this.#endOffset) {
@@ -476,8 +496,8 @@ export class SegmentReader {
     this.#credit.keepChunk(end)
     this.#parts.meter?.addInFlight(end)
     this.#skipTo(Math.max(endOffset, Math.min(next, this.#endOffset)))
-    if (end > 0) this.#put({ kind: 'events', data: data.subarray(0, end), offset, form })
-    if (this.#offset > endOffset) this.#put({ kind: 'compacted', to: this.#offset })
+    if (end > 0) this.#put({ kind: 'events', data: data.subarray(0, end), offset, form, marks })
+    if (this.#offset > endOffset) this.#put({ kind: 'compacted', to: this.#offset, marks })
     return undefined
   }
 
@@ -519,6 +539,7 @@ export class SegmentReader {
         kind: 'events',
         data: whole.subarray(0, end),
         offset,
+        marks: this.#marks,
         isStartOfReply: laterBytes > 0,
         ...(this.#form !== undefined && { form: this.#form }),
       })

@@ -32,7 +32,7 @@ export interface SegmentReadersOptions {
 
 export type SegmentPart = Pick<
   SegmentReaderOptions,
-  'segment' | 'offset' | 'endOffset' | 'isLeft' | 'hasEarlier'
+  'segment' | 'offset' | 'tag' | 'endOffset' | 'isLeft' | 'hasEarlier'
 >
 
 /** `K` identifies a segment. An id is enough within one stream. */

@@ -3,9 +3,11 @@
  * preserve per-key order, a segment is read only after all its predecessors are finished.
  */
 import type { Host } from '../../base/host.ts'
+import { type Era, eraAt, type Marks, NO_ERA } from '../../protocol/era.ts'
+import { tagged } from '../../protocol/position.ts'
 import { streamReplaced } from '../errors.ts'
 import type { Claim } from './events.ts'
-import { isSegmentError } from '../wire/segment-calls.ts'
+import { isSegmentError, type SegmentCalls, type SegmentState } from '../wire/segment-calls.ts'
 import {
   isOfEarlierEpoch,
   type Part,
@@ -17,6 +19,7 @@ import {
 import type { SegmentChunk, SegmentReaders } from './segment-readers.ts'
 import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
 import type { WantedKey } from '../find/key.ts'
+import { checkTag, otherHistory, stateUnlessLost, tagAt, withTags } from './cuts.ts'
 
 /** Events lost to truncation or, if `error` is set, to corruption. */
 export interface Gap {
@@ -29,6 +32,7 @@ export interface Gap {
 
 interface StreamProgressOptions {
   readonly host: Host
+  readonly segments: SegmentCalls
   /** Shared by all streams of the reader. */
   readonly readers: Pick<SegmentReaders<SegmentClaim>, 'add' | 'remove'>
   /** Segments that cannot hold this key are passed without reading. */
@@ -44,11 +48,18 @@ export class SegmentClaim implements Claim {
   readonly progress: StreamProgress
   readonly id: bigint
   offset: number
+  /** They cover `offset`, and the batch that is being delivered. */
+  marks: Marks | undefined
 
-  constructor(progress: StreamProgress, id: bigint, offset: number) {
+  constructor(progress: StreamProgress, id: bigint, offset: number, tag: Era = NO_ERA) {
+    this.marks = [offset, tag]
     this.progress = progress
     this.id = id
     this.offset = offset
+  }
+
+  get tag(): Era {
+    return eraAt(this.marks, this.offset)
   }
 
   ack(offset: number): void {
@@ -81,6 +92,9 @@ export class StreamProgress {
   readonly #atLimit = new Set<bigint>()
   /** With a key: segments that are not being read, and whether their ranges are known to exclude it. */
   readonly #deferred = new Map<bigint, boolean>()
+  /** The tags of offset 0 in segments that are about to be read, and of -1 in the predecessors of waiting ones. */
+  readonly #startTags = new Map<bigint, Era>()
+  readonly #endTags = new Map<bigint, Era>()
   /** Cached from the last lookup, so that of thousands of forgotten segments only the first and last need one. */
   #isForgotten = (_id: bigint): boolean => false
 
@@ -96,11 +110,15 @@ export class StreamProgress {
   /** The cut after all acknowledged events. */
   get position(): Cut {
     if (this.#reading.size === 0) return this.#options.from
-    const cut = new Map([...this.#reading].map(([id, { offset }]) => [id, offset]))
+    const [cut, tags] = [new Map<bigint, number>(), new Map(this.#endTags)]
+    for (const { id, offset, tag } of this.#reading.values()) {
+      cut.set(id, offset)
+      tags.set(id, tag)
+    }
     // Include the finished predecessors of waiting segments, or the cut would not cover all keys.
     for (const { predecessors, unread } of this.#waiting.values())
       for (const id of predecessors) if (!unread.has(id)) cut.set(id, -1)
-    return cut
+    return tagged(cut, tags)
   }
 
   /** Whether the stream is sealed, and has been read to its end. */
@@ -161,11 +179,15 @@ export class StreamProgress {
       case 'events':
         break
       case 'compacted':
+        claim.marks = chunk.marks
         claim.ack(chunk.to)
         break
       case 'gap': {
         const { kind: _kind, ...gap } = chunk
-        if (gap.to !== undefined) claim.ack(gap.to)
+        if (gap.to !== undefined) {
+          claim.marks = (await this.#checkedState(claim, signal))?.marks
+          claim.ack(gap.to)
+        }
         this.#options.onGap({ ...gap, segment })
         break
       }
@@ -177,6 +199,7 @@ export class StreamProgress {
         this.#stop(id)
         break
       case 'ended':
+        await this.#checkEnded(claim, signal)
         await this.#leave(id, signal)
         break
       case 'missing':
@@ -193,6 +216,34 @@ export class StreamProgress {
         await this.#leave(id, signal)
         break
     }
+  }
+
+  async #checkedState(
+    { id, offset, tag }: SegmentClaim,
+    signal: AbortSignal | undefined,
+  ): Promise<SegmentState | undefined> {
+    const segment = this.#metadata.nameOf(id)
+    const state = await stateUnlessLost(this.#options.segments.segmentState(segment, { signal }))
+    if (state !== undefined) checkTag(segment, state, offset, tag)
+    return state
+  }
+
+  /** The store may have been restored while the segment's end waited for the application. */
+  async #checkEnded(claim: SegmentClaim, signal: AbortSignal | undefined): Promise<void> {
+    const state = claim.tag === NO_ERA ? undefined : await this.#checkedState(claim, signal)
+    if (state === undefined) return
+    const segment = this.#metadata.nameOf(claim.id)
+    if (!state.sealed) throw otherHistory(segment)
+    checkTag(segment, state, state.writeOffset, eraAt(claim.marks, state.writeOffset))
+    this.#endTags.set(claim.id, tagAt(state, -1)!)
+  }
+
+  /** Call before segments enter the position, which the application can ask for at any time. */
+  async #fetchTags(ids: Iterable<bigint>, offset: 0 | -1, signal: AbortSignal | undefined): Promise<void> {
+    const known = offset === 0 ? this.#startTags : this.#endTags
+    const cut = new Map([...ids].filter((id) => !known.has(id)).map((id) => [id, offset]))
+    const { tags } = await withTags(this.#metadata, this.#options.segments, cut, { signal })
+    for (const id of cut.keys()) known.set(id, tags!.get(id) ?? NO_ERA)
   }
 
   async #start(signal: AbortSignal | undefined): Promise<void> {
@@ -216,17 +267,19 @@ export class StreamProgress {
   }
 
   async #readFrom(cut: Cut, signal: AbortSignal | undefined): Promise<void> {
+    const { tags } = await withTags(this.#metadata, this.#options.segments, this.#options.from, { signal })
     for (const [id, offset] of cut)
-      if (offset >= 0) this.#read(id, offset)
-      else this.#reading.set(id, new SegmentClaim(this, id, offset))
+      if (offset >= 0) this.#read(id, offset, tags!.get(id))
+      else this.#reading.set(id, new SegmentClaim(this, id, offset, tags!.get(id)))
     // The others have been read to their ends. What follows them may be in the cut, too.
     for (const [id, offset] of cut) if (offset < 0) await this.#readAfter(id, signal)
   }
 
-  #read(id: bigint, offset: number): void {
+  #read(id: bigint, offset: number, tag: Era | undefined = this.#startTags.get(id)): void {
+    this.#startTags.delete(id)
     this.#waiting.delete(id)
     this.#stop(id)
-    const claim = new SegmentClaim(this, id, offset)
+    const claim = new SegmentClaim(this, id, offset, tag)
     this.#reading.set(id, claim)
     if (this.#part?.segments.has(id) === false) return
     if (this.#options.key === undefined) this.#open(claim)
@@ -241,6 +294,7 @@ export class StreamProgress {
     this.#options.readers.add(claim, {
       segment,
       offset,
+      tag: claim.tag,
       endOffset,
       isLeft: (wait) => this.#metadata.isLeft(id, wait),
       hasEarlier: () => this.#hasEarlier(id),
@@ -281,9 +335,13 @@ export class StreamProgress {
       // If the segment is forgotten by now, so may be others that its successors would wait for.
       return this.#readAfter(id, signal)
     }
+    const successors = following.map((one) => one.id)
+    await this.#fetchTags(successors, 0, signal)
+    if (following.some(({ predecessors }) => predecessors.length > 1)) await this.#fetchTags([id], -1, signal)
     this.#reading.delete(id)
     if (this.#passed?.has(id) === true) return
     for (const successor of following) this.#readWhenReady(successor.id, successor.predecessors, id)
+    if (this.#waiting.size === 0) this.#endTags.clear()
   }
 
   /**
@@ -298,6 +356,8 @@ export class StreamProgress {
       const { segments, isForgotten } = await unreadOfFirstKnown(this.#metadata, [...known], { signal })
       this.#isForgotten = isForgotten
       if (!this.#hasOtherForgotten(id)) {
+        const ids = segments.map((one) => one.id)
+        await this.#fetchTags(ids, 0, signal)
         for (const [each, { predecessors }] of this.#waiting)
           if (predecessors.some(isForgotten)) this.#waiting.delete(each)
         for (const segment of segments) this.#read(segment.id, 0)
@@ -327,6 +387,7 @@ export class StreamProgress {
       () => passedBy(this.#metadata, this.#from!, { signal }),
       { signal },
     )
+    await Promise.all([this.#fetchTags(next.keys(), 0, signal), this.#fetchTags(read, -1, signal)])
     this.#passed = read
     // Remove them now: a position that names a segment and all its successors is not a valid cut.
     for (const id of read) {

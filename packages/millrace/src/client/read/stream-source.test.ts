@@ -13,6 +13,7 @@ import { Locations } from '../wire/locations.ts'
 import { StorePool } from '../wire/store-pool.ts'
 import { type Gap, StreamSource } from './stream-source.ts'
 import { type Cut, StreamMetadata } from '../metadata/metadata.ts'
+import { segmentCalls } from '../wire/segment-client.ts'
 
 interface Bench {
   readonly store: FakeStore
@@ -58,6 +59,7 @@ async function bench(world: World, segments: number): Promise<Bench> {
       const metadata = new StreamMetadata(controller.service, { scope: 'shop', stream: 'orders' })
       return new StreamSource(parts, metadata, {
         kind: 'stream',
+        segments: segmentCalls(parts),
         from: new Map([[metadata.stream, from]]),
         until: until && new Map([[metadata.stream, until]]),
         skipCorrupt: false,

@@ -16,6 +16,7 @@ import { SEGMENTS_AT_ONCE } from './segment-order.ts'
 import { type SegmentChunk, SegmentReaders } from './segment-readers.ts'
 import { type Gap, type SegmentClaim, StreamProgress } from './stream-progress.ts'
 import type { WantedKey } from '../find/key.ts'
+import type { SegmentCalls } from '../wire/segment-calls.ts'
 import { PositionLog } from './position-log.ts'
 
 export type { Gap }
@@ -28,6 +29,7 @@ const REFRESH_MS = 1000
 
 export interface StreamSourceOptions {
   readonly kind: NameKind
+  readonly segments: SegmentCalls
   /** A member of a set that has no cut here is read from its head. */
   readonly from: Cuts
   /** A member of a set that has no cut here is not read. */
@@ -90,8 +92,17 @@ export class StreamSource implements EventSource {
       if (chunk.kind === 'events') {
         if (this.#positions?.isFull !== false) this.#positions = new PositionLog(this.position)
         this.#lastClaim = claim
-        const positionAt = this.#positions.positionsIn(segment)
-        return { segment, offset: chunk.offset, data: chunk.data, form: chunk.form, claim, positionAt }
+        claim.marks = chunk.marks
+        const positionAt = this.#positions.positionsIn(segment, chunk.marks)
+        return {
+          segment,
+          offset: chunk.offset,
+          data: chunk.data,
+          form: chunk.form,
+          marks: chunk.marks,
+          claim,
+          positionAt,
+        }
       }
       await this.#step(claim.progress, claim.progress.handle(taken, signal), signal)
       if (chunk.kind !== 'limit' || key !== undefined) this.#positions = undefined
@@ -110,6 +121,7 @@ export class StreamSource implements EventSource {
     const options = {
       host: this.#parts.host,
       readers: this.#readers,
+      segments: this.#options.segments,
       from,
       until: until?.get(stream),
       key,

@@ -6,6 +6,7 @@
  * `updateAttribute`, `updateTable`, `changeTable` and `removeFromTable` are not idempotent: after a lost response they reject with
  * `unknown-outcome`.
  */
+import type { Marks } from '../../protocol/era.ts'
 import type { IntactPart, LostRange } from '../../protocol/wire/coded-message.ts'
 import type { Arrival, Copy } from '../../protocol/segment/segment-copy.ts'
 import type { IndexQuery } from '../../protocol/segment/segment-index.ts'
@@ -85,6 +86,8 @@ export interface SegmentState {
   /** The offset of the next byte to be written. */
   readonly writeOffset: number
   readonly sealed: boolean
+  /** Absent if no byte has an era. */
+  readonly marks?: Marks | undefined
 }
 
 /** `any`, `absent` for a key without an entry, or the version that the entry must have. */
@@ -148,10 +151,10 @@ export interface SegmentCalls {
   /**
    * Merges the sources one after the other, and resolves with the length of the target after each. A missing source is taken for
    * one that was merged by an earlier attempt. With `expectedOffset`, which only the server may pass, there must be one
-   * source. It is merged only if the target has that length.
+   * source. It is merged only if the target has that length. `marks` are then as in a `Copy`.
    */
   mergeAll(
-    merge: { target: string; sources: readonly string[]; expectedOffset?: number },
+    merge: { target: string; sources: readonly string[]; expectedOffset?: number; marks?: Marks },
     options?: Wait,
   ): Promise<readonly number[]>
   /** Undefined if it is not set. `attributeId` is sixteen latin1 characters, one for each byte. */

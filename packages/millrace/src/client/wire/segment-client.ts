@@ -154,7 +154,7 @@ function copyCalls(parts: ConnectionParts): Pick<SegmentCalls, 'copy'> {
   }
 }
 
-function copyRequest(segment: string, { offset, batches, skip }: Copy, merged = ''): Request {
+function copyRequest(segment: string, { offset, batches, skip, marks }: Copy, merged = ''): Request {
   return {
     kind: 'copy-segment',
     segment,
@@ -162,6 +162,7 @@ function copyRequest(segment: string, { offset, batches, skip }: Copy, merged = 
     offset,
     skippedEvents: skip?.events ?? -1,
     parts: merged,
+    marks,
     lengths: batches.map(({ data, computedBytes }) => computedBytes ?? data.length),
     eventCounts: batches.map(({ events }) => events),
     arrivedMs: batches.map(({ arrivedMs }) => Math.round(arrivedMs ?? -1)),
@@ -170,14 +171,14 @@ function copyRequest(segment: string, { offset, batches, skip }: Copy, merged = 
 }
 
 /** Divides a copy into requests. A batch that is too large for one is alone in its piece. */
-function* piecesOf({ offset, batches, skip }: Copy): Generator<Copy> {
-  let piece = { offset, batches: [] as CopiedBatch[], skip }
+function* piecesOf({ offset, batches, skip, marks }: Copy): Generator<Copy> {
+  let piece = { offset, batches: [] as CopiedBatch[], skip, marks }
   let [bytes, end] = [0, offset]
   for (const batch of batches) {
     const isFull = bytes + batch.data.length > COPY_BYTES_MAX || piece.batches.length === COPY_BATCHES_MAX
     if (isFull && end > piece.offset) {
       yield piece
-      piece = { offset: end, batches: [], skip: undefined }
+      piece = { offset: end, batches: [], skip: undefined, marks }
       bytes = 0
     }
     piece.batches.push(batch)
@@ -323,8 +324,8 @@ function lifecycleCalls(call: Call): LifecycleCalls {
       const reply = await call(segment, request, ['stream-segment-info'], { signal })
       if (!reply.exists || reply.deleted)
         throw new SegmentError('no-such-segment', segment, `Segment ${segment} does not exist`)
-      const { startOffset, writeOffset, sealed } = reply
-      return { startOffset, writeOffset, sealed }
+      const { startOffset, writeOffset, sealed, marks } = reply
+      return { startOffset, writeOffset, sealed, ...(marks && { marks }) }
     },
 
     async readSegment(segment, { offset, bytes }, { signal } = {}) {
@@ -368,10 +369,10 @@ function lifecycleCalls(call: Call): LifecycleCalls {
       return reply.kind === 'segment-deleted' ? 'deleted' : 'missing'
     },
 
-    async mergeAll({ target, sources, expectedOffset }, { signal } = {}) {
+    async mergeAll({ target, sources, expectedOffset, marks }, { signal } = {}) {
       if (expectedOffset !== undefined) {
         assert(sources.length === 1, 'A conditional merge has one source')
-        const request = copyRequest(target, { offset: expectedOffset, batches: [] }, sources[0])
+        const request = copyRequest(target, { offset: expectedOffset, batches: [], marks }, sources[0])
         await call(target, request, ['segment-copied', 'no-such-segment'], { signal })
         return [(await lifecycleCalls(call).segmentState(target, { signal })).writeOffset]
       }

@@ -8,7 +8,9 @@
 import { assert } from '../../base/assert.ts'
 import { type Host, NetworkError } from '../../base/host.ts'
 import { Backoff } from '../../base/concurrency/waiting.ts'
+import type { Era } from '../../protocol/era.ts'
 import { NEVER_APPENDED } from '../../protocol/wire/commands.ts'
+import { checkTag } from '../read/cuts.ts'
 import { type ConnectionParts, connectTo } from '../wire/segment-connection.ts'
 import { failureOf } from '../wire/segment-replies.ts'
 import type { Reply, StoreConnection } from '../wire/store-connection.ts'
@@ -17,10 +19,12 @@ import type { Reply, StoreConnection } from '../wire/store-connection.ts'
 export const ANYWHERE = -1
 
 /** One event, or several as `data`. Both include the headers. */
-type Append = { readonly expectedOffset: number; readonly expireAfterMs?: number | undefined } & (
-  | { readonly event: Buffer }
-  | { readonly data: Buffer }
-)
+type Append = {
+  readonly expectedOffset: number
+  /** The tag of that offset. In another history, the append rejects with `position-lost`. */
+  readonly tag?: Era | undefined
+  readonly expireAfterMs?: number | undefined
+} & ({ readonly event: Buffer } | { readonly data: Buffer })
 
 /**
  * A writer identity, which the store remembers for weeks. It can be shared across segments and by successive writers.
@@ -97,7 +101,7 @@ export class ConditionalWriter {
   }
 
   async #attempt(
-    { expireAfterMs = Infinity, ...append }: Append,
+    { expireAfterMs = Infinity, tag, ...append }: Append,
     eventNumber: number,
   ): Promise<'stored' | 'elsewhere' | 'refused' | 'broken'> {
     const { writerId } = this.#author
@@ -118,6 +122,17 @@ export class ConditionalWriter {
         this.#setUpOn = connection
         this.#recordConnection(connection)
         if (setup.lastEventNumber >= eventNumber) return 'stored'
+      }
+      // Within one era a segment only grows, so the offset alone decides.
+      if (tag !== undefined && tag !== connection.era) {
+        const segment = this.#segment
+        const info = await connection.request({
+          kind: 'get-stream-segment-info',
+          segment,
+          delegationToken: '',
+        })
+        if (info.kind !== 'stream-segment-info') return this.#refused(info)
+        checkTag(segment, info, append.expectedOffset, tag)
       }
       this.#isInDoubt = true
       const sentMs = this.#parts.host.clock.monotonicMs()

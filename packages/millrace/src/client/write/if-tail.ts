@@ -1,11 +1,12 @@
 /** Writes with `ifTail`: one conditional append to the segment of the events' key. */
 import { Backoff, orAborted } from '../../base/concurrency/waiting.ts'
+import type { Era } from '../../protocol/era.ts'
 import { EVENT_BYTES_MAX, EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { looksLikePosition } from '../../protocol/position.ts'
 import { afterLostResponse, eventsOutcomeUnknown, invalidArgument, MillraceError } from '../errors.ts'
-import type { StreamMetadata } from '../metadata/metadata.ts'
+import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
 import { targetOf } from '../metadata/resolve.ts'
-import { cutOfAnother, parseCuts, type StreamCut } from '../read/cuts.ts'
+import { checkReached, cutOfAnother, parseCuts, type StreamCut } from '../read/cuts.ts'
 import type { StoreContext } from '../store-context.ts'
 import { routeOf } from '../wire/routes.ts'
 import { isSegmentError, unlessMissing, type Wait } from '../wire/segment-calls.ts'
@@ -25,7 +26,7 @@ interface Parts {
   readonly spreads: boolean
 }
 
-/** Rejects `conflict` unless the segment is still open and ends at the cut. */
+/** Rejects `conflict` unless the segment is still open and ends at the cut, or `position-lost`. */
 export async function writeIfTail(
   parts: Parts,
   events: readonly EncodedEvent[],
@@ -40,7 +41,7 @@ export async function writeIfTail(
   const target = isOwn ? metadata : await targetOf(metadata, { signal })
   if (target === metadata && !isOwn) throw cutOfAnother(stream)
   // The alias may have moved to another stream since the cut.
-  const cut = cuts.of(target.stream) ?? new Map<bigint, number>()
+  const cut: Cut = cuts.of(target.stream) ?? new Map<bigint, number>()
   if (events.length === 0) return
   const key = keyIn(events[0]!.metadata)
   if (events.some((event) => !isSameKey(keyIn(event.metadata), key)))
@@ -63,7 +64,7 @@ export async function writeIfTail(
   // The cut lacks a segment that was created after it, and has no offset for one that a reader had not reached.
   const expectedOffset = cut.get(id) ?? -1
   const attempt = (): ReturnType<typeof append> =>
-    orAborted(append(parts, name, { data, expectedOffset, expireAfterMs }), signal)
+    orAborted(append(parts, name, { data, expectedOffset, tag: cut.tags?.get(id), expireAfterMs }), signal)
   let outcome = expectedOffset < 0 ? 'sealed' : await attempt()
   // Behind an open Kafka transaction, a partition refuses although its tail has not moved. After a `conflict`, the
   // application would find the same tail and try again at once.
@@ -74,6 +75,8 @@ export async function writeIfTail(
     outcome = await attempt()
   }
   if (outcome === 'stored') return context.writes.count(events.length, data.length)
+  if (outcome === 'sealed' && cut.tags?.size)
+    await checkReached(target, context.segments, { cut, wait: { signal } })
   const what = outcome === 'grown' ? 'no longer ends at the ifTail cut' : 'was sealed after the ifTail cut'
   const problem = `Nothing was written to ${stream}: the key's segment ${what}. Read up to the current tail, and decide again`
   throw new MillraceError('conflict', problem, { stream })
@@ -85,6 +88,7 @@ async function append(
   conditional: {
     readonly data: Buffer
     readonly expectedOffset: number
+    readonly tag: Era | undefined
     readonly expireAfterMs: number | undefined
   },
 ): Promise<'stored' | 'grown' | 'sealed'> {

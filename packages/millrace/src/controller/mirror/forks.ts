@@ -9,6 +9,7 @@ import { ScaleType } from '../../protocol/controller/messages.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import type { Fork, Round } from '../../protocol/admin/mirror-rounds.ts'
 import { UNREPLICATED_SUFFIX } from '../../protocol/admin/mirrors.ts'
+import { eraAt, tagsDiffer } from '../../protocol/era.ts'
 import { eventBytesOfEnvelope } from '../../protocol/kafka/batch-events.ts'
 import type { ForkedLog, HomeRange, RescuePlan, Retained } from '../../protocol/kafka/mirrors.ts'
 import { partitionSegmentName } from '../../protocol/kafka/topics.ts'
@@ -169,10 +170,12 @@ export async function compareRange(
   signal: AbortSignal,
 ): ReturnType<Compare> {
   const state = known
-    ? { startOffset: known.from, writeOffset: known.to }
+    ? { startOffset: known.from, writeOffset: known.to, marks: undefined }
     : await unlessMissing(theirs.segmentState(segment, { signal }))
   if (state === undefined) return 'truncated'
   if (state.writeOffset < to) return 'different'
+  const own = isComputed ? undefined : await ours.segmentState(segment, { signal })
+  if (tagsDiffer(eraAt(own?.marks, to), eraAt(state.marks, to))) return 'different'
   if (
     !isComputed &&
     !(await endsAlike([ours, theirs], { segment, from: Math.max(from, state.startOffset), to }, signal))

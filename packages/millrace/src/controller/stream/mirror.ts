@@ -2,6 +2,7 @@
 import type { UserReference } from '../../protocol/access/user-reference.ts'
 import type { Continuation } from '../../protocol/admin/aliases.ts'
 import type { Round, RoundEpoch, RoundSegment } from '../../protocol/admin/mirror-rounds.ts'
+import type { Marks } from '../../protocol/era.ts'
 
 /** Says why a mirror refuses a change. */
 export function readOnlyReason({ site }: MirrorRecord, refused: string): string {
@@ -71,6 +72,8 @@ export interface RoundPart {
   readonly segment: string
   readonly from: number
   readonly to: number
+  /** See `RoundSegment`. */
+  readonly eras?: Marks | undefined
   /** An order log or a base. */
   readonly isHidden?: boolean | undefined
   /** Set for the home of a topic, of which no bytes are copied: the number of events before `to`. */

@@ -24,6 +24,7 @@ import type { Decoded, Decoder, Encoded } from './decoding.ts'
 import { recordMembers } from './event-bodies.ts'
 import type { Schema } from './openapi.ts'
 import { positionsIn, showCuts } from '../../client/read/cuts.ts'
+import { eraAt } from '../../protocol/era.ts'
 import type { Filter } from './filter.ts'
 import { GzipEncoder } from './transport/compression.ts'
 
@@ -204,11 +205,11 @@ export class EventText {
     return events
   }
 
-  #slice({ segment, data, form, claim }: EventBatch, arrival: Arrival | undefined): Buffer {
+  #slice({ segment, data, form, marks, claim }: EventBatch, arrival: Arrival | undefined): Buffer {
     const { decoder, filter, tombstones, scanBytes = Infinity, eventBytesMax = Infinity } = this.range
     const walker = this.#walker!
     const cuts = this.#source.position
-    const positionAt = positionsIn(cuts, segment)
+    const positionAt = positionsIn(cuts, segment, marks)
     const segments = [...cuts.values()].reduce((sum, { size }) => sum + size, 0)
     const stream = streamMember(this.range.stream, this.#names.peek(segment)!)
     const isSse = this.range.format === 'sse'
@@ -236,7 +237,7 @@ export class EventText {
       if (isTombstone && form === Form.compacted) content += ',"compacted":true'
       if (decoded !== undefined && (record.value?.length ?? 0) <= eventBytesMax) content += decoded.members
       if (arrival !== undefined)
-        content += `,"pointer":"${showEventPointer({ segment, offset, lengthBytes: end - offset })}"${arrivedAt}`
+        content += `,"pointer":"${showEventPointer({ segment, offset, lengthBytes: end - offset, era: eraAt(marks, end) })}"${arrivedAt}`
       if (--this.#eventsLeft === 0 || text.length + content.length > SLICE_LENGTH) isLast = true
       if (omitsPositions && !isLast) text += isSse ? `data: {${content}}\n\n` : `{${content}}\n`
       else {

@@ -18,9 +18,10 @@ import { lostRoster } from '../../cluster/lost-roster.ts'
 import { identityIfIntact, requireOriginal } from '../cluster/peers.ts'
 import type { Storage } from '../cluster/storage.ts'
 import { ClusterError } from '../../cluster/options.ts'
-import { evicted, memberOf, NOBODY, numberOfUsers, type Roster } from '../../cluster/roster.ts'
+import { evicted, memberOf, NOBODY, numberOfUsers, type Roster, withEra } from '../../cluster/roster.ts'
 import { lastCommitted } from '../../cluster/users/versions.ts'
 import { readSpare } from '../../cluster/spares.ts'
+import { newEra } from '../../protocol/era.ts'
 
 /** Without any roster, the versions and members that left no object are unknown. They are far fewer than this. */
 const MARGIN = 1000
@@ -119,6 +120,8 @@ export async function rebuildRoster(storage: Storage): Promise<void> {
   }
   const users = await lastCommitted(objects)
   if (numberOfUsers(users) > numberOfUsers(roster.users)) roster = { ...roster, users: users! }
+  // A lost roster may have ended this one's era.
+  roster = withEra(roster, newEra(storage.host)) ?? roster
   // Each lost roster may have admitted a member that has no file.
   const margin = intact.roster === undefined ? MARGIN : Math.min(used - roster.version, MARGIN)
   const lastMember = Math.max(roster.lastMember, ...writers) + margin

@@ -2,6 +2,7 @@
 import type { Retention } from './policy.ts'
 import type { StreamKind } from './policy.ts'
 import type { CallContext } from '../controller/call-context.ts'
+import type { Marks } from '../era.ts'
 import type { GroupOffsets, TopicRound } from '../kafka/mirrors.ts'
 import type { KeyRange } from '../key-range.ts'
 import type { StreamName } from '../names.ts'
@@ -51,6 +52,8 @@ export interface RoundSegment extends KeyRange {
   readonly epoch: number
   /** The offsets of the bytes that the source has. Absent if truncation has deleted the segment. */
   readonly bytes?: { readonly start: number; readonly end: number } | undefined
+  /** Absent if no byte has an era. */
+  readonly eras?: Marks | undefined
   /** Only for the home of a topic: the number of events before `bytes.end`. */
   readonly eventsAtEnd?: number | undefined
 }

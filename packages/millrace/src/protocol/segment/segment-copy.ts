@@ -1,5 +1,6 @@
 /** What a mirror needs to copy a segment with the same offsets, event counts and arrival times. */
 import { firstIndexWhere } from '../../base/collections/binary-search.ts'
+import type { Marks } from '../era.ts'
 import { EVENT_HEADER_BYTES } from '../limits.ts'
 
 /** The index of a segment has an entry for each MiB, but only where a batch begins. */
@@ -30,6 +31,8 @@ export interface Copy {
   /** The length that the segment must have. */
   readonly offset: number
   readonly batches: readonly CopiedBatch[]
+  /** Those of the source's segment. */
+  readonly marks?: Marks | undefined
   /**
    * Lets a shorter segment continue at `offset`, because the source has truncated what lies between. The segment
    * loses its events, and starts at `offset`. `events` is the number of events before that offset.

@@ -6,7 +6,7 @@ import { assert } from '../../base/assert.ts'
 import { readSafeInt64, writeWord } from '../../base/parsing/bytes.ts'
 import { totalLength } from '../../base/parsing/received-bytes.ts'
 import { stringSize, writeId64, writeLong, writeString, writeUuid } from '../serialization/primitives.ts'
-import { checkedPayloadLength } from './codec.ts'
+import { checkedPayloadLength, MARKS } from './codec.ts'
 import { type CommandKind, COMMANDS, FRAME_HEADER_BYTES, type Message } from './commands.ts'
 
 export type SegmentReadHead = Omit<Message<'segment-read'>, 'kind' | 'data'> & {
@@ -18,7 +18,7 @@ export type SegmentReadHead = Omit<Message<'segment-read'>, 'kind' | 'data'> & {
 export function encodeSegmentRead(head: SegmentReadHead, data: readonly Buffer[]): Buffer[] {
   const buffer = Buffer.allocUnsafe(segmentReadBytes(head, 0))
   const dataAt = writeReadHead(buffer, head, totalLength(data))
-  writeId64(buffer, dataAt, head.requestId)
+  MARKS.write(buffer, writeId64(buffer, dataAt, head.requestId), head.marks)
   return [buffer.subarray(0, dataAt), ...data, buffer.subarray(dataAt)]
 }
 
@@ -29,11 +29,18 @@ export function writeSegmentRead(target: Buffer, head: SegmentReadHead, data: re
     target.set(piece, position)
     position += piece.length
   }
-  writeId64(target, position, head.requestId)
+  MARKS.write(target, writeId64(target, position, head.requestId), head.marks)
 }
 
-export function segmentReadBytes({ segment, records }: SegmentReadHead, dataLength: number): number {
-  return FRAME_HEADER_BYTES + stringSize(segment) + (records === undefined ? 14 : 23) + dataLength + ID_BYTES
+export function segmentReadBytes({ segment, records, marks }: SegmentReadHead, dataLength: number): number {
+  return (
+    FRAME_HEADER_BYTES +
+    stringSize(segment) +
+    (records === undefined ? 14 : 23) +
+    dataLength +
+    ID_BYTES +
+    MARKS.size(marks)
+  )
 }
 
 const ID_BYTES = 8
@@ -51,7 +58,7 @@ function writeReadHead(target: Buffer, head: SegmentReadHead, dataLength: number
   writeHeader(
     target,
     records === undefined ? 'segment-read' : 'records-read',
-    position + dataLength + ID_BYTES - FRAME_HEADER_BYTES,
+    position + dataLength + ID_BYTES + MARKS.size(head.marks) - FRAME_HEADER_BYTES,
   )
   return position
 }

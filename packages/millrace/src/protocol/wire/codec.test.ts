@@ -65,6 +65,7 @@ const ARBITRARIES: { readonly [T in FieldType]: fc.Arbitrary<FieldValues[T]> } =
   ),
   strings: list(text),
   longs: list(long),
+  marks: list(offset),
   ownLong: fc.option(long, { nil: undefined }),
   tiering: fc.oneof(
     fc.constant(undefined),

@@ -121,6 +121,7 @@ function decode(kind: CommandKind, payload: readonly Buffer[]): Record<string, u
   const message: Record<string, unknown> = { kind }
   for (const { name, type, fallback } of commandOf(kind).fields) {
     reader.part = name
+    if (reader.left === 0 && type === 'marks') break
     message[name] = reader.left === 0 && fallback !== undefined ? fallback : FIELD_CODECS[type].read(reader)
   }
   return message
@@ -136,6 +137,18 @@ interface FieldCodec<T> {
 /** Tells our field from those that a newer Pravega may add in its place. */
 const OWN_TAG = 'millrace'
 const TIERING_BYTES = 24
+
+export const MARKS: FieldCodec<FieldValues['marks']> = {
+  size: (marks) => (marks === undefined ? 0 : 12 + 8 * marks.length),
+  write: (target, position, marks) =>
+    marks === undefined
+      ? position
+      : writeList(target, writeId64(target, position, OWN_TAG), marks, writeLong),
+  read: (reader) =>
+    reader.left >= 12 && reader.latin1(8) === OWN_TAG
+      ? readList(reader, 8, (item) => item.safeLong())
+      : undefined,
+}
 
 const FIELD_CODECS: { readonly [T in FieldType]: FieldCodec<FieldValues[T]> } = {
   int8: {
@@ -206,6 +219,7 @@ const FIELD_CODECS: { readonly [T in FieldType]: FieldCodec<FieldValues[T]> } = 
     write: writeTiering,
     read: readTiering,
   },
+  marks: MARKS,
   ownLong: {
     size: (value) => (value === undefined ? 0 : 16),
     write: (target, position, value) =>

@@ -113,6 +113,8 @@ export interface FieldValues {
   readonly tiering: WireTiering | undefined
   /** Like `tiering`, with one int64. */
   readonly ownLong: Long | undefined
+  /** Like `tiering`, with an int32 count and that many int64: a segment's `Marks`. Only Millrace's clients get them. */
+  readonly marks: readonly number[] | undefined
 }
 
 export type FieldType = keyof FieldValues
@@ -262,6 +264,7 @@ export const COMMANDS = {
       ['endOfSegment', 'boolean'],
       ['data', 'bytes'],
       ['requestId', 'id64', '\xff\xff\xff\xff\xff\xff\xff\xff'],
+      ['marks', 'marks'],
     ],
   },
 
@@ -285,6 +288,7 @@ export const COMMANDS = {
       ['lastModifiedMs', 'offset'],
       ['writeOffset', 'offset'],
       ['startOffset', 'offset', 0],
+      ['marks', 'marks'],
     ],
   },
   'create-segment': {
@@ -737,6 +741,7 @@ export const COMMANDS = {
       ['eventCounts', 'longs'],
       ['arrivedMs', 'longs'],
       ['data', 'bytes'],
+      ['marks', 'marks'],
     ],
   },
   'segment-copied': {
@@ -770,6 +775,7 @@ export const COMMANDS = {
       ['next', 'offset'],
       ['data', 'bytes'],
       ['requestId', 'id64'],
+      ['marks', 'marks'],
     ],
   },
 

@@ -42,7 +42,8 @@ test('pravega.md 2: every command has the bytes that Java writes, and is read wi
     reader.push(Buffer.from(frame, 'hex'))
     const decoded = reader.next()
     ok(decoded !== undefined)
-    deepStrictEqual(Object.entries(decodeMessage(decoded)), Object.entries(message), kind)
+    const ofPravega = Object.entries(message).filter(([name]) => name !== 'marks')
+    deepStrictEqual(Object.entries(decodeMessage(decoded)), ofPravega, kind)
   }
 })
 

@@ -2,6 +2,7 @@
  * Encodes and decodes a container's state: segments with their attributes, merged runs and table entries, and the files
  * that hold each extent. See docs/formats/operations.md.
  */
+import { NO_MARKS } from '../../protocol/era.ts'
 import { parentSegmentName } from '../../protocol/names.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
 import { type BinaryReader as Reader, BinaryReader, BinaryWriter, FormatError } from '../binary.ts'
@@ -10,7 +11,7 @@ import type { Segment } from '../state/segment.ts'
 import type { SegmentCut } from '../state/segment-cut.ts'
 import type { MergedRun } from '../state/merged-runs.ts'
 import type { Extents } from './extents.ts'
-import { countOf, readType, repeated, writeType } from '../state/operation.ts'
+import { countOf, readMarks, readType, repeated, writeMarks, writeType } from '../state/operation.ts'
 import { CHUNK_NUMBERS, Chunks } from '../state/chunks.ts'
 import { RANGE_NUMBERS, SparseIndex } from '../state/sparse-index.ts'
 import { Attributes } from '../state/attributes.ts'
@@ -27,6 +28,7 @@ const DECODED_PER_STEP = 2000
 const SEALED = 1
 const HAS_TABLE = 2
 const HAS_CHUNKS = 4
+const HAS_MARKS = 8
 
 export interface CheckpointParts {
   readonly state: ContainerState
@@ -115,18 +117,20 @@ export function* decodeInSteps(bytes: Buffer, into: CheckpointParts): Generator<
 }
 
 function* writeSegment(to: BinaryWriter, segment: SegmentCut): Generator<Buffer> {
-  const { table, chunks } = segment
+  const { table, chunks, marks } = segment
   to.integer(segment.id)
   to.text(segment.name)
   writeType(to, segment.type)
   to.byte(
     (segment.sealed ? SEALED : 0) |
       (table === undefined ? 0 : HAS_TABLE) |
-      (chunks === undefined ? 0 : HAS_CHUNKS),
+      (chunks === undefined ? 0 : HAS_CHUNKS) |
+      (marks.length === 0 ? 0 : HAS_MARKS),
   )
   to.integer(segment.startOffset)
   to.integer(segment.length)
   to.integer(segment.lastModifiedMs)
+  if (marks.length > 0) writeMarks(to, marks)
   yield* writeNumbers(to, segment.attributes, segment.attributes.size)
   yield* writeWriters(to, segment.writers)
   to.uint32(segment.sparseIndex.length / RANGE_NUMBERS)
@@ -166,6 +170,7 @@ function* readSegment(from: Reader): Generator<void, Segment> {
   const startOffset = from.integer()
   const length = from.integer()
   const lastModifiedMs = from.integer()
+  const marks = (flags & HAS_MARKS) === 0 ? NO_MARKS : readMarks(from)
   const attributes = readValues(from, new Attributes())
   const writers = readWriters(from)
   const sparseIndex = new SparseIndex()
@@ -197,6 +202,7 @@ function* readSegment(from: Reader): Generator<void, Segment> {
     sealed,
     deleted: false,
     lastModifiedMs,
+    marks,
     // Some runs may be truncated already.
     runs: runs.filter((run) => run.start + run.length > localFrom),
     durableLength: length,

@@ -11,6 +11,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { Fifo, mapInParallel } from '../../base/concurrency/queues.ts'
+import { type Era, NO_ERA } from '../../protocol/era.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import type { IntactPart } from '../../protocol/wire/coded-message.ts'
 import { type Background, runInline, type WorkKind } from '../background.ts'
@@ -49,6 +50,7 @@ import {
 } from '../log/durable-log.ts'
 import { isUrgent, PendingChanges, type Revealed } from './pending.ts'
 import type { SegmentLoads } from '../load/segment-loads.ts'
+import { markAfter } from '../state/marks.ts'
 import type { StateMemory } from '../state/state-memory.ts'
 import type { StoredTime, StoreTime } from '../store-time.ts'
 import type { Merge, Move, Operation } from '../state/operation.ts'
@@ -100,6 +102,8 @@ export interface ContainerOptions {
   readonly cache: BlockCache
   /** Memory held by operations that are not yet durable, summed over all containers. */
   readonly inFlight: { bytes: number }
+  /** The era of new bytes, for all containers. It is `NO_ERA` while the store's format has no marks. */
+  readonly marking?: { readonly era: Era }
   /** Called when `inFlight` has decreased. */
   readonly onMemoryReleased?: () => void
   /** Accounts for the memory of the state, summed over all containers. */
@@ -131,6 +135,7 @@ export class Container implements FrameSource {
   archive: ContainerArchive | undefined
   readonly #cache: BlockCache
   readonly #inFlight: { bytes: number }
+  readonly #marking: { readonly era: Era }
   readonly #onMemoryReleased: () => void
   readonly #onBroken: (error: LogError) => void
   readonly #onCorruptRead: ContainerOptions['onCorruptRead']
@@ -172,6 +177,7 @@ export class Container implements FrameSource {
     this.#state = new ContainerState(options.stateMemory)
     this.#cache = options.cache
     this.#inFlight = options.inFlight
+    this.#marking = options.marking ?? { era: NO_ERA }
     this.#topics = options.topics
     this.#loads = options.loads
     this.#onCorruptRead = options.onCorruptRead
@@ -394,6 +400,13 @@ export class Container implements FrameSource {
     } else if (operation.kind === 'merge') operation = this.#mergeBytes(frame, operation)
     this.#state.apply(operation, frame)
     this.#add(frame, operation)
+    const { era } = this.#marking
+    const mark = era === NO_ERA ? undefined : markAfter(this.#state, request, operation, era)
+    // In the same frame, so that no crash separates bytes from their mark.
+    if (mark !== undefined) {
+      this.#state.apply(mark, frame)
+      this.#add(frame, mark)
+    }
     this.#inFlight.bytes += frame.cost - costBefore
     if (this.#sharedFrame === undefined) this.#log?.wake()
     if (operation.kind === 'create') this.#topics?.()?.onSegment(this.#state.byId(operation.id)!)

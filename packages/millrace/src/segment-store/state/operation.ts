@@ -3,6 +3,7 @@
  * format, see docs/formats/operations.md.
  */
 import { unreachable } from '../../base/assert.ts'
+import type { Marks } from '../../protocol/era.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
 import { type BinaryReader, type BinaryWriter, FormatError } from '../binary.ts'
 import { type Chunk, chunkOf, tagOf } from './chunks.ts'
@@ -119,6 +120,13 @@ export interface Evict {
   readonly offset: number
 }
 
+/** Replaces the segment's marks. */
+export interface SetMarks {
+  readonly kind: 'marks'
+  readonly segment: number
+  readonly marks: Marks
+}
+
 export type Operation =
   | Create
   | Append
@@ -133,6 +141,7 @@ export type Operation =
   | Archived
   | Evict
   | Skip
+  | SetMarks
 
 const MERGE_COPIED = 11
 
@@ -150,6 +159,7 @@ const CODES = {
   archived: 12,
   evict: 13,
   skip: 14,
+  marks: 15,
 } as const satisfies Record<Operation['kind'], number>
 
 export function writeType(to: BinaryWriter, type: SegmentType): void {
@@ -200,6 +210,9 @@ export function writeOperation(to: BinaryWriter, operation: Operation): void {
       to.integer(operation.segment)
       to.integer(operation.offset)
       return to.integer(operation.events)
+    case 'marks':
+      to.integer(operation.segment)
+      return writeMarks(to, operation.marks)
     case 'delete':
       return to.integer(operation.segment)
     case 'merge':
@@ -272,6 +285,8 @@ export function readOperation(from: BinaryReader): Operation {
       return { kind: 'evict', segment: from.integer(), offset: from.integer() }
     case CODES.skip:
       return { kind: 'skip', segment: from.integer(), offset: from.integer(), events: from.integer() }
+    case CODES.marks:
+      return { kind: 'marks', segment: from.integer(), marks: readMarks(from) }
     case CODES.delete:
       return { kind: 'delete', segment: from.integer() }
     case CODES.merge:
@@ -308,6 +323,17 @@ export function readOperation(from: BinaryReader): Operation {
     default:
       throw new FormatError(`Unknown operation ${code}`)
   }
+}
+
+export function writeMarks(to: BinaryWriter, marks: Marks): void {
+  to.uint32(marks.length / 2)
+  for (const number of marks) to.integer(number)
+}
+
+export function readMarks(from: BinaryReader): Marks {
+  const marks: number[] = []
+  for (let left = 2 * countOf(from, 16); left > 0; left--) marks.push(from.integer())
+  return marks
 }
 
 function writeValues(to: BinaryWriter, values: readonly AttributeValue[]): void {

@@ -1,5 +1,6 @@
 /** The requests that a container accepts, and their validation. An accepted request becomes an operation. */
 import { unreachable } from '../../base/assert.ts'
+import type { Marks } from '../../protocol/era.ts'
 import { isTransactionSegment } from '../../protocol/names.ts'
 import { EVENT_COUNT, isOwnAttribute } from '../../protocol/segment/segment-attributes.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
@@ -69,6 +70,7 @@ export type Request =
       readonly update: AttributeUpdate
     }
   | { readonly kind: 'policy'; readonly name: string; readonly values: readonly AttributeValue[] }
+  | { readonly kind: 'marks'; readonly name: string; readonly marks: Marks }
   | { readonly kind: 'seal'; readonly name: string }
   | { readonly kind: 'truncate'; readonly name: string; readonly offset: number }
   | { readonly kind: 'skip'; readonly name: string; readonly offset: number; readonly events: number }
@@ -85,6 +87,8 @@ export type Request =
       readonly updates: readonly AttributeUpdate[]
       /** Whether the server asks for it. Only then may the target be read-only. */
       readonly isOwn?: boolean
+      /** A mirror has copied the bytes, so they keep the eras of its source. */
+      readonly isCopy?: boolean
     }
   | {
       readonly kind: 'table-put'
@@ -262,6 +266,8 @@ function acceptFor(
     }
     case 'policy':
       return { operation: { kind: 'attributes', segment: id, values: request.values } }
+    case 'marks':
+      return { operation: { kind: 'marks', segment: id, marks: request.marks } }
     case 'seal':
       if (segment.sealed) return refuse({ code: 'sealed', segment: name })
       return { operation: { kind: 'seal', segment: id, nowMs } }

@@ -14,6 +14,7 @@ type Fixed =
   | 'lastModifiedMs'
   | 'attributes'
   | 'runs'
+  | 'marks'
 
 export interface SegmentCut extends Readonly<Pick<Segment, Fixed>> {
   readonly writers: WritersCut
@@ -38,6 +39,7 @@ export function cutSegment(segment: Segment): SegmentCut {
     sealed,
     lastModifiedMs,
     attributes: segment.attributes.copy(),
+    marks: segment.marks,
     runs: segment.runs.slice(),
     writers: writers.cut(),
     sparseIndex: segment.sparseIndex.numbers.slice(),

@@ -1,4 +1,5 @@
 /** The in-memory state of a segment. `Extents` tracks where its bytes are. */
+import { type Marks, NO_MARKS } from '../../protocol/era.ts'
 import { FIXED_KEY_BYTES_MAX } from '../../protocol/limits.ts'
 import { isTransactionSegment, parentSegmentName } from '../../protocol/names.ts'
 import { EVENT_COUNT, FENCE, FORM, Form, KEY_LENGTH } from '../../protocol/segment/segment-attributes.ts'
@@ -34,6 +35,8 @@ export interface Segment {
   /** Set once the segment is deleted or merged away. Readers and writers may still hold it. See `markDeleted`. */
   deleted: boolean
   lastModifiedMs: number
+  /** Never changed in place, because segments share them. Truncation keeps them. */
+  marks: Marks
   /** Ascending. Of very many, a few may be wholly below `localFrom`. */
   runs: MergedRun[]
   /** Readers see the bytes below this offset. Later bytes are not yet durable. */
@@ -71,6 +74,7 @@ export function newSegment(
     sealed: false,
     deleted: false,
     lastModifiedMs: birth.nowMs,
+    marks: NO_MARKS,
     runs,
     durableLength: 0,
     durablySealed: false,
@@ -121,13 +125,14 @@ export function deletedSegment(name: string): Segment {
  * refused is charged in advance: a known writer may end up in both generations, and a commit also turns the gaps
  * between a transaction's runs into runs.
  */
-export function memoryOf({ name, table, writers, attributes, runs, chunks }: Segment): number {
+export function memoryOf({ name, table, writers, attributes, runs, chunks, marks }: Segment): number {
   const runsAtMost = runs.length > 0 && isTransactionSegment(name) ? 2 * runs.length : runs.length
   return (
     SEGMENT_BYTES +
     longNameBytes(name) +
     2 * WRITER_BYTES * writers.distinct +
     attributesBytes(attributes.size) +
+    (marks.length > 2 ? 48 + 8 * marks.length : 0) +
     MERGED_RUN_BYTES * runsAtMost +
     8 * (chunks?.numbers.length ?? 0) +
     (table?.memory ?? 0)
@@ -143,12 +148,14 @@ export function encodedBytesOf({
   sparseIndex,
   table,
   chunks,
+  marks,
 }: Segment): number {
   return (
     58 +
     Buffer.byteLength(name) +
     24 * (attributes.size + writers.size) +
     32 * runs.length +
+    (marks.length === 0 ? 0 : 4 + 8 * marks.length) +
     (chunks === undefined ? 0 : 12 + 8 * chunks.numbers.length) +
     8 * sparseIndex.numbers.length +
     (table === undefined ? 0 : 4 + 16 * table.size + table.bytes)

@@ -10,6 +10,7 @@
  */
 import { unreachable } from '../../base/assert.ts'
 import { ChurnMap } from '../../base/collections/churn-map.ts'
+import { type Marks, NO_MARKS } from '../../protocol/era.ts'
 import { COPYING, EVENT_COUNT, FENCE } from '../../protocol/segment/segment-attributes.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
 import { FormatError } from '../binary.ts'
@@ -19,6 +20,7 @@ import { DeletedWriters } from './deleted-writers.ts'
 import type { StoreTime } from '../store-time.ts'
 import { eventsIn, sumOf } from './attributes.ts'
 import { type Chunk, Chunks } from './chunks.ts'
+import { areSameMarks } from './marks.ts'
 import { dropRunsBefore, type Release, releasesOf, runsOfMerge, rangesOf } from './merged-runs.ts'
 import type { Operation } from './operation.ts'
 import {
@@ -58,6 +60,7 @@ export class ContainerState {
   readonly deletedWriters: DeletedWriters
   #encodedBytes = 0
   #lastId = 0
+  #lastMarks: Marks = NO_MARKS
   /** When writers last expired. */
   writersTurnedAtMs = 0
   #cut = 0
@@ -157,6 +160,7 @@ export class ContainerState {
 
   /** Adds a segment, new or from a checkpoint. */
   restore(segment: Segment): void {
+    segment.marks = this.#shared(segment.marks)
     segment.cut = this.#cut
     this.#byName.set(segment.name, segment)
     this.#byId.set(segment.id, segment)
@@ -164,6 +168,15 @@ export class ContainerState {
     this.#lastId = Math.max(this.#lastId, segment.id)
     this.#count(segment)
     this.#countForOwners(segment, 1)
+  }
+
+  /** Most segments have only the mark of their creation, so one array serves them all. */
+  #shared(marks: Marks): Marks {
+    if (marks.length === 0) return NO_MARKS
+    // A copy has no spare capacity.
+    if (marks.length > 2) return marks.slice()
+    if (!areSameMarks(marks, this.#lastMarks)) this.#lastMarks = marks.slice()
+    return this.#lastMarks
   }
 
   #count(segment: Segment): void {
@@ -255,6 +268,9 @@ export class ContainerState {
     switch (operation.kind) {
       case 'attributes':
         return setAttributes(segment, operation.values)
+      case 'marks':
+        segment.marks = this.#shared(operation.marks)
+        return
       case 'seal':
         segment.sealed = true
         segment.lastModifiedMs = operation.nowMs

@@ -3,6 +3,7 @@ import { changesStream, needsToken, segmentsOf } from '../../protocol/access/rig
 import { COPYING } from '../../protocol/segment/segment-attributes.ts'
 import type { AnyMessage, Message } from '../../protocol/wire/commands.ts'
 import type { Container } from '../container/container.ts'
+import { copiedMarks } from '../state/marks.ts'
 import { readOnlySourceOf } from '../state/read-only.ts'
 import type { Request } from '../state/requests.ts'
 import { isComputed, type Segment } from '../state/segment.ts'
@@ -57,6 +58,9 @@ export function copy(
   if (overQuota !== undefined) return codedReply(requestId, name, overQuota)
   const requests = requestsOf(container, segment, message)
   if (skips) requests.unshift({ kind: 'skip', name, offset, events: skippedEvents })
+  const marks = message.marks && copiedMarks(segment, message.marks)
+  if (marks !== undefined && connection.store.format.allows('eras'))
+    requests.unshift({ kind: 'marks', name, marks })
   for (const request of requests) {
     const outcome = container.submit(request)
     if ('refused' in outcome) return refusalReply(outcome.refused, requestId)
@@ -67,7 +71,17 @@ export function copy(
 /** A crash may keep only the first few. Each ends with a whole event. */
 function requestsOf({ time }: Container, segment: Segment, message: Message<'copy-segment'>): Request[] {
   const { parts, lengths, eventCounts, arrivedMs, data } = message
-  if (parts !== '') return [{ kind: 'merge', target: segment.name, source: parts, updates: [], isOwn: true }]
+  if (parts !== '')
+    return [
+      {
+        kind: 'merge',
+        target: segment.name,
+        source: parts,
+        updates: [],
+        isOwn: true,
+        isCopy: message.marks !== undefined,
+      },
+    ]
   let end = 0
   return lengths.map(Number).map((length, nth) => {
     const wallMs = Number(arrivedMs[nth])

@@ -219,7 +219,8 @@ export class Reads {
     const { segment, offset, requestId } = read
     const form = read.withForm ? formOf(segment) : Form.plain
     const records = form === Form.plain ? undefined : { form, next }
-    const head = { segment: segment.name, offset, atTail, endOfSegment, requestId, records }
+    const marks = read.withForm && segment.marks.length > 0 ? segment.marks : undefined
+    const head = { segment: segment.name, offset, atTail, endOfSegment, requestId, records, marks }
     const connection = this.#connection
     connection.store.loads.traffic.read(segment, offset, next - offset)
     if (this.#isCharged) connection.tenants.chargeRead(segment.name, length)

@@ -37,7 +37,7 @@ export function answerSegmentRequest(
 ): AnyMessage | undefined {
   switch (message.kind) {
     case 'get-stream-segment-info':
-      return info(container, message)
+      return info(connection, container, message)
     case 'get-segment-attribute':
       return attribute(container, message)
     case 'create-segment':
@@ -91,10 +91,14 @@ export function answerSegmentRequest(
  * What a quarantined container can still answer with certainty: a sealed segment has its final length and index. Its
  * attributes may have changed, so requests for them are refused. The controller's `requireHealthy` relies on that.
  */
-export function finalAnswer(container: Container, message: AnyMessage): AnyMessage | undefined {
+export function finalAnswer(
+  connection: ClientConnection,
+  container: Container,
+  message: AnyMessage,
+): AnyMessage | undefined {
   if (container.failure?.code !== 'damaged' || !('segment' in message)) return undefined
   if (container.find(message.segment)?.durablySealed !== true) return undefined
-  if (message.kind === 'get-stream-segment-info') return info(container, message)
+  if (message.kind === 'get-stream-segment-info') return info(connection, container, message)
   const asksIndex =
     message.kind === 'get-segment-attribute' && queryOfAttribute(message.attributeId) !== undefined
   return asksIndex ? attribute(container, message) : undefined
@@ -234,7 +238,11 @@ function missing(segment: string, requestId: string): AnyMessage {
   return refusalReply({ code: 'no-such-segment', segment }, requestId)
 }
 
-function info(container: Container, message: Message<'get-stream-segment-info'>): AnyMessage {
+function info(
+  { isJava, isRust }: ClientConnection,
+  container: Container,
+  message: Message<'get-stream-segment-info'>,
+): AnyMessage {
   const { requestId, segment: name } = message
   const segment = container.find(name)
   if (segment === undefined) return missing(name, requestId)
@@ -248,6 +256,7 @@ function info(container: Container, message: Message<'get-stream-segment-info'>)
     lastModifiedMs: segment.lastModifiedMs,
     writeOffset: segment.length,
     startOffset: segment.startOffset,
+    ...(!isJava && !isRust && segment.marks.length > 0 && { marks: segment.marks }),
   }
 }
 

@@ -94,6 +94,11 @@ export async function startSegmentServer(options: SegmentServerOptions): Promise
   store.onDiskSpace = () => {
     group.paused.regulateSoon()
   }
+  const disconnectOutside = (): void => {
+    for (const connection of connections) if (!connection.isInside) connection.dismiss()
+  }
+  // Clients learn the era only from a hello.
+  store.onNewEra = disconnectOutside
   const serve = (connection: Connection, authorizer?: Authorizer, how?: TakeOptions): ServerConnection => {
     const served = new ServerConnection(group, connection, authorizer, how)
     connections.add(served)
@@ -120,9 +125,7 @@ export async function startSegmentServer(options: SegmentServerOptions): Promise
     checkTokens(changed = new Set()) {
       for (const connection of connections) connection.checkToken(changed)
     },
-    disconnectOutside() {
-      for (const connection of connections) if (!connection.isInside) connection.dismiss()
-    },
+    disconnectOutside,
     close: async () => {
       await listener.close()
       for (const connection of connections) connection.close()

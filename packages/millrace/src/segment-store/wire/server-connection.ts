@@ -570,7 +570,7 @@ export class ServerConnection implements ClientConnection {
     const [segment] = needsToken(message) ? segmentsOf(message) : []
     if (segment !== undefined) {
       const container = this.store.containerOf(segment)
-      const final = finalAnswer(container, message)
+      const final = finalAnswer(this, container, message)
       if (final !== undefined) return this.reply(final)
       if (this.refuseIfFailed(container, requestId, segment)) return
       const forbidden = this.isInside

@@ -23,3 +23,8 @@ export async function valuesOf<T>(events: AsyncIterable<{ readonly value: T }>):
 export function readAll<T>(stream: Pick<Stream<T>, 'read'>): Promise<T[]> {
   return valuesOf(stream.read({ until: 'tail' }))
 }
+
+/** A pointer or a position without its tags, which are random. */
+export function untagged(text: string | undefined): string | undefined {
+  return text?.replaceAll(/[@.][\da-z]{10}(?=_|$)/g, '')
+}

@@ -1,5 +1,5 @@
 /** `millrace repair`. */
-import { Command } from 'commander'
+import { Command, Option } from 'commander'
 import {
   acceptLosses,
   type ChunkCost,
@@ -10,6 +10,7 @@ import {
   withDirectory,
 } from '../../../maintenance/repair/chunk-losses.ts'
 import { repairCluster, type Repaired } from '../../../maintenance/repair/repair.ts'
+import { beginClusterEra, beginStoreEra } from '../../../maintenance/repair/rolled-back.ts'
 import { repairStore } from '../../../maintenance/repair/server.ts'
 import { addDataOption } from '../../data-option.ts'
 import { CommandError, Exit } from '../../exit.ts'
@@ -20,6 +21,7 @@ import { withProgress } from './progress.ts'
 import { addStorageOptions, type StorageFlags, storageOf } from './storage.ts'
 import { hostOf } from '../../s3-options.ts'
 import { withSegmentNumbers } from '../../../protocol/admin/segment-numbers.ts'
+import { showTag } from '../../../protocol/era.ts'
 
 const HELP = `
 Lists each damaged object, what its loss costs, and the command to run next. It repairs nothing unless you ask:
@@ -31,6 +33,9 @@ checkpoints and journal records that a backup has. Neither loses anything. An in
 It checks only those chunks, and exits with 2 if one is intact. With --from, it first puts back what the backup has.
 
 Keep nodes and servers running, because they may have the last copy of an object.
+
+--rolled-back is for storage that you have reverted to a snapshot. Run it before you start a server or a node on that
+storage. Positions from after the snapshot then fail with position-lost, and new events get new pointers.
 
 The exit status is 1 if any damage is left, and 3 if the storage cannot be reached.
 
@@ -44,6 +49,7 @@ interface Options extends StorageFlags {
   readonly from?: string
   readonly acceptLoss?: readonly string[]
   readonly rebuild?: true
+  readonly rolledBack?: true
   readonly quick?: true
   readonly json?: true
 }
@@ -71,9 +77,18 @@ export function repairCommand(terminal: Terminal): Command {
     .option('--from <dest>', 'put back the objects that the backups in this directory or s3:// URL have')
     .option('--accept-loss <object...>', 'give up the events of these missing or corrupt chunks')
     .option('--quick', 'check only the names and sizes of chunks')
+    .addOption(
+      new Option('--rolled-back', 'begin a new era after the storage was reverted to a snapshot').conflicts([
+        'rebuild',
+        'from',
+        'acceptLoss',
+        'quick',
+      ]),
+    )
     .option('--json', 'print JSON')
     .addHelpText('after', HELP)
     .action(async (options: Options) => {
+      if (options.rolledBack) return declareRollback(terminal, options)
       const storage = storageOf(options)
       const outcome = await withProgress(terminal, async (watched): Promise<Outcome> => {
         const partial = new Set<string>()
@@ -132,6 +147,15 @@ export function repairCommand(terminal: Terminal): Command {
       })
       await report(terminal, options, outcome)
     })
+}
+
+async function declareRollback(terminal: Terminal, options: Options): Promise<void> {
+  const [host, storage] = [hostOf(options), storageOf(options)]
+  const era = await withProgress(terminal, (watched) =>
+    storage ? beginClusterEra({ ...watched, host, ...storage }) : beginStoreEra(host, options.data),
+  )
+  const text = 'Began a new era. Positions from after the snapshot now fail with position-lost'
+  await terminal.result(options, { ok: true, era: showTag(era) }, text)
 }
 
 /** Reading every chunk can take days, and a partition may be waiting for `--accept-loss`. */

@@ -316,7 +316,14 @@ export class GroupSource implements EventSource {
       switch (chunk.kind) {
         case 'events':
           this.#delivering.add(assignment)
-          return { segment, offset: chunk.offset, data: chunk.data, form: chunk.form, claim: assignment }
+          return {
+            segment,
+            offset: chunk.offset,
+            data: chunk.data,
+            form: chunk.form,
+            marks: chunk.marks,
+            claim: assignment,
+          }
         case 'compacted':
           assignment.ack(chunk.to)
           break

@@ -24,6 +24,7 @@ import type { SiteConnection } from '../sites.ts'
 import { type MirrorSource, SourceLost } from '../sources/source.ts'
 import { endsAlike, type Part } from './transfer.ts'
 import { withSegmentNumbers } from '../../../protocol/admin/segment-numbers.ts'
+import { eraAt, tagsDiffer } from '../../../protocol/era.ts'
 
 export interface CopyContext {
   readonly open: ScopeTable
@@ -369,6 +370,7 @@ export class Copier {
     if (isAtomic && this.#record.mirror.isComplete && (hasGap || (await replica.missing(parts)).length > 0))
       await replica.stage(route, parts, changes)
     else await replica.copy(route, parts, changes)
+    await replica.markEmpty(events)
 
     if (!round.isPartial) await this.#complete(round)
     for (const hook of hooks) await hook.afterRound?.({ ...context, record: this.#record }, round)
@@ -471,7 +473,7 @@ export class Copier {
     // A restore can change order logs without changing an event. Across a forced promotion, its fork decides.
     const logs = round.topic?.forcedTerm === record.topic?.forcedTerm ? this.#logsOf(round) : []
     const parts = [...this.#partsOf({ segments: open }), ...logs]
-    await inParallel(parts, CALL_CONCURRENCY, async ({ segment, from, to, eventsAtEnd }) => {
+    await inParallel(parts, CALL_CONCURRENCY, async ({ segment, from, to, eventsAtEnd, eras }) => {
       const length = lengths.get(segment) ?? 0
       if (to < length) throw restored(`${segment} has ${to} bytes, and the mirror has ${length}`)
       if (isCompared || eventsAtEnd !== undefined) return
@@ -480,9 +482,11 @@ export class Copier {
           `it has compacted the part of ${segment} that would show whether it has the mirror's records`,
         )
       // A source that was restored may have grown beyond its earlier length again.
-      const start = (await unlessMissing(this.#parts.segments.segmentState(segment)))?.startOffset ?? length
+      const { startOffset: start = length, marks } =
+        (await unlessMissing(this.#parts.segments.segmentState(segment))) ?? {}
+      const isOtherEra = length > 0 && tagsDiffer(eraAt(marks, length), eraAt(eras, length))
       const shared = { segment, from: Math.max(from, start), to: length }
-      if (!(await endsAlike([this.#parts.segments, source.segments], shared, signal)))
+      if (isOtherEra || !(await endsAlike([this.#parts.segments, source.segments], shared, signal)))
         throw restored(`${segment} has other bytes before offset ${length}`)
     })
     if (round.topic !== undefined || record.topic?.layout === undefined) this.#compared = { run: round.run }
@@ -522,6 +526,7 @@ export class Copier {
               from: one.bytes.start,
               to: one.bytes.end,
               eventsAtEnd: one.eventsAtEnd,
+              eras: this.#parts.streams.format.allows('eras') ? one.eras : undefined,
             },
           ]
         : [],

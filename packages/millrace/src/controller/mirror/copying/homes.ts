@@ -1,5 +1,6 @@
 /** A topic's homes store no bytes. A mirror grows them in the steps of the source's index, which keeps counts and arrival times. */
 import { readFully, type SegmentCalls } from '../../../client/wire/segment-calls.ts'
+import { NO_MARKS } from '../../../protocol/era.ts'
 import type { Part, Route } from './transfer.ts'
 
 /** An offset of the home, the number of events before it, and when the last of those arrived. */
@@ -31,7 +32,7 @@ export async function stepsOf(
 /** Takes the steps after `length`. Resolves with false if the home has another length. */
 export function grow(
   segments: SegmentCalls,
-  home: string,
+  { segment: home, eras: marks = NO_MARKS }: Pick<Part, 'segment' | 'eras'>,
   length: number,
   steps: readonly Step[],
 ): Promise<boolean> {
@@ -52,6 +53,7 @@ export function grow(
     }
   return segments.copy(home, {
     offset,
+    marks,
     batches,
     skip: length < offset ? { events: steps[0]![1] } : undefined,
   })

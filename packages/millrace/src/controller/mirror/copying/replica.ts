@@ -8,6 +8,7 @@ import { unlessMissing } from '../../../client/wire/segment-calls.ts'
 import { BASE_ID_ATTRIBUTE, SNAPSHOT_ATTRIBUTE } from '../../../protocol/kafka/mirrors.ts'
 import { byKey } from '../../../protocol/key-range.ts'
 import type { Round, RoundSegment } from '../../../protocol/admin/mirror-rounds.ts'
+import { NO_MARKS } from '../../../protocol/era.ts'
 import { segmentName, type StreamName, transactionSegmentName } from '../../../protocol/names.ts'
 import { randomUuid, uuidHex, uuidOfHex } from '../../../protocol/uuid.ts'
 import { CALL_CONCURRENCY } from '../../limits.ts'
@@ -44,6 +45,8 @@ export class Replica {
   readonly #parts: MirrorParts
   /** Lengths of open and hidden segments. They are never greater than the true ones. */
   readonly #lengths = new Map<string, number>()
+  /** The empty segments of the last round, each with its marks. */
+  #marked: ReadonlySet<string> | undefined
 
   constructor(parts: MirrorParts, open: ScopeTable, stream: string) {
     this.#parts = parts
@@ -90,6 +93,7 @@ export class Replica {
   /** Call after a failure, which leaves the outcome of writes unknown. */
   forgetLengths(): void {
     this.#lengths.clear()
+    this.#marked = undefined
   }
 
   /** Creates an order log or a base, unless it exists. */
@@ -151,6 +155,17 @@ export class Replica {
     })
     await this.#replaceStaged(staged, { ...staged, filled: changes })
     await this.settle()
+  }
+
+  /** Copies the marks of empty segments. Those of other segments arrive with their bytes. */
+  async markEmpty(parts: readonly Part[]): Promise<void> {
+    const empty = parts.filter(({ to, eras }) => to === 0 && eras !== undefined)
+    const keyOf = ({ segment, eras }: Part): string => `${segment} ${eras!.join()}`
+    const fresh = empty.filter((part) => this.#marked?.has(keyOf(part)) !== true)
+    await inParallel(fresh, CALL_CONCURRENCY, async ({ segment, eras: marks }) => {
+      await unlessMissing(this.#parts.segments.copy(segment, { offset: 0, batches: [], marks }))
+    })
+    this.#marked = new Set(empty.map(keyOf))
   }
 
   /** What has not arrived of these parts. */
@@ -231,7 +246,7 @@ export class Replica {
     if (length >= to) return undefined
     const rest = { ...part, from: Math.max(length, part.from), snapshot: undefined }
     if (part.eventsAtEnd !== undefined) {
-      if (!(await grow(route.segments, segment, length, await stepsOf(route, rest, length))))
+      if (!(await grow(route.segments, part, length, await stepsOf(route, rest, length))))
         throw new Error(`${segment} has grown meanwhile`)
       return void this.#lengths.set(segment, to)
     }
@@ -240,7 +255,7 @@ export class Replica {
         part.firstOffset ??
         (await route.source.ask(segment, { about: 'offset', value: part.from }, { signal })) ??
         0
-      const skip = { offset: part.from, batches: [], skip: { events } }
+      const skip = { offset: part.from, batches: [], skip: { events }, marks: part.eras }
       if (!(await this.#parts.segments.copy(segment, skip))) throw new Error(`${segment} has grown meanwhile`)
     }
     const large = await transfer(route, rest)
@@ -262,9 +277,14 @@ export class Replica {
     // Only a segment that is complete and sealed can have been deleted by retention.
     const before = (await this.#storedLength(target)) ?? to
     if (before < to && part.eventsAtEnd !== undefined)
-      await grow(segments, target, before, await loadSteps(segments, staging))
+      await grow(segments, part, before, await loadSteps(segments, staging))
     else if (before < to && before === from)
-      await segments.mergeAll({ target, sources: [staging], expectedOffset: from })
+      await segments.mergeAll({
+        target,
+        sources: [staging],
+        expectedOffset: from,
+        marks: part.eras ?? NO_MARKS,
+      })
     const length = (await this.#storedLength(target)) ?? to
     if (length < to) throw new Unmergeable(`Another controller has copied ${target} up to ${length}`)
     this.#lengths.set(target, to)

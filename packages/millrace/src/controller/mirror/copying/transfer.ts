@@ -1,6 +1,7 @@
 /** Moves a range of bytes from a segment of the source to a local one, in whole events and with bounded memory. */
 import type { ByteBudget } from '../../../base/concurrency/byte-budget.ts'
 import { readFully, type SegmentCalls } from '../../../client/wire/segment-calls.ts'
+import { NO_MARKS } from '../../../protocol/era.ts'
 import { EVENT_HEADER_BYTES } from '../../../protocol/limits.ts'
 import {
   type Arrival,
@@ -51,7 +52,10 @@ export async function transfer(route: Route, part: Part, staging?: string): Prom
   let isRawStart = false
 
   const write = (batches: readonly CopiedBatch[], bytes: number): void => {
-    const copy = { offset: staging === undefined ? offset : offset - part.from, batches }
+    const copy =
+      staging === undefined
+        ? { offset, batches, marks: part.eras ?? NO_MARKS }
+        : { offset: offset - part.from, batches }
     const written = segments.copy(staging ?? segment, copy, { signal }).then((isCopied) => {
       if (!isCopied) throw new Error(`${staging ?? segment} does not end at ${copy.offset}`)
       route.onCopied(segment, bytes)

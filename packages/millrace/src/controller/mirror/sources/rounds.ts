@@ -164,12 +164,12 @@ export class Rounds {
         if (state === undefined) return segment
         const home = homes.get(String(id))
         const bytes = { start: state.startOffset, end: home?.length ?? state.writeOffset }
-        if (!isTopic) return { ...segment, bytes }
+        if (!isTopic) return { ...segment, bytes, eras: state.marks }
         // The leader has learnt of this home only after its cut.
         if (isWritable && home === undefined && !state.sealed && bytes.end > 0) lacksEntries = true
         const query = { about: 'offset', value: bytes.end } as const
         const eventsAtEnd = home?.events ?? (await segments.ask(segmentName({ ...name, ...segment }), query))
-        return { ...segment, bytes, eventsAtEnd }
+        return { ...segment, bytes, eras: state.marks, eventsAtEnd }
       },
     )
     const commits = transactions.countCommits(name)

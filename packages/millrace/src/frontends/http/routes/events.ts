@@ -5,7 +5,8 @@ import { isMillraceError } from '../../../client/errors.ts'
 import { recordOf } from '../../../client/records.ts'
 import { parseSpelledName } from '../../../client/metadata/stream-name.ts'
 import { rightOnName } from '../../../protocol/access/route-rights.ts'
-import { scopedName, type SpelledName, storedName } from '../../../protocol/names.ts'
+import { type EventPointer, parseEventPointer } from '../../../protocol/event-pointer.ts'
+import { scopedName, type SpelledName, storedName, streamOfSegment } from '../../../protocol/names.ts'
 import { DISCONNECTED, type RouteContext, signalOf } from '../context.ts'
 import { DECODE_QUERY, DECODED, Decoder } from '../decoding.ts'
 import {
@@ -35,7 +36,7 @@ import { requireRights, type Router } from '../rights.ts'
 import { asJson, COUNT, optional, routesOf, streamOf, TIME } from './resources.ts'
 
 const URL = '/api/streams/:scope/:stream/events'
-const POINTER = /^(.+)\/([^/]+):(\d{1,15})-(\d{1,10})$/
+
 const SSE = 'text/event-stream'
 /** Proxies close a connection that is silent for a minute, and clients notice a dead one by the silence. */
 const HEARTBEAT_MS = 15_000
@@ -249,11 +250,14 @@ export function eventRoutes(app: Router, context: RouteContext): void {
     },
     async (request, reply) => {
       const stream = streamOf(request)
-      const [, name, id, offset, length] = POINTER.exec(request.query.pointer) ?? []
       const invalid = new HttpError(400, `The pointer is not that of an event that ${stream.name} still has`)
-      if (name !== storedName(stream.name)) throw invalid
-      const part = { id: id!, from: Number(offset), until: Number(offset) + Number(length) }
+      const pointer = parsePointer(request.query.pointer)
+      const name = storedName(stream.name)
+      if (pointer === undefined || streamOfSegment(pointer.segment) !== name) throw invalid
+      const { segment, offset, lengthBytes } = pointer
+      const part = { id: segment.slice(name.length + 1), from: offset, until: offset + lengthBytes }
       const signal = signalOf(reply)
+      await stream.checkPointer(pointer, { signal })
       for await (const event of stream.read({ segments: [part], tombstones: true, signal })) {
         const record = recordOf(event)
         const { decode = false } = request.query
@@ -446,4 +450,12 @@ async function copy(text: EventText, sender: Sink, signal: AbortSignal): Promise
 
 function nameOf({ scope, stream, spelling = stream }: SpelledName): string {
   return scopedName(scope, spelling)
+}
+
+function parsePointer(text: string): EventPointer | undefined {
+  try {
+    return parseEventPointer(text)
+  } catch {
+    return undefined
+  }
 }

@@ -23,7 +23,7 @@ public final class Cut implements Serializable {
   public static final long END = -1;
 
   private static final long serialVersionUID = 1;
-  private static final Pattern SEGMENT = Pattern.compile("(\\w+)\\.(\\w+)\\.(-1|\\w+)");
+  private static final Pattern SEGMENT = Pattern.compile("(\\w+)\\.(\\w+)\\.(-1|\\w+)(?:\\.\\w+)?");
 
   private final String stream;
   private final TreeMap<Long, Long> offsets;
@@ -50,6 +50,7 @@ public final class Cut implements Serializable {
 
   /**
    * Also parses a position, as the {@code millrace} command and HTTP show it. It has only a hash of its stream's name.
+   * The result is one of Pravega's cuts, so it lacks the tags that tell the histories of a store apart.
    *
    * @throws IllegalArgumentException if the text is neither a stream cut nor a position in this stream
    */

@@ -1,0 +1,231 @@
+import { deepStrictEqual, notStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { beginClusterEra } from '../../maintenance/repair/rolled-back.ts'
+import type { StreamPolicy } from '../../protocol/admin/policy.ts'
+import { CLUSTER_ARCHIVE } from '../../test-support/cluster/sim-cluster.ts'
+import { collect, range, valuesOf } from '../../test-support/harness/values.ts'
+import { type SimSite, SimSites, type SitesOptions } from '../../test-support/mirrors/sim-sites.ts'
+import { simulate } from '../../testing/sim/simulate.ts'
+import type { Stream } from '../stream.ts'
+
+const NAME = 'default/orders'
+const LOST = { code: 'position-lost' }
+const ONE = { scaling: { segments: 1 } }
+const KINDS: Readonly<Record<string, StreamPolicy>> = { stream: ONE, topic: { partitions: 1 } }
+
+/** All values have three digits, so an offset from another history fits. */
+const at = ({ store }: SimSite): Stream<number> => store.stream<number>(NAME, { key: String, create: false })
+const after = (site: SimSite, from: string): Promise<number[]> =>
+  valuesOf(at(site).read({ from, until: 'tail' }))
+
+async function eventsAt(site: SimSite): Promise<{ pointer: string; position: string }[]> {
+  return (await collect(at(site).read({ until: 'tail' }))).map(({ pointer, position }) => ({
+    pointer,
+    position,
+  }))
+}
+
+function withSites(
+  scenario: (eu: SimSite, us: SimSite, sites: SimSites) => Promise<void>,
+  options?: SitesOptions,
+): () => Promise<void> {
+  return async () => {
+    await simulate(1, async (world) => {
+      const sites = await SimSites.start(world, ['eu', 'us'], options)
+      await scenario(sites.at('eu'), sites.at('us'), sites)
+      await sites.close()
+    })
+  }
+}
+
+async function mirror(eu: SimSite, us: SimSite, sites: SimSites): Promise<void> {
+  await eu.store.site('us').add({ uri: us.uri })
+  await us.store.site('eu').add({ uri: eu.uri })
+  await us.store.mirror(NAME).create({ from: 'eu' })
+  await sites.world.sleep(3000)
+}
+
+for (const [kind, policy] of Object.entries(KINDS)) {
+  test(
+    `eras: a restored ${kind} keeps earlier positions and pointers, and refuses later ones`,
+    withSites(
+      async (eu) => {
+        await at(eu).create(policy)
+        await at(eu).writeAll(range(100, 103))
+        await eu.backUp('backup')
+        await at(eu).writeAll(range(200, 203))
+        const [before, tail] = [await eventsAt(eu), await at(eu).cut('tail')]
+        await eu.restore('backup')
+        await rejects(after(eu, tail), LOST)
+        await at(eu).write(300, { ifTail: before[2]!.position })
+        await at(eu).writeAll([301, 302])
+        await eu.crash()
+
+        const now = await eventsAt(eu)
+        deepStrictEqual(now.slice(0, 3), before.slice(0, 3))
+        strictEqual(new Set([...before, ...now].map(({ pointer }) => pointer)).size, 9)
+        deepStrictEqual(await after(eu, before[1]!.position), [102, 300, 301, 302])
+        deepStrictEqual(await valuesOf(at(eu).read({ last: 2, until: 'tail' })), [301, 302])
+        await rejects(after(eu, before[3]!.position), LOST)
+        await rejects(collect(at(eu).read({ until: tail })), LOST)
+        await rejects(at(eu).write(400, { ifTail: tail }), LOST)
+        await rejects(at(eu).truncate(tail), LOST)
+
+        const group = at(eu).group('billing')
+        await group.create()
+        await rejects(group.reset(tail), LOST)
+        await rejects(group.skip(before[3]!.pointer, { andEarlier: true }), LOST)
+        await group.skip(now[3]!.pointer, { andEarlier: true })
+        strictEqual((await group.checkpoint()).cuts[NAME], now[3]!.position)
+        strictEqual((await collect(group.reader({ until: 'tail' })))[0]!.pointer, now[4]!.pointer)
+
+        await at(eu).truncate(await at(eu).cut('tail'))
+        const reader = at(eu).read({ from: before[0]!.position, until: 'tail' })
+        await collect(reader)
+        const ends = [reader.cut(), await at(eu).cut('head'), (await at(eu).info()).head]
+        deepStrictEqual(new Set(ends), new Set([now[5]!.position]))
+      },
+      kind === 'topic' ? { cluster: 'eu' } : {},
+    ),
+  )
+
+  test(
+    `eras: both sites of a ${kind} have the same positions and pointers through promotions`,
+    withSites(async (eu, us, sites) => {
+      await at(eu).create(policy)
+      await mirror(eu, us, sites)
+      strictEqual(await at(us).cut('head'), await at(eu).cut('head'))
+      for (const [source, next] of [
+        [eu, us],
+        [us, eu],
+        [eu, us],
+      ] as const) {
+        // A commit reaches the mirror in a staged round.
+        await at(source).write(100, { idempotencyKey: String(sites.world.nowMs) })
+        await sites.world.sleep(3000)
+        await at(source).write(101)
+        await next.store.mirror(NAME).promote()
+        await sites.world.sleep(3000)
+      }
+      const events = await eventsAt(us)
+      deepStrictEqual(await eventsAt(eu), events)
+      deepStrictEqual(
+        events.map(({ pointer }) => Number.parseInt(pointer.split('@')[1]!, 36)),
+        [eu, eu, us, us, eu, eu].map(({ server }) => server.store.era),
+      )
+    }),
+  )
+}
+
+test(
+  'eras: a position fits neither another store nor a recreated stream, and forged text is refused',
+  withSites(async (eu, us) => {
+    for (const site of [eu, us]) {
+      await at(site).create(ONE)
+      await at(site).writeAll(range(100, 103))
+    }
+    const { head, tail } = await at(eu).info()
+    for (const position of [head, tail]) await rejects(after(us, position), LOST)
+    for (const text of [tail.slice(0, -1), `${tail}0`, `${tail}.0`])
+      await rejects(after(eu, text), { code: 'invalid-argument' })
+    await at(eu).seal()
+    await rejects(after(eu, tail.replace('_0.0.', '_7.9.')), LOST)
+    await at(eu).delete()
+    await at(eu).create(ONE)
+    await rejects(after(eu, head), { ...LOST, message: /recreated/ })
+    await rejects(at(eu).write(100, { ifTail: head }), LOST)
+  }),
+)
+
+test(
+  'eras: the start of a successor does not fit another split after a restore',
+  withSites(async (eu, _, { world }) => {
+    await at(eu).create(ONE)
+    await at(eu).write(100)
+    await eu.backUp('backup')
+    await at(eu).scale(2)
+    const reader = at(eu).read()
+    const reading = collect(reader)
+    await world.sleep(1000)
+    const position = reader.cut()
+    await Promise.all([reader.close(), reading])
+    strictEqual(position, await at(eu).cut('tail'))
+    await eu.restore('backup')
+    await at(eu).write(200)
+    await rejects(after(eu, position), LOST)
+    await at(eu).scale(2)
+    await rejects(after(eu, position), LOST)
+  }),
+)
+
+test(
+  "eras: a segment's end does not fit a fork that has sealed it earlier",
+  withSites(async (eu, us, sites) => {
+    await at(eu).create(ONE)
+    await at(eu).scale(2)
+    await at(eu).writeAll(range(100, 110))
+    await mirror(eu, us, sites)
+    const shared = await at(eu).cut('tail')
+    sites.cut('eu', 'us')
+    await at(eu).writeAll(range(200, 210))
+    await at(eu).scale(1)
+    const { position } = (await eventsAt(eu)).find((event) => event.position.includes('.-1.'))!
+    ok((await after(eu, position)).length > 0)
+    await us.store.mirror(NAME).promote({ force: true })
+    await rejects(after(eu, await at(us).cut('tail')), LOST)
+    await at(us).write(300)
+    await rejects(after(us, position), LOST)
+    deepStrictEqual(await after(us, shared), [300])
+    sites.heal()
+  }),
+)
+
+test(
+  'eras: a mirror stops if its restored source has written the same bytes again',
+  withSites(async (eu, us, sites) => {
+    await at(eu).create(ONE)
+    await eu.backUp('backup')
+    await at(eu).write(100)
+    await mirror(eu, us, sites)
+    sites.cut('eu', 'us')
+    await eu.restore('backup')
+    await at(eu).write(100)
+    sites.heal()
+    await us.store.site('eu').add({ uri: eu.uri })
+    await sites.until(async () => (await us.store.mirrors())[0]!.state === 'stopped')
+  }),
+)
+
+test(
+  'eras: format 9 has no tags, and an open reader follows an upgrade and a new era',
+  withSites(
+    async (eu, _, sites) => {
+      const storage = {
+        host: sites.world.node('tool').host,
+        archive: CLUSTER_ARCHIVE,
+        cluster: { backend: 'archive' },
+      }
+      await at(eu).create(ONE)
+      await using reader = at(eu).read()
+      const events = reader[Symbol.asyncIterator]()
+      const writeAndRead = async (): Promise<{ pointer: string; position: string }> => {
+        await at(eu).write(100)
+        const { pointer, position } = (await events.next()).value as { pointer: string; position: string }
+        return { pointer, position }
+      }
+      const old = await writeAndRead()
+      strictEqual(old.pointer, `${NAME}/0.#epoch.0:0-11`)
+      await rejects(beginClusterEra(storage), /needs format 10/)
+      await eu.finishUpgrade()
+      const upgraded = await writeAndRead()
+      const era = await beginClusterEra(storage)
+      await sites.until(() => eu.servers.every(({ store }) => store.era === era))
+      const newest = await writeAndRead()
+      notStrictEqual(newest.pointer.split('@')[1], upgraded.pointer.split('@')[1])
+      await eu.crash()
+      deepStrictEqual(await eventsAt(eu), [old, upgraded, newest])
+      deepStrictEqual(await after(eu, old.position), [100, 100])
+    },
+    { cluster: 'eu', settings: () => ({ format: 9 }) },
+  ),
+)

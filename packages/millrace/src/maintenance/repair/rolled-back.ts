@@ -1,0 +1,38 @@
+/** Begins a new era in a store that went back in time without a restore, for example to a snapshot of its disk. */
+import type { Host } from '../../base/host.ts'
+import { withEra } from '../../cluster/roster.ts'
+import { Rosters } from '../../cluster/rosters.ts'
+import { type Era, newEra } from '../../protocol/era.ts'
+import { FormatGate } from '../../protocol/store-format.ts'
+import { beginEra, openIdentity, refuseForeignDirectory } from '../../segment-store/identity.ts'
+import { requireOriginal } from '../cluster/peers.ts'
+import { openStorage, readCluster, type StorageOptions } from '../cluster/storage.ts'
+
+/** Rejects with `DiskError` `locked` while the store is open, and with the rejection `unsupported` in format 9. */
+export async function beginStoreEra(host: Host, directory: string): Promise<Era> {
+  const existing = { directory, mustExist: true }
+  await refuseForeignDirectory(host.disk, existing)
+  const lock = await host.disk.lock(directory, 'millrace repair')
+  try {
+    const { version } = await openIdentity(host, existing)
+    new FormatGate(() => version).require('eras')
+    return await beginEra(host, directory)
+  } finally {
+    await lock.release()
+  }
+}
+
+/** Running nodes follow when they next read the roster. Rejects like `readCluster`, and as `beginStoreEra` in format 9. */
+export async function beginClusterEra(options: StorageOptions): Promise<Era> {
+  const storage = await openStorage(options)
+  try {
+    const { roster } = await readCluster(storage)
+    await requireOriginal(storage, roster)
+    new FormatGate(() => roster.format).require('eras')
+    const era = newEra(options.host)
+    await new Rosters(storage.backend.membership, roster).change((next) => withEra(next, era))
+    return era
+  } finally {
+    await storage.close()
+  }
+}

@@ -1,0 +1,54 @@
+/** Decides the `Marks` of segments. The era of a stored byte never changes. */
+import { type Era, eraAt, type Marks } from '../../protocol/era.ts'
+import { READ_ONLY } from '../../protocol/segment/segment-attributes.ts'
+import type { Operation, SetMarks } from './operation.ts'
+import type { Request } from './requests.ts'
+import type { Segment } from './segment.ts'
+import type { ContainerState } from './state.ts'
+
+/** What must follow an applied operation, if that is the first of its era to create or extend a segment. */
+export function markAfter(
+  state: ContainerState,
+  request: Request,
+  operation: Operation,
+  era: Era,
+): SetMarks | undefined {
+  if (request.kind === 'append')
+    return request.copiedMs === undefined
+      ? mark(request.segment, request.segment.length - request.length + 1, era)
+      : undefined
+  if (request.kind === 'merge' && operation.kind === 'merge' && request.isCopy !== true)
+    return mark(state.byId(operation.target)!, operation.targetOffset + 1, era)
+  if (request.kind !== 'create' && request.kind !== 'policy') return undefined
+  // A forced promotion creates read-only segments, and then makes them writable.
+  const segment = state.find(request.name)!
+  const isNew = segment.length === 0 && segment.marks.length === 0 && !segment.sealed
+  return isNew && !segment.attributes.has(READ_ONLY) ? mark(segment, 0, era) : undefined
+}
+
+function mark(segment: Segment, from: number, era: Era): SetMarks | undefined {
+  const { marks } = segment
+  if (segment.hasParent || segment.type !== 'stream' || from > segment.length) return undefined
+  // A former mirror may have marks for bytes that it never got.
+  if (marks.length > 0 && marks[marks.length - 1] === era && marks[marks.length - 2]! <= from)
+    return undefined
+  return { kind: 'marks', segment: segment.id, marks: spliced(marks, from, [0, era]) }
+}
+
+/** The marks with which a mirror's segment takes further bytes from its source. Undefined if it has them. */
+export function copiedMarks({ marks, length }: Segment, ofSource: Marks): Marks | undefined {
+  const wanted = spliced(marks, length === 0 ? 0 : length + 1, ofSource)
+  return areSameMarks(marks, wanted) ? undefined : wanted
+}
+
+export function areSameMarks(one: Marks, other: Marks): boolean {
+  return one.length === other.length && one.every((number, at) => number === other[at])
+}
+
+/** Agrees with `earlier` before the offset, and with `later` from there on. */
+function spliced(earlier: Marks, from: number, later: Marks): Marks {
+  const before = earlier.filter((_, at) => earlier[at - (at % 2)]! < from)
+  const after = later.filter((_, at) => later[at - (at % 2)]! > from)
+  const era = eraAt(later, from)
+  return before.concat(eraAt(before, from) === era ? [] : [from, era], after)
+}
