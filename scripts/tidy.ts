@@ -69,7 +69,7 @@ const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [/^(fast-check|snappyjs)$/, /\.test\.ts$|\/test-support\//],
 ]
 const NODE_ANYWHERE = /^node:(async_hooks|buffer|zlib|test|assert(\/strict)?)$/
-/** Passwords, tokens, file handles, compaction's key table, cancelled keys and the GUIDs of schemas need it, and nothing in it depends on the machine. */
+/** Passwords, tokens, file handles, compaction's key table, cancelled keys, the pieces of backups and the GUIDs of schemas need it, and nothing in it depends on the machine. */
 const CRYPTO = 'node:crypto'
 const NODE_FILES =
   /\/base\/node\/|\/flow-socket\.ts$|\/(grpc|http)\/|\/(node-|grpc)[a-z-]*\.ts$|\.test\.ts$|^packages\/millrace\/(bin\/|src\/(server|cli|testing|test-support)\/|src\/(open|maintenance\/backup\/server\/run)\.ts)|^packages\/(?!millrace\/)|^(scripts|bench|interop|examples)\//
@@ -123,7 +123,7 @@ function importProblem(file: string, specifier: string): string | undefined {
     if (NODE_ANYWHERE.test(specifier) || NODE_FILES.test(file)) return undefined
     if (
       specifier === CRYPTO &&
-      /\/src\/((access|gateway|controller\/registry)\/|broker\/(cleaner\/key-table|queues\/delivery\/removed)\.ts)/.test(
+      /\/src\/((access|gateway|controller\/registry)\/|maintenance\/backup\/|broker\/(cleaner\/key-table|queues\/delivery\/removed)\.ts)/.test(
         file,
       )
     )

@@ -8,6 +8,7 @@ import { type Era, firstEra } from '../protocol/era.ts'
 import { FormatGate } from '../protocol/store-format.ts'
 import type { MemberId } from '../segment-store/shared-log/backend.ts'
 import type { Ended, Saved } from '../segment-store/shared-log/replay.ts'
+import type { BackupHistory } from '../segment-store/backup-history.ts'
 
 /** The controller runs on the owner of this container. */
 export const CONTROLLER_CONTAINER = 0
@@ -47,6 +48,8 @@ export interface Broker extends KafkaAddress {
   readonly id: number
 }
 
+/** Bounds `Roster.backups`. */
+export const BACKUP_TIMES_MAX = 64
 /** Bounds the roster of a cluster whose nodes get a new name and address at each start. */
 export const FORMER_BROKERS_MAX = 128
 
@@ -91,6 +94,7 @@ export interface Roster {
   readonly users?: string
   /** The last complete backup has all that was acknowledged before this time. */
   readonly backedUpMs?: number
+  readonly backups?: BackupHistory
   /** By container: the checkpoint of its last adoption or release. Rule R1: if the newest has an earlier term, one is lost. */
   readonly saved?: readonly Saved[]
   /** The brokers that have left, latest first. Nodes have no state, so this is where one finds its id again. */

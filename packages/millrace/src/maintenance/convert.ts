@@ -42,6 +42,7 @@ import { Checkpoints } from '../segment-store/shared-log/checkpoints.ts'
 import { exportStore } from './export/export-store.ts'
 import { journalSink } from './export/sinks.ts'
 import { fileLogSource } from './export/sources.ts'
+import { readBackupHistory } from '../segment-store/backup-history.ts'
 
 const HOLDER = 'millrace cluster convert'
 const ATTEMPTS = 'cluster/conversions/'
@@ -256,6 +257,7 @@ async function finish(
       ...(withEra(first, newEra(host)) ?? first),
       instance,
       lastMember: member,
+      backups: await readBackupHistory({ disk: host.disk, directory }),
       ...(users !== undefined && { users }),
     })
   if ((await backend.membership.read())?.store !== identity.store) throw takenError(parts)

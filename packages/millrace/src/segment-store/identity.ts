@@ -30,6 +30,8 @@ export const RESTORING_NAME = 'restoring'
 export const ERA_NAME = 'era'
 /** The time of the last complete backup. */
 export const BACKED_UP_NAME = 'backed-up'
+/** See `BackupHistory`. */
+export const BACKUP_HISTORY_NAME = 'backup-history'
 /** The subdirectory in which a node of a cluster keeps its cache. */
 export const SCRATCH_NAME = 'scratch'
 const MAGIC = 'MILLRACE'

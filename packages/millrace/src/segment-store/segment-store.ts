@@ -108,6 +108,8 @@ export class SegmentStore {
   readonly #containerOf = new Map<string, Container>()
   #era: Era
   #closed = false
+  /** The last change of the backup history. */
+  #recording: Promise<void> = Promise.resolve()
   #onFull: () => void = () => undefined
   #timeTimer: Timer | undefined
   #clockTimer: Timer | undefined
@@ -287,7 +289,7 @@ export class SegmentStore {
       ],
       missing: missing.map((name) => `log/${name}`),
       shutThrough,
-      releaseLog,
+      releaseLog: () => releaseLog().then(() => this.#recordBackup(atMs)),
       release: () => releaseLog().finally(releaseChunks),
       noteBackup: async () => {
         if (this.#closed) return
@@ -297,6 +299,16 @@ export class SegmentStore {
         ])
       },
     }
+  }
+
+  /** A full disk must not prevent a backup. The backup reads the history to learn whether this has worked. */
+  async #recordBackup(atMs: number): Promise<void> {
+    const loading = import('./backup-history.ts')
+    const { recordBackup } = await (this.host.whileLoading?.(loading) ?? loading)
+    const record = async (): Promise<void> => {
+      if (!this.#closed) await recordBackup({ disk: this.host.disk, directory: this.directory }, atMs)
+    }
+    await (this.#recording = this.#recording.then(record).catch(() => undefined))
   }
 
   /** Makes all accepted operations durable, then unlocks the directory. */
@@ -318,6 +330,7 @@ export class SegmentStore {
     } finally {
       for (const container of this.containers)
         container.fail(new LogError('closed', `The store in ${this.directory} was closed`))
+      await this.#recording
       await this.#parts.lock.release()
     }
   }

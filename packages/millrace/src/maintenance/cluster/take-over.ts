@@ -71,7 +71,7 @@ async function takeOver(storage: Storage, options: TakeOverOptions): Promise<Tak
     }
     const next = nextRoster(roster, (unchanged) => {
       const emptied = ended.reduce((rest, one) => evicted(rest, one)!, unchanged)
-      const { backedUpMs: _, era: __, ...inherited } = emptied
+      const { backedUpMs: _, era: __, backups: ___, ...inherited } = emptied
       return {
         ...(isMoved ? emptied : { ...inherited, instance: host.random.bytes(8).toString('hex') }),
         locations: [{ url: archive }],

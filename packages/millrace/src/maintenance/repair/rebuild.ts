@@ -125,7 +125,9 @@ export async function rebuildRoster(storage: Storage): Promise<void> {
   // Each lost roster may have admitted a member that has no file.
   const margin = intact.roster === undefined ? MARGIN : Math.min(used - roster.version, MARGIN)
   const lastMember = Math.max(roster.lastMember, ...writers) + margin
-  await membership.replace({ ...roster, version: used + margin, lastMember, owners })
+  // The lost rosters may have recorded backups.
+  const backups = { ...roster.backups, forgottenMs: storage.host.clock.now() }
+  await membership.replace({ ...roster, version: used + margin, lastMember, owners, backups })
 }
 
 async function isRosterLost(storage: Storage): Promise<boolean> {

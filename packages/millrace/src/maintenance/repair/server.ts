@@ -6,10 +6,12 @@ import type { Repaired, RepairOptions } from './repair.ts'
 import { readArchiveFile } from '../../segment-store/archive/archive-file.ts'
 import { parseChunkName } from '../../segment-store/archive/chunk-format.ts'
 import { listLosses } from '../../segment-store/archive/losses.ts'
-import { chunksUrlOf, readBackupManifest } from '../backup/server/backup-manifest.ts'
 import { putBackChunks, withObjects } from '../backup/chunks.ts'
-import { IDENTITY_NAME, readIdentity } from '../../segment-store/identity.ts'
+import { IDENTITY_NAME, publicIdOf, readIdentity } from '../../segment-store/identity.ts'
 import { type InspectionOptions, verify } from '../verify/server/run.ts'
+import { idOf, type Manifest } from '../backup/manifest.ts'
+import { below, withDestination } from '../backup/objects.ts'
+import { findBackup } from '../backup/open.ts'
 
 type Options = InspectionOptions & RepairOptions
 
@@ -18,21 +20,11 @@ type Options = InspectionOptions & RepairOptions
  * backup, and with `ObjectStoreError` if the archive is unreachable.
  */
 export async function repairStore(options: Options): Promise<Repaired> {
-  const {
-    host: { disk },
-    directory,
-    from,
-    onProgress,
-  } = options
-  if (from?.includes('://'))
-    throw new DiskError(
-      'not-found',
-      from,
-      "A single server's backup can be read only from a directory. Download it, and pass the path as --from",
-    )
-  const backup = from === undefined ? undefined : await readBackupManifest(disk, from)
-  if (from !== undefined && backup === undefined)
-    throw new DiskError('not-found', from, `There is no backup of a single server in ${from}. Check --from`)
+  const { directory, from, onProgress } = options
+  const backup =
+    from === undefined
+      ? undefined
+      : await withDestination(options, from, (objects) => findBackup(objects, {}))
   const { kind, problems, value } = await verify({
     ...options,
     onProgress: ({ doneBytes, totalBytes }) => onProgress?.('Verifying files', doneBytes, totalBytes),
@@ -59,7 +51,7 @@ export async function repairStore(options: Options): Promise<Repaired> {
   })
   const unchecked =
     value === undefined ? ['The archive was not checked, because the store cannot be opened'] : []
-  const done = new Set(backup && archive && (await putBack(options, backup.storeId, damage)))
+  const done = new Set(backup && archive && (await putBack(options, backup.manifest, damage)))
   return {
     repaired: Array.from(done, (object) => ({ object, how: 'put back' })),
     damage: damage.filter(({ object }) => !done.has(object)),
@@ -67,22 +59,25 @@ export async function repairStore(options: Options): Promise<Repaired> {
   }
 }
 
-async function putBack(options: Options, backupOf: string, damage: readonly Damage[]): Promise<string[]> {
+async function putBack(options: Options, backup: Manifest, damage: readonly Damage[]): Promise<string[]> {
   const {
     host: { disk },
     directory,
     onProgress,
   } = options
   const { url, s3, store, since } = await readArchiveFile({ disk, directory })
-  const { storeId } = await readIdentity({ disk, directory }, IDENTITY_NAME)
+  const identity = await readIdentity({ disk, directory }, IDENTITY_NAME)
   // After a restore, two stores can give one name to different chunks. They share only the older ones.
-  const sharedBelow = storeId.toString('hex') === backupOf ? Infinity : since
+  const sharedBelow = publicIdOf(identity) === idOf(backup).instance ? Infinity : since
   return withObjects(options, { url, s3 }, async (to) => {
     const wanted = await listLosses(to)
     for (const { kind, object } of damage) if (kind === 'chunk') wanted.add(object)
     const names = [...wanted].filter((name) => parseChunkName(name)!.term < sharedBelow)
-    return withObjects(options, chunksUrlOf(options.from!), (from) =>
-      putBackChunks({ from, to, store, onProgress, onPartial: options.onPartial }, names),
+    return withDestination(options, options.from!, (objects) =>
+      putBackChunks(
+        { from: below(objects, backup.prefix), to, store, onProgress, onPartial: options.onPartial },
+        names,
+      ),
     )
   })
 }

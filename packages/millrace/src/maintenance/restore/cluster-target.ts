@@ -56,6 +56,7 @@ export async function restoreIntoCluster<T>(
     ...first,
     instance,
     lastMember: lastMember + 1,
+    backups: { restoredFrom: { instance: backup.instance, atMs } },
     ...(users && { users: users.name }),
   })
   // The URL may be that of the server's lost archive.

@@ -2,20 +2,20 @@
 import type { Host } from '../../base/host.ts'
 import { listLosses } from '../../segment-store/archive/losses.ts'
 import type { Objects } from '../../segment-store/archive/objects.ts'
-import { chunksUrlOf } from '../backup/server/backup-manifest.ts'
-import { type NamedChunk, withObjects } from '../backup/chunks.ts'
-import { isStoreBackup, withCompleteBackup } from './restore-store.ts'
+import type { NamedChunk } from '../backup/chunks.ts'
+import { withChunkSource, withCompleteBackup } from './restore-store.ts'
 import { readNamedChunks } from '../backup/server/store-chunks.ts'
 import type { ExportSource } from '../export/export-store.ts'
 import { fileLogSource, journalBlocks } from '../export/sources.ts'
 import { IDENTITY_NAME, publicIdOf, readIdentity } from '../../segment-store/identity.ts'
-import { openSnapshot } from '../verify/server/snapshot.ts'
 import { LogError } from '../../segment-store/log/durable-log.ts'
 import type { MemberId } from '../../segment-store/shared-log/backend.ts'
 import { LOCKED_NAME } from '../../cluster/identity.ts'
 import { batchesOf, replayCut } from '../cluster/contents.ts'
-import { objectsOf } from '../backup/cluster/manifest.ts'
+import { idOf, objectsOf } from '../backup/manifest.ts'
 import { openBackup, type OpenedBackup } from '../backup/cluster/open.ts'
+import { kindOfBackup } from '../backup/open.ts'
+import type { BackupId } from '../../segment-store/backup-history.ts'
 
 export interface BackupChoice {
   readonly host: Host
@@ -28,10 +28,9 @@ export interface BackupChoice {
   readonly onCorruption?: ((error: LogError) => void) | undefined
 }
 
-export interface Restorable {
+export interface Restorable extends BackupId {
   readonly kind: 'cluster' | 'server'
   readonly number: number
-  readonly atMs: number
   /** The id that the checksums of its chunks cover. */
   readonly store: string
   /** No chunk has a higher term, and no journal a higher member. */
@@ -52,7 +51,9 @@ export async function withRestorable<T>(
   choice: BackupChoice,
   use: (backup: Restorable) => Promise<T>,
 ): Promise<T> {
-  return (await isStoreBackup(choice.host.disk, choice.from)) ? ofServer(choice, use) : ofCluster(choice, use)
+  return (await kindOfBackup(choice, choice.from)) === 'server'
+    ? ofServer(choice, use)
+    : ofCluster(choice, use)
 }
 
 async function ofCluster<T>(choice: BackupChoice, use: (backup: Restorable) => Promise<T>): Promise<T> {
@@ -64,7 +65,7 @@ async function ofCluster<T>(choice: BackupChoice, use: (backup: Restorable) => P
     return await use({
       kind: 'cluster',
       number: manifest.number,
-      atMs: cut.atMs,
+      ...idOf(manifest),
       store,
       term,
       lastMember,
@@ -108,23 +109,17 @@ async function requireComplete(
 }
 
 function ofServer<T>(choice: BackupChoice, use: (backup: Restorable) => Promise<T>): Promise<T> {
-  const { host, from: directory, signal } = choice
-  return withCompleteBackup(choice, async (listed) => {
-    const { number, atMs, users } = listed
-    const onRead = (): void => signal?.throwIfAborted()
+  return withCompleteBackup(choice, async (opened) => {
+    const { manifest, copies } = opened
+    const { number, users } = manifest
     // The export fails if it needs corrupt bytes.
-    const snapshot = await openSnapshot({
-      disk: host.disk,
-      directory,
-      listed,
-      onRead,
-      onCorruption: () => undefined,
-    })
+    const snapshot = await copies.snapshot(manifest)
     const identity = await readIdentity(snapshot, IDENTITY_NAME)
+    const log = fileLogSource(snapshot, identity)
     const backup: Restorable = {
       kind: 'server',
       number,
-      atMs,
+      ...idOf(manifest),
       store: publicIdOf(identity),
       term: 0,
       lastMember: 0,
@@ -132,11 +127,14 @@ function ofServer<T>(choice: BackupChoice, use: (backup: Restorable) => Promise<
       format: identity.version,
       hasAuthentication: users !== undefined,
       users,
-      log: fileLogSource(snapshot, identity),
+      log: {
+        ...log,
+        replay: (ids, recover) => log.replay(ids, recover).finally(() => copies.throwIfFailed()),
+      },
     }
-    if (listed.archive === undefined) return use(backup)
-    const { file, chunks } = await readNamedChunks(choice, directory, listed)
-    return withObjects(choice, listed.chunks === undefined ? file.url : chunksUrlOf(directory), (objects) =>
+    if (manifest.archive === undefined) return use(backup)
+    const { file, chunks } = await readNamedChunks(copies, manifest)
+    return withChunkSource(choice, opened, file, (objects) =>
       use({ ...backup, store: file.store, term: file.term, archive: { objects, chunks } }),
     )
   })

@@ -1,13 +1,12 @@
 /** Restores a single server's backup into a new store. The store gets a new id, because the original may still be running. */
 import { crc32 } from 'node:zlib'
-import { type Disk, DiskError, type File, type Host } from '../../base/host.ts'
+import { type Disk, DiskError, type Host } from '../../base/host.ts'
 import type { Objects } from '../../segment-store/archive/objects.ts'
 import {
   ARCHIVE_NAME,
   IDENTITY_NAME,
   markBegun,
   readIdentity,
-  refuseOtherFormat,
   USERS_NAME,
   writeIdentity,
 } from '../../segment-store/identity.ts'
@@ -19,28 +18,23 @@ import {
   type Owners,
 } from '../../segment-store/log/adoption.ts'
 import { LogError } from '../../segment-store/log/durable-log.ts'
-import { noBytesIfUnreadable } from '../../segment-store/log/files/disk-failure.ts'
 import { INDEX_SUFFIX } from '../../segment-store/log/format/names.ts'
-import { INDEX_BYTES_MAX } from '../../segment-store/log/format/block-index.ts'
-import { readWholeFile, sizeOf, withFile } from '../../segment-store/log/files/files.ts'
+import { withFile } from '../../segment-store/log/files/files.ts'
 import { tolerantRead } from '../../segment-store/tolerant-read.ts'
-import { Copier, type CopyProgress } from '../backup/server/copier.ts'
-import {
-  BACKUP_MANIFEST_NAME,
-  chooseBackup,
-  chunksUrlOf,
-  type CopiedFile,
-  FILES_NAME,
-  type BackupManifest,
-  readBackupManifest,
-} from '../backup/server/backup-manifest.ts'
-import { copyChunks, withObjects } from '../backup/chunks.ts'
+import { copyChunks, type ToolAccess, withObjects } from '../backup/chunks.ts'
 import { readNamedChunks } from '../backup/server/store-chunks.ts'
 import { requireEmpty, restoreInto } from './server-target.ts'
+import type { ArchiveFile } from '../../segment-store/archive/archive-file.ts'
+import { idOf } from '../backup/manifest.ts'
+import { below, isUrl } from '../backup/objects.ts'
+import { type Copies, PIECE_BYTES } from '../backup/server/copies.ts'
+import type { CopyProgress } from '../backup/server/copy-files.ts'
+import type { CopiedFile, ServerContents } from '../backup/server/manifest.ts'
+import { type ServerBackup, withServerBackup } from '../backup/server/open.ts'
 
 export interface RestoreStoreOptions {
   readonly host: Host
-  /** The backup directory. */
+  /** The directory or the URL of the backups. */
   readonly from: string
   /** A new or empty directory. */
   readonly to: string
@@ -70,13 +64,15 @@ export interface RestoredStore {
 }
 
 const LOG_NAME = 'log'
+/** The pieces of one read are downloaded in parallel. */
+const READ_BYTES = 4 * PIECE_BYTES
 
 /**
  * A failed or killed restore can be repeated. Rejects with:
  * - the signal's reason;
  * - `DiskError`: `exists` if a target is not empty, `not-found` if there is no such backup or it needs `archive`, `locked`
  *   if a backup is running, `full` and others;
- * - `ObjectStoreError` if chunks cannot be read or written;
+ * - `ObjectStoreError` if the backups or the archive cannot be read or written;
  * - `LogError`: `damaged` if the backup is incomplete or corrupt, `unknown-version` if its format is too old or too new.
  */
 export async function restoreStore(options: RestoreStoreOptions): Promise<RestoredStore> {
@@ -84,42 +80,41 @@ export async function restoreStore(options: RestoreStoreOptions): Promise<Restor
   return withCompleteBackup(options, (backup) => restore(options, backup))
 }
 
-/** Whether a directory or URL has the backups of a single server. */
-export async function isStoreBackup(disk: Disk, from: string): Promise<boolean> {
-  return !from.includes('://') && (await sizeOf(disk, `${from}/${BACKUP_MANIFEST_NAME}`)) !== undefined
-}
-
-/** Locks the backup directory for the duration of `use`. */
-export async function withCompleteBackup<T>(
-  { host: { disk }, from, number }: Pick<RestoreStoreOptions, 'host' | 'from' | 'number'>,
-  use: (backup: BackupManifest) => Promise<T>,
+/** Checks that the backup is complete before anything is written. A directory is locked for the duration of `use`. */
+export function withCompleteBackup<T>(
+  options: Pick<RestoreStoreOptions, 'host' | 'from' | 'number' | 'signal'>,
+  use: (backup: ServerBackup) => Promise<T>,
 ): Promise<T> {
-  await readComplete(disk, from, number)
-  // A concurrent backup would remove files that the restore still needs.
-  const lock = await disk.lock(from, 'a restore').catch((error: unknown) => {
-    // The backup may be read-only for this user.
-    if (!(error instanceof DiskError) || error.code === 'locked') throw error
+  const { host, from } = options
+  return withServerBackup(options, from, async (backup) => {
+    const { manifest, copies, objects } = backup
+    const { url } = objects.store
+    for (const file of manifest.files) {
+      const lost = isIndex(file) ? undefined : copies.lostPiece(file)
+      if (lost !== undefined) throw corrupt(from, `${url}/${lost.name} is missing or too short`)
+    }
+    // This refuses a store whose format is too old or too new.
+    await copies.snapshot(manifest)
+    if (isUrl(url)) return use(backup)
+    // A concurrent backup would remove objects that the restore still needs.
+    const lock = await host.disk.lock(url, 'a restore').catch((error: unknown) => {
+      // The backup may be read-only for this user.
+      if (!(error instanceof DiskError) || error.code === 'locked') throw error
+    })
+    return use(backup).finally(() => lock?.release())
   })
-  try {
-    return await use(await readComplete(disk, from, number))
-  } finally {
-    await lock?.release()
-  }
 }
 
-/** Checks that the backup is complete, before anything is written. */
-async function readComplete(disk: Disk, from: string, number?: number): Promise<BackupManifest> {
-  const newest = await readBackupManifest(disk, from)
-  if (newest === undefined) throw new DiskError('not-found', from, `There is no backup in ${from}`)
-  if (newest.number === 0) throw corrupt(from, 'it was interrupted')
-  const manifest = chooseBackup(from, newest, number)
-  for (const { copy, bytes } of manifest.files.filter((file) => !isIndex(file))) {
-    const path = `${from}/${FILES_NAME}/${copy}`
-    if (((await sizeOf(disk, path)) ?? -1) < bytes) throw corrupt(from, `${path} is missing or too short`)
-  }
-  const identity = manifest.files.find(({ name }) => name === IDENTITY_NAME)!
-  await refuseOtherFormat({ disk, directory: `${from}/${FILES_NAME}` }, identity.copy)
-  return manifest
+/** Opens the backup's own chunks. For a backup without chunks, it opens the original's archive. */
+export function withChunkSource<T>(
+  access: ToolAccess,
+  { manifest, objects }: ServerBackup,
+  original: ArchiveFile,
+  use: (source: Objects) => Promise<T>,
+): Promise<T> {
+  return manifest.archived === undefined
+    ? withObjects(access, original, use)
+    : use(below(objects, manifest.prefix))
 }
 
 /** Indexes are optional: a restore rebuilds one whose copy is missing or corrupt. */
@@ -132,24 +127,23 @@ function corrupt(from: string, reason: string, wayOut = 'repeat this one'): LogE
   return new LogError('damaged', message, { path: from })
 }
 
-async function restore(options: RestoreStoreOptions, backup: BackupManifest): Promise<RestoredStore> {
+async function restore(options: RestoreStoreOptions, opened: ServerBackup): Promise<RestoredStore> {
+  const { manifest: backup, copies } = opened
   const { from, archive, withoutChunks = false, signal, onProgress, onCorruption } = options
   const { number, atMs } = backup
-  const hasChunks = backup.chunks !== undefined
+  const hasChunks = backup.archived !== undefined
   const sharesArchive = archive === undefined && backup.archive !== undefined && (withoutChunks || !hasChunks)
-  if (archive === undefined && !sharesArchive && (backup.chunks?.count ?? 0) > 0)
+  if (archive === undefined && !sharesArchive && (backup.archived?.count ?? 0) > 0)
     throw new DiskError(
       'not-found',
       from,
       `The backup in ${from} has chunks, so the new store needs an archive. Add --archive with an empty prefix or directory. To keep using ${backup.archive} instead, add --no-chunks`,
     )
   const named =
-    archive === undefined || backup.archive === undefined
-      ? undefined
-      : await readNamedChunks(options, from, backup)
+    archive === undefined || backup.archive === undefined ? undefined : await readNamedChunks(copies, backup)
   const copyTo = (to: Objects): ReturnType<typeof copyChunks> | undefined =>
     named &&
-    withObjects(options, hasChunks ? chunksUrlOf(from) : named.file, (source) =>
+    withChunkSource(options, opened, named.file, (source) =>
       copyChunks({
         from: source,
         to,
@@ -161,10 +155,10 @@ async function restore(options: RestoreStoreOptions, backup: BackupManifest): Pr
         remedy: `${hasChunks ? 'The backup is incomplete' : "The backup was made with --no-chunks, so it needs the original's archive"}. Use another backup. As a last resort, restore what is intact with --damaged`,
       }),
     )
-  return restoreInto({ ...options, original: named?.file }, async (objects) => {
+  return restoreInto({ ...options, original: named?.file, restoredFrom: idOf(backup) }, async (objects) => {
     // The log comes first, because it is the smaller part, and its checksums vouch for the list of chunks.
     const files = backup.files.filter(({ name }) => sharesArchive || name !== ARCHIVE_NAME)
-    const { bytes, users } = await restoreFiles(options, { ...backup, files })
+    const { bytes, users } = await restoreFiles(options, copies, { ...backup, files })
     const chunks = objects && (await copyTo(objects))
     const url = sharesArchive ? backup.archive : objects?.store.url
     return { number, atMs, bytes: bytes + (chunks?.bytes ?? 0), users, archive: url, sharesArchive }
@@ -173,22 +167,24 @@ async function restore(options: RestoreStoreOptions, backup: BackupManifest): Pr
 
 async function restoreFiles(
   options: RestoreStoreOptions,
-  { storeId, files, users }: BackupManifest,
+  copies: Copies,
+  { storeId, files, users }: ServerContents,
 ): Promise<Pick<RestoredStore, 'bytes' | 'users'>> {
-  const { host, from, to, signal, onProgress } = options
-  const { disk, clock, random } = host
-  const source = { disk, directory: `${from}/${FILES_NAME}` }
+  const { host, to, signal, onProgress } = options
+  const { disk, random } = host
   const log = { disk, directory: `${to}/${LOG_NAME}` }
-  const { containers, version } = await readIdentity(
-    source,
-    files.find(({ name }) => name === IDENTITY_NAME)!.copy,
-  )
+  const { containers, version } = await readIdentity(await copies.snapshot({ storeId, files }), IDENTITY_NAME)
   const owners = { before: Buffer.from(storeId, 'hex'), after: random.bytes(16) }
   const copied = files.filter((file) => file.name !== IDENTITY_NAME && !isIndex(file))
   const indexes = new Map(files.filter(isIndex).map((file) => [file.name, file]))
   const totalBytes = copied.reduce((total, { bytes }) => total + bytes, 0)
-  const copier = new Copier({ clock, totalBytes, signal, onProgress, isUrgent: true })
-  for (const file of copied) await copyFile({ ...options, disk, copier, owners, indexes }, file)
+  let doneBytes = 0
+  const onCopied = (bytes: number): void => {
+    doneBytes += bytes
+    onProgress?.({ step: 'Copying the log', doneBytes, totalBytes })
+    signal?.throwIfAborted()
+  }
+  for (const file of copied) await copyFile({ ...options, disk, copies, onCopied, owners, indexes }, file)
   await disk.syncDirectory(log.directory)
   await adoptCheckpoints(log, owners)
   const usersPath = users === undefined ? undefined : await restoreUsers(disk, to, users)
@@ -210,26 +206,32 @@ export async function restoreUsers(disk: Disk, directory: string, text: string):
 
 interface Target extends Pick<RestoreStoreOptions, 'from' | 'to' | 'onCorruption'> {
   readonly disk: Disk
-  readonly copier: Copier
+  readonly copies: Copies
+  readonly onCopied: (bytes: number) => void
   readonly owners: Owners
   readonly indexes: ReadonlyMap<string, CopiedFile>
 }
 
 async function copyFile(target: Target, file: CopiedFile): Promise<void> {
-  const { disk, copier, owners, from, to } = target
-  const path = `${from}/${FILES_NAME}/${file.copy}`
+  const { disk, copies, owners, to, onCopied } = target
+  const source = copies.open(file)
   const name = file.name.slice(file.name.lastIndexOf('/') + 1)
   const change = adoptFrames(name, file.bytes, owners)
-  const crc = await withFile(disk, path, 'read', (source) =>
-    withFile(disk, `${to}/${file.name}`, 'create', (copy) => {
-      const readable: Pick<File, 'read'> = {
-        read: (piece, position) => tolerantRead(source, piece, position),
-      }
-      return copier.copy({ from: readable, to: copy, start: 0, end: file.bytes, crc: 0, change })
-    }),
-  )
+  const buffer = Buffer.allocUnsafeSlow(Math.min(READ_BYTES, file.bytes))
+  let crc = 0
+  await withFile(disk, `${to}/${file.name}`, 'create', async (copy) => {
+    for (let at = 0; at < file.bytes; at += buffer.length) {
+      const content = buffer.subarray(0, file.bytes - at)
+      await tolerantRead(source, content, at)
+      crc = crc32(content, crc)
+      change?.(content, at)
+      await copy.write([content], at)
+      onCopied(content.length)
+    }
+    await copy.sync()
+  })
   // An incremental backup compares only the ends of an existing copy, so it would not repair this.
-  if (crc !== file.crc) reportCorruption(target, path)
+  if (crc !== file.crc) reportCorruption(target, source.path)
   const log = { disk, directory: `${to}/${LOG_NAME}` }
   const { bytes, mark } = file
   if (mark !== undefined) await addMarker(log, { name, bytes, mark }, owners.after)
@@ -237,14 +239,14 @@ async function copyFile(target: Target, file: CopiedFile): Promise<void> {
 }
 
 async function restoreIndex(target: Target, name: string): Promise<void> {
-  const { disk, owners, indexes, from, to } = target
+  const { disk, copies, owners, indexes, to } = target
   const file = indexes.get(`${LOG_NAME}/${name}${INDEX_SUFFIX}`)
-  const path = `${from}/${FILES_NAME}/${file?.copy}`
-  const copied = file && (await readWholeFile(disk, path, INDEX_BYTES_MAX).catch(noBytesIfUnreadable))
+  const copied = file && Buffer.alloc(file.bytes)
+  if (file !== undefined) await tolerantRead(copies.open(file), copied!, 0)
   const index = await addIndex({ disk, directory: `${to}/${LOG_NAME}` }, { name, copied }, owners)
   // The index is corrupt, and could not be rebuilt from the frames.
   if (index === undefined && file !== undefined && crc32(copied ?? '') !== file.crc)
-    reportCorruption(target, path)
+    reportCorruption(target, copies.pathOf(file))
 }
 
 function reportCorruption({ from, onCorruption }: Target, path: string): void {

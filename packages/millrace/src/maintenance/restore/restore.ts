@@ -88,7 +88,7 @@ export function restoreToServer(options: ServerRestoreOptions): Promise<Restored
       throw new ClusterError(
         `The backup in ${from} is of a cluster that requires authentication, but it has no users. Pass the nodes' static users with --users. To restore a store without users, pass --insecure`,
       )
-    return restoreInto({ ...options, original: backup }, async (objects) => {
+    return restoreInto({ ...options, original: backup, restoredFrom: backup }, async (objects) => {
       const storeId = host.random.bytes(16)
       const bytes = await copy(options, backup, objects, fileLogSink(host, to, storeId))
       if (users !== undefined) await restoreUsers(host.disk, to, users)

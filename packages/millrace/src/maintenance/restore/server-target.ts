@@ -11,6 +11,7 @@ import { createRoster, hasRoster, markArchive } from '../../segment-store/archiv
 import { checkStorage } from '../../segment-store/archive/probe.ts'
 import {
   ARCHIVE_NAME,
+  BACKUP_HISTORY_NAME,
   BEGUN_NAME,
   IDENTITY_NAME,
   RESTORING_NAME,
@@ -19,6 +20,7 @@ import {
 import { readWholeFile, removeIfThere, replaceFile } from '../../segment-store/log/files/files.ts'
 import { unfinishedName } from '../../segment-store/log/format/names.ts'
 import { type ToolAccess, withObjects } from '../backup/chunks.ts'
+import { type BackupId, recordRestore } from '../../segment-store/backup-history.ts'
 
 const RUN_BYTES = 16
 /** Names that an empty directory may have. */
@@ -28,6 +30,7 @@ export interface RestoreTarget extends ToolAccess {
   readonly host: Host
   /** The data directory. */
   readonly to: string
+  readonly restoredFrom: BackupId
   /** The URL of the new archive. */
   readonly archive?: string | undefined
   /** The id that the backup's chunks have, and the highest term of the original. Undefined if it had no archive. */
@@ -57,6 +60,7 @@ export async function restoreInto<T>(
       try {
         if (objects !== undefined) await claim(target, objects, file!)
         const result = await fill(objects)
+        await recordRestore({ disk, directory: to }, target.restoredFrom)
         await disk.remove(`${to}/${RESTORING_NAME}`)
         return result
       } catch (error) {
@@ -133,7 +137,14 @@ function notEmpty({ url }: ArchiveFile): DiskError {
 
 async function clear(disk: Disk, directory: string): Promise<void> {
   const log = (await disk.list(`${directory}/log`)).filter((name) => name !== VOLUME_NAME)
-  for (const name of [IDENTITY_NAME, BEGUN_NAME, USERS_NAME, ARCHIVE_NAME, ...log.map((one) => `log/${one}`)])
+  for (const name of [
+    IDENTITY_NAME,
+    BEGUN_NAME,
+    USERS_NAME,
+    ARCHIVE_NAME,
+    BACKUP_HISTORY_NAME,
+    ...log.map((one) => `log/${one}`),
+  ])
     await removeIfThere(disk, `${directory}/${name}`)
 }
 

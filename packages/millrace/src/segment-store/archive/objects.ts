@@ -102,6 +102,11 @@ export class Objects {
         this.#hedging.set(operation, new Hedging(options.host.clock))
   }
 
+  /** Another store, with the same signal and the same retries. */
+  withStore(store: ObjectStore): Objects {
+    return new Objects({ ...this.#options, store })
+  }
+
   /** See `Hedging.hedges`. Undefined if the operation is not hedged. */
   hedgesOf(operation: ObjectOperation): number | undefined {
     return this.#hedging.get(operation)?.hedges

@@ -135,7 +135,7 @@ export function checkArchiveFormat(url: string, bytes: Buffer): void {
   if (backupOf !== undefined)
     throw new ObjectStoreError(
       'invalid',
-      `${url} holds the backups of a cluster, and is not an archive. Use \`millrace restore\` to restore one to another place`,
+      `${url} holds backups, and is not an archive. Use \`millrace restore\` to restore one to another place`,
     )
   if (typeof format !== 'number' || format === FORMAT) return
   throw new ObjectStoreError(

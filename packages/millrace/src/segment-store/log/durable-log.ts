@@ -152,7 +152,7 @@ export interface HeldFiles extends HeldLog {
   readonly storeId: string
   /** The URL of the archive that holds the rest of the store, if it has one. */
   readonly archive?: string | undefined
-  /** Like `release`, but the store still removes no chunks until that is called. */
+  /** Like `release`, but the store still removes no chunks until that is called. It also adds `atMs` to its `BackupHistory`. */
   releaseLog(): Promise<void>
   /** Tells the store that a backup of these files is complete. Call it before `release`. */
   noteBackup(): Promise<void>

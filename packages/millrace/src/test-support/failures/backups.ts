@@ -14,6 +14,7 @@ import type { SegmentStore } from '../../segment-store/segment-store.ts'
 import { ContainerModel, randomChange } from '../models/segments.ts'
 import type { SimNode, World } from '../../testing/sim/world.ts'
 import { readAll } from '../stores/segments.ts'
+import { withDirectories } from '../disks/disk-objects.ts'
 
 const KB = 1024
 const STORE = 'data'
@@ -132,7 +133,7 @@ class BackedUpStore {
     const holding = this.#store.holdFiles()
     const models = this.#models.map((model) => model.copy())
     const held = await holding
-    const { host } = this.#copier
+    const host = withDirectories(this.#copier.host)
     if (fate === 'full disk') disk.capacityBytes = disk.usedBytes + this.#world.random.integer(300 * KB)
     const ending = copyStore({ host, from: STORE, to: BACKUP, held: this.#overSocket(held) }).then(
       () => 'complete',
@@ -182,7 +183,7 @@ class BackedUpStore {
 
   /** Restores the last backup and checks that it is in one of the possible states. */
   async #check(): Promise<void> {
-    const { host } = this.#copier
+    const host = withDirectories(this.#copier.host)
     try {
       await restoreStore({ host, from: BACKUP, to: RESTORED })
     } catch (error) {

@@ -20,9 +20,9 @@ import { storedFields } from './fields.ts'
 import type { Places } from './snapshot.ts'
 
 export const PLACES: Places = {
-  buckets: ['s3://eu', 's3://us', 's3://backup'],
+  buckets: ['s3://eu', 's3://us', 's3://backup', 'backup'],
   machine: 'us',
-  directories: ['data', 'backup'],
+  directories: ['data'],
 }
 
 const LEASE_MS = 600_000

@@ -19,7 +19,9 @@ export function storedFields(servers: readonly Server[], buckets: readonly SimBu
       if (name.startsWith('_system/') || name.includes('/#kafka.'))
         for (const { key, value } of container.find(name)?.table?.from(0) ?? [])
           add(`${name} ${/^\w\//.exec(String(key))?.[0] ?? ''}`.trim(), value)
-  for (const { objects } of buckets) for (const [name, bytes] of objects) add(name, bytes)
+  // The pieces of a server's backup are parts of its files.
+  for (const { objects } of buckets)
+    for (const [name, bytes] of objects) if (!name.startsWith('files/')) add(name, bytes)
   return [...fields].toSorted()
 }
 

@@ -246,16 +246,15 @@ async function rosterOf(terminal: Terminal, options: SourceOptions): Promise<Row
 type Backup = { error: Error } | { number: number; atMs: number; bytes: number; chunks: number | undefined }
 
 async function backupsOf(terminal: Terminal, options: SourceOptions): Promise<Backup[]> {
-  const backups = await reading<Backup[] | undefined>(terminal, options, {
-    single: async ({ host, directory }) =>
-      (await import('../../../maintenance/backup/server/run.ts')).listStoreBackups(host, directory),
+  const { listBackups } = await import('../../../maintenance/backup/open.ts')
+  const backups = await reading<Backup[]>(terminal, options, {
+    single: (source) => listBackups(source, source.directory),
     async cluster(source) {
-      const { listBackups } = await import('../../../maintenance/backup/cluster/open.ts')
-      if ('url' in source) return listBackups(source.host, source.url, source)
+      if ('url' in source) return listBackups(source, source.url)
       throw new CommandError(Exit.usage, 'Pass the directory or URL of the backups as --data')
     },
   })
-  if (!backups?.length)
+  if (backups.length === 0)
     throw new CommandError(Exit.notFound, `There is no complete backup in ${options.data}`)
   return backups
 }

@@ -51,13 +51,15 @@ export function reading<T>(terminal: Terminal, options: SourceOptions, readers: 
     if (
       storage !== undefined ||
       isUrl ||
-      (!isStore && ['store', 'cluster'].some((name) => existsSync(join(data, name))))
+      (!isStore && ['store', 'cluster', 'backups'].some((name) => existsSync(join(data, name))))
     ) {
       if (storage !== undefined) return readers.cluster({ ...common, ...storage })
       const url = isUrl ? data.replace(/\/$/, '') : resolve(data)
-      const { isClusterBackup } = await import('../../../maintenance/backup/cluster/open.ts')
-      if (await isClusterBackup(common.host, url, watched)) return readers.cluster({ ...common, url })
-      if (isUrl || hasCluster)
+      const { kindOfBackup } = await import('../../../maintenance/backup/open.ts')
+      const kind = await kindOfBackup(common, url)
+      // Either reader reports that no manifest is intact.
+      if (kind === 'cluster' || kind === 'unknown') return readers.cluster({ ...common, url })
+      if (kind === undefined && (isUrl || hasCluster))
         throw new CommandError(
           Exit.notFound,
           `There is no backup in ${data}. If it is the archive of a cluster, pass it as --archive, with --cluster`,
@@ -71,7 +73,7 @@ export function reading<T>(terminal: Terminal, options: SourceOptions, readers: 
       if (!(cause instanceof ObjectStoreError)) throw cause
       throw new CommandError(
         Exit.unreachable,
-        `Cannot read the bytes that are only in the archive: ${cause.message}`,
+        `Cannot read ${isStore ? 'the bytes that are only in the archive' : 'the backup'}: ${cause.message}`,
         { cause },
       )
     })

@@ -155,12 +155,15 @@ async function verifySingle(source: InspectionOptions & Watched, options: Option
   return {
     source: `${SOURCES[kind]} in ${directory}`,
     remedy,
-    notes:
-      otherBackups === undefined
-        ? []
-        : [`Did not verify the other backups: ${otherBackups.join(', ')}. Choose one with --backup`],
+    notes: notesOn(otherBackups),
     result: { directory, kind, dataLost, ...counts, problems, lost, otherBackups },
   }
+}
+
+function notesOn(otherBackups: readonly number[] | undefined): string[] {
+  return otherBackups === undefined
+    ? []
+    : [`Did not verify the other backups: ${otherBackups.join(', ')}. Choose one with --backup`]
 }
 
 async function verifyClustered(options: Options, source: ClusterSource): Promise<Outcome> {
@@ -168,15 +171,17 @@ async function verifyClustered(options: Options, source: ClusterSource): Promise
     throw new CommandError(Exit.usage, 'A cluster has no local files. To download no chunks, pass --quick')
   if ('url' in source) {
     const { verifyBackups } = await import('../../../maintenance/verify/cluster/verify-backups.ts')
-    const { backups, ...report } = await verifyBackups({ ...source, isQuick: options.quick })
+    const { backups, otherBackups, ...report } = await verifyBackups({ ...source, isQuick: options.quick })
     return {
       source: `${backups.length > 1 ? 'backups' : 'backup'} in ${report.url}`,
       remedy: BACKUP_REMEDY,
-      notes: backups.map(
-        ({ number, atMs, isIntact }) =>
-          `Backup ${number} of ${new Date(atMs).toISOString()}: ${isIntact ? 'no damage found' : 'damaged'}`,
-      ),
-      result: { kind: 'backup', ...resultOf(report), backups },
+      notes: backups
+        .map(
+          ({ number, atMs, isIntact }) =>
+            `Backup ${number} of ${new Date(atMs).toISOString()}: ${isIntact ? 'no damage found' : 'damaged'}`,
+        )
+        .concat(notesOn(otherBackups)),
+      result: { kind: 'backup', ...resultOf(report), backups, otherBackups },
     }
   }
   const { verifyCluster } = await import('../../../maintenance/verify/cluster/verify.ts')

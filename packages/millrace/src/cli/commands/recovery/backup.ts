@@ -23,6 +23,9 @@ const BACKUP_HELP = `
 Takes a consistent snapshot of the store, even while it is in use. Later backups to the same place copy only what
 is new. When one is complete, the oldest beyond --keep are removed. The destination remembers --keep.
 
+A destination accepts the store that wrote its newest backup, or a store restored from that backup. It refuses any
+other store, and one that was rolled back.
+
 A single server's backup includes the users file. If a stopped server keeps that outside its directory, pass --users.
 It also includes the chunks of the archive. With --no-chunks, a restore needs the archive for older events.
 
@@ -31,7 +34,7 @@ and must reach the peer ports of running nodes. The backup includes all chunks, 
 
 Examples:
   millrace backup /mnt/backup/monday
-  millrace backup /mnt/backup/orders --data ./data --keep 7
+  millrace backup s3://backups/orders --data ./data --keep 7
   millrace backup s3://backups/orders --cluster archive --archive s3://my-bucket/millrace --keep 7`
 
 export function backupCommand(terminal: Terminal): Command {
@@ -41,7 +44,7 @@ export function backupCommand(terminal: Terminal): Command {
     ),
     'data directory',
   )
-    .argument('<destination>', 'a directory, or for a cluster also s3://BUCKET/PREFIX')
+    .argument('<destination>', 'a directory or s3://BUCKET/PREFIX')
     .option('--keep <count>', 'how many backups to keep (default: as last time, or 1)', parsePositiveInteger)
     .option('--no-chunks', "leave out the chunks of a single server's archive")
     .addOption(usersOption())
@@ -67,7 +70,7 @@ export function backupCommand(terminal: Terminal): Command {
       if (users !== undefined && !existsSync(users))
         throw new CommandError(Exit.notFound, `Users file ${users} not found. Nothing was backed up.`)
       const { backUp } = await import('../../../maintenance/backup/server/run.ts')
-      const onCorruption = (error: Error): void => terminal.note(`Warning: ${error.message}`)
+      const onWarning = (message: string): void => terminal.note(`Warning: ${message}`)
       const whileAsking = <T>(answer: Promise<T>): Promise<T> =>
         warnIfUnresponsive(from, answer, (text) => terminal.note(text))
       const copied = await withProgress(terminal, (shown) =>
@@ -79,7 +82,9 @@ export function backupCommand(terminal: Terminal): Command {
             users,
             keep: options.keep,
             withoutChunks: !options.chunks,
-            onCorruption,
+            onWarning,
+            onCorruption: ({ message }) => onWarning(message),
+            onRetry: shown.onRetry,
             whileAsking,
             onProgress: ({ step, doneBytes, totalBytes }) => shown.onProgress(step, doneBytes, totalBytes),
             signal,

@@ -79,6 +79,6 @@ test('restore: takes the archive from --config, and the commands around it say w
     await run(['inspect', 'backups', backups], 0, /^1 /m)
     await run(['stream', 'restore', 'shop/orders', '--from', backups], 2, /--rescue/)
     await run(['verify', 'gs://backups'], 2, /URL of the backups/)
-    await rm(`${backups}/chunks/streams`, { recursive: true })
+    await rm(`${backups}/streams`, { recursive: true })
     await run(['verify', backups], 1, /back up again to a new/)
   }))

@@ -76,7 +76,7 @@ export function restoreCommand(terminal: Terminal): Command {
     .action(async (from: string, options: Options) => {
       const storage = storageOf(options)
       const host = hostOf(options)
-      const { isClusterBackup } = await import('../../../maintenance/backup/cluster/open.ts')
+      const { kindOfBackup } = await import('../../../maintenance/backup/open.ts')
       let warnings = 0
       const warn = (error: Error): void => {
         warnings++
@@ -90,7 +90,7 @@ export function restoreCommand(terminal: Terminal): Command {
           number: options.backup,
           onCorruption: options.damaged && warn,
         }
-        if (storage === undefined && !(await isClusterBackup(host, from, watched)))
+        if (storage === undefined && (await kindOfBackup(common, from)) !== 'cluster')
           return serverToServer(common, options)
         if (!options.chunks)
           throw new CommandError(
@@ -127,7 +127,7 @@ async function toCluster(common: RestoreOptions, options: Options, storage: Name
     hasAuthentication ? access : `${UNLOCKED}\n${NO_OIDC}`,
     'Start each node with an empty data directory:',
     `  millrace serve --cluster ${quoted(backend)} --archive ${quoted(archive)} --data DIR${users}`,
-    'Then restart the clients, add any sites again, and back up to a new destination.',
+    'Then restart the clients, add any sites again, and resume the backup schedule.',
   ]
   return { ...restored, fields: { cluster: backend, archive, hasAuthentication, hasUsers }, lines }
 }

@@ -229,7 +229,7 @@ test('backup: includes the users, wherever the server keeps them, and the restor
       /Authentication is on, with the users in .*restored.users/,
     )
     strictEqual(await readFile(join(restored, 'users'), 'utf8'), await readFile(users, 'utf8'))
-    for (const path of [join(restored, 'users'), join(backup, 'manifest')])
+    for (const path of [join(restored, 'users'), join(backup, 'backups/0000000001')])
       strictEqual((await stat(path)).mode & 0o077, 0, path)
     const { server, ready } = await serveProcess(restored)
     await using _ = server

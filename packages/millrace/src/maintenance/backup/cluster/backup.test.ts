@@ -14,8 +14,9 @@ import { simulate } from '../../../testing/sim/simulate.ts'
 import type { World } from '../../../testing/sim/world.ts'
 import { slowTest } from '../../../test-support/size.ts'
 import { backUpCluster, type ClusterBackupOptions } from './backup.ts'
-import { completedName, manifestName, objectsOf } from './manifest.ts'
-import { listBackups, openBackup } from './open.ts'
+import { completedName, manifestName, objectsOf } from '../manifest.ts'
+import { openBackup } from './open.ts'
+import { listBackups } from '../open.ts'
 
 const TO = 's3://backups'
 /** With small records, compaction would move events at random times, and so change the size of a backup. */
@@ -66,7 +67,7 @@ class Scene {
   async check(): Promise<{ counts: number[]; unused: string[] }> {
     const counts: number[] = []
     const used = new Set(['store'])
-    for (const { number } of await listBackups(this.world.node('reader').host, TO)) {
+    for (const { number } of await listBackups({ host: this.world.node('reader').host }, TO)) {
       const backup = await this.open(number)
       used.add(manifestName(number)).add(completedName(number))
       let text = ''
@@ -247,23 +248,23 @@ test('cluster backup: a wrong source or destination is refused untouched', () =>
     stored.set('manifest', Buffer.of(1))
     await rejects(scene.backUp(), /is not empty, .* it has 'manifest'/)
     ok(stored.delete('manifest') && stored.size === 0)
-    await rejects(scene.backUp({ to: `${CLUSTER_ARCHIVE}/backups` }), /is in the cluster's archive/)
+    await rejects(scene.backUp({ to: `${CLUSTER_ARCHIVE}/backups` }), /is in the store's archive/)
     await rejects(scene.backUp({ archive: 's3://nothing' }), /has no cluster\/identity/)
     for (const name of 'ab') await cluster.stop(name)
     await scene.backUp()
     const before = new Map(stored)
 
     await cluster.start('x', { archive: { url: 's3://other' } })
-    await rejects(scene.backUp({ archive: 's3://other' }), /backups of another cluster/)
+    await rejects(scene.backUp({ archive: 's3://other' }), /backups of another store/)
     for (const [name, content] of objects) world.bucket('s3://copy').objects.set(name, content)
     await rejects(scene.backUp({ archive: 's3://copy' }), /is a copy of/)
     objects.clear()
     for (const [name, content] of old) objects.set(name, content)
     await rejects(scene.backUp(), /was rolled back/)
-    await rejects(cluster.start('y', { archive: { url: TO } }), /holds the backups of a cluster/)
+    await rejects(cluster.start('y', { archive: { url: TO } }), /holds backups/)
     await rejects(
       startServer({ host: world.node('z').host, data: 'data', archive: { url: TO } }),
-      /holds the backups of a cluster/,
+      /holds backups/,
     )
     deepStrictEqual(stored, before)
   }))
@@ -355,5 +356,5 @@ test('cluster backup: is complete even if its time cannot be recorded', () =>
   play(async (scene) => {
     scene.cluster.bucket.conditions.deniedPrefix = 'cluster/rosters/'
     await scene.backUp()
-    match(scene.warnings.join(), /Backup 1 is complete, but the cluster could not record its time/)
+    match(scene.warnings.join(), /Backup 1 is complete, but the store could not record its time/)
   }))

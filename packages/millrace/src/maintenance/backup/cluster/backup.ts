@@ -1,5 +1,4 @@
 /** Backs up a running or stopped cluster. See docs/formats/backup.md. */
-import { assert } from '../../../base/assert.ts'
 import { ObjectStoreError } from '../../../base/object-store.ts'
 import type { OnProgress } from '../../../base/progress.ts'
 import type { Objects } from '../../../segment-store/archive/objects.ts'
@@ -10,18 +9,21 @@ import { takeCut } from '../../cluster/cut.ts'
 import { requireOriginal } from '../../cluster/peers.ts'
 import { openStorage, readCluster, type Storage, type StorageOptions } from '../../cluster/storage.ts'
 import { ClusterError } from '../../../cluster/options.ts'
-import { backedUp } from '../../../cluster/roster.ts'
+import { backedUp, BACKUP_TIMES_MAX } from '../../../cluster/roster.ts'
 import { Rosters } from '../../../cluster/rosters.ts'
 import { readUsers } from '../../cluster/users.ts'
 import { copyLog } from './copy-log.ts'
-import { Destination } from './destination.ts'
-import { bytesOf, type Manifest } from './manifest.ts'
-import { openDestination } from './open.ts'
+import { Destination } from '../destination.ts'
+import { bytesOf, type ClusterManifest, SHARED_FORMAT } from '../manifest.ts'
+import { openDestination } from '../objects.ts'
+import { withBackup } from '../../../segment-store/backup-history.ts'
+import { truncationError } from '../../../segment-store/shared-log/names.ts'
+import { type ClusterSnapshot, truncatedSince } from '../../cluster/contents.ts'
 
 const CUTS_MAX = 5
 
 export interface ClusterBackupOptions extends StorageOptions {
-  /** A directory, or the URL of an object store. It must be empty, or hold backups of this cluster. */
+  /** A directory, or the URL of an object store. See `Destination.open`. */
   readonly to: string
   /** The number of backups to keep, with this one. Default: as in the previous run, or 1. */
   readonly keep?: number | undefined
@@ -45,14 +47,14 @@ export interface ClusterBackup {
 }
 
 /**
- * Rejects with `ClusterError` for a wrong source or destination, with `LogError` if the cluster has lost data, with
+ * Rejects with `ClusterError` for a wrong source, like `Destination.open`, with `LogError` if the cluster has lost data, with
  * `ObjectStoreError`, or as `takeCut` does. Earlier backups then stay, and the next run reuses what this one has copied.
  */
 export async function backUpCluster(options: ClusterBackupOptions): Promise<ClusterBackup> {
   const storage = await openStorage(options)
   let objects: Objects | undefined
   try {
-    objects = await openDestination(options.host, options.to, options)
+    objects = await openDestination(options, options.to)
     return await backUp(storage, objects, options)
   } finally {
     objects?.store.close()
@@ -66,12 +68,7 @@ async function backUp(
   options: ClusterBackupOptions,
 ): Promise<ClusterBackup> {
   const { host, keep, onProgress = () => undefined, onWarning = () => undefined } = options
-  assert(keep === undefined || (Number.isInteger(keep) && keep >= 1), 'The new backup is always kept')
   const [from, to] = [storage.objects.store, objects.store]
-  if (to.endpoint === from.endpoint && `${to.url}/`.startsWith(`${from.url}/`))
-    throw new ClusterError(
-      `${to.url} is in the cluster's archive, and would be lost with it. Choose another directory or prefix`,
-    )
   const { roster } = await readCluster(storage)
   // A copy has the original's instance, so its backup would replace newer ones.
   await requireOriginal(storage, roster)
@@ -82,24 +79,17 @@ async function backUp(
   const destination = await Destination.open(objects, {
     random: host.random,
     keep,
-    readRoster: () => rosters.read(),
+    instance: roster.instance,
+    archive: from,
+    readHistory: async () => (await rosters.read()).backups ?? {},
+    isOlderThan: async (last) =>
+      last.kind !== 'server' && (await rosters.read()).version < last.cut.roster.version,
     onWarning,
   })
-  const manifest = await copy(storage, destination, onProgress)
+  const manifest = await copy(storage, rosters, destination, onProgress)
   const { number, cut } = manifest
-
-  const warnIfFails = (step: Promise<void>, consequence: string): Promise<void> =>
-    step.catch((error: unknown) => {
-      if (!(error instanceof ObjectStoreError)) throw error
-      onWarning(`Backup ${number} is complete, but ${consequence}: ${error.message}`)
-    })
-  await warnIfFails(destination.markCompleted(), 'the loss of its manifest would go unnoticed')
-  await warnIfFails(
-    rosters.change((next) => backedUp(next, cut.atMs)),
-    'the cluster could not record its time',
-  )
   onProgress('Removing old backups', 0)
-  await warnIfFails(destination.prune(), 'unused objects stay until the next one')
+  await destination.finish(() => rosters.change((next) => backedUp(next, cut.atMs)))
   return {
     archive: from.url,
     backup: to.url,
@@ -111,13 +101,18 @@ async function backUp(
   }
 }
 
-async function copy(storage: Storage, destination: Destination, onProgress: OnProgress): Promise<Manifest> {
+async function copy(
+  storage: Storage,
+  rosters: Rosters,
+  destination: Destination,
+  onProgress: OnProgress,
+): Promise<ClusterManifest> {
   for (let cuts = 0; cuts < CUTS_MAX; cuts++) {
     onProgress('Taking a snapshot', 0)
     const source = await takeCut(storage)
     const { cut, objects, journals, signal } = source
     try {
-      destination.refuseTruncated(cut)
+      refuseTruncated(destination, cut)
       // The roster of the cut was read before its time, and may lack the last change.
       const users = await readUsers(storage, (await storage.backend.membership.read())!)
       const copied = await copyLog(source, destination, onProgress).catch(async (error: unknown) => {
@@ -127,21 +122,27 @@ async function copy(storage: Storage, destination: Destination, onProgress: OnPr
       await source.releaseJournals()
       const chunks = await copyChunks({
         from: objects,
-        to: destination.objects,
+        to: destination.archive,
         store: cut.identity.store,
         chunks: copied.chunks,
         signal,
         onProgress,
       })
       destination.copiedBytes += chunks.copiedBytes
-      return await destination.commit({
-        format: cut.roster.format,
+      const { placement } = destination
+      const manifest: ClusterManifest = {
+        kind: 'cluster',
+        format: Math.max(cut.roster.format, placement.prefix === undefined ? 0 : SHARED_FORMAT),
+        ...placement,
+        isRecorded: await record(rosters, cut),
         archive: objects.store.url,
         cut,
         pace: journals.pace,
         users,
         ...copied,
-      })
+      }
+      await destination.commit(manifest)
+      return manifest
     } finally {
       await source.release()
     }
@@ -149,4 +150,26 @@ async function copy(storage: Storage, destination: Destination, onProgress: OnPr
   throw new ClusterError(
     `The nodes removed the objects of ${CUTS_MAX} snapshots before they were copied. Check the connection to their peer ports, and run the command again`,
   )
+}
+
+/** Throws `LogError` if the last backup has records that the cut has lost. Pruning would delete their only copy. */
+function refuseTruncated({ previous, objects }: Destination, cut: ClusterSnapshot): void {
+  if (previous === undefined || previous.kind === 'server') return
+  const [lost] = truncatedSince(previous.cut, cut)
+  if (lost !== undefined) throw truncationError(lost.end, `the last backup in ${objects.store.url}`)
+}
+
+/** Adds the backup to the cluster's history. Resolves with false if the storage refuses that. */
+async function record(rosters: Rosters, { atMs }: ClusterSnapshot): Promise<boolean> {
+  try {
+    await rosters.change(({ backups = {}, ...next }) =>
+      backups.times?.includes(atMs)
+        ? undefined
+        : { ...next, backups: withBackup(backups, atMs, BACKUP_TIMES_MAX) },
+    )
+    return true
+  } catch (error) {
+    if (!(error instanceof ObjectStoreError)) throw error
+    return false
+  }
 }

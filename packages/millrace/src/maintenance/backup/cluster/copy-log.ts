@@ -16,9 +16,9 @@ import {
 } from '../../../segment-store/shared-log/record.ts'
 import { LOCKED_NAME } from '../../../cluster/identity.ts'
 import { type CutSource, dropArchived, type ReadContainer, readContainers } from '../../cluster/contents.ts'
-import type { Destination } from './destination.ts'
+import type { Destination } from '../destination.ts'
 import { encodeFile } from './journal-files.ts'
-import type { Manifest } from './manifest.ts'
+import type { ClusterManifest } from '../manifest.ts'
 
 /** A file takes about 64 MiB of memory. With two, one is uploaded while the other is downloaded. */
 const FILES_AT_ONCE = 2
@@ -29,7 +29,7 @@ export async function copyLog(
   source: CutSource,
   destination: Destination,
   onProgress: OnProgress,
-): Promise<Pick<Manifest, 'objects' | 'files' | 'chunks'>> {
+): Promise<Pick<ClusterManifest, 'objects' | 'files' | 'chunks'>> {
   const { cut } = source
   onProgress('Reading the containers', 0)
   const needed = new Set<FileNumber>()
@@ -42,8 +42,9 @@ export async function copyLog(
     for (let at = from; isBefore(at, end); at = { file: at.file + 1, record: 0 }) needed.add(at.file)
   }
 
+  const { prefix = '' } = destination.placement
   const add: Destination['add'] = async (name, read) => {
-    const bytes = await destination.add(name, read)
+    const bytes = await destination.add(prefix + name, read)
     onProgress('Copying checkpoints and journals', destination.copiedBytes)
     return bytes
   }

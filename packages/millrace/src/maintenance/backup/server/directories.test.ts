@@ -11,8 +11,11 @@ import { openSegmentStore } from '../../../segment-store/open-store.ts'
 import type { SegmentStore } from '../../../segment-store/segment-store.ts'
 import { VERSION } from '../../../segment-store/identity.ts'
 import { type CopiedStore, copyStore, type CopyStoreOptions } from './copy-store.ts'
-import { FILES_NAME, readBackupManifest, writeBackupManifest } from './backup-manifest.ts'
-import { restoreStore } from '../../restore/restore-store.ts'
+import { restoreStore as restoreFrom } from '../../restore/restore-store.ts'
+import { withDirectories } from '../../../test-support/disks/disk-objects.ts'
+import { createManifest, manifestName, type ServerManifest } from '../manifest.ts'
+import { withDestination } from '../objects.ts'
+import { withServerBackup } from './open.ts'
 
 const NAME = 'events'
 const LOG = { fileBytesFirst: 64 * 1024, fileBytesMax: 256 * 1024 }
@@ -33,7 +36,48 @@ async function write(store: SegmentStore, from: number, to: number): Promise<voi
 
 async function backUp(store: SegmentStore, options: Partial<CopyStoreOptions> = {}): Promise<CopiedStore> {
   const { host, directory } = store
-  return copyStore({ host, from: directory, to: 'backup', held: await store.holdFiles(), ...options })
+  return copyStore({
+    host: withDirectories(host),
+    from: directory,
+    to: 'backup',
+    held: await store.holdFiles(),
+    ...options,
+  })
+}
+
+const restoreStore: typeof restoreFrom = (options) =>
+  restoreFrom({ ...options, host: withDirectories(options.host) })
+
+function manifestIn(host: Host, directory = 'backup'): Promise<ServerManifest> {
+  return withServerBackup({ host: withDirectories(host) }, directory, async ({ manifest }) => manifest)
+}
+
+function replaceManifest(host: Host, manifest: ServerManifest): Promise<void> {
+  return withDestination({ host: withDirectories(host) }, 'backup', async (objects) => {
+    await objects.remove(manifestName(manifest.number))
+    await createManifest(objects, manifest)
+  })
+}
+
+/** The path of the first piece of a store's file. */
+async function pieceOf(host: Host, name: string, directory = 'backup'): Promise<string> {
+  const { files } = await manifestIn(host, directory)
+  return `${directory}/${files.find((file) => file.name === name)!.pieces[0]!.name}`
+}
+
+/** The store's history reveals the rollback. For a backup that the history could not record, its log does. */
+async function refusesRollback(store: SegmentStore): Promise<void> {
+  const { host } = store
+  const before = await host.disk.list('backup/files')
+  const corruption: LogError[] = []
+  for (const isRecorded of [true, false]) {
+    await replaceManifest(host, { ...(await manifestIn(host)), isRecorded })
+    await rejects(
+      backUp(store, { onCorruption: (error) => corruption.push(error) }),
+      refusal('conflict', /rolled back/),
+    )
+  }
+  deepStrictEqual([await host.disk.list('backup/files'), corruption], [before, []])
 }
 
 /** The number of events in a store that is restored from the backup. */
@@ -102,7 +146,7 @@ test('backup: includes events that recovery has just moved to a new file', async
   })
 })
 
-test('backup: copies the current state of a store that was rolled back and has diverged', async () => {
+test('backup: refuses a store that was rolled back and has diverged, which can go to another directory', async () => {
   await withBackup(async (_, { host }, store) => {
     await store.close()
     await copyFolder(host, 'data', 'older')
@@ -112,10 +156,12 @@ test('backup: copies the current state of a store that was rolled back and has d
     await newer.close()
     const older = await open(host, 'older')
     await write(older, 50, 90)
-    await backUp(older)
+    await backUp(older, { to: 'other' })
+    await refusesRollback(older)
+    strictEqual(await restoredEvents(host, 'newer'), 80)
     const expected = await readAll(older.containers[0]!, NAME)
     await older.close()
-    await restoreStore({ host, from: 'backup', to: 'restored' })
+    await restoreStore({ host, from: 'other', to: 'restored' })
     const restored = await open(host, 'restored')
     ok(expected.equals(await readAll(restored.containers[0]!, NAME)))
     await restored.close()
@@ -154,12 +200,7 @@ for (const [where, bytes] of [
       // So that the start's file stays one that is needed.
       disk.inject({ action: 'open', path: (path) => path.includes('checkpoint'), code: 'full' })
       await append(store, 2, Buffer.alloc(bytes, 1))
-      const corruption: LogError[] = []
-      await backUp(store, { onCorruption: (error) => corruption.push(error) })
-      deepStrictEqual(corruption, [])
-      await restoreStore({ host, from: 'backup', to: 'restored' })
-      const restored = await open(host, 'restored')
-      ok((await readAll(store.containers[0]!, NAME)).equals(await readAll(restored.containers[0]!, NAME)))
+      await refusesRollback(store)
     })
   })
 
@@ -173,13 +214,8 @@ test('backup: a bad sector does not hide a rollback', async () => {
     const held = await store.holdFiles()
     await held.release()
     const { name, bytes } = held.files.findLast((file) => file.grows === false && file.bytes > 200_000)!
-    const recover = disk.losePage(`older/${name}`, bytes - 1)
-    await backUp(store)
-    recover()
-    const { copy } = (await readBackupManifest(host.disk, 'backup'))!.files.find(
-      (file) => file.name === name,
-    )!
-    match(copy, /\.2$/)
+    disk.losePage(`older/${name}`, bytes - 1)
+    await refusesRollback(store)
   })
 })
 
@@ -215,13 +251,14 @@ test('backup: a rolled-back store with a quarantined container gets no files of 
       containers.map(({ failure }) => failure !== undefined)
     const damaged = await start('older')
     deepStrictEqual(shutOf(damaged), [false, true])
-    await backUp(damaged)
-    await restoreStore({ host, from: 'backup', to: 'restored' })
+    await refusesRollback(damaged)
+    await backUp(damaged, { to: 'other' })
+    await restoreStore({ host, from: 'other', to: 'restored' })
     deepStrictEqual(shutOf(await start('restored')), [false, true])
   })
 })
 
-test('backup: recopies a file sealed by recovery if its frames differ before the unused end', async () => {
+test('backup: detects a rollback within a file that recovery has sealed', async () => {
   await simulate('sealed', async (world) => {
     const node = world.node('server')
     const log = { fileBytesFirst: 512 * 1024, fileBytesMax: 512 * 1024 }
@@ -233,7 +270,10 @@ test('backup: recopies a file sealed by recovery if its frames differ before the
     await write(store, 0, 24)
     await copyFolder(node.host, 'data', 'earlier')
     await write(store, 24, 28)
-    for (const directory of ['earlier', 'data']) await backUp(await start(directory))
+    await backUp(await start('data'))
+    const earlier = await start('earlier')
+    await write(earlier, 24, 32)
+    await refusesRollback(earlier)
     strictEqual(await restoredEvents(node.host, 'restored'), 28)
   })
 })
@@ -277,10 +317,10 @@ test('backup: restores events that are readable despite a corrupt frame header',
     await backUpAndRead('with a damaged index')
     await host.disk.remove(`data/log/${name}`)
     await backUpAndRead('without an index')
-    disk.flipBit(`later/${FILES_NAME}/${name}.1`, 70, 1)
+    disk.flipBit(await pieceOf(host, `log/${name}`, 'later'), 70, 1)
     await rejects(
       restoreStore({ host, from: 'later', to: 'last' }),
-      refusal('damaged', /\.index\.1 is corrupt/),
+      refusal('damaged', /\.index\.1\S+ is corrupt/),
     )
   })
 })
@@ -294,12 +334,12 @@ test('backup: keeps a lost index for a log file with a bad sector, and drops it 
     const backUpAndTell = async (): Promise<readonly [isKept: boolean, told: string]> => {
       const told: string[] = []
       await backUp(store, { to: 'later', onCorruption: ({ message }) => told.push(message) })
-      const { files } = (await readBackupManifest(host.disk, 'later'))!
+      const { files } = await manifestIn(host, 'later')
       return [files.some((file) => file.name === `log/${name}`), told.at(-1)!]
     }
     const problem = `data/log/${name} is missing or corrupt`
     deepStrictEqual(await backUpAndTell(), [true, `${problem}. The backup keeps its copy`])
-    await host.disk.remove(`later/${FILES_NAME}/${name}.1`)
+    await host.disk.remove(await pieceOf(host, `log/${name}`, 'later'))
     deepStrictEqual(await backUpAndTell(), [false, `${problem}, and so is its copy in the backup`])
   })
 })
@@ -316,8 +356,8 @@ test("backup: a corrupt header in the last frame quarantines only that frame's c
     }
     await world.sleep(500)
     await backUp(store)
-    const { copy, bytes } = (await readBackupManifest(host.disk, 'backup'))!.files.find(({ grows }) => grows)!
-    disk.flipBit(`backup/${FILES_NAME}/${copy}`, bytes - 4096 + 120, 1)
+    const { name, bytes } = (await manifestIn(host)).files.find(({ grows }) => grows)!
+    disk.flipBit(await pieceOf(host, name), bytes - 4096 + 120, 1)
     await restoreStore({ host, from: 'backup', to: 'restored', onCorruption: () => undefined })
     const { containers } = await start('restored')
     deepStrictEqual(
@@ -329,7 +369,7 @@ test("backup: a corrupt header in the last frame quarantines only that frame's c
 
 test('backup: is complete without the copies of indexes', async () => {
   await withBackup(async (_, { host, disk }) => {
-    const directory = `backup/${FILES_NAME}`
+    const directory = 'backup/files'
     const [missing, damaged] = (await host.disk.list(directory)).filter((name) => name.includes('.index'))
     await host.disk.remove(`${directory}/${missing}`)
     disk.flipBit(`${directory}/${damaged}`, 70, 1)
@@ -343,7 +383,7 @@ test('backup: restores from a read-only directory, but not during a backup', asy
     await rejects(restoreStore({ host, from: 'backup', to: 'restored' }), refusal('locked', /a backup/))
     await lock.release()
     // Both have a second copy.
-    for (const name of ['manifest', `${FILES_NAME}/store.1`]) disk.flipBit(`backup/${name}`, 20, 0)
+    for (const path of [`backup/${manifestName(1)}`, await pieceOf(host, 'store')]) disk.flipBit(path, 20, 0)
     for (const action of ['lock', 'write', 'rename'] as const)
       disk.inject({ action, code: 'read-only', path: (path) => path.startsWith('backup') })
     strictEqual(await restoredEvents(host, 'restored'), 40)
@@ -353,9 +393,9 @@ test('backup: restores from a read-only directory, but not during a backup', asy
 test('backup: refuses a directory with other contents, and leaves it unchanged', async () => {
   await withBackup(async (_, { host }, store) => {
     const other = await open(host, 'other')
-    await rejects(backUp(other), refusal('exists', /another store.*another directory/))
+    await rejects(backUp(other), refusal('conflict', /another store.*another directory/))
     const files = await host.disk.list('other')
-    await rejects(backUp(store, { to: 'other' }), refusal('exists', /not empty.*empty directory/))
+    await rejects(backUp(store, { to: 'other' }), refusal('conflict', /not empty.*empty directory/))
     await rejects(
       restoreStore({ host, from: 'backup', to: 'other' }),
       refusal('exists', /not empty.*empty directory/),
@@ -399,16 +439,17 @@ test('backup: restore refuses a corrupt, incomplete or newer backup, and leaves 
           bytes.writeUInt32BE(crc32(bytes.subarray(copy, copy + crcAt)), copy + crcAt)
         }
       })
-    setVersion('backup/manifest', 9, 12)
-    await rejects(restore(), refusal('unknown-version', /version 9.*newer Millrace/))
-    setVersion('backup/manifest', 1, 12)
+    const manifest = await manifestIn(host)
+    await replaceManifest(host, { ...manifest, format: 99 })
+    await rejects(restore(), refusal('unknown-version', /format 99.*Upgrade Millrace/))
+    await replaceManifest(host, manifest)
     const identity = `backup/files/${files.find((name) => name.startsWith('store'))!}`
     setVersion(identity, 99, 32)
     await rejects(restore(), refusal('unknown-version', /version 99/))
     setVersion(identity, VERSION, 32)
 
     // One of its two copies is enough.
-    disk.flipBit('backup/manifest', 100, 0)
+    disk.losePage(`backup/${manifestName(1)}`, 100)
     strictEqual(await restoredEvents(host, 'restored'), 40)
 
     // The way out that was named.
@@ -417,33 +458,33 @@ test('backup: restore refuses a corrupt, incomplete or newer backup, and leaves 
     await backUp(store)
     strictEqual(await restoredEvents(host, 'restored again'), 40)
 
-    for (const byte of [100, 4096 + 100]) disk.flipBit('backup/manifest', byte, 0)
+    for (const byte of [100, 4096 + 100]) disk.flipBit(`backup/${manifestName(2)}`, byte, 0)
     await rejects(
       restoreStore({ host, from: 'backup', to: 'third' }),
-      refusal('damaged', /manifest.*another backup/),
+      refusal('damaged', /manifest.*Choose another/),
     )
   })
 })
 
 test('backup: a forged manifest cannot create files outside the store layout', async () => {
   await withBackup(async (_, { host }) => {
-    const manifest = (await readBackupManifest(host.disk, 'backup'))!
+    const manifest = await manifestIn(host)
     const [file] = manifest.files
     const altered = [
       { name: 'users' },
       { name: '../other' },
       { name: 'log/../../other' },
-      { copy: '../manifest' },
+      { pieces: [{ name: 'files/../../data/store', bytes: 1 }] },
     ]
     for (const change of altered) {
       const files = [...manifest.files, { ...file!, ...change }]
-      await writeBackupManifest(host.disk, 'backup', { ...manifest, files })
+      await replaceManifest(host, { ...manifest, files })
       await rejects(
         restoreStore({ host, from: 'backup', to: 'restored' }),
-        refusal('damaged', /has a corrupt manifest/),
+        refusal('damaged', /manifest .* is corrupt/),
       )
     }
-    await writeBackupManifest(host.disk, 'backup', manifest)
+    await replaceManifest(host, manifest)
     strictEqual(await restoredEvents(host, 'restored'), 40)
   })
 })
@@ -469,11 +510,16 @@ test('backup: an abort keeps the previous backup, and marks a first one as incom
     const onProgress = (): void => aborted.abort(new Error('No more'))
     await rejects(backUp(store, { signal: aborted.signal, onProgress }), /No more/)
     strictEqual(await restoredEvents(host, 'restored'), 40)
-    await rejects(backUp(store, { to: 'first', signal: aborted.signal }), /No more/)
+    const first = new AbortController()
     await rejects(
-      restoreStore({ host, from: 'first', to: 'new' }),
-      refusal('damaged', /interrupted.*repeat this one/),
+      backUp(store, {
+        to: 'first',
+        signal: first.signal,
+        onProgress: () => first.abort(new Error('No more')),
+      }),
+      /No more/,
     )
+    await rejects(restoreStore({ host, from: 'first', to: 'new' }), refusal('damaged', /interrupted.*again/))
     await backUp(store)
     strictEqual(await restoredEvents(host, 'again'), 60)
   })
@@ -582,7 +628,7 @@ test('backup: names a file that is missing from both store and backup, and resto
     await backUp(first)
     await first.close()
     await host.disk.remove('data/log/log-0000000003')
-    await host.disk.remove(`backup/${FILES_NAME}/log-0000000003.1`)
+    await host.disk.remove(await pieceOf(host, 'log/log-0000000003'))
     const store = await open(host)
     const lost: string[] = []
     await backUp(store, { onCorruption: ({ message }) => lost.push(message) })
@@ -638,10 +684,8 @@ for (const [what, bytes] of [
 
 test('backup: replaces a copy that is corrupt outside its frames, without blaming the store', async () => {
   await withBackup(async (_, { host, disk }, store) => {
-    const { copy } = (await readBackupManifest(host.disk, 'backup'))!.files.find(
-      ({ grows }) => grows === false,
-    )!
-    disk.flipBit(`backup/${FILES_NAME}/${copy}`, 20, 1)
+    const { name } = (await manifestIn(host)).files.find(({ grows }) => grows === false)!
+    disk.flipBit(await pieceOf(host, name), 20, 1)
     const told: string[] = []
     await backUp(store, { onCorruption: ({ message }) => told.push(message) })
     deepStrictEqual(told, [])
@@ -683,7 +727,7 @@ test('backup: a checkpoint that later becomes corrupt does not replace its copie
 
 test('backup: restores the intact part of a corrupt backup', async () => {
   await withBackup(async (_, { host, disk }) => {
-    const log = (await host.disk.list('backup/files')).filter((name) => /^log-\d+\.\d+$/.test(name)).at(-2)!
+    const log = (await host.disk.list('backup/files')).filter((name) => /^log-\d+\.\d/.test(name)).at(-2)!
     disk.flipBit(`backup/files/${log}`, 50_000, 3)
     disk.losePage(`backup/files/${log}`, 90_000)
     const options = { host, from: 'backup', to: 'restored' }

@@ -5,10 +5,10 @@ import { deferred } from '../../../base/concurrency/deferred.ts'
 import { anyOf, sleep } from '../../../base/concurrency/waiting.ts'
 import { LogError } from '../../../segment-store/log/durable-log.ts'
 import { type CopiedStore, copyStore, type CopyStoreOptions } from './copy-store.ts'
-import { backupsOf, bytesOfBackup, readBackupManifest } from './backup-manifest.ts'
 import { requestHold } from '../../../server/directory/held-files.ts'
 import { type ServerOptions, startServer } from '../../../server/server.ts'
 import { JOIN_MS_MAX, RETRY_MS } from '../../../server/directory/socket-files.ts'
+import { isUrl, withDestination } from '../objects.ts'
 
 export type BackupOptions = Omit<CopyStoreOptions, 'held' | 'host' | 'onRead'> &
   Pick<ServerOptions, 'host'> & {
@@ -24,13 +24,8 @@ const LEAVE_MS = 1000
 /** Rejects like `copyStore`, or with `not-found` if there is no store. */
 export async function backUp(options: BackupOptions): Promise<CopiedStore> {
   const { host, from, to, signal } = options
-  if (/^[a-z][a-z\d+.-]+:\//i.test(to))
-    throw new DiskError(
-      'exists',
-      to,
-      "A single server's backup needs the path of a directory, not a URL. Back up to a directory, and then copy that to the bucket. To restore or verify it, download it first",
-    )
-  if (`${resolve(to)}${sep}`.startsWith(`${resolve(from)}${sep}`))
+  const url = await withDestination(options, to, async ({ store }) => store.url)
+  if (!isUrl(url) && `${resolve(url)}${sep}`.startsWith(`${resolve(from)}${sep}`))
     throw new DiskError(
       'exists',
       to,
@@ -69,23 +64,6 @@ export async function backUp(options: BackupOptions): Promise<CopiedStore> {
       await sleep(host.clock, isOver ? LEAVE_MS : RETRY_MS, signal)
     }
   }
-}
-
-/** The complete backups of a single server, oldest first. Undefined if the directory is not one of its backups. */
-export async function listStoreBackups(
-  { disk }: Pick<BackupOptions['host'], 'disk'>,
-  directory: string,
-): Promise<{ number: number; atMs: number; bytes: number; chunks: number | undefined }[] | undefined> {
-  const manifest = await readBackupManifest(disk, directory)
-  return (
-    manifest &&
-    backupsOf(manifest).map((backup) => ({
-      number: backup.number,
-      atMs: backup.atMs,
-      bytes: bytesOfBackup(backup),
-      chunks: backup.chunks?.count,
-    }))
-  )
 }
 
 /** Backs up a store that is not open. Other processes can join meanwhile, and a server can take over the directory. */

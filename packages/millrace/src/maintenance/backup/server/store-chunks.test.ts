@@ -2,7 +2,6 @@ import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/st
 import { test } from 'node:test'
 import type { Host } from '../../../base/host.ts'
 import { restoreStore } from '../../restore/restore-store.ts'
-import { isClusterBackup, openBackup } from '../cluster/open.ts'
 import { range } from '../../../test-support/harness/values.ts'
 import type { World } from '../../../testing/sim/world.ts'
 import { sized } from '../../../test-support/size.ts'
@@ -17,10 +16,11 @@ import {
 } from '../../../test-support/stores/archived-store.ts'
 import { Metrics } from '../../../server/monitoring/metrics.ts'
 import type { Server } from '../../../server/server.ts'
-import { backUp, listStoreBackups } from './run.ts'
+import { backUp } from './run.ts'
 import { acceptLosses, rebuildChunks, withDirectory } from '../../repair/chunk-losses.ts'
 import { verify } from '../../verify/server/run.ts'
 import { repairStore } from '../../repair/server.ts'
+import { listBackups } from '../open.ts'
 
 const BACKUP = { from: 'data', to: 'backup' }
 const RESTORE = { from: 'backup', to: 'restored', archive: 's3://restored' }
@@ -60,7 +60,7 @@ test('repair: puts back the chunks of a running server, but never a corrupt copy
     deepStrictEqual((await repairStore({ host, directory: 'data', from: 'backup' })).damage, [])
     deepStrictEqual(await original.read(), range(0, EVENTS))
 
-    const copies = await host.objectStores.open('backup/chunks')
+    const copies = await host.objectStores.open('backup')
     await copies.remove(missing)
     await copies.create(missing, [Buffer.from('junk')])
     bucket.objects.delete(missing)
@@ -130,13 +130,14 @@ test('backup: each kept backup restores its own events, and what none needs is r
     }
     await next()
     deepStrictEqual(
-      (await listStoreBackups(host, 'backup'))!.map(({ number }) => number),
+      (await listBackups({ host }, 'backup')).map(({ number }) => number),
       [3, 4, 5],
     )
-    deepStrictEqual(chunksIn(world.bucket('backup/chunks')), [])
-    await rejects(restoreStore({ host, ...RESTORE, number: 2 }), /no backup 2 in backup.*3, 4, 5/)
+    deepStrictEqual(chunksIn(world.bucket('backup')), [])
+    await rejects(restoreStore({ host, ...RESTORE, number: 2 }), /backup has no backup 2.*3, 4, 5/)
     const { files } = await backUp({ host, ...BACKUP, keep: 1 })
-    strictEqual((await host.disk.list('backup/files')).length, files)
+    const pieces = [...world.bucket('backup').objects.keys()].filter((name) => name.startsWith('files/'))
+    strictEqual(new Set(pieces.map((name) => name.slice(0, name.lastIndexOf('.')))).size, files)
     await original.close()
   }))
 
@@ -146,7 +147,7 @@ test('backup: without keep, as many are kept as the previous run asked for', () 
     const counts: number[] = []
     for (const keep of [3, undefined, undefined, undefined, 1, undefined]) {
       await backUp({ host, ...BACKUP, keep })
-      counts.push((await listStoreBackups(host, 'backup'))!.length)
+      counts.push((await listBackups({ host }, 'backup')).length)
     }
     deepStrictEqual(counts, [1, 2, 3, 3, 1, 1])
     await original.close()
@@ -163,12 +164,12 @@ test('backup: a damaged chunk fails a backup, verify and a restore, and each nam
     strictEqual(original.server.store.backedUpMs, atMs)
     await original.close()
 
-    const copies = world.bucket('backup/chunks').objects
+    const copies = world.bucket('backup').objects
     copies.get(oldest)![100]! ^= 1
     const { problems } = await verify({ host, directory: 'backup' })
     deepStrictEqual(
       problems.map(({ path }) => path),
-      [`backup/chunks/${oldest}`],
+      [`backup/${oldest}`],
     )
     await rejects(restoreStore({ host, ...RESTORE }), { code: 'damaged', path: oldest })
     await rejects(eventsIn(world), /unfinished restore/)
@@ -184,7 +185,7 @@ test('backup: a damaged chunk fails a backup, verify and a restore, and each nam
     copies.get(oldest)![100]! ^= 1
     await restoreStore({ host, ...RESTORE })
     deepStrictEqual(await eventsIn(world), range(0, EVENTS))
-    copies.clear()
+    for (const name of chunksIn(world.bucket('backup'))) copies.delete(name)
     match((await verify({ host, directory: 'backup' })).problems[0]!.message, /is missing/)
   }))
 
@@ -192,7 +193,7 @@ test('backup: a wrong destination or archive is refused untouched', () =>
   play(async (world, bucket) => {
     const { original, host } = await setUp(world)
     await original.close()
-    await rejects(backUp({ host, from: 'data', to: 's3://backups' }), /needs the path of a directory/)
+    await rejects(backUp({ host, from: 'data', to: `${URL}/backups` }), /is in the store's archive/)
     await backUp({ host, ...BACKUP })
     const before = new Map(bucket.objects)
     await rejects(restoreStore({ host, ...RESTORE, archive: undefined }), /has chunks.*Add --archive/)
@@ -207,7 +208,7 @@ test("backup: one without chunks takes them from the original's archive", () =>
     const { original, host } = await setUp(world)
     await backUp({ host, ...BACKUP, withoutChunks: true })
     await original.close()
-    strictEqual(world.bucket('backup/chunks').objects.size, 0)
+    strictEqual(chunksIn(world.bucket('backup')).length, 0)
     await restoreStore({ host, ...RESTORE })
     bucket.objects.clear()
     deepStrictEqual(await eventsIn(world), range(0, EVENTS))
@@ -334,12 +335,3 @@ for (const isInLog of [false, true])
         events.push(Number.parseInt(value, 10))
       deepStrictEqual(events, [...range(0, isInLog ? 15 : 9), 15])
     }))
-
-test("backup: a single server's backup in a bucket is recognised", () =>
-  play(async (world, bucket) => {
-    const { host } = world.node('tool')
-    bucket.objects.set('manifest', Buffer.from('copied'))
-    await rejects(isClusterBackup(host, URL), /Download/)
-    await rejects(openBackup(host, URL), /Download/)
-    await rejects(repairStore({ host, directory: 'data', from: URL }), /Download/)
-  }))

@@ -5,7 +5,7 @@ import { markOf, STORE_NAME } from '../../../segment-store/archive/ownership.ts'
 import { decodeChecked } from '../../../segment-store/shared-log/checked-json.ts'
 import { recordName, rosterName, ROSTERS } from '../../../segment-store/shared-log/names.ts'
 import { isDamage } from '../../../segment-store/shared-log/record.ts'
-import { readMarker } from '../../backup/cluster/manifest.ts'
+import { readMarker } from '../../backup/manifest.ts'
 import {
   hasTracesOfNodes,
   IDENTITY_NAME,

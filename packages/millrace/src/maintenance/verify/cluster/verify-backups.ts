@@ -6,20 +6,25 @@ import { checkChunks, type CheckOptions, type ChunkFault } from '../server/check
 import { fileName, JOURNALS } from '../../../segment-store/shared-log/names.ts'
 import { isDamage } from '../../../segment-store/shared-log/record.ts'
 import {
+  type ClusterManifest,
   type Found,
+  idOf,
   type Manifest,
   manifestName,
   MANIFESTS,
   markerOf,
   readManifests,
-} from '../../backup/cluster/manifest.ts'
-import { openDestination, sourceOf } from '../../backup/cluster/open.ts'
+  readMarker,
+  STORES,
+} from '../../backup/manifest.ts'
+import { sourceOf } from '../../backup/cluster/open.ts'
 import { LOCKED_NAME } from '../../../cluster/identity.ts'
 import { readContainers } from '../../cluster/contents.ts'
 import type { StorageOptions } from '../../cluster/storage.ts'
 import { ClusterError } from '../../../cluster/options.ts'
 import { checkContainer, checkFaults } from './check-log.ts'
 import { damaged, damageOf, Findings, type Report, reportOf } from './findings.ts'
+import { openDestination } from '../../backup/objects.ts'
 
 const FILES_AT_ONCE = 4
 
@@ -34,16 +39,19 @@ export interface VerifyBackupsOptions
 export interface BackupsReport extends Report {
   /** Those that were checked, newest first. */
   readonly backups: readonly { readonly number: number; readonly atMs: number; readonly isIntact: boolean }[]
+  /** Those of a single server, from before a conversion or a restore. They were not checked. */
+  readonly otherBackups?: readonly number[]
 }
 
 /** Damage and outages are in the report. Rejects with `ClusterError` if there is no backup with that number. */
 export async function verifyBackups(options: VerifyBackupsOptions): Promise<BackupsReport> {
-  const objects = await openDestination(options.host, options.url, options)
+  const objects = await openDestination(options, options.url)
   const verifier = new Verifier(objects, options)
   try {
     return {
       ...(await reportOf(objects.store.url, (findings) => verifier.run(findings))),
       backups: verifier.backups,
+      ...(verifier.otherBackups.length > 0 && { otherBackups: verifier.otherBackups }),
     }
   } finally {
     objects.store.close()
@@ -52,6 +60,7 @@ export async function verifyBackups(options: VerifyBackupsOptions): Promise<Back
 
 class Verifier {
   readonly backups: BackupsReport['backups'][number][] = []
+  readonly otherBackups: number[] = []
   readonly #objects: Objects
   readonly #options: VerifyBackupsOptions
   /** The objects that were counted, and whether each is intact. */
@@ -85,7 +94,8 @@ class Verifier {
       for (let number = newest.keptFrom; number < numbers.at(-1)!; number++)
         if (!numbers.includes(number)) lose(manifestName(number))
     const marker = await this.#objects.read(STORE_NAME)
-    if (marker?.equals(markerOf(newest.cut.roster.instance)) !== true)
+    const first = newest.prefix?.startsWith(STORES) ? await readMarker(this.#objects) : idOf(newest).instance
+    if (first === undefined || marker?.equals(markerOf(first)) !== true)
       findings.add(
         damaged(url, {
           object: STORE_NAME,
@@ -106,16 +116,22 @@ class Verifier {
       findings.add({ ...damageOf('manifest', error), backups: [number] })
       return true
     }
+    if (manifest.kind === 'server') {
+      this.otherBackups.unshift(number)
+      return true
+    }
     const found = new Findings()
     await this.#check(manifest, found, findings.counts)
     if (found.damage.size > 0 && number < ((await this.#newest())?.keptFrom ?? 0)) return false
     for (const verdict of ['damage', 'accepted'] as const)
       for (const one of found[verdict].values()) {
-        const { object, kind, problem, message } = one
+        const { kind, problem, message } = one
+        const object = (manifest.prefix ?? '') + one.object
         // The cost is that for the newest backup.
         findings.add(
           {
-            ...(findings[verdict].has(object) ? { object, kind, problem, message } : one),
+            ...(findings[verdict].has(object) ? { kind, problem, message } : one),
+            object,
             backups: [number],
           },
           verdict,
@@ -126,11 +142,12 @@ class Verifier {
     return true
   }
 
-  async #check(manifest: Manifest, found: Findings, counts: Findings['counts']): Promise<void> {
-    const objects = this.#objects
+  async #check(manifest: ClusterManifest, found: Findings, counts: Findings['counts']): Promise<void> {
+    const { prefix = '' } = manifest
     const { isQuick, onProgress = () => undefined } = this.#options
-    const source = { ...sourceOf(objects, manifest), isBackup: true }
-    const isUnchecked = ({ name }: { name: string }): boolean => this.#seen.get(name) !== true
+    const source = { ...sourceOf(this.#objects, manifest), isBackup: true }
+    const { objects } = source
+    const isUnchecked = ({ name }: { name: string }): boolean => this.#seen.get(prefix + name) !== true
     onProgress(`Verifying the checkpoints of backup ${manifest.number}`, 0)
     for await (const container of readContainers(source)) {
       checkContainer(source, container, found)
@@ -173,8 +190,8 @@ class Verifier {
       [chunks, 'chunks', 'chunkBytes'],
     ] as const)
       for (const { name, bytes } of all) {
-        if (this.#seen.has(name)) continue
-        this.#seen.set(name, !faulty.has(name) && !found.damage.has(name))
+        if (this.#seen.has(prefix + name)) continue
+        this.#seen.set(prefix + name, !faulty.has(name) && !found.damage.has(name))
         counts[count]++
         counts[size] += bytes
       }

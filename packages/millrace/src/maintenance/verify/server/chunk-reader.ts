@@ -13,6 +13,7 @@ import { LogError } from '../../../segment-store/log/durable-log.ts'
 import { checkChunks, type CheckOptions, type ChunkFault, costOfFault, loadChunk } from './check-chunks.ts'
 import type { Contents, StoredSegment } from './contents.ts'
 import type { Snapshot } from './snapshot.ts'
+import { below } from '../../backup/objects.ts'
 
 export interface ArchiveAccess {
   readonly host: Pick<Host, 'clock' | 'random' | 'objectStores'>
@@ -33,6 +34,7 @@ export interface ChunkProblem {
 export interface ChunkSource extends Pick<ArchiveFile, 'url' | 's3' | 'store'> {
   /** The URL is that of a backup's own chunks. */
   readonly isInBackup?: boolean
+  readonly prefix?: string | undefined
 }
 
 /** Undefined if the store has no archive. Rejects with `LogError` `damaged` if the store would refuse to open. */
@@ -43,7 +45,7 @@ export async function archiveFileOf(
   const path = `${snapshot.directory}/${ARCHIVE_NAME}`
   if (snapshot.files.has(path)) {
     const file = await readArchiveFile(snapshot)
-    return snapshot.chunksUrl === undefined ? file : { ...file, url: snapshot.chunksUrl, isInBackup: true }
+    return snapshot.chunks === undefined ? file : { store: file.store, ...snapshot.chunks, isInBackup: true }
   }
   if (segments.every(({ segment }) => segment.chunks === undefined)) return undefined
   throw new LogError('damaged', `${path} is missing, but this store has archived events`, { path })
@@ -60,7 +62,10 @@ export class ChunkReader {
   }
 
   static async open({ host, signal }: ArchiveAccess, file: ChunkSource): Promise<ChunkReader> {
-    return new ChunkReader(await openObjects(host, file.url, { signal, s3: file.s3 }), file)
+    return new ChunkReader(
+      below(await openObjects(host, file.url, { signal, s3: file.s3 }), file.prefix),
+      file,
+    )
   }
 
   close(): void {

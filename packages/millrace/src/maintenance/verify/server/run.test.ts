@@ -14,6 +14,7 @@ import { openFixture, writeFixture } from '../../../test-support/stores/fixture-
 import { allDurable, appendTo, readAll } from '../../../test-support/stores/segments.ts'
 import { shareFiles } from '../../../server/directory/held-files.ts'
 import { inspect, readContents, readSegment, verify } from './run.ts'
+import { withDirectories } from '../../../test-support/disks/disk-objects.ts'
 
 const OPEN = 'shop/open/0.#epoch.0'
 const TRUNCATED = 'shop/truncated/0.#epoch.0'
@@ -157,7 +158,7 @@ test('verify: names exactly the ranges that readers cannot get', async () => {
 test('verify: finds a flipped bit in every file of a store and of its backup', () =>
   simulate(1, async (world) => {
     const node = world.node('server')
-    const { host } = node
+    const host = withDirectories(node.host)
     await writeFixture(host, 'data')
     const store = await openFixture(host, 'data')
     await copyStore({ host, from: 'data', to: 'backup', held: await store.holdFiles() })
@@ -166,7 +167,7 @@ test('verify: finds a flipped bit in every file of a store and of its backup', (
       (await host.disk.list(path)).filter((name) => name !== 'reserve').map((name) => `${path}/${name}`)
     for (const [directory, paths] of [
       ['data', ['data/store', ...(await within('data/log'))]],
-      ['backup', ['backup/manifest', ...(await within('backup/files'))]],
+      ['backup', ['backup/backups/0000000001', ...(await within('backup/files'))]],
     ] as const) {
       const found = async (): Promise<(string | undefined)[]> => {
         node.disk.dropCache()
@@ -179,7 +180,7 @@ test('verify: finds a flipped bit in every file of a store and of its backup', (
         node.disk.flipBit(path, 20, 1)
       }
     }
-    const copy = (await within('backup/files')).find((path) => /log-\d+\.1$/.test(path))!
+    const copy = (await within('backup/files')).find((path) => /log-\d+\.1\./.test(path))!
     await host.disk.remove(copy)
     match((await verify({ host, directory: 'backup' })).problems[0]!.message, /is missing$/)
   }).then(() => undefined))

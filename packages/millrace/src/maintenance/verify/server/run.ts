@@ -4,13 +4,6 @@ import { ObjectStoreError } from '../../../base/object-store.ts'
 import type { OnProgress } from '../../../base/progress.ts'
 import { anyOf } from '../../../base/concurrency/waiting.ts'
 import {
-  BACKUP_MANIFEST_NAME,
-  backupsOf,
-  chooseBackup,
-  FILES_NAME,
-  readBackupManifest,
-} from '../../backup/server/backup-manifest.ts'
-import {
   BEGUN_NAME,
   IDENTITY_NAME,
   readIdentity,
@@ -23,6 +16,10 @@ import { type LostRange, lostRangesOf, type Verified, type VerifyProgress, verif
 import { LogError } from '../../../segment-store/log/durable-log.ts'
 import { readManifest } from '../../../segment-store/log/recovery/inventory.ts'
 import { requestHold } from '../../../server/directory/held-files.ts'
+import { isUrl, withDestination } from '../../backup/objects.ts'
+import { kindOfBackup, listBackups, refuseIfDeleted } from '../../backup/open.ts'
+import { withServerBackup } from '../../backup/server/open.ts'
+import { isDamage } from '../../../segment-store/shared-log/record.ts'
 
 export { type Contents, readContents, type StoredSegment } from './contents.ts'
 export * from './describe.ts'
@@ -32,7 +29,7 @@ export type SourceKind = 'stopped' | 'running' | 'backup'
 
 export interface InspectionOptions {
   readonly host: Pick<Host, 'disk' | 'network'> & ArchiveAccess['host']
-  /** A data directory or a backup directory. */
+  /** A data directory, or the directory or URL of backups. */
   readonly directory: string
   /** Which of a directory's backups. Default: the newest. */
   readonly number?: number | undefined
@@ -55,6 +52,8 @@ export interface Inspected<T> {
   readonly problems: readonly Problem[]
   /** Undefined if corruption, which is then the last problem, ended the reading. */
   readonly value: T | undefined
+  /** The backup that was read. */
+  readonly number?: number | undefined
   /** The numbers of the directory's backups that were not read, if there are any. */
   readonly otherBackups?: readonly number[]
 }
@@ -71,20 +70,17 @@ export async function inspect<T>(
 ): Promise<Inspected<T>> {
   const { host, directory } = options
   const disk = withoutWrites(host.disk)
-  const names = await disk.list(directory)
+  const names = isUrl(directory) ? [] : await disk.list(directory)
   await refuseClusterDirectory({ disk, directory }, names)
-  const isBackup = !names.includes(IDENTITY_NAME) && names.includes(BACKUP_MANIFEST_NAME)
-  if (!isBackup && !names.includes(IDENTITY_NAME) && !names.includes(BEGUN_NAME))
+  const isStore = names.includes('log') || names.includes(BEGUN_NAME)
+  if (!isStore && (await kindOfBackup(options, directory)) !== undefined) return inspectBackup(options, use)
+  if (!names.includes(IDENTITY_NAME) && !names.includes(BEGUN_NAME))
     throw new DiskError('not-found', directory, `There is no store or backup in ${directory}`)
-  // Every startup creates a log file, and every backup a copy of the manifest of the log.
-  const listFiles = async (): Promise<string> =>
-    (isBackup
-      ? await disk.list(`${directory}/${FILES_NAME}`).catch(() => [])
-      : await storeFiles({ disk, directory })
-    ).join()
+  // Every startup creates a log file.
+  const listFiles = async (): Promise<string> => (await storeFiles({ disk, directory })).join()
   const before = await listFiles()
-  const answer = isBackup ? undefined : requestHold(host, directory, options.signal)
-  const hold = await (answer && (options.whileAsking?.(answer) ?? answer))
+  const answer = requestHold(host, directory, options.signal)
+  const hold = await (options.whileAsking?.(answer) ?? answer)
   const signal = anyOf(options.signal, hold?.lost)
   const errors: LogError[] = []
   const onCorruption = (error: LogError): void => void errors.push(error)
@@ -95,19 +91,8 @@ export async function inspect<T>(
   let snapshot: Snapshot | undefined
   let value: T | undefined
   let failure: unknown
-  let otherBackups: number[] = []
   try {
-    const backup = isBackup ? await readBackupManifest(disk, directory, onCorruption) : undefined
-    if (backup?.number === 0)
-      throw new LogError('damaged', `The backup in ${directory} was interrupted. Repeat it`, {
-        path: directory,
-      })
-    const listed = hold?.held ?? (backup && chooseBackup(directory, backup, options.number))
-    if (backup !== undefined)
-      otherBackups = backupsOf(backup).flatMap(({ number }) =>
-        number === (options.number ?? backup.number) ? [] : number,
-      )
-    snapshot = await openSnapshot({ disk, directory, listed, onCorruption, onRead })
+    snapshot = await openSnapshot({ disk, directory, listed: hold?.held, onCorruption, onRead })
     value = await use(snapshot)
     if (hold !== undefined) {
       // The snapshot has these two from the owner's memory, but the next startup reads the files.
@@ -127,11 +112,41 @@ export async function inspect<T>(
   if ((failure !== undefined || errors.length > 0) && hold === undefined && before !== (await listFiles()))
     throw new LogError('closed', `Another process changed ${directory} while it was being read. Try again`)
   if (failure !== undefined) throw failure
-  const kind = isBackup ? 'backup' : hold === undefined ? 'stopped' : 'running'
+  const kind = hold === undefined ? 'stopped' : 'running'
+  return { kind, problems: errors.map((error) => problemOf(error, snapshot)), value }
+}
+
+async function inspectBackup<T>(
+  options: InspectionOptions,
+  use: (snapshot: Snapshot) => Promise<T>,
+): Promise<Inspected<T>> {
+  const { directory: url } = options
+  const errors: LogError[] = []
+  const onCorruption = (error: LogError): void => void errors.push(error)
+  let snapshot: Snapshot | undefined
+  let chosen: number | undefined
+  const value = await withServerBackup(options, url, async (backup) => {
+    const { manifest, flaw, copies, objects } = backup
+    chosen = manifest.number
+    if (flaw !== undefined) onCorruption(flaw)
+    const chunks = manifest.archived && { url: objects.store.url, prefix: manifest.prefix }
+    snapshot = await copies.snapshot(manifest, { onCorruption, chunks })
+    const result = await use(snapshot)
+    copies.throwIfFailed()
+    if (errors.length > 0) await refuseIfDeleted(objects, manifest.number)
+    return result
+  }).catch((error: unknown) => {
+    if (!isDamage(error)) throw error
+    return void onCorruption(error)
+  })
+  const numbers = (await listBackups(options, url)).map(({ number }) => number)
+  const number = chosen ?? options.number ?? numbers.at(-1)
+  const otherBackups = numbers.filter((one) => one !== number)
   return {
-    kind,
+    kind: 'backup',
     problems: errors.map((error) => problemOf(error, snapshot)),
     value,
+    number,
     ...(otherBackups.length > 0 && { otherBackups }),
   }
 }
@@ -201,6 +216,8 @@ export async function verify(options: VerifyOptions): Promise<Inspected<Verified
     outcome = { checked: false, error: error.message }
   }
   if (found.length > 0 && local.kind !== 'backup') found = await stillNamed(options, found)
+  else if (found.length > 0)
+    await withDestination(options, options.directory, (objects) => refuseIfDeleted(objects, local.number!))
   found.sort((a, b) => (a.path < b.path ? -1 : 1))
   const accepted = found.flatMap(({ isAccepted, path, message, stored, lost }) =>
     isAccepted ? { path, message, lost: lostRangesOf(stored.segment, lost) } : [],

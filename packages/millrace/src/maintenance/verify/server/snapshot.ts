@@ -3,15 +3,9 @@
  * own recovery can read them.
  */
 import { type Disk, DiskError, type File } from '../../../base/host.ts'
-import {
-  chunksUrlOf,
-  FILES_NAME,
-  type BackupManifest,
-  type CopiedFile,
-} from '../../backup/server/backup-manifest.ts'
 import { ARCHIVE_NAME, IDENTITY_NAME, readIdentity } from '../../../segment-store/identity.ts'
 import { finalMarker } from '../../../segment-store/log/adoption.ts'
-import { type HeldFile, type HeldFiles, LogError } from '../../../segment-store/log/durable-log.ts'
+import { type HeldFile, LogError } from '../../../segment-store/log/durable-log.ts'
 import { type DiskDirectory, sizeOf } from '../../../segment-store/log/files/files.ts'
 
 export interface SnapshotFile {
@@ -29,15 +23,21 @@ export interface Snapshot extends DiskDirectory {
   readonly storeId: Buffer
   /** By their paths in `disk`. */
   readonly files: ReadonlyMap<string, SnapshotFile>
-  /** For a backup that has its own chunks: the URL of their object store. */
-  readonly chunksUrl?: string | undefined
+  /** For a backup that has its own chunks: its destination, and their prefix in that. */
+  readonly chunks?: { readonly url: string; readonly prefix: string | undefined } | undefined
   /** Receives all corruption that is found while the snapshot is read. */
   readonly onCorruption: (error: LogError) => void
 }
 
-export interface SnapshotOptions extends DiskDirectory {
+interface ListedFile
+  extends Partial<Pick<HeldFile, 'bytes' | 'content'> & Pick<SnapshotFile, 'path' | 'crc'>> {
+  readonly name: string
+  readonly mark?: HeldFile['mark']
+}
+
+export interface SnapshotOptions extends DiskDirectory, Pick<Snapshot, 'chunks'> {
   /** The files of a running store or of a backup. Without it, the snapshot has the files in the directory. */
-  readonly listed?: Pick<HeldFiles, 'storeId' | 'files'> | BackupManifest | undefined
+  readonly listed?: { readonly storeId: string; readonly files: readonly ListedFile[] } | undefined
   readonly onCorruption: (error: LogError) => void
   /** Called before each read. May throw to cancel. */
   readonly onRead: () => void
@@ -47,10 +47,8 @@ export interface SnapshotOptions extends DiskDirectory {
 export async function openSnapshot(options: SnapshotOptions): Promise<Snapshot> {
   const { directory, listed, onCorruption } = options
   const files = new Map<string, SnapshotFile>()
-  const wanted: readonly (Partial<CopiedFile> & Pick<HeldFile, 'name' | 'content'>)[] =
-    listed?.files ?? (await storeFiles(options)).map((name) => ({ name }))
-  for (const { name, copy, crc, content, mark, bytes: listedBytes } of wanted) {
-    const path = `${directory}/${copy === undefined ? name : `${FILES_NAME}/${copy}`}`
+  const wanted: readonly ListedFile[] = listed?.files ?? (await storeFiles(options)).map((name) => ({ name }))
+  for (const { name, path = `${directory}/${name}`, crc, content, mark, bytes: listedBytes } of wanted) {
     const size = content === undefined ? await sizeOf(options.disk, path) : 0
     if (content === undefined && (size ?? -1) < (listedBytes ?? 0))
       onCorruption(
@@ -73,15 +71,7 @@ export async function openSnapshot(options: SnapshotOptions): Promise<Snapshot> 
       [...files.keys()].filter((one) => one.startsWith(`${path}/`)).map((one) => one.slice(path.length + 1)),
   })
   const { storeId } = await readIdentity({ disk, directory }, IDENTITY_NAME, onCorruption)
-  const hasChunks = listed !== undefined && 'chunks' in listed && listed.chunks !== undefined
-  return {
-    disk,
-    directory,
-    storeId,
-    files,
-    onCorruption,
-    chunksUrl: hasChunks ? chunksUrlOf(directory) : undefined,
-  }
+  return { disk, directory, storeId, files, onCorruption, chunks: options.chunks }
 }
 
 /** The files that recovery reads, relative to the data directory. */
@@ -96,7 +86,12 @@ export async function storeFiles({ disk, directory }: DiskDirectory): Promise<st
 }
 
 const ignore = async (): Promise<void> => undefined
-const NO_WRITES = { write: ignore, writeDurable: ignore, sync: ignore, truncate: ignore }
+export const NO_WRITES: Pick<File, 'write' | 'writeDurable' | 'sync' | 'truncate'> = {
+  write: ignore,
+  writeDurable: ignore,
+  sync: ignore,
+  truncate: ignore,
+}
 
 /** Discards all changes, because the log's readers repair a corrupt file from its copy as they go. */
 export function withoutWrites(disk: Pick<Disk, 'open' | 'list'>): Disk {

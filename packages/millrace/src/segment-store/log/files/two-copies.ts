@@ -67,7 +67,7 @@ function twice(content: Buffer): Buffer {
   return bytes
 }
 
-function copiesIn(bytes: Buffer): Buffer[] {
+export function copiesIn(bytes: Buffer): Buffer[] {
   const second = roundUp(bytes.length / 2, PAGE_BYTES)
   if (bytes.length <= second) return []
   return [bytes.subarray(0, bytes.length - second), bytes.subarray(second)]

@@ -33,6 +33,22 @@ export async function hasSameFrames(of: ScannedFile, copy: FileCopy): Promise<bo
   return false
 }
 
+/**
+ * Whether the copy has an intact frame where the file has another one, or an end marker. Corruption cannot cause that, so the
+ * store was rolled back.
+ */
+export async function hasDiverged(of: ScannedFile, copy: FileCopy): Promise<boolean> {
+  const own = intactFrames(of)
+  let next = await own.next()
+  for await (const { header, bytes } of intactFrames({ ...of, ...copy })) {
+    while (next.done !== true && next.value.header.position < header.position) next = await own.next()
+    if (next.done === true) break
+    const isAtFrame = header.kind === 'frame' && next.value.header.position === header.position
+    if (isAtFrame && !next.value.bytes.equals(bytes)) return true
+  }
+  return false
+}
+
 /** Whether a frame begins in these pages of a log file. Its header checksums the whole frame. */
 export function hasFrame(pages: Buffer, first: Parameters<typeof readHeader>[1]): boolean {
   for (let at = 0; at + HEADER_BYTES <= pages.length; at += PAGE_BYTES) {
