@@ -406,7 +406,7 @@ test(
 )
 
 test(
-  'mirrored topic: after a promotion, a share group needs the offsets of all partitions',
+  'mirrored topic: after a promotion, a new share group needs the offsets of all partitions',
   withSites(async (scene) => {
     await scene.eu.produce('t', ['done', 'open'])
     await scene.expectEqual()
@@ -418,5 +418,43 @@ test(
     await rejects(member.heartbeat('t'), /--reset-offsets/)
     await setShareOffsets(scene.us, [1, 0], 't')
     deepStrictEqual(await (await member.heartbeat('t')).fetch(), ['open#1'])
+  }),
+)
+
+test(
+  'mirrored topic: a promotion shows the records that the source has truncated, without aborted ones',
+  withSites(async (scene) => {
+    const { sites, eu } = scene
+    succeeded(await eu.produce('t', ['a']))
+    succeeded(await eu.request('EndTxn', 3, { ...(await scene.begin('aborted')), committed: false }))
+    for (const value of ['b', 'c']) {
+      succeeded(await eu.produce('t', [value]))
+      await sites.world.sleep(1500)
+      await scene.stream('eu').truncate('tail')
+      // The second pass forgets the transaction.
+      for (let pass = 0; pass < 2; pass++) await (await sites.at('eu').server.broker()).partitions.clean()
+    }
+    await scene.promote('us')
+    for (const name of ['before', 'after']) {
+      const jobs = await scene.stream('us').queue(name, { from: 'head' }).receive({ limit: 10, waitMs: 500 })
+      deepStrictEqual(
+        jobs.map(({ value }) => value),
+        ['a', 'b', 'c'],
+      )
+      await sites.at('us').crash()
+    }
+  }),
+)
+
+test(
+  'mirrored topic: a share group continues after a planned promotion',
+  withSites(async (scene) => {
+    const member = await new ShareConsumer(scene.eu, 'one').heartbeat('t')
+    await scene.eu.produce('t', ['running', 'done'])
+    await member.fetch()
+    await member.acknowledge([1, 1, 1])
+    await scene.expectEqual()
+    await scene.promote('us')
+    deepStrictEqual(await (await new ShareConsumer(scene.us, 'two').heartbeat('t')).fetch(), ['running#1'])
   }),
 )

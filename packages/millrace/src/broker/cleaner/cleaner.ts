@@ -7,6 +7,7 @@ import { Mutex } from '../../base/concurrency/mutex.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { Excess } from '../../protocol/kafka/topics.ts'
+import { unlessMoving } from '../env.ts'
 import {
   batchBytesOf,
   type EntryLog,
@@ -19,16 +20,18 @@ import type { Limits } from '../partition/limits.ts'
 import type { OrderLog } from '../partition/order-log.ts'
 import { baseBytesOf, Compactor } from './compactor.ts'
 import { HeadCursor } from './head-cursor.ts'
+import { findHidden } from './hidden-records.ts'
 import { cutBefore, headIn } from './places.ts'
 
 /** A mirror that takes no cut for this long is not waited for. */
 const MIRROR_MS = 10_000
-/** The mirror of a topic stops if it misses an entry. So this many bytes without events wait for the next events to go. */
+/** A mirror that misses an entry stops, or loses its earlier offsets. So this many bytes without events wait for the next events to go. */
 const TRAILING_BYTES_MAX = 16 * 1024 * 1024
 /** Fewer are not worth the snapshot that dropping them takes. */
 const TRAILING_BYTES_MIN = 4096
 /** A deletion that has waited for this long is reported as failing. */
 const PENDING_MS_MAX = 10 * 60_000
+const RETRY = { delayMsMin: 100, delayMsMax: 60_000, growth: 2 }
 
 export class Cleaner {
   /** No queue moves back while another holds this. */
@@ -36,7 +39,7 @@ export class Cleaner {
   readonly #log: OrderLog
   readonly #turns = new Mutex()
   readonly #compactor: Compactor
-  readonly #inLog: HeadCursor
+  #inLog: HeadCursor
   #inBase: HeadCursor | undefined
   /** The log start in the last snapshot. */
   #storedStart: number
@@ -77,11 +80,37 @@ export class Cleaner {
     return this.#turns.run(() => this.#trim().then(read))
   }
 
+  /** After a promotion, lowers the log start to this site's head. Never rejects. */
+  async restoreStart(): Promise<void> {
+    const log = this.#log
+    const { state } = log
+    const restore = async (): Promise<void> => {
+      const to = state.start
+      const { start, aborted } = await findHidden(log, to)
+      await this.#turns.run(async () => {
+        // The mirror of a compacted topic has its source's head.
+        const isDue = state.hasForeignStart && start < to && log.limits.compaction === undefined
+        // Retention may have dropped entries during the scan.
+        const [first] = isDue ? await log.entries.read(log.entries.segment.startOffset, 0) : []
+        if (first !== undefined && state.hasForeignStart && state.start === to) {
+          state.aborted = [...aborted, ...state.aborted.filter(([, , marker]) => marker >= to)]
+          state.start = Math.max(start, first.offset)
+          this.#inLog = new HeadCursor(log, log.entries)
+          this.#storedStart = -1
+        }
+        state.hasForeignStart = undefined
+        await this.#trim()
+      })
+    }
+    await log.env.tasks.retry(log.task('log start'), RETRY, () => restore().catch(unlessMoving))
+  }
+
   /** For DeleteRecords. Records that are still held have no events to truncate, and are only hidden. */
   async deleteBefore(offset: number): Promise<void> {
     const log = this.#log
     log.requireWritable()
     const { state } = log
+    state.hasForeignStart = undefined
     const copied = Math.min(offset, state.copiedTo)
     if (copied > this.#requestedTo) {
       await log.durable()
@@ -272,8 +301,7 @@ export class Cleaner {
     }
     const trailing = unused - Math.max(passedTo, entries.segment.startOffset)
     const isForMirror =
-      log.isTopic &&
-      trailing >= TRAILING_BYTES_MIN &&
+      trailing >= (log.isTopic ? TRAILING_BYTES_MIN : 1) &&
       trailing < TRAILING_BYTES_MAX &&
       (await this.#mayBeMirrored(isOverQuota))
     if (isForMirror || (log.isTopic && trailing < TRAILING_BYTES_MIN)) unused = Math.min(unused, passedTo)

@@ -1,6 +1,6 @@
 /** The partitions that this node leads. Once opened, a partition stays open and follows its stream. */
 import { inParallel } from '../../base/concurrency/queues.ts'
-import { nextLoopIteration, orAborted, sleep } from '../../base/concurrency/waiting.ts'
+import { nextLoopIteration, orAborted, sleep, within } from '../../base/concurrency/waiting.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
 import { parsePartitionSegment, partitionSegmentName, type Topic } from '../../protocol/kafka/topics.ts'
@@ -16,6 +16,8 @@ import { Partition } from './partition.ts'
 import { TruncatedError } from './entries.ts'
 
 const POLL_MS = 20
+/** A longer search for the records that a former source has deleted continues while the partition serves. */
+const RESTORE_START_MS = 2000
 /** Order logs that are opened together without a request. */
 const ADOPTED_AT_ONCE = 64
 
@@ -196,6 +198,8 @@ export class Partitions {
     const partition = new Partition(log)
     try {
       await partition.follower.refresh.run()
+      if (log.state.hasForeignStart && !log.isCopy)
+        await within(env.host.clock, RESTORE_START_MS, () => partition.cleaner.restoreStart())
       if (this.#closing.aborted) throw notLeader()
     } catch (error) {
       log.close(notLeader())

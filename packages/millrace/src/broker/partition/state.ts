@@ -119,6 +119,8 @@ export class PartitionState {
 
   // The cleaner changes `start` and the following without an entry, and then writes a snapshot.
   base: Base | undefined
+  /** `start` is that of a former source, and this site may have earlier records. */
+  hasForeignStart: true | undefined
 
   readonly #isTopic: boolean
 
@@ -295,6 +297,7 @@ export class PartitionState {
 
   #promote({ mark: term, offset, count }: Entry): void {
     this.promoted = { term, offset }
+    if (this.start > 0 && this.base === undefined) this.hasForeignStart = true
     if (count > 0) this.gaps.push([offset, this.end])
   }
 

@@ -282,3 +282,20 @@ for (let seed = 1; seed <= sized(2, 40); seed++)
       seed,
     ),
   )
+
+test(
+  'queue copies: the events of a stream that was truncated during an outage are jobs at its promoted mirror',
+  play(async ({ sites, eu, us, mirror }) => {
+    await streamAt(eu).writeAll(['a', 'b'])
+    await run(eu)
+    await mirror()
+    await us.stop('us')
+    await streamAt(eu).truncate('tail')
+    await streamAt(eu).update({ scaling: { segments: 2 } })
+    await sites.world.sleep(35_000)
+    await us.start()
+    await us.store.mirror(NAME).promote()
+    await queueAt(us).reset('head')
+    deepStrictEqual(await run(us), ['a', 'b'])
+  }),
+)
