@@ -38,6 +38,7 @@ const FEATURES = {
   'dead letters': [0.5, 'queues'],
   delays: [0.4, 'queues'],
   'full budgets': [0.4, 'queues'],
+  'stream restores': [0.5, 'queues'],
   process: [0.25],
   mirrors: [0.75],
   'retention at mirrors': [0.4, 'mirrors'],

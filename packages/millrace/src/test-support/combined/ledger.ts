@@ -14,7 +14,7 @@ export class Account {
   readonly holder: 'group' | 'queue'
   readonly name: string
   readonly feed: Feed
-  readonly site: string
+  site: string
   readonly openedMs: number
   /** The application has sent an acknowledgement, or the record could be gone before the promise began. */
   readonly settled: Set<number>
@@ -22,6 +22,8 @@ export class Account {
   readonly cancelled: Set<number> = new Set()
   /** Seen in the dead-letter stream, and when that was last. */
   readonly deadLetters: Map<number, number> = new Map()
+  /** The dead letters at a forced promotion. Their jobs may run once as repeats, and once more after a redrive. */
+  readonly repeatable: Set<number> = new Set()
   /** How many `events-missed` the group's readers have reported. */
   reports = 0
   isClosed = false
@@ -87,6 +89,30 @@ export class Account {
     for (const [id, seenMs] of this.deadLetters)
       if (!ids.has(id) && seenMs > rolledBackMs) fail(`deleted: the dead letter of ${this.feed.show(id)}`)
     for (const id of ids) this.deadLetters.set(id, nowMs)
+  }
+
+  /**
+   * A promotion carries a queue's promise to the other site. The mirror's retention has had to wait for the queue, but only for
+   * records from after the queue's start and the last restore. A planned promotion has checked all others.
+   */
+  moveTo(
+    site: string,
+    { isExact, nowMs, rolledBackMs }: { isExact: boolean; nowMs: number; rolledBackMs: number },
+  ): void {
+    const { feed } = this
+    feed.expire(nowMs)
+    const isTaken = (id: number): boolean => this.#deletersOf(id).some((one) => !WAITING.includes(one))
+    for (const id of feed.records.keys()) if (isTaken(id)) this.settled.add(id)
+    this.site = site
+    for (const { id, sentMs } of isExact ? [] : feed.records.values())
+      if (isTaken(id) || (feed.at(site).released.has(id) && sentMs <= Math.max(this.openedMs, rolledBackMs)))
+        this.settled.add(id)
+  }
+
+  /** After a forced promotion, the queue owes each job again whose dead letter has not arrived. */
+  keepDeadLetters(arrived: ReadonlySet<number>): void {
+    for (const id of this.deadLetters.keys()) if (!arrived.has(id)) this.deadLetters.delete(id)
+    for (const id of arrived) this.repeatable.add(id)
   }
 
   #deletersOf(id: number): Deleter[] {

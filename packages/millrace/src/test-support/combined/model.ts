@@ -253,6 +253,8 @@ export class Feed {
     this.expire(nowMs)
     this.caughtUp(site)
     this.source = site
+    // Only a topic has had offsets for all its records from their start.
+    if (this.kind === 'topic' && this.compaction === undefined && !this.isAlias) this.at(site).hidden.clear()
   }
 
   /** A forced promotion may lose the records that the site is not known to have. Returns those that were committed. */

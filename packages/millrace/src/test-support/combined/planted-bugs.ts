@@ -64,10 +64,10 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     symptom: /(starved|rewound): queues/,
     edits: [['client/queue/pacer.ts', 'return this.#wasShort && nowMs < this.#turnEndMs', 'return true']],
   },
-  'a queue starts over after a promotion': {
+  'a promotion copies the cursor of a queue without its jobs': {
     seed: 22,
-    symptom: /accepted: queues/,
-    edits: [['controller/queue/catalog.ts', 'record.term !== undefined', 'false']],
+    symptom: /(deleted|skipped|disorder|uncounted): queues/,
+    edits: [['controller/mirror/queues/copies.ts', 'while (slice.pages!.length > 0)', 'while (false)']],
   },
   "a node's store time follows a step of its clock": {
     seed: 32,

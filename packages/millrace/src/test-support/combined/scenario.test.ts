@@ -51,6 +51,8 @@ const EFFECTS = [
   'a delayed job runs',
   'process() continues',
   'work needs a start after a promotion',
+  'a queue continues after a planned promotion',
+  'a queue continues after a forced promotion',
   'a mirror catches up',
   'a mirror stops',
   'a mirror keeps more than its source',

@@ -20,6 +20,7 @@ import { acceptLoss } from './actions/losses.ts'
 import { catchUp, MIRRORS } from './actions/mirrors.ts'
 import { useNames } from './actions/names.ts'
 import { PROTECTION } from './actions/protection.ts'
+import { STREAM_RESTORES } from './actions/stream-restores.ts'
 import { createFeeds, STREAMS } from './actions/streams.ts'
 import { changeUsers, checkUsers } from './actions/users.ts'
 import { finishWork, work } from './actions/work.ts'
@@ -35,6 +36,7 @@ export const ACTIONS: Actions = {
   ...GROUPS,
   ...MIRRORS,
   ...FAILURES,
+  ...STREAM_RESTORES,
   ...CLOCKS,
   ...PROTECTION,
   ...ACTIVE_ACTIVE,

@@ -22,6 +22,7 @@ import { CLUSTER_ARCHIVE, SimCluster } from '../cluster/sim-cluster.ts'
 import type { World } from '../../testing/sim/world.ts'
 
 const PORTS = { controller: 9090, store: 12_345 }
+const LOG = { fileBytesFirst: 64 * 1024, fileBytesMax: 1024 * 1024 }
 const POLL_MS = 50
 
 type Settings = Partial<Omit<ServerOptions, 'cluster' | 'listen'>> & {
@@ -182,6 +183,21 @@ export class SimSite {
     await copyStore({ host, from: this.#data, to, held: await this.server.store.holdFiles() })
   }
 
+  /** Serves the backup of a single server without an archive beside that server, as `serve --rescue` does. */
+  async serveBackup(from: string): Promise<{ server: Server; uri: string }> {
+    const { name } = this
+    const { host } = this.#world.node(name)
+    const data = `${from}-restored`
+    await restoreStore({ host, from, to: data })
+    const listen = {
+      controller: { host: name, port: PORTS.controller + 100 },
+      segmentStore: { host: name, port: PORTS.store + 100 },
+      transport: 'local',
+    } as const
+    const server = await startServer({ host, data, log: LOG, listen, rescue: true })
+    return { server, uri: `tcp://${name}:${listen.controller.port}` }
+  }
+
   /** Deletes chunks from the archive, and accepts their loss. */
   async lose(chunks: readonly string[]): Promise<void> {
     const archive = this.#archive
@@ -272,7 +288,7 @@ export class SimSite {
     return startServer({
       host,
       data: this.#data,
-      log: { fileBytesFirst: 64 * 1024, fileBytesMax: 1024 * 1024 },
+      log: LOG,
       ...this.#settings,
       ...own,
       listen: {

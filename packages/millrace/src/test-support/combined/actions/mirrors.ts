@@ -6,6 +6,8 @@ import { allowRepeats, type Feed, idsOf, without, type Written } from '../model.
 import { type Actions, type Run, SET, SET_TAGS } from '../run.ts'
 import { scoped } from '../site.ts'
 import { visit } from './groups.ts'
+import { mirrorDeadLetters, moveQueue, moveQueueByForce, promoteWithQueue, workingQueue } from './moves.ts'
+import { work } from './work.ts'
 import { write } from './writes.ts'
 import { unprotect } from './protection.ts'
 
@@ -28,18 +30,22 @@ export const MIRRORS: Actions = {
     async play(run, _, random) {
       const { secondary, world } = run
       await catchUp(run, ...run.feeds)
-      run.ledger.close(() => true)
+      const dead = await mirrorDeadLetters(run)
+      run.ledger.close(({ holder }) => holder === 'group')
       for (const feed of run.feeds) {
         const own = random.fork(feed.name)
         run.note(`  ${feed.name} moves to ${secondary.name}`)
-        await run.withCrash(own, 100, () =>
+        const [, hasQueue] = await run.withCrash(own, 100, () =>
           Promise.all([
             write(run, feed, own, { rounds: own.pick([0, 5]), mayBeRefused: true }),
-            run.retry(() => secondary.mirror(feed.target).promote()),
+            promoteWithQueue(run, feed),
           ]),
         )
         feed.promote(secondary.name, world.nowMs)
+        if (hasQueue) moveQueue(run, { isExact: true })
       }
+      if (dead !== undefined) await run.retry(() => secondary.mirror(dead).promote())
+      run.ledger.close(({ site }) => site !== secondary.name)
       run.primary = secondary
       run.promotions++
       run.backup = undefined
@@ -52,7 +58,8 @@ export const MIRRORS: Actions = {
     when: (run) => run.isMirrored,
     async play(run, busy, random) {
       const { primary: old, secondary, world } = run
-      await catchUp(run, ...run.feeds)
+      for (const feed of run.feeds) if (!(await hasSameShape(run, feed))) await catchUp(run, feed)
+      const dead = await mirrorDeadLetters(run)
       const cut = world
         .sleep(random.exponential(100))
         .then(() => world.network.partition(old.machines, secondary.machines))
@@ -60,15 +67,21 @@ export const MIRRORS: Actions = {
       await checkCopy(run, old, busy)
       for (const group of run.groups)
         if (group.home === undefined && random.chance(0.5)) await visit(run, group, Infinity)
-      run.ledger.close(() => true)
+      if (workingQueue(run) && random.fork('works').chance(0.5))
+        await work(run, 'queues', random.fork('work'))
+      run.ledger.close(({ holder }) => holder === 'group')
+      const paused: string[] = []
       const atRisk = new Map<Feed, Written[]>()
       for (const feed of run.feeds) {
         run.note(`  ${feed.name} moves to ${secondary.name}`)
-        await run.withCrash(random.fork(feed.name), 30, () =>
+        const promoted = await run.withCrash(random.fork(feed.name), 30, () =>
           run.retry(() => secondary.mirror(feed.target).promote({ force: true })),
         )
+        paused.push(...promoted.flatMap(({ pausedQueues = [] }) => pausedQueues.map(({ name }) => name)))
         atRisk.set(feed, feed.fork(secondary.name, world.nowMs))
       }
+      await moveQueueByForce(run, paused, dead)
+      run.ledger.close(({ site }) => site === old.name)
       run.primary = secondary
       run.promotions++
       run.backup = undefined
@@ -77,8 +90,17 @@ export const MIRRORS: Actions = {
       await write(run, busy, random.fork('after'))
       world.network.heal()
       for (const feed of run.feeds) await rejoin(run, feed, atRisk.get(feed)!)
+      if (dead !== undefined) await run.retry(() => old.mirror(dead).rejoin({ force: true }))
     },
   },
+}
+
+/** The model lets a forced promotion lose records, but no switch, seal, growth or compaction. */
+async function hasSameShape(run: Run, feed: Feed): Promise<boolean> {
+  if (feed.isAlias || feed.compaction !== undefined) return false
+  const source = await run.primary.stream(feed.name).info()
+  const { sealed, topology, mirror } = await run.secondary.stream(feed.name).info()
+  return sealed === source.sealed && topology.epoch === source.topology.epoch && mirror?.state !== 'stopped'
 }
 
 export async function introduceSites(run: Run): Promise<void> {

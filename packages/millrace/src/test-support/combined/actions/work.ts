@@ -1,4 +1,4 @@
-/** Queues and `process()`. Neither is mirrored, so both run where the writers are, and end with a promotion. */
+/** Queues and `process()`. Both run where the writers are. */
 import { deepStrictEqual, fail, ok } from 'node:assert/strict'
 import { isMillraceError } from '../../../client/errors.ts'
 import type { Job } from '../../../client/queue/types.ts'
@@ -131,7 +131,7 @@ async function visitQueue(run: Run, own: Work, random: SimRandom, limit: number)
     const record = feed.records.get(job.value.id) ?? fail(`phantom: ${name} got ${job.value.id}`)
     const { id, key, outcome, notBeforeMs = 0 } = record
     ok(
-      !progress.delivered.has(id),
+      !progress.delivered.has(id) || account.repeatable.has(id),
       `rewound: ${name} got ${feed.show(id)} after it was acknowledged or cancelled`,
     )
     ok(outcome.status !== 'open' && outcome.status !== 'aborted', `uncommitted: ${name} got ${feed.show(id)}`)

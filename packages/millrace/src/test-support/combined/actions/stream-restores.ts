@@ -1,0 +1,42 @@
+/** Deletes a feed by mistake, and brings it back with `stream restore`. Its queue's account stays open, and nothing may repeat. */
+import { called } from '../../../client/errors.ts'
+import { checkCopy } from '../checks.ts'
+import type { Actions } from '../run.ts'
+import { SCOPE } from '../site.ts'
+import { replaceMirror } from './mirrors.ts'
+import { workingQueue } from './moves.ts'
+import { unprotect } from './protection.ts'
+
+export const STREAM_RESTORES: Actions = {
+  'delete and restore a stream': {
+    needs: ['stream restores'],
+    weight: 6,
+    // The model lacks what a restore does to sets and `process()`. The backup is served beside a server without an archive.
+    when: (run, feed) =>
+      workingQueue(run, feed) !== undefined &&
+      run.work.get('process')?.feed !== feed &&
+      !(run.has('sets') || run.has('archive') || run.primary.isCluster),
+    async play(run, feed) {
+      const { primary, world } = run
+      const from = `rescue-${run.nextId()}`
+      await unprotect(run, primary, feed)
+      await checkCopy(run, primary, feed)
+      await primary.backUp(from)
+      await primary.stream(feed.name).delete()
+      run.backup = undefined
+      const { server, uri } = await primary.serveBackup(from)
+      await primary.store.site(from).add({ uri })
+      const restore = () =>
+        called(feed.name, () => primary.controller.restoreStream({ scope: SCOPE, stream: feed.name, from }))
+      await run.eventually(async () =>
+        (await run.retry(restore)).state === 'copying' ? `stuck: the restore of ${feed.name}` : undefined,
+      )
+      await primary.store.site(from).remove()
+      await server.close()
+      feed.expire(world.nowMs)
+      const { retention } = feed.at(primary.name)
+      retention.set(feed.name, { batchBytes: retention.get(feed.name)?.batchBytes })
+      if (run.isMirrored) await replaceMirror(run, feed)
+    },
+  },
+}
