@@ -315,6 +315,7 @@ const FIGURE_BARS: readonly (Pick<Bar, 'part' | 'name' | 'bar'> & Partial<Pick<B
   { part: 'mirrors', name: 'lag p99 at 20 MB/s and 80 ms', bar: 1000 },
   { part: 'mirrors', name: 'rate of catching up to P4', bar: 0.5, better: 'more' },
   { part: 'mirrors', name: 'planned promotion until the first write', bar: 5000 },
+  { part: 'promotion', name: 'time without writes, with 10,000 delayed jobs', bar: 10_000 },
   { part: 'http', name: 'rate of single events to an empty fastify route', bar: 0.33, better: 'more' },
   { part: 'http', name: 'rate of NDJSON to P4', bar: 0.33, better: 'more' },
   { part: 'http', name: 'written to read p99 with 2,000 followers', bar: 100 },

@@ -41,6 +41,7 @@ const PARTS = [
   'mirrors',
   'queues',
   'delayed',
+  'promotion',
   'http',
   'kafka',
   'shares',

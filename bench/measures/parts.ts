@@ -24,6 +24,7 @@ import { measureMirrors } from './storage/mirrors.ts'
 import { measureKills, measureProcess } from './work/process.ts'
 import { measureOpening } from './server/opening.ts'
 import { measureDelayed } from './work/delayed.ts'
+import { measurePromotion } from './work/promotion.ts'
 import { measureQueues } from './work/queues.ts'
 import { measureRecords } from './protocols/records.ts'
 import { measureRecovery } from './storage/recovery.ts'
@@ -73,6 +74,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   mirrors: measureMirrors,
   queues: measureQueues,
   delayed: measureDelayed,
+  promotion: measurePromotion,
   http: measureHttp,
   kafka: measureKafka,
   shares: measureShares,
