@@ -40,11 +40,21 @@ test(
         match((await mirror('status')).stdout, /^shop\/orders +eu +following +0 bytes/m)
         match((await run(['stream', 'describe', 'shop/orders'])).stdout, /mirror +from eu, following/)
         strictEqual((await mirror('promote', '--force')).status, 2)
-        deepStrictEqual(JSON.parse((await mirror('promote', '--json')).stdout), {
+        await store.stream('shop/orders').queue('work', { deadLetter: 'shop/dead' }).create()
+        match((await mirror('promote')).stderr, /shop\/dead.*--without-queues/)
+        deepStrictEqual(JSON.parse((await mirror('promote', '--without-queues', '--json')).stdout), {
           name: 'shop/orders',
           term: 1,
           source: 'read-only',
         })
+
+        await store.stream('shop/jobs', { key: null }).write(1)
+        await store.stream('shop/jobs').queue('work').create()
+        await run(['mirror', 'create', 'shop/jobs', '--from', 'eu', '--wait'])
+        match(
+          (await run(['mirror', 'promote', 'shop/jobs', '--force', '--yes'])).stdout,
+          /Up to 1 job may run again.*queue resume shop\/work/,
+        )
 
         strictEqual((await run(['stream', 'create', 'web/clicks', '--sites', 'eu,us,ap'])).status, 2)
         strictEqual((await run(['stream', 'create', 'web/clicks', '--sites', 'eu,us'])).status, 0)

@@ -73,6 +73,11 @@ test('sites: credentials are checked and never returned, and only administrators
     await write(admin, 'shop/orders', 'tea')
     await store.mirror('shop/orders').create({ from: 'eu' })
     await sites.until(async () => (await read(store, 'shop/orders')).length === 1)
+    await admin.stream('shop/orders').queue('private').create()
+    await rejects(store.mirror('shop/orders').promote(), {
+      code: 'conflict',
+      message: /may not read all of them/,
+    })
 
     await rejects(copier.site('us').add({ uri }), { code: 'unauthorized' })
     await admin.site('us').add({ uri })
