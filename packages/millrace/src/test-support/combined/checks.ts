@@ -35,6 +35,7 @@ export async function checkView(run: Run, site: Site, feed: Feed, view: View): P
   let found: Found[] = []
   await run.eventually(async () => {
     found = await site.read(feed.name, view)
+    if (view === 'stream') run.ledger.positions.notePointers(feed, found)
     const missing = feed.check(site.name, view, found, run.world.nowMs)
     if (missing.length > 0)
       return `lost: the ${view} ${feed.name} at ${site.name} lacks ${feed.list(missing)}`

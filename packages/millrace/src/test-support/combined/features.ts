@@ -33,6 +33,9 @@ const FEATURES = {
   quotas: [0.25],
   validation: [0.25],
   groups: [0.6],
+  'saved positions': [0.6],
+  /** An offset from another history then falls between two events. */
+  'equal sizes': [0.5],
   keeps: [0.6, 'groups'],
   queues: [0.5],
   'dead letters': [0.5, 'queues'],

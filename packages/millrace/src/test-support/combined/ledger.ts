@@ -5,6 +5,7 @@
  */
 import { fail } from 'node:assert/strict'
 import type { Deleter, Feed, Written } from './model.ts'
+import { Positions } from './positions.ts'
 
 /** The deleters that wait for groups and queues, from "What deletes events" in the guide. All others report what they take. */
 const WAITING: readonly Deleter[] = ['retention by age', 'retention by size', 'retention.bytes']
@@ -123,6 +124,7 @@ export class Account {
 export class Ledger {
   /** The time of the last restore. */
   rolledBackMs = -1
+  readonly positions: Positions = new Positions()
   readonly #accounts: Account[] = []
 
   /** Call when the holder exists. Returns its account if that is open already. */

@@ -29,6 +29,11 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
       ],
     ],
   },
+  'a position is not compared with the marks of its segments': {
+    seed: 45,
+    symptom: /misfit: /,
+    edits: [['protocol/era.ts', 'return one !== other &&', 'return false &&']],
+  },
   'retention does not wait for a queue': {
     seed: 11,
     symptom: /(deleted|skipped): queues/,

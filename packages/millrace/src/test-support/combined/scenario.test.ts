@@ -30,6 +30,9 @@ const EFFECTS = [
   'a group continues in a stream',
   'a group continues in a topic',
   'a group continues in a set',
+  'a saved position continues',
+  'a saved position reports a gap',
+  'a saved position is lost',
   'a job runs in key order',
   'a job is blocked',
   'a job is acknowledged late',
@@ -75,8 +78,11 @@ test('simulation: all features work together', async () => {
 })
 
 test('simulation: the model and the ledger import nothing from the product', () => {
-  for (const file of ['model.ts', 'ledger.ts'])
-    doesNotMatch(readFileSync(join(import.meta.dirname, file), 'utf8'), /from '(?!node:|\.\/model\.ts)/)
+  for (const file of ['model.ts', 'ledger.ts', 'positions.ts'])
+    doesNotMatch(
+      readFileSync(join(import.meta.dirname, file), 'utf8'),
+      /from '(?!node:|\.\/(model|positions)\.ts)/,
+    )
 })
 
 test('simulation: each planted bug still applies to the source', () => {

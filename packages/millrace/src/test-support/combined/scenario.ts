@@ -19,6 +19,7 @@ import { deleteAbandonedGroups, GROUPS, visit } from './actions/groups.ts'
 import { acceptLoss } from './actions/losses.ts'
 import { catchUp, MIRRORS } from './actions/mirrors.ts'
 import { useNames } from './actions/names.ts'
+import { POSITIONS, replayPositions, usePositions } from './actions/positions.ts'
 import { PROTECTION } from './actions/protection.ts'
 import { STREAM_RESTORES } from './actions/stream-restores.ts'
 import { createFeeds, STREAMS } from './actions/streams.ts'
@@ -37,6 +38,7 @@ export const ACTIONS: Actions = {
   ...MIRRORS,
   ...FAILURES,
   ...STREAM_RESTORES,
+  ...POSITIONS,
   ...CLOCKS,
   ...PROTECTION,
   ...ACTIVE_ACTIVE,
@@ -102,6 +104,8 @@ async function act(run: Run, random: SimRandom): Promise<void> {
     .map(([name, { weight }]) => ({ name, draw: random.fork(name).exponential(1 / weight) }))
     .reduce((best, one) => (one.draw < best.draw ? one : best))
   await play(run, feed, chosen.name, random.fork('play'))
+  if (run.has('saved positions') && random.fork('positions').chance(0.3))
+    await usePositions(run, feed, random.fork('position'))
   // A check opens partitions and waits for transactions, so some actions must follow each other without one.
   if (random.chance(0.5)) for (const site of run.sitesOf(feed)) await checkCopy(run, site, feed)
 }
@@ -126,6 +130,7 @@ async function finish(run: Run): Promise<void> {
   await checkAll()
   for (const group of run.groups) await visit(run, group, Infinity)
   await finishWork(run)
+  for (const feed of run.feeds) await replayPositions(run, feed)
   await deleteAbandonedGroups(run)
   await run.passTime(26 * HOUR_MS)
   for (const feed of run.feeds) for (const site of run.sitesOf(feed)) await checkExpiry(run, site, feed)

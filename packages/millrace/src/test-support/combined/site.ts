@@ -13,6 +13,7 @@ import { fail } from 'node:assert/strict'
 import type { Mirror } from '../../client/metadata/mirror.ts'
 import type { Stream } from '../../client/stream.ts'
 import type { UserStorage } from '../../access/users/storage.ts'
+import type { Event } from '../../client/read/events.ts'
 import type { LoginSource } from '../../server/security/access-control.ts'
 import { loginsWith } from '../harness/users.ts'
 import { collect } from '../harness/values.ts'
@@ -78,12 +79,14 @@ export class Site extends SimSite {
   async read(name: string, view: View): Promise<Found[]> {
     if (view === 'topic') return this.kafka.readAll(name)
     const events = await collect(this.stream(name).read({ from: 'head', until: 'tail', tombstones: true }))
-    return events.map((event) => {
-      const { key, value, headers, time, pointer } = event
-      const metadata = { key, headers: { ...headers }, timeMs: time?.getTime(), isTombstone: value === null }
-      return { id: idOf(event), lane: key!, position: pointer, metadata }
-    })
+    return events.map(foundOf)
   }
+}
+
+export function foundOf(event: Event<Value | null>): Found {
+  const { key, value, headers, time, pointer } = event
+  const metadata = { key, headers: { ...headers }, timeMs: time?.getTime(), isTombstone: value === null }
+  return { id: idOf(event), lane: key!, position: pointer, metadata }
 }
 
 export function idOf({

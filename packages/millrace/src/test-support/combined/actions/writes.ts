@@ -286,7 +286,10 @@ class Writer {
     return range(0, random.between(1, 3)).map(() => {
       const id = this.#run.nextId()
       const { key, partitions } = this.#key(id, partition)
-      const value = { id, key, note: 'x'.repeat(random.integer(400)) }
+      const drawn = random.integer(400)
+      // An envelope has the id and the key a second time.
+      const own = `${id}${key}`.length * (feed.kind === 'metadata' ? 2 : 1)
+      const value = { id, key, note: 'x'.repeat(this.#run.has('equal sizes') ? 250 - own : drawn) }
       const isDelayed = feed.kind !== 'plain' && this.#run.has('delays') && random.chance(0.1)
       const notBeforeMs = isDelayed
         ? Math.ceil(this.#run.dateMs) + random.pick([3000, DELAY_MS_MAX])

@@ -1,0 +1,84 @@
+/** An application that keeps positions in a database of its own, which no restore rolls back. */
+import { isMillraceError } from '../../../client/errors.ts'
+import type { SimRandom } from '../../../testing/sim/sim-random.ts'
+import { collect } from '../../harness/values.ts'
+import { checkCopy } from '../checks.ts'
+import { type Feed, idsOf } from '../model.ts'
+import { checkReplay, type Replay } from '../positions.ts'
+import type { Action, Actions, Run } from '../run.ts'
+import { foundOf, idOf, type Site } from '../site.ts'
+import { FAILURES } from './failures.ts'
+import { STREAMS } from './streams.ts'
+import { write } from './writes.ts'
+
+/** How many of a feed's positions are replayed between two actions. The end of the run replays all. */
+const REPLAYS = 2
+
+export const POSITIONS: Actions = {
+  'take another course after a restore': {
+    needs: ['restores', 'saved positions'],
+    weight: 4,
+    when: (_, feed) => !feed.isSealed,
+    async play(run, feed, random) {
+      const ifPossible = async (action: Action, own: SimRandom): Promise<void> => {
+        if (action.needs.every((one) => run.has(one)) && action.when?.(run, feed) !== false)
+          await action.play(run, feed, own)
+      }
+      const takeCourse = async (own: SimRandom): Promise<void> => {
+        await write(run, feed, own.fork('write'))
+        if (own.chance(0.5)) await ifPossible(STREAMS['scale']!, own.fork('scale'))
+        await checkCopy(run, run.primary, feed)
+        await savePosition(run, run.primary, feed, own)
+      }
+      await savePosition(run, run.primary, feed, random)
+      await ifPossible(FAILURES['back up']!, random.fork('back up'))
+      await takeCourse(random.fork('lost'))
+      await ifPossible(FAILURES['restore']!, random.fork('restore'))
+      await takeCourse(random.fork('kept'))
+      await replayPositions(run, feed)
+    },
+  },
+}
+
+export async function usePositions(run: Run, feed: Feed, random: SimRandom): Promise<void> {
+  await replayPositions(run, feed, random)
+  await savePosition(run, random.pick(run.sitesOf(feed)), feed, random)
+}
+
+async function savePosition(run: Run, site: Site, feed: Feed, random: SimRandom): Promise<void> {
+  const events = await collect(site.stream(feed.name).read({ until: 'tail', tombstones: true }))
+  if (events.length === 0) return
+  const count = random.chance(0.5) ? events.length : random.between(1, events.length)
+  feed.expire(run.world.nowMs)
+  run.ledger.positions.save(feed, site.name, events.map(foundOf), {
+    text: events[count - 1]!.position,
+    count,
+  })
+}
+
+/** At every site. Without `random`, it replays all positions of the feed. */
+export async function replayPositions(run: Run, feed: Feed, random?: SimRandom): Promise<void> {
+  const all = run.ledger.positions.saved.filter((one) => one.feed === feed)
+  if (all.length === 0) return
+  const chosen = random === undefined ? all : Array.from({ length: REPLAYS }, () => random.pick(all))
+  for (const site of run.sitesOf(feed)) {
+    const earlier = idsOf(await site.read(feed.name, 'stream'))
+    const outcomes = []
+    for (const { text } of chosen) outcomes.push(await readFrom(site, feed, text))
+    const present = (await site.read(feed.name, 'stream')).filter(({ id }) => earlier.has(id))
+    for (const [nth, outcome] of outcomes.entries())
+      run.count(checkReplay(chosen[nth]!, { site: site.name, present, ...outcome }))
+  }
+}
+
+async function readFrom(site: Site, feed: Feed, from: string): Promise<Pick<Replay, 'got' | 'hasGap'>> {
+  const reported = site.diagnostics.length
+  try {
+    const events = await collect(site.stream(feed.name).read({ from, until: 'tail', tombstones: true }))
+    const hasGap = site.diagnostics.slice(reported).some(({ kind }) => kind === 'events-missed')
+    return { got: new Set(events.map(idOf)), hasGap }
+  } catch (error) {
+    if (!isMillraceError(error) || error.code !== 'position-lost') throw error
+    return { got: error.code, hasGap: false }
+  }
+}
