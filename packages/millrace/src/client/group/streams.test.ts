@@ -61,7 +61,7 @@ test(
     deepStrictEqual(await shown(all.group('idle').reader(ALL)), first)
     await all.group('idle').reset('head')
     deepStrictEqual(await shown(all.group('idle').reader(ALL)), ['v2 5'])
-    await rejects(shown(all.read({ from: old })), failsWith('invalid-argument', /does not belong to/))
+    await rejects(shown(all.read({ from: old })), failsWith('position-lost', /none of its streams/))
     await rejects(all.write(6, { ifTail: old }), failsWith('conflict'))
     await all.write(6, { ifTail: await all.cut('tail') })
     strictEqual((await all.info()).name, 'shop/v2')

@@ -75,6 +75,7 @@ export function cutOfAnother(name: string): MillraceError {
 /** The cuts of a position. Its text identifies streams, but does not name them. */
 export interface ParsedCuts {
   readonly size: number
+  readonly hasTags: boolean
   of(stream: string): Cut | undefined
 }
 
@@ -82,7 +83,8 @@ export interface ParsedCuts {
 export function parseCuts(text: StreamCut): ParsedCuts {
   try {
     const cuts = parsePosition(text)
-    return { size: cuts.size, of: (stream) => cuts.get(tagOf(stream)) }
+    const hasTags = [...cuts.values()].some(({ tags }) => tags !== undefined && tags.size > 0)
+    return { size: cuts.size, hasTags, of: (stream) => cuts.get(tagOf(stream)) }
   } catch (error) {
     if (!(error instanceof ProtocolError)) throw error
     const shown = text.length > 40 ? `${text.slice(0, 40)}...` : text

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { beginClusterEra } from '../../maintenance/repair/rolled-back.ts'
 import type { StreamPolicy } from '../../protocol/admin/policy.ts'
 import { CLUSTER_ARCHIVE } from '../../test-support/cluster/sim-cluster.ts'
-import { collect, range, valuesOf } from '../../test-support/harness/values.ts'
+import { collect, range, untagged, valuesOf } from '../../test-support/harness/values.ts'
 import { type SimSite, SimSites, type SitesOptions } from '../../test-support/mirrors/sim-sites.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { Stream } from '../stream.ts'
@@ -169,7 +169,10 @@ test(
     sites.cut('eu', 'us')
     await at(eu).writeAll(range(200, 210))
     await at(eu).scale(1)
-    const { position } = (await eventsAt(eu)).find((event) => event.position.includes('.-1.'))!
+    const position = await at(eu).cut(untagged(shared)!.replace(/\w+$/, '-1'))
+    const reader = at(eu).read({ until: position })
+    await collect(reader)
+    strictEqual(reader.cut(), position)
     ok((await after(eu, position)).length > 0)
     await us.store.mirror(NAME).promote({ force: true })
     await rejects(after(eu, await at(us).cut('tail')), LOST)

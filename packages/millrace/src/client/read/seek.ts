@@ -1,5 +1,6 @@
 /** Resolves a position to cuts: one for a stream or an alias, and one for each member of a set. */
 import { mapInParallel } from '../../base/concurrency/queues.ts'
+import { positionLost } from '../errors.ts'
 import type { Cut, Cuts, StreamMetadata } from '../metadata/metadata.ts'
 import { chainOf, type Link, resolve, unlessMemberDeleted, unlessNotFound } from '../metadata/resolve.ts'
 import type { StoreContext } from '../store-context.ts'
@@ -97,7 +98,7 @@ async function chainsOf(
   )
 }
 
-/** Drops the cuts of other streams, such as former members of a set. Rejects `invalid-argument` if none is left. */
+/** Drops the cuts of other streams, such as former members of a set. Rejects if none is left. */
 async function ownCuts(metadata: StreamMetadata, cuts: ParsedCuts, options: SeekOptions): Promise<Cuts> {
   const only = cuts.size === 1 ? cuts.of(metadata.stream) : undefined
   if (only !== undefined) return new Map([[metadata.stream, only]])
@@ -107,6 +108,9 @@ async function ownCuts(metadata: StreamMetadata, cuts: ParsedCuts, options: Seek
     const cut = cuts.of(link.metadata.stream)
     if (cut !== undefined) own.set(link.metadata.stream, cut)
   }
-  if (own.size === 0) throw cutOfAnother(metadata.stream)
-  return own
+  if (own.size > 0) return own
+  // A restore may have undone the switch of an alias, or the creation of a member.
+  if (cuts.hasTags && chains.some(([first]) => first!.metadata !== metadata))
+    throw positionLost(metadata.stream, 'it is in none of its streams')
+  throw cutOfAnother(metadata.stream)
 }

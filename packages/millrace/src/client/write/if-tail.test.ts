@@ -55,7 +55,7 @@ test('ifTail: only the segment of the key counts, and a scale of it is a conflic
   await rejects(log.write('late', { key: 'k0', ifTail: last }), failsWith('stream-sealed'))
   await log.delete()
   await log.create()
-  await rejects(log.write('late', { key: 'k0', ifTail: empty }), isConflict)
+  await rejects(log.write('late', { key: 'k0', ifTail: empty }), failsWith('position-lost'))
 })
 
 test('ifTail: bad input writes nothing', async () => {

@@ -68,7 +68,7 @@ test('copies: events keep their offsets, counts and times through a skip, stagin
     await calls.createSegment(STAGED)
     ok(await calls.copy(STAGED, { offset: 0, batches: await read(2000, 4000) }))
     const mergeAt = (expectedOffset: number): Promise<readonly number[]> =>
-      calls.mergeAll({ target: MIRROR, sources: [STAGED], expectedOffset })
+      calls.mergeAll({ target: MIRROR, sources: [STAGED], expectedOffset, marks: [0, 7, 3001, 8] })
     deepStrictEqual(
       [await mergeAt(1400), await mergeAt(2000), await mergeAt(2000), await mergeAt(4000)],
       [[2000], [4000], [4000], [4000]],
@@ -79,6 +79,7 @@ test('copies: events keep their offsets, counts and times through a skip, stagin
         startOffset: 800,
         writeOffset: 4000,
         sealed: false,
+        marks: [2001, 7, 3001, 8],
       })
       deepStrictEqual(await bytesOf(calls, MIRROR, 800, 4000), await bytesOf(calls, SOURCE, 800, 4000))
       const all = { from: 800, to: 4000 }

@@ -11,7 +11,7 @@ import { permissionOn } from '../../protocol/access/access-list.ts'
 import { longsOfUuid, parseUuid } from '../../protocol/uuid.ts'
 import { CLEANING_MS, DAY_MS } from '../combined/run.ts'
 import { SCOPE, scoped, Site } from '../combined/site.ts'
-import { collect } from '../harness/values.ts'
+import { collect, untagged } from '../harness/values.ts'
 import type { Value } from '../kafka/history.ts'
 import { Producer } from '../kafka/producer.ts'
 import { checkedWatermarks } from '../mirrors/watermarks.ts'
@@ -330,7 +330,7 @@ async function useStreams(eu: Site): Promise<object> {
     prepared: transactions.map(({ prepared }) => prepared),
     transaction: await orders.transactionStatus(await noted(eu, 'committed')),
     watermarks: await checkedWatermarks(store, scoped('orders')),
-    recreated: (await eu.read('deleted', 'stream'))[0]!.position,
+    recreated: untagged((await eu.read('deleted', 'stream'))[0]!.position),
     alias: await idsIn(eu.stream('current')),
     schemas: (await store.schemas('next').list()).map(({ id, version, schema }) =>
       [id, version, schema].join(),

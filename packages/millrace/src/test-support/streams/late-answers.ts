@@ -151,5 +151,5 @@ async function* pauseAtTimes<T>(world: World, events: AsyncIterable<T>): AsyncGe
 }
 
 function unlessDeleted(error: unknown): void {
-  if (!isMillraceError(error) || error.code !== 'stream-not-found') throw error
+  if (!isMillraceError(error) || !['stream-not-found', 'position-lost'].includes(error.code)) throw error
 }
