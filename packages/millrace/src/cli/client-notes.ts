@@ -21,6 +21,8 @@ export async function withClientNotes<T>(terminal: Terminal, run: () => Promise<
       const range = error === undefined || to === undefined ? '' : ` (bytes ${from} to ${to})`
       terminal.note(`${missed} in ${withSegmentNumbers(segment)} ${reason}${range}`)
     }
+    if (diagnostic.kind === 'store-restored')
+      terminal.note('The store was restored or rolled back, so it may lack acknowledged events')
     if (diagnostic.kind === 'reader-silent')
       terminal.note(
         `Reader ${diagnostic.reader} of ${diagnostic.group} stopped responding; other readers resume from its last saved position`,

@@ -2,6 +2,7 @@ import { type ClientTls, type Host, TlsError } from '../base/host.ts'
 import { nodeHost } from '../base/node/host.ts'
 import { orAborted } from '../base/concurrency/waiting.ts'
 import { ControllerError, type ControllerErrorCode } from '../protocol/controller/service.ts'
+import { ASKS_IDENTITY, identityIn, type ServedIdentity } from '../protocol/controller/store-identity.ts'
 import { connectController } from './wire/controller-client.ts'
 import { parseControllerUri } from './wire/controller-uri.ts'
 import { invalidArgument, MillraceError, untrusted } from './errors.ts'
@@ -32,6 +33,9 @@ const FAILURES: ReadonlySet<ControllerErrorCode> = new Set<ControllerErrorCode>(
  * This call fails if no controller responds. Once connected, calls on the store retry through outages until they
  * succeed or their `signal` aborts. The client always connects directly: it ignores `http_proxy` and similar variables.
  *
+ * The client stays connected when its store is restored. If the address later leads to an empty or unrelated store, calls
+ * reject with `wrong-store`.
+ *
  * @param uri The controller's address: `tcp://host:port`, or `tls://host:port` for TLS. The defaults are `tcp://` and
  *   port 9090. Separate several nodes with commas (`tcp://a:9090,b:9090`), and put IPv6 addresses in brackets. With
  *   `pravega://`, or `pravegas://` for TLS, the client also discovers the cluster's other nodes.
@@ -61,8 +65,10 @@ export async function connect(uri: string, options: ConnectOptions = {}): Promis
     credentials === undefined
       ? reached
       : withCredentials(reached, credentials, (header) => (latestHeader = header))
+  let identity: ServedIdentity | undefined
   try {
-    await orAborted(controller.getControllerServerList({}, { signal }), signal)
+    const listing = controller.getControllerServerList({}, { signal, metadata: ASKS_IDENTITY })
+    identity = identityIn(await orAborted(listing, signal))
   } catch (error) {
     // Any other error still proves that a controller is there. Pravega's standalone server, for example, cannot list
     // its controllers.
@@ -87,6 +93,7 @@ export async function connect(uri: string, options: ConnectOptions = {}): Promis
     host,
     controller,
     hasCredentials,
+    remote: { identity },
     report: nodeReport,
     async loadStallGuard() {
       const { StallGuard } = await import('./queue/node-stall-guard.ts')

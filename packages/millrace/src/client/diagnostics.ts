@@ -29,6 +29,16 @@ export type Diagnostic =
       readonly retrying: boolean
     }
   | {
+      /** The store was restored or rolled back, so it may lack acknowledged writes. The client continues with what it has. */
+      readonly kind: 'store-restored'
+    }
+  | {
+      /** The client's address now leads to an empty or unrelated store. Calls reject with `wrong-store` meanwhile. */
+      readonly kind: 'store-replaced'
+      /** What is wrong, and what to do. */
+      readonly reason: string
+    }
+  | {
       /** A reader skipped events that were truncated before it reached them or, if `error` is set, are corrupt. */
       readonly kind: 'events-missed'
       /** The stream, as `scope/stream`. */

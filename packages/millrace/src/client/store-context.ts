@@ -9,6 +9,7 @@ import type { Author } from './write/conditional-writer.ts'
 import type { EventSink } from './write/event-sink.ts'
 import type { HeldWrites } from './write/held-writes.ts'
 import type { KeyHashes } from './write/key-hashes.ts'
+import type { KnownStore } from './wire/known-store.ts'
 import type { Locations } from './wire/locations.ts'
 import type { Reachability } from './wire/reachability.ts'
 import type { SharedReads } from './wire/read-slot.ts'
@@ -32,6 +33,7 @@ export interface StoreContext {
   readonly controller: ControllerService
   /** Never retries, for callers that do so themselves. */
   readonly controllerOnce: ControllerService
+  readonly known: KnownStore
   readonly segments: SegmentCalls
   readonly locations: Locations
   readonly reachability: Reachability
@@ -79,10 +81,13 @@ export interface StoreContext {
 
 /** Creates a pool that closes with the store at the latest. */
 export function openPool(
-  context: Pick<StoreContext, 'host' | 'report' | 'pools' | 'tokens' | 'reachability' | 'keepAliveMs'>,
+  context: Pick<
+    StoreContext,
+    'host' | 'report' | 'pools' | 'tokens' | 'reachability' | 'known' | 'keepAliveMs'
+  >,
 ): StorePool {
-  const { host, report, pools, tokens, reachability, keepAliveMs } = context
-  const pool = new StorePool(host, { report, keepAliveMs, tokens, reachability })
+  const { host, report, pools, tokens, reachability, known, keepAliveMs } = context
+  const pool = new StorePool(host, { report, keepAliveMs, tokens, reachability, known })
   pools.add(pool)
   pool.closing.addEventListener('abort', () => pools.delete(pool))
   return pool

@@ -22,6 +22,7 @@ import { type LoadStallGuard, QueueWorkers } from './queue/workers.ts'
 import { checkOptions } from './options.ts'
 import { listStreams, resolvePrefix } from './metadata/listing.ts'
 import { StreamHandle } from './stream-handle.ts'
+import { KnownStore, type Remote } from './wire/known-store.ts'
 import { Locations } from './wire/locations.ts'
 import { Reachability } from './wire/reachability.ts'
 import { retryingController } from './wire/retrying-controller.ts'
@@ -252,6 +253,8 @@ export interface StoreParts {
   readonly controller: ControllerClient
   /** Whether the client authenticates, and so needs delegation tokens for segment stores. */
   readonly hasCredentials?: boolean | undefined
+  /** For a client that reaches its store by an address, at which another store can appear. */
+  readonly remote?: Remote | undefined
   readonly report?: Report | undefined
   readonly engineStats?: (() => EngineStats | undefined) | undefined
   /** Replaces the keep-alive interval of all connections. */
@@ -289,7 +292,8 @@ class StoreHandle implements Store {
   constructor(parts: StoreParts) {
     const { host, keepAliveMs, report = () => undefined } = parts
     const closing = this.#closing.signal
-    const controller = retryingController({ host, controller: parts.controller, closing })
+    const known = new KnownStore(parts.controller, report, parts.remote)
+    const controller = retryingController({ host, controller: known.controller, closing, known })
     const tokens = parts.hasCredentials === true ? new Tokens(host.clock, controller) : undefined
     const locations = new Locations(async (segment, { signal }) => {
       // A mirror also reads Kafka's order logs. Each is named after a segment, and is in its container.
@@ -314,12 +318,13 @@ class StoreHandle implements Store {
         () => false,
       ),
     )
-    const poolParts = { host, report, pools, tokens, reachability, keepAliveMs }
+    const poolParts = { host, report, pools, tokens, reachability, known, keepAliveMs }
     const callPool = openPool(poolParts)
     this.#context = {
       host,
       controller,
-      controllerOnce: parts.controller,
+      controllerOnce: known.controller,
+      known,
       segments: segmentCalls({ host, locations, pool: callPool }),
       locations,
       pools,

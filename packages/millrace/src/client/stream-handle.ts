@@ -164,10 +164,13 @@ export class StreamHandle<T> implements Stream<T> {
           () => ({ needsMetadata: this.#holdsMetadata }),
         ),
       )
-    const bound = withRegistry({ controller: context.controller, name, ensureStream }, options)
+    const bound = withRegistry(
+      { controller: context.controller, known: context.known, name, ensureStream },
+      options,
+    )
     this.#form = {
       stream: this.name,
-      values: streamForm(this.name, bound, context.closing),
+      values: streamForm(this.name, bound, context),
       keyOf: options.key,
       optionsOf: hooks.optionsOf,
       onMalformed: hooks.onMalformed,
@@ -761,7 +764,10 @@ export class StreamHandle<T> implements Stream<T> {
       const metadata = this.#metadata
       const splits = await findSplits({ metadata, segments: this.#context.segments }, asked, { signal })
       const skipCorrupt = skipsCorrupt(options)
-      return new SplitsSource(this.#connections(meter), { splits, skipCorrupt, onGap: this.#onGap })
+      return new SplitsSource(
+        { ...this.#connections(meter), era: this.#context.known.era },
+        { splits, skipCorrupt, onGap: this.#onGap },
+      )
     }
     return new StreamEventReader({ context: this.#context, form: this.#form, options, open }, () => {
       throw invalidArgument('cut() is not available on a reader of `segments`')

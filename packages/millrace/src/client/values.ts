@@ -2,6 +2,7 @@
 import { utf8Of, withoutByteOrderMark } from '../base/parsing/text.ts'
 import { orAborted } from '../base/concurrency/waiting.ts'
 import { EventWalker, type StoredEvents } from './read/event-walker.ts'
+import type { KnownStore } from './wire/known-store.ts'
 import { isBytes } from './write/headers.ts'
 import { encodeFailed, eventTooLarge, invalidArgument, isMillraceError, MillraceError } from './errors.ts'
 import { EVENT_BYTES_MAX } from '../protocol/limits.ts'
@@ -30,19 +31,26 @@ export interface ValueForm<T> {
   readonly prepareBatch?: ((batch: StoredEvents, signal: AbortSignal) => Promise<void>) | undefined
 }
 
-/** Work that must succeed once. Concurrent callers share an attempt. */
+/** Work that must succeed once, or with `known` once in each era. Concurrent callers share an attempt. */
 export class Preparation {
-  isDone = false
+  readonly #known: Known | undefined
+  #doneIn: Pick<AbortSignal, 'aborted'> | undefined
   readonly #work: () => Promise<void>
   #attempt: Promise<void> | undefined
 
-  constructor(work: () => Promise<void>) {
+  constructor(work: () => Promise<void>, known?: Known) {
     this.#work = work
+    this.#known = known
+  }
+
+  get isDone(): boolean {
+    return this.#doneIn?.aborted === false
   }
 
   run(): Promise<void> {
+    if (this.#doneIn?.aborted === true) this.#attempt = this.#doneIn = undefined
     this.#attempt ??= this.#work().then(
-      () => void (this.isDone = true),
+      () => void (this.#doneIn = this.#known?.era ?? { aborted: false }),
       (error: unknown) => {
         this.#attempt = undefined
         throw error
@@ -51,6 +59,8 @@ export class Preparation {
     return this.#attempt
   }
 }
+
+type Known = Pick<KnownStore, 'era'>
 
 export interface FormOptions<T> {
   readonly codec?: Codec<T> | undefined
@@ -89,7 +99,7 @@ export function valueForm<T>(stream: string, { codec, schema }: FormOptions<T>):
 export function streamForm<T>(
   stream: string,
   options: FormOptions<T> & { readonly register: (() => Promise<unknown>) | undefined },
-  closing: AbortSignal,
+  { closing, known }: { readonly closing: AbortSignal; readonly known: Known },
 ): ValueForm<T> {
   const { codec, register } = options
   async function prepareWrites(): Promise<void> {
@@ -117,7 +127,7 @@ export function streamForm<T>(
   return {
     ...valueForm(stream, options),
     prefixHeader: codec?.prefixHeader,
-    preparation: preparesWrites ? new Preparation(prepareWrites) : undefined,
+    preparation: preparesWrites ? new Preparation(prepareWrites, known) : undefined,
     prepareBatch: codec?.prepareDecode === undefined ? undefined : prepareBatch,
   }
 }

@@ -104,6 +104,8 @@ export interface ControllerOptions extends Endpoints {
   readonly containers: number
   /** Default: the newest format. */
   readonly format?: FormatGate
+  /** See `SegmentStore.era`. */
+  readonly era?: () => number
   /** Gets the failures of background work. */
   readonly tasks: Tasks
   /** Reports failures of calls that the caller did not cause, and corruption found at startup. */
@@ -624,6 +626,7 @@ function assemble(
       findScope,
       hasTable,
       noteTimes,
+      era: options.era,
       closing,
       tasks: tasks.child(),
     },

@@ -163,6 +163,11 @@ export class SegmentStore {
     if (isNew) this.onNewEra()
   }
 
+  /** Undefined while the format has no eras. */
+  get storedEra(): Era | undefined {
+    return this.format.allows('eras') ? this.era : undefined
+  }
+
   get format(): FormatGate {
     return this.#parts.format
   }

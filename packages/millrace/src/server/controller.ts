@@ -95,6 +95,7 @@ export function startController(parts: {
     onFailure: (failure) => onEvent({ kind: 'call-failed', ...failure }),
     time: store.time,
     format: store.format,
+    era: () => store.era,
     hasArchive: store.archive !== undefined,
     sites: {
       storeId: store.publicId,

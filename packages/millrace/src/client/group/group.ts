@@ -50,6 +50,7 @@ import { type GroupSegment, handOut, type HandoutParts } from './handout.ts'
 import { GroupSource, type GroupSourceParts } from './reader/source.ts'
 import { boundsAtAll, type ReadingBounds } from './reader/reading-bounds.ts'
 import { catchUp, finishAbandonedReset, resetGroup } from './reset.ts'
+import { RejoiningSource } from './rejoining.ts'
 import { isReplaced, progressOf } from './state/progress.ts'
 import type { GroupSynchronizer } from './state/synchronizer.ts'
 import { describeGroup, skipEvent, type SkipOptions } from './unfinished.ts'
@@ -305,9 +306,14 @@ export class GroupHandle<T> implements Group<T> {
       throw invalidArgument(`bytesMax must be a positive integer, not ${bytesMax}`)
     const id = this.#checkedId(options)
     const open = async (signal: AbortSignal, meter: Meter): Promise<EventSource> => {
-      const source = await this.#open(id, { ...options, meter, ...hooks }, signal)
-      hooks.onOpen?.(source)
-      return source
+      const join = async (): Promise<GroupSource> => {
+        const source = await context.known.inOneEra(() =>
+          this.#open(id, { ...options, meter, ...hooks }, signal),
+        )
+        hooks.onOpen?.(source)
+        return source
+      }
+      return new RejoiningSource(this.#identity.name, await join(), join)
     }
     return new GroupEventReader({ context, form, options, open })
   }

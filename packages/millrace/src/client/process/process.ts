@@ -1,4 +1,4 @@
-/** `group.process()`: joins the group's run, and the next one after each reset. */
+/** `group.process()`: joins the group's run, and the next one after each reset or restore. */
 import { anyOf, Backoff, orAborted } from '../../base/concurrency/waiting.ts'
 import type { Timer } from '../../base/host.ts'
 import { parseScopedName, storedName } from '../../protocol/names.ts'
@@ -11,6 +11,7 @@ import type { GroupIdentity } from '../group/state/access.ts'
 import type { GroupSynchronizer } from '../group/state/synchronizer.ts'
 import { checkOptions } from '../options.ts'
 import type { EventForm } from '../read/events.ts'
+import { segmentCalls } from '../wire/segment-client.ts'
 import { Committer } from './commit.ts'
 import { partsOf, type TableParts } from './handles.ts'
 import { StepRunner, type StepRunnerParts } from './step-runner.ts'
@@ -61,11 +62,13 @@ export async function processGroup<T, V>(
     grace = context.host.clock.setTimer(STOP_GRACE_MS, () => overdue.abort(signal.reason))
   }
   signal.addEventListener('abort', onStop)
-  const running = work(
-    parts,
-    { handler, options, table, retries, signal },
-    anyOf(context.closing, overdue.signal),
-  )
+  const running = context.known.inOneEra((era) => {
+    // A step that has read the events of one era must not store its progress in the next.
+    const segments = segmentCalls({ ...context, pool: context.callPool, era })
+    const identity = { ...parts.identity, context: { ...context, segments } }
+    const call = { handler, options, table, retries, signal }
+    return work({ ...parts, identity }, call, anyOf(context.closing, overdue.signal))
+  })
   const close = async (): Promise<void> => {
     stopping.abort(storeClosed())
     await running.catch(() => undefined)

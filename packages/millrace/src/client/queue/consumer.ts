@@ -44,6 +44,8 @@ export class Consumer<T> {
   readonly #worker: QueueWorker<T>
   readonly #failing = new AbortController()
   readonly #stop: AbortSignal
+  /** Also aborts when the era of `#bounds` ends. */
+  #receiving: AbortSignal
   readonly #prefetch = new Prefetch()
   readonly #pacer: Pacer
   readonly #slots: Slots
@@ -71,21 +73,26 @@ export class Consumer<T> {
     this.#pacer = new Pacer(parts.context.host.clock, () => this.#fillSlots())
     this.#slots = new Slots(parts.context.host.clock, options.timeoutMs)
     this.#stop = anyOf(options.signal, parts.context.queueWorkers.stopping, this.#failing.signal)
+    this.#receiving = this.#stop
   }
 
   /** `prepare` creates the queue, and returns its stream's id and the offsets at which to end, if any. */
   async run(prepare: (wait: Wait) => Promise<Bounds & { readonly isOrdered: boolean }>): Promise<void> {
-    const { host, queueWorkers } = this.#context
+    const { host, queueWorkers, known } = this.#context
     const stop = this.#stop
     const unwatch = host.clock.watch?.(() =>
       this.#running === 0 ? undefined : { kind: 'handler', ms: this.#slots.leftMs, queue: this.#queue },
     )
     queueWorkers.consumers++
     try {
-      const { isOrdered, ...bounds } = await prepare({ signal: stop })
-      this.#isOrdered = isOrdered
-      this.#bounds = bounds
-      await this.#loop()
+      // A restored store may lack the queue, and has another tail.
+      await known.inOneEra(async (era) => {
+        this.#receiving = anyOf(stop, era)
+        const { isOrdered, ...bounds } = await prepare({ signal: stop })
+        this.#isOrdered = isOrdered
+        this.#bounds = bounds
+        await this.#loop()
+      })
     } catch (error) {
       if (!stop.aborted) this.#failing.abort(error)
       await this.#drain()
@@ -169,7 +176,11 @@ export class Consumer<T> {
     untilMs: number,
   ): Promise<Delivery<T>> {
     const limit = Math.min(QUEUE_LIMITS.batch, this.#free * this.#prefetch.factor)
-    const delivery = await this.#worker.request({ ...state, limit, ...this.#bounds }, untilMs, this.#stop)
+    const delivery = await this.#worker.request(
+      { ...state, limit, ...this.#bounds },
+      untilMs,
+      this.#receiving,
+    )
     const isAlone = delivery.isAlone === true
     this.#prefetch.onReceived(delivery.jobs.length === limit, delivery)
     assert(this.#prefetched.length === 0, 'A worker receives only when it has started all its jobs')

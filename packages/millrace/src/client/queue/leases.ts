@@ -3,6 +3,7 @@ import { type Deferred, deferred } from '../../base/concurrency/deferred.ts'
 import { Backoff, nextLoopIteration, orAborted, pause } from '../../base/concurrency/waiting.ts'
 import { errorText, stackText } from '../../protocol/admin/queue-operations.ts'
 import {
+  idOfJob,
   QUEUE_LIMITS,
   type QueueSource,
   type Received,
@@ -24,6 +25,8 @@ export type Renewal = { readonly renews: false } | { readonly renews: true; read
 export interface Sent {
   readonly id: string
   readonly sentMs: number
+  /** The era of the answer. Its end also ends the leases. */
+  readonly era: AbortSignal
 }
 
 export class Lease {
@@ -31,6 +34,7 @@ export class Lease {
   readonly id: string
   readonly receipt: string
   readonly jobId: string
+  readonly era: AbortSignal
   readonly lengthMs: number
   readonly attempt: number
   readonly isLastAttempt: boolean
@@ -53,13 +57,15 @@ export class Lease {
   #aborter: AbortController | undefined
 
   constructor(
-    { receipt, partition, offset, attempt }: ReceivedJob,
+    job: ReceivedJob,
     { leaseMs, waitedMs = 0, attempts = Infinity }: Received,
-    { id, sentMs }: Sent,
+    { id, sentMs, era }: Sent,
   ) {
+    const { receipt, attempt } = job
     this.id = id
+    this.era = era
     this.receipt = receipt
-    this.jobId = `${partition}:${offset}`
+    this.jobId = idOfJob(job)
     this.attempt = attempt
     this.isLastAttempt = attempt >= attempts
     this.lengthMs = leaseMs
@@ -108,7 +114,12 @@ export class Leases {
   add(leases: readonly Lease[]): void {
     for (const lease of leases) this.held.add(lease)
     if (this.#how.renews) this.#guard?.hold(leases, this.#source, this.#how.timeoutMs)
+    leases[0]!.era.addEventListener('abort', this.#onEraEnd)
     this.#checkLater(leases[0]!.lengthMs)
+  }
+
+  readonly #onEraEnd = (): void => {
+    for (const lease of this.held) this.#expire(lease)
   }
 
   /** Retries until the server has answered. Repeating a job's outcome returns the first call's result. */
@@ -228,7 +239,9 @@ export class Leases {
         this.#guard?.extend(renewed)
       }
     } catch (error) {
-      for (const { reject } of batch) reject(asMillraceError(error, this.#stream))
+      // A restored store may lack the queue.
+      for (const { lease, reject } of batch)
+        reject(lease.era.aborted ? this.#expired(lease) : asMillraceError(error, this.#stream))
     }
     this.#guard?.drop(batch.filter(({ verdict }) => verdict.outcome !== 'renew').map(({ lease }) => lease))
   }
@@ -261,6 +274,7 @@ export class Leases {
       this.#checkLater(lease.lengthMs)
       if (this.#how.renews && lease.renewal === undefined && left <= RENEW_BELOW) this.renew(lease)
     }
+    if (this.held.size === 0) this.#context.known.era.removeEventListener('abort', this.#onEraEnd)
   }
 
   #expire(lease: Lease): MillraceError {

@@ -39,6 +39,8 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
   readonly #creating = new Mutex()
   /** The stream in which this handle has opened the queue. Creating it there again would repeat all its work. */
   #streamId: string | undefined
+  /** The era in which it has done so. */
+  #era: AbortSignal | undefined
   /** As the server has it, because a handle may omit the option. */
   #isOrdered = false
   #receiver: QueueWorker<T> | undefined
@@ -108,11 +110,15 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
       })
       const unwatch = waitMs > 0 && waitMs < Infinity ? clock.watch?.(wait) : undefined
       try {
-        return await worker.receive({ limit, waitMs, streamId }, signal).catch(async (error: unknown) => {
-          if (!isNotFound(error)) throw error
-          const current = await this.#reopen(streamId, { signal })
-          return worker.receive({ limit, waitMs: untilMs - clock.monotonicMs(), streamId: current }, signal)
-        })
+        const jobs = await worker
+          .receive({ limit, waitMs, streamId }, signal)
+          .catch(async (error: unknown) => {
+            if (!isNotFound(error)) throw error
+            const current = await this.#reopen(streamId, { signal })
+            return worker.receive({ limit, waitMs: untilMs - clock.monotonicMs(), streamId: current }, signal)
+          })
+        this.#era = this.#parts.context.known.era
+        return jobs
       } catch (error) {
         throw await this.#explainDeletion(error, { signal })
       } finally {
@@ -172,6 +178,7 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
       .putQueue(change, wait)
       .catch(explainUnsupported)
     this.#streamId = streamId
+    this.#era = this.#parts.context.known.era
     this.#isOrdered = definition.policy.ordered
     return { created, streamId: streamId! }
   }
@@ -182,9 +189,14 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
     return this.#streamId ?? orAborted(this.#creating.run(open), wait.signal)
   }
 
-  /** Creates the queue only if another stream has taken the name. Resolves with the id of the current stream. */
+  /** Creates the queue only if another stream has taken the name, or a restore has lost the queue. Resolves with the id of the current stream. */
   async #reopen(knownStreamId: string, wait: Wait): Promise<string> {
-    return (await this.#put({ ...this.#change, knownStreamId }, wait)).streamId
+    const era = this.#era
+    const { streamId } = await this.#put({ ...this.#change, knownStreamId }, wait).catch((error: unknown) => {
+      if (era?.aborted !== true || !isNotFound(error)) throw error
+      return this.#create(wait)
+    })
+    return streamId
   }
 
   /** Rejects with `stream-not-found` if the stream is gone too. */

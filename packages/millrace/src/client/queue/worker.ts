@@ -82,7 +82,7 @@ export class QueueWorker<T> {
     untilMs: number,
     signal: AbortSignal,
   ): Promise<Delivery<T>> {
-    const { host, controllerOnce, queueWorkers } = this.#parts.context
+    const { host, controllerOnce, queueWorkers, known } = this.#parts.context
     for (const backoff = new Backoff(host); ; await backoff.wait(signal)) {
       signal.throwIfAborted()
       const sentMs = host.clock.monotonicMs()
@@ -92,7 +92,10 @@ export class QueueWorker<T> {
       queueWorkers.calls++
       try {
         const received = await orAborted(controllerOnce.receiveJobs(request, { signal }), signal)
-        return { ...received, jobs: await this.#decode(received, { id: lease, sentMs }, signal) }
+        return {
+          ...received,
+          jobs: await this.#decode(received, { id: lease, sentMs, era: known.era }, signal),
+        }
       } catch (error) {
         if (!signal.aborted) unlessTransient(error)
         this.leases.cancel(lease)

@@ -121,6 +121,13 @@ export class StreamProgress {
     return tagged(cut, tags)
   }
 
+  /** What the reader misses if the stream is deleted now. */
+  get unread(): Gap[] {
+    return [...this.position]
+      .filter(([id, offset]) => offset >= 0 && !this.#last.has(id) && !this.#atLimit.has(id))
+      .map(([id, from]) => ({ segment: this.#metadata.nameOf(id), from, to: undefined }))
+  }
+
   /** Whether the stream is sealed, and has been read to its end. */
   get isFinished(): boolean {
     return this.#last.size > 0 && this.#last.size === this.#reading.size

@@ -6,10 +6,12 @@
 import { mapInParallel } from '../../base/concurrency/queues.ts'
 import { orAborted, pause } from '../../base/concurrency/waiting.ts'
 import type { NameKind } from '../../protocol/controller/admin.ts'
+import { splitSegmentId } from '../../protocol/names.ts'
 import { invalidArgument } from '../errors.ts'
 import type { Cut, Cuts, StreamMetadata } from '../metadata/metadata.ts'
 import { laterStreams, linkAfter, unlessNotFound } from '../metadata/resolve.ts'
 import type { ConnectionParts } from '../wire/segment-connection.ts'
+import { checkReached } from './cuts.ts'
 import type { EventBatch } from './events.ts'
 import type { EventSource } from './reader.ts'
 import { SEGMENTS_AT_ONCE } from './segment-order.ts'
@@ -48,10 +50,14 @@ export class StreamSource implements EventSource {
   readonly #metadata: StreamMetadata
   readonly #parts: ConnectionParts
   readonly #options: StreamSourceOptions
-  readonly #readers: SegmentReaders<SegmentClaim>
+  #readers: SegmentReaders<SegmentClaim>
+  /** The era of `#readers`. */
+  #era: AbortSignal | undefined
+  /** See `collectGaps`. */
+  #gaps: Gap[] | undefined
   readonly #streams = new Map<string, StreamProgress>()
-  /** Members of a set that are not read, because the reader began in a stream that continues them. */
-  readonly #passed = new Set<string>()
+  /** Members of a set that are not read, because the reader began in a stream that continues them. Each has its head. */
+  readonly #passed = new Map<string, Cut>()
   #isStarted = false
   /** Undefined after the position has gained or lost a segment. */
   #positions: PositionLog | undefined
@@ -64,7 +70,7 @@ export class StreamSource implements EventSource {
     this.#parts = parts
     this.#metadata = metadata
     this.#options = options
-    this.#readers = new SegmentReaders(parts, { ...options, onReady: () => this.#waiting?.abort(null) })
+    this.#readers = this.#newReaders(parts.pool.known?.era)
     for (const [stream, cut] of options.from) this.#add(stream, cut)
   }
 
@@ -77,13 +83,69 @@ export class StreamSource implements EventSource {
 
   /** Undefined when everything has been read. Wait for each call before the next one. */
   async next(signal?: AbortSignal): Promise<EventBatch | undefined> {
+    for (;;) {
+      if (this.#isOutdated()) await this.#restart(signal)
+      try {
+        return await this.#next(signal)
+      } catch (error) {
+        if (!this.#isOutdated() || signal?.aborted === true) throw error
+      }
+    }
+  }
+
+  /** For front ends. Gaps are added to the returned array, and `next` returns empty batches until the caller has removed them. */
+  collectGaps(): Gap[] {
+    return (this.#gaps ??= [])
+  }
+
+  /** Checks the range, and begins to read. `next` does so too. */
+  async start(signal: Signal): Promise<void> {
+    if (!this.#isStarted) await this.#start(signal)
+  }
+
+  #isOutdated(): boolean {
+    return this.#era?.aborted === true
+  }
+
+  #newReaders(era: Signal): SegmentReaders<SegmentClaim> {
+    this.#era = era
+    return new SegmentReaders(
+      { ...this.#parts, era },
+      { ...this.#options, onReady: () => this.#waiting?.abort(null) },
+    )
+  }
+
+  /** Drops what was fetched or looked up before a restore. Rejects with `position-lost` unless both ends of the range have survived. */
+  async #restart(signal: Signal): Promise<void> {
+    const { segments, kind, until = [] } = this.#options
+    const [era, position, wait] = [this.#parts.pool.known?.era, this.position, { signal }]
+    this.#readers.close()
+    const isOfSet = async (): Promise<boolean> => kind === 'set'
+    await mapInParallel([...position, ...until], SEGMENTS_AT_ONCE, ([stream, cut]) => {
+      const checking = checkReached(this.#metadata.of(stream), segments, { cut, wait, isOfSet })
+      return kind === 'set' ? unlessNotFound(checking) : checking
+    })
+    this.#readers = this.#newReaders(era)
+    this.#passed.clear()
+    this.#isStarted = false
+    for (const [stream, cut] of position) this.#add(stream, cut)
+  }
+
+  readonly #onGap = (gap: Gap): void => {
+    this.#gaps?.push(gap)
+    this.#options.onGap(gap)
+  }
+
+  async #next(signal: Signal): Promise<EventBatch | undefined> {
     const { kind, key, until } = this.#options
     if (this.#lastClaim !== undefined) this.#positions?.record(this.#lastClaim)
     if (!this.#isStarted) await this.#start(signal)
     for (;;) {
+      if (this.#gaps?.length) return { segment: this.#gaps[0]!.segment, offset: 0, data: Buffer.alloc(0) }
       const taken = await ((kind === 'set' || key !== undefined) && until === undefined
         ? this.#nextWithRefresh(signal)
         : this.#readers.next(signal))
+      this.#era?.throwIfAborted()
       if (taken === undefined) {
         if (kind === 'alias' && (await this.#followSwitch(signal))) continue
         return undefined
@@ -116,7 +178,7 @@ export class StreamSource implements EventSource {
   }
 
   #add(stream: string, from: Cut): StreamProgress {
-    const { key, until, onGap } = this.#options
+    const { key, until } = this.#options
     this.#positions = undefined
     const options = {
       host: this.#parts.host,
@@ -125,7 +187,7 @@ export class StreamSource implements EventSource {
       from,
       until: until?.get(stream),
       key,
-      onGap,
+      onGap: this.#onGap,
     }
     const progress = new StreamProgress(this.#metadata.of(stream), options)
     this.#streams.set(stream, progress)
@@ -177,6 +239,7 @@ export class StreamSource implements EventSource {
   async #nextWithRefresh(signal: Signal): Promise<SegmentChunk<SegmentClaim> | undefined> {
     const { host, pool } = this.#parts
     for (;;) {
+      this.#era?.throwIfAborted()
       if (host.clock.monotonicMs() >= this.#refreshMs) await this.#refresh(signal)
       const taken = this.#readers.take()
       if (taken !== undefined || (this.#options.kind !== 'set' && this.#readers.size === 0)) return taken
@@ -196,6 +259,14 @@ export class StreamSource implements EventSource {
 
   async #addMembers(signal: Signal): Promise<void> {
     const heads = await this.#metadata.heads({ signal })
+    // No read of a finished or passed member notices that it was recreated.
+    for (const [stream, head] of heads) {
+      const progress = this.#streams.get(stream)
+      const known = progress?.isFinished === true ? progress.position : this.#passed.get(stream)
+      if (known === undefined || !hasOnlyLaterSegments(head, known)) continue
+      this.#streams.delete(stream)
+      this.#passed.delete(stream)
+    }
     const laterOf = (stream: string): Promise<readonly string[]> =>
       laterStreams(this.#metadata.of(stream), { signal })
     const fresh = [...heads].filter(([stream]) => !this.#streams.has(stream) && !this.#passed.has(stream))
@@ -205,7 +276,7 @@ export class StreamSource implements EventSource {
     const added = await mapInParallel(fresh, SEGMENTS_AT_ONCE, async ([stream, head]) => {
       if (reached.has(stream)) return []
       if (!(await laterOf(stream)).some((later) => this.#streams.has(later))) return this.#add(stream, head)
-      this.#passed.add(stream)
+      this.#passed.set(stream, head)
       return []
     })
     await this.#startAll(added.flat(), signal)
@@ -217,6 +288,7 @@ export class StreamSource implements EventSource {
     const { metadata } = progress
     if (kind !== 'set') return step
     if (!(await unlessNotFound(step.then(() => true)))) {
+      for (const gap of progress.unread) this.#onGap(gap)
       progress.close()
       this.#streams.delete(metadata.stream)
     } else if (progress.isFinished && until?.has(metadata.stream) !== true) {
@@ -225,4 +297,10 @@ export class StreamSource implements EventSource {
         await this.#startAll([this.#add(next.metadata.stream, next.entry)], signal)
     }
   }
+}
+
+/** The segments of a recreated stream have higher numbers than all earlier ones. */
+function hasOnlyLaterSegments(head: Cut, known: Cut): boolean {
+  const last = [...known.keys()].reduce((max, id) => Math.max(max, splitSegmentId(id).number), 0)
+  return [...head.keys()].every((id) => splitSegmentId(id).number > last)
 }

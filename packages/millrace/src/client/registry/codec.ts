@@ -7,6 +7,7 @@ import { type Schema, SCHEMA_ID_HEADER } from '../../protocol/admin/schemas.ts'
 import { invalidArgument } from '../errors.ts'
 import { checkOptions } from '../options.ts'
 import type { Codec, FormOptions } from '../values.ts'
+import type { KnownStore } from '../wire/known-store.ts'
 import { SchemaCache } from './schema-cache.ts'
 import { type SchemaSource, schemaOf, streamSubject } from './subject.ts'
 
@@ -61,6 +62,7 @@ export function registryCodec<T = unknown>(options: RegistryCodecOptions = {}): 
 
 interface StreamParts {
   readonly controller: ControllerService
+  readonly known: KnownStore
   readonly name: StreamName
   /** Creates the stream if its handle may. Otherwise a write that fails would still leave a version behind. */
   readonly ensureStream: () => Promise<unknown>
@@ -68,7 +70,7 @@ interface StreamParts {
 
 /** Connects a stream's options to its registry. One codec may serve many streams, so each handle gets its own. */
 export function withRegistry<T>(
-  { controller, name, ensureStream }: StreamParts,
+  { controller, known, name, ensureStream }: StreamParts,
   { codec, schema, register }: FormOptions<T> & { readonly register?: boolean | undefined },
 ): FormOptions<T> & { readonly register: (() => Promise<unknown>) | undefined } {
   const settings = (codec as { readonly [SETTINGS]?: Settings } | undefined)?.[SETTINGS]
@@ -85,14 +87,15 @@ export function withRegistry<T>(
   }
   if (settings === undefined) return { codec, schema, register: source && writerId }
 
-  const cache = new SchemaCache(controller, name)
+  const cache = new SchemaCache(controller, name, known)
   const { message } = settings
   let id = 0
   const bound: Codec<T> = {
     prefixHeader: SCHEMA_ID_HEADER,
     async prepareEncode({ signal }) {
-      id = await writerId()
-      await cache.load(id, { signal })
+      const found = await writerId()
+      await cache.load(found, { signal })
+      id = found
     },
     encode: (value) => framed(id, cache.get(id)!.encode(value, { message })),
     prepareDecode: (events, { signal }) => cache.fetch(events, { signal }),

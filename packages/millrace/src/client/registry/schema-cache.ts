@@ -5,17 +5,26 @@ import type { StreamName } from '../../protocol/names.ts'
 import { queryOf, type SchemaName, schemaNameOf } from '../../protocol/schema-ids.ts'
 import type { ParsedSchema } from '../../schemas/format.ts'
 import { asMillraceError, isMillraceError } from '../errors.ts'
+import type { KnownStore } from '../wire/known-store.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 
 const IDS_AT_ONCE = 8
 
-/** The parsed schemas of a stream's events. An id never changes its schema, so no entry expires. */
+interface Entry {
+  readonly id: number
+  readonly parsed: ParsedSchema
+  readonly era: AbortSignal | undefined
+}
+
+/** The parsed schemas of a stream's events. Only a restore can give an id another schema. */
 export class SchemaCache {
   readonly #controller: ControllerService
   readonly #name: StreamName
-  readonly #schemas = new Map<SchemaName, { readonly id: number; readonly parsed: ParsedSchema }>()
+  readonly #schemas = new Map<SchemaName, Entry>()
+  readonly #known: KnownStore | undefined
 
-  constructor(controller: ControllerService, name: StreamName) {
+  constructor(controller: ControllerService, name: StreamName, known?: KnownStore) {
+    this.#known = known
     this.#controller = controller
     this.#name = name
   }
@@ -39,7 +48,7 @@ export class SchemaCache {
       })
     const { FORMATS } = await import('../../schemas/formats.ts')
     const parsed = (await FORMATS[found.schemaType]()).parse(found)
-    this.#schemas.set(id, { id: found.id, parsed })
+    this.#schemas.set(id, { id: found.id, parsed, era: this.#known?.era })
     return parsed
   }
 
@@ -48,7 +57,9 @@ export class SchemaCache {
     const missing = new Set<SchemaName>()
     for (const event of events) {
       const id = schemaNameOf(event)
-      if (id !== undefined && !this.#schemas.has(id)) missing.add(id)
+      if (id === undefined) continue
+      const entry = this.#schemas.get(id)
+      if (entry === undefined || entry.era?.aborted === true) missing.add(id)
     }
     await inParallel([...missing], IDS_AT_ONCE, async (id) => {
       await this.load(id, wait).catch((error: unknown) => {

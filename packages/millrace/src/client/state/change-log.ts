@@ -62,6 +62,11 @@ export class ChangeLog<Change> {
     return this.#segment
   }
 
+  /** Once it has aborted, all calls reject. */
+  get era(): AbortSignal | undefined {
+    return this.#parts.era
+  }
+
   /** An error that names the log. `problem` is the rest of the sentence. */
   failure(code: ErrorCode, problem: string): MillraceError {
     return new MillraceError(code, `${this.#subject.title} ${problem}`, this.#subject.details)

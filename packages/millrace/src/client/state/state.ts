@@ -1,6 +1,6 @@
 /** The `State` handle that `store.state` returns. It does no I/O until it is used. */
 import { Mutex } from '../../base/concurrency/mutex.ts'
-import { anyOf, orAborted, pause, throwIfAborted } from '../../base/concurrency/waiting.ts'
+import { anyOf, isAbortOf, orAborted, pause, throwIfAborted } from '../../base/concurrency/waiting.ts'
 import { type SpelledName, splitSegmentId } from '../../protocol/names.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import {
@@ -18,6 +18,7 @@ import { ScaleType } from '../../protocol/controller/messages.ts'
 import { policyOf } from '../metadata/policy.ts'
 import { StreamHandle } from '../stream-handle.ts'
 import type { Wait } from '../wire/segment-calls.ts'
+import { segmentCalls } from '../wire/segment-client.ts'
 import { ChangeLog } from './change-log.ts'
 import { decodeJsonChange, encodeJsonChange, type JsonChange } from './json.ts'
 import { type Proposal, Synchronizer } from './synchronizer.ts'
@@ -55,6 +56,7 @@ export interface State<S, C> extends Closeable {
    * @throws `encode` if a change or the new state is not plain JSON.
    * @throws `event-too-large` if the changes or the new state exceed 8 MiB.
    * @throws `decode` if a stored change is not JSON, or `apply` throws for it.
+   * @throws `unknown-outcome` if the store was restored while the changes were in flight.
    * @example
    * ```ts
    * const { leader } = await election.change(({ leader }) => (leader === null ? [{ elect: me }] : []))
@@ -123,7 +125,12 @@ export class StateHandle<S, C> implements State<S, C> {
         if (updates.length === 0) return result
         replica = await this.#open(replica, { writes: true })
       }
-      const state = await replica.update(propose)
+      const state = await replica.update(propose).catch((cause: unknown) => {
+        if (!isAbortOf(replica.era, cause)) throw cause
+        const { stream } = this.#metadata
+        const problem = `The store was restored during a change of the state ${stream}. Read the state to see whether it has the change`
+        throw new MillraceError('unknown-outcome', problem, { stream, cause })
+      })
       // The change is durable, so a failure here must not invite a retry. A later change compacts instead.
       await replica.compactIfNeeded().catch(() => undefined)
       return state
@@ -157,8 +164,11 @@ export class StateHandle<S, C> implements State<S, C> {
         if (text !== shown) yield JSON.parse(text) as S
         shown = text
         await pause(this.#context.host.clock, FETCH_MS, changed.signal)
-        await orAborted(this.#fetch(replica), signal)
-        if (replica.sealedSegment === undefined) continue
+        const { era } = replica
+        await orAborted(this.#fetch(replica), signal).catch((error: unknown) => {
+          if (era?.aborted !== true) throw error
+        })
+        if (replica.sealedSegment === undefined && era?.aborted !== true) continue
         stopListening?.()
         stopListening = undefined
         replica = await latest()
@@ -197,9 +207,13 @@ export class StateHandle<S, C> implements State<S, C> {
   }
 
   /** Starts over if the stream was recreated, or the store was restored from a backup. */
-  async #latest(): Promise<Replica<S>> {
+  #latest(): Promise<Replica<S>> {
+    return this.#context.known.inOneEra(() => this.#load())
+  }
+
+  async #load(): Promise<Replica<S>> {
     const known = this.#replica
-    if (known !== undefined) {
+    if (known?.era?.aborted === false) {
       try {
         await this.#fetch(known)
         const hasSuccessor = known.sealedSegment !== undefined && (await this.#metadata.current()).length > 0
@@ -234,7 +248,7 @@ export class StateHandle<S, C> implements State<S, C> {
     if ((await this.#metadata.head()).has(id)) throw this.#truncated()
     const [segment, other] = await this.#metadata.ofEpoch(epoch - 1)
     if (segment === undefined || other !== undefined) throw this.#unsuitable()
-    if (known?.sealedSegment === segment.name) return known
+    if (known?.sealedSegment === segment.name && known.era?.aborted !== true) return known
     const replica = this.#replicaOf(segment.name)
     await this.#fetch(replica)
     return replica.isInitialized ? replica : this.#before(segment, known)
@@ -278,10 +292,11 @@ export class StateHandle<S, C> implements State<S, C> {
   }
 
   #replicaOf(segment: string): Replica<S> {
-    const { host, locations, segments, callPool: pool } = this.#context
+    const { host, locations, known, callPool: pool } = this.#context
+    const connections = { host, locations, pool, era: known.era }
     const { stream } = this.#metadata
     const log = new ChangeLog<JsonChange>(
-      { host, locations, segments, pool },
+      { ...connections, segments: segmentCalls(connections) },
       {
         segment,
         title: `The state ${stream}`,

@@ -115,6 +115,11 @@ export class Synchronizer<State extends object, Init, Update> {
     return this.#log.isSealed ? this.#log.segment : undefined
   }
 
+  /** See `ChangeLog.era`. */
+  get era(): AbortSignal | undefined {
+    return this.#log.era
+  }
+
   get isInitialized(): boolean {
     return this.#state !== undefined
   }

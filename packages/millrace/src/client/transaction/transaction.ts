@@ -41,8 +41,8 @@ import { keptOptions } from '../write/held-writes.ts'
  * An atomic write to one stream: no event is readable before the commit, and an abort discards all of them.
  *
  * The client renews the transaction's lease in the background. The transaction is aborted if an `await using` block
- * ends without `commit()`, if the lease expires, or after 24 hours. Closing the store does not abort it, so
- * `stream.openTransaction(id)` can resume it until the lease expires.
+ * ends without `commit()`, if the lease expires, if the store is restored, or after 24 hours. Closing the store does not
+ * abort it, so `stream.openTransaction(id)` can resume it until the lease expires.
  */
 export interface Transaction<T> extends AsyncDisposable {
   /**
@@ -202,6 +202,10 @@ export class TransactionHandle<T> implements Transaction<T> {
   readonly #delayLimit: DelayLimit
   readonly #sink: EventSink
   readonly #lease: LeaseKeeper | undefined
+  /** A restored store may have the transaction with only some of its events. */
+  readonly #era: AbortSignal
+  /** If the abort fails, the lease expires. */
+  readonly #onEraEnd = (): void => void this.abort().catch(() => undefined)
   /** Registered with the store, which closes it when the store itself is closed. */
   readonly #closeable: Closeable
   /** Calls of `write` and `writeAll` whose events are not all durable yet. */
@@ -229,6 +233,8 @@ export class TransactionHandle<T> implements Transaction<T> {
     this.id = calls.name.transaction
     this.#context = context
     this.#calls = calls
+    this.#era = context.known.era
+    this.#era.addEventListener('abort', this.#onEraEnd)
     this.#values = form.values
     this.#delayLimit = delayLimit
     // As in Pravega, events without a key all go to one segment, which keeps them in order.
@@ -337,13 +343,30 @@ export class TransactionHandle<T> implements Transaction<T> {
     await this.#flush(wait)
     this.#isCommitRequested = true
     try {
-      await this.#finishIfEnded(() => this.#calls.commit(wait))
+      await this.#finishIfEnded(() => this.#commitInEra(wait))
     } catch (error) {
       if (error instanceof ControllerError) this.#isCommitRequested = false
       throw error
     }
     this.#time?.shared.advance(this.#time.latestMs)
     this.#finish(refusal)
+  }
+
+  /** After the era has ended, it resolves only if the store still has the commit. */
+  async #commitInEra(wait: Wait): Promise<void> {
+    try {
+      if (!this.#era.aborted) return await this.#calls.commit(wait)
+    } catch (error) {
+      if (!this.#era.aborted) throw error
+    }
+    try {
+      await this.#calls.abort(wait)
+    } catch (error) {
+      const code = isMillraceError(error) ? error.code : undefined
+      if (code === 'txn-committed') return this.#calls.commit(wait)
+      if (code !== 'txn-not-found' && code !== 'stream-not-found') throw error
+    }
+    throw txnAborted(this.#calls.name)
   }
 
   abort(): Promise<void> {
@@ -495,6 +518,7 @@ export class TransactionHandle<T> implements Transaction<T> {
     if (this.#isFinished) return
     this.#isFinished = true
     this.#refusal = error
+    this.#era.removeEventListener('abort', this.#onEraEnd)
     this.#lease?.stop()
     this.#sink.close(error)
     // A ping can report the commit before its events are readable.

@@ -10,6 +10,7 @@ import {
   serviceOf,
   RETRYABLE_CODES,
 } from '../../protocol/controller/service.ts'
+import { CALLS_OF_ONE_ERA, type KnownStore } from './known-store.ts'
 
 const TRIES_MAX = 6
 
@@ -24,15 +25,17 @@ export function retryingController(options: {
   readonly host: Host
   readonly controller: ControllerService
   readonly closing: AbortSignal
+  readonly known?: KnownStore
 }): ControllerService {
   const { host, controller, closing } = options
   return serviceOf(async (rpc, request, { signal, metadata }) => {
     const { retry } = CALLS[rpc]
     const id = retry === 'with-id' ? { [CALL_ID]: host.random.bytes(16).toString('hex') } : {}
     const context = { signal, metadata: { ...metadata, ...id } }
+    const era = CALLS_OF_ONE_ERA.has(rpc) ? options.known?.era : undefined
     const backoff = new Backoff(host)
     for (let failures = 0, isRepeat = false; ; isRepeat = true) {
-      throwIfAborted([signal, closing])
+      throwIfAborted([signal, closing, era])
       try {
         return await orAborted(callByName(controller, { rpc, request, context }), signal, closing)
       } catch (error) {

@@ -12,6 +12,8 @@ export interface ConnectionParts {
   readonly host: Host
   readonly locations: Locations
   readonly pool: StorePool
+  /** For work that must not continue in another era. See `KnownStore.era`. */
+  readonly era?: AbortSignal | undefined
   /** Only for the application's readers. */
   readonly meter?: Meter | undefined
   /** Only for the application's readers. A front end's reads count towards quotas for each of its clients. */
@@ -24,7 +26,7 @@ export type OnHeld = (bytes: number) => void
 
 /** Rejects like `StorePool.connect`, but with `wrong-store` instead of `WrongStoreError`. */
 export async function connectTo(
-  { host, locations, pool }: ConnectionParts,
+  { host, locations, pool, era }: ConnectionParts,
   segment: string,
   signal?: AbortSignal,
 ): Promise<StoreConnection> {
@@ -42,6 +44,7 @@ export async function connectTo(
           const stop = whenMoved(() => resolve(undefined))
           void pool.connect(location, { signal }, key).finally(stop).then(resolve, reject)
         }))
+      era?.throwIfAborted()
       if (connection === undefined) continue
       connection.whenMoved = whenMoved
       return connection

@@ -10,6 +10,7 @@ import { type Host, NetworkError, showAddress } from '../../base/host.ts'
 import { Backoff, orAborted, throwIfAborted } from '../../base/concurrency/waiting.ts'
 import type { PoolingAdvice } from '../../protocol/wire/pooling-advice.ts'
 import type { Report } from '../diagnostics.ts'
+import type { KnownStore } from './known-store.ts'
 import type { Location } from './locations.ts'
 import type { Reachability } from './reachability.ts'
 import type { Wait } from './segment-calls.ts'
@@ -47,6 +48,7 @@ export class StorePool {
   readonly #report: Report | undefined
   readonly tokens: Tokens | undefined
   readonly reachability: Reachability | undefined
+  readonly known: KnownStore | undefined
   readonly #keepAliveMs: number | undefined
   /** By address and store id: a connection is verified for one id only. */
   readonly #stores = new Map<string, PooledStore>()
@@ -61,12 +63,17 @@ export class StorePool {
    */
   constructor(
     host: Host,
-    options: ConnectionOptions & { readonly report?: Report; readonly reachability?: Reachability } = {},
+    options: ConnectionOptions & {
+      readonly report?: Report
+      readonly reachability?: Reachability
+      readonly known?: KnownStore
+    } = {},
   ) {
     this.#host = host
     this.tokens = options.tokens
     this.#report = options.report
     this.reachability = options.reachability
+    this.known = options.known
     this.#keepAliveMs = options.keepAliveMs
   }
 
@@ -164,6 +171,16 @@ export class StorePool {
       onAdvice: (advice) => this.follow(advice),
       onAnswered: () => this.reachability?.answered(address),
     })
+    const { known } = this
+    try {
+      while (known?.isCurrent(connection.era) === false) {
+        await orAborted(known.admit(connection.era!), this.closing)
+        this.closing.throwIfAborted()
+      }
+    } catch (error) {
+      connection.close()
+      throw error
+    }
     if (store.connection?.closed === false) {
       // Another attempt was faster.
       connection.close()
@@ -172,7 +189,11 @@ export class StorePool {
     store.connection = connection
     store.failed = false
     const connectedMs = this.#host.clock.monotonicMs()
+    // The client may not have noticed yet that the connections of the earlier era are dead.
+    const [era, close] = [known?.era, (): void => connection.close()]
+    era?.addEventListener('abort', close)
     connection.onClosed((reason) => {
+      era?.removeEventListener('abort', close)
       if (!this.closing.aborted)
         this.#report?.({
           kind: 'connection-lost',

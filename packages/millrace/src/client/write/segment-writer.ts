@@ -7,6 +7,7 @@
  * - the connection breaks. A new session starts.
  * - the store has advised another connection, and nothing is in flight. A new session starts.
  * - the segment is sealed or deleted. The owner moves pending events to its successors.
+ * - the store has begun another era. After the setup, the owner moves pending events to the segments that are open now.
  * - the store rejects an append for another reason. The owner fails queued events. The store acknowledges everything that it
  *   stored before it sends a rejection.
  */
@@ -55,6 +56,8 @@ export interface SegmentWriterOwner {
   /** Whether the segment's stream stores keys, headers and times. */
   readonly hasEnvelopes?: boolean
   readonly expireAfterMs?: number | undefined
+  /** The era in which the owner has chosen the segment. In another, its name may stand for other keys. */
+  readonly era?: AbortSignal | undefined
   /** Events have become durable; `bytes` is their size, headers included. */
   readonly onDurable: (bytes: number) => void
   /**
@@ -189,6 +192,7 @@ export class SegmentWriter {
           pool,
           connectionKey,
           expireAfterMs: this.#owner.expireAfterMs ?? Infinity,
+          era: this.#owner.era,
           onSetUp: () => (this.#isSetUp = true),
           onDurable: this.#owner.onDurable,
           onEnd: (end) => {
@@ -216,6 +220,7 @@ interface SessionParts {
   /** The session ends when the pool has another one for the segment. */
   readonly connectionKey: string
   readonly expireAfterMs: number
+  readonly era: AbortSignal | undefined
   onSetUp(): void
   /** Events have become durable and left the queue. */
   onDurable(bytes: number): void
@@ -316,6 +321,7 @@ class Session implements Listener {
   }
 
   #onMissing(remark: string): void {
+    if (this.#parts.era?.aborted === true) return this.end('ended')
     // Before the setup is answered, what is in flight was sent by an earlier session.
     const hasLostResponses = this.#state === 'setup' && this.#parts.queue.batchesInFlight > 0
     this.end(hasLostResponses && remark !== NEVER_APPENDED ? 'unknown-outcome' : 'ended')
@@ -330,6 +336,7 @@ class Session implements Listener {
       if (isStale && queue.batchesInFlight > 0) return this.end('moved')
       this.#acknowledge(lastEventNumber)
     }
+    if (this.#parts.era?.aborted === true) return this.end('ended')
     // The first batch is sent alone, so merge the batches, or a short-lived writer such as a transaction would wait for
     // a second fsync. Do it before the rewind, so that batches already in flight are not copied.
     queue.join()

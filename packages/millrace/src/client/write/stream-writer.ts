@@ -5,8 +5,8 @@
  * segment until that one is seen to end, because moving it earlier could reorder its events. Until the new segments are
  * known, events wait in the ended segment's queue, after the rejected ones.
  *
- * If a topic grows, or the stream is created again with another kind, any key can move anywhere. All routes are then
- * replaced at once.
+ * If a topic grows, the store is restored, or the stream is created again with another kind, any key can move anywhere.
+ * All routes are then replaced at once.
  *
  * Through an alias, the writer stays with the stream that it found first. A switch seals that stream, and the writer
  * treats the segments of the next one as those of a scale.
@@ -59,6 +59,8 @@ export class StreamWriter {
   /** Sorted by key; empty until the segments are known. */
   #routes: readonly SegmentRoute[] = []
   #routing: Routing = new Routing([])
+  /** The era of the routes. */
+  #era: AbortSignal | undefined
   /** Whether the routes lead to the stream of this name, and not through an alias or a set. */
   #isDirect = false
   readonly #writers = new Map<string, SegmentWriter>()
@@ -136,6 +138,7 @@ export class StreamWriter {
 
   async #openSegments(): Promise<readonly Segment[]> {
     const wait = { signal: this.#closing }
+    if (this.#isOutdated) this.#target = this.#metadata
     while (this.#target !== this.#metadata) {
       const target = this.#target
       const segments = await unlessNotFound(target.current(wait))
@@ -189,10 +192,15 @@ export class StreamWriter {
     }
   }
 
-  #routeTo(segments: readonly Segment[]): void {
+  #routeTo(segments: readonly Segment[], era = this.#parts.pool.known?.era): void {
+    this.#era = era
     this.#routing = new Routing(segments)
     this.#isDirect = this.#target === this.#metadata
     this.#routes = segments.map((segment) => routeTo(segment, segment))
+  }
+
+  get #isOutdated(): boolean {
+    return this.#era?.aborted === true
   }
 
   get #closing(): AbortSignal {
@@ -206,6 +214,7 @@ export class StreamWriter {
       writer = new SegmentWriter(this.#parts, segment.name, {
         hasEnvelopes: segment.kind !== undefined,
         expireAfterMs: segment.expireAfterMs,
+        era: this.#era,
         onDurable: this.#onDurable,
         onEnded: (ended, { isOutcomeUnknown }) => {
           if (isOutcomeUnknown)
@@ -252,7 +261,8 @@ export class StreamWriter {
     try {
       const segments = await this.#segmentsAfter(segment)
       if (this.#writers.get(segment.name) !== ended) return
-      if (!new Routing(segments).equals(this.#routing)) return await this.#replaceAll(ended, segments)
+      if (this.#isOutdated || !new Routing(segments).equals(this.#routing))
+        return await this.#replaceAll(ended, segments)
       // Touch only the routes in its key range, because thousands of segments can end at once.
       const routes = this.#routes
       const { first, end } = indexRangeOf(segment, routes)
@@ -272,6 +282,7 @@ export class StreamWriter {
   /** Waits until no event is on its way to an old segment. Each key then has its pending events in one queue. */
   async #replaceAll(ended: SegmentWriter, segments: readonly Segment[]): Promise<void> {
     const backoff = new Backoff(this.#parts.host, UNTIL_DONE)
+    const era = this.#parts.pool.known?.era
     // The call for another ended segment may be faster.
     while (this.#writers.get(ended.segment) === ended) {
       const writers = [...this.#writers.values()]
@@ -281,7 +292,7 @@ export class StreamWriter {
       }
       for (const writer of writers) writer.close()
       this.#writers.clear()
-      this.#routeTo(segments)
+      this.#routeTo(segments, era)
       for (const { queue } of writers) this.#moveAll(queue)
     }
   }
@@ -298,6 +309,7 @@ export class StreamWriter {
     const retryMs = clock.monotonicMs() + RETRY_ENDED_MS
     for (;;) {
       const all = await this.#segments.run()
+      if (this.#isOutdated || !this.#writers.has(ended.name)) return all
       const { first, end } = indexRangeOf(ended, all)
       const segments = all.slice(first, end)
       if (segments.every(({ name }) => name !== ended.name) || clock.monotonicMs() >= retryMs) return all

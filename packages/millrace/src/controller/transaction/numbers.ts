@@ -5,6 +5,7 @@
  */
 import type { Random } from '../../base/host.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
+import { type Era, NO_ERA } from '../../protocol/era.ts'
 import { murmur3OfText } from '../../protocol/murmur3.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 import { Records } from '../records/records.ts'
@@ -30,11 +31,13 @@ const CODEC: RecordCodec<{ readonly taken: number }> = plainCodec('transaction n
 
 export class TransactionNumbers {
   readonly #records: Records<{ readonly taken: number }>
+  readonly #era: () => Era
   #next = 0
   #end = 0
   #taking: Promise<void> | undefined
 
-  constructor(dependencies: { segments: SegmentCalls; random: Random }) {
+  constructor(dependencies: { segments: SegmentCalls; random: Random; era?: (() => Era) | undefined }) {
+    this.#era = dependencies.era ?? (() => NO_ERA)
     this.#records = new Records(dependencies, { codec: CODEC, cacheBytesMax: 0 })
   }
 
@@ -53,8 +56,11 @@ export class TransactionNumbers {
     let block = 0
     await inHealthyTable(TABLES, (table) =>
       this.#records.update({ table, key: 'blocks' }, (found) => {
-        block = found?.taken ?? TABLES.indexOf(table) * BLOCKS_PER_TABLE
-        return { taken: block + 1 }
+        const first = TABLES.indexOf(table) * BLOCKS_PER_TABLE
+        const taken = found?.taken ?? first
+        // A restore sets the counter back, so each era uses another part of the range.
+        block = first + ((taken + this.#era()) % BLOCKS_PER_TABLE)
+        return { taken: taken + 1 }
       }),
     )
     this.#next = block * NUMBERS_PER_BLOCK
@@ -68,8 +74,7 @@ export function incarnationKey({ table, stream, firstNumber }: StreamIncarnation
 
 /**
  * Sixteen characters, one per byte: four bytes of epoch (where Pravega's clients expect it), six of number, and six of
- * a hash of number and stream. The hash rejects ids from other streams, and from other stores, which use the same
- * numbers.
+ * a hash of number and stream. The hash rejects ids from other streams, and from other stores.
  */
 export function transactionId(
   incarnation: StreamIncarnation,

@@ -93,6 +93,7 @@ interface Dependencies {
   readonly clock: Clock
   readonly time: Time
   readonly random: Random
+  readonly era?: (() => number) | undefined
   readonly queue: KeyedQueue
   readonly streams: Streams
   readonly memory: Pick<ScopeMemory, 'add'>
@@ -148,7 +149,7 @@ export class Transactions {
     this.#limits = limits
     // No cache: this class keeps the transactions themselves.
     this.#records = new Records({ segments, random }, { codec: TRANSACTION_CODEC, cacheBytesMax: 0 })
-    this.#numbers = new TransactionNumbers({ segments, random })
+    this.#numbers = new TransactionNumbers(dependencies)
     this.#finished = new FinishedTransactions({ segments, time, tasks }, { keptMs: limits.keptMs })
     this.#keys = new IdempotencyKeys(dependencies, limits)
     this.#deadlines = new Deadlines(clock, (due) => void this.#expire(due))

@@ -285,7 +285,13 @@ export interface ReceiveRequest extends QueueSource {
   readonly until?: readonly number[] | undefined
 }
 
+/** A leader of the previous release sends no `id`. */
+export function idOfJob({ id, partition, offset }: Pick<ReceivedJob, 'id' | 'partition' | 'offset'>): string {
+  return id ?? `${partition}:${offset}`
+}
+
 export interface ReceivedJob {
+  readonly id?: string | undefined
   readonly receipt: string
   readonly partition: number
   readonly offset: number
@@ -334,8 +340,9 @@ export interface JobReport {
 
 export interface WorkerReport extends WorkerName {
   readonly seenMs: number
-  /** The offset of the last job that it has received. */
+  /** The offset and the id of the last job that it has received. */
   readonly offset?: number | undefined
+  readonly job?: string | undefined
   readonly active: number
 }
 

@@ -39,8 +39,9 @@ export function answerTableRequest(
 ): AnyMessage | undefined {
   const id = 'segment' in message ? container.find(message.segment)?.attributes.get(TABLE_ID) : undefined
   if (id === undefined) return execute(connection, container, message)
-  const reply = execute(connection, container, withMaskedVersions(message, id))
-  return reply && withMaskedVersions(reply, id)
+  const era = connection.store.storedEra ?? 0
+  const reply = execute(connection, container, withMaskedVersions(message, id, era))
+  return reply && withMaskedVersions(reply, id, era)
 }
 
 function execute(

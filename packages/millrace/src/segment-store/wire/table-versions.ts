@@ -1,12 +1,14 @@
 /**
  * Versions are offsets, so a recreated table would repeat those of its predecessor, and a stale condition could hold.
- * A table with a `TABLE_ID` prevents that: on the wire, each of its versions is XORed with that random id.
+ * A table with a `TABLE_ID` prevents that: on the wire, each of its versions is XORed with that random id. A restored
+ * table would repeat versions too, so they are also XORed with the era.
  */
+import type { Era } from '../../protocol/era.ts'
 import type { AnyMessage, Long } from '../../protocol/wire/commands.ts'
 
 /** Converts the versions of a request or reply, in either direction. */
-export function withMaskedVersions(message: AnyMessage, id: Long): AnyMessage {
-  const mask = BigInt.asUintN(63, BigInt(id))
+export function withMaskedVersions(message: AnyMessage, id: Long, era: Era): AnyMessage {
+  const mask = BigInt.asUintN(63, BigInt(id) ^ BigInt(era))
   const masked = (version: Long): Long => {
     // Negative versions mean "any" or "absent".
     if (version < 0) return version

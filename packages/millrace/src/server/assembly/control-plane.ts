@@ -24,6 +24,7 @@ import type { ServerOptions } from '../options.ts'
 import type { AccessControl } from '../security/access-control.ts'
 import { LOCAL_ISSUER } from '../security/stream-tokens.ts'
 import type { Context } from './context.ts'
+import { withEraCheck } from './era-check.ts'
 import { type Activities, activitiesOf } from './monitoring.ts'
 import type { ServedStore } from './store.ts'
 
@@ -105,7 +106,7 @@ export function createControlPlane(context: Context, served: ServedStore): Contr
 /** Begins to answer on the ports of the native protocols, and inside the process. */
 export async function serveCalls(
   { host, shutdown, storeFailed }: Context,
-  { store, node, segmentServer, access, listeners, localListeners, readers }: ServedStore,
+  { store, node, segments, segmentServer, access, listeners, localListeners, readers }: ServedStore,
   { own, forLocal, forNetwork, activityFor, failingTasksFor, topicsOf, queuesOf }: ControlPlane,
 ): Promise<void> {
   const nodeCalls = { node, readers, activityFor, failingTasksFor, topicsOf, queuesOf }
@@ -122,7 +123,7 @@ export async function serveCalls(
   const acls = store.archive?.acls
   if (acls !== undefined) access?.watchReaders((readersOf) => acls.follow(readersOf))
   listeners?.serve({
-    controller: withNodeCalls(forNetwork, nodeCalls, access),
+    controller: withEraCheck(withNodeCalls(forNetwork, nodeCalls, access), { store, segments }),
     // An isolated node gets no keys, so it would refuse valid tokens, and clients would not retry.
     takeConnection: (connection) =>
       node?.isIsolated === true ? connection.destroy() : (access ?? segmentServer).take(connection),

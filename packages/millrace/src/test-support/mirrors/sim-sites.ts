@@ -29,6 +29,8 @@ type Settings = Partial<Omit<ServerOptions, 'cluster' | 'listen'>> & {
   readonly listen?: Partial<ServerOptions['listen']>
   /** The format of the new store, until `finishUpgrade`. Default: the newest. */
   readonly format?: number | undefined
+  /** `store` stays connected through a restore, and checks its store as `connect()` does. */
+  readonly keepsClient?: boolean
 }
 
 export interface SitesOptions {
@@ -92,7 +94,7 @@ export class SimSite {
   readonly machines: readonly string[]
   /** The calls of `store`. */
   controller!: ControllerClient
-  /** A client on a machine of its own. It stays usable through crashes. A restore replaces it. */
+  /** A client on a machine of its own. It stays usable through crashes. A restore replaces it, unless `keepsClient` is set. */
   store!: Store
   /** What its servers have logged. */
   readonly events: ServerEvent[] = []
@@ -166,6 +168,13 @@ export class SimSite {
     this.#world.node(machine).crash(options)
   }
 
+  /** Starts the single server again, on another directory of its machine. The first is `data`. */
+  async serveFrom(directory: string): Promise<void> {
+    this.kill()
+    this.#data = directory
+    await this.start()
+  }
+
   /** Kills the server or cuts its power, and starts it again after `downMs`. */
   crash(downMs = 0): Promise<void> {
     this.#restarted = this.#restarted.then(async () => {
@@ -210,8 +219,8 @@ export class SimSite {
 
   /** Replaces the server by one on the restored backup, which takes the archive over. A cluster loses its archive first. */
   async restore(from: string): Promise<void> {
-    const { archive } = this.#settings
-    await this.store.close()
+    const { archive, keepsClient } = this.#settings
+    if (!keepsClient) await this.store.close()
     if (this.#cluster !== undefined) return this.#restoreCluster(this.#cluster, from)
     this.kill()
     this.#data = `${from}-restored`
@@ -261,6 +270,8 @@ export class SimSite {
   }
 
   #connect(): void {
+    const { keepsClient } = this.#settings
+    if (keepsClient && this.store !== undefined) return
     const { name } = this
     const { host } = this.#world.node(`${name}-client`)
     this.controller =
@@ -268,6 +279,7 @@ export class SimSite {
     this.store = createStore({
       host,
       controller: this.controller,
+      remote: keepsClient ? { identity: undefined } : undefined,
       report: (one) => void this.diagnostics.push(one),
     })
   }

@@ -139,7 +139,7 @@ export class GroupSource implements EventSource {
     this.#readers =
       whole?.start(onReady) ??
       new SegmentReaders<Assignment>(
-        { host, locations, pool: this.#pool, meter, onHeld },
+        { host, locations, pool: this.#pool, meter, onHeld, era: parts.group.era },
         { skipCorrupt, bytesMax, onReady },
       )
     this.#timers = firstTimers(host.clock.monotonicMs())
@@ -150,6 +150,19 @@ export class GroupSource implements EventSource {
       this.#prolongLease(group.heartbeats.heardMs(reader))
       this.#alarm.ring()
     })
+    if (this.isOutdated) this.#onEraEnd()
+    parts.group.era?.addEventListener('abort', this.#onEraEnd)
+  }
+
+  /** The store has begun another era. The reader then delivers and records nothing more. */
+  get isOutdated(): boolean {
+    return this.#parts.group.era?.aborted === true
+  }
+
+  readonly #onEraEnd = (): void => {
+    this.#dropAll()
+    this.#fail(this.#parts.group.era!.reason)
+    this.#alarm.ring()
   }
 
   /** The position of the whole group, as far as the other readers have recorded theirs. */
@@ -239,6 +252,7 @@ export class GroupSource implements EventSource {
     this.#closing.abort()
     this.#readers.close()
     this.#stopListening()
+    this.#parts.group.era?.removeEventListener('abort', this.#onEraEnd)
     this.#alarm.ring()
     const left = new AbortController()
     const timeoutMs = Math.max(LEAVE_MS_MAX, LEAVE_WRITES_MAX * this.#parts.group.writeMs)
@@ -251,7 +265,7 @@ export class GroupSource implements EventSource {
       // The position is already saved, so a timeout here is not an error.
       await Promise.race([this.#parts.onLeft(), timeout.catch(() => undefined)])
     } catch (error) {
-      if (!this.#failureReported) throw error
+      if (!this.#failureReported && !this.isOutdated) throw error
     } finally {
       left.abort()
       this.#parts.run.end()

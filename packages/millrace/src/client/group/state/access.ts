@@ -59,7 +59,11 @@ export class GroupAccess {
   /**
    * The latest state. Rejects `group-not-found` unless `create` is set, and `group-mismatch` if the group reads other streams.
    */
-  async open({ create }: { create: boolean }): Promise<GroupSynchronizer> {
+  open({ create }: { create: boolean }): Promise<GroupSynchronizer> {
+    return this.#identity.context.known.inOneEra(() => this.#latest(create))
+  }
+
+  async #latest(create: boolean): Promise<GroupSynchronizer> {
     const known = this.#opened
     const opening = known ?? this.#open(create)
     this.#opened = opening
@@ -71,7 +75,7 @@ export class GroupAccess {
     } catch (error) {
       if (this.#opened === opening) this.#opened = undefined
       // The group was deleted and possibly recreated, or the store was restored from an older backup.
-      if (known !== undefined && isOfAnother(error)) return this.open({ create })
+      if (known !== undefined && isOfAnother(error)) return this.#latest(create)
       throw error
     }
   }
@@ -125,7 +129,7 @@ export async function fetchGroup({
   context,
   name,
 }: Pick<GroupIdentity, 'context' | 'name'>): Promise<GroupSynchronizer> {
-  const connections = { ...context, pool: context.groupPool }
+  const connections = { ...context, pool: context.groupPool, era: context.known.era }
   const parts = { ...connections, segments: segmentCalls(connections) }
   const log = new GroupLog(parts, { group: name, segment: await logSegment(context, name) })
   const synchronizer = new GroupSynchronizer(context.host, log)
@@ -231,5 +235,7 @@ export function failed(
 
 /** Whether the error means that the stored state is not the one that this process has cached. */
 function isOfAnother(error: unknown): boolean {
-  return error instanceof MillraceError && (error.code === 'group-not-found' || error.code === 'data-loss')
+  return (
+    error instanceof MillraceError && ['group-not-found', 'data-loss', 'position-lost'].includes(error.code)
+  )
 }
