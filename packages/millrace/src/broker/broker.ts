@@ -150,7 +150,7 @@ export class Broker {
         )
     })
     this.topics = this.partitions.topics
-    const parts = { host, time: store.time, topics: this.topics }
+    const parts = { host, time: store.time, topics: this.topics, era: () => store.storedEra }
     this.groups = new Shards(env, 'groups', (shard) => new GroupCoordinator(shard, parts))
     this.subscriptions = new Subscriptions(this.topics, host.clock)
     const send = this.#sendMarker.bind(this)

@@ -4,6 +4,7 @@
  */
 import type { Host } from '../../base/host.ts'
 import { orAborted } from '../../base/concurrency/waiting.ts'
+import type { Era } from '../../protocol/era.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { GroupOffsets } from '../../protocol/kafka/mirrors.ts'
 import type { StoreTime } from '../../segment-store/store-time.ts'
@@ -70,12 +71,15 @@ export interface GroupParts {
   readonly host: Pick<Host, 'clock' | 'random'>
   readonly time: Pick<StoreTime, 'now' | 'ageOf'>
   readonly topics: Pick<Topics, 'describe' | 'cached' | 'promptly'>
+  /** See `SegmentStore.storedEra`. */
+  readonly era: () => Era | undefined
 }
 
 /** `atMs` is the store time of the last change. For an empty group, that is when its last member left. */
 type GroupRecord = (ClassicRecord | ConsumerRecord | ShareRecord) & {
   readonly atMs: number
   readonly joinedMs?: number
+  readonly era?: Era
 }
 /** Every group is charged for one entry of the kind `memory`, which is never written. */
 type Kind = 'group' | 'member' | 'offset' | 'memory'
@@ -87,6 +91,10 @@ interface Group {
   atMs: number
   /** The wall-clock time at which its first member joined at this site, or 0. */
   joinedMs: number
+  /** The era in which its members have joined. */
+  era: Era | undefined
+  /** Its stored record, while that has no era. */
+  unstamped?: object | undefined
 }
 
 /** The methods reject with `KafkaError`. They settle only when all that they have changed or seen is durable. */
@@ -118,8 +126,11 @@ export class GroupCoordinator {
         offsets: this.#offsetsOf(id, recordsOf('offset')),
         atMs: record?.atMs ?? 0,
         joinedMs: record?.joinedMs ?? 0,
+        era: record?.era,
+        unstamped: record?.era === undefined ? record : undefined,
       })
     }
+    this.#followEra()
   }
 
   /** May show changes that are not durable yet. Outside Kafka's protocol, share groups appear as queues instead. */
@@ -355,7 +366,22 @@ export class GroupCoordinator {
 
   /** Call every second. */
   expireMembers(): void {
+    this.#followEra()
     for (const { membership } of this.#groups.values()) membership.expire()
+  }
+
+  /** A member from before a restore may be at an offset that now belongs to a new record. A client drops its positions once it is unknown. */
+  #followEra(): void {
+    const era = this.#parts.era()
+    for (const [id, group] of this.#groups) {
+      if (group.era === era) continue
+      const { membership, unstamped } = group
+      const members = membership.describeMembers()
+      if (group.era !== undefined) for (const member of members) membership.leave(member)
+      else if (unstamped !== undefined && members.length > 0)
+        this.#shard.write([entryOf(id, 'group', '', { ...unstamped, era })])
+      group.era = era
+    }
   }
 
   /** Removes the offsets that have expired (KIP-211) or whose topic is gone, and then the groups that have nothing left, not even one of the `queues`. */
@@ -425,6 +451,7 @@ export class GroupCoordinator {
       offsets: this.#offsetsOf(id, []),
       atMs: this.#parts.time.now(),
       joinedMs: 0,
+      era: this.#parts.era(),
     }
   }
 
@@ -449,10 +476,13 @@ export class GroupCoordinator {
     const { host, time } = this.#parts
     const save: MembershipParts<object, object>['save'] = (record, members) => {
       const atMs = time.now()
-      if (this.#groups.has(id)) this.#existing(id).atMs = atMs
-      const joinedMs = this.#groups.get(id)?.joinedMs || host.clock.now()
+      const group = this.#groups.get(id)
+      const era = group?.era ?? this.#parts.era()
+      const stored = { ...record, atMs, joinedMs: group?.joinedMs || host.clock.now(), era }
+      if (group !== undefined)
+        Object.assign(group, { atMs, era, unstamped: era === undefined ? stored : undefined })
       this.#shard.write([
-        entryOf(id, 'group', '', { ...record, atMs, joinedMs }),
+        entryOf(id, 'group', '', stored),
         ...members.map(([memberId, member]) => entryOf(id, 'member', memberId, member)),
       ])
     }

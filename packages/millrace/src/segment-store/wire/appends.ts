@@ -26,6 +26,7 @@ import {
   fullReply,
   memoryFullReply,
   notCreatedReply,
+  refusalReply,
   whyFull,
   wrongHostReply,
 } from './replies.ts'
@@ -36,6 +37,12 @@ import { isExempt, quotaRefusal } from './quotas.ts'
 import { bytesOfFirst, validationOf } from './validation.ts'
 import type { ClientConnection } from './client-connection.ts'
 import { type SessionAppend, WriterSession } from './writer-session.ts'
+
+/**
+ * Decides on an append of Java's client to the state of a reader group. After `overtaken`, the client reads the state and decides
+ * again. `stale` is answered as if the segment were sealed, because the client retries almost all other errors.
+ */
+export type CheckJavaAppend = (append: SessionAppend) => 'overtaken' | 'stale' | undefined
 
 /** With more writers than this, the connection drops those of deleted segments. Each transaction leaves some behind. */
 const SESSIONS_MAX_FIRST = 1024
@@ -56,6 +63,7 @@ export interface SharedByWriters {
   readonly refusedWriters: RefusedWriters
   readonly validator: Validator
   readonly leaders: Leaders
+  readonly checkJavaAppend: CheckJavaAppend | undefined
   /** See `SegmentServerOptions`. */
   readonly createTransactionSegment: (segment: string) => Promise<void>
 }
@@ -279,7 +287,7 @@ export class Appends {
       const isOvertaken = expectedOffset >= 0 && expectedOffset !== segment.length
       this.#connection.reportGroupWrite(segment.name, data, { isOvertaken })
     }
-    this.#validate(session, {
+    const append: SessionAppend = {
       kind: 'append',
       segment,
       writerId: session.writerId,
@@ -289,7 +297,11 @@ export class Appends {
       expectedOffset,
       data,
       length,
-    })
+    }
+    const problem = session.isOfGroup && this.#connection.isJava && this.#shared.checkJavaAppend?.(append)
+    if (problem === 'stale')
+      session.refuse(append, refusalReply({ code: 'sealed', segment: segment.name }, requestId, eventNumber))
+    else this.#validate(session, problem ? { ...append, expectedOffset: Infinity } : append)
   }
 
   #validate(session: WriterSession, append: SessionAppend): void {

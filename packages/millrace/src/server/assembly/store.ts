@@ -5,6 +5,7 @@ import { Locations } from '../../client/wire/locations.ts'
 import { createSegmentCalls } from '../../client/wire/segment-client.ts'
 import type { ClusterNode, NodeUsers } from '../../cluster/node.ts'
 import type { Controller } from '../../controller/controller.ts'
+import { JavaReaders } from '../../controller/group/java-readers.ts'
 import { ReaderWatch } from '../../controller/group/reader-watch.ts'
 import { GroupReplicas } from '../../controller/group/replicas.ts'
 import { tokenSecret } from '../../controller/token-secret.ts'
@@ -99,6 +100,11 @@ export async function serveStore(
   const readers = new ReaderWatch(host, groupReplicas, {
     isBatched: (node?.journalIntervalMs ?? 0) >= BILLED_INTERVAL_MS,
   })
+  const javaReaders: JavaReaders = new JavaReaders({
+    replicas: groupReplicas,
+    segments: () => segments,
+    era: () => store.storedEra,
+  })
   const validator = validatorOf(host, () => plane().forLocal)
   const segmentServer = await startSegmentServer({
     validator,
@@ -107,6 +113,7 @@ export async function serveStore(
     admission,
     inside: STORE_ADDRESS,
     ...(options.watchesReaders === false ? {} : { groupWriters: readers }),
+    checkJavaAppend: (append) => javaReaders.check(append),
     loadLeaders: async () => (await plane().loadBroker()).leaders,
     createTransactionSegment: (segment) => plane().control.createTransactionSegment(segment),
     onBroken,
