@@ -596,6 +596,7 @@ export function topicOf({ scope, stream }: StreamName, record: StreamRecord): To
     name: record.settings.spelling ?? stream,
     ...(isUnspelled(stream, record) && { isUnspelled: true }),
     id: idOf({ scope, stream }, record),
+    createdAtMs: record.createdAtMs,
     ...(record.settings.kind && { kind: record.settings.kind }),
     isUsed: record.topic !== undefined,
     isFixed: record.topic?.layout !== undefined,
@@ -611,7 +612,10 @@ export function topicOf({ scope, stream }: StreamName, record: StreamRecord): To
     ...(record.mirror && { mirrorOf: record.mirror.site }),
     ...(record.mirror?.stop && { hasStopped: true }),
     ...(record.term !== undefined && { term: record.term }),
-    ...(record.topic?.forcedTerm !== undefined && { forcedTerm: record.topic.forcedTerm }),
+    ...(record.topic?.forcedTerm !== undefined && {
+      forcedTerm: record.topic.forcedTerm,
+      forkEpoch: record.forks?.at(-1)?.epoch,
+    }),
   }
 }
 

@@ -19,6 +19,7 @@ const ADDITIONS = {
   keyChecks: [10, 'Checking the stored keys of several partitions for an ordered queue'],
   spellings: [10, 'Storing the spelling of a name'],
   queueUids: [10, 'Storing the identity of a queue'],
+  jobTags: [10, 'The tag in the id of a job'],
   lateAcks: [10, 'Storing the expired leases of a job'],
   queueCopies: [10, 'Copying queues between sites'],
   queueGates: [10, 'Pausing a queue or limiting its rate'],

@@ -13,7 +13,7 @@ import { acceptedLoss, nextIntactEntry } from '../loss/holes.ts'
 import type { BatchMemory, Reads, Reserve } from './memory.ts'
 
 export const Kind = {
-  /** The records are events that another protocol has written. */
+  /** The records are events that another protocol has written. `mark` counts the offsets that a forced promotion has taken since then. */
   run: 1,
   /** The body is a batch without its values, which are the events. */
   split: 2,

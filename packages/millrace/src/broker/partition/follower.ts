@@ -19,7 +19,7 @@ import { Changes, isGone, unknownTopic, isMoving } from '../env.ts'
 import { countEventsBefore } from '../loss/event-counts.ts'
 import { acceptedLoss, nextIntactEvent } from '../loss/holes.ts'
 import { Kind } from './entries.ts'
-import type { OrderLog } from './order-log.ts'
+import { GAP_OFFSETS, type OrderLog } from './order-log.ts'
 
 /** A run becomes one batch. A larger event is a run of its own. */
 const RUN_BYTES_MAX = 256 * 1024
@@ -280,7 +280,9 @@ export class Follower {
     if (run === undefined) return waits ? source.untilByteAt(id, () => Math.max(cursor.at, end)) : undefined
     if (run.count === 0 && run.length > 0) await this.#pass(id, from, from + run.length)
     this.#notePassed(id, run.count)
-    if (run.count > 0) log.append({ ...run, kind: Kind.run, segment: id, from, bytes: run.length })
+    const isBeforeFork = splitSegmentId(id).epoch <= (log.topic.forkEpoch ?? -1)
+    const mark = isBeforeFork && env.store.format.allows('jobTags') ? GAP_OFFSETS : 0
+    if (run.count > 0) log.append({ ...run, kind: Kind.run, segment: id, from, mark, bytes: run.length })
     this.#progress.notify()
     // Bytes from the cache never make the loop wait.
     if (from + run.length < end) await nextLoopIteration(env.host.clock)

@@ -43,6 +43,13 @@ export interface Read {
   readonly end: number
 }
 
+/** Whole events at `from` in a segment. The first has this offset. */
+export interface RunEvents extends Pick<Entry, 'segment' | 'from' | 'offset'> {
+  readonly events: Buffer
+}
+
+type OnRun = ((run: RunEvents) => void) | undefined
+
 /**
  * Reads whole batches from an offset up to `until`, which must be visible. With `atLeastOne`, the first batch may exceed
  * `bytesMax`. Throws OFFSET_OUT_OF_RANGE if the offset is before the log start. Only `isUncommitted` gets the records of a
@@ -50,7 +57,14 @@ export interface Read {
  */
 export async function readBatches(
   log: OrderLog,
-  range: { from: number; until: number; bytesMax: number; atLeastOne: boolean; isUncommitted?: boolean },
+  range: {
+    from: number
+    until: number
+    bytesMax: number
+    atLeastOne: boolean
+    isUncommitted?: boolean
+    onRun?: OnRun
+  },
   local?: Reads,
 ): Promise<Read> {
   for (let attempts = 1; ; attempts++)
@@ -63,7 +77,7 @@ export async function readBatches(
           // Only the entries tell where their events are. The read then begins again, so that it holds nothing while it waits.
           return reads !== remoteReads && hasRemoteEvents(log, selected)
             ? undefined
-            : batchesOf(log, selected, reserve)
+            : batchesOf(log, selected, reserve, range.onRun)
         })
       const { entries, batches, isTruncated, isLost } =
         (await readIn(stored.readsAt(stored.positionOf(range.from), local))) ?? (await readIn(remoteReads))!
@@ -172,6 +186,7 @@ async function batchesOf(
   log: OrderLog,
   entries: readonly StoredEntry[],
   reserve: Reserve,
+  onRun: OnRun,
 ): Promise<Pick<Read, 'entries' | 'batches' | 'isTruncated'> & { isLost: boolean }> {
   // Neighbouring events are read at once.
   const spans: { segment: bigint; from: number; to: number; bytes?: Buffer | undefined; lost?: LostRange }[] =
@@ -198,9 +213,9 @@ async function batchesOf(
   let free = Buffer.allocUnsafe(
     entries.reduce((sum, one) => sum + (one.kind === Kind.split ? batchBytesOf(one) : 0), 0),
   )
-  const batchOf = ({ kind, body, offset, count, atMs }: Entry, events: Buffer): Buffer => {
-    if (kind !== Kind.split) return batchOfRun(log, events, { offset, count, atMs })
-    const batch = joinBatch(body, events, { target: free, hasEnvelopes: log.hasEnvelopes })
+  const batchOf = (entry: Entry, events: Buffer): Buffer => {
+    if (entry.kind !== Kind.split) return batchOfRun(log, events, entry, onRun)
+    const batch = joinBatch(entry.body, events, { target: free, hasEnvelopes: log.hasEnvelopes })
     free = free.subarray(batch.length)
     return batch
   }
@@ -223,13 +238,16 @@ async function batchesOf(
         continue
       }
       span.lost = lost
-      const records = isInside || entry.kind !== Kind.run ? [] : await intactRecords(log, entry)
+      const records = isInside || entry.kind !== Kind.run ? [] : await intactRecords(log, entry, onRun)
       if (records.length === 0) lostEntries++
       batches.push(encodeBatch(records, { baseOffset, count }))
     } else if (span !== undefined) {
       isTruncated = true
       batches.push(
-        encodeBatch(await retainedRecords(log, entry), { baseOffset: entry.offset, count: entry.count }),
+        encodeBatch(await retainedRecords(log, entry, onRun), {
+          baseOffset: entry.offset,
+          count: entry.count,
+        }),
       )
     } else batches.push(entry.body.length > 0 ? batchIn(entry) : placeholderOf(entry))
   }
@@ -238,7 +256,7 @@ async function batchesOf(
 }
 
 /** The records of a run before its first lost event and after its last one. The offsets of any between them are unknown. */
-async function intactRecords(log: OrderLog, entry: Entry): Promise<KafkaRecord[]> {
+async function intactRecords(log: OrderLog, entry: Entry, onRun: OnRun): Promise<KafkaRecord[]> {
   const [read, end] = [log.source.readerOf(entry.segment), entry.from + entry.length]
   const records: KafkaRecord[][] = []
   for (let from = entry.from; from < end; ) {
@@ -252,7 +270,7 @@ async function intactRecords(log: OrderLog, entry: Entry): Promise<KafkaRecord[]
     const offset = entry.offset + (from === entry.from ? 0 : entry.count - count)
     if (count > 0 && (from === entry.from || from + length === end))
       records.push(
-        decodeRecords(batchOfRun(log, bytes.subarray(0, length), { offset, count, atMs: entry.atMs })),
+        decodeRecords(batchOfRun(log, bytes.subarray(0, length), { ...entry, from, offset, count }, onRun)),
       )
     from = Math.max(from + 1, await nextIntactEvent(read, from + length, end))
   }
@@ -262,8 +280,10 @@ async function intactRecords(log: OrderLog, entry: Entry): Promise<KafkaRecord[]
 function batchOfRun(
   log: OrderLog,
   events: Buffer,
-  { offset, count, atMs }: Pick<Entry, 'offset' | 'count' | 'atMs'>,
+  { kind, segment, from, offset, count, atMs }: Entry,
+  onRun: OnRun,
 ): Buffer {
+  if (kind === Kind.run) onRun?.({ segment, from, offset, events })
   if (!log.hasEnvelopes) return batchOfEvents(events, offset, count, atMs)
   return batchOfEnvelopes(events, { baseOffset: offset, count, arrivalMs: atMs }).batch
 }
@@ -275,7 +295,7 @@ function placeholderOf({ kind, offset, count, atMs, length }: Entry): Buffer {
 }
 
 /** The records of a run or a split batch whose events are after the stream's head. */
-export async function retainedRecords(log: OrderLog, entry: Entry): Promise<KafkaRecord[]> {
+export async function retainedRecords(log: OrderLog, entry: Entry, onRun?: OnRun): Promise<KafkaRecord[]> {
   const { segment, from, length } = entry
   const start = Math.max(from, (await log.source.state(segment))?.startOffset ?? Infinity)
   const events =
@@ -296,7 +316,12 @@ export async function retainedRecords(log: OrderLog, entry: Entry): Promise<Kafk
   // A cut inside an event leaves nothing that can be read.
   if (at !== events.length || count > entry.count) return []
   return decodeRecords(
-    batchOfRun(log, events, { offset: entry.offset + entry.count - count, count, atMs: entry.atMs }),
+    batchOfRun(
+      log,
+      events,
+      { ...entry, from: start, offset: entry.offset + entry.count - count, count },
+      onRun,
+    ),
   )
 }
 

@@ -44,6 +44,7 @@ export class Source {
         startOffset: segment.startOffset,
         writeOffset: segment.durableLength,
         sealed: segment.durablySealed,
+        marks: segment.marks,
       }
     )
   }

@@ -21,6 +21,7 @@ import type { PartitionName, Partitions } from '../partition/partitions.ts'
 import { offsetOf, type RecordsBroker } from '../partition/records.ts'
 import { View } from '../partition/view.ts'
 import { offsetOfArrival } from './arrival.ts'
+import { jobIdsOf } from './delivery/job-ids.ts'
 import { Jobs, SLICE_JOBS } from './jobs.ts'
 import { reportWithUnread } from './operations/unread.ts'
 import {
@@ -105,7 +106,9 @@ export class QueueLeader {
   async open(name: QueuePartition, signal?: AbortSignal): Promise<PartitionQueue> {
     const partition = await this.#parts.partitions.open({ ...name, ifFixed: true }, signal)
     const { subscriptions, queues } = this.#current(partition)
-    if (subscriptions.version < (name.version ?? 0) || !queues.has(name.queue))
+    const { topic, env } = partition.log
+    const lacksSeed = topic.createdAtMs === undefined && env.store.format.allows('jobTags')
+    if (lacksSeed || subscriptions.version < (name.version ?? 0) || !queues.has(name.queue))
       await orAborted(partition.follower.refresh.run(), signal)
     return (
       this.#current(partition).queues.get(name.queue) ?? orAborted(this.#load(partition, name.queue), signal)
@@ -131,7 +134,9 @@ export class QueueLeader {
     takeJobs: async (request) => {
       const queue = await this.open(request)
       const taken = await this.#take(queue, request)
+      const idOf = jobIdsOf(queue.log)
       const jobs = taken.map(({ record, attempt }) => ({
+        id: idOf(record.offset, record),
         partition: request.partition,
         offset: record.offset,
         attempt,

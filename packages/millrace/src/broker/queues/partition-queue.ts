@@ -23,6 +23,7 @@ import { notBeforeOf, packedBytesOf } from '../../protocol/segment/envelope.ts'
 import type { OrderLog } from '../partition/order-log.ts'
 import type { Partition } from '../partition/partition.ts'
 import { Gate } from './delivery/gate.ts'
+import { jobIdsOf, type JobRecord } from './delivery/job-ids.ts'
 import { isRemoved, pruneRemoved } from './delivery/removed.ts'
 import { type Delivery, type Job, type Jobs, type JobState, SLICE_JOBS } from './jobs.ts'
 import { GenerationGate, POLL_MS, type Survey } from './order/generations.ts'
@@ -68,7 +69,7 @@ interface Take extends Omit<Delivery, 'worker'> {
 }
 
 export interface LeasedRecord {
-  readonly record: KafkaRecord
+  readonly record: JobRecord
   readonly attempt: number
 }
 
@@ -251,7 +252,7 @@ export class PartitionQueue {
       this.history.noteLeased(found)
       for (const job of leased) this.#parts.cache.release(job)
       if (isolated) this.#drainingUntilMs = 0
-      this.#noteWorker(worker, leased.at(-1)?.offset)
+      this.#noteWorker(worker, found.at(-1)?.record)
       this.#wakeAgainMs = Infinity
       this.changed()
       return found.map(({ job, record }) => ({ record, attempt: job.state.attempt }))
@@ -305,7 +306,7 @@ export class PartitionQueue {
     wanted: readonly Job[],
     bytesMax: number,
     until?: () => Promise<unknown>,
-  ): Promise<{ job: Job; record: KafkaRecord }[]> {
+  ): Promise<{ job: Job; record: JobRecord }[]> {
     const { cache, partition } = this.#parts
     const { all, cursor } = this.jobs
     const found = []
@@ -678,13 +679,21 @@ export class PartitionQueue {
     if (this.#waiters.size > 0) this.changed()
   }
 
-  #noteWorker(worker: WorkerName, offset = this.#workers.peek(worker.id)?.offset): void {
-    if (this.#workers.peek(worker.id) === undefined) {
+  #noteWorker(worker: WorkerName, last?: JobRecord): void {
+    const known = this.#workers.peek(worker.id)
+    const { offset } = last ?? known ?? {}
+    const job = last === undefined ? known?.job : jobIdsOf(this.log)(last.offset, last)
+    if (known === undefined) {
       const [oldest] = this.#workers.values()
       const isStale = oldest && oldest.seenMs < this.log.container.time.wallNow() - WORKERS.forgetMs
       if (oldest && (isStale || this.room().problem !== undefined)) this.#workers.delete(oldest.id)
     }
-    this.#workers.set(worker.id, { ...worker, offset, seenMs: Math.floor(this.log.container.time.wallNow()) })
+    this.#workers.set(worker.id, {
+      ...worker,
+      offset,
+      job,
+      seenMs: Math.floor(this.log.container.time.wallNow()),
+    })
   }
 
   /** Those that have asked lately, and those that hold a lease. */

@@ -7,6 +7,7 @@ import { Code, isKafkaError } from '../../protocol/kafka/errors.ts'
 import { Kind } from '../partition/entries.ts'
 import type { Partition } from '../partition/partition.ts'
 import { type Read, readBatches } from '../partition/reader.ts'
+import { type JobRecord, Origins } from './delivery/job-ids.ts'
 import type { Job } from './jobs.ts'
 
 const CACHE_BYTES = 32 * 1024 * 1024
@@ -19,8 +20,8 @@ const SMALL_READ_BYTES = 128 * 1024
 
 type OffsetRange = readonly [from: number, to: number]
 
-export interface CommittedRecords {
-  readonly records: readonly KafkaRecord[]
+export interface CommittedRecords<R = JobRecord> {
+  readonly records: readonly R[]
   /** The offset after them. */
   readonly end: number
   /** The memory that the records keep. Each of them keeps its whole decompressed batch. */
@@ -44,14 +45,17 @@ export async function readCommitted(
   const { state } = log
   while (from >= state.start) {
     const { base, start } = state
+    const origins = new Origins()
     const read = await readBatches(log, {
       from,
       until: log.visible.stable,
       bytesMax,
       atLeastOne: true,
+      onRun: origins.onRun,
     }).catch((error: unknown) => {
       if (!isKafkaError(error, Code.OFFSET_OUT_OF_RANGE)) throw error
     })
+    if (!(await origins.load(log))) continue
     if (read?.isTruncated === true) await cleaner.trim()
     const { decompressed } = log.memory
     const isLarge =
@@ -63,16 +67,24 @@ export async function readCommitted(
     const committed = read.batches.filter((batch) => state.isCommitted(headerOf(batch)))
     const decoded = decodeFrom(committed, from, read.end)
     if (isLarge) decompressed.hold(decoded.bytes, nextLoopIteration(log.env.host.clock))
-    return { ...decoded, lost: lostIn(read, from, decoded.records) }
+    return {
+      ...decoded,
+      records: origins.assign(decoded.records, read.entries),
+      lost: lostIn(read, from, decoded.records),
+    }
   }
   return { ...NO_RECORDS, end: from }
 }
 
 /** Decodes batches that reach up to `end`, from an offset on. It stops at `DECODED_MAX`, also inside a batch. */
-export function decodeFrom(batches: readonly Buffer[], from: number, end: number): CommittedRecords {
+export function decodeFrom(
+  batches: readonly Buffer[],
+  from: number,
+  end: number,
+): CommittedRecords<KafkaRecord> {
   const records: KafkaRecord[] = []
   let [inputBytes, elements] = [0, 0]
-  const until = (offset: number): CommittedRecords => ({
+  const until = (offset: number): CommittedRecords<KafkaRecord> => ({
     records,
     end: offset,
     bytes: inputBytes + elements * RECORD_BYTES,
@@ -118,7 +130,7 @@ export function indexFrom(records: readonly KafkaRecord[], offset: number): numb
   return firstIndexWhere(records.length, (nth) => records[nth]!.offset >= offset)
 }
 
-export function findRecord(records: readonly KafkaRecord[], offset: number): KafkaRecord | undefined {
+export function findRecord(records: readonly JobRecord[], offset: number): JobRecord | undefined {
   // Most reads have no gaps.
   const guess = records[offset - (records[0]?.offset ?? offset)]
   if (guess?.offset === offset) return guess

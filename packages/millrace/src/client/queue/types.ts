@@ -45,7 +45,10 @@ export interface QueueOptions {
  * `lease-expired`, and change nothing, if the lease has ended or the job was settled in another way.
  */
 export interface Job<T> extends Pick<Event<T>, 'value' | 'key' | 'headers' | 'time' | 'raw' | 'stream'> {
-  /** `partition:offset`. It is unique in the stream and the same on each attempt, so it works as an idempotency key. */
+  /**
+   * `partition:offset:tag`, which works as an idempotency key. It stays the same on each attempt, and after a restore or a
+   * promotion. No other event of the stream gets it, even if the stream is restored or recreated.
+   */
   readonly id: string
   /** Starts at 1. */
   readonly attempt: number

@@ -4,6 +4,7 @@ import { deferred } from '../../base/concurrency/deferred.ts'
 import { sleep } from '../../base/concurrency/waiting.ts'
 import { type ControllerClient, ControllerError } from '../../protocol/controller/service.ts'
 import { SimCluster } from '../../test-support/cluster/sim-cluster.ts'
+import { untagged } from '../../test-support/harness/values.ts'
 import { isServerFault } from '../../test-support/harness/events.ts'
 import { withBroker } from '../../test-support/kafka/sim-broker.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
@@ -21,7 +22,7 @@ function workerIn(world: World, replace?: (real: ControllerClient) => Partial<Co
   const store = createStore({
     host,
     controller: { ...real, ...replace?.(real) },
-    report: (one) => reports.push(one),
+    report: (one) => reports.push('job' in one ? { ...one, job: untagged(one.job)! } : one),
   })
   return { node, clock: host.clock, store, reports, stream: store.stream<string>('shop/jobs') }
 }
@@ -250,7 +251,10 @@ test(
         .consume(handler, { concurrency: 5, until: 'tail' })
       isFinished = await Promise.race([consuming.then(() => true), killed.promise])
     }
-    const left = await Array.fromAsync(jobs.queue('work').jobs(), ({ id, status }) => `${id} ${status}`)
+    const left = await Array.fromAsync(
+      jobs.queue('work').jobs(),
+      ({ id, status }) => `${untagged(id)} ${status}`,
+    )
     deepStrictEqual([left, kills], [['0:0 failed'], 3])
   }),
 )
@@ -358,7 +362,7 @@ for (const ordered of [false, true]) {
         { timeoutMs: 500, until: 'tail' },
       )
       await world.sleep(70_000)
-      match(String(signals[0]!.reason), /^TimeoutError: .* 0:0 .* 500$/)
+      match(String(signals[0]!.reason), /^TimeoutError: .* 0:0:\w{10} .* 500$/)
       deepStrictEqual(reports[0], { kind: 'job-timed-out', queue: 'shop/work', job: '0:0', attempt: 1 })
       match((await queue.info()).problems.join(), ordered ? /0:0 has exceeded its timeoutMs/ : /^$/)
       strictEqual(done.join(), ordered ? 'b1' : 'a2,b1,a1')

@@ -76,10 +76,19 @@ function textOf(error: unknown): string {
 
 export const JOB_STATUSES: readonly JobStatus[] = ['waiting', 'delayed', 'active', 'failed']
 
-/** Reads `partition:offset`. Undefined for anything else. */
-export function parseJobId(id: unknown): { partition: number; offset: number } | undefined {
-  const match = typeof id === 'string' ? /^(\d{1,9}):(\d{1,15})$/.exec(id) : null
-  return match === null ? undefined : { partition: Number(match[1]), offset: Number(match[2]) }
+export interface JobId {
+  readonly partition: number
+  readonly offset: number
+  /** Without it, the id means whichever job has the offset now. */
+  readonly tag?: string | undefined
+}
+
+export const JOB_ID_PATTERN: RegExp = /^([0-9]{1,9}):([0-9]{1,15})(?::([0-9a-z]{1,10}))?$/
+
+/** Reads `partition:offset:tag` or `partition:offset`. Undefined for anything else. */
+export function parseJobId(id: unknown): JobId | undefined {
+  const match = typeof id === 'string' ? JOB_ID_PATTERN.exec(id) : null
+  return match === null ? undefined : { partition: Number(match[1]), offset: Number(match[2]), tag: match[3] }
 }
 
 export interface JobsQuery extends QueueSource {
@@ -92,7 +101,7 @@ export interface JobsQuery extends QueueSource {
 
 /** The fields of the event are absent unless the caller may read the stream. */
 export interface ListedJob extends JobReport {
-  /** `partition:offset`. */
+  /** `partition:offset:tag`. It has no tag if its event cannot be read. */
   readonly id: string
   /** The first 200 bytes of the key and of the value, read as UTF-8. */
   readonly key?: string | undefined

@@ -4,6 +4,7 @@ import { type QueueSample, queueSamples } from './queue-history.ts'
 import type { ListedJob, ShownJob } from './queue-operations.ts'
 import {
   fullPolicy,
+  idOfJob,
   type JobStatus,
   type QueueDefinition,
   type QueuePolicy,
@@ -81,9 +82,9 @@ export function jobView(
   source: { scope: string; stream: string; spelling?: string | undefined },
   job: Omit<ShownJob, 'id'>,
 ): JobView {
-  const { partition, offset, status, attempt, worker, error, key, preview } = job
+  const { status, attempt, worker, error, key, preview } = job
   return {
-    id: `${partition}:${offset}`,
+    id: idOfJob(job),
     stream: `${source.scope}/${source.spelling ?? source.stream}`,
     status,
     attempt,
@@ -162,8 +163,10 @@ function workersOf({ scope, partitions }: QueueReport): WorkerView[] {
       host: own[0]!.host,
       lastSeen: timeOf(own.reduce((max, { seenMs }) => Math.max(max, seenMs), 0))!,
       active: own.reduce((sum, { active }) => sum + active, 0),
-      positions: own.flatMap(({ stream, partition, offset }) =>
-        offset === undefined ? [] : [{ stream: `${scope}/${stream}`, job: `${partition}:${offset}` }],
+      positions: own.flatMap(({ stream, partition, offset, job: id }) =>
+        offset === undefined
+          ? []
+          : [{ stream: `${scope}/${stream}`, job: idOfJob({ id, partition, offset }) }],
       ),
     }))
 }

@@ -22,7 +22,7 @@ import {
 } from '../admin/queues.ts'
 import type { CallContext } from './call-context.ts'
 
-/** For operators. `job` is `partition:offset`. */
+/** For operators. `job` is an id. One with a wrong tag rejects with `not-found`. */
 /* biome-ignore format: one line an RPC */
 export interface QueueOperations {
   /** It includes the events that the queue has not read yet. For the status `delayed`, it looks at the first 1,000 of each partition. */

@@ -61,6 +61,8 @@ export interface Topic extends StreamName {
   readonly isUnspelled?: true
   /** Differs from that of every earlier stream of the name. */
   readonly id: string
+  /** Unlike `id`, it is the same in a copy under another name. A controller of the previous release omits it. */
+  readonly createdAtMs?: number
   /** Absent for a plain stream. */
   readonly kind?: StreamKind
   /** False for a stream that nothing has used as a topic yet. */
@@ -89,6 +91,8 @@ export interface Topic extends StreamName {
   /** The stream's term, once it has been promoted, and the term that the last forced promotion began. */
   readonly term?: number
   readonly forcedTerm?: number
+  /** With `forcedTerm`: the last epoch before that promotion. */
+  readonly forkEpoch?: number | undefined
   /** Set if `name` and `id` are those of an alias. The other fields then are those of its current stream. */
   readonly alias?: {
     /** The name and the id of that stream's own topic. */

@@ -24,7 +24,7 @@ export function readAll<T>(stream: Pick<Stream<T>, 'read'>): Promise<T[]> {
   return valuesOf(stream.read({ until: 'tail' }))
 }
 
-/** A pointer or a position without its tags, which are random. */
+/** A pointer, a position or a job's id without its tags, which are random. */
 export function untagged(text: string | undefined): string | undefined {
-  return text?.replaceAll(/[@.][\da-z]{10}(?=_|$)/g, '')
+  return text?.replaceAll(/[@.:][\da-z]{10}(?=_|$)/g, '')
 }

@@ -50,14 +50,18 @@ for (const [kind, create] of Object.entries({
       await failAll(queue)
       await failAll(other)
       const [letter] = await Array.fromAsync(store.stream(deadLetter).read({ until: 'tail' }))
-      const { 'millrace-origin-incarnation': incarnation, ...headers } = letter!.headers
+      const {
+        'millrace-origin-incarnation': incarnation,
+        'millrace-origin-id': id,
+        ...headers
+      } = letter!.headers
       ok(incarnation)
+      match(id!, /^0:0:\w{10}$/)
       deepStrictEqual(headers, {
         'millrace-error': 'Error: no',
         'millrace-attempts': '2',
         'millrace-origin-stream': 'shop/jobs',
         'millrace-origin-queue': 'shop/work',
-        'millrace-origin-id': '0:0',
       })
       deepStrictEqual(await queue.redrive(), { ...NONE, requeued: 2, foreign: 2 })
       await broker.restart()

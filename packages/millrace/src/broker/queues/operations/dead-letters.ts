@@ -16,6 +16,7 @@ import { isCompacted, type Topic } from '../../../protocol/kafka/topics.ts'
 import type { Envelope } from '../../../protocol/segment/envelope.ts'
 import { type BrokerEnv, isGone, isMoving } from '../../env.ts'
 import type { Topics } from '../../topics.ts'
+import { jobIdsOf } from '../delivery/job-ids.ts'
 import type { Job } from '../jobs.ts'
 import type { PartitionQueue } from '../partition-queue.ts'
 import { isSpelledAs, shownName } from '../../../protocol/names.ts'
@@ -178,6 +179,7 @@ export class DeadLetters {
       queue: `${scope}/${queue.name}`,
       incarnation: queue.incarnation,
     }
+    const idOf = jobIdsOf(log)
     const letters = (await queue.recordsOf(wanted, QUEUE_LIMITS.batchBytes))
       .filter(({ job }) => isFailed(job))
       .map(({ job, record }) => {
@@ -185,7 +187,7 @@ export class DeadLetters {
         return {
           job,
           record,
-          facts: { error, attempts: attempt, id: `${log.index}:${job.offset}`, ...origin },
+          facts: { error, attempts: attempt, id: idOf(job.offset, record), ...origin },
         }
       })
     const results = await Promise.allSettled(this.write(target, letters))

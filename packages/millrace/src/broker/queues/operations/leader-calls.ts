@@ -1,11 +1,14 @@
 /** An operator's changes to a queue, at the leader of one partition. */
-import type { JobDetail, ListedJob, QueueReset, ShownJob } from '../../../protocol/admin/queue-operations.ts'
+import type {
+  JobDetail,
+  JobId,
+  ListedJob,
+  QueueReset,
+  ShownJob,
+} from '../../../protocol/admin/queue-operations.ts'
 import type { JobStatus, QueueStart } from '../../../protocol/admin/queues.ts'
-import type { KafkaRecord } from '../../../protocol/kafka/batch.ts'
-import { previewOf } from '../../../protocol/admin/event-preview.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
 import { pack } from '../../../protocol/segment/envelope.ts'
-import type { Partition } from '../../partition/partition.ts'
 import type { Partitions } from '../../partition/partitions.ts'
 import { offsetOf, type RecordsBroker } from '../../partition/records.ts'
 import { View } from '../../partition/view.ts'
@@ -14,8 +17,8 @@ import { isRemoved, REMOVED_MAX } from '../delivery/removed.ts'
 import { movingBack } from '../holds.ts'
 import type { QueueLeader, QueuePartition } from '../leader.ts'
 import type { PartitionQueue } from '../partition-queue.ts'
-import { findRecord, indexFrom, NO_RECORDS, readCommitted } from '../records.ts'
 import { cancelKey } from './cancel.ts'
+import { locate, Reader } from './lookup.ts'
 import { READ_AHEAD, unreadJob } from './unread.ts'
 
 /** A page ends early once its previews have needed this many bytes of the stream. */
@@ -54,9 +57,9 @@ export interface OperationCalls {
     },
     signal?: AbortSignal,
   ): Promise<{ jobs: ListedJob[]; next?: number }>
-  /** The newest first. The first `previews` jobs have the fields of their events. */
+  /** The newest first. The first `previews` jobs have their tags, and with `mayRead` the fields of their events. */
   listCompletedJobs(
-    request: QueuePartition & { previews: number },
+    request: QueuePartition & { previews: number; mayRead: boolean },
     signal?: AbortSignal,
   ): Promise<{ jobs: ShownJob[] }>
   /** Empty if neither the job nor its event exists. */
@@ -64,6 +67,10 @@ export interface OperationCalls {
     request: QueuePartition & { offset: number; mayRead: boolean },
     signal?: AbortSignal,
   ): Promise<Partial<JobDetail>>
+  /** See `locate`. */
+  locateJobs(
+    request: QueuePartition & { ids: readonly Omit<JobId, 'partition'>[] },
+  ): Promise<{ offsets: (number | null)[] }>
   skipJob(request: QueuePartition & { offset: number }): Promise<{ wasSkipped: boolean }>
   /** `key` is in base64. */
   cancelJobs(request: QueuePartition & { key: string }): Promise<object>
@@ -115,7 +122,7 @@ export function operationCalls(broker: Parts): OperationCalls {
       const isFull = (): boolean => jobs.length === limit || reader.bytes >= LIST_BYTES
       for (const report of tracked) {
         if (isFull()) return { jobs, next: report.offset }
-        jobs.push(listed(report, mayRead ? await reader.find(report.offset) : undefined))
+        jobs.push(await reader.show(report, mayRead))
       }
       for (
         let offset = Math.max(from, unread);
@@ -126,19 +133,17 @@ export function operationCalls(broker: Parts): OperationCalls {
         const record = await reader.find(offset)
         if (record === undefined || isRemoved(cursor, record)) continue
         const report = unreadJob(queue, record)
-        if (report.status === (status ?? report.status))
-          jobs.push(listed(report, mayRead ? record : undefined))
+        if (report.status === (status ?? report.status)) jobs.push(await reader.show(report, mayRead))
       }
       return { jobs }
     },
 
-    async listCompletedJobs({ previews, ...name }, signal) {
+    async listCompletedJobs({ previews, mayRead, ...name }, signal) {
       const queue = await broker.queueLeader.open(name, signal)
       const jobs = queue.history.completions()
       const reader = new Reader(queue.partition)
       for (const [nth, job] of [...jobs.entries()].toSorted(([, a], [, b]) => a.offset - b.offset))
-        if (nth < previews && reader.bytes < LIST_BYTES)
-          jobs[nth] = listed(job, await reader.find(job.offset))
+        if (nth < previews && reader.bytes < LIST_BYTES) jobs[nth] = await reader.show(job, mayRead)
       return { jobs }
     },
 
@@ -149,12 +154,17 @@ export function operationCalls(broker: Parts): OperationCalls {
         signal,
       )
       const known = [...jobs, ...queue.history.completions()].find((job) => job.offset === offset)
-      const record =
-        offset < queue.log.visible.stable ? await new Reader(queue.partition).find(offset) : undefined
+      const reader = new Reader(queue.partition)
+      const record = offset < queue.log.visible.stable ? await reader.find(offset) : undefined
       if (known === undefined && record === undefined) return {}
       const job = known ?? ({ partition: name.partition, offset, status: 'finished', attempt: 0 } as const)
       const shown = mayRead ? record : undefined
-      return { job: listed(job, shown), event: shown && pack(shown).toString('base64') }
+      return { job: await reader.show(job, mayRead), event: shown && pack(shown).toString('base64') }
+    },
+
+    async locateJobs({ ids, ...name }) {
+      const queue = await broker.queueLeader.open(name)
+      return { offsets: await locate(queue.partition, ids, await offsetIn(queue, 'tail')) }
     },
 
     skipJob: ({ offset, ...name }) =>
@@ -261,44 +271,4 @@ function requeue(queue: PartitionQueue, { target, ...range }: Requeue): Requeued
     [target.id]: { ...positions, [target.partition]: result.next },
   }
   return result.next < range.next ? { ...result, problem: queue.room().problem } : result
-}
-
-/** Finds records by ascending offset, and keeps only one batch. */
-class Reader {
-  bytes = 0
-  readonly #partition: Partition
-  #read = NO_RECORDS
-
-  constructor(partition: Partition) {
-    this.#partition = partition
-  }
-
-  /** The next offset that may have a record. Call `find` first. A forced promotion skips too many to try each. */
-  after(offset: number): number {
-    const { records, end } = this.#read
-    const next = records[indexFrom(records, offset + 1)]
-    return next?.offset ?? Math.max(offset + 1, end)
-  }
-
-  async find(offset: number): Promise<KafkaRecord | undefined> {
-    if (offset >= this.#read.end) {
-      // The next read may wait for memory.
-      this.#read = NO_RECORDS
-      this.#read = await readCommitted(this.#partition, offset, 0)
-      this.bytes += this.#read.bytes
-    }
-    return findRecord(this.#read.records, offset)
-  }
-}
-
-function listed<J extends Omit<ShownJob, 'id'>>(
-  report: J,
-  record: KafkaRecord | undefined,
-): J & { id: string } {
-  return {
-    id: `${report.partition}:${report.offset}`,
-    ...report,
-    ...(record && previewOf(record)),
-    timeMs: record === undefined || record.timestamp < 0 ? undefined : record.timestamp,
-  }
 }

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import type { Queue } from '../../../client/queue/types.ts'
 import { queueView } from '../../../protocol/admin/queue-views.ts'
 import { withBroker } from '../../../test-support/kafka/sim-broker.ts'
+import { untagged } from '../../../test-support/harness/values.ts'
 
 const key = (value: string): string => value[0]!
 
@@ -24,7 +25,7 @@ test(
     await stream.writeAll(['d1', 'd2'])
     deepStrictEqual(
       await Array.fromAsync(queue.jobs(), (job) => [
-        job.id,
+        untagged(job.id),
         job.status,
         job.attempt,
         job.key,
@@ -46,7 +47,10 @@ test(
     await rejects(queue.skip('6'), { code: 'invalid-argument' })
     await rejects(active!.ack(), { code: 'lease-expired' })
     await broker.restart()
-    deepStrictEqual(await Array.fromAsync(queue.jobs({ status: 'waiting' }), ({ id }) => id), ['0:1', '0:4'])
+    deepStrictEqual(await Array.fromAsync(queue.jobs({ status: 'waiting' }), ({ id }) => untagged(id)), [
+      '0:1',
+      '0:4',
+    ])
     await stream.write('d3')
     deepStrictEqual(await drain(queue), ['a2#1', 'd1#1', 'd3#1'])
   }),
@@ -68,7 +72,7 @@ test(
       [250, 1, 0],
     )
     deepStrictEqual(
-      (await queue.receive({ limit: 9 })).map(({ id, attempt }) => [id, attempt]),
+      (await queue.receive({ limit: 9 })).map(({ id, attempt }) => [untagged(id), attempt]),
       [['1:3', 1]],
     )
     strictEqual(await queue.retry(), 249)
@@ -117,8 +121,10 @@ test(
     const { waiting, delayed } = await queue.info()
     deepStrictEqual([waiting, delayed], [6, 998])
     const listed = await Array.fromAsync(queue.jobs({ status: 'delayed' }))
-    deepStrictEqual([listed.length, listed[0]!.id, listed[0]!.due], [998, '0:2', notBefore])
-    deepStrictEqual(await Array.fromAsync(queue.jobs({ status: 'waiting' }), ({ id }) => id), ['0:0'])
+    deepStrictEqual([listed.length, untagged(listed[0]!.id), listed[0]!.due], [998, '0:2', notBefore])
+    deepStrictEqual(await Array.fromAsync(queue.jobs({ status: 'waiting' }), ({ id }) => untagged(id)), [
+      '0:0',
+    ])
     await world.sleep(20_000)
     strictEqual((await queue.info()).delayed, 0)
   }),

@@ -4,6 +4,7 @@
  */
 import {
   DEAD_LETTER_HEADERS,
+  type JobId,
   parseJobId,
   type Redriven,
   type RedriveRequest,
@@ -17,18 +18,17 @@ import { digestOf } from '../partition-queue.ts'
 import { eachPartition } from '../queues.ts'
 import { decodeFrom } from '../records.ts'
 import type { Requeue, Requeued } from './leader-calls.ts'
+import { placesOfJobs } from './places.ts'
 
 /** Well below the deadline of a call. */
 const CALL_MS = 5000
 
-/** Stands for every job of an earlier queue of the name. It is before any log start, so its event counts as deleted. */
+/** Stands for every job of an earlier queue of the name, or of a lost history. It is before any log start, so its event counts as deleted. */
 const OF_EARLIER_QUEUE = { partition: 0, offset: -1 }
 
-interface Letter {
+/** The id is that of the job that failed, not of its dead letter. */
+interface Letter extends JobId {
   readonly record: KafkaRecord
-  /** The partition of the job that failed, not of its dead letter. */
-  readonly partition: number
-  readonly offset: number
 }
 
 interface Parts {
@@ -67,7 +67,7 @@ export async function redrive(
     const { partition, offset } = letters[0]!
     const reason =
       offset === OF_EARLIER_QUEUE.offset
-        ? `some dead letters are from an earlier queue named ${subscription.queue}, or an earlier stream named ${name}. That queue may have sent them back already`
+        ? `some dead letters are from an earlier queue named ${subscription.queue}, or an earlier stream named ${name}, or from events that it has lost in a restore. They may have been sent back already`
         : `the event of job ${partition}:${offset} is no longer in ${name}`
     if (request.ifDeleted === undefined)
       throw rejection(
@@ -127,7 +127,9 @@ export async function redrive(
       from = await broker.deadLetters.redrives.run(topic.scope, async () => {
         signal?.throwIfAborted()
         const { records, next } = untilKeyMoves(parts, await read(parts, partition, first, end))
-        const letters = records.flatMap((record) => letterOf(parts, record) ?? [])
+        const named = records.flatMap((record) => letterOf(parts, record) ?? [])
+        const places = await placesOfJobs(broker, topic, subscription.queue, named)
+        const letters = named.map(({ record }, nth) => ({ ...(places[nth] ?? OF_EARLIER_QUEUE), record }))
         const groups = Map.groupBy(letters, (letter) => letter.partition)
         const sendAll = () =>
           eachPartition(topic, (one) => sendBack(one, { target: place, next }, groups.get(one)))

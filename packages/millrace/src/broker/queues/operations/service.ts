@@ -5,6 +5,7 @@ import { DEAD_LETTER_RIGHTS, QUEUE_SERVICE_RIGHTS } from '../../../protocol/acce
 import { QUEUE_HISTORY } from '../../../protocol/admin/queue-history.ts'
 import {
   JOB_STATUSES,
+  type JobId,
   type ListedJob,
   parseJobId,
   type QueuePosition,
@@ -25,6 +26,7 @@ import { DeniedError, Rights } from '../../rights.ts'
 import type { Client } from '../../service.ts'
 import { eachPartition } from '../queues.ts'
 import { check, isInteger, translating } from '../requests.ts'
+import { placesOfJobs } from './places.ts'
 import { changeQueue } from './policy.ts'
 import { redrive } from './redrive.ts'
 
@@ -104,6 +106,16 @@ export function queueOperations(
     })
   }
 
+  /** Rejects with `not-found` if the id has a tag of another history. */
+  async function placeOf(topic: Topic, queue: string, id: string): Promise<Omit<JobId, 'tag'>> {
+    const [place] = await placesOfJobs(broker, topic, queue, [checkedJobId(id)])
+    if (place !== undefined) return place
+    throw rejection(
+      'not-found',
+      `The queue ${topic.scope}/${queue} has no job ${id}. The id may be from before a restore, or from another stream. List the queue's jobs`,
+    )
+  }
+
   return {
     listJobs: ({ status, from = '0:0', limit = PAGE_JOBS, ...source }, call) =>
       translating(async () => {
@@ -116,8 +128,8 @@ export function queueOperations(
           isInteger(limit, 1, QUEUE_LIMITS.batch),
           `limit must be an integer from 1 to ${QUEUE_LIMITS.batch}`,
         )
-        const first = checkedJobId(from)
         const topic = await topicOf({ ...source, spelling })
+        const first = await placeOf(topic, source.queue, from)
         const query = {
           queue: source.queue,
           status,
@@ -149,7 +161,7 @@ export function queueOperations(
             await queues.call(
               'listCompletedJobs',
               topic,
-              { queue: source.queue, partition, previews },
+              { queue: source.queue, partition, previews, mayRead },
               call?.signal,
             )
           ).jobs
@@ -159,7 +171,6 @@ export function queueOperations(
             .toSorted((a, b) => b.endedMs! - a.endedMs!)
             .slice(0, QUEUE_HISTORY.completions)
         const jobs = newest(await eachPartition(topic, (partition) => ask(partition, 0)))
-        if (!mayRead) return { jobs }
         // The second round reads 20 events in all, not 20 in each partition.
         const shares = Map.groupBy(jobs, ({ partition }) => partition)
         const read = []
@@ -171,7 +182,7 @@ export function queueOperations(
     describeJob: ({ job: id, ...source }, call) =>
       translating(async () => {
         const { topic, mayRead } = await inspecting('describeJob', source)
-        const place = checkedJobId(id)
+        const place = await placeOf(topic, source.queue, id)
         const { tenants, host } = broker.env
         const { delayMs = 0 } = tenants.throttleRead(topic.scope) ?? {}
         if (mayRead && delayMs > 0) await sleep(host.clock, Math.ceil(delayMs), call?.signal)
@@ -192,7 +203,7 @@ export function queueOperations(
 
     skipJob: ({ job, ...source }) =>
       changing('skipJob', source, async (topic) => {
-        const place = checkedJobId(job)
+        const place = await placeOf(topic, source.queue, job)
         if (place.partition >= topic.partitions.length) return { wasSkipped: false }
         return queues.call('skipJob', topic, { queue: source.queue, ...place })
       }),
@@ -226,7 +237,7 @@ export function queueOperations(
 
     retryJobs: ({ job, ...source }) =>
       changing('retryJobs', source, async (topic) => {
-        const only = job === undefined ? undefined : checkedJobId(job)
+        const only = job === undefined ? undefined : await placeOf(topic, source.queue, job)
         const answers = await eachPartition(topic, async (partition) =>
           partition === (only?.partition ?? partition)
             ? queues.call('retryJobs', topic, { queue: source.queue, partition, offset: only?.offset })
@@ -284,8 +295,8 @@ export function queueOperations(
   }
 }
 
-function checkedJobId(id: string): { partition: number; offset: number } {
+function checkedJobId(id: string): JobId {
   const job = parseJobId(id)
-  check(job !== undefined, 'The id of a job must be partition:offset, such as 0:17')
+  check(job !== undefined, 'The id of a job must be partition:offset:tag, such as 0:17:1k3x9w0c2m')
   return job!
 }

@@ -34,15 +34,16 @@ test(
     match(described, /millrace queue jobs shop\/sending --status failed/)
     match(
       described,
-      /id +0:0 .*attempts +1\n.*last error +Busy\\u001b\[2J\n +key +ada\n.*WORKER +HOST.* 0:1\n/s,
+      /id +0:0:\w{10} .*attempts +1\n.*last error +Busy\\u001b\[2J\n +key +ada\n.*WORKER +HOST.* 0:1:\w{10}\n/s,
     )
-    match(await queue('jobs --status failed'), /^JOB.*\n0:1 +failed .* No address\n$/)
-    deepStrictEqual((await queue('jobs --max 2 --json')).match(/^\{"id":"[\d:]+/gm), [
+    match(await queue('jobs --status failed'), /^JOB.*\n0:1:\w{10} +failed .* No address\n$/)
+    deepStrictEqual((await queue('jobs --max 2 --json')).match(/^\{"id":"\d:\d/gm), [
       '{"id":"0:0',
       '{"id":"0:1',
     ])
 
     await queue('skip 0:0', 2)
+    for (const verb of ['skip', 'reset --to']) await queue(`${verb} 0:0:0123456789 --yes`, 4)
     await queue('skip 0:0 --yes')
     await queue('skip 0:0 --yes', 4)
     await queue('retry 0:2', 4)

@@ -35,13 +35,13 @@ import { showJobs, showPolicy, showQueue } from './view.ts'
 
 const HELP = `
 A queue belongs to the scope of its stream. A stream without a scope is in the queue's.
-A job's id is PARTITION:OFFSET.
+A job's id is PARTITION:OFFSET:TAG. Without :TAG, it means the job at that offset now.
 
 Examples:
   millrace queue create shop/sending shop/emails --ordered --dead-letter shop/unsent
   millrace queue describe shop/sending
   millrace queue jobs shop/sending --status failed
-  millrace queue skip shop/sending 0:17
+  millrace queue skip shop/sending 0:17:1k3x9w0c2m
   millrace queue redrive shop/sending`
 
 const STARTS = 'head, tail or a time (10m for ten minutes ago, or 2026-12-17T12:00)'
@@ -50,7 +50,7 @@ const YES = ['--yes', 'skip the confirmation prompt'] as const
 interface Options extends VerbOptions, Pick<RedriveRequest, 'ifDeleted'> {
   readonly stream?: string
   readonly from?: QueueStart
-  readonly to?: QueuePosition
+  readonly to?: QueuePosition | { readonly job: string }
   readonly status?: JobStatus
   readonly max?: number
   readonly ordered?: boolean
@@ -179,8 +179,9 @@ function parseStart(text: string): QueueStart {
   throw new InvalidArgumentError(`It must be ${STARTS}.`)
 }
 
-function parseTarget(text: string): QueuePosition {
+function parseTarget(text: string): QueuePosition | { readonly job: string } {
   const job = parseJobId(text)
+  if (job?.tag !== undefined) return { job: text }
   return job === undefined ? parseStart(text) : { offsets: { [job.partition]: job.offset } }
 }
 
@@ -357,7 +358,12 @@ async function reset(call: Call): Promise<void> {
     `Reset the queue ${queue}? It forgets its running, delayed and failed jobs.`,
     options.yes === true,
   )
-  const { offsets } = await controller.resetQueue({ ...source, to: options.to! })
+  let to = options.to!
+  if (typeof to === 'object' && 'job' in to) {
+    const { job } = await controller.describeJob({ ...source, ...to })
+    to = { offsets: { [job.partition]: job.offset } }
+  }
+  const { offsets } = await controller.resetQueue({ ...source, to })
   const rows = offsets.map(({ partition, from, to }) => [partition, from, to].map(showNumber))
   const table = showTable([['PARTITION', 'FROM', 'TO'], ...rows], { indent: '  ', right: [0, 1, 2] })
   await terminal.result(options, { queue, offsets }, `Reset the queue ${queue}\n${table}`)

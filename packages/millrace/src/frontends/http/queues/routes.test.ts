@@ -9,6 +9,7 @@ import {
   refusal,
   serveHttp,
 } from '../../../test-support/harness/http.ts'
+import { untagged } from '../../../test-support/harness/values.ts'
 import { sized } from '../../../test-support/size.ts'
 
 const QUEUE = '/api/queues/shop/sending'
@@ -62,26 +63,27 @@ test('queues over HTTP: jobs keep key order and notBefore, and operators see and
 
   const jobs = await receive({ limit: 10, worker: 'mailer' })
   deepStrictEqual(
-    jobs.map(({ id, key, value, attempt }) => [id, key, value, attempt]),
+    jobs.map(({ id, key, value, attempt }) => [untagged(id), key, value, attempt]),
     [['0:0', 'ada', 1, 1]],
   )
   strictEqual(await settle({ receipt: 'forged' }, 'ack'), 'invalid')
   strictEqual(await settle(jobs[0]!, 'retry', { delayMs: 1e7, error: 'Busy' }), 'ok')
   const { oldest, workers, delayed } = await viewWhen()
-  deepStrictEqual([oldest?.id, oldest?.attempt, oldest?.error, delayed], ['0:0', 1, 'Busy', 3])
+  deepStrictEqual([oldest?.id, oldest?.attempt, oldest?.error, delayed], [jobs[0]!.id, 1, 'Busy', 3])
   deepStrictEqual(
     workers.map(({ id, host, positions }) => [id, host, positions[0]?.job]),
-    [['mailer', '127.0.0.1', '0:0']],
+    [['mailer', '127.0.0.1', jobs[0]!.id]],
   )
   deepStrictEqual(await receive({ waitMs: 0 }), [])
   const list = (query: string) => answer<Page<JobView>>(call(`${QUEUE}/jobs?status=delayed&${query}`))
   const { items } = await list(`after=${(await list('limit=1')).next}`)
   deepStrictEqual(
-    items.map(({ id }) => id),
+    items.map(({ id }) => untagged(id)),
     ['0:2', '0:3'],
   )
 
-  deepStrictEqual(await post('skip', { job: '0:0' }), { skipped: true })
+  await refusal(call(`${QUEUE}/skip`, { json: { job: '0:0:0123456789' } }), 404)
+  deepStrictEqual(await post('skip', { job: jobs[0]!.id }), { skipped: true })
   await settle((await receive())[0]!, 'reject')
   deepStrictEqual(await post('retry'), { retried: 1 })
   await answer(put({ deadLetter: 'shop/unsent' }))
@@ -125,7 +127,7 @@ test('queues over HTTP: a worker that leaves or loses a right while it waits cos
   await answer(call(EVENTS, { json: 'secret' }))
   await refusal(revoked, 403)
   const { oldest } = await answer<QueueView>(call(QUEUE, { as: 'ben' }))
-  deepStrictEqual([oldest?.id, oldest?.preview], ['0:0', undefined])
+  deepStrictEqual([untagged(oldest?.id), oldest?.preview], ['0:0', undefined])
   strictEqual((await receive())[0]?.attempt, 1)
 })
 
@@ -155,7 +157,7 @@ test('queues over HTTP: a job shows its stack and timings, and its whole event o
   )
   for (const id of ['0:23', '1:0']) await refusal(call(`${QUEUE}/job?id=${id}`), 404)
   const { items } = await answer<Page<JobView>>(call(`${QUEUE}/completed`))
-  deepStrictEqual([items.filter(({ preview }) => preview).length, items[0]!.id], [20, '0:22'])
+  deepStrictEqual([items.filter(({ preview }) => preview).length, untagged(items[0]!.id)], [20, '0:22'])
   strictEqual((await answer<QueueView>(call(`${QUEUE}?history=true`))).completed, 22)
   for (const path of [`${QUEUE}/job?id=0:0`, `${QUEUE}/completed`]) {
     strictEqual(/secret|trace/.test(JSON.stringify(await answer(call(path, { as: 'ben' })))), false)

@@ -1,6 +1,6 @@
 /** The JSON of `/api/queues`. */
 import type { QueueSample } from '../../../protocol/admin/queue-history.ts'
-import { JOB_STATUSES } from '../../../protocol/admin/queue-operations.ts'
+import { JOB_ID_PATTERN, JOB_STATUSES } from '../../../protocol/admin/queue-operations.ts'
 import type { QueueSummary, QueueView } from '../../../protocol/admin/queue-views.ts'
 import { POLICY_RANGES, type QueuePolicy } from '../../../protocol/admin/queues.ts'
 import { arrayOf, BOOLEAN, EXPECTED, NAME, object, type Schema, TEXT } from '../openapi.ts'
@@ -26,9 +26,10 @@ export const IN_STREAM: Properties<InStream> = {
 
 export const JOB_ID: Schema = {
   type: 'string',
-  pattern: '^[0-9]{1,9}:[0-9]{1,15}$',
-  [EXPECTED]: 'the id of a job, such as 0:17',
-  description: '`partition:offset`. It is the same on each attempt',
+  pattern: JOB_ID_PATTERN.source,
+  [EXPECTED]: 'the id of a job, such as 0:17:1k3x9w0c2m',
+  description:
+    '`partition:offset:tag`. It is the same on each attempt, and no other event of the stream gets it',
 }
 
 export const POLICY: Properties<Omit<QueuePolicy, 'paused'>> = {

@@ -3,6 +3,7 @@ import type { FastifyRequest } from 'fastify'
 import { anyOf } from '../../../base/concurrency/waiting.ts'
 import { rightOnName, rightsOfRoute } from '../../../protocol/access/route-rights.ts'
 import {
+  idOfJob,
   JOB_OUTCOMES,
   QUEUE_LIMITS,
   type QueueSource,
@@ -188,9 +189,9 @@ export function addWorkerRoutes(route: AddRoute, context: RouteContext): void {
     const decoded = query.decode === true ? await new Decoder(backend, request).decode(records, signal) : []
     signal.throwIfAborted()
     const startMs = performance.now()
-    const texts = jobs.map(({ partition, offset, receipt, attempt }, nth) => {
+    const texts = jobs.map((job, nth) => {
       const members = recordMembers(records[nth]!, query) + (decoded[nth]?.members ?? '')
-      return `{"id":"${partition}:${offset}","receipt":"${receipt}","attempt":${attempt},${members}}`
+      return `{"id":"${idOfJob(job)}","receipt":"${job.receipt}","attempt":${job.attempt},${members}}`
     })
     transportOf(request).flow.spend(performance.now() - startMs)
     return `{"jobs":[${texts.join(',')}],"leaseMs":${leaseMs}${isAlone ? ',"alone":true' : ''}}`
