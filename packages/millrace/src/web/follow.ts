@@ -21,6 +21,22 @@ export interface Received {
   readonly error?: object
   readonly stream?: string
   readonly position?: string
+  /** Set instead of all the others. */
+  readonly gap?: Omit<Diagnostic, 'kind'>
+}
+
+/** What the option `onDiagnostic` receives. */
+export interface Diagnostic {
+  /** A loop has skipped events that were deleted before it reached them. */
+  readonly kind: 'events-missed'
+  /** The stream, as `scope/stream`. */
+  readonly stream: string
+  /** The segment's full name, such as `shop/orders/0.#epoch.0`. */
+  readonly segment: string
+  /** The byte offset at which the gap starts. */
+  readonly from: number
+  /** The byte offset at which it ends. Undefined if the segment was deleted: the gap may then be empty. */
+  readonly to?: number
 }
 
 interface Read {
@@ -102,7 +118,7 @@ class Subscription implements Subscriber {
       return this.finish({})
     }
     if (data !== undefined) {
-      this.#held.push(data)
+      this.#held.push(event === 'gap' ? `{"gap":${data}}` : data)
       this.#attempt.succeeded()
     }
     if (id === undefined) return

@@ -6,6 +6,7 @@ export { type ErrorCode, isMillraceError, MillraceError, type ValueIssue } from 
 export { idOfName, nameFor } from '../client/name-for.ts'
 export type { StandardSchemaV1 } from '../client/schema.ts'
 export type { Codec, EventHeaders, Json } from '../client/value-types.ts'
+export type { Diagnostic } from './follow.ts'
 export type { ListedStream, ListOptions } from './listing.ts'
 export type { EventOptions, RawMetadata } from './metadata.ts'
 export type { ConnectOptions, Store } from './store.ts'

@@ -3,6 +3,7 @@ import { invalidArgument, type MillraceError, storeClosed } from '../client/mill
 import { checkOptions } from '../client/options.ts'
 import type { FormOf, Json } from '../client/value-types.ts'
 import { Connection } from './connection.ts'
+import type { Diagnostic } from './follow.ts'
 import { type ListedStream, type ListOptions, listStreams } from './listing.ts'
 import { Outbox } from './outbox.ts'
 import { type Stream, streamOf, type StreamOptions } from './stream.ts'
@@ -18,6 +19,8 @@ export interface ConnectOptions {
   readonly token?: TokenSource | undefined
   /** Called before each retry, for example to show that the page is offline. It must not throw. */
   readonly onRetry?: ((error: MillraceError) => void) | undefined
+  /** Called when a loop misses events, before it gets the next one. If it throws, that loop rejects with its error. */
+  readonly onDiagnostic?: ((diagnostic: Diagnostic) => void) | undefined
 }
 
 /** A handle to a Millrace server, returned by `connect`. */
@@ -46,8 +49,8 @@ const CLOSE_MS_MAX = 5000
 const NAME = /^(?!\.\.?\/)[a-z\d.-]{1,255}\/(?!\.\.?$|_)[\w.-]{1,250}$/i
 
 export function createStore(url: string | URL, options: ConnectOptions, timing: Timing): Store {
-  checkOptions('connect()', options, { token: true, onRetry: true })
-  const { token, onRetry } = options
+  checkOptions('connect()', options, { token: true, onRetry: true, onDiagnostic: true })
+  const { token, onRetry, onDiagnostic } = options
   const closing = new AbortController()
   const transport = new Transport({ url: baseOf(url), token, onRetry, closing: closing.signal, timing })
   const connection = new Connection(transport)
@@ -62,7 +65,7 @@ export function createStore(url: string | URL, options: ConnectOptions, timing: 
           `Invalid stream name '${given}': expected scope/stream, with letters, digits, '.' and '-', or '_' inside the stream's name. nameFor(id) makes a name from any id`,
         )
       if (!outboxes.has(name)) outboxes.set(name, new Outbox(transport, name))
-      return streamOf(name, streamOptions, connection, outboxes.get(name)!)
+      return streamOf(name, streamOptions, { connection, outbox: outboxes.get(name)!, onDiagnostic })
     },
     streams: (listOptions) => listStreams(transport, listOptions),
     async close() {

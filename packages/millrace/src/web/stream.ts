@@ -4,7 +4,7 @@ import { checkOptions, checkSynchronous, checkWriteAll } from '../client/options
 import { checkBy, isUnusableSchema, type StandardSchemaV1 } from '../client/schema.ts'
 import type { Codec, Json } from '../client/value-types.ts'
 import type { Connection } from './connection.ts'
-import { follow } from './follow.ts'
+import { type Diagnostic, follow } from './follow.ts'
 import { type EventOptions, membersOf, type RawMetadata, rawOf } from './metadata.ts'
 import type { Outbox } from './outbox.ts'
 import { decode, encode, reasonOf } from './values.ts'
@@ -119,15 +119,21 @@ export interface Stream<T = Json> {
    * next event. A store's reads without `until` share a connection, and a slow loop does not hold up the others.
    *
    * @throws `decode` if an event cannot be decoded, unless `onDecodeError` is `'skip'`.
+   * @throws `position-lost` if a restore has lost events that the loop has passed, or `from` is of another store.
    */
   read(options?: ReadOptions): AsyncIterable<Event<T>>
+}
+
+interface StreamParts {
+  readonly connection: Connection
+  readonly outbox: Outbox
+  readonly onDiagnostic: ((diagnostic: Diagnostic) => void) | undefined
 }
 
 export function streamOf<T>(
   name: string,
   options: StreamOptions<T>,
-  connection: Connection,
-  outbox: Outbox,
+  { connection, outbox, onDiagnostic }: StreamParts,
 ): Stream<T> {
   checkOptions('stream()', options, { key: true, schema: true, codec: true })
   const { key: keyOf = null, schema, codec } = options
@@ -221,6 +227,10 @@ export function streamOf<T>(
       // A chunk from the network can hold thousands of events.
       signal?.throwIfAborted()
       connection.transport.closing.throwIfAborted()
+      if (received.gap !== undefined) {
+        onDiagnostic?.({ kind: 'events-missed', ...received.gap })
+        continue
+      }
       const { position, stream, key, headers = {}, time, deleted = false } = received
       let value: T
       try {

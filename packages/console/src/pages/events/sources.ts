@@ -200,7 +200,7 @@ export function eventSource(stream: string): Source {
     for await (const messages of follows ? messagesOf(response) : linesOf(response)) {
       for (const { event, data } of messages) {
         isEnded ||= event === 'end'
-        if (!data.startsWith('{"')) continue
+        if (event === 'gap' || !data.startsWith('{"')) continue
         const item = itemOf(parseExactly(data))
         const { position } = item
         items.push({ ...item, ack: position === undefined ? undefined : () => void (cursor.from = position) })

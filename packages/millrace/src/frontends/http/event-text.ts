@@ -9,13 +9,15 @@ import { asMillraceError } from '../../client/errors.ts'
 import type { EventBatch } from '../../client/read/events.ts'
 import type { Position } from '../../client/read/positions.ts'
 import { StreamNames } from '../../client/read/stream-names.ts'
-import type { StreamSource } from '../../client/read/stream-source.ts'
+import type { Gap, StreamSource } from '../../client/read/stream-source.ts'
 import { EventWalker } from '../../client/read/event-walker.ts'
 import { bareRecord, type EventRecord, rawStream } from '../../client/records.ts'
 import { contextOf, type Store } from '../../client/store.ts'
 import type { StreamHandle } from '../../client/stream-handle.ts'
 import { showEventPointer } from '../../protocol/event-pointer.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
+import { streamOfSegment } from '../../protocol/names.ts'
+import { looksLikePosition } from '../../protocol/position.ts'
 import { unpack } from '../../protocol/segment/envelope.ts'
 import { Form } from '../../protocol/segment/segment-attributes.ts'
 import { whenUnblocked } from './bodies.ts'
@@ -26,6 +28,7 @@ import type { Schema } from './openapi.ts'
 import { positionsIn, showCuts } from '../../client/read/cuts.ts'
 import { eraAt } from '../../protocol/era.ts'
 import type { Filter } from './filter.ts'
+import { checkStart } from './positions.ts'
 import { GzipEncoder } from './transport/compression.ts'
 
 /** What one read holds of events that are not sent yet. It can be small, because the segment store is close. */
@@ -84,7 +87,11 @@ export function streamMember(asked: string, stream: string): string {
 export class EventText {
   /** After the last event of the latest slice. */
   position: string
+  /** Set by `openChecked` if events after the start may be deleted. */
+  hasGap = false
   readonly range: Range
+  /** Those that are not sent yet. Only server-sent events have a message for them. */
+  readonly #gaps: Gap[]
   readonly #stream: StreamHandle<Uint8Array>
   readonly #names: StreamNames
   readonly #source: StreamSource
@@ -116,11 +123,28 @@ export class EventText {
     return text
   }
 
+  /** Like `open`, for a range that a client has sent. A follower gets its status before the first read, so it needs more checks. */
+  static async openChecked(store: Store, range: Range, signal: AbortSignal): Promise<EventText> {
+    const text = await EventText.open(store, range, signal)
+    const { stream, from, until, format } = range
+    const how = { checksEvents: format === 'sse', signal }
+    try {
+      if (typeof from === 'string' && looksLikePosition(from))
+        text.hasGap = await checkStart(contextOf(store), stream, text.#source.position, how)
+      if (format === 'sse' && until !== undefined) await text.#source.start(signal)
+      return text
+    } catch (error) {
+      await text.close()
+      throw asMillraceError(error, stream)
+    }
+  }
+
   private constructor(store: Store, range: Range, stream: StreamHandle<Uint8Array>, source: StreamSource) {
     this.#names = new StreamNames(contextOf(store).controller, range.stream)
     this.#stream = stream
     this.range = range
     this.#source = source
+    this.#gaps = range.format === 'sse' ? source.collectGaps() : []
     this.#eventsLeft = range.limit ?? Infinity
     this.position = showCuts(source.position)
   }
@@ -152,6 +176,7 @@ export class EventText {
       this.#walker = new EventWalker(this.#batch)
       this.#walker.next()
       this.#holdBatch()
+      if (this.#gaps.length > 0) return this.#gapText()
     }
     await this.#names.find(this.#batch.segment, signal)
     const arrival = this.range.details === true ? await this.#arrival(this.#batch, signal) : undefined
@@ -169,6 +194,16 @@ export class EventText {
   close(): Promise<void> {
     this.chargeTo(undefined)
     return this.#source.close()
+  }
+
+  /** The id follows the last gap, so a client that reconnects hears of each gap once. */
+  #gapText(): Buffer {
+    this.position = showCuts(this.#source.position)
+    const messages = this.#gaps.splice(0).map(({ segment, from, to }) => {
+      const stream = this.#names.peek(segment) ?? streamOfSegment(segment)
+      return `event: gap\ndata: ${JSON.stringify({ stream, segment, from, to })}\n`
+    })
+    return Buffer.from(`${messages.join('\n')}id: ${this.position}\n\n`)
   }
 
   #hold(bytes: number): void {

@@ -1,5 +1,14 @@
 /** Positions in requests. */
+import { mapInParallel } from '../../base/concurrency/queues.ts'
+import { invalidArgument, streamReplaced } from '../../client/errors.ts'
+import { type Cuts, StreamMetadata } from '../../client/metadata/metadata.ts'
+import { parseSpelledName } from '../../client/metadata/stream-name.ts'
+import { eventBytesAt } from '../../client/read/corruption.ts'
+import { stateUnlessLost } from '../../client/read/cuts.ts'
 import type { Position } from '../../client/read/positions.ts'
+import { SEGMENTS_AT_ONCE } from '../../client/read/segment-order.ts'
+import type { StoreContext } from '../../client/store-context.ts'
+import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { EXPECTED, type Schema } from './openapi.ts'
 import { HttpError } from './problems.ts'
 
@@ -12,6 +21,41 @@ export const POSITION: Schema = {
 /** A URL turns the unescaped plus signs of a time zone or of Pravega's stream cut into spaces. */
 export function positionOf(text: string): Position {
   return text.replaceAll(' ', '+')
+}
+
+/**
+ * Finds out before the status is sent what a reader would learn only from its reads. Rejects if the stream lacks a segment
+ * of the position, and with `checksEvents` if no event begins at an offset. Resolves with whether events after it may be deleted.
+ */
+export async function checkStart(
+  { controller, segments }: StoreContext,
+  name: string,
+  cuts: Cuts,
+  { checksEvents, ...wait }: { readonly checksEvents: boolean; readonly signal: AbortSignal },
+): Promise<boolean> {
+  const named = new StreamMetadata(controller, parseSpelledName(name))
+  const places = [...cuts].flatMap(([stream, cut]) =>
+    Array.from(cut, ([id, offset]) => ({ metadata: named.of(stream), id, offset })),
+  )
+  const gaps = await mapInParallel(places, SEGMENTS_AT_ONCE, async ({ metadata, id, offset }) => {
+    if (offset < 0) return false
+    const segment = metadata.nameOf(id)
+    const state = await stateUnlessLost(segments.segmentState(segment, wait))
+    if (state === undefined && metadata === named && (await named.after(id, wait)) === 'replaced')
+      throw streamReplaced(name)
+    if (state === undefined || offset < state.startOffset) return true
+    if (!checksEvents || offset === state.startOffset || offset >= state.writeOffset) return false
+    // The read itself reports why these bytes cannot be read.
+    const header = await segments
+      .readSegment(segment, { offset, bytes: EVENT_HEADER_BYTES }, wait)
+      .catch(() => undefined)
+    const bytes = header !== undefined && header.length >= EVENT_HEADER_BYTES ? eventBytesAt(header, 0) : 0
+    if (bytes !== undefined && offset + EVENT_HEADER_BYTES + bytes <= state.writeOffset) return false
+    throw invalidArgument(
+      `No event of ${segment} begins at offset ${offset}. Pass a position exactly as you received it`,
+    )
+  })
+  return gaps.includes(true)
 }
 
 export function isFuture(position: Position, nowMs: number): boolean {

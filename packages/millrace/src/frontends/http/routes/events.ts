@@ -1,7 +1,7 @@
 /** `/api/streams/{scope}/{stream}/events`: writes events, reads them, and follows a stream. `/api/follow` follows many. */
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { anyOf, pause } from '../../../base/concurrency/waiting.ts'
-import { isMillraceError } from '../../../client/errors.ts'
+import { isMillraceError, type MillraceError } from '../../../client/errors.ts'
 import { recordOf } from '../../../client/records.ts'
 import { parseSpelledName } from '../../../client/metadata/stream-name.ts'
 import { rightOnName } from '../../../protocol/access/route-rights.ts'
@@ -128,6 +128,10 @@ const READ = {
       description: 'Each line, or the data of each message, is one event',
       headers: {
         'millrace-position': { type: 'string', description: 'The position at which the read starts' },
+        'millrace-gap': {
+          type: 'string',
+          description: 'For NDJSON: `true` if events after `from` may be deleted',
+        },
       },
       content: {
         [NDJSON]: {
@@ -322,13 +326,17 @@ export function eventRoutes(app: Router, context: RouteContext): void {
   async function read(request: FastifyRequest, reply: FastifyReply, range: Range): Promise<void> {
     const signal = anyOf(signalOf(reply), context.closing)
     const sender = new Sender(reply)
-    const text = await EventText.open(request.session.store, range, signal)
+    const text = await EventText.openChecked(request.session.store, range, signal)
     request.memory.unreserve()
     try {
       const start = text.position
       // Read before the status is sent, so that most failures get their own.
       const first = await text.next(signal, sender)
-      sender.begin({ 'content-type': NDJSON, 'millrace-position': start })
+      sender.begin({
+        'content-type': NDJSON,
+        'millrace-position': start,
+        ...(text.hasGap && { 'millrace-gap': 'true' }),
+      })
       if (first !== undefined) {
         await sender.send(first)
         await copy(text, sender, signal)
@@ -348,7 +356,7 @@ export function eventRoutes(app: Router, context: RouteContext): void {
     const refused = new AbortController()
     const signal = anyOf(signalOf(reply), context.closing, refused.signal)
     const sender = new Sender(reply)
-    const text = await EventText.open(session.store, range, signal)
+    const text = await EventText.openChecked(session.store, range, signal)
     request.memory.unreserve()
     sender.beginUnframed({ 'content-type': SSE, 'millrace-position': text.position })
     keepAlive(request, sender, signal).catch((error: unknown) => refused.abort(error))
@@ -370,8 +378,15 @@ export function eventRoutes(app: Router, context: RouteContext): void {
     const refused = new AbortController()
     const signal = anyOf(signalOf(reply), context.closing, refused.signal)
     const response = new Sender(reply)
-    response.beginUnframed({ 'content-type': SSE })
-    keepAlive(request, response, signal).catch((error: unknown) => refused.abort(error))
+    // One bad position must not fail the other reads. So it decides the status only if all reads have that problem.
+    const held: { readonly error: MillraceError; send(): void }[] = []
+    const begin = (): void => {
+      if (reply.sent) return
+      response.beginUnframed({ 'content-type': SSE })
+      keepAlive(request, response, signal).catch((error: unknown) => refused.abort(error))
+      for (const failure of held.splice(0)) failure.send()
+    }
+    if (body.reads.some(({ query }) => [undefined, 'head', 'tail'].includes(query?.from))) begin()
     // Takes the reads out of the body, so that invalid ones, which can be large, are freed.
     const reads = body.reads.splice(0).map(async ({ stream, query = {} }, index) => {
       const sender = response.share(`event: read\ndata: ${index}\n\n`)
@@ -384,16 +399,23 @@ export function eventRoutes(app: Router, context: RouteContext): void {
         const text = await memory.runPart(
           name.scope,
           range.last === undefined ? undefined : SEARCH_BYTES,
-          () => EventText.open(session.store, range, signal),
+          () => EventText.openChecked(session.store, range, signal),
         )
+        begin()
         // A signal for each read, because Node warns about many listeners on one.
         await sendEvents(request, { text, sender }, AbortSignal.any([signal]))
         sender.write(END)
       } catch (error) {
-        if (!signal.aborted) sender.write(`event: failed\ndata: ${describe(error)}\n\n`)
+        const send = (): void => sender.write(`event: failed\ndata: ${describe(error)}\n\n`)
+        const codes = held.length > 0 ? [held[0]!.error.code] : ['position-lost', 'invalid-argument']
+        if (!reply.sent && isMillraceError(error) && codes.includes(error.code))
+          return void held.push({ error, send })
+        begin()
+        if (!signal.aborted) send()
       }
     })
     await Promise.all(reads)
+    if (held.length > 0) throw held[0]!.error
     const last = signal.aborted ? `event: error\ndata: ${describe(signal.reason)}\n\n` : ''
     refused.abort(DISCONNECTED)
     response.end(last)

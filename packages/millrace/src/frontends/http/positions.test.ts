@@ -1,0 +1,59 @@
+import { deepStrictEqual, match, rejects, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { refusal, serveHttp } from '../../test-support/harness/http.ts'
+import { valuesOf } from '../../test-support/harness/values.ts'
+import { connect } from '../../web/index.ts'
+
+const NAME = 'shop/orders'
+const EVENTS = `/api/streams/${NAME}/events`
+const resuming = (id: string) => ({ headers: { accept: 'text/event-stream', 'last-event-id': id } })
+const reads = (...all: string[]) => ({
+  json: { reads: all.map((from) => ({ stream: NAME, query: { from, until: 'tail' } })) },
+})
+
+test('http positions: an outdated or forged one is refused before the status', async (t) => {
+  const { store, call, url } = await serveHttp(t)
+  const orders = store.stream(NAME)
+  await orders.write(1)
+  const [lost, untagged] = [await orders.cut('tail'), await orders.cut('tail', { format: 'pravega' })]
+  await orders.delete()
+  await orders.write(2)
+  const own = await orders.cut('tail')
+  await orders.writeAll([3, 4])
+  for (const response of [
+    call(`${EVENTS}?from=${lost}`),
+    call(EVENTS, resuming(lost)),
+    call('/api/follow', reads(lost, lost)),
+  ])
+    strictEqual((await refusal(response, 410)).code, 'position-lost')
+  await refusal(call(EVENTS, resuming(untagged)), 404)
+  await refusal(call(EVENTS, resuming(own.replace('.1.9', '.1.8'))), 400)
+  const mixed = await (await call('/api/follow', reads(lost, own))).text()
+  for (const part of [/data: 0\n\nevent: failed\n.*position-lost/, /"value":4/]) match(mixed, part)
+  await rejects(valuesOf(connect(url).stream(NAME).read({ from: lost })), { code: 'position-lost' })
+})
+
+test('http positions: a reader hears once of truncated events, and of deleted segments', async (t) => {
+  const { store, call, url } = await serveHttp(t)
+  const orders = store.stream(NAME)
+  await orders.write(1)
+  const from = await orders.cut('tail')
+  await orders.write(2)
+  await orders.truncate('tail')
+  const text = await (await call(`${EVENTS}?until=tail`, resuming(from))).text()
+  const [, data, id] = /event: gap\ndata: (.*)\nid: (.*)\n\n/.exec(text)!
+  const gap = { stream: NAME, segment: `${NAME}/0.#epoch.0`, from: 9 }
+  deepStrictEqual(JSON.parse(data!), { ...gap, to: 18 })
+  strictEqual((await call(`${EVENTS}?from=${from}`)).headers.get('millrace-gap'), 'true')
+  strictEqual((await call(`${EVENTS}?from=${id}`)).headers.get('millrace-gap'), null)
+  await orders.scale(2)
+  await orders.truncate('tail')
+  await orders.write(3)
+  await orders.seal()
+  const seen: unknown[] = []
+  for await (const { value } of connect(url, { onDiagnostic: (one) => seen.push(one) })
+    .stream(NAME)
+    .read({ from }))
+    seen.push(value)
+  deepStrictEqual(seen, [{ kind: 'events-missed', ...gap }, 3])
+})
