@@ -50,6 +50,8 @@ const FEATURES = {
   outages: [0.6, 'mirrors'],
   'active-active': [0.3, 'mirrors'],
   restores: [0.25],
+  /** The application's client stays open during a restore. */
+  'connected clients': [0.6, 'restores'],
   crashes: [0.5],
   'wrong clocks': [0.7, 'cluster'],
 } as const

@@ -4,6 +4,7 @@
  * shares no code with the product.
  */
 import { fail } from 'node:assert/strict'
+import { JobIds } from './job-ids.ts'
 import type { Deleter, Feed, Written } from './model.ts'
 import { Positions } from './positions.ts'
 
@@ -125,6 +126,7 @@ export class Ledger {
   /** The time of the last restore. */
   rolledBackMs = -1
   readonly positions: Positions = new Positions()
+  readonly jobIds: JobIds = new JobIds()
   readonly #accounts: Account[] = []
 
   /** Call when the holder exists. Returns its account if that is open already. */
@@ -148,6 +150,7 @@ export class Ledger {
   /** The operator has restored a backup, which lacks the later holders and dead letters. */
   declareRollback(site: string, { backupMs, nowMs }: { backupMs: number; nowMs: number }): void {
     this.rolledBackMs = nowMs
+    this.jobIds.declareRollback(backupMs)
     this.close((one) => one.site === site && one.openedMs >= backupMs)
   }
 }

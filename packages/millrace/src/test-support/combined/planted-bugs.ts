@@ -59,6 +59,11 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     symptom: /disorder: queues/,
     edits: [['broker/queues/order/generations.ts', 'if (!this.#applies) return Infinity', 'return Infinity']],
   },
+  'the tag of a job depends only on its stream': {
+    seed: 0,
+    symptom: /reused: /,
+    edits: [['broker/queues/delivery/job-ids.ts', 'seed + record.origin', 'seed']],
+  },
   'a queue counts only its last completed jobs': {
     seed: 11,
     symptom: /miscounted: /,

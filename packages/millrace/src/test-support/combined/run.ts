@@ -102,6 +102,7 @@ export class Run {
       const isCluster = this.has('cluster') && name === cluster
       return new Site(world, name, {
         isCluster,
+        keepsClient: this.has('connected clients'),
         hasArchive: this.has('archive'),
         hasUsers: isCluster && this.has('users'),
         containers: random.between(2, 3),

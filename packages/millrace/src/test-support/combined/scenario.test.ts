@@ -61,6 +61,7 @@ const EFFECTS = [
   'a mirror keeps more than its source',
   'a rejoin saves records',
   'a destroyed cluster is restored',
+  'a reader stays connected through a restore',
   'a stream expires',
   'work continues after an accepted loss',
   'a user is added',

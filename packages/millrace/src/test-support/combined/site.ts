@@ -36,6 +36,7 @@ export interface SiteOptions {
   readonly hasArchive: boolean
   readonly hasUsers: boolean
   readonly containers: number
+  readonly keepsClient?: boolean
 }
 
 export class Site extends SimSite {
@@ -45,7 +46,7 @@ export class Site extends SimSite {
   users: readonly string[] = []
   readonly #usersOf: WeakMap<UserStorage, string | undefined>
 
-  constructor(world: World, name: string, { isCluster, hasArchive, hasUsers, containers }: SiteOptions) {
+  constructor(world: World, name: string, { isCluster, hasArchive, hasUsers, ...settings }: SiteOptions) {
     const usersOf = new WeakMap<UserStorage, string | undefined>()
     const logins: LoginSource = {
       async open({ storage }) {
@@ -56,7 +57,7 @@ export class Site extends SimSite {
     }
     const listen = { kafka: { address: { host: '0.0.0.0', port: KAFKA_PORT } }, ...(hasUsers && { logins }) }
     const archive = { url: `s3://${name}`, chunkBytes: 16 * 1024 }
-    super(world, name, { containers, listen, ...(hasArchive && { archive }) }, isCluster)
+    super(world, name, { ...settings, listen, ...(hasArchive && { archive }) }, isCluster)
     this.isCluster = isCluster
     this.#usersOf = usersOf
     this.kafka = new Kafka(world.node(`${name}-client`).host, this.machines)

@@ -3,6 +3,7 @@ import { ok } from 'node:assert/strict'
 import { awaitMirror, checkCopy } from '../checks.ts'
 import { without } from '../model.ts'
 import { type Actions, CLEANING_MS, DAY_MS, HOUR_MS, type Run } from '../run.ts'
+import { acrossRestore } from './connected.ts'
 import { truncate } from './deletions.ts'
 import { catchUp, introduceSites, replaceMirror } from './mirrors.ts'
 import { write } from './writes.ts'
@@ -73,9 +74,10 @@ export const FAILURES: Actions = {
     needs: ['restores'],
     weight: 5,
     when: canRestore,
-    async play(run) {
+    async play(run, any, random) {
       const { site, directory, users, copies, groups, work } = run.backup!
       run.note(`  ${site.name}`)
+      const resume = site === run.primary ? await acrossRestore(run, any, random.fork('across')) : undefined
       run.ledger.declareRollback(site.name, { backupMs: run.backup!.atMs, nowMs: run.world.nowMs })
       run.backup = undefined
       await site.restore(directory)
@@ -106,6 +108,7 @@ export const FAILURES: Actions = {
           feed.rollBack()
           if (stop !== undefined) await replaceMirror(run, feed)
         } else feed.rollBack()
+      await resume?.()
     },
   },
 }

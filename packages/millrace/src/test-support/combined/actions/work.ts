@@ -18,6 +18,7 @@ import {
 import { checkVisit, type Written } from '../model.ts'
 import { DELAY_MS_MAX, HOUR_MS, type Run, type Work } from '../run.ts'
 import { idOf, SCOPE, scoped } from '../site.ts'
+import { noteJobId } from './connected.ts'
 import { consumeJobs } from './handlers.ts'
 import { checkJobs, controlQueue } from './jobs.ts'
 import { STRAY } from './writes.ts'
@@ -130,6 +131,7 @@ async function visitQueue(run: Run, own: Work, random: SimRandom, limit: number)
   const checkDelivery = (job: Job<Value>): Written => {
     const record = feed.records.get(job.value.id) ?? fail(`phantom: ${name} got ${job.value.id}`)
     const { id, key, outcome, notBeforeMs = 0 } = record
+    noteJobId(run, feed, id, job.id)
     ok(
       !progress.delivered.has(id) || account.repeatable.has(id),
       `rewound: ${name} got ${feed.show(id)} after it was acknowledged or cancelled`,
