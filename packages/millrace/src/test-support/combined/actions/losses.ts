@@ -35,6 +35,8 @@ export async function acceptLoss(run: Run, random: SimRandom): Promise<void> {
     const found = owner?.containerOf(segment).find(segment)
     if (!owner || !found || found.localFrom < found.length) return `unarchived: ${segment}`
     chunks = owner.archive!.chunksOf(owner.containerOf(segment), segment, 0).map((chunk) => chunk.name)
+    // `repair` reads the stored state, which may not name these chunks yet.
+    await new Promise((settle) => owner.containerOf(segment).whenDurable({ settle }))
     return undefined
   })
   const earlier = primary.events.length
