@@ -51,12 +51,12 @@ groups:
         expr: millrace_quarantined_containers > 0
         labels: { severity: critical }
         annotations:
-          summary: A container of {{ $labels.instance }} is corrupt, and its segments reject writes. Run "millrace verify", and restore the files that it lists from a backup.
+          summary: A container of {{ $labels.instance }} is corrupt, and its segments reject writes. Keep all servers running, and run "millrace repair --from BACKUPS".
       - alert: MillraceCorruptEvents
         expr: millrace_corrupt_reads_total > 0
         labels: { severity: critical }
         annotations:
-          summary: A read on {{ $labels.instance }} found corrupt events. Run "millrace verify", restore the files that it lists from a backup, and restart the server.
+          summary: A read on {{ $labels.instance }} found corrupt events. Keep all servers running, and run "millrace repair --from BACKUPS".
       - alert: MillraceCorruptionRepaired
         expr: millrace_repairs_total > 0
         labels: { severity: warning }

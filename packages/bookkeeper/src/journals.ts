@@ -77,7 +77,7 @@ export function bookKeeperJournals(context: Context, znodes: Znodes, ledgers: Le
       const path = `cluster/journals/${numbers.map((one) => String(one).padStart(10, '0')).join('/')}`
       throw context.error(
         error.code,
-        `${path} cannot be read. ${error.message}. Put back an intact copy, or restore a backup. \`millrace repair\` shows how`,
+        `${path} cannot be read. ${error.message}. Keep all nodes running, and run \`millrace repair --from BACKUPS\``,
         { path },
       )
     }

@@ -12,7 +12,7 @@ import { checkStorage } from '../segment-store/archive/probe.ts'
 import { CONTAINERS_DEFAULT } from '../segment-store/limits.ts'
 import { decodeChecked, encodeChecked } from '../segment-store/shared-log/checked-json.ts'
 import { Checkpoints } from '../segment-store/shared-log/checkpoints.ts'
-import { JOURNALS } from '../segment-store/shared-log/names.ts'
+import { JOURNALS, REPAIR_FIRST } from '../segment-store/shared-log/names.ts'
 import { ClusterError } from './options.ts'
 import { NOBODY, type Roster } from './roster.ts'
 
@@ -47,7 +47,7 @@ export async function readIdentity(objects: Objects): Promise<ClusterIdentity | 
   if (bytes === undefined) await refuseUnfinishedRestore(objects)
   const identity = decodeChecked<ClusterIdentity>(bytes)
   if (bytes === undefined || identity !== undefined) return identity
-  throw new ClusterError(`${IDENTITY_NAME} in ${objects.store.url} is corrupt. Run \`millrace repair\``)
+  throw new ClusterError(`${IDENTITY_NAME} in ${objects.store.url} is corrupt. ${REPAIR_FIRST}`)
 }
 
 /** Call if the identity is missing. */
@@ -86,7 +86,7 @@ export async function found(
     if (known !== undefined) return { identity: known, isFounder: false }
     if (wasUsed)
       throw new ClusterError(
-        `${IDENTITY_NAME} is missing from ${objects.store.url}, but nodes have written there. Keep them running, and run \`millrace repair\`. For a new cluster, choose an empty prefix`,
+        `${IDENTITY_NAME} is missing from ${objects.store.url}, but nodes have written there. ${REPAIR_FIRST}. For a new cluster, choose an empty prefix`,
       )
     throw new ClusterError(
       `${objects.store.url} is the archive of a single server. Run \`millrace cluster convert\` on that server's directory, or give the cluster its own prefix`,

@@ -6,7 +6,7 @@ import type { Objects } from '../segment-store/archive/objects.ts'
 import { LogError } from '../segment-store/log/durable-log.ts'
 import { type ClusterBackend, memberOfFile } from '../segment-store/shared-log/backend.ts'
 import { checkpointName, type Checkpoints } from '../segment-store/shared-log/checkpoints.ts'
-import { fileName, rosterName } from '../segment-store/shared-log/names.ts'
+import { fileName, REPAIR_FIRST, rosterName } from '../segment-store/shared-log/names.ts'
 import { numberOfUsers, type Roster } from './roster.ts'
 import { lastCommitted } from './users/versions.ts'
 
@@ -39,7 +39,7 @@ export async function lostRoster(
   const path = rosterName(version + 1)
   return new LogError(
     'not-found',
-    `The roster ${path} of ${objects.store.url} is missing: ${newer} is newer than all stored rosters. Run \`millrace repair\``,
+    `The roster ${path} of ${objects.store.url} is missing: ${newer} is newer than all stored rosters. ${REPAIR_FIRST}`,
     { path },
   )
 }
@@ -50,7 +50,7 @@ export async function requireStoredRoster({ backend, objects }: Parts, known: nu
   const path = rosterName(known)
   throw new LogError(
     'not-found',
-    `The roster ${path} of ${objects.store.url} is missing, but a node uses it. Run \`millrace repair\``,
+    `The roster ${path} of ${objects.store.url} is missing, but a node uses it. ${REPAIR_FIRST}`,
     { path },
   )
 }

@@ -37,6 +37,7 @@ import type {
 } from '../segment-store/shared-log/backend.ts'
 import { bucketBackend } from '../segment-store/shared-log/bucket.ts'
 import { Checkpoints } from '../segment-store/shared-log/checkpoints.ts'
+import { REPAIR_FIRST } from '../segment-store/shared-log/names.ts'
 import { SharedLog } from '../segment-store/shared-log/shared-log.ts'
 import { absentContainer, type NewContainer } from './containers.ts'
 import { type OriginalParts, refuseCopy } from './copies/original.ts'
@@ -49,6 +50,7 @@ import {
   readIdentity,
   refuseIfLocked,
 } from './identity.ts'
+import { refuseOtherCluster, rememberCluster } from './known-cluster.ts'
 import { lostRoster } from './lost-roster.ts'
 import { ClusterError, type ClusterEvent, type ClusterOptions } from './options.ts'
 import { eraOf, type Roster } from './roster.ts'
@@ -176,6 +178,8 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
     let roster = await backend.membership.read()
     const format = (roster ?? known)?.format ?? formatMax
     if (format < VERSION_MIN) throw new ClusterError(tooOld(`The cluster of ${bucket.url}`, format))
+    const own = { disk: host.disk, directory }
+    await refuseOtherCluster(own, { store: (known ?? roster)?.store, url: bucket.url })
     // Before the founding, so that a refused start leaves the archive empty.
     if ((known ?? roster) === undefined && logins?.initialUsers === undefined) refuseOpenNode(options)
     const wanted = { backend: kind, format: formatMax, containers: options.containers } as const
@@ -196,7 +200,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
       identity === undefined &&
       (kind === 'archive' || roster?.locations.some((one) => one.url === objects.store.url))
     )
-      throw new ClusterError(`cluster/identity is missing from ${bucket.url}. Run \`millrace repair\``)
+      throw new ClusterError(`cluster/identity is missing from ${bucket.url}. ${REPAIR_FIRST}`)
     if (identity === undefined || (roster !== undefined && roster.store !== identity.store))
       throw new ClusterError(
         `The cluster at ${cluster.backend} has another archive than ${bucket.url}. Give all its nodes the same --archive. For a second cluster on one BookKeeper, add ?cluster=NAME to --cluster`,
@@ -224,6 +228,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
       await refuseIfLocked(first, rosters.current)
       refuseOpenNode(options)
     }
+    await rememberCluster(own, { store: identity.store, url: bucket.url })
 
     const opened: { store?: SegmentStore } = {}
     const { newContainer, ...shared } = sharedByContainers(options, {

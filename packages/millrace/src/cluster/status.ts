@@ -1,4 +1,5 @@
 /** Describes the cluster for its operator. Any node can, also while there is no controller. */
+import { REPAIR_FIRST } from '../segment-store/shared-log/names.ts'
 import { type Clock, isLoopback, showAddress } from '../base/host.ts'
 import { within } from '../base/concurrency/waiting.ts'
 import type { TaskFailure } from '../base/concurrency/tasks.ts'
@@ -244,7 +245,7 @@ function* problemsOf(
 ): Generator<string> {
   const { name, quarantined, clockAheadMs, health } = node
   if (quarantined.length > 0)
-    yield `${name} has quarantined containers: ${quarantined.join(', ')}. Its log has the cause. Run \`millrace repair\``
+    yield `${name} has quarantined containers: ${quarantined.join(', ')}. Its log has the cause. ${REPAIR_FIRST}`
   if (Math.abs(clockAheadMs) > CLOCK_MS_MAX)
     yield `The clock of ${name} is ${Math.round(Math.abs(clockAheadMs) / 1000)} s ${clockAheadMs > 0 ? 'ahead of' : 'behind'} that of ${seenBy}. Synchronize the clocks`
   const wrongMs = last?.time === undefined ? 0 : last.time.dateOffsetMs - last.time.aheadMs
@@ -256,7 +257,7 @@ function* problemsOf(
     yield `${name} has not written its journal for ${Math.round(silentMs / 1000)} s`
   if (last?.failure !== undefined) yield `${name} ${last.failure}`
   if (health.damaged.length > 0)
-    yield `${name} has found missing or corrupt objects: ${health.damaged.join(', ')}. Keep all nodes running, and run \`millrace repair\``
+    yield `${name} has found missing or corrupt objects: ${health.damaged.join(', ')}. ${REPAIR_FIRST}`
   if (health.isFull)
     yield `${name} refuses appends, because its scratch space is full of events that are not archived`
   if (withTasks) for (const task of health.failingTasks) yield `${name} ${task}`

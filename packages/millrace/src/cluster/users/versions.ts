@@ -2,6 +2,7 @@
  * A cluster's users in its storage. Each version of their text is an immutable object, and the roster names the current one.
  * See rules U1 to U4 in docs/formats/cluster.md.
  */
+import { REPAIR_FIRST } from '../../segment-store/shared-log/names.ts'
 import type { Random } from '../../base/host.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { padded } from '../../segment-store/archive/chunk-format.ts'
@@ -54,7 +55,7 @@ export async function readVersion(
   if (numberOfUsers(newest) > numberOfUsers(name)) return readVersion(objects, rosters, newest!)
   throw new LogError(
     bytes === undefined ? 'not-found' : 'damaged',
-    `${name} in ${objects.store.url}, which has the cluster's users, is ${bytes === undefined ? 'missing' : 'corrupt'}. Run \`millrace repair\`, and keep all nodes running`,
+    `${name} in ${objects.store.url}, which has the cluster's users, is ${bytes === undefined ? 'missing' : 'corrupt'}. ${REPAIR_FIRST}`,
     { path: name },
   )
 }

@@ -55,7 +55,7 @@ scenario(
     const putBack = cluster.damage(name)
     cluster.kill('a')
     deepStrictEqual(await cluster.unreadable(), [0])
-    match(quarantines(cluster), new RegExp(`${name}.*Put back.*restore a backup.*millrace repair`))
+    match(quarantines(cluster), new RegExp(`${name}.*Keep all nodes running.*millrace repair --from`))
     await cluster.start('c')
     putBack()
     await cluster.world.sleep(15_000)
@@ -355,6 +355,22 @@ for (const remedy of ['is back', 'is needless'])
     deepStrictEqual(await problems(cluster), '')
     await cluster.backUp()
   })
+
+test('loss: a node neither founds nor joins another cluster than its own', async () => {
+  await simulate(1, async (world) => {
+    const cluster = new DamagedCluster(world)
+    const start = (): Promise<unknown> => cluster.start('a', { data: 'kept' })
+    for (let starts = 0; starts < 2; starts++) await start().then(() => cluster.stop('a'))
+    await world.sleep(1000)
+    cluster.bucket.objects.clear()
+    await rejects(start(), /has no cluster.*millrace repair --from.*delete kept.scratch.cluster$/)
+    deepStrictEqual(cluster.names(''), [])
+    await cluster.start('b')
+    await rejects(start(), /has another cluster/)
+    await world.node('a').host.disk.remove('kept/scratch/cluster')
+    await start()
+  })
+})
 
 test('cluster: of nodes that start together, only one reports that it has founded the cluster', async () => {
   await simulate(1, async (world) => {

@@ -29,6 +29,7 @@ import {
   lossError,
   positionOf,
   recordName,
+  REPAIR_FIRST,
   rosterName,
   ROSTERS,
 } from './names.ts'
@@ -239,7 +240,7 @@ class BucketJournals implements Journals {
     const [path, { url }] = [recordName(at), this.#objects.store]
     if (!object?.length) return lossError('not-found', path, `${path} is missing from ${url}`)
     if (object.length <= ENVELOPE_BYTES) return lossError('damaged', path, `${path} in ${url} is corrupt`)
-    return new LogError('damaged', `The envelope of ${path} in ${url} is corrupt. Run \`millrace repair\``, {
+    return new LogError('damaged', `The envelope of ${path} in ${url} is corrupt. ${REPAIR_FIRST}`, {
       path,
     })
   }
@@ -334,7 +335,7 @@ function bucketMembership<Roster extends { readonly version: number }>(
     if (roster === undefined)
       throw new LogError(
         'damaged',
-        `The roster ${name} in ${objects.store.url} is corrupt. Run \`millrace repair\``,
+        `The roster ${name} in ${objects.store.url} is corrupt. ${REPAIR_FIRST}`,
         { path: name },
       )
     known = { name, roster }

@@ -5,6 +5,8 @@ import { FILES_PER_MEMBER, type MemberId, memberOfFile, type Position } from './
 
 export const JOURNALS = 'cluster/journals/'
 export const ROSTERS = 'cluster/rosters/'
+/** The first step after any loss in a cluster, because it loses nothing. */
+export const REPAIR_FIRST = 'Keep all nodes running, and run `millrace repair --from BACKUPS`'
 const RECORD = /^cluster\/journals\/(\d+)\/(\d+)\/(\d+)$/
 
 export function journalName(member: MemberId): string {
@@ -34,13 +36,9 @@ export function rosterName(version: number): string {
   return `${ROSTERS}${padded(version, 10)}`
 }
 
-/** For a checkpoint or a record, which nothing can rebuild. `what` must name the object. */
+/** For a checkpoint or a record. `what` must name the object. */
 export function lossError(code: 'not-found' | 'damaged', object: string, what: string): LogError {
-  return new LogError(
-    code,
-    `${what}. Put back an intact copy, or restore a backup. \`millrace repair\` shows how`,
-    { path: object },
-  )
+  return new LogError(code, `${what}. ${REPAIR_FIRST}`, { path: object })
 }
 
 /** `witness` is the object that proves a later end. */

@@ -17,7 +17,7 @@ const DAY_MS = 24 * HOUR_MS
 const INCIDENT_MS = 15 * MINUTE_MS
 /** An occasional dead letter is no problem of the queue. */
 const FAILING_SHARE = 0.1
-const RESTORE = 'Run "millrace verify", and restore the files that it lists from a backup.'
+const REPAIR = 'Keep all servers running, and run "millrace repair --from BACKUPS".'
 
 function critical(code: string, summary: string, remedy: string): Problem {
   return { code, severity: 'critical', summary: withSegmentNumbers(summary), remedy }
@@ -41,7 +41,7 @@ export function* problemsOfServer(server: Server, volume: Volume | undefined): G
     if (store.isDiskFull)
       yield critical('disk-full', 'The disk is full, and writes are rejected.', 'Enlarge the volume, or truncate or delete streams.')
     if (shut.length > 0 && store.failure === undefined)
-      yield critical('containers-quarantined', `These containers are corrupt, and reject writes: ${shut.join(', ')}.`, RESTORE)
+      yield critical('containers-quarantined', `These containers are corrupt, and reject writes: ${shut.join(', ')}.`, REPAIR)
     if (archive?.isFailing === true)
       yield warning('archive-failing', 'Requests to the archive fail, so the disk fills.', "Read the cause in the server's log, and check the storage and the credentials.")
   }
@@ -52,7 +52,7 @@ export function* problemsOfServer(server: Server, volume: Volume | undefined): G
       yield warning('disk-filling', `${showVolume(volume).replace('the', 'The')}.`, 'Enlarge the volume, or shorten the retention of the largest streams.')
   }
   if (corruption.reads > 0)
-    yield critical('corrupt-events', 'A read has found corrupt events.', RESTORE)
+    yield critical('corrupt-events', 'A read has found corrupt events.', REPAIR)
   if (corruption.repairs > 0)
     yield warning('corruption-repaired', 'A corrupt file was repaired, and nothing was lost.', 'Check the disk, run "millrace verify", and restart the server.')
   if (archive?.isReadOnly === true)

@@ -5,12 +5,16 @@ import type { ServerLog } from './server-log.ts'
 export function logCluster(log: ServerLog, event: Extract<ServerEvent, { kind: 'cluster' }>['event']): void {
   switch (event.kind) {
     case 'founded':
-      return log.write('warn', {}, `${event.archive} had no cluster, so this node has founded a new one`)
+      return log.write(
+        'warn',
+        {},
+        `${event.archive} had no cluster, so this node has founded a new one. If you expected data there, stop this node before clients write to it, and check --archive`,
+      )
     case 'lost':
       return log.write(
         'error',
         { objects: event.objects },
-        `the cluster has lost ${event.objects.join(' and ')}, and maybe more. Keep all nodes running, and run \`millrace repair\``,
+        `the cluster has lost ${event.objects.join(' and ')}, and maybe more. Keep all nodes running, and run \`millrace repair --from BACKUPS\``,
       )
     case 'waiting':
       return log.write('warn', {}, `cannot join the cluster yet. ${event.reason}`)

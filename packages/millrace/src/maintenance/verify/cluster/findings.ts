@@ -108,7 +108,7 @@ export function damageOf(
   object: string = path!,
 ): Damage {
   // The commands print one remedy for all objects.
-  const what = message.replace(/\. (Put back|Put it back|Run `|Stop ).*/s, '')
+  const what = message.replace(/\. (Keep all|Put back|Put it back|Run `|Stop ).*/s, '')
   return { object, kind, problem: code === 'not-found' ? 'missing' : 'corrupt', message: what }
 }
 
