@@ -734,6 +734,7 @@ function assemble(
   const mirrors = lazyMirrors({
     ...(options.sites ?? {
       storeId: '',
+      era: () => 0,
       transport: 'grpc',
       topics: () => Promise.reject(new Error('There is no broker')),
     }),

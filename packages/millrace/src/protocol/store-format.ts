@@ -8,7 +8,9 @@ import { rejection } from './controller/rejection.ts'
 const ADDITIONS = {
   mirroredMarks: [10, 'Marking a stream that has had a mirror'],
   eras: [10, 'Beginning a new era'],
+  comparedSites: [10, 'Storing when the terms were compared with a site'],
   exactMembers: [10, 'A set with a list of members'],
+  internalChunks: [10, 'Giving up lost bytes of a reader group or of watermarks'],
   largeQueues: [10, 'A queue with more than 100,000 jobs in a partition'],
   jobHistory: [10, 'The history of jobs'],
   runStarts: [10, 'Storing where process() began'],

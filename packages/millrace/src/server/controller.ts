@@ -100,6 +100,8 @@ export function startController(parts: {
     sites: {
       storeId: store.publicId,
       transport: settings.listen?.transport ?? 'grpc',
+      era: () => store.era,
+      isRescue: settings.rescue,
       topics: parts.topics,
       recordedLosses: store.archive?.recordedLosses,
     },

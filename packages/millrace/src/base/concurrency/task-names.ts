@@ -17,6 +17,7 @@ export const TASKS = {
   queue: 'add jobs to a queue',
   quotas: 'check quotas',
   retention: 'apply retention',
+  'second-writers': 'rule out a second writer at another site',
   sets: 'update the members and groups of sets',
   startup: 'resume unfinished work',
   transactions: 'finish transactions',

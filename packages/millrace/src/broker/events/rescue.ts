@@ -35,6 +35,7 @@ export async function planRescue(logs: readonly ForkedLog[]): Promise<RescuePlan
     !one || one.marker?.isShared === true || atFork.has(one.id)
   return {
     known: scans.flatMap(({ known }) => known),
+    earlier: scans.flatMap(({ earlier }) => earlier),
     shared: scans.flatMap(({ released }) => released.filter(isCommittedAtFork)),
     held: scans.flatMap(({ log, held }) =>
       held
@@ -56,6 +57,7 @@ class Scan {
   /** The batches before the fork that have reached a home after it. */
   readonly released: (Held & HomeRange)[] = []
   readonly known: HomeRange[] = []
+  readonly earlier: HomeRange[] = []
   /** By producer, its last transaction that has committed. */
   readonly commits = new Map<number, string>()
   readonly commitsAtFork = new Map<number, string>()
@@ -104,9 +106,14 @@ class Scan {
         this.released.push({ ...batch, ...range })
       }
     } else if (entry.kind !== Kind.whole) return
-    const continues = known.at(-1)?.id === range.id && known.at(-1)!.to === range.from
-    known.push(continues ? { ...known.pop()!, to: range.to } : range)
+    extend(known, range)
+    if (entry.position < log.sharedTo) extend(this.earlier, range)
   }
+}
+
+function extend(ranges: HomeRange[], range: HomeRange): void {
+  const continues = ranges.at(-1)?.id === range.id && ranges.at(-1)!.to === range.from
+  ranges.push(continues ? { ...ranges.pop()!, to: range.to } : range)
 }
 
 /** A rescue has only one read at a time, so it reserves no memory. */

@@ -1,4 +1,5 @@
 /** Assembles the parts of mirroring, and answers its admin calls. */
+import { within } from '../../base/concurrency/waiting.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import type { MirrorService, MirrorStatus } from '../../protocol/admin/mirrors.ts'
 import { WITH_SITE } from '../stream/indexes.ts'
@@ -18,11 +19,15 @@ import { restoreStream } from './restore/restore.ts'
 import { Rounds } from './sources/rounds.ts'
 import { followsExpiry, type Rule, Rules } from './rules.ts'
 import { schemaHooks } from './schemas.ts'
+import { SecondWriters } from './second-writers.ts'
 import { selectionCalls } from './selection.ts'
 import { Sites } from './sites.ts'
 import { TopicCopies } from './topics.ts'
 import { KeyCopies } from './copying/keys.ts'
 import { progressCalls } from './sources/progress.ts'
+
+/** `site add` waits this long for the comparison of terms, which then continues in the background. */
+const COMPARISON_WAIT_MS = 3000
 
 export class Mirroring {
   readonly sites: Sites
@@ -31,6 +36,7 @@ export class Mirroring {
   readonly #parts: MirrorParts
   readonly #failover: Failover
   readonly #rules: Rules
+  readonly #secondWriters: SecondWriters
   #resumed: Promise<void> | undefined
 
   constructor(parts: MirrorParts) {
@@ -59,6 +65,7 @@ export class Mirroring {
       },
     })
     this.#failover = failover
+    const secondWriters = (this.#secondWriters = new SecondWriters({ ...parts, sites, failover }))
     const copiers: Copiers = (this.copiers = new Copiers({
       ...parts,
       sites,
@@ -101,13 +108,22 @@ export class Mirroring {
           request,
           call,
         ),
-      describeStore: async () => ({ storeId: parts.storeId }),
-      addSite: ({ site, ...settings }) => sites.add(site, settings),
+      describeStore: async () => ({ storeId: parts.storeId, era: parts.era(), isRescue: parts.isRescue }),
+      addSite: async ({ site, ...settings }) => {
+        const info = await sites.add(site, settings)
+        if (info.kind === 'pravega') secondWriters.forget(site)
+        else await within(parts.host.clock, COMPARISON_WAIT_MS, () => secondWriters.watch(site))
+        return info
+      },
       listSites: async () => ({ sites: await sites.list() }),
       removeSite: async ({ site }) => {
         const user = (await mirrors()).find((one) => one.site === site)?.name
         const scope = (await rules.all()).find((rule) => rule.site === site)?.scope
-        if (user === undefined && scope === undefined) return { wasRemoved: await sites.remove(site) }
+        if (user === undefined && scope === undefined) {
+          const wasRemoved = await sites.remove(site)
+          secondWriters.forget(site)
+          return { wasRemoved }
+        }
         const mirror = user === undefined ? `A mirror in scope ${scope}` : `The mirror ${user}`
         throw rejection('conflict', `${mirror} uses site ${site}. Promote or delete it first`)
       },
@@ -142,7 +158,11 @@ export class Mirroring {
 
   /** Continues the mirrors and rules of an earlier controller. After a failure, the next call tries again. */
   resume(): Promise<void> {
-    return (this.#resumed ??= Promise.all([this.#resumeStreams(), this.#rules.resume()]).then(
+    return (this.#resumed ??= Promise.all([
+      this.#resumeStreams(),
+      this.#rules.resume(),
+      this.#secondWriters.resume(),
+    ]).then(
       () => undefined,
       (error: unknown) => {
         this.#resumed = undefined

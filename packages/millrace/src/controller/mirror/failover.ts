@@ -57,6 +57,7 @@ import {
   finishRescue,
   forksOnlyIn,
   orderLogsOf,
+  sharedEnd,
   stageRescue,
   unreplicated,
 } from './forks.ts'
@@ -267,7 +268,7 @@ export class Failover implements CopierHooks {
     const open = await scopes.open(scope)
     if (open === undefined) return { refusal: 'it was deleted' }
     const known = await sites.nameOf(successor)
-    const moved = forced ? 'was promoted by force at' : 'has moved to'
+    const moved = forced ? 'was promoted at' : 'has moved to'
     const reason = known
       ? `The stream ${moved} site ${known}. Run \`millrace mirror rejoin\``
       : `The stream ${moved} the store ${successor}. Add that as a site, and run \`millrace mirror rejoin --from SITE\``
@@ -383,6 +384,17 @@ export class Failover implements CopierHooks {
     return this.#outcomeOf(first.promise)
   }
 
+  /** Fences a site that takes writes in an earlier term. Resolves with false while another site is still to be fenced. */
+  async fenceAgain(open: ScopeTable, stream: string, site: string): Promise<boolean> {
+    let isFree = true
+    await this.#change(open, stream, (now) => {
+      isFree = (now.fencing?.site ?? site) === site
+      return isFree && !now.mirror ? { ...now, fencing: { site, term: now.term!, groups: true } } : now
+    })
+    if (isFree) await this.fence(open, stream)
+    return isFree
+  }
+
   /** Rejects if it must be repeated. */
   async #tryFence(open: ScopeTable, stream: string): Promise<Fencing> {
     const { sites, scopes, streams, storeId } = this.#parts
@@ -431,21 +443,27 @@ export class Failover implements CopierHooks {
 
   /** Also rejoins the streams that switches have linked to this one, as far as the site has those switches. */
   async rejoin(open: ScopeTable, stream: string, options: RejoinOptions): Promise<Rejoining[]> {
-    const { streams, sites } = this.#parts
+    const { streams } = this.#parts
     const first = (await streamsBefore(streams, open, stream)).at(-1) ?? stream
     const rejoined: Rejoining[] = []
     // Listed first, because a stream that begins again loses its link.
     for (const one of await toArray(chainOf(streams, open, first))) {
       const { mirror, continuedIn } = await streams.describe(open, { scope: open.scope, stream: one })
       const site = await this.#siteToRejoin(scopedName(open.scope, one), mirror, options)
-      const { round } = await sites.ask(site, (calls, signal) =>
-        calls.getMirrorRound({ scope: open.scope, stream: one }, { signal }),
-      )
+      const { round } = await this.#roundAt(site, open, one)
       if (round === undefined && continuedIn !== undefined && one !== stream) continue
       rejoined.push(await this.rejoinOne(open, one, options))
       if (!isDeepStrictEqual(round?.continuedIn, continuedIn)) break
     }
     return rejoined
+  }
+
+  /** Asks twice, because an idle connection may be from before the site's outage. */
+  #roundAt(site: string, { scope }: ScopeTable, stream: string): Promise<{ round?: Round }> {
+    return this.#parts.sites.ask(site, (calls, signal) => {
+      const ask = (): Promise<{ round?: Round }> => calls.getMirrorRound({ scope, stream }, { signal })
+      return ask().catch(ask)
+    })
   }
 
   async #siteToRejoin(
@@ -467,15 +485,14 @@ export class Failover implements CopierHooks {
       const read = (): Promise<StreamRecord> => streams.describe(open, { scope: open.scope, stream })
       const before = await read()
       const site = await this.#siteToRejoin(name, before.mirror, { from })
-      const { round } = await sites.ask(site, (calls, signal) =>
-        calls.getMirrorRound({ scope: open.scope, stream }, { signal }),
-      )
+      const { round } = await this.#roundAt(site, open, stream)
       if (round?.createdAtMs !== before.createdAtMs || round.firstNumber !== firstNumber(before))
         throw rejection('conflict', `Site ${site} has no copy of this stream ${name}`)
       if (before.mirror?.stop?.code === 'promoting') throw rejection('conflict', before.mirror.stop.reason)
+      const isReplaced = isReplacedSource(before, round)
       if (
         (round.term ?? 0) < (before.term ?? 0) ||
-        (!before.mirror && forksOnlyIn(round, before).length === 0)
+        (!before.mirror && !isReplaced && forksOnlyIn(round, before).length === 0)
       )
         throw rejection('conflict', `${name} at site ${site} was not promoted in place of this stream`)
       if (round.isPartial && round.isMirror)
@@ -490,10 +507,12 @@ export class Failover implements CopierHooks {
             round,
             compare: (range) =>
               sites.ask(site, (_, signal) => compareRange([segments, theirs], range, signal)),
+            sharedEnd: (range) =>
+              sharedEnd([segments, theirs], range, (work) => sites.ask(site, (_, signal) => work(signal))),
           },
         )
       const isUnforked = forksOnlyIn(round, before).length + forksOnlyIn(before, round).length === 0
-      if (isUnforked && (await differences()).hasForked)
+      if (isUnforked && !isReplaced && (await differences()).hasForked)
         throw rejection(
           'conflict',
           `Site ${site} lacks events of ${name}, and was not promoted by force. Wait until it has caught up, or promote this copy with --force`,
@@ -513,7 +532,9 @@ export class Failover implements CopierHooks {
       if (!before.mirror) await new SourceTopics(this.#parts).endTransactions({ scope: open.scope, stream })
       await this.#demote(open, stream, { mirror: { ...mirror, stop } })
       const found = await differences()
-      const { hasForked, hasOlder } = found
+      const { hasOlder } = found
+      // No fork tells which epochs and offsets a restored source has added, so it always begins again.
+      const hasForked = found.hasForked || (isUnforked && isReplaced)
       let { rescue } = mirror
       if (!hasForked && rescue === undefined) {
         if (forksOnlyIn(round, before).length > 0) await rewindProcessing(this.#parts, open, stream)
@@ -779,6 +800,13 @@ export class Failover implements CopierHooks {
     } as const
     if ((await this.#parts.streams.apply(open, stream, event)) !== 'done') throw deleted(open, stream)
   }
+}
+
+/** Whether the stream has taken writes, or could have, after the site had become its source. */
+function isReplacedSource({ mirror, term = 0, wasSource }: StreamRecord, round: Round): boolean {
+  if (round.isMirror) return false
+  if (mirror === undefined) return (round.term ?? 0) > term
+  return wasSource === true && mirror.stop?.code === 'forked' && mirror.successor === undefined
 }
 
 /** The queues are frozen, because their work continues at the other site. */

@@ -73,6 +73,8 @@ export interface Divergence {
   readonly hasForked: boolean
   /** The stream has events that the source has truncated. */
   readonly hasOlder: boolean
+  /** The ranges are whole homes. Only the order logs tell which of their events lie beyond the fork. */
+  readonly isByLogs?: boolean
 }
 
 /**
@@ -82,7 +84,12 @@ export interface Divergence {
 export async function divergence(
   { segments, streams }: Parts,
   { open, stream }: LocalStream,
-  { record, round, compare }: { record: StreamRecord; round: Round; compare?: Compare },
+  {
+    record,
+    round,
+    compare,
+    sharedEnd: endOf,
+  }: { record: StreamRecord; round: Round; compare?: Compare; sharedEnd?: SharedEnd },
 ): Promise<Divergence> {
   const forks = [...forksOnlyIn(round, record), ...forksOnlyIn(record, round)]
   if (forks.length === 0 && !compare) return { ranges: [], logs: [], hasForked: false, hasOlder: false }
@@ -95,10 +102,14 @@ export async function divergence(
   const sorted = candidates.toSorted((one, other) => Number(one.id - other.id))
   let hasOlder = false
   const isComputed = record.settings.kind === 'topic'
+  // Compacted events, and those that a switch has carried over, have no entries.
+  const hasAllEntries = !record.settings.wasCompacted && record.continues === undefined
+  const headEpoch = Math.max(...round.head.map(([id]) => Number(BigInt(id) >> 32n)))
   const { logs, isDifferent } = await compareLogs(segments, orderLogsOf({ open, stream }, record), {
     forks,
     round,
     compare,
+    endOf: hasAllEntries ? endOf : undefined,
   })
   const found = await mapInParallel(sorted, CALL_CONCURRENCY, async ({ id, epoch }): Promise<Range[]> => {
     const segment = segmentNameOfId(open.scope, stream, id)
@@ -108,8 +119,11 @@ export async function divergence(
     const atForks = cuts.map((cut) => (epoch > cut.epoch ? 0 : (cut.lengths.get(String(id)) ?? end)))
     const shared = { segment, from: start, to: Math.max(start, Math.min(end, ...atForks)), isComputed }
     const verdict = shared.from < shared.to ? await compare?.(shared) : undefined
-    hasOlder ||= verdict === 'truncated'
-    const from = verdict === 'different' || isDifferent ? start : shared.to
+    // The site cannot have truncated a segment beyond its head, so a scale after a restore has made that one.
+    const isOwn = verdict === 'missing' && epoch > headEpoch
+    hasOlder ||= verdict === 'truncated' || (verdict === 'missing' && !isOwn)
+    let from = verdict === 'different' || isDifferent || isOwn ? start : shared.to
+    if (verdict === 'different' && !isComputed && endOf) from = await endOf(shared)
     return from < end ? [{ segment, from, to: end, isComputed }] : []
   })
   const ranges = found.flat()
@@ -120,7 +134,13 @@ export async function divergence(
   const hasOtherEpochs =
     forks.length > 0 && (last > forkEpoch || (record.state.kind === 'sealed' && !endsAsSource))
   const hasOtherEntries = logs.some(({ sharedTo, end }) => sharedTo < end)
-  return { ranges, logs, hasForked: ranges.length > 0 || hasOtherEpochs || hasOtherEntries, hasOlder }
+  return {
+    ranges,
+    logs,
+    hasForked: ranges.length > 0 || hasOtherEpochs || hasOtherEntries,
+    hasOlder,
+    isByLogs: isDifferent && hasAllEntries,
+  }
 }
 
 /** The order logs that hold the stream's data, so none unless it is a topic. */
@@ -135,7 +155,7 @@ export function orderLogsOf(
   }))
 }
 
-/** `isDifferent`: an order log has other entries before the forks, so that none counts as shared. */
+/** `isDifferent`: an order log has other entries before the forks. Without `endOf`, none then counts as shared. */
 async function compareLogs(
   segments: SegmentCalls,
   logs: ReturnType<typeof orderLogsOf>,
@@ -143,7 +163,8 @@ async function compareLogs(
     forks,
     round: { topic },
     compare,
-  }: { forks: readonly Fork[]; round: Round; compare: Compare | undefined },
+    endOf,
+  }: { forks: readonly Fork[]; round: Round; compare: Compare | undefined; endOf: SharedEnd | undefined },
 ): Promise<{ logs: ForkedLog[]; isDifferent: boolean }> {
   const cuts = forks.map((fork) => new Map(fork.logs))
   const retained = new Map(topic?.partitions.map(({ home }, nth) => [home, topic.cuts[nth]!.log]))
@@ -151,17 +172,21 @@ async function compareLogs(
   const found = await mapInParallel(logs, CALL_CONCURRENCY, async ({ home, segment }) => {
     const { startOffset: from = 0, writeOffset = 0 } =
       (await unlessMissing(segments.segmentState(segment))) ?? {}
-    const to = Math.min(writeOffset, ...cuts.map((cut) => cut.get(home) ?? 0))
+    let to = Math.min(writeOffset, ...cuts.map((cut) => cut.get(home) ?? 0))
     const theirs = retained.get(home) ?? { from: 0, to: 0 }
-    if (from < to && (await compare?.({ segment, from, to, theirs })) === 'different') isDifferent = true
+    if (from < to && (await compare?.({ segment, from, to, theirs })) === 'different') {
+      isDifferent = true
+      to = (await endOf?.({ segment, from, to, theirs })) ?? 0
+    }
     const read: ForkedLog['read'] = (start, end) =>
       readFully(segments, { segment, from: start, to: end }, undefined)
     return { name: segment, start: from, end: writeOffset, sharedTo: to, read }
   })
-  return { logs: found.map((log) => (isDifferent ? { ...log, sharedTo: 0 } : log)), isDifferent }
+  return { logs: found.map((log) => (isDifferent && !endOf ? { ...log, sharedTo: 0 } : log)), isDifferent }
 }
 
-type Compare = (range: Range) => Promise<'same' | 'different' | 'truncated'>
+type Compare = (range: Range) => Promise<'same' | 'different' | 'truncated' | 'missing'>
+type SharedEnd = (range: Range) => Promise<number>
 
 /** Tells whether a site has a local range, judging by its last bytes. `truncated`: the site lacks its start. */
 export async function compareRange(
@@ -172,7 +197,7 @@ export async function compareRange(
   const state = known
     ? { startOffset: known.from, writeOffset: known.to, marks: undefined }
     : await unlessMissing(theirs.segmentState(segment, { signal }))
-  if (state === undefined) return 'truncated'
+  if (state === undefined) return 'missing'
   if (state.writeOffset < to) return 'different'
   const own = isComputed ? undefined : await ours.segmentState(segment, { signal })
   if (tagsDiffer(eraAt(own?.marks, to), eraAt(state.marks, to))) return 'different'
@@ -184,23 +209,51 @@ export async function compareRange(
   return state.startOffset > from ? 'truncated' : 'same'
 }
 
+/** Where the first event or entry of a local range begins that the site lacks. `ask` limits the time of one request. */
+export async function sharedEnd(
+  [ours, theirs]: readonly [SegmentCalls, SegmentCalls],
+  { segment, from, to, theirs: known }: Range,
+  ask: <T>(work: (signal: AbortSignal) => Promise<T>) => Promise<T>,
+): Promise<number> {
+  const { startOffset, writeOffset } = known
+    ? { startOffset: known.from, writeOffset: known.to }
+    : await ask((signal) => theirs.segmentState(segment, { signal }))
+  // What the site has truncated cannot be compared.
+  const end = startOffset > from ? from : Math.min(to, writeOffset)
+  let [boundary, rest] = [from, Buffer.alloc(0)]
+  for (let at = from; at < end; at += READ_BYTES) {
+    const part = { segment, from: at, to: Math.min(at + READ_BYTES, end) }
+    const own = await readFully(ours, part, undefined)
+    const other = await ask((signal) => readFully(theirs, part, signal))
+    const same = own.equals(other) ? own.length : own.findIndex((byte, nth) => byte !== other[nth])
+    rest = Buffer.concat([rest, own.subarray(0, same)])
+    const whole = wholeEventBytes(rest)
+    ;[boundary, rest] = [boundary + whole, rest.subarray(whole)]
+    if (same < own.length) break
+  }
+  return boundary
+}
+
 type RescuePart = Range | RescuePlan['held'][number]
 
 /** The committed events that the source lacks, in the order of each key. Unless `isExact`, the source may have some of them. */
 export async function unreplicated(
   parts: Parts,
   { open, stream }: LocalStream,
-  { ranges, logs }: Divergence,
+  { ranges, logs, isByLogs }: Divergence,
 ): Promise<{ events: readonly RescuePart[]; isExact: boolean }> {
   if (logs.every(({ sharedTo, end }) => sharedTo === end)) return { events: ranges, isExact: true }
-  const { known, shared, held } = await (await parts.topics()).planRescue(logs)
+  const { known, earlier, shared, held } = await (await parts.topics()).planRescue(logs)
   const without = (holes: readonly HomeRange[]): Range[] => {
     const byHome = Map.groupBy(holes, ({ id }) => segmentNameOfId(open.scope, stream, id))
     return ranges.flatMap((range) => rangesBetween(range, byHome.get(range.segment) ?? []))
   }
   const isKnown = logs.every(({ sharedTo }) => sharedTo === 0) || without(known).length === 0
   const mayBeCarried = held.length > 0 && (await parts.streams.peek(open, stream))?.continuedIn !== undefined
-  return { events: [...without(shared), ...held], isExact: isKnown && !mayBeCarried }
+  return {
+    events: [...without(isByLogs ? [...earlier, ...shared] : shared), ...held],
+    isExact: isKnown && !mayBeCarried,
+  }
 }
 
 /** The holes ascend. */

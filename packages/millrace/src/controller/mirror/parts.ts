@@ -27,6 +27,9 @@ export const STREAMS_AT_ONCE = 8
 export interface SiteOptions {
   /** The public id of this store. */
   readonly storeId: string
+  readonly era: () => number
+  /** The store serves a backup for `stream restore`, so it is no second writer. */
+  readonly isRescue?: boolean | undefined
   /** The protocol on the controller ports of other sites. Simulations use `local`. */
   readonly transport: 'grpc' | 'local'
   /** Loads this node's Kafka broker. */

@@ -39,6 +39,8 @@ export interface SiteConnection {
 interface SiteRecord extends SiteInfo, SiteSettings, Pick<SiteConnection, 'holder'> {
   /** The id of the store that added it. Any other is a copy, which must not fence the site or move the original's holds. */
   readonly addedBy: string
+  /** The ids and eras that both stores had when `SecondWriters` last compared them. */
+  readonly compared?: string
 }
 
 const KEY = { table: SITES_TABLE, key: 'sites' }
@@ -108,6 +110,16 @@ export class Sites {
     })
     await this.#disconnect(name)
     return infoOf(site)
+  }
+
+  async comparedWith(name: string): Promise<string | undefined> {
+    return (await this.#all()).find((site) => site.name === name)?.compared
+  }
+
+  async noteCompared(name: string, compared: string): Promise<void> {
+    await this.#records.update(KEY, (all) =>
+      all?.map((one) => (one.name === name ? { ...one, compared } : one)),
+    )
   }
 
   /** False if there is no such site. */

@@ -73,6 +73,8 @@ export interface HomeRange extends Retained {
 export interface RescuePlan {
   /** The events whose origin the order logs tell. Others were compacted, or carried over by a switch. */
   readonly known: readonly HomeRange[]
+  /** The events whose entries precede the fork. */
+  readonly earlier: readonly HomeRange[]
   /** The events beyond the fork that the new source has too. */
   readonly shared: readonly HomeRange[]
   /** Each reads the envelopes of a committed batch that is neither in a home nor at the new source. */

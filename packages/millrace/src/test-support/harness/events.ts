@@ -3,7 +3,13 @@ import type { TaskName } from '../../base/concurrency/task-names.ts'
 import type { ServerEvent } from '../../server/logging/events.ts'
 
 /** They fail whenever another site is down or cut off. */
-const BETWEEN_SITES: ReadonlySet<TaskName> = new Set(['fencing', 'mirroring', 'mirror-release', 'promotion'])
+const BETWEEN_SITES: ReadonlySet<TaskName> = new Set([
+  'fencing',
+  'mirroring',
+  'mirror-release',
+  'promotion',
+  'second-writers',
+])
 
 /** Whether background work has failed in a way that no outage explains. */
 export function isBug(event: ServerEvent): boolean {
