@@ -96,7 +96,7 @@ export class Containers {
 
   /**
    * Makes a damaged object needless: logs the container's bytes in `file` again, from the local copy, and begins a checkpoint.
-   * Resolves with false if this node does not have the state or the bytes.
+   * Resolves with false if this node does not have the state.
    */
   async rewrite(id: number, file: FileNumber | undefined): Promise<boolean> {
     const container = this.#loaded.get(id)?.container
@@ -106,8 +106,8 @@ export class Containers {
       if (file !== undefined)
         for await (const _ of container.evacuate(file, () => MOVE_BYTES_TARGET)) await durable()
     } catch (error) {
-      if (error instanceof LogError) return false
-      throw error
+      // Without the bytes, the checkpoint still saves the state, and so tells which events are lost.
+      if (!(error instanceof LogError)) throw error
     }
     await durable()
     container.checkpointDue()

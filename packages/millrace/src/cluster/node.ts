@@ -713,7 +713,7 @@ export class ClusterNode {
   #onReplaced(): void {
     const { url } = this.#opened.objects.store
     this.#fail(
-      `${url} has a new identity: a cluster was founded, restored or repaired there while this node ran. Restart the node to join that cluster`,
+      `${url} has a new identity: a cluster was founded, restored or repaired there while this node ran. Restart the node. It joins that cluster unless it is a new one`,
     )
   }
 
@@ -749,6 +749,7 @@ export class ClusterNode {
     | 'dialBack'
     | 'health'
     | 'rewrite'
+    | 'giveUp'
     | 'chunks'
     | 'arrivals'
     | 'broker'
@@ -770,6 +771,16 @@ export class ClusterNode {
     rewrite: async ({ container, file }) => ({
       isBegun: await this.#started!.containers.rewrite(container, file),
     }),
+
+    giveUp: async ({ container: number, id, holes }) => {
+      const container = this.store.containers[number]!
+      if (!this.served.includes(number))
+        throw new ControllerError('unavailable', `Container ${number} is moving to another node`)
+      const chunks = await this.store.archive!.giveUp(container, id, holes).catch((error: unknown) => {
+        throw error instanceof LogError ? new ControllerError('unavailable', error.message) : error
+      })
+      return { chunks }
+    },
 
     health: async () => ({
       ...this.#vitals.health(this.store, this.peers.all, this.dependencies(), this.#options.tasks.failing()),

@@ -1,4 +1,5 @@
 /** The calls between nodes. Two releases run side by side, so a field may be added but never changed. */
+import type { ByteRange } from '../base/object-store.ts'
 import type { TokenFeed } from '../access/delegation-tokens.ts'
 import type { ArchivedChunk } from '../protocol/segment/archived-chunk.ts'
 import type { NodeHealth } from '../protocol/admin/cluster-status.ts'
@@ -28,6 +29,12 @@ export interface PeerCalls extends CutCalls {
   ): Promise<{ problem?: string; isRefused?: boolean; time?: { record: string; lastMs: number } }>
   /** For `millrace repair`. See `Containers.rewrite`. */
   rewrite(request: { container: number; file: number | undefined }): Promise<{ isBegun: boolean }>
+  /** For `millrace repair --accept-loss`. See `archiveAround`. */
+  giveUp(request: {
+    container: number
+    id: number
+    holes: readonly ByteRange[]
+  }): Promise<{ chunks: string[] }>
   /** The latest stored users that the node has. */
   users(request: object): Promise<{ rosterVersion: number; users?: UsersVersion | undefined }>
   /** `users` must be committed. The reply says that they, or later ones, are in effect. */

@@ -12,6 +12,7 @@ import { type LostOffsets, offsetsLostAt } from '../../broker/loss/cost.ts'
 import { acceptedLoss, type ReadBytes } from '../../broker/loss/holes.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { owningStreamOf, parsePartitionSegment } from '../../protocol/kafka/topics.ts'
+import { streamOfSegment } from '../../protocol/names.ts'
 import { ChunkFormat, parseChunkName } from '../../segment-store/archive/chunk-format.ts'
 import { lostName } from '../../segment-store/archive/losses.ts'
 import { type Objects, openObjects } from '../../segment-store/archive/objects.ts'
@@ -149,7 +150,7 @@ export async function costsOf(
       const offsets = Array.from(holes, (one) => ({ from: one.from, to: one.to }))
       costs.set(object, {
         object,
-        stream: owningStreamOf(segment.name)!,
+        stream: owningStreamOf(segment.name) ?? streamOfSegment(segment.name),
         segment: segment.name,
         bytes,
         isInLog: to <= from && from < chunk.to,
@@ -215,7 +216,7 @@ export async function acceptLosses(owner: ChunkOwner, names: readonly string[]):
       new ControllerError('invalid-argument', `${name} ${problem}. No loss was accepted`)
     if (parseChunkName(name) === undefined)
       throw refusal(
-        'is not the name of a chunk, which begins with streams/. For any other object, use --rebuild, put it back, or restore a backup',
+        "is not the name of a chunk or of a cluster's journal record. For any other object, use --from, put it back, or restore a backup",
       )
     if (cost === undefined)
       throw refusal('is not a chunk that this store needs. `millrace repair` lists the damaged ones')

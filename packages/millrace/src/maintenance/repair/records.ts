@@ -63,7 +63,7 @@ export async function putBackRecords(
   return copies.map(({ at }) => recordName(at))
 }
 
-function isIntact({ record, at }: ReadRecord): boolean {
+export function isIntact({ record, at }: ReadRecord): boolean {
   try {
     if (record !== undefined) verifyBlocks(record, at)
     return record !== undefined

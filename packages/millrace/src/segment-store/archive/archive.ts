@@ -1,7 +1,7 @@
 /** Tiered storage: an object store behind the log. Loaded only for a store that has one. See docs/formats/chunks.md. */
 import { assert } from '../../base/assert.ts'
 import type { Host } from '../../base/host.ts'
-import type { ObjectStore } from '../../base/object-store.ts'
+import type { ByteRange, ObjectStore } from '../../base/object-store.ts'
 import type { StreamName } from '../../protocol/names.ts'
 import { type Task, Tasks } from '../../base/concurrency/tasks.ts'
 import type { ArchivedChunk } from '../../protocol/segment/archived-chunk.ts'
@@ -224,6 +224,12 @@ export class Archive implements ContainerArchive {
   /** See `Archiver`. */
   flush(): void {
     this.#archiver.flush()
+  }
+
+  /** See `archiveAround`. `id` is the segment's. */
+  async giveUp(container: Container, id: number, holes: readonly ByteRange[]): Promise<string[]> {
+    const segment = container.byId(id)
+    return segment === undefined ? [] : this.#archiver.giveUp(container, segment, holes)
   }
 
   stats(): ArchiveStats {

@@ -3,8 +3,9 @@
  * has answered for their chunk, and the operation that records the chunk precedes the eviction in the log.
  */
 import type { Clock } from '../../base/host.ts'
+import type { ByteRange } from '../../base/object-store.ts'
 import { visitInSlices } from '../../base/concurrency/slices.ts'
-import { nextLoopIteration, pause } from '../../base/concurrency/waiting.ts'
+import { nextLoopIteration, pause, sleep } from '../../base/concurrency/waiting.ts'
 import type { Tasks } from '../../base/concurrency/tasks.ts'
 import type { Zstd } from '../../base/zstd.ts'
 import { owningStreamOf } from '../../protocol/kafka/topics.ts'
@@ -14,6 +15,7 @@ import { type DurableLog, LogError } from '../log/durable-log.ts'
 import { isComputed, type Segment } from '../state/segment.ts'
 import type { StoreTime } from '../store-time.ts'
 import type { ChunkFormat } from './chunk-format.ts'
+import { archiveAround } from './lost-bytes.ts'
 import type { Objects } from './objects.ts'
 import type { Claim } from './ownership.ts'
 import { archiveAfterMsOf, isNeverArchived, TailSizes, waitedMs, waitingBytes } from './tails.ts'
@@ -152,6 +154,26 @@ export class Archiver {
   /** From now on, archives and evicts all bytes without delay. */
   flush(): void {
     this.#cutoffMs = FLUSH_MS
+  }
+
+  /** See `archiveAround`. */
+  async giveUp(container: Container, segment: Segment, holes: readonly ByteRange[]): Promise<string[]> {
+    const { clock, closing, tasks } = this.#parts
+    while (this.#busy.has(segment)) await sleep(clock, VISIT_MS, closing)
+    this.#busy.add(segment)
+    for (const planned of [this.#due.large, this.#due.small, this.#refused]) planned.delete(segment)
+    try {
+      const lost = await archiveAround(
+        { ...this.#parts, uploading: this.uploading },
+        container,
+        segment,
+        holes,
+      )
+      tasks.clear({ name: 'archive', subject: owningStreamOf(segment.name), part: segment.name })
+      return lost
+    } finally {
+      this.#busy.delete(segment)
+    }
   }
 
   #resume(): void {

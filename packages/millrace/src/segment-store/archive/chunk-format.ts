@@ -32,7 +32,7 @@ const CHUNK_NAME = /^streams\/[^/]+\/[^/]+\/\d{10}-\d{10}-(\d{16})\/(\d{16})-(\d
 export type NamedChunk = Omit<Chunk, 'isCut' | 'bytes'>
 
 export function streamPrefix(scope: string, stream: string): string {
-  return `${STREAMS_PREFIX}${[scope, stream].map((name) => name.replace(/^\./, '%2E')).join('/')}/`
+  return `${STREAMS_PREFIX}${[scope, stream].map((name) => name.replace(/^\./, '%2E').replace(/^_/, '%5F')).join('/')}/`
 }
 
 /** The directory of the stream that a chunk belongs to. */
@@ -41,7 +41,7 @@ export function prefixOfChunk(name: string): string {
 }
 
 export function streamOfPrefix(prefix: string): StreamName {
-  const [, scope = '', stream = ''] = prefix.replaceAll('/%2E', '/.').split('/')
+  const [, scope = '', stream = ''] = prefix.replaceAll('/%2E', '/.').replaceAll('/%5F', '/_').split('/')
   return { scope, stream }
 }
 

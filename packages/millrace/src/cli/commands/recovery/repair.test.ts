@@ -55,17 +55,19 @@ test('repair: offers only --rebuild for a chunk that the log still has', () =>
     strictEqual((await millrace(repair)).status, 0)
   }))
 
-test('repair: offers to delete or restore only the streams that need a lost record', () =>
+test('repair: names the events of lost records, and backups work once their loss is accepted', () =>
   inDirectory(async (root) => {
     const any = { host: '127.0.0.1', port: 0 }
-    const server = await startServer({
-      host: nodeHost(),
-      data: `${root}/node`,
-      containers: 1,
-      archive: { url: `${root}/archive` },
-      listen: { controller: any, segmentStore: any },
-      cluster: { backend: 'archive', peer: any, lingerMs: 0 },
-    })
+    const serve = () =>
+      startServer({
+        host: nodeHost(),
+        data: `${root}/node`,
+        containers: 1,
+        archive: { url: `${root}/archive` },
+        listen: { controller: any, segmentStore: any },
+        cluster: { backend: 'archive', peer: any, lingerMs: 0 },
+      })
+    const server = await serve()
     try {
       await using store = await connect(`tcp://127.0.0.1:${server.controllerAddress!.port}`)
       await store.stream('shop/plain', { key: null }).write('marker')
@@ -75,7 +77,18 @@ test('repair: offers to delete or restore only the streams that need a lost reco
     }
     for await (const path of glob(`${root}/archive/cluster/journals/*/*/*`))
       if ((await readFile(path)).includes('marker')) await rm(path)
-    const { stdout } = await millrace(['repair', '--cluster', 'archive', '--archive', `${root}/archive`])
-    for (const stream of ['shop/plain', 'shop/topic'])
-      match(stdout, new RegExp(`millrace stream delete ${stream} && millrace stream restore ${stream} `))
+    const storage = ['--cluster', 'archive', '--archive', `${root}/archive`]
+    const node = await serve()
+    try {
+      const { stdout } = await millrace(['repair', ...storage])
+      const accepted = await millrace(/give up .*: millrace (.*)/.exec(stdout)![1]!.split(' '))
+      match(
+        accepted.stdout,
+        /shop\/plain loses.*topic loses the Kafka offsets 0 to 0 .*No damage is left/s,
+        accepted.stderr,
+      )
+      strictEqual((await millrace(['backup', `${root}/backups`, ...storage])).status, 0)
+    } finally {
+      await node.close()
+    }
   }))

@@ -9,9 +9,11 @@ import {
   withCluster,
   withDirectory,
 } from '../../../maintenance/repair/chunk-losses.ts'
+import { acceptRecordLosses } from '../../../maintenance/repair/record-losses.ts'
 import { repairCluster, type Repaired } from '../../../maintenance/repair/repair.ts'
 import { beginClusterEra, beginStoreEra } from '../../../maintenance/repair/rolled-back.ts'
 import { repairStore } from '../../../maintenance/repair/server.ts'
+import { JOURNALS } from '../../../segment-store/shared-log/names.ts'
 import { addDataOption } from '../../data-option.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import { showCount } from '../../show.ts'
@@ -31,6 +33,7 @@ checkpoints and journal records that a backup has. Neither loses anything. An in
 
 --accept-loss gives up what the named chunks have lost, so that partitions open again and Kafka's consumers get a gap.
 It checks only those chunks, and exits with 2 if one is intact. With --from, it first puts back what the backup has.
+It also takes journal records, or cluster/journals/ for all damaged ones. That needs running nodes, and cannot be undone.
 
 Keep nodes and servers running, because they may have the last copy of an object.
 
@@ -60,6 +63,8 @@ interface Outcome extends Repaired {
   /** The chunks of which a backup had only the start. */
   readonly partial: readonly string[]
   readonly accepted: readonly ChunkCost[]
+  /** The journal records whose loss was accepted. Their costs are among `accepted`. */
+  readonly records: readonly string[]
   /** Of the chunks in `damage`. */
   readonly costs: Awaited<ReturnType<typeof costsOf>> | undefined
 }
@@ -75,7 +80,10 @@ export function repairCommand(terminal: Terminal): Command {
   return addStorageOptions(addDataOption(command, 'data directory of a single server'))
     .option('--rebuild', 'rebuild the objects that need no backup')
     .option('--from <dest>', 'put back the objects that the backups in this directory or s3:// URL have')
-    .option('--accept-loss <object...>', 'give up the events of these missing or corrupt chunks')
+    .option(
+      '--accept-loss <object...>',
+      'give up the events of these missing or corrupt chunks or journal records',
+    )
     .option('--quick', 'check only the names and sizes of chunks')
     .addOption(
       new Option('--rolled-back', 'begin a new era after the storage was reverted to a snapshot').conflicts([
@@ -87,9 +95,15 @@ export function repairCommand(terminal: Terminal): Command {
     )
     .option('--json', 'print JSON')
     .addHelpText('after', HELP)
-    .action(async (options: Options) => {
-      if (options.rolledBack) return declareRollback(terminal, options)
-      const storage = storageOf(options)
+    .action(async (given: Options) => {
+      if (given.rolledBack) return declareRollback(terminal, given)
+      const storage = storageOf(given)
+      const isRecord = (name: string): boolean => storage !== undefined && name.startsWith(JOURNALS)
+      // The nodes must save what they have of a record before the rest is given up.
+      const options: Options =
+        given.acceptLoss?.some(isRecord) && !rebuilds(given)
+          ? { ...given, rebuild: true, quick: true }
+          : given
       const outcome = await withProgress(terminal, async (watched): Promise<Outcome> => {
         const partial = new Set<string>()
         const how = {
@@ -127,8 +141,13 @@ export function repairCommand(terminal: Terminal): Command {
         ]
         const names = new Set(options.acceptLoss)
         for (const { object } of repaired) names.delete(object)
-        const accepted = names.size === 0 ? [] : await withOwner((owner) => acceptLosses(owner, [...names]))
-        const damage = found.damage.filter(({ object }) => !names.has(object) && !rebuilt.has(object))
+        const { records = [], chunks: replacements = [] } = [...names].some(isRecord)
+          ? await acceptRecordLosses(cluster!, [...names])
+          : {}
+        const lost = [...names, ...replacements].filter((name) => !isRecord(name))
+        const accepted = lost.length === 0 ? [] : await withOwner((owner) => acceptLosses(owner, lost))
+        const settled = new Set([...records, ...lost, ...rebuilt])
+        const damage = found.damage.filter(({ object }) => !settled.has(object))
         const chunks = chunksIn(damage)
         const costs =
           chunks.length === 0
@@ -142,6 +161,7 @@ export function repairCommand(terminal: Terminal): Command {
           partial: [...partial].filter((name) => !rebuilt.has(name)),
           damage,
           accepted,
+          records,
           costs,
         }
       })
@@ -174,8 +194,9 @@ function chunksIn(damage: readonly Damage[]): string[] {
 async function report(
   terminal: Terminal,
   options: Options,
-  { repaired, partial, unchecked, costs, ...outcome }: Outcome,
+  { repaired, partial, records, unchecked, costs, ...outcome }: Outcome,
 ): Promise<void> {
+  const hasManyRecords = outcome.damage.filter(({ kind }) => kind === 'record').length > 1
   const damage = outcome.damage.map((one) => {
     const chunk = costs?.get(one.object)
     const cost =
@@ -190,13 +211,14 @@ async function report(
       ...one,
       ...cost,
       ...rest,
-      next: known?.isInLog ? [remedyFromLog(options)] : remediesOf(one, options),
+      next: known?.isInLog ? [remedyFromLog(options)] : remediesOf(one, options, hasManyRecords),
     }
   })
   const accepted = outcome.accepted.map((one) => ({ ...one, cost: showCost(one) }))
   const lines = repaired.map(({ object, how }) => `${how === 'rebuilt' ? 'Rebuilt' : 'Put back'} ${object}`)
   for (const object of partial)
     lines.push(`Put back the start of ${object}, which has grown since the backup`)
+  for (const object of records) lines.push(`Accepted the loss of ${object}`)
   for (const { object, cost } of accepted) lines.push(`Accepted the loss of ${object}`, `  Cost: ${cost}`)
   for (const { object, problem, cost, next } of damage)
     lines.push(
@@ -209,8 +231,16 @@ async function report(
   lines.push(...unchecked)
   const ok = damage.length + unchecked.length === 0
   if (ok && checksAll(options))
-    lines.push(repaired.length + accepted.length > 0 ? 'No damage is left' : 'Found nothing to repair')
-  await terminal.result(options, { ok, repaired, partial, accepted, damage, unchecked }, lines.join('\n'))
+    lines.push(
+      repaired.length + accepted.length + records.length > 0
+        ? 'No damage is left'
+        : 'Found nothing to repair',
+    )
+  await terminal.result(
+    options,
+    { ok, repaired, partial, accepted, ...(records.length > 0 && { records }), damage, unchecked },
+    lines.join('\n'),
+  )
   if (!ok) throw new CommandError(Exit.failed, `Found ${showCount(damage.length, 'damaged object')}`)
 }
 
@@ -243,8 +273,11 @@ function remedyFromLog(options: Options): Remedy {
 }
 
 /** Leaves out what this run has tried. */
-function remediesOf(damage: Damage, options: Options): Remedy[] {
-  const { kind, object } = damage
+function remediesOf(
+  { kind, object, containers = [] }: Damage,
+  options: Options,
+  hasManyRecords: boolean,
+): Remedy[] {
   const isCluster = storageOf(options) !== undefined
   const repair = ['millrace repair', ...flagsOf(options, isCluster)].join(' ')
   const rebuild = `${repair} --rebuild`
@@ -267,22 +300,16 @@ function remediesOf(damage: Damage, options: Options): Remedy[] {
       { when: "to replace all stored users (see 'millrace inspect users --help')", command },
     ]
   }
-  const streams = isCluster ? streamsThatNeed(damage) : []
-  const forEach = (command: (stream: string) => string): string =>
-    streams.map(quoted).map(command).join(' && ')
-  if (streams.length > 0)
-    remedies.push(
-      {
-        when: `to give up only ${streams.join(', ')}`,
-        command: forEach((stream) => `millrace stream delete ${stream}`),
-      },
-      {
-        when: `to return only ${streams.join(', ')} to a backup (see 'millrace stream restore --help')`,
-        command: forEach(
-          (stream) => `millrace stream delete ${stream} && millrace stream restore ${stream} --from SITE`,
-        ),
-      },
-    )
+  if (isCluster && kind === 'record' && containers.length === 0)
+    return [
+      ...remedies,
+      hasManyRecords
+        ? {
+            when: 'to give up the events of all damaged records',
+            command: `${repair} --accept-loss ${JOURNALS}`,
+          }
+        : { when: 'to give up its events', command: `${repair} --accept-loss ${object}` },
+    ]
   const target = isCluster ? '--cluster BACKEND' : '--data NEW_DIRECTORY'
   remedies.push(
     kind === 'chunk'
@@ -293,13 +320,6 @@ function remediesOf(damage: Damage, options: Options): Remedy[] {
         },
   )
   return remedies
-}
-
-/** The streams whose deletion makes a journal record needless. Empty if anything else needs the record. */
-function streamsThatNeed({ kind, containers = [], lost = [] }: Damage): string[] {
-  if (kind !== 'record' || containers.length > 0) return []
-  const streams = lost.map(({ stream }) => stream)
-  return streams.every((stream) => stream !== undefined) ? [...new Set(streams)] : []
 }
 
 /** The flags that name the same storage again. The environment still applies. */

@@ -33,10 +33,23 @@ interface LiveRange extends ByteRange {
   readonly inSegment: LostRange
   /** A chunk has the segment's bytes before this offset too. */
   readonly archivedTo: number
+  readonly owner: Pick<Hole, 'id' | 'segment' | 'localFrom'>
+}
+
+/** Offsets of a segment that its container would read from a damaged record. */
+export interface Hole extends ByteRange {
+  readonly container: number
+  /** The segment's id, name, and first offset in the log. */
+  readonly id: number
+  readonly segment: string
+  readonly localFrom: number
+  /** The names of the records that may have held the bytes. */
+  readonly records: readonly string[]
 }
 
 export interface CheckedLog {
   readonly chunks: NamedChunk[]
+  readonly holes: readonly Hole[]
   /** The containers whose state is not fully known. They may have more chunks. */
   readonly unknown: ReadonlySet<number>
 }
@@ -53,6 +66,7 @@ export async function checkLog(
   const totalBytes = checkpointBytes.reduce((sum: number, bytes = 0) => sum + bytes, 0)
   const live = new Map<FileNumber, LiveRange[]>()
   const chunks: NamedChunk[][] = []
+  const holes: Hole[] = []
   const unknown = new Set(incomplete)
   onProgress('Verifying checkpoints', 0, totalBytes)
   for await (const container of readContainers(source)) {
@@ -89,12 +103,12 @@ export async function checkLog(
         mayBeNeeded ? 'damage' : 'harmless',
       )
     }
-    for (const [{ error }, lost] of lossesIn(file, ranges ?? []))
+    for (const [{ error }, lost] of lossesIn(file, ranges ?? [], holes))
       findings.add({ ...damageOf('record', error), lost })
     counts.files++
     onProgress('Verifying journals', (counts.bytes += file.bytes) - totalBytes)
   })
-  return { chunks: chunks.flat(), unknown }
+  return { chunks: chunks.flat(), holes, unknown }
 }
 
 /** By container. */
@@ -187,13 +201,18 @@ function* liveRangesOf({ id: container, segments }: ReadContainer): Generator<[F
           to: offset + to - from,
           inSegment,
           archivedTo: archivedTo(segment),
+          owner: { id: segment.id, segment: segment.name, localFrom: segment.localFrom },
         },
       ]
     }
 }
 
-/** The damaged records that have live bytes. If several may have held a range, it is listed with the first. */
-function lossesIn(file: JournalFile, ranges: readonly LiveRange[]): Map<RecordFault, LostRange[]> {
+/** The damaged records that have live bytes. If several may have held a range, it is listed with the first. Adds to `holes`. */
+function lossesIn(
+  file: JournalFile,
+  ranges: readonly LiveRange[],
+  holes: Hole[],
+): Map<RecordFault, LostRange[]> {
   const losses = new Map<RecordFault, LostRange[]>()
   for (const range of ranges)
     for (const piece of file.pieces(range.container, range.extent, range)) {
@@ -202,6 +221,8 @@ function lossesIn(file: JournalFile, ranges: readonly LiveRange[]): Map<RecordFa
       const { inSegment } = range
       const shift = inSegment.from - range.from
       const [from, to] = [Math.max(piece.from + shift, range.archivedTo), piece.to + shift]
+      const records = piece.faults.map(({ error }) => error.path!)
+      holes.push({ ...range.owner, container: range.container, from: piece.from + shift, to, records })
       const events = Math.max(1, Math.round((inSegment.events! * (to - from)) / (range.to - range.from)))
       if (from < to) losses.get(piece.faults[0]!)!.push({ ...inSegment, from, to, events })
     }
