@@ -99,9 +99,11 @@ const PARTS: Readonly<Record<string, Part>> = {
     ],
   },
   recovery: {
-    about: 'backups of three nodes under load and kill -9, restores on new storage, and verify after damage',
+    about:
+      'backups of a server and a cluster under load and kill -9, restores on new storage, and verify after damage',
     peers: ['pravega-java', 'pravega-server', 'kafka-java', 'kcat', 'minio'],
     steps: [
+      ['interop/recovery/run-server.ts'],
       ['interop/recovery/run.ts', 'minio'],
       ['interop/recovery/run.ts', 'bookkeeper'],
       ['interop/cluster/run-users.ts', 'minio'],

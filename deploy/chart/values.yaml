@@ -120,7 +120,7 @@ backup:
   schedule: ""
   # How many backups to keep.
   keep: 7
-  # The destination: a volume claim, or for a cluster a bucket, such as s3://my-backups/millrace.
+  # The destination: a volume claim, or a bucket, such as s3://my-backups/millrace.
   existingClaim: ""
   bucket: ""
   # A Secret like s3.secret, or an existing account, with access to both buckets. By default those of the servers.

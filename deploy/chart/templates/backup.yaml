@@ -3,14 +3,14 @@
 {{- $backup := .Values.backup }}
 {{- $credentials := and (not $backup.secret) (not $backup.serviceAccount) .Values.s3.credentialsFileSecret }}
 {{- $args := list "backup" ($backup.bucket | default "/backup") (print "--keep=" $backup.keep) }}
-{{- if .Values.bucket }}
-{{- /* The command must find the storage as the nodes do, but takes none of their other flags. */}}
+{{- /* The command must find the storage as the servers do, but takes none of their other flags. */}}
+{{- $flags := empty .Values.bucket | ternary "s3-[a-z-]+" "cluster|archive|config|s3-[a-z-]+|bookkeeper-(quorum|tls-[a-z]+)" }}
 {{- $isOfStorage := false }}
 {{- range .Values.extraArgs }}
-{{- if hasPrefix "-" . }}{{ $isOfStorage = regexMatch "^--(cluster|archive|config|s3-[a-z-]+|bookkeeper-(quorum|tls-[a-z]+))(=|$)" . }}{{ end }}
+{{- if hasPrefix "-" . }}{{ $isOfStorage = regexMatch (print "^--(" $flags ")(=|$)") . }}{{ end }}
 {{- if $isOfStorage }}{{ $args = append $args . }}{{ end }}
 {{- end }}
-{{- else }}
+{{- if not .Values.bucket }}
 {{- $args = append $args "--data=/data" }}
 {{- end }}
 apiVersion: batch/v1

@@ -34,10 +34,7 @@
 {{- fail "backup has a destination, but would never run. Set backup.schedule, such as \"0 3 * * *\"" }}
 {{- end }}
 {{- if and .backup.schedule (eq (empty .backup.bucket) (empty .backup.existingClaim)) }}
-{{- fail "backup.schedule needs exactly one destination. Set backup.existingClaim, or for a cluster backup.bucket" }}
-{{- end }}
-{{- if and .backup.bucket (not .bucket) }}
-{{- fail "A single server cannot be backed up to a bucket. Set backup.existingClaim instead of backup.bucket" }}
+{{- fail "backup.schedule needs exactly one destination. Set backup.existingClaim or backup.bucket" }}
 {{- end }}
 {{- if and .backup.bucket (hasPrefix (print (trimSuffix "/" .bucket) "/") (print .backup.bucket "/")) }}
 {{- fail "backup.bucket is inside the cluster's own prefix. Choose another bucket" }}
