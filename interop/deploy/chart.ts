@@ -208,7 +208,6 @@ const REFUSALS: readonly (readonly [values: string, reason: RegExp])[] = [
   [DAILY, /needs exactly one destination/],
   [`${BUCKET},${DAILY},backup.bucket=s3://b,backup.existingClaim=b`, /needs exactly one destination/],
   ['backup.existingClaim=b', /would never run/],
-  [`${DAILY},backup.bucket=s3://b`, /single server cannot be backed up to a bucket/],
   [`${BUCKET},${DAILY},backup.bucket=s3://events/backups`, /inside the cluster's own prefix/],
   [`${DAILY},backup.existingClaim=b,persistence.enabled=false`, /reads the server's volume/],
   ['auth.enabled=false,ingress.enabled=true', /An Ingress exposes the server/],
@@ -310,6 +309,13 @@ export const CHART_CASES: Readonly<Record<string, () => Promise<void>>> = {
     deepStrictEqual(endpoint.relabelings, [
       { action: 'replace', targetLabel: 'backup', replacement: 'millrace' },
     ])
+  },
+  'chart: a single server backs up to a bucket': async () => {
+    const { objects } = await render(
+      `${DAILY},backup.bucket=s3://b,extraArgs={--s3-addressing=path,--archive=s3://a}`,
+    )
+    const { args } = objects['CronJob/millrace-backup']!.spec.jobTemplate.spec.template.spec.containers[0]!
+    strictEqual(args.join(' '), 'backup s3://b --keep=7 --s3-addressing=path --data=/data')
   },
   "chart: a single server's backup runs on its machine, with its volume": async () => {
     const { objects, pod } = await render(`${DAILY},backup.existingClaim=backups`)

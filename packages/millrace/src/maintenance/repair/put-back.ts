@@ -13,6 +13,9 @@ import { readCluster, type Storage } from '../cluster/storage.ts'
 import { ClusterError } from '../../cluster/options.ts'
 import { putBackUsers } from '../cluster/users.ts'
 import { putBackRecords } from './records.ts'
+import { idOf } from '../backup/manifest.ts'
+import { below, withDestination } from '../backup/objects.ts'
+import { findBackup } from '../backup/open.ts'
 
 interface PutBack {
   /** The damaged objects that were replaced. */
@@ -36,12 +39,9 @@ export async function putBack(
   // After a restore or a take-over, two instances can give one name to different objects. They share only the older chunks.
   const isOwn = backup.cut.roster.instance === roster.instance
   const sharedBelow = isOwn ? Infinity : (roster.takenOverAt ?? identity.firstVersion)
-  const chunks = damage.flatMap(({ kind, object }) =>
-    kind === 'chunk' && parseChunkName(object)!.term < sharedBelow ? [object] : [],
-  )
   const done = await putBackChunks(
     { from: backup.objects, to: storage.objects, store: identity.store, onProgress, onPartial },
-    chunks,
+    chunksBelow(sharedBelow, damage),
   )
   // Only the very version that is lost, because an earlier one has users that were revoked since.
   const { users } = backup.manifest
@@ -67,6 +67,42 @@ export async function putBack(
       done.push(...(await putBackRecords(storage, backup, file)))
   const witness = `the backup in ${backup.objects.store.url}`
   return { done, truncated: truncated.map(({ end }) => damageOf('record', truncationError(end, witness))) }
+}
+
+/**
+ * A cluster that was converted or restored from a single server shares only chunks with that server's backups. Resolves with
+ * those that it has put back. Rejects with `ClusterError` for the backups of another server.
+ */
+export async function putBackFromServer(
+  storage: Storage,
+  url: string,
+  damage: readonly Damage[],
+  { onProgress, onPartial }: PutBackListeners,
+): Promise<string[]> {
+  const { identity, roster } = await readCluster(storage)
+  return withDestination(storage, url, async (objects) => {
+    const { manifest } = await findBackup(objects, {})
+    if (![roster.instance, roster.backups?.restoredFrom?.instance].includes(idOf(manifest).instance))
+      throw new ClusterError(
+        `${objects.store.url} has the backups of another store than that of ${storage.objects.store.url}. Check --from`,
+      )
+    return putBackChunks(
+      {
+        from: below(objects, manifest.prefix),
+        to: storage.objects,
+        store: identity.store,
+        onProgress,
+        onPartial,
+      },
+      chunksBelow(identity.firstVersion, damage),
+    )
+  })
+}
+
+function chunksBelow(term: number, damage: readonly Damage[]): string[] {
+  return damage.flatMap(({ kind, object }) =>
+    kind === 'chunk' && parseChunkName(object)!.term < term ? [object] : [],
+  )
 }
 
 interface Sources {

@@ -7,11 +7,12 @@ import type { Damage, Report } from '../verify/cluster/findings.ts'
 import { verifyCluster } from '../verify/cluster/verify.ts'
 import { openStorage, type Storage, type StorageOptions } from '../cluster/storage.ts'
 import { rebuildUsers } from '../cluster/users.ts'
-import { putBack } from './put-back.ts'
+import { putBack, putBackFromServer } from './put-back.ts'
 import { putBackSpare, rebuildIdentity, rebuildRoster, rebuildStore } from './rebuild.ts'
 import { finishStaged, listStaged, rebuildEnvelope } from './records.ts'
 import { rewriteByOwners } from './rewrite.ts'
 import { removeSpares } from '../../cluster/spares.ts'
+import { kindOfBackup } from '../backup/open.ts'
 
 /** Without `rebuilds` and `from`, nothing is repaired. */
 export interface RepairOptions extends PutBackListeners {
@@ -37,7 +38,8 @@ export async function repairCluster(options: StorageOptions & RepairOptions): Pr
   const storage = await openStorage(options)
   let backup: OpenedBackup | undefined
   try {
-    if (from !== undefined) backup = await openBackup(host, from, options)
+    const isOfServer = from !== undefined && (await kindOfBackup(options, from)) === 'server'
+    if (from !== undefined && !isOfServer) backup = await openBackup(host, from, options)
     const tried = new Map<string, 'rebuilt' | 'put back'>()
     for (const object of rebuilds ? await listStaged(storage) : []) {
       await finishStaged(storage, object)
@@ -58,7 +60,11 @@ export async function repairCluster(options: StorageOptions & RepairOptions): Pr
       }
       const wanted = [...damage, ...accepted].filter(({ object }) => !tried.has(object))
       const put = backup && basic.length === 0 ? await putBack(storage, backup, wanted, options) : undefined
-      const done = new Set(put?.done)
+      const done = new Set(
+        isOfServer && basic.length === 0
+          ? await putBackFromServer(storage, from, wanted, options)
+          : put?.done,
+      )
       for (const object of done) tried.set(object, 'put back')
       const rest = (basic.length > 0 ? basic : damage).filter(
         ({ object }) => rebuilds && !done.has(object) && tried.get(object) !== 'rebuilt',

@@ -66,7 +66,8 @@ export async function startRestored(world: World, target: Target, name: string):
       transport: 'local',
       kafka,
     } as const
-    await startServer({ host: hostOf(world, name), data: 'data', archive, listen })
+    const log = { fileBytesFirst: 64 * 1024, fileBytesMax: 1024 * 1024 }
+    await startServer({ host: hostOf(world, name), data: 'data', log, archive, listen })
   }
   const { host } = world.node(`${name}-client`)
   const store = createStore({ host, controller: connectLocalController(host, controller) })
