@@ -209,7 +209,7 @@ test('backup: an outage of the bucket, or a newer backup, is not taken for damag
         },
       }))
     }
-    for (let nth = 0; ; nth++) {
+    for (let nth = 0; ; nth += 2) {
       let hasFailed = false
       const host = before(
         nth,

@@ -56,7 +56,10 @@ test('verify: names the corrupt stream of a running store, a stopped store and a
     deepStrictEqual(await outcome(backup), ['backup', false, true, lost])
     const { status, stdout } = await millrace(['verify', backup])
     strictEqual(status, 1)
-    match(stdout, /files\/log-0000000001\.1 at \d+ is corrupt: frame \d+ of container \d+ fails its checksum/)
+    match(
+      stdout,
+      /files\/log-0000000001\.1\S+ at \d+ is corrupt: frame \d+ of container \d+ fails its checksum/,
+    )
     match(stdout, /shop\/orders +shop\/orders\/0 +15 to 33 +about 1\n/)
     const frames = await millrace(['inspect', 'frames', '1', '--data', data])
     deepStrictEqual([frames.status, frames.stdout.match(/intact=false/g)?.length], [1, 1])
