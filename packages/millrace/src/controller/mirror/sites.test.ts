@@ -71,7 +71,7 @@ test('sites: credentials are checked and never returned, and only administrators
     deepStrictEqual(Object.keys((await store.sites())[0]!), ['name', 'uri', 'kind', 'storeId'])
     const [admin, copier] = [secured.connect('admin'), secured.connect('copier')]
     await write(admin, 'shop/orders', 'tea')
-    await store.mirror('shop/orders').create({ from: 'eu' })
+    await store.mirror('shop/orders').create({ from: 'eu', groups: false })
     await sites.until(async () => (await read(store, 'shop/orders')).length === 1)
     await admin.stream('shop/orders').queue('private').create()
     await rejects(store.mirror('shop/orders').promote(), {

@@ -75,7 +75,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     edits: [['client/queue/pacer.ts', 'return this.#wasShort && nowMs < this.#turnEndMs', 'return true']],
   },
   'a promotion copies the cursor of a queue without its jobs': {
-    seed: 22,
+    seed: 30,
     symptom: /(deleted|skipped|disorder|uncounted): queues/,
     edits: [['controller/mirror/queues/copies.ts', 'while (slice.pages!.length > 0)', 'while (false)']],
   },

@@ -201,6 +201,7 @@ test(
     deepStrictEqual(await us.store.mirrors(), [])
     await mirror()
     await refused(/shop\/dead.*no running mirror/)
+    await scene.sites.until(async () => (await us.store.mirrors())[0]!.warning?.includes(DEAD), COPY_MS, 1000)
     await mirror(DEAD)
     const rival = streamAt(us, 'shop/other').queue('work')
     await rival.create()

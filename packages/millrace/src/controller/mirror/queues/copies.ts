@@ -41,6 +41,7 @@ export class QueueCopies implements CopierHooks {
   readonly #parts: Parts
   /** What the last copy of a mirror's definitions depended on. */
   readonly #listed = new WeakMap<Replica, string>()
+  readonly #warnings = new WeakMap<Replica, readonly string[]>()
 
   constructor(parts: Parts) {
     this.#parts = parts
@@ -72,6 +73,18 @@ export class QueueCopies implements CopierHooks {
     this.#listed.delete(replica)
     const keys = new Map(dormantOf(record).map((queue) => [KEY + queue.id, queue]))
     laterRounds.forget(context, (key) => key.startsWith(KEY) && !keys.has(key))
+    if (keys.size === 0) return void this.#warnings.delete(replica)
+    const { unmirrored, stopped } = await laterRounds.problems(context, {
+      outputs: outputsOf(dormantOf(record)),
+    })
+    this.#warnings.set(replica, [
+      ...unmirrored.map(
+        (one) => `The dead-letter stream ${one} has no mirror, so a forced promotion would lose its jobs`,
+      ),
+      ...stopped.map(
+        (one) => `The dead-letter stream ${one} is no longer copied, so neither is the progress of its queue`,
+      ),
+    ])
     for (const [key, queue] of keys)
       await laterRounds.copy(context, key, async () => {
         const states = await this.#inPartitions(context, [queue], (_, partition) =>
@@ -89,6 +102,10 @@ export class QueueCopies implements CopierHooks {
             })),
         }
       })
+  }
+
+  warnings(replica: Replica): readonly string[] {
+    return this.#warnings.get(replica) ?? []
   }
 
   /** Rejects with `conflict` if the definitions show that the queues cannot move. Undefined if there are none to copy. */

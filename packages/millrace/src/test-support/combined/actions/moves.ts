@@ -13,6 +13,10 @@ export function workingQueue(run: Run, feed?: Feed): Work | undefined {
   return queue?.promotions === run.promotions && (feed ?? queue.feed) === queue.feed ? queue : undefined
 }
 
+function accountOf(run: Run, { feed, name }: Work): Account {
+  return run.ledger.of(feed, run.primary.name).find((one) => one.name === name)!
+}
+
 /** Call before a promotion. Resolves with the queue's dead-letter stream, which now has a mirror. */
 export async function mirrorDeadLetters(run: Run): Promise<string | undefined> {
   const queue = workingQueue(run)
@@ -49,7 +53,7 @@ export async function promoteWithQueue(run: Run, feed: Feed): Promise<boolean> {
 /** Call after the promotion of the queue's feed, while the old site still counts as the primary one. */
 export function moveQueue(run: Run, { isExact }: { isExact: boolean }): Account {
   const queue = workingQueue(run)!
-  const account = run.ledger.of(queue.feed, run.primary.name).find(({ name }) => name === queue.name)!
+  const account = accountOf(run, queue)
   account.moveTo(run.secondary.name, {
     isExact,
     nowMs: run.world.nowMs,
@@ -69,8 +73,16 @@ export async function moveQueueByForce(
   const { secondary } = run
   const work = workingQueue(run)
   if (dead !== undefined) await run.retry(() => secondary.mirror(dead).promote({ force: true }))
-  // The mirror may not have heard of a new queue. That one must then ask for its start.
-  if (work === undefined || !paused.includes(scoped(work.name))) return
+  if (work === undefined) return
+  // The mirror may not have heard of a new queue, which must then ask for its start. It hears of a queue before any later record.
+  if (!paused.includes(scoped(work.name))) {
+    const { feed, openedMs } = accountOf(run, work)
+    const arrived = await secondary.read(feed.name, 'stream')
+    return ok(
+      arrived.every(({ id }) => feed.records.get(id)!.sentMs <= openedMs),
+      `deleted: ${work.name} is missing after a forced promotion`,
+    )
+  }
   const account = moveQueue(run, { isExact: false })
   allowRepeats(work.progress)
   account.keepDeadLetters(idsOf(dead === undefined ? [] : await secondary.read(dead, 'stream')))
