@@ -21,6 +21,7 @@ export function newEra({ random }: Pick<Host, 'random'>): Era {
 /**
  * The eras that wrote a segment, as pairs of an offset and an era in ascending order. The era applies from that offset on.
  * An offset has the era of the byte before it, and offset 0 has that of the segment's creation.
+ * Later eras are added to the first, so compare marks only with each other.
  */
 export type Marks = readonly number[]
 

@@ -64,6 +64,7 @@ test('backup: a restored store reads the archive, and changes it only after it h
     await copy.close()
 
     const owner = await start(world, { takeOver: true }, RESTORED)
+    ok(owner.server.store.era !== copy.server.store.era, 'A take-over begins an era')
     await world.sleep(HOUR - 10_000)
     ok(before.every((name) => bucket.objects.has(name)))
     await world.sleep(60_000)

@@ -113,8 +113,8 @@ test('find: refuses a key that nothing stores, and the position of another strea
   await rejects(other.truncate(position), failsWith('invalid-argument', /does not belong/))
   await log.delete()
   await log.write(2)
-  await rejects(log.truncate(position), failsWith('stream-not-found'))
-  await rejects(read(log, { from: position }), failsWith('stream-not-found'))
+  await rejects(log.truncate(position), failsWith('position-lost'))
+  await rejects(read(log, { from: position }), failsWith('position-lost'))
 })
 
 test('find: a binary key matches by its bytes', async () => {

@@ -109,9 +109,10 @@ for (const [kind, policy] of Object.entries(KINDS)) {
       }
       const events = await eventsAt(us)
       deepStrictEqual(await eventsAt(eu), events)
+      const tags = events.map(({ pointer }) => pointer.split('@')[1])
       deepStrictEqual(
-        events.map(({ pointer }) => Number.parseInt(pointer.split('@')[1]!, 36)),
-        [eu, eu, us, us, eu, eu].map(({ server }) => server.store.era),
+        tags.map((tag) => tags.indexOf(tag)),
+        [0, 0, 2, 2, 0, 0],
       )
     }),
   )
@@ -231,4 +232,19 @@ test(
     },
     { cluster: 'eu', settings: () => ({ format: 9 }) },
   ),
+)
+
+test(
+  'eras: a promoted mirror refuses the positions of a deleted local stream with its segment numbers',
+  withSites(async (eu, us, sites) => {
+    for (const site of [eu, us]) await at(site).create(ONE)
+    await at(us).write(100)
+    const tail = await at(us).cut('tail')
+    await at(us).delete()
+    await mirror(eu, us, sites)
+    await us.store.mirror(NAME).promote()
+    await at(us).write(200)
+    await rejects(after(us, tail), LOST)
+    await rejects(at(us).write(300, { ifTail: tail }), LOST)
+  }),
 )

@@ -107,7 +107,7 @@ export class ConditionalWriter {
     const { writerId } = this.#author
     try {
       const connection = await connectTo(this.#parts, this.#segment)
-      if (connection !== this.#setUpOn) {
+      if (connection !== this.#setUpOn || tag !== undefined) {
         const request = {
           kind: 'setup-append',
           writerId,
@@ -115,24 +115,21 @@ export class ConditionalWriter {
           delegationToken: '',
           settledEventNumber: eventNumber - 1,
         } as const
-        const setup = await connection.request(request)
+        const { segment, delegationToken } = request
+        const [setup, info] = await Promise.all([
+          connection.request(request),
+          tag === undefined
+            ? undefined
+            : connection.request({ kind: 'get-stream-segment-info', segment, delegationToken }),
+        ])
         if (setup.kind === 'no-such-segment' && setup.serverStackTrace === NEVER_APPENDED)
           this.#isInDoubt = false
         if (setup.kind !== 'append-setup') return this.#refused(setup)
         this.#setUpOn = connection
         this.#recordConnection(connection)
         if (setup.lastEventNumber >= eventNumber) return 'stored'
-      }
-      // Within one era a segment only grows, so the offset alone decides.
-      if (tag !== undefined && tag !== connection.era) {
-        const segment = this.#segment
-        const info = await connection.request({
-          kind: 'get-stream-segment-info',
-          segment,
-          delegationToken: '',
-        })
-        if (info.kind !== 'stream-segment-info') return this.#refused(info)
-        checkTag(segment, info, append.expectedOffset, tag)
+        if (info?.kind === 'stream-segment-info') checkTag(segment, info, append.expectedOffset, tag!)
+        else if (info !== undefined) return this.#refused(info)
       }
       this.#isInDoubt = true
       const sentMs = this.#parts.host.clock.monotonicMs()

@@ -10,6 +10,7 @@ import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { connectPeers, requireOriginal } from '../../maintenance/cluster/peers.ts'
 import { openStorage, readCluster, type Storage } from '../../maintenance/cluster/storage.ts'
+import { beginClusterEra } from '../../maintenance/repair/rolled-back.ts'
 import { OtherBucketError } from '../peer-port.ts'
 
 const COPY = 's3://copy'
@@ -189,10 +190,16 @@ test(
     const [before, after] = [original.client('one'), copy.client('other')]
     const site = { uri: 'tcp://eu:9090' }
     await before.site('eu').add(site)
+    const era = await beginClusterEra({
+      host: world.node('repair').host,
+      archive: CLUSTER_ARCHIVE,
+      cluster: { backend: 'archive' },
+    })
     copyObjects(world)
     const { instance, fenced } = await takeOver(world)
     deepStrictEqual(fenced, ['a'])
     strictEqual((await copy.start('x')).store.publicId, instance)
+    notStrictEqual(copy.servers.get('x')!.store.era, era)
     notStrictEqual(original.servers.get('a')!.store.publicId, instance)
     deepStrictEqual(
       [await append(original, 2), await append(copy, 3)],

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { createParser } from 'eventsource-parser'
 import { codecs } from '../../../client/codecs.ts'
 import { type Call, refusal, type ServedHttp, serveHttp, until } from '../../../test-support/harness/http.ts'
-import { range } from '../../../test-support/harness/values.ts'
+import { range, untagged } from '../../../test-support/harness/values.ts'
 
 const PATH = '/api/streams/shop/orders/events'
 
@@ -122,7 +122,8 @@ test('events: an invalid request stores nothing, and says what is wrong', async 
     ['?from=yesterday', {}, 400, /Invalid position/],
     [`?from=${other}`, {}, 400, /does not belong to shop\/orders/],
     [`?from=${own}_x`, {}, 400, /corrupt/],
-    [`?from=${own}zz`, {}, 400, /past the end/],
+    [`?from=${untagged(own)}zz`, {}, 400, /past the end/],
+    [`?from=${own}zz`, {}, 400, /corrupt/],
   ] as const)
     match((await refusal(call(`${PATH}${query}`, init), status)).detail, detail)
   await refusal(call('/api/streams/shop%2Forders/x/events', { json: 1 }), 400)

@@ -161,6 +161,8 @@ test('events over HTTP: the newest ones, cut to a size, with details, and whole 
   ok(Date.parse(cut!.arrivedAt) > startMs - 1000)
   const whole = await call(`${ORDERS}/event?pointer=${encodeURIComponent(cut!.pointer)}`)
   deepStrictEqual([whole.headers.get('content-type'), await whole.text()], ['application/octet-stream', body])
+  const foreign = cut!.pointer.replace(/@.*/, '@0123456789')
+  strictEqual((await call(`${ORDERS}/event?pointer=${encodeURIComponent(foreign)}`)).status, 410)
   for (const pointer of [
     'x',
     'default/other/0.#epoch.0:0-9',
