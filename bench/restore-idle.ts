@@ -3,6 +3,7 @@ import { execFileSync } from 'node:child_process'
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
+import type * as Millrace from 'millrace'
 import { checkOut } from '../interop/checkout.ts'
 import { temporaryDirectory } from './servers/directories.ts'
 
@@ -52,7 +53,7 @@ for (const [name, key] of [
 
 /** Each commit restores a store that it has written itself. */
 async function fill(root: string): Promise<void> {
-  const { open } = (await import(join(root, 'packages/millrace/src/index.ts'))) as typeof import('millrace')
+  const { open } = (await import(join(root, 'packages/millrace/src/index.ts'))) as typeof Millrace
   await using store = await open(data)
   let next = 0
   const work = async (): Promise<void> => {

@@ -33,6 +33,10 @@ export function eraAt(marks: Marks | undefined, offset: number): Era {
   return NO_ERA
 }
 
+export function areSameMarks(one: Marks, other: Marks): boolean {
+  return one.length === other.length && one.every((number, at) => number === other[at])
+}
+
 /** Whether two tags prove different histories. A missing tag proves nothing: a mirror of format 9 drops its source's. */
 export function tagsDiffer(one: Era, other: Era): boolean {
   return one !== other && one !== NO_ERA && other !== NO_ERA

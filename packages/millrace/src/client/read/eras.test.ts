@@ -170,7 +170,7 @@ test(
     sites.cut('eu', 'us')
     await at(eu).writeAll(range(200, 210))
     await at(eu).scale(1)
-    const position = await at(eu).cut(untagged(shared)!.replace(/\w+$/, '-1'))
+    const position = await at(eu).cut(untagged(shared).replace(/\w+$/, '-1'))
     const reader = at(eu).read({ until: position })
     await collect(reader)
     strictEqual(reader.cut(), position)

@@ -1,5 +1,5 @@
 /** Decides the `Marks` of segments. The era of a stored byte never changes. */
-import { type Era, eraAt, type Marks } from '../../protocol/era.ts'
+import { areSameMarks, type Era, eraAt, type Marks } from '../../protocol/era.ts'
 import { READ_ONLY } from '../../protocol/segment/segment-attributes.ts'
 import type { Operation, SetMarks } from './operation.ts'
 import type { Request } from './requests.ts'
@@ -41,10 +41,6 @@ function mark(segment: Segment, from: number, own: Era): SetMarks | undefined {
 export function copiedMarks({ marks, length }: Segment, ofSource: Marks): Marks | undefined {
   const wanted = spliced(marks, length === 0 ? 0 : length + 1, ofSource)
   return areSameMarks(marks, wanted) ? undefined : wanted
-}
-
-export function areSameMarks(one: Marks, other: Marks): boolean {
-  return one.length === other.length && one.every((number, at) => number === other[at])
 }
 
 /** Agrees with `earlier` before the offset, and with `later` from there on. */

@@ -10,7 +10,7 @@
  */
 import { unreachable } from '../../base/assert.ts'
 import { ChurnMap } from '../../base/collections/churn-map.ts'
-import { type Marks, NO_MARKS } from '../../protocol/era.ts'
+import { areSameMarks, type Marks, NO_MARKS } from '../../protocol/era.ts'
 import { COPYING, EVENT_COUNT, FENCE } from '../../protocol/segment/segment-attributes.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
 import { FormatError } from '../binary.ts'
@@ -20,7 +20,6 @@ import { DeletedWriters } from './deleted-writers.ts'
 import type { StoreTime } from '../store-time.ts'
 import { eventsIn, sumOf } from './attributes.ts'
 import { type Chunk, Chunks } from './chunks.ts'
-import { areSameMarks } from './marks.ts'
 import { dropRunsBefore, type Release, releasesOf, runsOfMerge, rangesOf } from './merged-runs.ts'
 import type { Operation } from './operation.ts'
 import {

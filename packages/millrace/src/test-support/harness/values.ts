@@ -25,6 +25,6 @@ export function readAll<T>(stream: Pick<Stream<T>, 'read'>): Promise<T[]> {
 }
 
 /** A pointer, a position or a job's id without its tags, which are random. */
-export function untagged(text: string | undefined): string | undefined {
-  return text?.replaceAll(/[@.:][\da-z]{10}(?=_|$)/g, '')
+export function untagged(text: string = ''): string {
+  return text.replaceAll(/[@.:][\da-z]{10}(?=_|$)/g, '')
 }
