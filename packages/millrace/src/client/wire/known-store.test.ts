@@ -1,9 +1,16 @@
 import { deepStrictEqual, notStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { test } from 'node:test'
+import { nodeHost } from '../../base/node/host.ts'
+import { beginStoreEra } from '../../maintenance/repair/rolled-back.ts'
+import { startServer } from '../../server/server.ts'
 import { collect, range, valuesOf } from '../../test-support/harness/values.ts'
 import { withSite } from '../../test-support/mirrors/one-site.ts'
 import type { SimSite } from '../../test-support/mirrors/sim-sites.ts'
 import type { World } from '../../testing/sim/world.ts'
+import { connect } from '../connect.ts'
 import { createStore, type Store } from '../store.ts'
 import { connectLocalController } from './local-controller.ts'
 
@@ -178,3 +185,29 @@ test(
     deepStrictEqual(await valuesOf(orders.read(ALL)), [1, 3])
   }),
 )
+
+test('connect: follows its store into a new era over gRPC, and refuses an empty store', async (t) => {
+  const [host, directory] = [nodeHost(), await mkdtemp(join(tmpdir(), 'millrace-known-'))]
+  const any = { host: '127.0.0.1', port: 0 }
+  const serve = (name: string, controller = any) =>
+    startServer({
+      host,
+      data: join(directory, name),
+      log: { fileBytesFirst: 64 * 1024 },
+      listen: { controller, segmentStore: any },
+    })
+  let server = await serve('data')
+  t.after(() => server.close().then(() => rm(directory, { recursive: true })))
+  const address = server.controllerAddress!
+  await using store = await connect(`tcp://${address.host}:${address.port}`)
+  const orders = store.stream(NAME)
+  const transaction = await orders.transaction()
+  await server.close()
+  await beginStoreEra(host, join(directory, 'data'))
+  server = await serve('data', address)
+  await rejects(transaction.commit(), { code: 'txn-aborted' })
+  await orders.write(1)
+  await server.close()
+  server = await serve('empty', address)
+  await rejects(orders.write(2), { code: 'wrong-store' })
+})

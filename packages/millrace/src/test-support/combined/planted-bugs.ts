@@ -60,7 +60,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     edits: [['broker/queues/order/generations.ts', 'if (!this.#applies) return Infinity', 'return Infinity']],
   },
   'the tag of a job depends only on its stream': {
-    seed: 0,
+    seed: 45,
     symptom: /reused: /,
     edits: [['broker/queues/delivery/job-ids.ts', 'seed + record.origin', 'seed']],
   },

@@ -2,6 +2,7 @@
 import { isMillraceError } from '../../../client/errors.ts'
 import type { SimRandom } from '../../../testing/sim/sim-random.ts'
 import { collect } from '../../harness/values.ts'
+import { awaitMirror } from '../checks.ts'
 import type { Feed } from '../model.ts'
 import type { Run } from '../run.ts'
 import { idOf } from '../site.ts'
@@ -12,6 +13,8 @@ export async function acrossRestore(run: Run, any: Feed, random: SimRandom): Pro
   const feed = run.work.get('queues')?.feed ?? any
   const checkReader = run.has('connected clients') ? await follow(run, feed) : undefined
   if (random.chance(0.7)) await write(run, feed, random.fork('before'))
+  // A mirror that loses its source between a commit and the copy of its values would show them only in the topic.
+  if (run.isMirrored && run.has('transactions')) await awaitMirror(run, feed)
   await listJobs(run)
   return async () => {
     const firstId = run.nextId()
