@@ -89,6 +89,11 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     symptom: /rights: /,
     edits: [['protocol/names.ts', 'return writtenAs(own).includes(given)', 'return true']],
   },
+  'a store that was restored from an older backup replaces a newer one': {
+    seed: 27,
+    symptom: /replaced: a newer backup/,
+    edits: [['maintenance/backup/destination.ts', 'restoredFrom.atMs !== id.atMs', 'false']],
+  },
   'a step does not list its transactions': {
     seed: 22,
     symptom: /torn: /,

@@ -60,10 +60,18 @@ export interface Work {
   readonly progress: Progress
 }
 
+export type Shape = Pick<Feed, 'streams' | 'partitions' | 'isSealed'>
+
 /** The model's part of a backup. */
 export interface Backup {
   readonly site: Site
-  readonly directory: string
+  readonly wasPrimary: boolean
+  /** Those of `Run`, at the backup. */
+  readonly promotions: number
+  readonly mirrorsCreated: number
+  /** How often it was restored. */
+  restores: number
+  readonly shapes: ReadonlyMap<Feed, Shape>
   readonly atMs: number
   readonly users: Site['users']
   readonly copies: ReadonlyMap<Feed, Copy>
@@ -86,9 +94,10 @@ export class Run {
   work: Map<Work['kind'], Work> = new Map()
   /** How often the writers have moved to the other site. */
   promotions = 0
+  mirrorsCreated = 0
   /** The site that takes the writes. */
   primary: Site
-  /** An action drops it if the model cannot undo that action. */
+  /** The newest backup. */
   backup: Backup | undefined
   #lastId = 0
 

@@ -29,6 +29,7 @@ import { WRITES } from './actions/writes.ts'
 import { checkCopy, checkEvents, checkExpiry } from './checks.ts'
 import type { Feed } from './model.ts'
 import { type Action, type Actions, DAY_MS, HOUR_MS, Run } from './run.ts'
+import { backUp } from './actions/backups.ts'
 
 export const ACTIONS: Actions = {
   ...WRITES,
@@ -135,6 +136,7 @@ async function finish(run: Run): Promise<void> {
   await run.passTime(26 * HOUR_MS)
   for (const feed of run.feeds) for (const site of run.sitesOf(feed)) await checkExpiry(run, site, feed)
   await checkAll()
+  if (run.has('restores')) for (const site of run.sites) await backUp(run, site)
   for (const site of run.sites) await site.close()
 }
 

@@ -107,6 +107,7 @@ export class SimSite {
   /** Serializes restarts. */
   #restarted: Promise<void> = Promise.resolve()
   #data = 'data'
+  #restores = 0
   #isNew = true
   #format: number | undefined
 
@@ -223,7 +224,7 @@ export class SimSite {
     if (!keepsClient) await this.store.close()
     if (this.#cluster !== undefined) return this.#restoreCluster(this.#cluster, from)
     this.kill()
-    this.#data = `${from}-restored`
+    this.#data = `${from}-restored${'-again'.repeat(this.#restores++)}`
     await restoreStore({
       host: this.#world.node(this.name).restart(),
       from,

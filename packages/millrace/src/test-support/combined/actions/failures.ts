@@ -7,6 +7,8 @@ import { acrossRestore } from './connected.ts'
 import { truncate } from './deletions.ts'
 import { catchUp, introduceSites, replaceMirror } from './mirrors.ts'
 import { write } from './writes.ts'
+import { backUp, backUpLostHistory, destinationOf, followAgain, restoreShape, shapeOf } from './backups.ts'
+import { unprotect } from './protection.ts'
 
 export const FAILURES: Actions = {
   wait: { needs: [], weight: 2, play: (run) => run.passTime(CLEANING_MS) },
@@ -53,12 +55,11 @@ export const FAILURES: Actions = {
   'back up': {
     needs: ['restores'],
     weight: 5,
-    when: (run) => !canRestore(run),
+    when: (run) => !canRestore(run) || run.backup!.restores > 0,
     async play(run, any, random) {
       const site = random.pick(run.sitesOf(any))
-      const directory = `backup-${run.nextId()}`
       run.note(`  ${site.name}`)
-      await site.backUp(directory)
+      await backUp(run, site, random.fork('outage'))
       for (const feed of run.feeds) feed.expire(run.world.nowMs)
       const copies = new Map(run.feeds.map((feed) => [feed, structuredClone(feed.at(site.name))]))
       const groups = new Map(run.groups.map((group) => [group, structuredClone(group.progress)]))
@@ -66,7 +67,19 @@ export const FAILURES: Actions = {
         ...one,
         progress: structuredClone(one.progress),
       }))
-      run.backup = { site, directory, atMs: run.world.nowMs, users: site.users, copies, groups, work }
+      run.backup = {
+        site,
+        wasPrimary: site === run.primary,
+        promotions: run.promotions,
+        mirrorsCreated: run.mirrorsCreated,
+        restores: 0,
+        shapes: new Map(run.feeds.map((feed) => [feed, shapeOf(feed)])),
+        atMs: run.world.nowMs,
+        users: site.users,
+        copies,
+        groups,
+        work,
+      }
     },
   },
 
@@ -75,23 +88,32 @@ export const FAILURES: Actions = {
     weight: 5,
     when: canRestore,
     async play(run, any, random) {
-      const { site, directory, users, copies, groups, work } = run.backup!
+      const backup = run.backup!
+      const { site, users, shapes, copies, groups, work } = backup
       run.note(`  ${site.name}`)
       const resume = site === run.primary ? await acrossRestore(run, any, random.fork('across')) : undefined
-      run.ledger.declareRollback(site.name, { backupMs: run.backup!.atMs, nowMs: run.world.nowMs })
-      run.backup = undefined
-      await site.restore(directory)
+      const checkRefusal = random.fork('newer').chance(0.4) ? await backUpLostHistory(run, site) : undefined
+      run.ledger.declareRollback(site.name, { backupMs: backup.atMs, nowMs: run.world.nowMs })
+      await site.restore(destinationOf(site))
+      if (++backup.restores > 1) run.count('a backup is restored twice')
+      await checkRefusal?.()
       site.users = users
-      if (site === run.primary) run.work = new Map(work.map((one) => [one.kind, one]))
+      if (site === run.primary)
+        run.work = new Map(work.map((one) => [one.kind, { ...one, progress: structuredClone(one.progress) }]))
       if (site.isCluster) run.count('a destroyed cluster is restored')
       for (const group of run.groups)
         if ((group.home ?? run.primary) === site)
-          group.progress = groups.get(group) ?? { delivered: new Set(), optional: new Set() }
+          group.progress = structuredClone(groups.get(group)) ?? { delivered: new Set(), optional: new Set() }
       for (const [feed, copy] of copies) {
         feed.expire(run.world.nowMs)
-        feed.copies.set(site.name, copy)
+        feed.copies.set(site.name, structuredClone(copy))
       }
       if (run.isMirrored) await introduceSites(run)
+      if (
+        site !== run.primary &&
+        (backup.promotions < run.promotions || backup.mirrorsCreated < run.mirrorsCreated)
+      )
+        await followAgain(run, shapes, backup.wasPrimary)
       for (const feed of run.feeds)
         if (site !== run.primary) {
           run.mayHaveGap.add(feed)
@@ -106,8 +128,13 @@ export const FAILURES: Actions = {
             `diverged: the mirror of ${feed.name} follows a restored source`,
           )
           feed.rollBack()
+          if (stop !== undefined) await unprotect(run, run.secondary, feed)
+          restoreShape(feed, shapes.get(feed)!)
           if (stop !== undefined) await replaceMirror(run, feed)
-        } else feed.rollBack()
+        } else {
+          feed.rollBack()
+          restoreShape(feed, shapes.get(feed)!)
+        }
       await resume?.()
     },
   },
@@ -115,6 +142,8 @@ export const FAILURES: Actions = {
 
 /** A single server is restored onto its archive, which keeps deleted events for only an hour. */
 function canRestore(run: Run): boolean {
-  if (run.backup === undefined) return false
+  if (run.backup === undefined || run.backup.restores === 2) return false
+  // After a promotion, the other site has newer events than the backup. An operator first moves the writers there.
+  if (run.backup.site === run.primary && run.backup.promotions < run.promotions) return false
   return run.backup.site.isCluster || !run.has('archive') || run.world.nowMs - run.backup.atMs < HOUR_MS
 }

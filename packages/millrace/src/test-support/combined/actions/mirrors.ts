@@ -48,7 +48,6 @@ export const MIRRORS: Actions = {
       run.ledger.close(({ site }) => site !== secondary.name)
       run.primary = secondary
       run.promotions++
-      run.backup = undefined
     },
   },
 
@@ -84,7 +83,6 @@ export const MIRRORS: Actions = {
       run.ledger.close(({ site }) => site === old.name)
       run.primary = secondary
       run.promotions++
-      run.backup = undefined
       run.groups = run.groups.filter(({ home }) => home !== old)
       for (const { home, progress } of run.groups) if (home === undefined) allowRepeats(progress)
       await write(run, busy, random.fork('after'))
@@ -138,7 +136,7 @@ async function createMirror(run: Run, feed: Feed): Promise<void> {
       .create({ from: primary.name }),
   )
   feed.addCopy(secondary.name)
-  run.backup = undefined
+  run.mirrorsCreated++
   await awaitFirstCopy(run, feed, new Set())
 }
 

@@ -23,7 +23,6 @@ export const STREAM_RESTORES: Actions = {
       await checkCopy(run, primary, feed)
       await primary.backUp(from)
       await primary.stream(feed.name).delete()
-      run.backup = undefined
       const { server, uri } = await primary.serveBackup(from)
       await primary.store.site(from).add({ uri })
       const restore = () =>

@@ -77,7 +77,6 @@ export const STREAMS: Actions = {
         }
       }
       feed.partitions = [partitions - 1, partitions]
-      run.backup = undefined
       await Promise.all([
         write(run, feed, random),
         world.sleep(random.exponential(30)).then(() => run.eventually(grow)),
@@ -107,7 +106,6 @@ export const STREAMS: Actions = {
       if (feed.kind !== 'topic') await checkCopy(run, run.primary, feed)
       await run.withCrash(random, 20, () => run.retry(() => run.primary.stream(feed.name).seal()))
       feed.isSealed = true
-      run.backup = undefined
     },
   },
 
@@ -130,7 +128,6 @@ export const STREAMS: Actions = {
       const inherited = run.isMirrored ? feed.at(run.secondary.name).retention : undefined
       inherited?.set(next, { ...inherited.get(feed.target) })
       feed.streams.push(next)
-      run.backup = undefined
       if (run.isMirrored) await catchUp(run, feed)
     },
   },

@@ -63,7 +63,6 @@ export const WRITES: Actions = {
     when: (_, feed) => !feed.isTopic,
     async play(run, feed) {
       feed.isTopic = true
-      run.backup = undefined
       await checkView(run, run.primary, feed, 'topic')
     },
   },
