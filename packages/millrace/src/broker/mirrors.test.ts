@@ -385,6 +385,23 @@ test(
 )
 
 test(
+  'mirrored topic: a group keeps its offsets through a fail-back to a mirror that was created again',
+  withSites(async (scene) => {
+    succeeded(await scene.eu.produce('t', ['a', 'b', 'c']))
+    await scene.joinAndLeave('eu', 'billing')
+    await scene.commit('eu', 'billing', 2)
+    await scene.expectEqual()
+    await scene.promote('us')
+    const mirror = scene.sites.at('eu').store.mirror(STREAM)
+    await mirror.delete()
+    await mirror.create({ from: 'us' })
+    await scene.expectEqual()
+    await scene.promote('eu')
+    strictEqual(await scene.committed('eu', 'billing'), 2)
+  }),
+)
+
+test(
   'mirrored topic: a forced promotion drops the partitions whose epoch has not arrived',
   withSites(async (scene) => {
     const { sites, eu } = scene

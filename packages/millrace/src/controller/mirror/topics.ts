@@ -215,7 +215,7 @@ export class TopicCopies implements CopierHooks {
     }
     const before = source.continues && (await streams.peek(open, source.continues.earlier[0]!.stream))
     const isOwn = (key: string): boolean => OWN_CONFIGS.has(key) && !isCompacted(source.configs)
-    const adopted = ({ topic: own, mirror }: StreamRecord): TopicRecord => ({
+    const adopted = ({ topic: own, mirror, term = 0 }: StreamRecord): TopicRecord => ({
       ...(source.forcedTerm !== undefined && { forcedTerm: source.forcedTerm }),
       ...(source.continues && { continues: source.continues }),
       configs: Object.fromEntries([
@@ -224,10 +224,11 @@ export class TopicCopies implements CopierHooks {
       ]),
       layout: { stream: scopedName(name.scope, name.stream), containers, partitions },
       // The groups of a former source have had members, and must get their offsets back, also after a switch.
+      // After any promotion, a new mirror may be at a former source.
       mirroredSinceMs: Math.max(
         before?.topic?.mirroredSinceMs ?? 0,
         own?.mirroredSinceMs ??
-          ((own?.layout === undefined || !mirror?.isComplete) && source.forcedTerm === undefined
+          ((own?.layout === undefined || !mirror?.isComplete) && source.forcedTerm === undefined && term === 0
             ? 0
             : Math.floor(host.clock.now())),
       ),
