@@ -52,6 +52,7 @@ const FEATURES = {
   restores: [0.25],
   /** The application's client stays open during a restore. */
   'connected clients': [0.6, 'restores'],
+  'restored old sources': [0.5, 'mirrors'],
   crashes: [0.5],
   'wrong clocks': [0.7, 'cluster'],
 } as const

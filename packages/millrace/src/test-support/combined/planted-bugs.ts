@@ -94,6 +94,11 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     symptom: /replaced: a newer backup/,
     edits: [['maintenance/backup/destination.ts', 'restoredFrom.atMs !== id.atMs', 'false']],
   },
+  'a restored old source is not fenced': {
+    seed: 1,
+    symptom: /two writers: /,
+    edits: [['controller/mirror/second-writers.ts', 'histories === compared', 'true']],
+  },
   'a step does not list its transactions': {
     seed: 22,
     symptom: /torn: /,

@@ -65,6 +65,7 @@ const EFFECTS = [
   'backups continue after a restore',
   'a backup of an older history is refused',
   'a reader stays connected through a restore',
+  'a restored old source is fenced',
   'a stream expires',
   'work continues after an accepted loss',
   'a user is added',
