@@ -110,6 +110,11 @@ const PARTS: Readonly<Record<string, Part>> = {
       ['interop/cluster/run-users.ts', 'bookkeeper'],
     ],
   },
+  orders: {
+    about: 'an order service and Java clients follow the guide through a restore, promotions and a fail-back',
+    peers: ['pravega-java', 'kafka-java', 'minio'],
+    steps: [['interop/orders/run.ts']],
+  },
   python: {
     about: "Pravega's Python client",
     peers: ['pravega-java', 'pravega-python'],
