@@ -184,6 +184,7 @@ export class ClusterController {
     | 'dialBack'
     | 'health'
     | 'rewrite'
+    | 'giveUp'
     | 'users'
     | 'applyUsers'
     | 'chunks'

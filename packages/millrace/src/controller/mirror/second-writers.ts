@@ -106,7 +106,7 @@ export class SecondWriters {
     const round = answer?.round
     if (round === undefined || round.isMirror) return undefined
     const record = await streams.read(open, stream)
-    if (record?.createdAtMs !== round.createdAtMs || firstNumber(record) !== round.firstNumber)
+    if (record === undefined || record.createdAtMs !== round.createdAtMs || firstNumber(record) !== round.firstNumber)
       return undefined
     if (record.mirror !== undefined || record.restoredFrom === siteId || record.fencing?.site === site)
       return undefined
@@ -121,7 +121,7 @@ export class SecondWriters {
     // Otherwise any site could stop this one's writers, without the permission that fencing needs.
     if (!isRestored)
       return `${both}, which was promoted there. Run \`millrace mirror rejoin ${shown} --from ${site}\``
-    const forced = { createdAtMs: round.createdAtMs, continuedIn: round.continuedIn }
+    const forced = { createdAtMs: record.createdAtMs, continuedIn: round.continuedIn }
     await failover.stepDown({ ...name, successor: siteId, term, groups: true, forced })
     return undefined
   }
