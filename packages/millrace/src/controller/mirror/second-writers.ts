@@ -106,7 +106,11 @@ export class SecondWriters {
     const round = answer?.round
     if (round === undefined || round.isMirror) return undefined
     const record = await streams.read(open, stream)
-    if (record === undefined || record.createdAtMs !== round.createdAtMs || firstNumber(record) !== round.firstNumber)
+    if (
+      record === undefined ||
+      record.createdAtMs !== round.createdAtMs ||
+      firstNumber(record) !== round.firstNumber
+    )
       return undefined
     if (record.mirror !== undefined || record.restoredFrom === siteId || record.fencing?.site === site)
       return undefined

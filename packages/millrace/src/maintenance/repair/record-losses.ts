@@ -19,6 +19,8 @@ import { Findings } from '../verify/cluster/findings.ts'
 import { checkChunks } from '../verify/server/check-chunks.ts'
 import { isIntact } from './records.ts'
 
+/** Stands for all damaged records, and begins the name of each. */
+export const ALL_RECORDS: string = JOURNALS
 const SEGMENTS_AT_ONCE = 4
 
 export interface RecordLosses {

@@ -2,20 +2,36 @@
  * Gives up bytes that the log has lost. They become a chunk without an object, whose loss is accepted. So readers, partitions
  * and backups know only one kind of loss. See docs/formats/chunks.md.
  */
+import type { Clock } from '../../base/host.ts'
 import type { ByteRange } from '../../base/object-store.ts'
+import type { Zstd } from '../../base/zstd.ts'
 import type { Container } from '../container/container.ts'
 import { LogError } from '../log/durable-log.ts'
 import type { Segment } from '../state/segment.ts'
-import type { ArchiverParts } from './archiver.ts'
+import type { ChunkFormat } from './chunk-format.ts'
 import { lostName } from './losses.ts'
+import type { Objects } from './objects.ts'
+import type { Claim } from './ownership.ts'
 import { archivedTo, fillChunk, nextChunk, type PlannedChunk } from './upload.ts'
+
+/** See `Archiver`. */
+interface Parts {
+  readonly clock: Clock
+  readonly zstd: Zstd
+  readonly objects: Objects
+  readonly ownership: Claim
+  readonly chunkBytes: number
+  readonly uploading: Set<string>
+  formatOf(container: Container, segment: Segment): ChunkFormat
+  onUploaded(name: string, isUsed: boolean): void
+}
 
 /**
  * Archives and evicts the segment through its last hole. The holes ascend, and no other upload of the segment may run.
  * Resolves with the names of the lost chunks. Rejects with `LogError` if bytes outside the holes are unreadable.
  */
 export async function archiveAround(
-  parts: ArchiverParts & { readonly uploading: Set<string> },
+  parts: Parts,
   container: Container,
   segment: Segment,
   holes: readonly ByteRange[],

@@ -95,7 +95,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     edits: [['maintenance/backup/destination.ts', 'restoredFrom.atMs !== id.atMs', 'false']],
   },
   'a restored old source is not fenced': {
-    seed: 1,
+    seed: 44,
     symptom: /two writers: /,
     edits: [['controller/mirror/second-writers.ts', 'histories === compared', 'true']],
   },

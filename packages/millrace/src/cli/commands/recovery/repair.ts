@@ -9,11 +9,10 @@ import {
   withCluster,
   withDirectory,
 } from '../../../maintenance/repair/chunk-losses.ts'
-import { acceptRecordLosses } from '../../../maintenance/repair/record-losses.ts'
+import { acceptRecordLosses, ALL_RECORDS } from '../../../maintenance/repair/record-losses.ts'
 import { repairCluster, type Repaired } from '../../../maintenance/repair/repair.ts'
 import { beginClusterEra, beginStoreEra } from '../../../maintenance/repair/rolled-back.ts'
 import { repairStore } from '../../../maintenance/repair/server.ts'
-import { JOURNALS } from '../../../segment-store/shared-log/names.ts'
 import { addDataOption } from '../../data-option.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import { showCount } from '../../show.ts'
@@ -98,7 +97,7 @@ export function repairCommand(terminal: Terminal): Command {
     .action(async (given: Options) => {
       if (given.rolledBack) return declareRollback(terminal, given)
       const storage = storageOf(given)
-      const isRecord = (name: string): boolean => storage !== undefined && name.startsWith(JOURNALS)
+      const isRecord = (name: string): boolean => storage !== undefined && name.startsWith(ALL_RECORDS)
       // The nodes must save what they have of a record before the rest is given up.
       const options: Options =
         given.acceptLoss?.some(isRecord) && !rebuilds(given)
@@ -306,7 +305,7 @@ function remediesOf(
       hasManyRecords
         ? {
             when: 'to give up the events of all damaged records',
-            command: `${repair} --accept-loss ${JOURNALS}`,
+            command: `${repair} --accept-loss ${ALL_RECORDS}`,
           }
         : { when: 'to give up its events', command: `${repair} --accept-loss ${object}` },
     ]

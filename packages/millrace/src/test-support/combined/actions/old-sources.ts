@@ -9,10 +9,16 @@ import type { Site } from '../site.ts'
 const KINDS = [{ metadata: false }, { metadata: true }, { partitions: 1 }]
 
 const nameOf = (backup: string): string => `moved/${backup}`
-const streamAt = ({ store }: Site, name: string) => store.stream<string>(name, { key: () => 'key', create: false })
+const streamAt = ({ store }: Site, name: string) =>
+  store.stream<string>(name, { key: () => 'key', create: false })
 
 /** Call before the backup. */
-export async function createOldSource(run: Run, site: Site, backup: string, random: SimRandom): Promise<void> {
+export async function createOldSource(
+  run: Run,
+  site: Site,
+  backup: string,
+  random: SimRandom,
+): Promise<void> {
   if (!run.has('restored old sources')) return
   const [stream, kind] = [streamAt(site, nameOf(backup)), random.pick(KINDS)]
   await run.retry(() => stream.create(kind))
@@ -20,7 +26,12 @@ export async function createOldSource(run: Run, site: Site, backup: string, rand
 }
 
 /** Restores the backup. */
-export async function restoreOldSource(run: Run, old: Site, backup: string, random: SimRandom): Promise<void> {
+export async function restoreOldSource(
+  run: Run,
+  old: Site,
+  backup: string,
+  random: SimRandom,
+): Promise<void> {
   if (!run.has('restored old sources')) return old.restore(backup)
   const name = nameOf(backup)
   const next = run.sites.find((site) => site !== old)!
@@ -28,7 +39,9 @@ export async function restoreOldSource(run: Run, old: Site, backup: string, rand
   const read = (stream: string) => valuesOf(streamAt(old, stream).read({ until: 'tail' }))
   const until = ({ store }: Site, state: string, problem: string): Promise<void> =>
     run.eventually(async () =>
-      (await store.mirrors()).some((one) => one.name === name && one.state === state) ? undefined : `${problem}: ${name}`,
+      (await store.mirrors()).some((one) => one.name === name && one.state === state)
+        ? undefined
+        : `${problem}: ${name}`,
     )
   const force = random.chance(0.5)
   run.note(`  ${name} moves to ${next.name} first${force ? ', by force' : ''}`)
@@ -39,8 +52,14 @@ export async function restoreOldSource(run: Run, old: Site, backup: string, rand
   await streamAt(next, name).write('theirs')
 
   await old.restore(backup)
-  const refusal = await streamAt(old, name).write('my own').then(() => undefined, (error: unknown) => error)
-  if (refusal !== undefined && !(isMillraceError(refusal) && refusal.code === 'read-only')) throw refusal as Error
+  const refusal = await streamAt(old, name)
+    .write('my own')
+    .then(
+      () => undefined,
+      (error: unknown) => error,
+    )
+  if (refusal !== undefined && !(isMillraceError(refusal) && refusal.code === 'read-only'))
+    throw refusal as Error
   if (random.chance(0.5)) await run.withCrash(random, 20, () => add(next, old))
   await until(old, 'stopped', 'two writers')
   await rejects(streamAt(old, name).write('fenced'), { code: 'read-only' })
@@ -49,7 +68,8 @@ export async function restoreOldSource(run: Run, old: Site, backup: string, rand
   await run.withCrash(random.fork('rejoin'), 50, () => run.retry(() => old.store.mirror(name).rejoin()))
   await until(old, 'following', 'stuck')
   deepStrictEqual(await read(name), ['shared', 'theirs'], `diverged: ${name}`)
-  if (refusal === undefined) deepStrictEqual(await read(`${name}.unreplicated`), ['my own'], `lost: the rejoin of ${name}`)
+  if (refusal === undefined)
+    deepStrictEqual(await read(`${name}.unreplicated`), ['my own'], `lost: the rejoin of ${name}`)
   run.count('a restored old source is fenced')
   await run.retry(() => old.store.mirror(name).delete())
   await run.retry(() => streamAt(next, name).delete())
