@@ -16,12 +16,15 @@ export interface Address {
   readonly brokers: string
 }
 
-interface Running {
-  readonly store: Store
+interface Java {
   readonly kafka: Program
   readonly consumer: Consumer
   readonly writer: JavaPeer
   readonly reader: JavaPeer
+}
+
+interface Running {
+  readonly store: Store
   readonly stopping: AbortController
   readonly working: Promise<void>
 }
@@ -35,6 +38,7 @@ export class Clients {
   readonly #read = { kafka: [] as string[], pravega: [] as string[] }
   #lastBatch = 0
   #running!: Running
+  #java!: Java
 
   async create({ uri }: Address): Promise<void> {
     await using store = await connect(uri)
@@ -44,14 +48,19 @@ export class Clients {
   }
 
   /** Call `write` next. */
-  async start({ uri, brokers }: Address): Promise<void> {
-    const store = await connect(uri)
+  async start(address: Address): Promise<void> {
+    const store = await connect(address.uri)
     // After a loss, these orders take the offsets of the lost ones before any worker returns.
     for (const order of namesOf(this.#lastBatch + 1)) await this.service.place(store, order)
     const stopping = new AbortController()
     const working = this.service.work(store, stopping.signal)
     // `check` reports the failure.
     working.catch(() => undefined)
+    this.#running = { store, stopping, working }
+    await this.startJava(address)
+  }
+
+  async startJava({ uri, brokers }: Address): Promise<void> {
     const writer = new JavaPeer(uri)
     const reader = new JavaPeer(uri, {
       main: 'GroupPeer',
@@ -65,15 +74,21 @@ export class Clients {
     // As after any crash of a Pravega reader.
     if ((await reader.ask('readers')) === READER) await reader.command('offline', READER)
     await reader.command('open', READER)
-    this.#running = { store, kafka, consumer, writer, reader, stopping, working }
+    this.#java = { kafka, consumer, writer, reader }
   }
 
   /** Resolves with the batch's orders. */
   async write(options?: { delayMs: number }): Promise<string[]> {
-    const { kafka, writer } = this.#running
+    const { kafka, writer } = this.#java
     const batch = ++this.#lastBatch
     const names = namesOf(batch)
-    const records = names.map((value) => ({ partition: -1, timestamp: Date.now(), key: value, value, headers: {} }))
+    const records = names.map((value) => ({
+      partition: -1,
+      timestamp: Date.now(),
+      key: value,
+      value,
+      headers: {},
+    }))
     await kafka.write(TOPIC, TOPIC, records)
     await writer.command('write', SCOPE, STREAM, batch, 1, BATCH, 100)
     await this.place(names, options)
@@ -87,7 +102,7 @@ export class Clients {
 
   /** Waits until all work is done. Resolves with how much of it was repeated so far. */
   async check(delayed?: readonly string[]): Promise<Record<string, number>> {
-    const { store, consumer, working } = this.#running
+    const [{ store, working }, { consumer }] = [this.#running, this.#java]
     const wanted = this.batches.flatMap(namesOf)
     assert.deepEqual(await this.service.surviving(store), wanted)
     const repeatsIn = (client: string, read: readonly string[]): number => {
@@ -107,18 +122,22 @@ export class Clients {
   }
 
   async stop(): Promise<void> {
-    const { consumer, reader, stopping, working } = this.#running
+    const [{ store, stopping, working }, { consumer, reader }] = [this.#running, this.#java]
     stopping.abort()
     await Promise.all([working, consumer.close(), reader.command('close', READER)])
-    await this.kill()
+    await Promise.all([store.close(), this.killJava()])
   }
 
   /** For a store that is gone. */
-  async kill(): Promise<void> {
-    const { store, kafka, consumer, writer, reader, stopping, working } = this.#running
+  async abandonService(): Promise<void> {
+    const { store, stopping, working } = this.#running
     stopping.abort()
-    await Promise.all([kafka[Symbol.asyncDispose](), writer.kill(), reader.kill()])
     await Promise.allSettled([store.close(), working])
+  }
+
+  async killJava(): Promise<void> {
+    const { kafka, consumer, writer, reader } = this.#java
+    await Promise.all([kafka[Symbol.asyncDispose](), writer.kill(), reader.kill()])
     this.#read.kafka.push(...valuesIn(consumer))
   }
 }

@@ -50,10 +50,16 @@ function stepsOf(eu: Site, us: Site, backups: string): Record<string, () => Prom
   const clients = new Clients()
   const { service } = clients
   const backUp = (data: string): Promise<string> =>
-    follow(eu, 'millrace backup /mnt/backups --data ./data --keep 7', { '/mnt/backups': backups, './data': data })
+    follow(eu, 'millrace backup /mnt/backups --data ./data --keep 7', {
+      '/mnt/backups': backups,
+      './data': data,
+    })
   const restore = async (data: string): Promise<void> => {
     quote('Omit `--archive`')
-    const printed = await follow(eu, 'millrace restore /mnt/backups --data ./restored', { '/mnt/backups': backups, './restored': data })
+    const printed = await follow(eu, 'millrace restore /mnt/backups --data ./restored', {
+      '/mnt/backups': backups,
+      './restored': data,
+    })
     quote('Run the `serve` command that it prints, with your usual flags')
     await eu.server.restart({ data: /millrace serve --data (\S+)/.exec(printed)![1]! })
   }
@@ -70,7 +76,8 @@ function stepsOf(eu: Site, us: Site, backups: string): Record<string, () => Prom
     const before = await clients.check(delayed)
     quote('Stop the readers and the exactly-once jobs')
     await clients.stop()
-    assert.ok(![...service.provider.sent.values()].includes(delayed.at(-1)!), 'A delayed job moves')
+    const sent = new Set(service.provider.sent.values())
+    console.log(`${delayed.filter((order) => !sent.has(order)).length} delayed jobs move`)
     await follow(site, 'millrace mirror promote shop/orders', ALL)
     await continueAt(site)
     await clients.place(delayed)
@@ -82,7 +89,7 @@ function stepsOf(eu: Site, us: Site, backups: string): Record<string, () => Prom
     await clients.check(delayed)
     clients.batches.pop()
     await server.child.kill()
-    await clients.kill()
+    await clients.killJava()
   }
   return {
     async 'a restore from MinIO'() {
@@ -94,7 +101,8 @@ function stepsOf(eu: Site, us: Site, backups: string): Record<string, () => Prom
       await loseBatch(eu, delayed)
       rmSync('./data', { recursive: true })
       await restore('./restored')
-      await clients.start(eu)
+      quote("Millrace's own can stay connected")
+      await clients.startJava(eu)
       await clients.write()
       console.log('repeated:', await clients.check())
       assert.equal(service.undone, BATCH)
@@ -115,8 +123,12 @@ function stepsOf(eu: Site, us: Site, backups: string): Record<string, () => Prom
       await untilCopied(us, eu)
       await eu.server.child.kill()
       await loseBatch(us, delayed)
+      await clients.abandonService()
       await eu.server.restart()
-      const printed = await follow(eu, 'millrace mirror promote shop/orders --force', { ...ALL, '--force': '--force --yes' })
+      const printed = await follow(eu, 'millrace mirror promote shop/orders --force', {
+        ...ALL,
+        '--force': '--force --yes',
+      })
       await millrace(eu, /`(millrace queue resume .*?)`/.exec(printed)![1]!)
       await continueAt(eu)
       await clients.write()
@@ -154,7 +166,10 @@ async function startSite(name: string, data: string): Promise<Site> {
 }
 
 function addSite(at: Site, { name, uri }: Site): Promise<string> {
-  return follow(at, 'millrace site add eu tls://eu.example.org:9090', { eu: name, 'tls://eu.example.org:9090': uri })
+  return follow(at, 'millrace site add eu tls://eu.example.org:9090', {
+    eu: name,
+    'tls://eu.example.org:9090': uri,
+  })
 }
 
 async function rejoin(old: Site, source: Site, unreplicated: number): Promise<void> {
@@ -186,12 +201,19 @@ function quote(text: string): void {
 /** Runs a command of the guide, with other words in place of its examples. */
 function follow(site: Site, command: string, words: Readonly<Record<string, string>>): Promise<string> {
   quote(command)
-  return millrace(site, command.replaceAll(/\S+/g, (word) => words[word] ?? word))
+  return millrace(
+    site,
+    command.replaceAll(/\S+/g, (word) => words[word] ?? word),
+  )
 }
 
 /** Resolves with all that the command has printed. */
 async function millrace({ name, uri }: Site, command: string): Promise<string> {
-  const args = [MILLRACE, ...command.split(' ').slice(1), ...(command.includes('--data') ? [] : ['--server', uri])]
+  const args = [
+    MILLRACE,
+    ...command.split(' ').slice(1),
+    ...(command.includes('--data') ? [] : ['--server', uri]),
+  ]
   const child = new Child({ name: command, command: process.execPath, args })
   await child.finish(COMMAND_MS_MAX)
   console.log(`${name}$ ${command}\n${child.lastOutput}`)

@@ -52,7 +52,11 @@ export class OrderService {
   }
 
   /** Can be repeated. `delayMs` delays only the email. */
-  async place(store: Store, order: string, options: { delayMs?: number; signal?: AbortSignal } = {}): Promise<void> {
+  async place(
+    store: Store,
+    order: string,
+    options: { delayMs?: number; signal?: AbortSignal } = {},
+  ): Promise<void> {
     await this.orders(store).write(order.padEnd(ORDER_CHARACTERS), { ...options, idempotencyKey: order })
   }
 
@@ -66,7 +70,9 @@ export class OrderService {
       orders.group(GROUP).process(({ value }, step) => step.write(invoices, value.trim()), { signal }),
       this.#fillTable(orders, signal),
     ]
-    await Promise.all(workers.map((one) => one.catch((error: unknown) => signal.aborted || failed.abort(error))))
+    await Promise.all(
+      workers.map((one) => one.catch((error: unknown) => signal.aborted || failed.abort(error))),
+    )
     failed.signal.throwIfAborted()
   }
 
@@ -91,7 +97,10 @@ export class OrderService {
       withoutInvoice: orders.filter((order) => !invoiced.has(order)),
     }
     assert.deepEqual(faults, { storedTwice: 0, withoutEmail: [], withTwoEmails: [], withoutInvoice: [] })
-    assert.deepEqual(rows.map(({ name }) => name), orders)
+    assert.deepEqual(
+      rows.map(({ name }) => name),
+      orders,
+    )
     return invoices.length - invoiced.size
   }
 
