@@ -64,6 +64,8 @@ export type Shape = Pick<Feed, 'streams' | 'partitions' | 'isSealed'>
 
 /** The model's part of a backup. */
 export interface Backup {
+  /** A stream that moves to the other site before the first restore. */
+  readonly oldSource: string | undefined
   readonly site: Site
   readonly wasPrimary: boolean
   /** Those of `Run`, at the backup. */

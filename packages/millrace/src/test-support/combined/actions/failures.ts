@@ -8,7 +8,7 @@ import { truncate } from './deletions.ts'
 import { catchUp, introduceSites, replaceMirror } from './mirrors.ts'
 import { createOldSource, restoreOldSource } from './old-sources.ts'
 import { write } from './writes.ts'
-import { backUp, backUpLostHistory, destinationOf, followAgain, restoreShape, shapeOf } from './backups.ts'
+import { backUp, backUpLostHistory, followAgain, restoreShape, shapeOf } from './backups.ts'
 import { unprotect } from './protection.ts'
 
 export const FAILURES: Actions = {
@@ -60,6 +60,7 @@ export const FAILURES: Actions = {
     async play(run, any, random) {
       const site = random.pick(run.sitesOf(any))
       run.note(`  ${site.name}`)
+      const oldSource = await createOldSource(run, site, random.fork('old source'))
       await backUp(run, site, random.fork('outage'))
       for (const feed of run.feeds) feed.expire(run.world.nowMs)
       const copies = new Map(run.feeds.map((feed) => [feed, structuredClone(feed.at(site.name))]))
@@ -69,6 +70,7 @@ export const FAILURES: Actions = {
         progress: structuredClone(one.progress),
       }))
       run.backup = {
+        oldSource,
         site,
         wasPrimary: site === run.primary,
         promotions: run.promotions,
@@ -95,7 +97,7 @@ export const FAILURES: Actions = {
       const resume = site === run.primary ? await acrossRestore(run, any, random.fork('across')) : undefined
       const checkRefusal = random.fork('newer').chance(0.4) ? await backUpLostHistory(run, site) : undefined
       run.ledger.declareRollback(site.name, { backupMs: backup.atMs, nowMs: run.world.nowMs })
-      await site.restore(destinationOf(site))
+      await restoreOldSource(run, backup, random.fork('old source'))
       if (++backup.restores > 1) run.count('a backup is restored twice')
       await checkRefusal?.()
       site.users = users

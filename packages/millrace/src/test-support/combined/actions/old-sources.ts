@@ -3,37 +3,28 @@ import { deepStrictEqual, rejects } from 'node:assert/strict'
 import { isMillraceError } from '../../../client/errors.ts'
 import type { SimRandom } from '../../../testing/sim/sim-random.ts'
 import { valuesOf } from '../../harness/values.ts'
-import type { Run } from '../run.ts'
+import type { Backup, Run } from '../run.ts'
 import type { Site } from '../site.ts'
+import { destinationOf } from './backups.ts'
 
 const KINDS = [{ metadata: false }, { metadata: true }, { partitions: 1 }]
 
-const nameOf = (backup: string): string => `moved/${backup}`
 const streamAt = ({ store }: Site, name: string) =>
   store.stream<string>(name, { key: () => 'key', create: false })
 
-/** Call before the backup. */
-export async function createOldSource(
-  run: Run,
-  site: Site,
-  backup: string,
-  random: SimRandom,
-): Promise<void> {
-  if (!run.has('restored old sources')) return
-  const [stream, kind] = [streamAt(site, nameOf(backup)), random.pick(KINDS)]
-  await run.retry(() => stream.create(kind))
-  await stream.write('shared')
+/** Call before the backup. Resolves with the stream's name. */
+export async function createOldSource(run: Run, site: Site, random: SimRandom): Promise<string | undefined> {
+  if (!run.has('restored old sources')) return undefined
+  const [name, kind] = [`moved/orders-${run.log.length}`, random.pick(KINDS)]
+  await run.retry(() => streamAt(site, name).create(kind))
+  await streamAt(site, name).write('shared')
+  return name
 }
 
 /** Restores the backup. */
-export async function restoreOldSource(
-  run: Run,
-  old: Site,
-  backup: string,
-  random: SimRandom,
-): Promise<void> {
-  if (!run.has('restored old sources')) return old.restore(backup)
-  const name = nameOf(backup)
+export async function restoreOldSource(run: Run, backup: Backup, random: SimRandom): Promise<void> {
+  const { site: old, oldSource: name, restores } = backup
+  if (name === undefined || restores > 0) return old.restore(destinationOf(old))
   const next = run.sites.find((site) => site !== old)!
   const add = (at: Site, other: Site) => run.retry(() => at.store.site(other.name).add({ uri: other.uri }))
   const read = (stream: string) => valuesOf(streamAt(old, stream).read({ until: 'tail' }))
@@ -51,7 +42,7 @@ export async function restoreOldSource(
   await run.retry(() => next.store.mirror(name).promote({ force }))
   await streamAt(next, name).write('theirs')
 
-  await old.restore(backup)
+  await old.restore(destinationOf(old))
   const refusal = await streamAt(old, name)
     .write('my own')
     .then(
