@@ -136,6 +136,7 @@ export class Mirroring {
         refresh: (open, stream) =>
           copiers.paused(open, stream, async (copier) => copier?.round().catch(() => undefined)),
         promote: (...call) => failover.promote(...call),
+        checkOutputs: (...call) => failover.checkOutputs(...call),
         checkQueues: (...call) => failover.checkQueues(...call),
         rejoin: (...call) => failover.rejoin(...call),
         rejoinOne: (...call) => failover.rejoinOne(...call),

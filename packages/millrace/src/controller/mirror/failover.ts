@@ -145,7 +145,7 @@ export class Failover implements CopierHooks {
     const { streams } = this.#parts
     // The source may have been switched a moment ago.
     if (!force && (await streams.peek(open, stream))?.continuedIn === undefined)
-      await this.#catchUpWithOutputs(open, stream)
+      await this.checkOutputs(open, stream, { catchesUp: true })
     const before = (await streams.peek(open, stream))?.continues?.stream
     if (before !== undefined) await finishSwitch(this.#parts, open, before)
     const first = (await streamsBefore(streams, open, stream)).at(-1) ?? stream
@@ -185,14 +185,14 @@ export class Failover implements CopierHooks {
     })
   }
 
-  async #catchUpWithOutputs(open: ScopeTable, stream: string): Promise<void> {
+  /** Lets the outputs of `process()` refuse a planned promotion before anything changes. */
+  async checkOutputs(open: ScopeTable, stream: string, { catchesUp = false } = {}): Promise<void> {
     const { copiers, awaitOutputs, closing } = this.#parts
-    const context = await copiers().paused(
-      open,
-      stream,
-      async (copier) => copier && this.catchUp(copier).then(() => copier.context()),
-    )
-    if (context === undefined || context.fullRound?.isFinal) return
+    const context = await copiers().paused(open, stream, async (copier) => {
+      if (copier && catchesUp) await this.catchUp(copier)
+      return copier?.isStopped === false ? copier.context() : undefined
+    })
+    if (context?.fullRound === undefined || context.fullRound.isFinal) return
     await awaitOutputs(context).catch((error: unknown) => {
       closing.throwIfAborted()
       const code = parseRejection(error)?.code === 'conflict' ? 'conflict' : 'unavailable'

@@ -20,7 +20,7 @@ import type { MirrorParts } from '../parts.ts'
 import type { MirroredRecord } from './replica.ts'
 import type { SiteConnection, Sites } from '../sites.ts'
 import { type MirrorSource, SourceLost } from '../sources/source.ts'
-import { deleteCopies, rewindProcessing } from '../groups/outdated.ts'
+import { deleteCopies, deleteCopiesWithOutput, rewindProcessing } from '../groups/outdated.ts'
 import { TopicCopies } from '../topics.ts'
 
 interface Parts extends MirrorParts {
@@ -177,6 +177,8 @@ export class Copiers {
     // Deleting a mirror is the way out of corruption, so a failure here must not prevent it.
     if (mirror.stop?.code === 'forked' && !continuedIn)
       await rewindProcessing(parts, open, stream).catch(parts.onFailure)
+    if (mirror.stop?.code === 'restored' || mirror.stop?.code === 'forked')
+      await deleteCopiesWithOutput(parts, scopedName(open.scope, stream)).catch(parts.onFailure)
     await deleteCopies(parts, open, stream).catch(parts.onFailure)
     await new TopicCopies(parts).deleteOffsets({ scope: open.scope, stream }).catch(parts.onFailure)
   }

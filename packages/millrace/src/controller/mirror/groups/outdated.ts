@@ -48,6 +48,16 @@ export function deleteCopies(parts: MirrorParts, open: ScopeTable, stream: strin
   )
 }
 
+/** For the deleted mirror of an output, if its source has lost some of its events. */
+export async function deleteCopiesWithOutput(parts: MirrorParts, output: string): Promise<void> {
+  for await (const open of parts.scopes.everyScope())
+    await eachGroup(parts, open, async (group) => {
+      const { results } = (await parts.scopes.groups.record(open, group)) ?? {}
+      if (results?.isPartial || results?.outputs.includes(output))
+        await deleteCopy(parts, open, group, async () => true)
+    })
+}
+
 /**
  * Moves `process()` back to the head of a stream that another site has taken over by force. That site may have an input
  * without its output. If it has the group, its position arrives with the next copy.
