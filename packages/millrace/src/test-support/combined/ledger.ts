@@ -122,7 +122,71 @@ export class Account {
   }
 }
 
+/** A stream remembers a key for 24 hours. */
+const KEY_KEPT_MS = 23 * 3_600_000
+
+/** The rule on idempotency keys: a repeated write is stored exactly if the stream lacks it. */
+class Payments {
+  /** When each was first sent. Its index is its id. */
+  readonly #sentMs: number[] = []
+  /** A forced promotion may have lost the keys of the ids below this, until they are repeated. */
+  #doubtful = 0
+
+  /** The recent ids, and a new one. */
+  next(nowMs: number): number[] {
+    this.#sentMs.push(nowMs)
+    return [...this.#sentMs.keys()].slice(-4)
+  }
+
+  declareOutage(): void {
+    this.#doubtful = this.#sentMs.length
+  }
+
+  /** Takes whole reads from before and after the writes. */
+  check(
+    ids: readonly number[],
+    { before, after, nowMs }: { before: number[]; after: number[]; nowMs: number },
+  ): void {
+    for (const id of ids) {
+      if (!after.includes(id)) fail(`suppressed: payment ${id} was acknowledged, and is not stored`)
+      const isRemembered =
+        before.includes(id) && id >= this.#doubtful && nowMs - this.#sentMs[id]! < KEY_KEPT_MS
+      if (isRemembered && after.includes(id, before.length)) fail(`duplicate: payment ${id} is stored again`)
+    }
+    this.#doubtful = 0
+  }
+}
+
+/** A shared state is the list of its acknowledged changes. Only a declared loss takes some from its end. */
+class StateChanges {
+  #known: readonly number[] = []
+  #atRisk = 0
+
+  mayLose(count: number): void {
+    this.#atRisk += count
+  }
+
+  /** A change is the time at which it was made. */
+  mayLoseSince(ms: number): void {
+    this.mayLose(this.#known.filter((change) => change >= Math.floor(ms)).length)
+  }
+
+  /** Takes the state after one more change. */
+  check(state: readonly number[]): void {
+    const kept = state.slice(0, -1)
+    if (
+      kept.length < this.#known.length - this.#atRisk ||
+      kept.some((change, at) => change !== this.#known[at])
+    )
+      fail(`lost: the state was ${this.#known.join()}, and is ${kept.join()}`)
+    this.#known = state
+    this.#atRisk = 0
+  }
+}
+
 export class Ledger {
+  readonly payments: Payments = new Payments()
+  readonly state: StateChanges = new StateChanges()
   /** The time of the last restore. */
   rolledBackMs = -1
   readonly positions: Positions = new Positions()
@@ -151,6 +215,7 @@ export class Ledger {
   declareRollback(site: string, { backupMs, nowMs }: { backupMs: number; nowMs: number }): void {
     this.rolledBackMs = nowMs
     this.jobIds.declareRollback(backupMs)
+    this.state.mayLoseSince(backupMs)
     this.close((one) => one.site === site && one.openedMs >= backupMs)
   }
 }

@@ -99,6 +99,17 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     symptom: /two writers: /,
     edits: [['controller/mirror/second-writers.ts', 'histories === compared', 'true']],
   },
+  'a copied position does not wait for the outputs of process()': {
+    seed: 9999,
+    symptom: /skipped: process/,
+    edits: [
+      [
+        'controller/mirror/groups/group-copies.ts',
+        '{ ...group.results, install }',
+        '{ outputs: [], install }',
+      ],
+    ],
+  },
   'a step does not list its transactions': {
     seed: 22,
     symptom: /torn: /,

@@ -58,6 +58,8 @@ export interface Work {
   /** The jobs that may have failed. As dead letters, they leave their key's order. */
   readonly failed: Set<number>
   readonly progress: Progress
+  /** How many outputs of `process()` came from another site, and how many there were at the last visit. */
+  outputs: { readonly inherited: number; readonly seen: number }
 }
 
 export type Shape = Pick<Feed, 'streams' | 'partitions' | 'isSealed'>

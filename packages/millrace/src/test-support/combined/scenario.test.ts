@@ -53,6 +53,8 @@ const EFFECTS = [
   'a dead letter is sent back',
   'a delayed job runs',
   'process() continues',
+  'process() moves to another site',
+  'a forced promotion loses outputs',
   'work needs a start after a promotion',
   'a queue continues after a planned promotion',
   'a queue continues after a forced promotion',

@@ -20,6 +20,7 @@ import { acceptLoss } from './actions/losses.ts'
 import { catchUp, MIRRORS } from './actions/mirrors.ts'
 import { useNames } from './actions/names.ts'
 import { POSITIONS, replayPositions, usePositions } from './actions/positions.ts'
+import { useKeysAndState } from './actions/progress.ts'
 import { PROTECTION } from './actions/protection.ts'
 import { STREAM_RESTORES } from './actions/stream-restores.ts'
 import { createFeeds, STREAMS } from './actions/streams.ts'
@@ -96,6 +97,7 @@ async function act(run: Run, random: SimRandom): Promise<void> {
   if (run.has('expiry') && random.fork('expiry').chance(0.07)) await expireStreams(run, random.fork('expire'))
   for (const kind of ['queues', 'process'] as const)
     if (run.has(kind) && random.fork(kind).chance(0.2)) await work(run, kind, random.fork(`work of ${kind}`))
+  if (random.fork('keys and state').chance(0.1)) await useKeysAndState(run)
   if (run.has('accepted losses') && random.fork('losses').chance(0.07))
     await acceptLoss(run, random.fork('loss'))
   const feed = random.pick(run.feeds)

@@ -10,6 +10,7 @@ import { mirrorDeadLetters, moveQueue, moveQueueByForce, promoteWithQueue, worki
 import { work } from './work.ts'
 import { write } from './writes.ts'
 import { unprotect } from './protection.ts'
+import { mirrorResults, promoteResults, workUntilOutage } from './progress.ts'
 
 export const MIRRORS: Actions = {
   'create the mirrors': {
@@ -29,6 +30,7 @@ export const MIRRORS: Actions = {
     when: (run) => run.isMirrored,
     async play(run, _, random) {
       const { secondary, world } = run
+      const results = await mirrorResults(run)
       await catchUp(run, ...run.feeds)
       const dead = await mirrorDeadLetters(run)
       run.ledger.close(({ holder }) => holder === 'group')
@@ -48,6 +50,7 @@ export const MIRRORS: Actions = {
       run.ledger.close(({ site }) => site !== secondary.name)
       run.primary = secondary
       run.promotions++
+      await promoteResults(run, results, { force: false })
     },
   },
 
@@ -59,10 +62,13 @@ export const MIRRORS: Actions = {
       const { primary: old, secondary, world } = run
       for (const feed of run.feeds) if (!(await hasSameShape(run, feed))) await catchUp(run, feed)
       const dead = await mirrorDeadLetters(run)
-      const cut = world
-        .sleep(random.exponential(100))
-        .then(() => world.network.partition(old.machines, secondary.machines))
-      await Promise.all([cut, write(run, busy, random, { rounds: 6 })])
+      const results = await mirrorResults(run)
+      await workUntilOutage(run, results, random.fork('slow'), () => {
+        const cut = world
+          .sleep(random.exponential(100))
+          .then(() => world.network.partition(old.machines, secondary.machines))
+        return Promise.all([cut, write(run, busy, random, { rounds: 6 })])
+      })
       await checkCopy(run, old, busy)
       for (const group of run.groups)
         if (group.home === undefined && random.chance(0.5)) await visit(run, group, Infinity)
@@ -85,10 +91,12 @@ export const MIRRORS: Actions = {
       run.promotions++
       run.groups = run.groups.filter(({ home }) => home !== old)
       for (const { home, progress } of run.groups) if (home === undefined) allowRepeats(progress)
+      await promoteResults(run, results, { force: true })
       await write(run, busy, random.fork('after'))
       world.network.heal()
       for (const feed of run.feeds) await rejoin(run, feed, atRisk.get(feed)!)
       if (dead !== undefined) await run.retry(() => old.mirror(dead).rejoin({ force: true }))
+      for (const stream of results) await run.retry(() => old.mirror(stream).rejoin())
     },
   },
 }

@@ -88,6 +88,7 @@ async function start(run: Run, kind: Work['kind'], random: SimRandom): Promise<W
     attempts,
     leaseMs,
     failed: new Set<number>(),
+    outputs: { inherited: 0, seen: 0 },
     progress,
   }
   run.work.set(kind, one)
@@ -98,13 +99,8 @@ async function checkEnded(run: Run, { kind, name, feed }: Work): Promise<void> {
   run.note(`${name} follows the promotion to ${run.primary.name}`)
   run.work.delete(kind)
   const stream = run.primary.stream(feed.name)
-  const table = run.primary.store.table<number>(scoped(`${name}-counts`))
-  const resume = (): Promise<unknown> =>
-    kind === 'queues'
-      ? stream.queue(name).create()
-      : stream.group(name).process(() => undefined, { table, until: 'tail' })
   try {
-    await run.retry(resume)
+    await run.retry(() => stream.queue(name).create())
   } catch (error) {
     if (!isRefusal(error)) throw error
     return run.count('work needs a start after a promotion')
@@ -226,15 +222,11 @@ async function visitQueue(run: Run, own: Work, random: SimRandom, limit: number)
 }
 
 /** Copies the records to a stream, and counts them by key in a table. The handler fails after `limit` calls. */
-async function visitProcess(
-  run: Run,
-  { name, feed, progress }: Work,
-  random: SimRandom,
-  limit: number,
-): Promise<void> {
+async function visitProcess(run: Run, own: Work, random: SimRandom, limit: number): Promise<void> {
+  const { name, feed, progress, promotions, outputs } = own
   const { primary, world } = run
   const output = primary.stream(`${name}-out`)
-  const table = primary.store.table<number>(scoped(`${name}-counts`))
+  const table = primary.store.table<number>(scoped(`${name}-counts-${promotions}`))
   const group = primary.stream(feed.name).group(name)
   const before = await checkView(run, primary, feed, 'stream')
   const enough = new Error('enough')
@@ -259,13 +251,14 @@ async function visitProcess(
     new Map((await collect(table.entries())).map(({ key, value }) => [key, value])),
     new Map(
       Array.from(
-        Map.groupBy(copied, ({ lane }) => lane),
+        Map.groupBy(copied.slice(outputs.inherited), ({ lane }) => lane),
         ([key, some]) => [key, some.length],
       ),
     ),
     `torn: the table and the output of ${name} disagree`,
   )
-  const got = copied.slice(progress.delivered.size).map(({ id }) => id)
+  own.outputs = { ...outputs, seen: copied.length }
+  const got = copied.slice(outputs.seen).map(({ id }) => id)
   if (got.length > 0 && progress.delivered.size > 0) run.count('process() continues')
   checkVisit(name, progress, feed, {
     got,
