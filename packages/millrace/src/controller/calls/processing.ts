@@ -1,6 +1,7 @@
 /** The calls of `group.process()`. It may not continue from a group's position if the progress that goes with it is elsewhere. */
 import type { Random } from '../../base/host.ts'
 import { type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
+import type { Round } from '../../protocol/admin/mirror-rounds.ts'
 import type { ReaderGroupConfiguration } from '../../protocol/controller/messages.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
@@ -144,17 +145,17 @@ async function runOf(
     )
   const segment = progressTableOf(request)
   if (run?.generation === generation) {
+    if (hasNew(run.promoted, moves.promoted))
+      throw refusal(
+        'its stream was restored or has been at another site, and tables are not mirrored',
+        CONTINUE,
+      )
     if (run.table !== table)
       throw refusal(
         run.table === ''
           ? 'it has been processed without a table'
           : `its progress is in the table ${run.table}`,
         'Pass the same `table` in every worker. To change it, reset the group first',
-      )
-    if (hasNew(run.promoted, moves.promoted))
-      throw refusal(
-        'its stream was restored or has been at another site, and tables are not mirrored',
-        CONTINUE,
       )
     const [running] = (await unlessMissing(parts.segments.readTable(segment, [runKey(run.id)]))) ?? []
     if (running === undefined) throw refusal(`the table ${table || segment} was deleted with its progress`)
@@ -186,6 +187,11 @@ async function runOf(
   }
 }
 
+/** An entry of `ProcessingRun.promoted`. */
+export function promotionOf(stream: string, { term, forks }: Pick<Round, 'term' | 'forks'>): string {
+  return `${stream} ${term} ${forks?.at(-1)?.id ?? ''}`
+}
+
 function hasNew(before: readonly string[], now: readonly string[]): boolean {
   if (now.length === 0) return false
   const known = new Set(before)
@@ -213,7 +219,7 @@ async function siteOf(
         ({ streamInfo }) => streamInfo.scope === scope && streamInfo.stream === name,
       )
       if (record.wasSource || record.mirror.isRestore || isNamed) site.demoted.push(stream)
-    } else if (record?.term) site.promoted.push(`${stream} ${record.term} ${record.forks?.at(-1)?.id ?? ''}`)
+    } else if (record?.term) site.promoted.push(promotionOf(stream, record))
   }
   return site
 }

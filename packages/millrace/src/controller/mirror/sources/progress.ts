@@ -7,7 +7,7 @@ import type {
 } from '../../../protocol/admin/mirror-progress.ts'
 import { ControllerError } from '../../../protocol/controller/service.ts'
 import { parseScopedName, scopedName, streamOfSegment } from '../../../protocol/names.ts'
-import { requireNames } from '../../calls/processing.ts'
+import { promotionOf, requireNames } from '../../calls/processing.ts'
 import { type GroupRecord, resultsOf } from '../../group/record.ts'
 import { fenceRun, processedOffsets } from '../../group/runs.ts'
 import { CALL_CONCURRENCY } from '../../limits.ts'
@@ -87,8 +87,9 @@ async function offsetsOf(
   return mapInParallel([...offsets.entries()], CALL_CONCURRENCY, async ([index, offset]) => {
     if (offset === 0) return 0
     const stream = streamOfSegment(inputs[index]!)
-    const fork = (await peekStream(parts, stream))?.forks?.at(-1)?.id
-    // A fork during the run may have lost events that the table counts, or their outputs.
-    return fork === undefined || run.promoted.some((one) => one.endsWith(` ${fork}`)) ? offset : 0
+    const { term = 0, forks, mirror } = (await peekStream(parts, stream)) ?? {}
+    const own = term - (mirror?.successor === undefined ? 0 : 1)
+    // The table of a run from an earlier term may count events or outputs that were lost since.
+    return own === 0 || run.promoted.includes(promotionOf(stream, { term: own, forks })) ? offset : 0
   })
 }
