@@ -100,7 +100,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     edits: [['controller/mirror/second-writers.ts', 'histories === compared', 'true']],
   },
   'a copied position does not wait for the outputs of process()': {
-    seed: 9999,
+    seed: 52,
     symptom: /skipped: process/,
     edits: [
       [

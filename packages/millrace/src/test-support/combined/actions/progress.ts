@@ -4,9 +4,10 @@ import type { SimRandom } from '../../../testing/sim/sim-random.ts'
 import { valuesOf } from '../../harness/values.ts'
 import { withSlowMirror } from '../../mirrors/slow-mirror.ts'
 import { idsOf } from '../model.ts'
-import type { Run } from '../run.ts'
+import type { Run, Work } from '../run.ts'
 import { scoped } from '../site.ts'
 import { work } from './work.ts'
+import { write } from './writes.ts'
 
 const PAYMENTS = 'payments'
 const STATE = 'state'
@@ -72,10 +73,14 @@ export async function workUntilOutage(
   cut: () => Promise<unknown>,
 ): Promise<unknown> {
   if (streams.length === 0 || !run.has('a slow mirror')) return cut()
-  const slow = random.pick(streams)
+  const process = run.work.get('process')
+  const slow = process && random.fork('output').chance(0.5) ? `${process.name}-out` : random.pick(streams)
   run.note(`  the mirror of ${slow} is slow`)
   return withSlowMirror(scoped(slow), async () => {
-    if (run.work.has('process')) await work(run, 'process', random.fork('work'))
+    if (process !== undefined) {
+      await write(run, process.feed, random.fork('write'))
+      await work(run, 'process', random.fork('work'))
+    }
     await useKeysAndState(run)
     await run.world.sleep(COPIED_MS)
     return cut()
@@ -97,20 +102,8 @@ export async function promoteResults(
   await useKeysAndState(run)
   const process = run.work.get('process')
   if (process === undefined) return
-  const { name, feed, progress } = process
-  const group = primary.stream(feed.name).group(name)
-  const table = primary.store.table<number>(scoped(`${name}-counts-${process.promotions}`))
-  await rejects(
-    run.retry(() =>
-      group.process(() => fail(`accepted: ${name} runs without its table`), {
-        table,
-        attempts: 1,
-        until: 'tail',
-      }),
-    ),
-    { code: 'conflict', message: /group\.reset\(await group\.checkpoint\(\)\)/ },
-  )
-  await run.retry(async () => group.reset(await group.checkpoint()))
+  const { name, progress } = process
+  await followAdvice(run, process)
   const outputs = await primary.read(`${name}-out`, 'stream')
   if (force) {
     // Every input that has lost its output is due again, and the others may repeat.
@@ -125,4 +118,37 @@ export async function promoteResults(
     outputs: { inherited: outputs.length, seen: outputs.length },
   })
   run.count('process() moves to another site')
+}
+
+/** After a promotion or a stream restore, `process()` must refuse, and say how to continue. */
+export async function followAdvice(run: Run, { name, feed, promotions }: Work): Promise<void> {
+  const { primary } = run
+  const group = primary.stream(feed.name).group(name)
+  const table = primary.store.table<number>(scoped(`${name}-counts-${promotions}`))
+  await rejects(
+    run.retry(() =>
+      group.process(() => fail(`accepted: ${name} runs without its table`), {
+        table,
+        attempts: 1,
+        until: 'tail',
+      }),
+    ),
+    { code: 'conflict', message: /group\.reset\(await group\.checkpoint\(\)\)/ },
+  )
+  await run.retry(async () => group.reset(await group.checkpoint()))
+  // Until a run has begun, the reset would also count as the choice after the next restore.
+  const enough = new Error('enough')
+  const next = primary.store.table<number>(scoped(`${name}-counts-${run.promotions}`))
+  await run
+    .retry(() =>
+      group.process(() => Promise.reject(enough), {
+        table: next,
+        attempts: 1,
+        tombstones: true,
+        until: 'tail',
+      }),
+    )
+    .catch((error: unknown) => {
+      if (error !== enough) throw error
+    })
 }

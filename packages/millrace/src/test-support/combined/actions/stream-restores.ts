@@ -5,16 +5,16 @@ import type { Actions } from '../run.ts'
 import { SCOPE } from '../site.ts'
 import { replaceMirror } from './mirrors.ts'
 import { workingQueue } from './moves.ts'
+import { followAdvice } from './progress.ts'
 import { unprotect } from './protection.ts'
 
 export const STREAM_RESTORES: Actions = {
   'delete and restore a stream': {
     needs: ['stream restores'],
     weight: 6,
-    // The model lacks what a restore does to sets and `process()`. The backup is served beside a server without an archive.
+    // The model lacks what a restore does to sets. The backup is served beside a server without an archive.
     when: (run, feed) =>
       workingQueue(run, feed) !== undefined &&
-      run.work.get('process')?.feed !== feed &&
       !(run.has('sets') || run.has('archive') || run.primary.isCluster),
     async play(run, feed) {
       const { primary, world } = run
@@ -35,6 +35,8 @@ export const STREAM_RESTORES: Actions = {
       feed.expire(world.nowMs)
       const { retention } = feed.at(primary.name)
       retention.set(feed.name, { batchBytes: retention.get(feed.name)?.batchBytes })
+      const process = run.work.get('process')
+      if (process?.feed === feed) await followAdvice(run, process)
       if (run.isMirrored) await replaceMirror(run, feed)
     },
   },

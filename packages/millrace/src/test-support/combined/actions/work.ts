@@ -76,7 +76,7 @@ async function start(run: Run, kind: Work['kind'], random: SimRandom): Promise<W
   } else {
     await run.retry(() => primary.stream(`${name}-out`).create())
     await run.retry(() => stream.group(name).create())
-    if (promotions > 0) await run.retry(() => stream.group(name).reset('head'))
+    if (promotions > 0 || run.has('stream restores')) await run.retry(() => stream.group(name).reset('head'))
   }
   const progress = { delivered: new Set<number>(), optional: new Set<number>() }
   const one = {
