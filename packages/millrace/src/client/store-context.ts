@@ -35,6 +35,8 @@ export interface StoreContext {
   readonly controllerOnce: ControllerService
   readonly known: KnownStore
   readonly segments: SegmentCalls
+  /** Calls that reject once this era has ended. */
+  readonly segmentsIn: (era: AbortSignal) => SegmentCalls
   readonly locations: Locations
   readonly reachability: Reachability
   /** Delegation tokens for segment stores. Undefined without credentials. */

@@ -26,7 +26,7 @@ import { KnownStore, type Remote } from './wire/known-store.ts'
 import { Locations } from './wire/locations.ts'
 import { Reachability } from './wire/reachability.ts'
 import { retryingController } from './wire/retrying-controller.ts'
-import type { Wait } from './wire/segment-calls.ts'
+import type { SegmentCalls, Wait } from './wire/segment-calls.ts'
 import { segmentCalls } from './wire/segment-client.ts'
 import { HeldWrites } from './write/held-writes.ts'
 import { KeyHashes } from './write/key-hashes.ts'
@@ -318,6 +318,7 @@ class StoreHandle implements Store {
         () => false,
       ),
     )
+    const byEra = new WeakMap<AbortSignal, SegmentCalls>()
     const poolParts = { host, report, pools, tokens, reachability, known, keepAliveMs }
     const callPool = openPool(poolParts)
     this.#context = {
@@ -326,6 +327,10 @@ class StoreHandle implements Store {
       controllerOnce: known.controller,
       known,
       segments: segmentCalls({ host, locations, pool: callPool }),
+      segmentsIn(era) {
+        if (!byEra.has(era)) byEra.set(era, segmentCalls({ host, locations, pool: callPool, era }))
+        return byEra.get(era)!
+      },
       locations,
       pools,
       callPool,

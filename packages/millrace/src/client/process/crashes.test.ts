@@ -69,7 +69,8 @@ for (const seed of range(1, sized(2, 13)))
       const sites = await SimSites.start(world, ['eu'], { cluster: 'eu' })
       const site = sites.at('eu')
       const { store } = site
-      const { segments, controller } = contextOf(store)
+      const { segmentsIn, known, controller } = contextOf(store)
+      const segments = segmentsIn(known.era)
       await streamOf(store, 'audit').create({ partitions: 2 })
       const supervised = (): Promise<void> =>
         work(store, 'worker').catch((error: unknown) => {

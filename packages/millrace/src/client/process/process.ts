@@ -11,7 +11,6 @@ import type { GroupIdentity } from '../group/state/access.ts'
 import type { GroupSynchronizer } from '../group/state/synchronizer.ts'
 import { checkOptions } from '../options.ts'
 import type { EventForm } from '../read/events.ts'
-import { segmentCalls } from '../wire/segment-client.ts'
 import { Committer } from './commit.ts'
 import { partsOf, type TableParts } from './handles.ts'
 import { StepRunner, type StepRunnerParts } from './step-runner.ts'
@@ -64,7 +63,7 @@ export async function processGroup<T, V>(
   signal.addEventListener('abort', onStop)
   const running = context.known.inOneEra((era) => {
     // A step that has read the events of one era must not store its progress in the next.
-    const segments = segmentCalls({ ...context, pool: context.callPool, era })
+    const segments = context.segmentsIn(era)
     const identity = { ...parts.identity, context: { ...context, segments } }
     const call = { handler, options, table, retries, signal }
     return work({ ...parts, identity }, call, anyOf(context.closing, overdue.signal))

@@ -3,7 +3,8 @@ import { contextOf, type Store } from '../../client/store.ts'
 
 /** Runs `during` just before or after the commit point of the client's next step. */
 export function interruptStep(store: Store, when: 'before' | 'after', during: () => Promise<unknown>): void {
-  const { segments } = contextOf(store)
+  const { segmentsIn, known } = contextOf(store)
+  const segments = segmentsIn(known.era)
   const changeTable = segments.changeTable.bind(segments)
   segments.changeTable = async (...call) => {
     segments.changeTable = changeTable
