@@ -1,7 +1,6 @@
 /** The calls of `group.process()`. It may not continue from a group's position if the progress that goes with it is elsewhere. */
 import type { Random } from '../../base/host.ts'
 import { type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
-import type { Round } from '../../protocol/admin/mirror-rounds.ts'
 import type { ReaderGroupConfiguration } from '../../protocol/controller/messages.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
@@ -15,8 +14,8 @@ import {
   runKey,
   type RunName,
 } from '../../protocol/steps.ts'
-import type { GroupRecord, ProcessingRun } from '../group/record.ts'
-import { endRunsIn, processedOffsets, skipInRun } from '../group/runs.ts'
+import { type GroupRecord, type ProcessingRun, promotionOf } from '../group/record.ts'
+import { endRunsIn, processedOffsets, requireNames, SEGMENT_NAME_MAX, skipInRun } from '../group/runs.ts'
 import { readGroup } from '../mirror/groups/group-log.ts'
 import type { Scopes } from '../scopes.ts'
 import { currentSegments } from '../stream/history.ts'
@@ -24,7 +23,6 @@ import type { ScopeTable, Streams } from '../stream/streams.ts'
 import { isSameId } from '../stream/subscribers.ts'
 import type { Transactions } from '../transaction/transactions.ts'
 
-const SEGMENT_NAME_MAX = 600
 const CONTINUE = 'To continue without skipping an event, call group.reset(await group.checkpoint())'
 
 interface Parts {
@@ -97,13 +95,6 @@ async function currentRun(
   if (!config || !run || Number(run.generation) !== generation) return undefined
   // After a restore or a fork, the table's offsets may be in events that no longer exist.
   return hasMoved(run, await siteOf(parts, config)) ? undefined : run
-}
-
-export function requireNames(field: string, names: unknown): void {
-  const isName = (name: unknown): boolean =>
-    typeof name === 'string' && name.includes('/') && name.length <= SEGMENT_NAME_MAX
-  if (!Array.isArray(names) || !names.every(isName))
-    throw new ControllerError('invalid-argument', `\`${field}\` must be a list of full names`)
 }
 
 function requireStarts(starts: unknown): void {
@@ -185,11 +176,6 @@ async function runOf(
     ...moves,
     ...(starts && { starts }),
   }
-}
-
-/** An entry of `ProcessingRun.promoted`. */
-export function promotionOf(stream: string, { term, forks }: Pick<Round, 'term' | 'forks'>): string {
-  return `${stream} ${term} ${forks?.at(-1)?.id ?? ''}`
 }
 
 function hasNew(before: readonly string[], now: readonly string[]): boolean {

@@ -6,6 +6,7 @@ import {
 } from '../../protocol/controller/messages.ts'
 import { scopedName } from '../../protocol/names.ts'
 import type { GroupProgress, Results } from '../../protocol/admin/mirror-progress.ts'
+import type { Round } from '../../protocol/admin/mirror-rounds.ts'
 import { OUTPUTS_MAX, type Starts } from '../../protocol/steps.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 
@@ -98,4 +99,9 @@ export function withResults(record: GroupRecord, added: Results): GroupRecord {
 
 function streamOf({ streamInfo }: StreamCut): string {
   return scopedName(streamInfo.scope, streamInfo.stream)
+}
+
+/** An entry of `ProcessingRun.promoted`. */
+export function promotionOf(stream: string, { term, forks }: Pick<Round, 'term' | 'forks'>): string {
+  return `${stream} ${term} ${forks?.at(-1)?.id ?? ''}`
 }

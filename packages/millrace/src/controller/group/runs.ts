@@ -19,6 +19,7 @@ import { untilKnown } from '../records/records.ts'
 import type { Transactions } from '../transaction/transactions.ts'
 import type { ProcessingRun } from './record.ts'
 
+export const SEGMENT_NAME_MAX = 600
 const PAGE_ENTRIES = 1000
 
 export async function beginRun(segments: SegmentCalls, { id, table, segment }: ProcessingRun): Promise<void> {
@@ -132,4 +133,11 @@ export async function deleteHiddenTable(
   await unlessCorrupt(
     segments.deleteTable(progressTableOf({ scope: of.scope, readerGroup: of.group, table: '' })),
   )
+}
+
+export function requireNames(field: string, names: unknown): void {
+  const isName = (name: unknown): boolean =>
+    typeof name === 'string' && name.includes('/') && name.length <= SEGMENT_NAME_MAX
+  if (!Array.isArray(names) || !names.every(isName))
+    throw new ControllerError('invalid-argument', `\`${field}\` must be a list of full names`)
 }
