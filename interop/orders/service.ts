@@ -7,7 +7,8 @@ import { DatabaseSync } from 'node:sqlite'
 import { isMillraceError, type Store, type Stream } from 'millrace'
 import { valuesOf } from '../../packages/millrace/src/test-support/harness/values.ts'
 
-export const [QUEUE, GROUP] = ['emails', 'invoicing']
+export const QUEUE = 'emails'
+export const GROUP = 'invoicing'
 
 /** Equal sizes make a position from another history fit, if nothing else refuses it. */
 const ORDER_CHARACTERS = 24
