@@ -186,7 +186,11 @@ export class Failover implements CopierHooks {
   }
 
   /** Lets the outputs of `process()` refuse a planned promotion before anything changes. */
-  async checkOutputs(open: ScopeTable, stream: string, { catchesUp = false } = {}): Promise<void> {
+  async checkOutputs(
+    open: ScopeTable,
+    stream: string,
+    { catchesUp }: { catchesUp?: boolean } = {},
+  ): Promise<void> {
     const { copiers, awaitOutputs, closing } = this.#parts
     const context = await copiers().paused(open, stream, async (copier) => {
       if (copier && catchesUp) await this.catchUp(copier)
