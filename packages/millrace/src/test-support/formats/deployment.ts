@@ -60,6 +60,7 @@ export async function writeDeployment(world: World): Promise<string[]> {
   await eu.mirror('forked').create({ from: 'us' })
   await world.sleep(2 * CLEANING_MS)
   await eu.mirror('forked').promote({ force: true })
+  await writeEras(world, eu, us)
   // A stop saves checkpoints.
   await us.server.close()
   await us.crash()
@@ -213,6 +214,29 @@ async function useOrderedQueue(eu: Site): Promise<object> {
   return { paused, completed, stacks, ran }
 }
 
+/** A segment that both sites have written, with a queue that is dormant at the first. */
+async function writeEras(world: World, eu: Site, us: Site): Promise<void> {
+  await eu.stream('moved').create({ metadata: true })
+  await eu.stream('moved').writeAll(values(1), { idempotencyKey: 'once' })
+  await eu.stream('moved').queue('movers').create()
+  await us.mirror('moved').create({ from: 'eu' })
+  await untilCopied(world, [eu, us], 'moved')
+  await us.mirror('moved').promote()
+  await us.stream('moved').writeAll(values(2))
+  await eu.store.table('notes').put('position', (await us.stream('moved').info()).tail)
+  await world.sleep(15_000)
+}
+
+async function useEras(eu: Site, us: Site): Promise<object> {
+  const stream = eu.stream('moved')
+  await us.stream('moved').writeAll(values(1), { idempotencyKey: 'once' })
+  await eu.mirror('moved').promote()
+  const jobs = await stream.queue('movers').receive({ limit: 10 })
+  await stream.writeAll(values(3))
+  const later = await collect(stream.read({ from: await noted(eu, 'position'), until: 'tail' }))
+  return { jobIds: jobs.map(({ id }) => id), later: later.map(({ value }) => value.id) }
+}
+
 async function useFormat10(eu: Site): Promise<object> {
   const { store } = eu
   const stream = eu.stream('a_1')
@@ -294,6 +318,7 @@ export async function useDeployment(world: World): Promise<unknown> {
     ...(eu.server.store.format.allows('spellings') && {
       format10: await useFormat10(eu),
       orderedQueue: await useOrderedQueue(eu),
+      eras: await useEras(eu, us),
     }),
     mirrors: await useMirrors(world, eu, us),
   }
