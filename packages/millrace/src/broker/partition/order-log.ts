@@ -22,7 +22,7 @@ import { Source } from './source.ts'
 import { type Base, PartitionState } from './state.ts'
 
 /** The offsets that a forced promotion skips. They fit into one batch. */
-export const GAP_OFFSETS = 2 ** 30
+export const GAP_OFFSETS: number = 2 ** 30
 /** Bounds the replay when a partition is opened. */
 const SNAPSHOT_EVERY_BYTES = 4 * 1024 * 1024
 /** The time between snapshots for mirrors. `max` applies while a snapshot would be large beside the new entries. */

@@ -72,7 +72,9 @@ class Instance {
     const orders = store.stream<number>('shop/orders', { key: null, create: { tiering: TIERING } })
     await orders.writeAll(values)
     if (values.length > 0) await this.#world.sleep(3000)
-    return readAll(orders).finally(kill)
+    const all = await readAll(orders)
+    await kill()
+    return all
   }
 
   backUp(own: { keep?: number; host?: Host; to?: string } = {}) {

@@ -44,7 +44,12 @@ export async function acceptRecordLosses(
     const findings = new Findings()
     const cut = await takeCut(storage)
     const listFiles = (): Promise<readonly number[]> => storage.backend.journals.list()
-    const log = await checkLog(cut, findings, { listFiles, onProgress }).finally(() => cut.release())
+    let log
+    try {
+      log = await checkLog(cut, findings, { listFiles, onProgress })
+    } finally {
+      await cut.release()
+    }
     for (const name of names) if (await isIntactRecord(storage, name)) throw refusal(`${name} is intact`)
     const records = new Set<string>()
     for (const { kind, object, containers = [] } of findings.damage.values()) {
@@ -119,21 +124,25 @@ async function giveUp(storage: Storage, segments: readonly (readonly Hole[])[]):
   const { identity, roster } = await readCluster(storage)
   const peers = await connectPeers(storage, identity)
   const chunks: string[] = []
-  await inParallel(segments, SEGMENTS_AT_ONCE, async (holes) => {
-    const { container, id, segment } = holes[0]!
-    const owner = memberOf(roster, roster.owners[container]!.member)
-    const request = { container, id, holes: holes.map(({ from, to }) => ({ from, to })) }
-    try {
-      if (owner === undefined) throw new Error(`No node has container ${container}`)
-      chunks.push(...(await peers.call(owner, 'giveUp', request, { signal: storage.signal })).chunks)
-    } catch (cause) {
-      storage.signal.throwIfAborted()
-      throw new ClusterError(
-        `Cannot give up the lost bytes of ${segment}: ${(cause as Error).message}. This needs running nodes of this release. Run the command again`,
-        { cause },
-      )
-    }
-  }).finally(() => peers.close())
+  try {
+    await inParallel(segments, SEGMENTS_AT_ONCE, async (holes) => {
+      const { container, id, segment } = holes[0]!
+      const owner = memberOf(roster, roster.owners[container]!.member)
+      const request = { container, id, holes: holes.map(({ from, to }) => ({ from, to })) }
+      try {
+        if (owner === undefined) throw new Error(`No node has container ${container}`)
+        chunks.push(...(await peers.call(owner, 'giveUp', request, { signal: storage.signal })).chunks)
+      } catch (cause) {
+        storage.signal.throwIfAborted()
+        throw new ClusterError(
+          `Cannot give up the lost bytes of ${segment}: ${(cause as Error).message}. This needs running nodes of this release. Run the command again`,
+          { cause },
+        )
+      }
+    })
+  } finally {
+    await peers.close()
+  }
   return chunks.toSorted()
 }
 

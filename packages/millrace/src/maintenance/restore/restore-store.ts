@@ -101,7 +101,11 @@ export function withCompleteBackup<T>(
       // The backup may be read-only for this user.
       if (!(error instanceof DiskError) || error.code === 'locked') throw error
     })
-    return use(backup).finally(() => lock?.release())
+    try {
+      return await use(backup)
+    } finally {
+      await lock?.release()
+    }
   })
 }
 

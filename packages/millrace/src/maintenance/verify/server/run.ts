@@ -137,7 +137,8 @@ async function inspectBackup<T>(
     return result
   }).catch((error: unknown) => {
     if (!isDamage(error)) throw error
-    return void onCorruption(error)
+    onCorruption(error)
+    return undefined
   })
   const numbers = (await listBackups(options, url)).map(({ number }) => number)
   const number = chosen ?? options.number ?? numbers.at(-1)
