@@ -53,7 +53,7 @@ test('convert: streams, groups, tables and open transactions move to the cluster
       deepStrictEqual(world.node('a').held, [])
 
       for (const name of 'bc') await cluster.start(name)
-      ok(cluster.servers.get('b')!.store.era !== single.server.store.era, 'A conversion begins an era')
+      ok(cluster.servers.get('b')!.store.era === single.server.store.era, 'A conversion keeps the era')
       const client = cluster.client('client')
       await check(client)
       await client.close()

@@ -21,16 +21,17 @@ import { kindOf } from '../cluster/open.ts'
 import { ClusterError, type ClusterOptions } from '../cluster/options.ts'
 import { type Roster, withEra } from '../cluster/roster.ts'
 import { createVersion, firstVersion, markCommitted } from '../cluster/users/versions.ts'
-import { newEra } from '../protocol/era.ts'
 import { readArchiveFile, readOwnArchiveFile } from '../segment-store/archive/archive-file.ts'
 import { padded } from '../segment-store/archive/chunk-format.ts'
 import type { Objects } from '../segment-store/archive/objects.ts'
 import { checkIdentity, endRosters, Ownership } from '../segment-store/archive/ownership.ts'
 import {
   ARCHIVE_NAME,
+  ERA_NAME,
   MOVED_NAME,
   openIdentity,
   publicIdOf,
+  readEra,
   readMoved,
   refuseOtherFormat,
   USERS_NAME,
@@ -250,11 +251,15 @@ async function finish(
   if ((await readIdentity(objects)) !== undefined) return
   if (hasAuthentication) await lockCluster(objects)
   const first = firstRoster(host, identity, objects.store.url)
+  const era = (await host.disk.list(directory)).includes(ERA_NAME)
+    ? await readEra(host, directory)
+    : undefined
   // The roster tells the nodes that this back end is the one with the journal.
   if ((await backend.membership.read()) === undefined)
     await backend.membership.propose({
-      // The store keeps its id, and may have left that id's first era.
-      ...(withEra(first, newEra(host)) ?? first),
+      // Nothing is rolled back, and a new era would abort the open transactions.
+      ...first,
+      ...(era !== undefined && withEra(first, era)),
       instance,
       lastMember: member,
       backups: await readBackupHistory({ disk: host.disk, directory }),
