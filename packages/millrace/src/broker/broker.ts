@@ -162,6 +162,7 @@ export class Broker {
         new TransactionCoordinator(shard, {
           host,
           time: store.time,
+          era: parts.era,
           timeoutMsMax: env.transactionMsMax,
           tasks,
           send,

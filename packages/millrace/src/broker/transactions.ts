@@ -9,6 +9,7 @@ import type { ByteBudget } from '../base/concurrency/byte-budget.ts'
 import { inParallel } from '../base/concurrency/queues.ts'
 import { orAborted } from '../base/concurrency/waiting.ts'
 import type { Tasks } from '../base/concurrency/tasks.ts'
+import type { Era } from '../protocol/era.ts'
 import { Code, KafkaError } from '../protocol/kafka/errors.ts'
 import type { OpenTransaction } from '../protocol/admin/resource-views.ts'
 import type { StoreTime } from '../segment-store/store-time.ts'
@@ -66,6 +67,8 @@ export interface TransactionRecord extends ProducerId {
   readonly marker: Marker | undefined
   /** Store time of the last change, or of the start while it is ongoing. */
   readonly atMs: number
+  /** The era in which the producer id is valid. Absent in format 9. */
+  readonly era?: Era | undefined
 }
 
 export interface TransactionParts {
@@ -73,6 +76,8 @@ export interface TransactionParts {
   readonly markers: ByteBudget
   readonly host: Pick<Host, 'clock' | 'random'>
   readonly time: Pick<StoreTime, 'now' | 'ageOf'>
+  /** See `SegmentStore.storedEra`. */
+  readonly era: () => Era | undefined
   readonly timeoutMsMax: number
   readonly tasks: Tasks
   /** Resolves when the participant has durably ended the transaction, or no longer exists. */
@@ -154,9 +159,7 @@ export class TransactionCoordinator {
       const isNew = present.producerId < 0
       if (!isNew && isSame(present, record.previous)) return record
       if (!isNew && !isSame(present, record)) throw fenced()
-      const next = this.#withNextEpoch(
-        record.state === 'Ongoing' ? this.#decided(record, false) : { ...record, state: 'Empty' },
-      )
+      const next = this.#aborted(record)
       return {
         ...next,
         timeoutMs,
@@ -248,7 +251,7 @@ export class TransactionCoordinator {
     const { time, host } = this.#parts
     for (const id of this.#ongoing) {
       const record = this.#records.get(id)!
-      if (time.ageOf(record.atMs) > record.timeoutMs)
+      if (!this.#fenceIfRestored(id) && time.ageOf(record.atMs) > record.timeoutMs)
         this.#store(id, this.#withNextEpoch(this.#decided(record, false)))
     }
     if (host.clock.monotonicMs() - this.#expiredMs < EXPIRY_EVERY_MS) return
@@ -266,7 +269,8 @@ export class TransactionCoordinator {
     signal: AbortSignal | undefined,
     decide: (record: TransactionRecord | undefined) => TransactionRecord,
   ): Promise<TransactionRecord> {
-    while (this.#completing.has(id)) await orAborted(this.#completing.get(id)!, signal)
+    while (this.#completing.has(id) || this.#fenceIfRestored(id))
+      await orAborted(this.#completing.get(id) ?? this.#shard.durable(), signal)
     signal?.throwIfAborted()
     const record = this.#records.get(id)
     try {
@@ -282,6 +286,23 @@ export class TransactionCoordinator {
       if (this.#records.get(id) === record) this.#shard.confirm()
       await orAborted(this.#completing.get(id) ?? this.#shard.durable(), signal)
     }
+  }
+
+  /**
+   * A restored store may lack records of a producer's transaction, even if that began after the backup. A higher epoch would not
+   * fence the producer, which may have reached it already.
+   */
+  #fenceIfRestored(id: string): boolean {
+    const [record, era] = [this.#records.get(id), this.#parts.era()]
+    if (record?.era === undefined || era === undefined || record.era === era) return false
+    this.#store(id, { ...this.#aborted(record), ...newProducerId(this.#parts.host), era })
+    return true
+  }
+
+  #aborted(record: TransactionRecord): TransactionRecord {
+    return this.#withNextEpoch(
+      record.state === 'Ongoing' ? this.#decided(record, false) : { ...record, state: 'Empty' },
+    )
   }
 
   #decided(record: TransactionRecord, commits: boolean): TransactionRecord {
@@ -302,7 +323,8 @@ export class TransactionCoordinator {
     }
   }
 
-  #reserved(id: string, record: TransactionRecord): TransactionRecord {
+  #reserved(id: string, changed: TransactionRecord): TransactionRecord {
+    const record = { ...changed, era: this.#parts.era() }
     this.#shard.reserve([[id, record]], { tooLarge })
     return record
   }
@@ -399,6 +421,6 @@ function keyOf(participant: Participant): string {
 function fenced(): KafkaError {
   return new KafkaError(
     Code.PRODUCER_FENCED,
-    'A newer producer has the transactional id, or the transaction has timed out',
+    'A newer producer has the transactional id, the transaction has timed out, or the store was restored',
   )
 }

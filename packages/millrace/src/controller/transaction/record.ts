@@ -1,5 +1,6 @@
 /** Records of unfinished transactions. They have their own table, which the controller loads at startup. */
 import type { Idempotency } from '../../protocol/controller/messages.ts'
+import type { Era } from '../../protocol/era.ts'
 import { uuidHex, uuidOfHex } from '../../protocol/uuid.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 import type { RecordKey } from '../records/records.ts'
@@ -9,6 +10,8 @@ import type { DecidedBy } from '../../protocol/steps.ts'
 export interface TransactionRecord {
   readonly state: UnfinishedState
   readonly createdAtMs: number
+  /** The era in which it began. Absent in format 9. */
+  readonly era?: Era | undefined
   /** The longest lease that was requested. A restart grants it again. */
   readonly leaseMs: number
   readonly idempotency?: Idempotency | undefined

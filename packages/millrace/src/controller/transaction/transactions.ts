@@ -330,7 +330,13 @@ export class Transactions {
     await this.#withLock(nameOf(transaction), async () => {
       try {
         const createdAtMs = this.#parts.time.now()
-        transaction.stored = await this.#putNew(nameOf(transaction), { state: 'open', createdAtMs, ...terms })
+        const era = this.#parts.streams.format.allows('eras') ? this.#parts.era?.() : undefined
+        transaction.stored = await this.#putNew(nameOf(transaction), {
+          state: 'open',
+          createdAtMs,
+          era,
+          ...terms,
+        })
       } catch (error) {
         this.#drop(transaction)
         throw error
@@ -384,6 +390,7 @@ export class Transactions {
     if (found === undefined) return 'unknown'
     if (typeof found === 'string')
       return answerPing({ state: found, executionLeftMs: 0 }, leaseMs, this.#limits)
+    if (this.#mayLackEvents(found)) await this.abort(name)
     const now = this.#parts.clock.monotonicMs()
     const state = stateOf(found)
     const answer = answerPing({ state, executionLeftMs: found.executionEndMs - now }, leaseMs, this.#limits)
@@ -399,6 +406,7 @@ export class Transactions {
       this.#withLock(name, async () => {
         const found = await this.#find(name)
         if (typeof found !== 'object' || stateOf(found) !== 'open' || found.stored?.record.isPrepared) return
+        if (this.#mayLackEvents(found)) return
         if (!(await this.#amend(found, { isPrepared: true })))
           throw new ControllerError('unavailable', 'Another controller has changed the transaction. Retry')
       }),
@@ -738,7 +746,9 @@ export class Transactions {
           typeof found === 'object' && (next === 'committing' || next === 'aborting'),
           'Only an open transaction changes its state',
         )
-        const state = (await outcomeOfStep(this.#parts.segments, found)) ?? next
+        const state =
+          (await outcomeOfStep(this.#parts.segments, found)) ??
+          (this.#mayLackEvents(found) ? 'aborting' : next)
         if (await this.#record(found, state, noted)) return state === next ? 'done' : { refused: state }
       }
       throw new ControllerError(
@@ -746,6 +756,12 @@ export class Transactions {
         `Transaction ${transactionKey(name).key} is being changed by another controller`,
       )
     })
+  }
+
+  /** A backup lacks the events that an open transaction got later. A prepared one already had them all. */
+  #mayLackEvents({ stored }: Transaction): boolean {
+    const { era, isPrepared } = stored?.record ?? {}
+    return era !== undefined && era !== this.#parts.era?.() && !isPrepared
   }
 
   /** False if another controller has changed the record. */

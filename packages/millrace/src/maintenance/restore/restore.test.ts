@@ -37,7 +37,7 @@ async function backedUp(
   const cluster = new SimCluster(world, { containers: 4, archive: { chunkBytes: 64 * KIB } })
   for (const name of 'ab') await cluster.start(name)
   const client = cluster.client('client')
-  const check = await fill(client, COUNT)
+  const check = await fill(client, COUNT, { isRestored: true })
   await world.sleep(2000)
   await backUpTo(hostOf(world, 'operator'))
   ok(chunksIn(world.bucket(BACKUPS)).length > 1)
@@ -51,7 +51,7 @@ function destroy(cluster: SimCluster): void {
 
 for (const target of TARGETS) {
   simTest(
-    `a ${target} gets streams, groups, tables and open transactions, beside the original`,
+    `a ${target} gets streams, groups and tables, and aborts open transactions, beside the original`,
     async (world) => {
       const { cluster, client, check } = await backedUp(world)
       await client.stream('shop/topic').write('2')
@@ -245,7 +245,7 @@ for (const hasArchive of [true, false])
         world,
         hasArchive ? { url: 's3://old' } : { url: undefined, localBytesMax: undefined },
       )
-      const check = await fill(single.store, COUNT, { keepsLocal: hasArchive })
+      const check = await fill(single.store, COUNT, { isRestored: true, keepsLocal: hasArchive })
       await world.sleep(2000)
       const { host } = world.node('a')
       await backUp({ host, from: 'data', to: 'backup' })

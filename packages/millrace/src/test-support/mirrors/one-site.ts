@@ -9,11 +9,15 @@ import { type SimSite, SimSites } from './sim-sites.ts'
 
 export function withSite(
   play: (site: SimSite, sites: SimSites) => Promise<void>,
-  { isCluster = false, format }: { readonly isCluster?: boolean; readonly format?: number } = {},
+  {
+    isCluster = false,
+    keepsClient = true,
+    format,
+  }: { readonly keepsClient?: boolean; readonly isCluster?: boolean; readonly format?: number } = {},
 ): () => Promise<void> {
   const listen = { kafka: { address: { host: '0.0.0.0', port: KAFKA_PORT } } }
   const options = {
-    settings: () => ({ keepsClient: true, listen, format }),
+    settings: () => ({ keepsClient, listen, format }),
     ...(isCluster && { cluster: 'eu' }),
   }
   return async () => {

@@ -1,5 +1,5 @@
 /** The contents with which conversions and restores are tested. */
-import { deepStrictEqual, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import type { Store } from '../../client/store.ts'
 import { range } from '../harness/values.ts'
 import { eventOf } from './archived-store.ts'
@@ -18,7 +18,7 @@ export async function numbersIn(store: Store, name: string): Promise<number[]> {
 export async function fill(
   store: Store,
   count: number,
-  { keepsLocal = false }: { keepsLocal?: boolean } = {},
+  { keepsLocal = false, isRestored = false }: { keepsLocal?: boolean; isRestored?: boolean } = {},
 ): Promise<(store: Store) => Promise<void>> {
   const orders = store.stream<string>('shop/orders', { key: () => '' })
   await orders.writeAll(range(0, count).map(eventOf))
@@ -42,7 +42,11 @@ export async function fill(
   })
   return async (client) => {
     const stream = client.stream<string>('shop/orders', { key: () => '' })
-    await (await stream.openTransaction(id)).commit()
+    const committing = stream.openTransaction(id).then((transaction) => transaction.commit())
+    if (isRestored) {
+      await rejects(committing, { code: 'txn-aborted' })
+      await stream.write(eventOf(count))
+    } else await committing
     deepStrictEqual(await numbersIn(client, 'shop/orders'), range(0, count + 1))
     deepStrictEqual(await numbersIn(client, 'shop/sessions'), range(0, 30))
     deepStrictEqual(await numbersIn(client, 'shop/topic'), [0, 1])

@@ -1,0 +1,33 @@
+import { rejects, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { Code } from '../protocol/kafka/errors.ts'
+import { Kafka } from '../test-support/combined/kafka.ts'
+import { Producer } from '../test-support/kafka/producer.ts'
+import { withSite } from '../test-support/mirrors/one-site.ts'
+
+for (const isVersion2 of [false, true])
+  test(
+    `transactions: a restore fences Kafka's producers of version ${isVersion2 ? 2 : 1}, whose records it may lack`,
+    withSite(async (site, { world }) => {
+      const router = new Kafka(world.node('producer').host, site.machines)
+      await router.createTopic('t', 1, {})
+      const send = (producer: Producer, value: number) =>
+        producer.send({ topic: 't', partition: 0 }, [[value]])
+      const begin = async (transactionalId: string, value: number): Promise<Producer> => {
+        const parts = { world, router, history: { place: () => undefined } }
+        const producer = new Producer(parts, { transactionalId, timeoutMs: 600_000, isVersion2 })
+        await producer.init()
+        await send(producer, value)
+        return producer
+      }
+      const [idle, open] = [await begin('idle', 1), await begin('open', 2), await begin('abandoned', 3)]
+      await idle.end(true)
+      await site.backUp('backup')
+      for (const producer of [open, idle]) await send(producer, 4)
+      await site.restore('backup')
+      for (const producer of [open, idle]) await rejects(producer.end(true), { code: Code.PRODUCER_FENCED })
+      await (await begin('open', 5)).end(true)
+      await world.sleep(2000)
+      strictEqual((await router.readAll('t')).length, 2)
+    }),
+  )
