@@ -17,13 +17,18 @@ export interface S3Settings {
   readonly addressing?: 'path' | 'virtual' | undefined
 }
 
+export interface DirectoryOptions {
+  /** The caller keeps other processes from writing, so a directory needs no hard links. */
+  readonly isOnlyWriter?: boolean | undefined
+}
+
 export interface ObjectStores {
   /**
    * `url` is `s3://bucket/prefix`, `webhdfs://host:port/path`, `swebhdfs://host:port/path`, or a directory. Sends no
    * request. Rejects with `ObjectStoreError` `invalid` for any other URL, or if a package is missing. The settings of
    * this process override `remembered`.
    */
-  open(url: string, remembered?: S3Settings): Promise<ObjectStore>
+  open(url: string, remembered?: S3Settings, options?: DirectoryOptions): Promise<ObjectStore>
 }
 
 /**

@@ -16,8 +16,8 @@ export function nodeHost({ s3 }: { readonly s3?: S3Settings | undefined } = {}):
     processes: nodeProcesses,
     zstd: async (batch) => (await import('./zstd.ts')).nodeZstd(batch),
     objectStores: {
-      open: async (url, remembered) =>
-        (await import('./objects/open.ts')).openObjectStore(url, s3, remembered),
+      open: async (url, remembered, options) =>
+        (await import('./objects/open.ts')).openObjectStore(url, s3, remembered, options),
     },
   }
 }

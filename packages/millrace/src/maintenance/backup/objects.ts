@@ -1,6 +1,11 @@
 /** Access to the object store that holds backups. */
 import { DiskError } from '../../base/host.ts'
-import { type ByteRange, type ObjectStore, ObjectStoreError } from '../../base/object-store.ts'
+import {
+  type ByteRange,
+  type DirectoryOptions,
+  type ObjectStore,
+  ObjectStoreError,
+} from '../../base/object-store.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { type Objects, openObjects } from '../../segment-store/archive/objects.ts'
 import { PAGE_BYTES } from '../../segment-store/log/format/frame.ts'
@@ -9,7 +14,7 @@ import type { ToolAccess } from './chunks.ts'
 /** More unreadable pages in one object are an outage, and no bad sectors. */
 const BAD_PAGES_MAX = 64
 
-export interface DestinationAccess extends ToolAccess {
+export interface DestinationAccess extends ToolAccess, DirectoryOptions {
   readonly onRetry?: ((error: Error) => void) | undefined
 }
 

@@ -4,6 +4,7 @@ import type { Host } from '../../base/host.ts'
 import {
   type ByteRange,
   type ListedObject,
+  type DirectoryOptions,
   type ObjectStore,
   ObjectStoreError,
   type S3Settings,
@@ -59,7 +60,8 @@ export async function openObjects(
     signal,
     onRetry,
     s3,
-  }: {
+    isOnlyWriter,
+  }: DirectoryOptions & {
     readonly s3?: S3Settings | undefined
     readonly signal?: AbortSignal | undefined
     readonly onRetry?: ((error: Error) => void) | undefined
@@ -67,7 +69,7 @@ export async function openObjects(
 ): Promise<Objects> {
   return new Objects({
     host,
-    store: await host.objectStores.open(url, s3),
+    store: await host.objectStores.open(url, s3, { isOnlyWriter }),
     closing: signal ?? new AbortController().signal,
     failsFast: true,
     onEvent: (event) => event.kind === 'failing' && onRetry?.(event.error),

@@ -2,7 +2,13 @@
 import * as fs from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { ByteBudget } from '../../concurrency/byte-budget.ts'
-import { type ObjectStore, ObjectStoreError, type ObjectStoreErrorCode } from '../../object-store.ts'
+import { KeyedQueue } from '../../concurrency/queues.ts'
+import {
+  type DirectoryOptions,
+  type ObjectStore,
+  ObjectStoreError,
+  type ObjectStoreErrorCode,
+} from '../../object-store.ts'
 import { nodeDisk } from '../disk.ts'
 import {
   type Entry,
@@ -15,6 +21,7 @@ import {
 } from './calls.ts'
 
 const NO_LINKS = 'use a file system that has hard links, and mount no other one inside the archive'
+const NO_LINKS_ERRNOS = ['EPERM', 'ENOTSUP', 'ENOSYS']
 const REMEDIES: Readonly<Record<string, readonly [ObjectStoreErrorCode, string]>> = {
   ENOSPC: ['full', 'free space on its volume'],
   EDQUOT: ['full', 'free space on its volume, or raise the quota'],
@@ -33,11 +40,12 @@ const RUNNING_MAX = 2
 const STATS_PER_CALL = 250
 
 /** `root` is an absolute path. The first `create` makes it. */
-export function directoryStore(root: string): ObjectStore {
+export function directoryStore(root: string, { isOnlyWriter = false }: DirectoryOptions = {}): ObjectStore {
   /** From then on, a missing root is a volume that went away, not an empty archive. */
   let rootSeen = false
   let sweptAt = Number.NEGATIVE_INFINITY
   const running = new ByteBudget({ bytesMax: RUNNING_MAX })
+  const renames = new KeyedQueue()
 
   const call = <T>(action: string, signal: AbortSignal | undefined, body: () => Promise<T>): Promise<T> =>
     withTimeout(root, signal, async (limited) => {
@@ -78,6 +86,20 @@ export function directoryStore(root: string): ObjectStore {
   }
 
   /** Unlike `rename`, `link` never replaces a file. */
+  async function linkOrRename(temporary: string, path: string): Promise<'created' | 'exists'> {
+    try {
+      await fs.link(temporary, path)
+      return 'created'
+    } catch (error) {
+      if (!isOnlyWriter || !NO_LINKS_ERRNOS.includes(errnoOf(error))) throw error
+    }
+    return renames.run(path, async () => {
+      if ((await unlessAbsent(fs.stat(path))) !== undefined) return 'exists'
+      await fs.rename(temporary, path)
+      return 'created'
+    })
+  }
+
   async function link(temporary: string, name: string): Promise<'created' | 'exists'> {
     for (let attempt = 1; ; attempt++) {
       try {
@@ -85,8 +107,7 @@ export function directoryStore(root: string): ObjectStore {
           for (const parent of parentsOf(name).reverse())
             await fs.mkdir(join(root, parent), 0o700).catch(ignore('EEXIST'))
         }
-        await fs.link(temporary, join(root, name))
-        return 'created'
+        return await linkOrRename(temporary, join(root, name))
       } catch (error) {
         // NFS reports EEXIST for a link that worked, if it had to repeat the request.
         if (errnoOf(error) === 'EEXIST') return (await fs.stat(temporary)).nlink > 1 ? 'created' : 'exists'

@@ -1,6 +1,11 @@
 import { resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { type ObjectStore, ObjectStoreError, type S3Settings } from '../../object-store.ts'
+import {
+  type DirectoryOptions,
+  type ObjectStore,
+  ObjectStoreError,
+  type S3Settings,
+} from '../../object-store.ts'
 import { readS3Settings } from '../../parsing/s3-settings.ts'
 import { importOptional, MissingPackageError } from '../optional-package.ts'
 import { withTimeout } from './calls.ts'
@@ -13,13 +18,14 @@ export async function openObjectStore(
   url: string,
   s3: S3Settings = {},
   remembered: S3Settings = {},
+  options: DirectoryOptions = {},
 ): Promise<ObjectStore> {
   const scheme = /^([a-z][a-z\d+.-]+):\//i.exec(url)?.[1]?.toLowerCase()
   if (scheme === undefined) {
     if (url === '') throw invalid(`is empty; use ${FORMS}`)
-    return directoryStore(resolve(url))
+    return directoryStore(resolve(url), options)
   }
-  if (scheme === 'file') return directoryStore(pathOf(url))
+  if (scheme === 'file') return directoryStore(pathOf(url), options)
   if (!['s3', 'webhdfs', 'swebhdfs'].includes(scheme)) throw invalid(`has the scheme ${scheme}; use ${FORMS}`)
   const [, authority, path = ''] = /^\w+:\/\/([^/?#]+)((?:\/(?!\.\.?(?:\/|$))[^/?#]+)*)\/?$/.exec(url) ?? []
   if (authority === undefined) throw invalid(`has a query, or a part that is empty, . or ..; use ${FORMS}`)

@@ -56,7 +56,8 @@ export interface CopiedStore {
  */
 export async function copyStore(options: CopyStoreOptions): Promise<CopiedStore> {
   try {
-    return await withDestination(options, options.to, async (objects) =>
+    // `lockDirectory` covers every object that a backup consists of.
+    return await withDestination({ ...options, isOnlyWriter: true }, options.to, async (objects) =>
       copyTo(await open(objects, options), options),
     )
   } finally {
