@@ -13,7 +13,7 @@ import {
 import { ProtocolError } from '../../protocol/protocol-error.ts'
 import { looksLikePosition, parsePosition, tagged, tagOf, textAround } from '../../protocol/position.ts'
 import { showStreamCut } from '../../protocol/stream-cut.ts'
-import { invalidArgument, type MillraceError, positionLost } from '../errors.ts'
+import { invalidArgument, MillraceError, positionLost } from '../errors.ts'
 import {
   isSegmentError,
   type KnownState,
@@ -180,7 +180,10 @@ export async function checkReached(
   for (const [id, state] of states) {
     if (state === undefined) continue
     const [name, offset] = [metadata.nameOf(id), cut.get(id)!]
-    checkTag(name, state, offset, cut.tags?.get(id) ?? NO_ERA)
+    const tag = cut.tags?.get(id) ?? NO_ERA
+    if (tag !== NO_ERA && !state.sealed && tagAt(state, offset) === undefined)
+      await refuseIfCopying(metadata, wait)
+    checkTag(name, state, offset, tag)
     if (offset <= state.writeOffset) continue
     const problem = `The position is past the end of ${metadata.stream}: ${name} ends at ${state.writeOffset}, before offset ${offset}`
     throw invalidArgument(`${problem}. Was the store restored from an older backup, or recreated?`)
@@ -189,12 +192,23 @@ export async function checkReached(
   const unknown = await findUnknown(metadata, missing, wait)
   if (unknown !== undefined) {
     const head = [...(await metadata.head(wait)).keys()]
-    if (head.some((id) => splitSegmentId(id).number <= splitSegmentId(unknown).number))
+    if (head.some((id) => splitSegmentId(id).number <= splitSegmentId(unknown).number)) {
+      await refuseIfCopying(metadata, wait)
       throw otherHistory(metadata.nameOf(unknown))
+    }
     if ((await isOfSet?.()) !== true)
       throw positionLost(metadata.stream, 'the stream was deleted and recreated')
   }
   return taggedBy(cut, states)
+}
+
+/** A mirror may still get what it lacks, so the application must not give its position up. */
+async function refuseIfCopying(metadata: StreamMetadata, wait: Wait): Promise<void> {
+  const { stream } = metadata
+  const mirror = (await metadata.config(wait)).isMirror === true ? await metadata.mirror(wait) : undefined
+  if (mirror === undefined || mirror.state === 'stopped') return
+  const problem = `The mirror ${stream} has not copied the events before this position. Retry, or read at site ${mirror.site}, which knows whether they exist`
+  throw new MillraceError('unavailable', problem, { stream })
 }
 
 /** One of these missing segments that the stream has never had. The others were truncated, which readers report. */

@@ -1,5 +1,6 @@
 import { deepStrictEqual, notStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { SegmentWorker } from '../../controller/stream/segment-worker.ts'
 import { beginClusterEra } from '../../maintenance/repair/rolled-back.ts'
 import type { StreamPolicy } from '../../protocol/admin/policy.ts'
 import { CLUSTER_ARCHIVE } from '../../test-support/cluster/sim-cluster.ts'
@@ -248,3 +249,40 @@ test(
     await rejects(at(us).write(300, { ifTail: tail }), LOST)
   }),
 )
+
+test(
+  'eras: a mirror that lags does not call a position lost',
+  withSites(async (eu, us, sites) => {
+    await at(eu).create(ONE)
+    await mirror(eu, us, sites)
+    sites.cut('eu', 'us')
+    await at(eu).write(100)
+    const positions = [await at(eu).cut('tail')]
+    await at(eu).scale(2)
+    positions.push(await at(eu).cut('tail'))
+    await at(eu).write(101)
+    for (const one of positions) await rejects(after(us, one), { code: 'unavailable', message: /not copied/ })
+    sites.heal()
+    await sites.until(async () => (await after(us, 'head')).length === 2)
+    for (const one of positions) deepStrictEqual(await after(us, one), [101])
+  }),
+)
+
+test('eras: the start of a successor does not fit a backup from the middle of its scale', (t) =>
+  withSites(async (eu) => {
+    await at(eu).create(ONE)
+    await at(eu).write(100)
+    const working = t.mock.method(SegmentWorker.prototype, 'do')
+    // The seal follows the creation of both successors.
+    working.mock.mockImplementationOnce(async function (this: SegmentWorker, ...call) {
+      strictEqual(call[2].kind, 'seal-segment')
+      await eu.backUp('backup')
+      await at(eu).write(200)
+      await this.do(...call)
+    }, 2)
+    await at(eu).scale(2)
+    const position = await at(eu).cut('tail')
+    await eu.restore('backup')
+    await rejects(after(eu, position), LOST)
+    deepStrictEqual(await after(eu, 'head'), [100])
+  })())

@@ -1,5 +1,5 @@
 /** Decides the `Marks` of segments. The era of a stored byte never changes. */
-import { areSameMarks, type Era, eraAt, type Marks } from '../../protocol/era.ts'
+import { areSameMarks, type Era, eraAt, type Marks, tagsDiffer } from '../../protocol/era.ts'
 import { READ_ONLY } from '../../protocol/segment/segment-attributes.ts'
 import type { Operation, SetMarks } from './operation.ts'
 import type { Request } from './requests.ts'
@@ -35,6 +35,16 @@ function mark(segment: Segment, from: number, own: Era): SetMarks | undefined {
   if (marks.length > 0 && marks[marks.length - 1] === era && marks[marks.length - 2]! <= from)
     return undefined
   return { kind: 'marks', segment: segment.id, marks: spliced(marks, from, [0, era]) }
+}
+
+/**
+ * New marks for an empty segment that a later era creates again. Its scale was unfinished at the backup, so its predecessors may
+ * end with other events than they did.
+ */
+export function recreatedMarks(segment: Segment | undefined, era: Era | undefined): Marks | undefined {
+  if (era === undefined || segment?.length !== 0 || segment.sealed || segment.attributes.has(READ_ONLY))
+    return undefined
+  return tagsDiffer(eraAt(segment.marks, 0), era) ? [0, era] : undefined
 }
 
 /** The marks with which a mirror's segment takes further bytes from its source. Undefined if it has them. */

@@ -19,6 +19,7 @@ import { UpdateType } from '../state/attributes.ts'
 import type { Container } from '../container/container.ts'
 import { answerOfIndex, answerOfTime } from '../state/segment-index.ts'
 import { attributeOf } from '../state/segment.ts'
+import { recreatedMarks } from '../state/marks.ts'
 import { readOnlyValues } from '../state/read-only.ts'
 import type { Request } from '../state/requests.ts'
 import { ITEMS_MAX, RUNS_OF_BATCH_MAX, SEGMENT_NAME_BYTES_MAX, TRANSIENTS_MAX } from '../limits.ts'
@@ -161,6 +162,8 @@ export function create(
       name,
       `The name of the segment has ${length} bytes, but the limit is ${SEGMENT_NAME_BYTES_MAX}`,
     )
+  const marks = recreatedMarks(container.find(name), connection.store.storedEra)
+  if (marks !== undefined) container.submit({ kind: 'marks', name, marks })
   return change(
     container,
     { kind: 'create', name, type, attributes: [...firstAttributes(connection), ...segment.attributes] },

@@ -78,7 +78,9 @@ async function readFrom(site: Site, feed: Feed, from: string): Promise<Pick<Repl
     const hasGap = site.diagnostics.slice(reported).some(({ kind }) => kind === 'events-missed')
     return { got: new Set(events.map(idOf)), hasGap }
   } catch (error) {
-    if (!isMillraceError(error) || error.code !== 'position-lost') throw error
-    return { got: error.code, hasGap: false }
+    if (!isMillraceError(error)) throw error
+    // The ledger allows either refusal only where the site lacks a part of the position's history.
+    if (error.code !== 'position-lost' && !error.message.includes('has not copied')) throw error
+    return { got: 'position-lost', hasGap: false }
   }
 }
