@@ -60,3 +60,23 @@ for (const [nth, [when, notice]] of Object.entries(NOTICES).entries())
         await sites.close()
       })
     })
+
+test('second writers: a higher term at a site is only reported to a store that was not restored', async () => {
+  await simulate(1, async (world) => {
+    const sites = await SimSites.start(world, ['eu', 'us'])
+    const [eu, us] = [sites.at('eu'), sites.at('us')]
+    await us.store.site('eu').add({ uri: eu.uri })
+    await orders(eu).write(1)
+    await us.store.mirror(NAME).create({ from: 'eu' })
+    await sites.until(async () => (await stateAt(us)) === 'following')
+    eu.kill()
+    await us.store.mirror(NAME).promote({ force: true })
+    await us.controller.removeSite({ site: 'eu' })
+    await world.sleep(60_000)
+    await eu.crash()
+    await eu.store.site('us').add({ uri: us.uri })
+    await orders(eu).write(2)
+    match(JSON.stringify(eu.server.failingTasks()), /second-writers/)
+    await sites.close()
+  })
+})
