@@ -6,6 +6,7 @@ import { dateOf } from '../../base/date.ts'
 import { nodeClock } from '../../base/node/clock.ts'
 import { nextLoopIteration, orAborted, untilAborted } from '../../base/concurrency/waiting.ts'
 import { asMillraceError } from '../../client/errors.ts'
+import { MillraceError } from '../../client/millrace-error.ts'
 import type { EventBatch } from '../../client/read/events.ts'
 import type { Position } from '../../client/read/positions.ts'
 import { StreamNames } from '../../client/read/stream-names.ts'
@@ -87,7 +88,7 @@ export function streamMember(asked: string, stream: string): string {
 export class EventText {
   /** After the last event of the latest slice. */
   position: string
-  /** Set by `openChecked` if events after the start may be deleted. */
+  /** Whether events after the start may be deleted. It is final after the first `next`. */
   hasGap = false
   readonly range: Range
   /** Those that are not sent yet. Only server-sent events have a message for them. */
@@ -144,7 +145,7 @@ export class EventText {
     this.#stream = stream
     this.range = range
     this.#source = source
-    this.#gaps = range.format === 'sse' ? source.collectGaps() : []
+    this.#gaps = source.collectGaps()
     this.#eventsLeft = range.limit ?? Infinity
     this.position = showCuts(source.position)
   }
@@ -176,7 +177,9 @@ export class EventText {
       this.#walker = new EventWalker(this.#batch)
       this.#walker.next()
       this.#holdBatch()
-      if (this.#gaps.length > 0) return this.#gapText()
+      if (this.#gaps.length === 0) continue
+      if (this.range.format === 'sse') return this.#gapText()
+      this.#noteGaps()
     }
     await this.#names.find(this.#batch.segment, signal)
     const arrival = this.range.details === true ? await this.#arrival(this.#batch, signal) : undefined
@@ -194,6 +197,19 @@ export class EventText {
   close(): Promise<void> {
     this.chargeTo(undefined)
     return this.#source.close()
+  }
+
+  /** NDJSON reports gaps in a header. Once that is sent, only an error can tell the client. */
+  #noteGaps(): void {
+    const { stream } = this.range
+    const { segment } = this.#gaps.splice(0)[0]!
+    if (!this.hasGap && this.#scanned > 0)
+      throw new MillraceError(
+        'not-retained',
+        `Events of ${stream} were deleted before this read reached them. To get the rest, read again from the last position`,
+        { stream, segment },
+      )
+    this.hasGap = true
   }
 
   /** The id follows the last gap, so a client that reconnects hears of each gap once. */

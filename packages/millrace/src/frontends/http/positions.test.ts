@@ -57,3 +57,18 @@ test('http positions: a reader hears once of truncated events, and of deleted se
     seen.push(value)
   deepStrictEqual(seen, [{ kind: 'events-missed', ...gap }, 3])
 })
+
+test('http positions: an NDJSON read fails if a truncation overtakes it', async (t) => {
+  const { store, call } = await serveHttp(t)
+  const orders = store.stream(NAME)
+  // More than the sockets can buffer.
+  await orders.writeAll(Array.from({ length: 100 }, () => 'x'.repeat(250_000)))
+  const response = await call(EVENTS, { headers: { 'accept-encoding': 'identity' } })
+  await orders.truncate('tail')
+  let end = ''
+  await rejects(async () => {
+    for await (const chunk of response.body!) end = (end + Buffer.from(chunk).toString()).slice(-1000)
+  })
+  const [, position] = /"position":"([^"]+)"}\n{"error":.*not-retained/.exec(end)!
+  strictEqual((await call(`${EVENTS}?from=${position}`)).headers.get('millrace-gap'), 'true')
+})
