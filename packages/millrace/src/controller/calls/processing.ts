@@ -114,7 +114,7 @@ function requireStarts(starts: unknown): void {
 async function runOf(
   parts: Parts,
   open: ScopeTable,
-  { config, run }: GroupRecord,
+  { config, run, results }: GroupRecord,
   request: ProcessingRequest,
 ): Promise<ProcessingRun | 'stale' | 'no-table'> {
   const { scope, readerGroup, table, groupId, fetched } = request
@@ -139,7 +139,7 @@ async function runOf(
     if (hasNew(run.promoted, moves.promoted))
       throw refusal(
         'its stream was restored or has been at another site, and tables are not mirrored',
-        CONTINUE,
+        await adviceFor(parts, results),
       )
     if (run.table !== table)
       throw refusal(
@@ -156,7 +156,7 @@ async function runOf(
   if ((hasMirror || isPromoted) && (await isCopy(parts, open, readerGroup)))
     throw refusal(
       'its position is a copy from another site or a backup, and tables are not mirrored',
-      CONTINUE,
+      await adviceFor(parts, results),
     )
   const hasStart =
     request.isFromHead || generation > 0n || config.startingStreamCuts.some(({ cut }) => cut.size > 0)
@@ -176,6 +176,19 @@ async function runOf(
     ...moves,
     ...(starts && { starts }),
   }
+}
+
+/** A copied position does not wait for the outputs that have no mirror. */
+async function adviceFor({ scopes, streams }: Parts, results: GroupRecord['results']): Promise<string> {
+  const missing: string[] = []
+  for (const output of results?.outputs ?? []) {
+    const { scope, name } = parseScopedName(output)
+    const open = await scopes.open(scope)
+    if ((open && (await streams.peek(open, name))) === undefined) missing.push(output)
+  }
+  return missing.length === 0
+    ? CONTINUE
+    : `This site lacks its earlier outputs in ${missing.join(', ')}. To write all outputs again, call group.reset('head'). To continue without them, call group.reset(await group.checkpoint())`
 }
 
 function hasNew(before: readonly string[], now: readonly string[]): boolean {

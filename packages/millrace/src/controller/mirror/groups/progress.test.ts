@@ -320,3 +320,14 @@ for (const how of ['continues', 'is replaced'])
       { settings: () => ({ listen: { kafka: { address: { host: '0.0.0.0', port: 9092 } } } }) },
     ),
   )
+
+test(
+  'mirrored progress: after a promotion, process() names the outputs that the site lacks',
+  withSites(async (eu, us, sites) => {
+    await work(eu, 1)
+    await mirror(sites, IN)
+    await sites.world.sleep(COPIED_MS)
+    await us.store.mirror(IN).promote({ force: true })
+    await rejects(work(us), /lacks its earlier outputs in default\/out.*reset\('head'\)/)
+  }),
+)
