@@ -1,6 +1,6 @@
 /** Mirrors what makes a stream a Kafka topic: its partitions, order logs, bases and committed offsets. See docs/formats/kafka.md. */
 import { inParallel } from '../../base/concurrency/queues.ts'
-import { readFully } from '../../client/wire/segment-calls.ts'
+import { readFully, unlessMissing } from '../../client/wire/segment-calls.ts'
 import { includes } from '../../protocol/access/resources.ts'
 import { messageOfText, textOfMessage } from '../../protocol/controller/local-messages.ts'
 import { type CallContext, ControllerError } from '../../protocol/controller/service.ts'
@@ -38,7 +38,7 @@ import { aliasOf, topicOf } from '../topics.ts'
 import type { CopierHooks, CopyContext } from './copying/copier.ts'
 import type { MirrorParts } from './parts.ts'
 import type { Replica } from './copying/replica.ts'
-import type { Part } from './copying/transfer.ts'
+import { endsAlike, type Part } from './copying/transfer.ts'
 
 /** The source's side. Each method does nothing for a stream that is no topic, and so loads no broker for it. */
 export class SourceTopics {
@@ -194,12 +194,25 @@ export class TopicCopies implements CopierHooks {
     else await connection.context.controllerOnce.getTopicOffsets(name, { signal })
   }
 
-  async #adopt(
-    { open, name, record, replica }: CopyContext,
-    source: TopicRound,
-    { wasCompacted }: Round['settings'],
-  ): Promise<void> {
+  /** Whether the source's order log continues the local one, which may have the only offsets of older events. */
+  async #isContinued(
+    { name, record, source, signal }: CopyContext,
+    { partitions, cuts }: TopicRound,
+    home: number,
+  ): Promise<boolean> {
+    const { segments } = this.#parts
+    const segment = partitionSegmentName(name, home, 'log')
+    const cut = cuts[partitions.findIndex((one) => one.home === home)]
+    const own = await unlessMissing(segments.segmentState(segment))
+    if (own === undefined || cut === undefined || record.settings.wasCompacted) return false
+    const shared = { segment, from: Math.max(own.startOffset, cut.log.from), to: own.writeOffset }
+    if (shared.to - shared.from < ENTRY_PREFIX_BYTES || shared.to > cut.log.to) return false
+    return endsAlike([segments, source.segments], shared, signal)
+  }
+
+  async #adopt(context: CopyContext, source: TopicRound, { wasCompacted }: Round['settings']): Promise<void> {
     const { segments, streams, containers, host } = this.#parts
+    const { open, name, record, replica } = context
     const { partitions } = source
     // After a forced promotion elsewhere, this site's order logs may have entries that the source lacks. Those of a
     // topic are its only copy, and `divergence` has checked them against the fork.
@@ -208,6 +221,7 @@ export class TopicCopies implements CopierHooks {
         [...partitions, ...(record.topic?.layout?.partitions ?? [])].map(({ home }) => home),
       )
       await inParallel([...homes], CALL_CONCURRENCY, async (home) => {
+        if (await this.#isContinued(context, source, home)) return
         for (const which of PARTITION_SEGMENTS)
           await segments.deleteSegment(partitionSegmentName(name, home, which))
       })
