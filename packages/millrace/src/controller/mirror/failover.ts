@@ -177,7 +177,7 @@ export class Failover implements CopierHooks {
     const { copiers, queueCopies } = this.#parts
     return copiers().paused(open, stream, async (copier) => {
       if (copier === undefined) return
-      if (force) return queueCopies.requireFreeNames(copier.replica)
+      if (force) return queueCopies.checkLocally(copier.replica)
       // The stream's own promotion reports a round that fails.
       const round = await copier.round().catch(() => undefined)
       if (round && !round.isPartial && !round.isMirror)
@@ -232,7 +232,7 @@ export class Failover implements CopierHooks {
       if (copier === undefined) return
       await this.#parts.streams.requireAllowed(open, stream, 'promote')
       await this.#parts.queueCopies.noteCaller(copier.replica, call)
-      if (force && !withoutQueues) await this.#parts.queueCopies.requireFreeNames(copier.replica)
+      if (force && !withoutQueues) await this.#parts.queueCopies.checkLocally(copier.replica)
       if (force || (await copier.replica.record()).continuedIn !== undefined) return
       await this.#askToStepDown(copier, await this.#prepare(copier), { withoutQueues, dryRun: true })
     })
@@ -257,7 +257,7 @@ export class Failover implements CopierHooks {
       await finishSwitch(this.#parts, open, stream)
       await queueCopies.noteCaller(copier.replica, call)
       if (!force) return { name, ...(await this.#handOver(copier, withoutQueues)) }
-      await (withoutQueues ? queueCopies.drop(copier.replica) : queueCopies.requireFreeNames(copier.replica))
+      await (withoutQueues ? queueCopies.drop(copier.replica) : queueCopies.checkLocally(copier.replica))
       return { name, ...(await this.#force(copier)), ...(await queueCopies.report(open, stream)) }
     })
   }

@@ -201,6 +201,7 @@ test(
     deepStrictEqual(await us.store.mirrors(), [])
     await mirror()
     await refused(/shop\/dead.*no running mirror/)
+    await rejects(us.store.mirror(NAME).promote({ force: true }), /stream create shop\/dead/)
     await scene.sites.until(async () => (await us.store.mirrors())[0]!.warning?.includes(DEAD), COPY_MS, 1000)
     await mirror(DEAD)
     const rival = streamAt(us, 'shop/other').queue('work')
@@ -227,6 +228,7 @@ for (const old of ['eu', 'us'])
         await run(eu, ['a'])
         await mirror()
         await rejects(us.store.mirror(NAME).promote(), { code: 'conflict', message: /upgrade --finish/ })
+        ok((await us.store.mirrors())[0]!.warning?.includes('queues are not copied'))
         await sites.at(old).finishUpgrade()
         await sites.world.sleep(1000)
         await us.store.mirror(NAME).promote()
@@ -298,5 +300,27 @@ test(
     await us.store.mirror(NAME).promote()
     await queueAt(us).reset('head')
     deepStrictEqual(await run(us), ['a', 'b'])
+  }),
+)
+
+test(
+  'queue copies: a rejoin keeps the offsets of events that only the new source has truncated',
+  play(async ({ sites, eu, us, mirror }) => {
+    await streamAt(eu).write('a')
+    await run(eu)
+    const cut = await streamAt(eu).cut('tail')
+    await streamAt(eu).write('b')
+    await run(eu)
+    await mirror()
+    await us.store.mirror(NAME).promote({ force: true })
+    await streamAt(us).truncate(cut)
+    await streamAt(us).write('c')
+    for (let pass = 0; pass < 2; pass++) await (await us.server.broker()).partitions.clean()
+    await eu.store.mirror(NAME).rejoin()
+    await following(sites, eu)
+    await eu.store.mirror(NAME).promote()
+    await queueAt(eu).reset('head')
+    await queueAt(eu).resume()
+    deepStrictEqual(await run(eu), ['a', 'b', 'c'])
   }),
 )

@@ -27,7 +27,14 @@ import type { LaterRounds } from '../groups/later-rounds.ts'
 import type { MirrorParts } from '../parts.ts'
 import type { Sites } from '../sites.ts'
 import { atBroker } from '../topics.ts'
-import { type Move, refusal, requireFreeNames, requireMovable, requireNoQueues } from './refusals.ts'
+import {
+  type Move,
+  refusal,
+  requireDeadLetters,
+  requireFreeNames,
+  requireMovable,
+  requireNoQueues,
+} from './refusals.ts'
 
 interface Parts extends MirrorParts {
   readonly sites: Sites
@@ -36,12 +43,16 @@ interface Parts extends MirrorParts {
 
 /** Begins the keys in `LaterRounds`. */
 const KEY = 'queue\0'
+const NOT_COPIED =
+  "Some queues are not copied, so retention here can delete their jobs. Both sites need format 10, and the site's credentials need `read` on the queues' groups"
 
 export class QueueCopies implements CopierHooks {
   readonly #parts: Parts
   /** What the last copy of a mirror's definitions depended on. */
   readonly #listed = new WeakMap<Replica, string>()
   readonly #warnings = new WeakMap<Replica, readonly string[]>()
+  /** The mirrors that lack a queue of their source. */
+  readonly #incomplete = new WeakSet<Replica>()
 
   constructor(parts: Parts) {
     this.#parts = parts
@@ -50,18 +61,23 @@ export class QueueCopies implements CopierHooks {
   /** A queue's definition arrives before its later events, so retention here cannot delete a job that it has not heard of. */
   async beforeRound(context: CopyContext, { queues, run }: Round): Promise<void> {
     const { open, name, replica } = context
+    if (!queues?.count) this.#incomplete.delete(replica)
     if (!queues?.count && dormantOf(context.record).length === 0) return
     const { mirror } = await replica.record()
     // The successor still needs the frozen queues.
-    if (mirror.successor !== undefined || !this.#parts.streams.format.allows('queueCopies')) return
+    if (mirror.successor !== undefined) return
     if (
       !queues?.count ||
       (!mirror.isRestore && (await setOfSites(this.#parts, open, name.stream, mirror.site)))
     )
       return this.drop(replica)
+    if (!this.#parts.streams.format.allows('queueCopies')) return void this.#incomplete.add(replica)
     const inputs = `${run}/${queues.version}`
     if (this.#listed.get(replica) === inputs) return
-    await this.#define(context, await this.#list(moveOf(context)))
+    const listing = await this.#list(moveOf(context))
+    const defined = await this.#define(context, listing)
+    if (listing.hasHidden || defined.length < listing.queues.length) this.#incomplete.add(replica)
+    else this.#incomplete.delete(replica)
     this.#listed.set(replica, inputs)
   }
 
@@ -105,7 +121,7 @@ export class QueueCopies implements CopierHooks {
   }
 
   warnings(replica: Replica): readonly string[] {
-    return this.#warnings.get(replica) ?? []
+    return [...(this.#incomplete.has(replica) ? [NOT_COPIED] : []), ...(this.#warnings.get(replica) ?? [])]
   }
 
   /** Rejects with `conflict` if the definitions show that the queues cannot move. Undefined if there are none to copy. */
@@ -190,10 +206,12 @@ export class QueueCopies implements CopierHooks {
     await replica.update({ promotedBy: { name: call.identity.name, oidc: call.identity.oidc } })
   }
 
-  /** The one check that a forced promotion needs. */
-  async requireFreeNames(replica: Replica): Promise<void> {
+  /** The checks that need no source, and so apply to a forced promotion. */
+  async checkLocally(replica: Replica): Promise<void> {
     const record = await replica.record()
-    await requireFreeNames(this.#parts, moveOf({ name: replica.name, record }), dormantOf(record))
+    const move = moveOf({ name: replica.name, record })
+    await requireFreeNames(this.#parts, move, dormantOf(record))
+    if (!move.isRestore) await requireDeadLetters(this.#parts, move, dormantOf(record))
   }
 
   /** Stores the record of a promotion, which `promoted` makes. The same write turns the dormant queues into working ones. */

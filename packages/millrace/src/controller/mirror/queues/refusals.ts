@@ -1,6 +1,6 @@
 /** Why the queues of a stream cannot move to this site. These checks need only their definitions, and change nothing. */
 import type { QueueListing } from '../../../protocol/admin/queue-copies.ts'
-import type { Subscription } from '../../../protocol/admin/queues.ts'
+import { DEAD_LETTER_TAG, type Subscription } from '../../../protocol/admin/queues.ts'
 import { rejection } from '../../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../../protocol/controller/service.ts'
 import type { StreamName } from '../../../protocol/names.ts'
@@ -64,6 +64,22 @@ export async function requireFreeNames(
       throw refusal(
         move,
         `this site has another queue named ${one.queue}, which reads ${move.scope}/${other}. Delete that queue`,
+      )
+  }
+}
+
+/** A copied cursor has passed the dead letters. Without their stream, a forced promotion would drop those jobs unnoticed. */
+export async function requireDeadLetters(
+  parts: MirrorParts,
+  move: Move,
+  queues: readonly Subscription[],
+): Promise<void> {
+  for (const one of queues) {
+    const { deadLetter } = one.policy
+    if (deadLetter !== null && (await findDeadLetters(parts, one)) === undefined)
+      throw refusal(
+        move,
+        `${deadLetter}, the dead-letter stream of ${one.queue}, has no mirror here, so its jobs would stay at site ${move.site}. To continue without those jobs, run \`millrace stream create ${deadLetter} --metadata --tag ${DEAD_LETTER_TAG}\` and promote again`,
       )
   }
 }

@@ -152,7 +152,7 @@ async function finish(
     moved = await restoreGroups(parts, await copier.context())
     await restoreOffsets(parts, await copier.context())
   }
-  await (withoutQueues ? queueCopies.drop(replica) : queueCopies.requireFreeNames(replica))
+  await (withoutQueues ? queueCopies.drop(replica) : queueCopies.checkLocally(replica))
   await queueCopies.noteCaller(replica, call)
   const reason = 'The restore is unfinished. Run `millrace stream restore` again'
   await parts.failover.fork(copier, reason, (now) => ({
