@@ -1,4 +1,4 @@
-import { rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
 import { Code } from '../protocol/kafka/errors.ts'
 import { Kafka } from '../test-support/combined/kafka.ts'
@@ -12,7 +12,7 @@ for (const isVersion2 of [false, true])
       const router = new Kafka(world.node('producer').host, site.machines)
       await router.createTopic('t', 1, {})
       const send = (producer: Producer, value: number) =>
-        producer.send({ topic: 't', partition: 0 }, [[value]])
+        producer.send({ topic: 't', partition: 0 }, [[{ id: value, key: 'key', note: '' }]])
       const begin = async (transactionalId: string, value: number): Promise<Producer> => {
         const parts = { world, router, history: { place: () => undefined } }
         const producer = new Producer(parts, { transactionalId, timeoutMs: 600_000, isVersion2 })
@@ -28,6 +28,9 @@ for (const isVersion2 of [false, true])
       for (const producer of [open, idle]) await rejects(producer.end(true), { code: Code.PRODUCER_FENCED })
       await (await begin('open', 5)).end(true)
       await world.sleep(2000)
-      strictEqual((await router.readAll('t')).length, 2)
+      deepStrictEqual(
+        (await router.readAll('t')).map(({ id }) => id),
+        [1, 5],
+      )
     }),
   )
