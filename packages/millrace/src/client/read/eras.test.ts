@@ -286,3 +286,53 @@ test('eras: the start of a successor does not fit a backup from the middle of it
     await rejects(after(eu, position), LOST)
     deepStrictEqual(await after(eu, 'head'), [100])
   })())
+
+for (const [kind, policy] of Object.entries(KINDS))
+  test(
+    `eras: a rejoin ends the open readers of a ${kind} that have read a lost event`,
+    withSites(async (eu, us, sites) => {
+      await at(eu).create(policy)
+      await at(eu).write(100)
+      await mirror(eu, us, sites)
+      sites.cut('eu', 'us')
+      await at(eu).write(200)
+      const read = async (busy?: Promise<void>): Promise<void> => {
+        for await (const { value } of at(eu).read()) {
+          if (value === 200) await busy
+          if (value === 300) return
+        }
+      }
+      let resume!: () => void
+      const rejoined = new Promise<void>((resolve) => (resume = resolve))
+      const readers = Promise.all([rejects(read(), LOST), rejects(read(rejoined), LOST)])
+      await us.store.mirror(NAME).promote({ force: true })
+      await at(us).writeAll([300, 301])
+      sites.heal()
+      await eu.store.mirror(NAME).rejoin({ from: 'us' })
+      await sites.until(async () => (await after(eu, 'head')).length === 3)
+      resume()
+      await readers
+    }),
+  )
+
+test(
+  'eras: an open reader that has read no lost event waits until a rejoin has copied its segments again',
+  withSites(async (eu, us, sites) => {
+    await at(eu).create({ ...ONE, metadata: true })
+    await at(eu).scale(8)
+    await at(eu).write(100)
+    await mirror(eu, us, sites)
+    sites.cut('eu', 'us')
+    // This key is in another segment than the reader's.
+    await at(eu).write(200)
+    const seen: number[] = []
+    const reading = (async () => {
+      for await (const { value } of at(eu).read({ key: '100' })) if (seen.push(value) === 2) break
+    })()
+    await us.store.mirror(NAME).promote({ force: true })
+    await at(us).write(100)
+    sites.heal()
+    await eu.store.mirror(NAME).rejoin({ from: 'us' })
+    await reading
+  }),
+)

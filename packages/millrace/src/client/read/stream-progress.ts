@@ -2,10 +2,11 @@
  * Decides which segments of one stream a reader without a group reads, from one cut and optionally up to another. To
  * preserve per-key order, a segment is read only after all its predecessors are finished.
  */
+import { Backoff } from '../../base/concurrency/waiting.ts'
 import type { Host } from '../../base/host.ts'
 import { type Era, eraAt, type Marks, NO_ERA } from '../../protocol/era.ts'
 import { tagged } from '../../protocol/position.ts'
-import { streamReplaced } from '../errors.ts'
+import { isMillraceError, streamReplaced } from '../errors.ts'
 import type { Claim } from './events.ts'
 import { isSegmentError, type SegmentCalls, type SegmentState } from '../wire/segment-calls.ts'
 import {
@@ -19,7 +20,7 @@ import {
 import type { SegmentChunk, SegmentReaders } from './segment-readers.ts'
 import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
 import type { WantedKey } from '../find/key.ts'
-import { checkTag, otherHistory, stateUnlessLost, tagAt, withTags } from './cuts.ts'
+import { checkReached, checkTag, otherHistory, stateUnlessLost, tagAt, withTags } from './cuts.ts'
 
 /** Events lost to truncation or, if `error` is set, to corruption. */
 export interface Gap {
@@ -210,6 +211,7 @@ export class StreamProgress {
         await this.#leave(id, signal)
         break
       case 'missing':
+        if (await this.#isCopiedAgain(claim, signal)) return this.#read(id, claim.offset, claim.tag)
         // Only a truncation is a gap. The lookup rejects if the whole stream was deleted.
         if ((await this.#metadata.after(id, { signal })) === 'replaced')
           throw streamReplaced(this.#metadata.stream)
@@ -217,6 +219,8 @@ export class StreamProgress {
         await this.#leave(id, signal)
         break
       case 'failed':
+        // After a rejoin, the offset can be beyond the end of a sealed segment.
+        if (isSegmentError(chunk.error, 'invalid')) await this.#checkedState(claim, signal)
         if (!isSegmentError(chunk.error, 'data-loss') || !(await this.#metadata.isGone(id, { signal })))
           throw chunk.error
         this.#options.onGap({ segment, from: claim.offset, to: undefined })
@@ -233,6 +237,25 @@ export class StreamProgress {
     const state = await stateUnlessLost(this.#options.segments.segmentState(segment, { signal }))
     if (state !== undefined) checkTag(segment, state, offset, tag)
     return state
+  }
+
+  /** A rejoin deletes a segment, and copies it again under its name. Waits for the copy, and rejects if it lacks what was read. */
+  async #isCopiedAgain({ id, offset, tag }: SegmentClaim, signal: AbortSignal | undefined): Promise<boolean> {
+    if (tag === NO_ERA) return false
+    const [{ host, segments }, wait] = [this.#options, { signal }]
+    const [segment, cut] = [this.#metadata.nameOf(id), tagged(new Map([[id, offset]]), new Map([[id, tag]]))]
+    const backoff = new Backoff(host)
+    for (let isComplete = false; ; await backoff.wait(signal)) {
+      try {
+        // The caller handles a recreated stream.
+        await checkReached(this.#metadata, segments, { cut, wait, isOfSet: async () => true })
+        return (await stateUnlessLost(segments.segmentState(segment, wait))) !== undefined
+      } catch (error) {
+        if (!isMillraceError(error) || error.code !== 'unavailable' || isComplete) throw error
+        const mirror = await this.#metadata.mirror(wait)
+        isComplete = mirror === undefined || mirror.state === 'following'
+      }
+    }
   }
 
   /** The store may have been restored while the segment's end waited for the application. */
