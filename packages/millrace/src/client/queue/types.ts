@@ -47,7 +47,8 @@ export interface QueueOptions {
 export interface Job<T> extends Pick<Event<T>, 'value' | 'key' | 'headers' | 'time' | 'raw' | 'stream'> {
   /**
    * `partition:offset:tag`, which works as an idempotency key. It stays the same on each attempt, and after a restore or a
-   * promotion. No other event of the stream gets it, even if the stream is restored or recreated.
+   * promotion. No other event of the stream gets it, even if the stream is restored or recreated. In a partition with several
+   * segments or a Kafka producer, a job that was written just before the backup or the outage can get a new id.
    */
   readonly id: string
   /** Starts at 1. */
