@@ -91,8 +91,8 @@ test('reset: a cut that the stream never had is rejected before it can harm a gr
       message: `Invalid position ${shown}. Expected 'head', 'tail', a saved position, a Date or { agoMs }`,
     })
   for (const cut of [partlyKnown, await later!.cut('tail')]) {
-    await rejects(group.reset(cut), { code: 'invalid-argument' })
-    await rejects(orders!.group('new', { from: cut }).create(), { code: 'invalid-argument' })
+    await rejects(group.reset(cut), { code: 'position-lost' })
+    await rejects(orders!.group('new', { from: cut }).create(), { code: 'position-lost' })
   }
   deepStrictEqual([(await group.lag()).events, await valuesOf(orders!.group('new'))], [1, [1, 2]])
   await rejects(orders!.group('billing', { keeps: 'unread' }).create(), { code: 'group-mismatch' })

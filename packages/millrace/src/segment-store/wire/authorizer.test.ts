@@ -44,6 +44,7 @@ const EXAMPLES = {
   args: { continuationToken: Buffer.alloc(0), fromKey: Buffer.alloc(0), toKey: Buffer.alloc(0) },
   attributeUpdates: [],
   tiering: undefined,
+  marks: undefined,
   parts: '',
   lengths: [],
   eventCounts: [],
