@@ -5,7 +5,7 @@ import { text } from 'node:stream/consumers'
 import { MillraceError, type Store } from 'millrace'
 
 const PAGE = readFileSync(new URL('index.html', import.meta.url))
-const STALE = new Set(['stream-not-found', 'position-lost', 'invalid-argument']) // A position from a deleted store.
+const STALE = new Set(['stream-not-found', 'position-lost', 'invalid-argument', 'decode']) // From a deleted store.
 
 export function chatServer(store: Store): Server {
   // Events without a key have one order, so everyone sees the same conversation.
