@@ -139,7 +139,7 @@ async function runOf(
     if (hasNew(run.promoted, moves.promoted))
       throw refusal(
         'its stream was restored or has been at another site, and tables are not mirrored',
-        await adviceFor(parts, results),
+        await adviceFor(parts, results, table),
       )
     if (run.table !== table)
       throw refusal(
@@ -156,7 +156,7 @@ async function runOf(
   if ((hasMirror || isPromoted) && (await isCopy(parts, open, readerGroup)))
     throw refusal(
       'its position is a copy from another site or a backup, and tables are not mirrored',
-      await adviceFor(parts, results),
+      await adviceFor(parts, results, table),
     )
   const hasStart =
     request.isFromHead || generation > 0n || config.startingStreamCuts.some(({ cut }) => cut.size > 0)
@@ -179,16 +179,25 @@ async function runOf(
 }
 
 /** A copied position does not wait for the outputs that have no mirror. */
-async function adviceFor({ scopes, streams }: Parts, results: GroupRecord['results']): Promise<string> {
+async function adviceFor(
+  { scopes, streams }: Parts,
+  results: GroupRecord['results'],
+  table: string,
+): Promise<string> {
   const missing: string[] = []
   for (const output of results?.outputs ?? []) {
     const { scope, name } = parseScopedName(output)
     const open = await scopes.open(scope)
     if ((open && (await streams.peek(open, name))) === undefined) missing.push(output)
   }
-  return missing.length === 0
-    ? CONTINUE
-    : `This site lacks its earlier outputs in ${missing.join(', ')}. To write all outputs again, call group.reset('head'). To continue without them, call group.reset(await group.checkpoint())`
+  const fill =
+    table &&
+    `The table ${table} lacks the other site's updates. Fill it first, or empty it and process all events again with group.reset('head'). `
+  const next =
+    missing.length === 0
+      ? CONTINUE
+      : `This site lacks its earlier outputs in ${missing.join(', ')}. To write all outputs again, call group.reset('head'). To continue without them, call group.reset(await group.checkpoint())`
+  return fill + next
 }
 
 function hasNew(before: readonly string[], now: readonly string[]): boolean {

@@ -140,7 +140,7 @@ async function copyChunk(
     store,
     signal,
     onCorruption,
-    remedy = "Run 'millrace repair' to see what can be done",
+    remedy = "Run 'millrace repair --from BACKUPS' to put back what the backups have",
   }: CopyChunksOptions,
   name: string,
   target: { bytes: number | undefined; hasLoss: boolean },
