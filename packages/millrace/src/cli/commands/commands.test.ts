@@ -391,7 +391,7 @@ test(
     strictEqual((await run(['group', 'list'])).stdout, 'demo/late\n')
     match(
       (await run(['group', 'describe', 'demo/late'])).stdout,
-      /^demo\/late\n +reads +demo\/orders\n +lag +about 1 event, 13 bytes, oldest written (just now|\d+ seconds? ago)\n +readers +none\n +UNFINISHED EVENT .*\n +demo\/orders\/0\.\S+:14-13 +next .* after\n$/,
+      /^demo\/late\n +reads +demo\/orders\n +lag +about 1 event, 13 bytes, oldest written (just now|\d+ seconds? ago)\n +readers +none\n +UNFINISHED EVENT .*\n +demo\/orders\/0\.\S+:14-13@\w{10} +next .* after\n$/,
     )
     strictEqual((await run(['read', 'demo/orders', '--group', 'late'])).stdout, 'after\n')
     deepStrictEqual(JSON.parse((await run(['group', 'describe', 'demo/late', '--json'])).stdout), {

@@ -1,6 +1,7 @@
 import { deepStrictEqual, notStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { deferred } from '../../base/concurrency/deferred.ts'
+import { untagged } from '../../test-support/harness/values.ts'
 import {
   aroundCalls,
   connect,
@@ -277,9 +278,11 @@ test(
     await orders.writeAll(numbered(0, 10))
     const billing = orders.group('billing')
     await idsOf(billing.reader({ until: 'tail' }))
-    const from = await orders.cut('tail')
+    const tail = await orders.cut('tail')
     await orders.delete()
     await orders.writeAll(numbered(10, 20))
+    await rejects(billing.reset(tail), { code: 'position-lost' })
+    const from = untagged(tail)
     // The stream may also be deleted during a reset, or before the first reader of a new group.
     await billing.reset(from)
     for (const group of [billing, orders.group('new', { from })])

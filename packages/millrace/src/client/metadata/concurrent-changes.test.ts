@@ -73,7 +73,7 @@ test('metadata: the checkpoint of a finished group does not skip events of a con
     await idsOf(orders.read({ from: cuts['shop/orders']!, until: 'tail' })).then(
       (ids) => deepStrictEqual(sorted(ids), idRange(100, 110)),
       // It was taken before.
-      (error: unknown) => ok(isMillraceError(error) && error.code === 'stream-not-found'),
+      (error: unknown) => ok(isMillraceError(error) && error.code === 'position-lost'),
     )
   }))
 
