@@ -154,7 +154,7 @@ for (const [kind, policy] of Object.entries(KINDS).filter(([, { compact }]) => !
       deepStrictEqual(await scene.events(), [])
     }))
 
-test('stream restore: a queue does not come back, and a new one needs a start', () =>
+test('stream restore: a queue comes back, and a new one needs a start', () =>
   play(async (scene) => {
     await scene.stream().create()
     await scene.stream().queue('work').create()
@@ -162,8 +162,9 @@ test('stream restore: a queue does not come back, and a new one needs a start', 
     await scene.backUp()
     await scene.stream().delete()
     await scene.restore()
-    await rejects(scene.stream().queue('work').create(), /restored from a backup.*`from`/)
-    strictEqual((await scene.stream().queue('work', { from: 'head' }).receive({ limit: 9 })).length, 3)
+    await rejects(scene.stream().queue('new').create(), /restored from a backup.*`from`/)
+    strictEqual((await scene.stream().queue('work').receive({ limit: 9 })).length, 3)
+    strictEqual((await scene.stream().queue('new', { from: 'head' }).receive({ limit: 9 })).length, 3)
   }))
 
 for (const [kind, policy] of Object.entries(KINDS))
