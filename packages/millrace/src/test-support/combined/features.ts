@@ -42,6 +42,8 @@ const FEATURES = {
   delays: [0.4, 'queues'],
   'full budgets': [0.4, 'queues'],
   'stream restores': [0.5, 'queues'],
+  /** Planned promotions pass `withoutQueues`. */
+  'abandoned queues': [0.15, 'queues'],
   process: [0.25],
   'idempotency keys': [0.3],
   'shared states': [0.3],

@@ -10,7 +10,7 @@ import { COMBINED_BUGS } from './planted-bugs.ts'
 import { ACTIONS, COMBINED, playCombined } from './scenario.ts'
 
 /** Cheap seeds that together cover every feature, action and effect. */
-const SEEDS = [60, 61, 1005, 1012, 1031, 1053, 1063, 1103, 1104, 1106, 1140]
+const SEEDS = [30, 45, 52, 60, 61, 322, 1005, 1012, 1031, 1053, 1063, 1103, 1104, 1106, 1140]
 
 /** An action proves nothing unless these follow from it. */
 const EFFECTS = [

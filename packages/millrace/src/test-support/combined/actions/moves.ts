@@ -37,9 +37,10 @@ export async function promoteWithQueue(run: Run, feed: Feed): Promise<boolean> {
   const { secondary, world } = run
   const mirror = secondary.mirror(feed.target)
   const queue = workingQueue(run, feed)
+  const withoutQueues = run.has('abandoned queues')
   try {
-    await run.retry(() => mirror.promote())
-    return queue !== undefined
+    await run.retry(() => mirror.promote({ withoutQueues }))
+    return queue !== undefined && !withoutQueues
   } catch (error) {
     if (!queue || !isMillraceError(error) || !error.message.includes('has deleted the event')) throw error
     feed.expire(world.nowMs)
