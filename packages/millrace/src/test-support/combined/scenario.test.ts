@@ -85,10 +85,10 @@ test('simulation: all features work together', async () => {
 })
 
 test('simulation: the model and the ledger import nothing from the product', () => {
-  for (const file of ['model.ts', 'ledger.ts', 'positions.ts'])
+  for (const file of ['model.ts', 'ledger.ts', 'positions.ts', 'job-ids.ts'])
     doesNotMatch(
       readFileSync(join(import.meta.dirname, file), 'utf8'),
-      /from '(?!node:|\.\/(model|positions)\.ts)/,
+      /from '(?!node:|\.\/(model|positions|job-ids)\.ts)/,
     )
 })
 
