@@ -1,6 +1,7 @@
 /**
  * Runs the snippets of the README and the guide. The `ts` blocks of a page form one program, which must print the page's
  * `text` blocks. Each `ts no-run` block is only type-checked, on its own. Each `ts test` block is a test file, which must pass.
+ * A block that names a file, such as `ts examples/jobs/worker.ts`, must be an excerpt of it.
  * guide-shell.slow.test.ts runs the `sh` blocks.
  */
 import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
@@ -18,7 +19,7 @@ import { slowTest } from '../packages/millrace/src/test-support/size.ts'
 import { ROOT } from './jobs.ts'
 import { deadLinks } from './links.ts'
 import { METRICS_PAGE, metricsPage } from './metrics-page.ts'
-import { blocksOf, PAGES } from './snippets.ts'
+import { blocksOf, excerptsOf, PAGES } from './snippets.ts'
 
 // Inside the checkout, where `import 'millrace'` finds the package.
 mkdirSync(join(ROOT, 'dist'), { recursive: true })
@@ -92,6 +93,13 @@ for (const engine of ['flink', 'spark', 'beam', 'hadoop'])
     const missing = blocks.filter((block) => !sources.some((source) => source.includes(squeezed(block))))
     deepStrictEqual(missing, [])
   })
+
+test('docs: a snippet that names a file is an excerpt of it', () => {
+  const differing = PAGES.flatMap(excerptsOf).filter(
+    ({ file, block }) => !squeezed(readFileSync(join(ROOT, file), 'utf8')).includes(squeezed(block)),
+  )
+  deepStrictEqual(differing, [])
+})
 
 test('docs: the TypeScript snippets compile', () => {
   const config = {
