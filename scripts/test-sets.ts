@@ -9,6 +9,8 @@ const PATTERNS = [
   '{scripts,bench,examples}/**/*.test.ts',
   'interop/soak/*.test.ts',
 ]
+/** These examples have their own dependencies, so interop/recipes runs them. */
+const RECIPES = 'examples/{from-bullmq,nextjs,postgres}/**'
 const LONG_LIST = join(ROOT, 'scripts/long-tests.txt')
 /** The fastest files are short, up to this share of the time of all files. Unlike seconds, a share fits every machine. */
 const SHORT_SHARE = 0.1
@@ -50,7 +52,7 @@ export function wholePathFiles(): string[] {
 
 /** All three sets. Paths are relative to the repository, and have forward slashes. */
 export function testFiles(): string[] {
-  return globSync(PATTERNS, { cwd: ROOT, exclude: ['**/node_modules', '**/target'] })
+  return globSync(PATTERNS, { cwd: ROOT, exclude: ['**/node_modules', '**/target', RECIPES] })
     .map(normalized)
     .toSorted()
 }
