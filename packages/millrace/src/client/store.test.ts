@@ -63,12 +63,6 @@ test(
     strictEqual(store.stream('logs', { key: null }).name, 'default/logs')
     // @ts-expect-error A key is a function.
     throws(() => store.stream('logs', { key: 'id' }), failsWith('invalid-argument'))
-    // @ts-expect-error A `Date` needs a codec, also without options.
-    store.stream<Date>('logs')
-    // @ts-expect-error JSON would give a `Date` back as a text.
-    store.stream<{ at: Date }>('logs', { key: null })
-    // @ts-expect-error JSON would lose it.
-    store.stream<{ list: readonly (() => void)[] }>('logs', { key: null })
     store.stream<Date>('logs', {
       key: (date) => date.toISOString(),
       codec: {

@@ -43,7 +43,7 @@ import type { Stream, StreamOptions } from './stream.ts'
 import { type Table, TableHandle, type TableOptions } from './table/table.ts'
 import { issueToken, type TokenOptions } from './token.ts'
 import type { StreamInfo } from './metadata/info.ts'
-import type { FormOf, Json } from './values.ts'
+import type { Json } from './values.ts'
 import { SinkPool } from './write/sink-pool.ts'
 
 /** A handle to a Millrace store, returned by `open` and `connect`. Create one per process and share it. */
@@ -51,8 +51,8 @@ export interface Store extends Closeable {
   /**
    * Returns a handle to a stream. This does no I/O: by default the first write creates the stream.
    *
-   * Values are stored as JSON. A type that does not survive a JSON round trip, such as `Date`, needs a `schema` or
-   * `codec`.
+   * Values are stored as JSON. The compiler does not check that `T` survives JSON: a `Date` returns as a string, unless a
+   * `schema` or `codec` converts it. Events that are written without a `key` keep a single order.
    *
    * @param name `scope/stream`, or just `stream` for the scope `default`. Names consist of ASCII letters, digits, `_`, `.`
    *   and `-`: up to 255 characters for the scope and 250 for the stream.
@@ -64,9 +64,7 @@ export interface Store extends Closeable {
    * await orders.write({ customer: 'ada', total: 42 })
    * ```
    */
-  stream<T = Json>(name: string, options: StreamOptions<T> & FormOf<NoInfer<T>>): Stream<T>
-  /** Returns a handle for JSON values. Events that are written without a `key` keep a single order. */
-  stream<T = Json>(name: string & FormOf<NoInfer<T>>): Stream<T>
+  stream<T = Json>(name: string, options?: StreamOptions<T>): Stream<T>
   /**
    * Lists streams, across all scopes by default. Internal streams are omitted, and so are streams whose metadata is too
    * corrupt to describe (their `info()` rejects with `data-loss`).

@@ -1,7 +1,7 @@
 /** The `Store` of `millrace/web`. */
 import { invalidArgument, type MillraceError, storeClosed } from '../client/millrace-error.ts'
 import { checkOptions } from '../client/options.ts'
-import type { FormOf, Json } from '../client/value-types.ts'
+import type { Json } from '../client/value-types.ts'
 import { Connection } from './connection.ts'
 import type { Diagnostic } from './follow.ts'
 import { type ListedStream, type ListOptions, listStreams } from './listing.ts'
@@ -28,12 +28,13 @@ export interface Store {
   /**
    * Returns a handle to a stream. This does no I/O. Values are stored as JSON unless there is a `codec`.
    *
+   * The compiler does not check that `T` survives JSON: a `Date` returns as a string, unless a
+   * `schema` or `codec` converts it. Events that are written without a `key` keep a single order.
+   *
    * @param name `scope/stream`, or just `stream` for the scope `default`.
    * @throws `invalid-argument` for an invalid name or option.
    */
-  stream<T = Json>(name: string, options: StreamOptions<T> & FormOf<NoInfer<T>>): Stream<T>
-  /** Returns a handle for JSON values. Events that are written without a `key` keep a single order. */
-  stream<T = Json>(name: string & FormOf<NoInfer<T>>): Stream<T>
+  stream<T = Json>(name: string, options?: StreamOptions<T>): Stream<T>
   /**
    * Lists the streams whose names start with a prefix, sorted by name.
    *
