@@ -10,7 +10,9 @@ export type { WriteOptions } from './client/write/event-pusher.ts'
 export type { Event, StreamEvent } from './client/read/events.ts'
 export type { EventHeaders, EventOptions } from './client/write/event-metadata.ts'
 export type { Checkpoint } from './client/group/checkpoint.ts'
-export type { ProcessOptions, Step, StepOutput } from './client/process/types.ts'
+export type { IngestOptions } from './client/ingest/ingest.ts'
+export type { Step, StepOutput } from './client/process/step.ts'
+export type { ProcessOptions } from './client/process/types.ts'
 export type { ConsumeOptions } from './client/group/consume.ts'
 export type {
   Job,

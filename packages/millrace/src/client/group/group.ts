@@ -58,7 +58,8 @@ import { checkOptions, untilStopped } from '../options.ts'
 import type { Meter } from '../stats.ts'
 import { refusalOfReader } from '../process/offsets.ts'
 import { processGroup } from '../process/process.ts'
-import type { ProcessOptions, Step } from '../process/types.ts'
+import type { Step } from '../process/step.ts'
+import type { ProcessOptions } from '../process/types.ts'
 import { findSpelling } from '../metadata/stream-name.ts'
 
 /** Options of `stream.group()`. They take effect when the group is created. */

@@ -4,25 +4,23 @@
  * transaction as the table says, whether a client commits or aborts it, or its lease expires.
  */
 import { unreachable } from '../../base/assert.ts'
-import { mapInParallel } from '../../base/concurrency/queues.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
+import { parseScopedName } from '../../protocol/names.ts'
 import {
   type DecidedBy,
   decodeProgress,
   encodeProgress,
-  FIRST_INPUT,
   NO_PROGRESS,
-  OUTPUTS_MAX,
   type Progress,
   progressKey,
   runKey,
 } from '../../protocol/steps.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
 import { called, type ErrorCode, isMillraceError, MillraceError } from '../errors.ts'
-import type { GroupIdentity } from '../group/state/access.ts'
+import { StreamMetadata } from '../metadata/metadata.ts'
 import type { EventForm } from '../read/events.ts'
-import { SEGMENTS_AT_ONCE } from '../read/segment-order.ts'
-import { beginTransaction, transactionCalls } from '../transaction/calls.ts'
+import type { StoreContext } from '../store-context.ts'
+import { type Begun, beginTransaction, transactionCalls } from '../transaction/calls.ts'
 import { LEASE_MS_MIN, TransactionHandle } from '../transaction/transaction.ts'
 import {
   isConditionFailure,
@@ -40,9 +38,6 @@ import type { Output } from './effects.ts'
 /** What one table request takes. */
 const KEYS_MAX = 10_000
 const BYTES_MAX = 12 * 1024 * 1024
-const INPUTS_PER_READ = 256
-/** New entries between two prunings, on average. */
-const PRUNE_EVERY = 32
 /** After these, the table tells whether the step has committed. */
 const READ_AGAIN: readonly ErrorCode[] = ['txn-aborted', 'txn-not-found', 'unknown-outcome']
 
@@ -50,47 +45,48 @@ const READ_AGAIN: readonly ErrorCode[] = ['txn-aborted', 'txn-not-found', 'unkno
 export interface Snapshot {
   readonly runVersion: Long
   readonly progress: ReadonlyMap<string, Progress & { readonly condition: TableCondition }>
+  /** The entries of the other keys that `load` was given. */
+  readonly others: readonly (TableEntry | undefined)[]
 }
 
-interface Prepared {
+/** Runs just before the commit point. Resolves with more entries to store, or with undefined to give the step up. */
+export type Admit = (transactions: readonly Begun[]) => Promise<TableChange['puts'] | undefined>
+
+export interface Prepared {
   /** Where the step ends in each of its input segments. */
   readonly ends: ReadonlyMap<string, { readonly offset: number }>
   readonly outputs: Iterable<Output>
   readonly change: TableChange
 }
 
-interface CommitterRun extends Pick<DecidedBy, 'table' | 'run'> {
-  /** See `ProcessingRequest.outputs`. False if the run has ended. */
-  readonly addOutputs: (streams: readonly string[]) => Promise<boolean>
+export interface CommitterParts extends Pick<DecidedBy, 'table' | 'run'> {
+  readonly context: StoreContext
+  /** For errors: who takes the steps, and what to do about invalid progress. */
+  readonly owner: { readonly name: string; readonly remedy: string; readonly group?: string }
 }
 
 export class Committer {
-  readonly #identity: GroupIdentity
+  readonly #context: StoreContext
+  readonly #owner: CommitterParts['owner']
   readonly #table: string
   readonly #run: string
   readonly #wait: Wait
-  readonly #addOutputs: CommitterRun['addOutputs']
-  /** Those that the controller has been told of. */
-  readonly #outputs = new Set<string>()
   /** Recent transactions that are known to be readable. */
   readonly #finished = new Set<string>()
-  /** The segments without progress in the last snapshot. */
-  #freshCount = 0
 
-  constructor(identity: GroupIdentity, { table, run, addOutputs }: CommitterRun, wait: Wait) {
-    this.#identity = identity
+  constructor({ context, owner, table, run }: CommitterParts, wait: Wait) {
+    this.#context = context
+    this.#owner = owner
     this.#table = table
     this.#run = run
-    this.#addOutputs = addOutputs
     this.#wait = wait
   }
 
-  /** Resolves once the outputs of all earlier steps of these segments are readable. Undefined if the run has ended. */
-  async load(inputs: readonly string[]): Promise<Snapshot | undefined> {
-    const { context, name: group } = this.#identity
-    const keys = [runKey(this.#run), ...inputs.map((input) => progressKey(this.#run, input))]
+  /** Resolves once the outputs of all earlier steps of these inputs are readable. Undefined if the run has ended. */
+  async load(inputs: readonly string[], others: readonly Buffer[] = []): Promise<Snapshot | undefined> {
+    const keys = [runKey(this.#run), ...inputs.map((input) => progressKey(this.#run, input)), ...others]
     const [run, ...entries] =
-      (await unlessMissing(context.segments.readTable(this.#table, keys, this.#wait))) ?? []
+      (await unlessMissing(this.#context.segments.readTable(this.#table, keys, this.#wait))) ?? []
     if (run === undefined) return undefined
     const progress = new Map(
       inputs.map((input, index) => {
@@ -98,41 +94,23 @@ export class Committer {
         const stored = entry === undefined ? NO_PROGRESS : decodeProgress(entry.value)
         if (stored !== undefined)
           return [input, { ...stored, condition: entry?.version ?? 'absent' }] as const
-        const problem = `The progress of group ${group} in ${this.#table} is invalid. Reset the group`
+        const { name, remedy, group } = this.#owner
+        const problem = `The progress of ${name} in ${this.#table} is invalid. ${remedy}`
         throw new MillraceError('data-loss', problem, { group })
       }),
     )
-    const fresh = inputs.filter((input) => progress.get(input)!.offset === 0)
-    // The entry of a deleted segment may have been pruned, so it is unknown which of its fetched events are processed.
-    for (const input of await this.#deletedAmong(fresh))
-      progress.set(input, { ...progress.get(input)!, offset: Infinity })
-    this.#freshCount = fresh.length
     if (this.#finished.size > KEYS_MAX) this.#finished.clear()
     for (const { transactions } of progress.values())
-      await Promise.all(transactions.map((one) => this.#finish(one)))
-    return { runVersion: run.version, progress }
-  }
-
-  /** How far these segments are processed. Empty if the run has ended. */
-  async offsets(inputs: readonly string[]): Promise<ReadonlyMap<string, number>> {
-    const { segments } = this.#identity.context
-    const offsets = new Map<string, number>()
-    for (let at = 0; at < inputs.length; at += INPUTS_PER_READ) {
-      const some = inputs.slice(at, at + INPUTS_PER_READ)
-      const keys = [runKey(this.#run), ...some.map((input) => progressKey(this.#run, input))]
-      const [run, ...entries] = (await unlessMissing(segments.readTable(this.#table, keys, this.#wait))) ?? []
-      if (run === undefined) return new Map()
-      for (const [index, entry] of entries.entries()) {
-        // `load` reports an invalid entry.
-        const stored = entry === undefined ? NO_PROGRESS : decodeProgress(entry.value)
-        if (stored !== undefined) offsets.set(some[index]!, stored.offset)
-      }
-    }
-    return offsets
+      await Promise.all(transactions.map((one) => this.finish(one)))
+    return { runVersion: run.version, progress, others: entries.slice(inputs.length) }
   }
 
   /** Resolves with true once the outputs are readable. After false, `load` tells what has happened. */
-  async commit({ runVersion, progress }: Snapshot, { ends, outputs, change }: Prepared): Promise<boolean> {
+  async commit(
+    { runVersion, progress }: Snapshot,
+    { ends, outputs, change }: Prepared,
+    admit: Admit,
+  ): Promise<boolean> {
     const run = this.#run
     const input = ends.keys().next().value!
     const decidedBy = { table: this.#table, run, input, step: progress.get(input)!.step + 1 }
@@ -141,8 +119,10 @@ export class Committer {
       called(output.parts.form.stream, () => this.#write(output, decidedBy, open)),
     )
     try {
-      const transactions = await Promise.all(writes)
-      if (!(await this.#announce(transactions))) return false
+      const begun = await Promise.all(writes)
+      const added = await admit(begun)
+      if (added === undefined) return false
+      const transactions = begun.map(({ calls: { name } }) => ({ stream: name.stream, id: name.transaction }))
       const entries = Array.from(ends, ([segment, { offset }]) => {
         const { step, skipped, condition } = progress.get(segment)!
         return {
@@ -152,7 +132,8 @@ export class Committer {
         }
       })
       const checks = [{ key: runKey(run), condition: runVersion }, ...change.checks]
-      if (!(await this.#change({ ...change, puts: [...entries, ...change.puts], checks }))) return false
+      if (!(await this.change({ ...change, puts: [...entries, ...added, ...change.puts], checks })))
+        return false
       await Promise.all(open.map((transaction) => transaction.commit(this.#wait)))
       for (const { id } of open) this.#finished.add(id)
       return true
@@ -165,75 +146,23 @@ export class Committer {
     }
   }
 
-  /**
-   * Now and then after a step has added entries, removes those of deleted segments from one page. The run's entry remembers
-   * the page. Its new version also fences a stalled step that has found one of these entries absent.
-   */
-  async prune(): Promise<void> {
-    const { segments, host } = this.#identity.context
-    if (host.random.ratio() * PRUNE_EVERY >= this.#freshCount) return
-    const [run] =
-      (await unlessMissing(segments.readTable(this.#table, [runKey(this.#run)], this.#wait))) ?? []
-    if (run === undefined) return
-    const inputOf = ({ key }: TableEntry): string => key.toString('latin1', run.key.length + 1)
-    const page = {
-      count: 4 * PRUNE_EVERY,
-      fromKey: progressKey(this.#run, run.value.toString()),
-      toKey: progressKey(this.#run, '\xff'),
-    }
-    const entries = (await unlessMissing(segments.listTable(this.#table, page, this.#wait)))?.entries ?? []
-    // The worker may have lost the right to a stream that it no longer reads.
-    const deleted = await this.#deletedAmong(entries.map(inputOf)).catch((): readonly string[] => [])
-    const pruned = entries.filter((entry) => deleted.includes(inputOf(entry)))
-    for (const { value } of pruned)
-      for (const one of decodeProgress(value)?.transactions ?? []) await this.#finish(one)
-    const next = entries.length < page.count ? FIRST_INPUT : inputOf(entries.at(-1)!)
-    if (pruned.length === 0 && next === run.value.toString()) return
-    await this.#change({
-      puts: [{ key: run.key, value: Buffer.from(next), condition: run.version }],
-      removals: pruned.map(({ key, version }) => ({ key, condition: version })),
-      checks: [],
-    })
-  }
-
-  /** Mirrors hold the group's position back for its outputs, so each must be known before its first commit. */
-  async #announce(transactions: Progress['transactions']): Promise<boolean> {
-    const added = [...new Set(transactions.map(({ stream }) => stream))]
-      .filter((stream) => !this.#outputs.has(stream))
-      .slice(0, OUTPUTS_MAX + 1 - this.#outputs.size)
-    if (added.length > 0 && !(await this.#addOutputs(added))) return false
-    for (const stream of added) this.#outputs.add(stream)
-    return true
-  }
-
-  async #deletedAmong(inputs: readonly string[]): Promise<readonly string[]> {
-    const { context } = this.#identity
-    const states = await mapInParallel(inputs, SEGMENTS_AT_ONCE, (input) =>
-      unlessMissing(context.segments.segmentState(input, this.#wait)).catch((error: unknown) => {
-        if (error instanceof ControllerError && error.code === 'not-found') return undefined
-        if (isMillraceError(error) && error.code === 'stream-not-found') return undefined
-        if (isSegmentError(error, 'data-loss')) return 'corrupt'
-        throw error
-      }),
-    )
-    return inputs.filter((_, index) => states[index] === undefined)
-  }
-
   /** Whether the keys that a step has read are unchanged. If not, its handler may have seen values of different times. */
   async isCurrent({ puts, removals, checks }: TableChange): Promise<boolean> {
     const read = [...puts, ...removals, ...checks].filter(({ condition }) => condition !== 'any')
-    return read.length === 0 || this.#change({ puts: [], removals: [], checks: read })
+    return read.length === 0 || this.change({ puts: [], removals: [], checks: read })
   }
 
-  async #change(change: TableChange): Promise<boolean> {
-    const { context, name: group } = this.#identity
+  /** False if a condition has failed, or if the outcome is unknown. */
+  async change(change: TableChange): Promise<boolean> {
+    const context = this.#context
+    const { name, group } = this.#owner
     const all = [...change.puts, ...change.removals, ...change.checks]
     const bytes = [...all.map(({ key }) => key), ...change.puts.map(({ value }) => value)].reduce(
       (sum, { length }) => sum + length,
       0,
     )
     if (all.length > KEYS_MAX || bytes > BYTES_MAX) {
-      const problem = `An event of group ${group} uses ${all.length} keys and ${bytes} bytes of its table. The limits are ${KEYS_MAX} keys and ${BYTES_MAX} bytes`
+      const problem = `A step of ${name} uses ${all.length} keys and ${bytes} bytes of its table. The limits are ${KEYS_MAX} keys and ${BYTES_MAX} bytes`
       throw new MillraceError('event-too-large', problem, { group, bytesMax: BYTES_MAX })
     }
     try {
@@ -255,7 +184,7 @@ export class Committer {
     { parts, events }: Output,
     decidedBy: DecidedBy,
     open: TransactionHandle<Pushed>[],
-  ): Promise<Progress['transactions'][number]> {
+  ): Promise<Begun> {
     const begun = await parts.orCreate(
       () => beginTransaction(parts.calls, LEASE_MS_MIN, this.#wait, { decidedBy }),
       this.#wait,
@@ -278,14 +207,16 @@ export class Committer {
     )
     open.push(transaction)
     await transaction.writeAll(events, this.#wait)
-    return { stream: begun.calls.name.stream, id: transaction.id }
+    return begun
   }
 
   /** A listed transaction that the server no longer knows was committed, or its stream was deleted. */
-  async #finish({ stream, id }: Progress['transactions'][number]): Promise<void> {
+  async finish({ stream, id }: Progress['transactions'][number]): Promise<void> {
     if (this.#finished.has(id)) return
-    const { context, metadata } = this.#identity
-    const calls = transactionCalls({ ...context, metadata: metadata.of(stream) }, id)
+    const context = this.#context
+    const { scope, name } = parseScopedName(stream)
+    const metadata = new StreamMetadata(context.controller, { scope, stream: name })
+    const calls = transactionCalls({ ...context, metadata }, id)
     try {
       const status = await calls.status(this.#wait)
       if (status === 'open' || status === 'committing') await calls.commit(this.#wait)

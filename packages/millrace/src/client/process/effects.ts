@@ -2,7 +2,7 @@
 import { invalidArgument } from '../errors.ts'
 import { checkOptions } from '../options.ts'
 import type { StoreContext } from '../store-context.ts'
-import { isKey, keyOf } from '../table/table.ts'
+import { isKey, keyOf } from '../table/keys.ts'
 import { newWriteId, WRITE_ID_BYTES } from '../table/table-segment.ts'
 import {
   isSegmentError,
@@ -15,7 +15,7 @@ import { envelopeBytesMax, type EventOptions } from '../write/event-metadata.ts'
 import { EVENT_OPTIONS, EventPusher, type Pushed, removalOf, TOMBSTONE } from '../write/event-pusher.ts'
 import { keptOptions } from '../write/held-writes.ts'
 import { type OutputParts, partsOf, type TableParts } from './handles.ts'
-import type { Step } from './types.ts'
+import type { Step } from './step.ts'
 
 /** A step takes no further event beyond these. They leave the last event more than half of one table request. */
 const KEYS_TARGET = 4000

@@ -25,5 +25,5 @@ export function partsOf<P extends OutputParts | TableParts<unknown>>(
 ): P {
   const parts = (handle as { stepParts?: P } | null | undefined)?.stepParts
   if (parts?.context.closing === closing && 'segment' in parts === (kind === 'table')) return parts
-  throw invalidArgument(`process() needs a handle from store.${kind}(), of the same store as the group`)
+  throw invalidArgument(`A step needs a handle from store.${kind}(), of the same store that runs the step`)
 }

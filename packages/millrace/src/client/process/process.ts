@@ -1,23 +1,20 @@
 /** `group.process()`: joins the group's run, and the next one after each reset or restore. */
-import { anyOf, Backoff, orAborted } from '../../base/concurrency/waiting.ts'
-import type { Timer } from '../../base/host.ts'
+import { Backoff, orAborted } from '../../base/concurrency/waiting.ts'
 import { parseScopedName, storedName } from '../../protocol/names.ts'
 import { INPUTS_PER_CALL, progressTableOf } from '../../protocol/steps.ts'
 import { showUuid } from '../../protocol/uuid.ts'
-import { asMillraceError, invalidArgument, storeClosed } from '../errors.ts'
+import { invalidArgument } from '../errors.ts'
 import type { GroupSource } from '../group/reader/source.ts'
 import { retriesOf } from '../group/retries.ts'
 import type { GroupIdentity } from '../group/state/access.ts'
 import type { GroupSynchronizer } from '../group/state/synchronizer.ts'
 import { checkOptions } from '../options.ts'
 import type { EventForm } from '../read/events.ts'
-import { Committer } from './commit.ts'
+import { GroupCommitter } from './group-commit.ts'
 import { partsOf, type TableParts } from './handles.ts'
+import { runSteps } from './lifetime.ts'
 import { StepRunner, type StepRunnerParts } from './step-runner.ts'
 import { begunIn, requireNoneTaken, takenBefore } from './taken.ts'
-
-/** After a stop, a commit in flight gets this long to finish, so that the group's saved position includes it. */
-const STOP_GRACE_MS = 5000
 
 interface ProcessParts<T> {
   readonly identity: GroupIdentity
@@ -53,36 +50,10 @@ export async function processGroup<T, V>(
   const retries = retriesOf(options)
   const table =
     options.table === undefined ? undefined : partsOf<TableParts<V>>(options.table, 'table', context)
-  const stopping = new AbortController()
-  const signal = anyOf(context.closing, stopping.signal, options.signal)
-  const overdue = new AbortController()
-  let grace: Timer | undefined
-  const onStop = (): void => {
-    grace = context.host.clock.setTimer(STOP_GRACE_MS, () => overdue.abort(signal.reason))
-  }
-  signal.addEventListener('abort', onStop)
-  const running = context.known.inOneEra((era) => {
-    // A step that has read the events of one era must not store its progress in the next.
-    const segments = context.segmentsIn(era)
-    const identity = { ...parts.identity, context: { ...context, segments } }
-    const call = { handler, options, table, retries, signal }
-    return work({ ...parts, identity }, call, anyOf(context.closing, overdue.signal))
+  await runSteps(context, { name: parts.form.stream, signal: options.signal }, (run) => {
+    const identity = { ...parts.identity, context: run.context }
+    return work({ ...parts, identity }, { handler, options, table, retries, signal: run.signal }, run.overdue)
   })
-  const close = async (): Promise<void> => {
-    stopping.abort(storeClosed())
-    await running.catch(() => undefined)
-  }
-  const closeable = { close, [Symbol.asyncDispose]: close }
-  context.open.add(closeable)
-  try {
-    await running
-  } catch (error) {
-    throw signal.aborted ? signal.reason : asMillraceError(error, parts.form.stream)
-  } finally {
-    signal.removeEventListener('abort', onStop)
-    grace?.cancel()
-    context.open.delete(closeable)
-  }
 }
 
 async function work<T, V>(parts: ProcessParts<T>, call: Call<T, V>, overdue: AbortSignal): Promise<void> {
@@ -114,7 +85,7 @@ async function work<T, V>(parts: ProcessParts<T>, call: Call<T, V>, overdue: Abo
       const addOutputs = async (outputs: readonly string[]): Promise<boolean> =>
         'run' in
         (await context.controller.startProcessing({ ...request, fetched: [], outputs }, { signal: overdue }))
-      const committer = new Committer(
+      const committer = new GroupCommitter(
         identity,
         { table: progressTableOf(names), run: started.run, addOutputs },
         { signal: overdue },

@@ -14,12 +14,14 @@ import type { Claim, Event, EventForm } from '../read/events.ts'
 import type { TombstonesOption } from '../read/reader.ts'
 import { StreamNames } from '../read/stream-names.ts'
 import type { StoreContext } from '../store-context.ts'
-import type { Committer, Snapshot } from './commit.ts'
+import type { Snapshot } from './commit.ts'
+import type { GroupCommitter } from './group-commit.ts'
 import { CrashSearch, EVENTS_MAX } from './crash-search.ts'
 import { Effects } from './effects.ts'
 import type { TableParts } from './handles.ts'
 import { type Input, Inputs } from './inputs.ts'
-import type { ProcessOptions, Step } from './types.ts'
+import type { Step } from './step.ts'
+import type { ProcessOptions } from './types.ts'
 
 const BATCHES_MAX = 256
 const INPUT_BYTES_TARGET = 4 * 1024 * 1024
@@ -49,7 +51,7 @@ export interface StepRunnerParts<T, V> {
   readonly form: EventForm<T>
   readonly table: TableParts<V> | undefined
   readonly source: GroupSource
-  readonly committer: Committer
+  readonly committer: GroupCommitter
   readonly handler: (event: Event<T>, step: Step<V>) => unknown
   readonly options: ProcessOptions<V> & Partial<TombstonesOption>
   readonly retries: Retries

@@ -12,11 +12,11 @@ import type { GroupSynchronizer } from '../group/state/synchronizer.ts'
 import { findEvent, moveTo } from '../group/unfinished.ts'
 import { SEGMENTS_AT_ONCE } from '../read/segment-order.ts'
 import type { Wait } from '../wire/segment-calls.ts'
-import type { Committer } from './commit.ts'
+import type { GroupCommitter } from './group-commit.ts'
 
 export interface Run {
   readonly identity: GroupIdentity
-  readonly committer: Committer
+  readonly committer: GroupCommitter
   /** See `ProcessingRequest.starts`. Without them, a segment is checked only after its first step. */
   readonly starts: Offsets | undefined
 }

@@ -1,8 +1,7 @@
-/** The public types of `group.process()`. */
+/** The options of `group.process()`. */
 import type { ReadOptions } from '../read/reader.ts'
 import type { Table } from '../table/table.ts'
 import type { Json } from '../values.ts'
-import type { EventOptions } from '../write/event-metadata.ts'
 
 /**
  * Options of `group.process()`. `until`, `onDecodeError` and `onDamage` mean the same as in {@link ReadOptions}. If the
@@ -22,40 +21,4 @@ export interface ProcessOptions<V = Json>
   readonly attempts?: number | undefined
   /** The delay before the second attempt. It grows as in `group.consume()`. The default is 100. */
   readonly backoffMs?: number | undefined
-}
-
-/** A handle from `store.stream()`. */
-export interface StepOutput<T> {
-  /** The full name, `scope/stream`. */
-  readonly name: string
-  /** Gives the type of the stream's values. A step does not call it. */
-  write(value: T): Promise<void>
-}
-
-/**
- * Collects the effects of a `group.process()` handler. They take effect together, or not at all. Values are encoded at
- * once, so you can modify them afterwards. The methods for the table throw `invalid-argument` without the `table` option.
- * Calls take effect in their order, even if you do not await them.
- */
-export interface Step<V = Json> {
-  /**
-   * Adds an event to a stream of the same store. A missing stream is created, as by `stream.write()`.
-   *
-   * @throws `invalid-value`, `encode` or `event-too-large` for a bad event.
-   */
-  write<T>(stream: StepOutput<T>, value: NoInfer<T>, options?: EventOptions): void
-  /** Adds a tombstone, as `stream.remove()` does. */
-  remove<T>(stream: StepOutput<T>, key: string | Uint8Array, options?: Omit<EventOptions, 'key'>): void
-  /** Resolves with the value of a key in the table, including the changes of earlier events. Undefined if it has none. */
-  get(key: string): Promise<V | undefined>
-  /**
-   * Stores a value in the table.
-   *
-   * @throws `invalid-value`, `encode` or `event-too-large` for a bad value.
-   */
-  put(key: string, value: V): void
-  /** Replaces a value with the result of `change`, and resolves with that result. Undefined stands for no entry. */
-  update<R extends V | undefined>(key: string, change: (value: V | undefined) => R): Promise<R>
-  /** Deletes a key from the table, if it has an entry. */
-  delete(key: string): void
 }

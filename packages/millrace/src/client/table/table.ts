@@ -9,9 +9,12 @@ import type { StandardSchemaV1 } from '../schema.ts'
 import type { StoreContext } from '../store-context.ts'
 import { type Codec, type Json, type ValueForm, valueForm } from '../values.ts'
 import { isSegmentError, type TableCondition, type TableEntry, type Wait } from '../wire/segment-calls.ts'
+import { keyOf } from './keys.ts'
 import { type KeyBounds, TableSegment, WRITE_ID_BYTES } from './table-segment.ts'
 import { watchTable } from './watch.ts'
 import type { TableParts } from '../process/handles.ts'
+import type { Step } from '../process/step.ts'
+import { ingest, type IngestOptions, type Next } from '../ingest/ingest.ts'
 
 /** Options of `store.table()`. */
 export interface TableOptions<V> {
@@ -96,11 +99,39 @@ export interface Table<V = Json> {
   watch(
     options?: Wait & { prefix?: string | undefined },
   ): AsyncIterable<{ key: string; entry: Entry<V> | undefined }>
+  /**
+   * Copies batches from an outside source, such as a database, into streams exactly once. The value of `key` is the cursor.
+   * A batch's events and its new cursor commit together, and only if the cursor is unchanged. So any number of replicas can
+   * run the same call, and the batches stay in order.
+   *
+   * @param next Gets the stored cursor, or undefined at first. It writes the batch that follows to `step`, and returns the
+   *   new cursor. Undefined means that the source has nothing new, and discards the writes. It can run several times for
+   *   one cursor, so it must not remove that batch from the source.
+   * @throws The error of `next`. Nothing of that batch is stored.
+   * @throws `conflict` if an output was recreated, restored alone or promoted. Set the cursor with `put` after that error.
+   * @throws `table-not-found` if the table is deleted during the call.
+   * @throws `unsupported` on a server of an earlier release, and the codes of `stream.write()` and {@link Table.put}.
+   * @example
+   * ```ts
+   * await cursors.ingest('import', async (page = 0, step) => {
+   *   const rows = await fetchPage(page + 1)
+   *   for (const row of rows) step.write(orders, row)
+   *   return rows.length > 0 ? page + 1 : undefined
+   * })
+   * ```
+   */
+  ingest(
+    key: string,
+    next: (
+      cursor: V | undefined,
+      step: Pick<Step, 'write' | 'remove'>,
+    ) => Promise<V | undefined> | V | undefined,
+    options?: IngestOptions,
+  ): Promise<void>
   /** Permanently deletes the table with all its entries, and resolves with whether it existed. */
   deleteTable(options?: Wait): Promise<boolean>
 }
 
-const KEY_BYTES_MAX = 1024
 const KEYS_MAX = 10_000
 const VALUE_BYTES_MAX: number = TABLE_VALUE_BYTES_MAX - WRITE_ID_BYTES
 const AFTER_CONFLICT: Pauses = { delayMsMin: 1, delayMsMax: 100, growth: 2 }
@@ -212,6 +243,10 @@ export class TableHandle<V> implements Table<V> {
     } catch (error) {
       this.#rethrow(error)
     }
+  }
+
+  async ingest(key: string, next: Next<V>, options: IngestOptions = {}): Promise<void> {
+    await ingest(this.stepParts, key, next, options)
   }
 
   async deleteTable(options: Wait = {}): Promise<boolean> {
@@ -330,20 +365,6 @@ export class TableHandle<V> implements Table<V> {
       ? invalidArgument(error.message, error)
       : asMillraceError(error, this.name)
   }
-}
-
-export function isKey(key: string | undefined): key is string {
-  return key !== undefined && key !== '' && key.isWellFormed() && Buffer.byteLength(key) <= KEY_BYTES_MAX
-}
-
-export function keyOf(key: unknown, what = 'key', bytesMin = 1): Buffer {
-  if (typeof key !== 'string' || !key.isWellFormed())
-    throw invalidArgument(`A table ${what} must be a string without unpaired surrogates`)
-  const bytes = Buffer.from(key)
-  if (bytes.length >= bytesMin && bytes.length <= KEY_BYTES_MAX) return bytes
-  throw invalidArgument(
-    `A table ${what} must have ${bytesMin} to ${KEY_BYTES_MAX} bytes of UTF-8, not ${bytes.length}`,
-  )
 }
 
 function conditionOf(version: string | null): TableCondition {

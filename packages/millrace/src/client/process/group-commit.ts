@@ -1,0 +1,152 @@
+/** What a group adds to the commits of steps: its inputs are segments, which can be deleted, and mirrors must know its outputs. */
+import { mapInParallel } from '../../base/concurrency/queues.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
+import {
+  type DecidedBy,
+  decodeProgress,
+  FIRST_INPUT,
+  NO_PROGRESS,
+  OUTPUTS_MAX,
+  progressKey,
+  runKey,
+} from '../../protocol/steps.ts'
+import { isMillraceError } from '../errors.ts'
+import type { GroupIdentity } from '../group/state/access.ts'
+import { SEGMENTS_AT_ONCE } from '../read/segment-order.ts'
+import type { Begun } from '../transaction/calls.ts'
+import {
+  isSegmentError,
+  type TableChange,
+  type TableEntry,
+  unlessMissing,
+  type Wait,
+} from '../wire/segment-calls.ts'
+import { Committer, type Prepared, type Snapshot } from './commit.ts'
+
+const INPUTS_PER_READ = 256
+/** New entries between two prunings, on average. */
+const PRUNE_EVERY = 32
+
+interface GroupRun extends Pick<DecidedBy, 'table' | 'run'> {
+  /** See `ProcessingRequest.outputs`. False if the run has ended. */
+  readonly addOutputs: (streams: readonly string[]) => Promise<boolean>
+}
+
+/** See `Committer` for the methods that both have. */
+export class GroupCommitter {
+  readonly #committer: Committer
+  readonly #identity: GroupIdentity
+  readonly #table: string
+  readonly #run: string
+  readonly #wait: Wait
+  readonly #addOutputs: GroupRun['addOutputs']
+  /** Those that the controller has been told of. */
+  readonly #outputs = new Set<string>()
+  /** The segments without progress in the last snapshot. */
+  #freshCount = 0
+
+  constructor(identity: GroupIdentity, { table, run, addOutputs }: GroupRun, wait: Wait) {
+    const { context, name: group } = identity
+    const owner = { name: `group ${group}`, remedy: 'Reset the group', group }
+    this.#committer = new Committer({ context, owner, table, run }, wait)
+    this.#identity = identity
+    this.#table = table
+    this.#run = run
+    this.#addOutputs = addOutputs
+    this.#wait = wait
+  }
+
+  async load(inputs: readonly string[]): Promise<Snapshot | undefined> {
+    const snapshot = await this.#committer.load(inputs)
+    if (snapshot === undefined) return undefined
+    const progress = new Map(snapshot.progress)
+    const fresh = inputs.filter((input) => progress.get(input)!.offset === 0)
+    // The entry of a deleted segment may have been pruned, so it is unknown which of its fetched events are processed.
+    for (const input of await this.#deletedAmong(fresh))
+      progress.set(input, { ...progress.get(input)!, offset: Infinity })
+    this.#freshCount = fresh.length
+    return { ...snapshot, progress }
+  }
+
+  commit(snapshot: Snapshot, prepared: Prepared): Promise<boolean> {
+    return this.#committer.commit(snapshot, prepared, async (begun) =>
+      (await this.#announce(begun)) ? [] : undefined,
+    )
+  }
+
+  isCurrent(change: TableChange): Promise<boolean> {
+    return this.#committer.isCurrent(change)
+  }
+
+  /** How far these segments are processed. Empty if the run has ended. */
+  async offsets(inputs: readonly string[]): Promise<ReadonlyMap<string, number>> {
+    const { segments } = this.#identity.context
+    const offsets = new Map<string, number>()
+    for (let at = 0; at < inputs.length; at += INPUTS_PER_READ) {
+      const some = inputs.slice(at, at + INPUTS_PER_READ)
+      const keys = [runKey(this.#run), ...some.map((input) => progressKey(this.#run, input))]
+      const [run, ...entries] = (await unlessMissing(segments.readTable(this.#table, keys, this.#wait))) ?? []
+      if (run === undefined) return new Map()
+      for (const [index, entry] of entries.entries()) {
+        // `load` reports an invalid entry.
+        const stored = entry === undefined ? NO_PROGRESS : decodeProgress(entry.value)
+        if (stored !== undefined) offsets.set(some[index]!, stored.offset)
+      }
+    }
+    return offsets
+  }
+
+  /**
+   * Now and then after a step has added entries, removes those of deleted segments from one page. The run's entry remembers
+   * the page. Its new version also fences a stalled step that has found one of these entries absent.
+   */
+  async prune(): Promise<void> {
+    const { segments, host } = this.#identity.context
+    if (host.random.ratio() * PRUNE_EVERY >= this.#freshCount) return
+    const [run] =
+      (await unlessMissing(segments.readTable(this.#table, [runKey(this.#run)], this.#wait))) ?? []
+    if (run === undefined) return
+    const inputOf = ({ key }: TableEntry): string => key.toString('latin1', run.key.length + 1)
+    const page = {
+      count: 4 * PRUNE_EVERY,
+      fromKey: progressKey(this.#run, run.value.toString()),
+      toKey: progressKey(this.#run, '\xff'),
+    }
+    const entries = (await unlessMissing(segments.listTable(this.#table, page, this.#wait)))?.entries ?? []
+    // The worker may have lost the right to a stream that it no longer reads.
+    const deleted = await this.#deletedAmong(entries.map(inputOf)).catch((): readonly string[] => [])
+    const pruned = entries.filter((entry) => deleted.includes(inputOf(entry)))
+    for (const { value } of pruned)
+      for (const one of decodeProgress(value)?.transactions ?? []) await this.#committer.finish(one)
+    const next = entries.length < page.count ? FIRST_INPUT : inputOf(entries.at(-1)!)
+    if (pruned.length === 0 && next === run.value.toString()) return
+    await this.#committer.change({
+      puts: [{ key: run.key, value: Buffer.from(next), condition: run.version }],
+      removals: pruned.map(({ key, version }) => ({ key, condition: version })),
+      checks: [],
+    })
+  }
+
+  /** Mirrors hold the group's position back for its outputs, so each must be known before its first commit. */
+  async #announce(transactions: readonly Begun[]): Promise<boolean> {
+    const added = [...new Set(transactions.map(({ calls }) => calls.name.stream))]
+      .filter((stream) => !this.#outputs.has(stream))
+      .slice(0, OUTPUTS_MAX + 1 - this.#outputs.size)
+    if (added.length > 0 && !(await this.#addOutputs(added))) return false
+    for (const stream of added) this.#outputs.add(stream)
+    return true
+  }
+
+  async #deletedAmong(inputs: readonly string[]): Promise<readonly string[]> {
+    const { context } = this.#identity
+    const states = await mapInParallel(inputs, SEGMENTS_AT_ONCE, (input) =>
+      unlessMissing(context.segments.segmentState(input, this.#wait)).catch((error: unknown) => {
+        if (error instanceof ControllerError && error.code === 'not-found') return undefined
+        if (isMillraceError(error) && error.code === 'stream-not-found') return undefined
+        if (isSegmentError(error, 'data-loss')) return 'corrupt'
+        throw error
+      }),
+    )
+    return inputs.filter((_, index) => states[index] === undefined)
+  }
+}
