@@ -115,6 +115,11 @@ const PARTS: Readonly<Record<string, Part>> = {
     peers: ['pravega-java', 'kafka-java', 'minio'],
     steps: [['interop/orders/run.ts']],
   },
+  'recipe-postgres': {
+    about: "the guide's outbox and projection as two replicas on PostgreSQL, through kill -9 and restores",
+    peers: ['postgresql'],
+    steps: [['interop/recipes/postgres.ts']],
+  },
   python: {
     about: "Pravega's Python client",
     peers: ['pravega-java', 'pravega-python'],

@@ -1,0 +1,33 @@
+/** One replica: it relays the outbox, and keeps the totals. Needs DATABASE_URL, and MILLRACE_URL for a server. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { connect, open } from 'millrace'
+import { openDatabase } from './database.ts'
+import { prune, relay } from './outbox.ts'
+import { project } from './projection.ts'
+import { type Order, totals } from './shop.ts'
+
+const { DATABASE_URL, MILLRACE_URL } = process.env
+const pool = openDatabase(DATABASE_URL)
+const store = await (MILLRACE_URL === undefined ? open('./data') : connect(MILLRACE_URL))
+
+const stopping = new AbortController()
+const { signal } = stopping
+for (const name of ['SIGINT', 'SIGTERM']) process.once(name, () => stopping.abort())
+
+/** Runs the work again after it has ended or failed, as it does when the database restarts. */
+async function repeat(pauseMs: number, work: () => Promise<void>): Promise<void> {
+  while (!signal.aborted) {
+    await work().catch((error) => signal.aborted || console.error(error))
+    await sleep(pauseMs, undefined, { signal }).catch(() => undefined)
+  }
+}
+
+const orders = store.stream<Order>('shop/orders', { key: (order) => order.customer })
+const cursors = store.table<number>('shop/cursors')
+await orders.create()
+await Promise.all([
+  repeat(1000, () => relay(pool, cursors, orders, signal)),
+  repeat(1000, () => project(pool, orders, totals, signal)),
+  repeat(3_600_000, () => prune(pool, cursors, '30 days')),
+])
+await Promise.all([store.close(), pool.end()])
