@@ -8,6 +8,7 @@ import { dirname, isAbsolute, join, posix } from 'node:path'
 import { build as rolldown } from 'rolldown'
 import { buildConsole, CONSOLE } from './build-console.ts'
 import { bundledLicences, licences } from './licences.ts'
+import { inlineWorkers, shareWorkers, WORKERS } from './package/workers.ts'
 import { webBundle } from './web-bundle.ts'
 
 const ROOT = join(import.meta.dirname, '..')
@@ -27,8 +28,7 @@ export const OPTIONAL_PACKAGES: readonly { readonly folder: string; readonly bui
 
 /** Entry points. Everything that they import is published. */
 const LIBRARIES = ['index', 'server/index', 'testing/index']
-const WORKERS = ['schemas/node-worker', 'client/queue/node-renewal-thread']
-const SHIPPED = [...LIBRARIES, ...WORKERS, 'cli/main']
+const SHIPPED = [...LIBRARIES, 'cli/main']
 const WEB = 'web/index'
 /** One JavaScript file per source file, before bundling. */
 const COMPILED = join(ROOT, 'dist/compiled')
@@ -55,7 +55,7 @@ export async function build(): Promise<void> {
       sourceMap: false,
     },
     include: [],
-    files: [...SHIPPED, WEB].map((name) => `../packages/millrace/src/${name}.ts`),
+    files: [...SHIPPED, ...WORKERS, WEB].map((name) => `../packages/millrace/src/${name}.ts`),
     exclude: [],
   }
   writeFileSync(join(ROOT, 'dist/tsconfig.json'), JSON.stringify(config, undefined, 2))
@@ -67,10 +67,15 @@ export async function build(): Promise<void> {
     cpSync(join(SOURCE, file), target)
   }
   writeFileSync(join(PACKAGE, 'dist/cjs/package.json'), '{ "type": "commonjs" }\n')
-  await Promise.all([
-    bundle('esm', SHIPPED, 'dist'),
-    bundle('cjs', [...LIBRARIES, ...WORKERS, WEB], 'dist/cjs'),
-  ])
+  // tsc wraps the name of a computed import in a call, where bundlers do not see its annotations.
+  const optional = join(COMPILED, 'base/node/optional-package.js')
+  writeFileSync(
+    optional,
+    readFileSync(optional, 'utf8').replace(/import\(__rewrite\w+\(([^)]*)\)/, 'import($1'),
+  )
+  await inlineWorkers(COMPILED)
+  await Promise.all([bundle('esm', SHIPPED, 'dist'), bundle('cjs', [...LIBRARIES, WEB], 'dist/cjs')])
+  shareWorkers(join(PACKAGE, 'dist'))
   mkdirSync(join(PACKAGE, 'dist/web'))
   writeFileSync(join(PACKAGE, `dist/${WEB}.js`), await webBundle({ minify: false }))
   // The declarations are CommonJS, because an ES module can import those, but not the reverse.
@@ -155,7 +160,8 @@ async function bundle(format: 'esm' | 'cjs', entries: readonly string[], directo
       // Jest has no `import()` without a flag.
       dynamicImportInCjs: false,
       chunkFileNames: 'code/[name].js',
-      comments: false,
+      // Annotations tell an application's bundler which imports to leave alone.
+      comments: { annotation: true, jsdoc: false, legal: false },
       minifyInternalExports: false,
     },
   })

@@ -22,7 +22,8 @@ export function licences(root: string, folder: string): string {
   return [
     '# Licences',
     '',
-    'Millrace itself: Apache-2.0. These packages are installed with it, each with the text of its licence:',
+    'Millrace itself: Apache-2.0. These packages are installed with it, each with the text of its licence.',
+    'The files `dist/cjs/code/*-program.js` contain copies of some of them, under the same licences.',
     '',
     '| package | version | licence |',
     '|---|---|---|',

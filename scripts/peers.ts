@@ -27,6 +27,7 @@ import { needApicurio, needJq, needKafkaBroker } from '../interop/migration/sour
 import { needCollector, needPromtool, needStatsdExporter } from '../interop/monitoring/programs.ts'
 import { needNginx } from '../interop/nginx/nginx.ts'
 import { needPostgres } from '../interop/postgres/server.ts'
+import { needBundlers } from '../interop/platforms/peers.ts'
 import { needPython } from '../interop/python.ts'
 import { needRust } from '../interop/rust.ts'
 import { needSchemaRegistry } from '../interop/schema-registry/registry.ts'
@@ -47,6 +48,7 @@ export type PeerName =
   | 'avro'
   | 'buf'
   | 'bullmq'
+  | 'bundlers'
   | 'chromium'
   | 'compose'
   | 'confluent-serializers'
@@ -93,6 +95,7 @@ const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Prom
   avro: { needs: 'JDK 11 or newer, Maven', install: needAvro },
   buf: { needs: 'npm', install: needBuf },
   bullmq: { needs: 'npm, and micromamba or redis-server on the PATH', install: needBullMq },
+  bundlers: { needs: 'npm', install: needBundlers },
   chromium: { needs: 'Chromium on the PATH, or apt-get', install: needChromium },
   compose: { needs: 'micromamba, or docker-compose on the PATH', install: needCompose },
   'confluent-serializers': { needs: 'Python 3.10 or newer', install: needSerializers },

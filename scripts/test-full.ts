@@ -270,6 +270,11 @@ const PARTS: Readonly<Record<string, Part>> = {
     peers: ['chromium'],
     steps: [['interop/docs/run.ts']],
   },
+  bundlers: {
+    about: 'the features of the packed library in bundles of esbuild and Next.js',
+    peers: ['bundlers'],
+    steps: [['interop/platforms/bundlers.ts']],
+  },
   package: {
     about: 'the packed npm package on every supported Node, on Bun and Deno, in bundlers and test runners',
     peers: [],

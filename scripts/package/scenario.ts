@@ -36,10 +36,20 @@ async function embedded(data: string): Promise<void> {
   await rejects(open(data, { join: false }), { code: 'locked' })
   await use(one, 'one')
   await use(other, 'other')
+  await registered(one)
   if (process.platform === 'linux') ok(hasDurableDescriptor(), 'The runtime ignores O_DSYNC')
   await one.close()
   await expectEvents(other, 'one')
   await other.close()
+}
+
+/** The store checks schemas in a child process. */
+async function registered(store: Store): Promise<void> {
+  const counts = store.stream('counts', { key: null })
+  await counts.create({ validate: 'full' })
+  await store.schemas('counts').add({ schemaType: 'JSON', schema: '{"type":"integer"}' })
+  await counts.write(42)
+  await rejects(counts.write('text'), { code: 'invalid-value' })
 }
 
 async function listening(data: string): Promise<void> {

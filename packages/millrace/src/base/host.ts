@@ -312,7 +312,10 @@ export interface WorkerOptions {
   onEnd(reason: Error): void
 }
 
-/** A child process that runs a module. Messages are copied. */
+/** The file of a module, or the text of a CommonJS script that requires only Node's own modules. */
+export type WorkerProgram = URL | string
+
+/** A child process that runs a program. Messages are copied. */
 export interface WorkerProcess {
   send(message: unknown): void
   setKeepsAlive(keepsAlive: boolean): void
@@ -323,7 +326,7 @@ export interface WorkerProcess {
 /** Tells whether other processes on this machine are alive, and starts workers. */
 export interface Processes {
   /** Absent in simulations. */
-  startWorker?(module: URL, options: WorkerOptions): WorkerProcess
+  startWorker?(program: WorkerProgram, options: WorkerOptions): WorkerProcess
   /** The name of this machine, to show to operators. Absent in simulations. */
   hostname?(): string
   /** Gives a name to something that this process does until `end` is called. */

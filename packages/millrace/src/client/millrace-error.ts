@@ -183,6 +183,14 @@ export function encodeFailed(stream: string, problem: string, cause?: unknown): 
   return new MillraceError('encode', `Cannot encode a value for ${stream}: ${problem}`, { stream, cause })
 }
 
+/** Explains why a library has failed to load, if esbuild has bundled it as an ES module. Returns any other error as it is. */
+export function loadFailed(feature: string, cause: unknown): unknown {
+  if (!String(cause).includes('Dynamic require of')) return cause
+  const banner = "const require = process.getBuiltinModule('module').createRequire(import.meta.url);"
+  const problem = `${feature} uses a library that calls require(), which this bundle lacks. Give esbuild --format=cjs, or --banner:js="${banner}"`
+  return new MillraceError('unsupported', problem, { cause })
+}
+
 export function storeClosed(cause?: unknown): MillraceError {
   return new MillraceError('closed', 'The store was closed', { cause })
 }

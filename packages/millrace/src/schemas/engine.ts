@@ -3,7 +3,8 @@
  * the work runs in a child process with limits. Load this file on first use.
  */
 import { type Deferred, deferred } from '../base/concurrency/deferred.ts'
-import type { Host, WorkerProcess, Timer } from '../base/host.ts'
+import type { Host, Timer, WorkerProcess, WorkerProgram } from '../base/host.ts'
+import { HAS_WORKERS, workerProgram } from '../base/node/workers.ts'
 import { SchemaError } from './format.ts'
 import { inlineEngine, type Job, type JobAnswer, type SchemaEngine } from './jobs.ts'
 
@@ -21,16 +22,17 @@ const LIMITS: Readonly<Record<'jobMs' | 'heapBytes' | 'idleMs', number>> = {
   idleMs: 30_000,
 }
 
-/** In the package, this code is in `code/`, and the worker has an entry point of its own. */
-const WORKER = import.meta.url.endsWith('.ts') ? './node-worker.ts' : '../schemas/node-worker.js'
-
 const engines = new WeakMap<Host['processes'], SchemaEngine>()
 
-/** The one engine of the host's process. It needs no closing. A simulated host has no workers, and runs the jobs inline. */
+/**
+ * The one engine of the host's process. It needs no closing. A simulated host has no workers, and runs the jobs inline.
+ * So does a bundle of a checkout's sources, in which `open()` therefore refuses `listen`.
+ */
 export function engineOf(host: EngineHost): SchemaEngine {
   const { processes } = host
   const engine =
-    engines.get(processes) ?? (processes.startWorker === undefined ? inlineEngine() : workerEngine(host))
+    engines.get(processes) ??
+    (processes.startWorker === undefined || !HAS_WORKERS ? inlineEngine() : workerEngine(host))
   engines.set(processes, engine)
   return engine
 }
@@ -40,6 +42,7 @@ export function workerEngine({ clock, processes }: EngineHost, limits: typeof LI
   /** All have been sent. The first one is running. */
   const jobs: { readonly job: Job; readonly outcome: Deferred<unknown> }[] = []
   let worker: WorkerProcess | undefined
+  let program: WorkerProgram | undefined
   let timer: Timer | undefined
 
   function watch(): void {
@@ -65,7 +68,7 @@ export function workerEngine({ clock, processes }: EngineHost, limits: typeof LI
   }
 
   function send(job: Job): void {
-    worker ??= processes.startWorker!(new URL(WORKER, import.meta.url), {
+    worker ??= processes.startWorker!(program!, {
       heapBytesMax: limits.heapBytes,
       onMessage(message) {
         const [answer, { outcome }] = [message as JobAnswer, jobs.shift()!]
@@ -87,6 +90,7 @@ export function workerEngine({ clock, processes }: EngineHost, limits: typeof LI
   const call =
     (name: Job['name']) =>
     async <R>(...args: unknown[]): Promise<R> => {
+      program ??= await workerProgram('schemas')
       const [job, outcome] = [{ name, args }, deferred<unknown>()]
       send(job)
       if (jobs.push({ job, outcome }) === 1) watch()

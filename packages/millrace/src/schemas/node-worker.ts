@@ -22,4 +22,4 @@ for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => u
 
 // An idle worker ends with its channel. A job can run for ever, so a thread notices if the server is killed meanwhile.
 const watchdog = `setInterval(() => process.ppid === ${process.ppid} || process.kill(process.pid, 'SIGKILL'), 1000)`
-new Worker(watchdog, { eval: true }).unref()
+new Worker(watchdog, { eval: true, execArgv: [] }).unref()

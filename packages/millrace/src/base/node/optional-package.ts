@@ -10,13 +10,14 @@ export class MissingPackageError extends Error {
 /** `feature` begins the error message, such as `The OTLP reporter`. Rejects with `MissingPackageError`. */
 export async function importOptional<Module>(name: `@millrace/${string}`, feature: string): Promise<Module> {
   try {
-    return (await import(name)) as Module
+    // Bundlers must leave this import to Node. Turbopack obeys webpack's comment.
+    return (await import(/* webpackIgnore: true */ /* @vite-ignore */ name)) as Module
   } catch (error) {
     const { code, message } = error as NodeJS.ErrnoException
     // The quotes tell the package itself from a missing file or dependency of it, whose message has only its path.
     if (code?.endsWith('MODULE_NOT_FOUND') !== true || !message.includes(`'${name}'`)) throw error
     throw new MissingPackageError(
-      `${feature} needs the package ${name}. Run \`npm install ${name}\` where millrace is installed, with --global if millrace is global`,
+      `${feature} needs the package ${name}. Run \`npm install ${name}\` where millrace is installed, with --global if millrace is global. A bundle does not contain it, so install it where the bundle runs`,
       { cause: error },
     )
   }

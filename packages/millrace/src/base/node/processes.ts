@@ -13,7 +13,7 @@
  * Linux has all of this in /proc. macOS reports only whether a PID is in use, which is enough to detect an exit. On
  * other systems the state is always unknown.
  */
-import { fork, spawnSync } from 'node:child_process'
+import { spawnSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { readFileSync, readlinkSync } from 'node:fs'
 import { hostname, uptime } from 'node:os'
@@ -33,10 +33,16 @@ const running = new Set<string>()
 /** Processes known to have exited, because this process took over their lock. */
 const gone = new Set<string>()
 
+/** Runs the script that arrives as the first message. A command line has no room for it. */
+const BOOTSTRAP = "process.once('message', (script) => new Function('require', script)(require))"
+
 export const nodeProcesses: Processes = {
-  startWorker(module, options) {
+  startWorker(program, options) {
+    // Next.js takes the argument of an imported `fork` for a file that it must bundle.
+    const { fork } = process.getBuiltinModule('node:child_process')
+    const isScript = typeof program === 'string'
     // A thread would not do: one allocation far beyond its heap limit aborts the whole process.
-    const child = fork(module, {
+    const child = fork(isScript ? '--eval' : program, isScript ? [BOOTSTRAP] : [], {
       // The application's flags, such as `--input-type` or `--import`, are not meant for the worker.
       execArgv: [`--max-old-space-size=${options.heapBytesMax / 2 ** 20}`],
       env: { ...process.env, NODE_OPTIONS: '' },
@@ -55,6 +61,7 @@ export const nodeProcesses: Processes = {
     child.on('close', (code, signal) =>
       end(Object.assign(new Error(`it ended with ${signal ?? code}`), { signal })),
     )
+    if (isScript) child.send(program, () => undefined)
     return {
       // If the worker has died, `close` reports why.
       send: (message) => void child.send(message as object, () => undefined),

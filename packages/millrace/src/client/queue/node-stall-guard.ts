@@ -3,7 +3,8 @@
  * process. A server in this process is blocked too, so it looks them up in `localLeases` before it ends them.
  */
 import { performance } from 'node:perf_hooks'
-import { MessageChannel, type MessagePort, receiveMessageOnPort, Worker } from 'node:worker_threads'
+import { MessageChannel, type MessagePort, receiveMessageOnPort, type Worker } from 'node:worker_threads'
+import { workerProgram } from '../../base/node/workers.ts'
 import { localLeases, type QueueSource } from '../../protocol/admin/queues.ts'
 import { nodeReport } from '../node-diagnostics.ts'
 import type { Command, Renewed, ThreadData } from './node-renewal-thread.ts'
@@ -35,6 +36,7 @@ export class StallGuard {
   #thread: { readonly worker: Worker; readonly port: MessagePort; readonly progress: Int32Array } | undefined
   #started: Promise<void> | undefined
   #header: string | undefined
+  #isClosed = false
 
   constructor(options: GuardOptions) {
     this.#options = options
@@ -94,6 +96,7 @@ export class StallGuard {
 
   close(): void {
     this.drop([...this.#held.values()])
+    this.#isClosed = true
     this.#started = Promise.resolve()
     void this.#thread?.worker.terminate()
     this.#thread = undefined
@@ -116,16 +119,20 @@ export class StallGuard {
   async #start(): Promise<void> {
     const { bun, deno } = process.versions
     if ((bun ?? deno) !== undefined) throw new Error('The thread that renews leases needs Node')
-    // In the package, this code is in `code/`, and the thread has an entry point of its own.
-    const path = import.meta.url.endsWith('.ts')
-      ? './node-renewal-thread.ts'
-      : '../client/queue/node-renewal-thread.js'
-    const entry = new URL(path, import.meta.url)
+    const program = await workerProgram('renewals')
+    if (this.#isClosed) return
+    // Next.js takes the argument of an imported `Worker` for a file that it must bundle.
+    const threads = process.getBuiltinModule('node:worker_threads')
     const { port1, port2 } = new MessageChannel()
     const progress = new Int32Array(new SharedArrayBuffer(4))
     const { timeOrigin } = performance
     const workerData: ThreadData = { target: this.#options.target, port: port2, progress, timeOrigin }
-    const worker = new Worker(entry, { workerData, transferList: [port2], execArgv: [] })
+    const worker = new threads.Worker(program, {
+      eval: typeof program === 'string',
+      workerData,
+      transferList: [port2],
+      execArgv: [],
+    })
     this.#thread = { worker, port: port1, progress }
     this.#authorize()
     worker.on('error', (error) => this.#fail(error))

@@ -1,6 +1,7 @@
 /** Connects to a controller by URI. The gRPC module is loaded lazily. */
 import type { ClientTls } from '../../base/host.ts'
 import { type ControllerClient, ControllerError } from '../../protocol/controller/service.ts'
+import { loadFailed } from '../millrace-error.ts'
 import { parseControllerUri } from './controller-uri.ts'
 
 /**
@@ -11,7 +12,9 @@ export async function connectController({ uri, tls }: ControllerOptions): Promis
   const { addresses, isSecure, discovers, shown } = parseControllerUri(uri)
   if (!isSecure && tls !== undefined)
     throw new ControllerError('invalid-argument', `TLS options require a tls:// address, not '${shown}'`)
-  const { connectGrpcController } = await import('./grpc-controller.ts')
+  const { connectGrpcController } = await import('./grpc-controller.ts').catch((error: unknown) => {
+    throw loadFailed('connect()', error)
+  })
   if (!isSecure) return connectGrpcController({ addresses, discovers })
   const [{ TlsCredentials }, { problemOf }] = await Promise.all([
     import('./grpc-tls.ts'),

@@ -37,7 +37,8 @@ const NOT_BUILT = Buffer.from(`<!doctype html>
 <html lang="en"><title>Millrace</title>
 <h1>The console is not built</h1>
 <p>In a checkout, run <code>npm run build:console</code> and reload this page. In an application, leave the package
-<code>millrace</code> out of the bundle.</p>
+<code>millrace</code> out of the bundle: give esbuild <code>--external:millrace</code>, or Next.js
+<code>serverExternalPackages: ['millrace']</code>.</p>
 <p>The <a href="api/openapi.json">HTTP API</a> works without the console.</p></html>
 `)
 
@@ -87,7 +88,7 @@ function read(path: string, accepted = ''): { body: Buffer; encoding?: string | 
 }
 
 /** Undefined inside an application's bundle, whose neighbours are not ours to serve. */
-function builtConsole(): string | undefined {
+export function builtConsole(): string | undefined {
   const dirname = (import.meta.dirname as string | undefined) ?? ''
   if (/[\\/]src[\\/]frontends[\\/]http$/.test(dirname)) return join(dirname, '../../../../console/dist')
   const packed = /^(.*[\\/]dist)(?:[\\/]cjs)?[\\/]code$/.exec(dirname)?.[1]

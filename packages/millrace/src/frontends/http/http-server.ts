@@ -4,7 +4,8 @@ import type { Duplex } from 'node:stream'
 import { type FlowListener, type FlowSocket, listenForFlows } from '../../admission/flow-socket.ts'
 import type { Address } from '../../base/host.ts'
 import type { App } from './app.ts'
-import { serveConsole } from './console-files.ts'
+import { loadFailed } from '../../client/millrace-error.ts'
+import { builtConsole, serveConsole } from './console-files.ts'
 import { type HttpOptions, IDLE_MS } from './context.ts'
 import { rawProblem } from './problems.ts'
 import { trustProxies } from './transport/forwarded.ts'
@@ -35,6 +36,11 @@ export interface HttpServer {
 /** Rejects with `NetworkError` `in-use` if a port is taken. */
 export async function startHttpServer(options: HttpOptions): Promise<HttpServer> {
   const { backend, address, otherPorts = [], tls } = options
+  // A bundle that cannot load fastify must fail now, and not at each request.
+  if (builtConsole() === undefined)
+    await import('./app.ts').catch((error: unknown) => {
+      throw loadFailed('The HTTP API', error)
+    })
   const connections = new Map<Duplex, Connection>()
   const readForwarded = trustProxies(options.trustProxy ?? [])
   let app: App | undefined

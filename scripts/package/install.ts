@@ -1,0 +1,29 @@
+/** Installs the package as a user gets it, for tests of applications. */
+import { execSync } from 'node:child_process'
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { join, resolve } from 'node:path'
+
+/**
+ * Makes `directory` a project of ES modules, with the packed library and these other packages. Builds the library, unless
+ * `TEST_TARBALL` names a tarball. With that variable it needs no `npm ci`, and also runs on Windows.
+ */
+export async function installPacked(
+  directory: string,
+  others: Readonly<Record<string, string>> = {},
+): Promise<void> {
+  mkdirSync(directory, { recursive: true })
+  const tarball = resolve(process.env['TEST_TARBALL'] ?? (await pack(directory)))
+  const manifest = { private: true, type: 'module', dependencies: { ...others, millrace: `file:${tarball}` } }
+  writeFileSync(join(directory, 'package.json'), JSON.stringify(manifest))
+  // Through a shell, because npm is a batch file on Windows.
+  execSync('npm install --ignore-scripts --prefer-offline --no-audit --no-fund', { cwd: directory })
+}
+
+async function pack(directory: string): Promise<string> {
+  const { build, PACKAGE } = await import('../build.ts')
+  await build()
+  return join(
+    directory,
+    execSync(`npm pack --silent "${PACKAGE}"`, { cwd: directory, encoding: 'utf8' }).trim(),
+  )
+}
