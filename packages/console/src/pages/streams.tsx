@@ -123,13 +123,17 @@ export function StreamsPage() {
 export const CreateStream = () => <CreateButton label="Create stream" dialog={CreateDialog} />
 
 const KINDS = {
-  plain: {
+  default: {
     policy: {},
+    text: "A stream with metadata, unless the server's default kind is plain.",
+  },
+  plain: {
+    policy: { metadata: false },
     text: "Stores only values, exactly as Pravega's clients expect them. It splits and merges.",
   },
   metadata: {
     policy: { metadata: true },
-    text: "Also stores keys, headers and times, and splits and merges. Pravega's readers need Millrace's Serializer.",
+    text: "Also stores keys, headers and times, and splits and merges. Pravega's readers get an error.",
   },
   topic: {
     policy: { partitions: 1 },
@@ -143,7 +147,7 @@ const KINDS = {
 
 function CreateDialog({ scopes, onClose }: { scopes: readonly string[]; onClose(): void }) {
   const { name, fields } = useNameForm(scopes)
-  const [kind, setKind] = useState<keyof typeof KINDS>('plain')
+  const [kind, setKind] = useState<keyof typeof KINDS>('default')
   const { policy, text } = KINDS[kind]
   const form = usePolicyForm(policy, false)
   const run = async () => {
@@ -159,7 +163,13 @@ function CreateDialog({ scopes, onClose }: { scopes: readonly string[]; onClose(
       {fields}
       <Choice
         label="Kind"
-        options={{ plain: 'Plain', metadata: 'Metadata', topic: 'Topic', compacted: 'Compacted' }}
+        options={{
+          default: 'Default',
+          plain: 'Plain',
+          metadata: 'Metadata',
+          topic: 'Topic',
+          compacted: 'Compacted',
+        }}
         value={kind}
         onChange={setKind}
       />

@@ -8,6 +8,7 @@ import type { Event } from './read/events.ts'
 import { contextOf, type Store } from './store.ts'
 import { StreamHandle } from './stream-handle.ts'
 import type { Codec } from './values.ts'
+import type { Wait } from './wire/segment-calls.ts'
 import { type SpelledName } from '../protocol/names.ts'
 
 /** A key that is already text stays text, which is what routing needs. */
@@ -38,24 +39,18 @@ export function needsMetadata({ headers, timestamp, value }: NewRecord): boolean
   return headers.length > 0 || timestamp !== -1 || value === null
 }
 
-/** For writing. `metadata` is the policy of a stream that has to be created. `spreads` applies to records without a key. */
+/** For writing. `spreads` applies to records without a key. */
 export function recordStream(
   store: Store,
   name: string,
-  {
-    metadata,
-    spreads,
-    mustExist,
-  }: { readonly metadata: boolean; readonly spreads: boolean; readonly mustExist?: boolean },
+  { spreads, mustExist }: { readonly spreads: boolean; readonly mustExist?: boolean },
 ): StreamHandle<NewRecord> {
-  const policy = metadata ? { metadata } : undefined
   const options = {
     codec: RECORDS,
     key: spreads ? null : undefined,
-    create: mustExist === true ? false : policy,
+    create: mustExist === true ? false : undefined,
   } as const
   return new StreamHandle(contextOf(store), parseSpelledName(name), options, {
-    acceptsAnyKind: true,
     optionsOf: ({ key, headers, timestamp, value }) => ({
       key,
       headers:
@@ -66,13 +61,19 @@ export function recordStream(
   })
 }
 
-/** Whether writes go to an existing plain stream. */
-export async function isPlain(stream: StreamHandle<NewRecord>, signal?: AbortSignal): Promise<boolean> {
-  const { metadata } = StreamHandle.transactionsOf(stream).calls
-  const [segment] = await metadata.current({ signal }).catch((error: unknown) => {
-    if (isMillraceError(error) && error.code === 'stream-not-found') return []
-    throw error
-  })
+/** Whether writes go to a plain stream. Only the server knows the kind of a missing one, so `creates` creates it as a write would. */
+export async function isPlain(
+  stream: StreamHandle<NewRecord>,
+  { signal, creates }: Wait & { readonly creates: boolean },
+): Promise<boolean> {
+  const parts = stream.stepParts
+  const current = () => parts.calls.metadata.current({ signal })
+  const [segment] = await (creates ? parts.orCreate(current, { signal }) : current()).catch(
+    (error: unknown) => {
+      if (isMillraceError(error) && error.code === 'stream-not-found') return []
+      throw error
+    },
+  )
   return segment !== undefined && segment.kind === undefined
 }
 

@@ -10,7 +10,7 @@ import { connectLocalController } from './wire/local-controller.ts'
 test('stats: writers and readers count their own traffic, and the store keeps the totals', async () => {
   await simulate(1, async (world) => {
     const { store } = await embeddedStore(world.node('a').host)
-    const orders = store.stream<number>('shop/orders', { key: null })
+    const orders = store.stream<number>('shop/orders', { key: null, create: { metadata: false } })
     const writer = orders.writer()
     for (const n of [1, 2, 3]) await writer.push(n)
     deepStrictEqual([writer.stats().events, writer.stats().pendingBytes], [0, 27])
@@ -57,7 +57,10 @@ test('stats: a lost connection counts once, and its events in flight count as re
       host,
       controller: connectLocalController(host, { host: 'server', port: 9090 }),
     })
-    const orders = store.stream<number>('shop/orders', { key: String, create: { scaling: { segments: 3 } } })
+    const orders = store.stream<number>('shop/orders', {
+      key: String,
+      create: { metadata: false, scaling: { segments: 3 } },
+    })
     const writer = orders.writer()
     const pushAll = async (): Promise<void> => {
       for (let n = 10; n < 30; n++) await writer.push(n)

@@ -28,7 +28,7 @@ import {
   TOMBSTONE,
   type WriteOptions,
 } from './write/event-pusher.ts'
-import { type EventOptions, needsEnvelope } from './write/event-metadata.ts'
+import type { EventOptions } from './write/event-metadata.ts'
 import { KindGuard } from './write/kind-guard.ts'
 import type { EventForm } from './read/events.ts'
 import { checkedGroupName, type Group, GroupHandle, type GroupOptions } from './group/group.ts'
@@ -100,7 +100,7 @@ const creations = new WeakMap<EventSink, Creation & { readonly completion: Compl
 interface Creation {
   readonly create: StreamOptions<unknown>['create']
   readonly guard: KindGuard
-  readonly needsMetadata?: boolean
+  readonly isForQueue?: boolean
 }
 
 interface Hooks<T> extends Pick<EventForm<T>, 'optionsOf' | 'onMalformed'> {
@@ -126,9 +126,6 @@ export class StreamHandle<T> implements Stream<T> {
   readonly #create: Creation['create']
   readonly #newGuard: () => KindGuard
   #guard: KindGuard
-  /** Registering a schema creates the stream before the held writes reach a sink. */
-  #holdsMetadata = false
-  #hasQueue = false
   readonly #isAskedToCreate: boolean
   readonly #rethrow = (error: unknown): never => {
     throw asMillraceError(error, this.name)
@@ -157,13 +154,7 @@ export class StreamHandle<T> implements Stream<T> {
     // Writers are shared by this name, so each spelling gets its own.
     this.name = scopedName(name.scope, name.spelling ?? name.stream)
     const ensureStream = (): Promise<unknown> =>
-      this.#call(() =>
-        this.#orCreate(
-          () => this.#metadata.writable({}),
-          {},
-          () => ({ needsMetadata: this.#holdsMetadata }),
-        ),
-      )
+      this.#call(() => this.#orCreate(() => this.#metadata.writable({}), {}))
     const bound = withRegistry(
       { controller: context.controller, known: context.known, name, ensureStream },
       options,
@@ -192,7 +183,6 @@ export class StreamHandle<T> implements Stream<T> {
     return this.#call(() => {
       checkOptions('write()', options, WRITE_OPTIONS)
       const kept = keptOptions(options)
-      this.#onHold(value, kept)
       return heldWrites.hold(this.name, form, { value, signal: kept.signal }, (one) => this.#write(one, kept))
     })
   }
@@ -205,7 +195,6 @@ export class StreamHandle<T> implements Stream<T> {
       checkWriteAll(values, options, WRITE_OPTIONS)
       const kept = keptOptions(options)
       const value = isCollection(values) || isAtomic(kept) ? [...values] : values
-      this.#onHold(value, kept)
       return heldWrites.hold(this.name, form, { value, signal: kept.signal }, (all) =>
         this.#writeAll(all, kept),
       )
@@ -214,13 +203,6 @@ export class StreamHandle<T> implements Stream<T> {
 
   remove(key: string | Uint8Array | null, options: Wait & WriteOptions = {}): Promise<void> {
     return this.#call(() => this.write(TOMBSTONE as T, removalOf(key, options)))
-  }
-
-  #onHold(value: unknown, { headers, time, notBefore, delayMs }: EventOptions): void {
-    this.#holdsMetadata ||=
-      value === TOMBSTONE ||
-      (time ?? notBefore ?? delayMs) !== undefined ||
-      Object.values(headers ?? {}).some((one) => one !== undefined)
   }
 
   /** Not through `#call`, which would take several more promises for each event. */
@@ -289,9 +271,8 @@ export class StreamHandle<T> implements Stream<T> {
     try {
       if (idempotencyKey !== undefined) {
         const write = (): Promise<void> => writeOnce(this.#transactions, events, { idempotencyKey, signal })
-        const needsMetadata = events.some(({ metadata }) => needsEnvelope(metadata))
         // The abort of an unfinished transaction may wait for the server, and continues in the background.
-        await orAborted(this.stepParts.orCreate(write, { signal }, needsMetadata), signal)
+        await orAborted(this.stepParts.orCreate(write, { signal }), signal)
       } else if (ifTail !== undefined)
         await writeIfTail(
           {
@@ -345,7 +326,6 @@ export class StreamHandle<T> implements Stream<T> {
       stream: this.name,
       sink,
       guard,
-      onHold: (value, options) => this.#onHold(value, options),
       meter,
       values: this.#form.values,
       heldWrites: this.#context.heldWrites,
@@ -486,10 +466,14 @@ export class StreamHandle<T> implements Stream<T> {
   queue(name: string, options: QueueOptions = {}): Queue<T> {
     this.#context.closing.throwIfAborted()
     checkedGroupName(this.#metadata.info.scope, name)
-    this.#hasQueue = true
     const { info, spelling } = this.#metadata
     const source = { ...info, ...spellingField(info.stream, spelling), queue: name }
-    const ensureStream = (wait: Wait) => this.#orCreate(() => this.#metadata.config(wait), wait)
+    const ensureStream = (wait: Wait) =>
+      this.#orCreate(
+        () => this.#metadata.config(wait),
+        wait,
+        () => ({ isForQueue: true }),
+      )
     return new QueueHandle({ context: this.#context, form: this.#form, source, ensureStream }, options)
   }
 
@@ -604,12 +588,8 @@ export class StreamHandle<T> implements Stream<T> {
   }
 
   get stepParts(): OutputParts<T> {
-    const orCreate: OutputParts['orCreate'] = (call, wait, needsMetadata) =>
-      this.#orCreate(
-        () => this.#ifKindFits(call, wait),
-        wait,
-        () => ({ needsMetadata }),
-      )
+    const orCreate: OutputParts['orCreate'] = (call, wait) =>
+      this.#orCreate(() => this.#ifKindFits(call, wait), wait)
     return { ...this.#transactions, orCreate }
   }
 
@@ -679,12 +659,7 @@ export class StreamHandle<T> implements Stream<T> {
       this.#metadata,
       {
         bytesMax,
-        orCreate: (call) =>
-          this.#orCreate(call, {}, () => ({
-            guard,
-            ...creations.get(sink),
-            needsMetadata: sink.needsEnvelopes,
-          })),
+        orCreate: (call) => this.#orCreate(call, {}, () => ({ guard, ...creations.get(sink) })),
         onClosed: () => this.#context.sinks.delete(sink),
       },
     )
@@ -808,23 +783,23 @@ export class StreamHandle<T> implements Stream<T> {
   }
 
   /**
-   * If the stream is missing, creates it and retries the call, unless the options forbid that. `ofWrites` describes the
-   * writes that wait for the stream by then.
+   * If the stream is missing, creates it and retries the call, unless the options forbid that. `ofWaiters` describes the
+   * writes, or the queue, that wait for the stream by then.
    */
-  async #orCreate<R>(call: () => Promise<R>, wait: Wait, ofWrites?: () => Partial<Creation>): Promise<R> {
+  async #orCreate<R>(call: () => Promise<R>, wait: Wait, ofWaiters?: () => Partial<Creation>): Promise<R> {
     try {
       return await call()
     } catch (error) {
       const isMissing = error instanceof MillraceError && error.code === 'stream-not-found'
       this.#refuseMisspelled(error)
-      const creation = { create: this.#create, guard: this.#guard, ...ofWrites?.() }
-      let create = creation.create ?? creation.guard.defaultPolicy(creation.needsMetadata === true)
+      const creation = { create: this.#create, guard: this.#guard, ...ofWaiters?.() }
+      const create = creation.create ?? creation.guard.defaultPolicy()
       if (!isMissing || create === false) throw error
-      if (this.#hasQueue) create = { metadata: true, ...create }
       try {
-        await orAborted(this.#changes.create(create), wait.signal)
+        await orAborted(this.#changes.create(create, creation.isForQueue), wait.signal)
       } catch (failure) {
-        if (ofWrites === undefined || !isMillraceError(failure) || failure.code !== 'conflict') throw failure
+        const isWrite = ofWaiters !== undefined && !creation.isForQueue
+        if (!isWrite || !isMillraceError(failure) || failure.code !== 'conflict') throw failure
         // Another client has just created another kind. Each write decides whether it accepts that.
         await this.#metadata.current(wait).catch(() => Promise.reject(failure))
       }

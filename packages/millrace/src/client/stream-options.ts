@@ -36,7 +36,7 @@ export interface StreamOptions<T> {
   /**
    * What to do if the stream does not exist.
    * - Omitted: the first write or transaction creates it with the default policy. Reads fail with `stream-not-found`,
-   *   which catches misspelled names. If the first writes have headers, a time or a tombstone, it gets `metadata: true`.
+   *   which catches misspelled names.
    *   A handle or writer does not create a topic again that it has written to. Once it has stored keys, it rejects with
    *   `conflict` if a plain stream takes the name.
    * - A policy, even `{}`: writing, reading, scaling or updating creates it with that policy. An existing stream is

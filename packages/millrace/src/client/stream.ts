@@ -119,7 +119,7 @@ export interface Stream<T = Json> {
   group(name: string, options?: GroupOptions): Group<T>
   /**
    * Returns a handle to a work queue, whose workers acknowledge and retry single events. This does no I/O: the first use creates
-   * the queue. From now on, this handle creates a missing stream with `metadata: true`.
+   * the queue.
    *
    * @param name Unique among the queues of the stream's scope. Up to 250 ASCII letters, digits, `_`, `.` and `-`.
    * @example

@@ -25,6 +25,7 @@ import type { HeldRange, TopicCall, TopicLeaders } from '../protocol/kafka/topic
 import type { StreamName } from '../protocol/names.ts'
 import type { MirrorStatus } from '../protocol/admin/mirrors.ts'
 import type { ScopeUsage } from '../protocol/admin/tenants.ts'
+import type { DefaultKind } from '../protocol/admin/policy.ts'
 import { FormatGate } from '../protocol/store-format.ts'
 import { type AutoScaleEvent, AutoScaler, type LoadSource } from './autoscale/auto-scaler.ts'
 import { rememberedStreams } from './autoscale/remembered-streams.ts'
@@ -104,6 +105,8 @@ export interface ControllerOptions extends Endpoints {
   readonly containers: number
   /** Default: the newest format. */
   readonly format?: FormatGate
+  /** Default: `metadata`. */
+  readonly defaultKind?: DefaultKind | undefined
   /** See `SegmentStore.era`. */
   readonly era?: () => number
   /** Gets the failures of background work. */
@@ -260,6 +263,7 @@ export function createController(options: ControllerOptions): Controller {
       transactions,
       clock: host.clock,
       retentionOfNew: options.retention?.ofNew,
+      defaultKind: options.defaultKind ?? 'metadata',
       retainer,
       hasArchive: options.hasArchive === true,
       isCluster: options.isCluster === true,

@@ -70,6 +70,7 @@ function words(reply: XdrReader, count: number): number[] {
 test(
   'gateway: NFS lists in pages, reads by a handle that it never issued, and refuses bad input',
   withServer(async (run) => {
+    await run(['stream', 'create', 'shop/orders', '--no-metadata'])
     await run(['write', 'shop/orders'], { input: TEXTS.join('\n') })
     await withGateway(run, async ({ nfsPort }) => {
       const nfs = async (procedure: number, args: Xdr, status: number): Promise<XdrReader> => {
@@ -113,7 +114,7 @@ test(
 test('gateway: WebHDFS serves a directory of an application, and refuses bad input', () =>
   inDirectory(async (data) => {
     await using store = await open(data)
-    await store.stream<string>('shop/orders', { key: null }).writeAll(TEXTS)
+    await store.stream<string>('shop/orders', { key: null, create: { metadata: false } }).writeAll(TEXTS)
     await withGateway(
       (args, options) => millrace([...args, '--data', data], options),
       async ({ webhdfsPort }) => {

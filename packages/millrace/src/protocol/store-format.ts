@@ -25,6 +25,7 @@ const ADDITIONS = {
   lateAcks: [10, 'Storing the expired leases of a job'],
   queueCopies: [10, 'Copying queues between sites'],
   queueGates: [10, 'Pausing a queue or limiting its rate'],
+  hiddenEnvelopes: [10, "Refusing Pravega's readers on a stream with metadata"],
   cancelledKeys: [10, 'Cancelling jobs by key'],
 } as const
 

@@ -55,6 +55,7 @@ test('config: by default a server listens on loopback, on the ports of Pravega',
     segmentsMax: 1000,
     rescue: false,
     retention: undefined,
+    defaultKind: 'metadata',
     scopeSizes: new Map(),
     capacity: undefined,
     transactionLeaseMaxMs: 12 * 3_600_000,
@@ -103,6 +104,7 @@ test('config: sizes, ports and addresses are parsed in their usual forms', () =>
   strictEqual(read({ mergeHoldOffMs: '30s' }).mergeHoldOffMs, 30_000)
   strictEqual(read({ mergeHoldOffMs: '0s' }).mergeHoldOffMs, 0)
   strictEqual(read({ mergeColdMs: '1.5m' }).mergeColdMs, 90_000)
+  deepStrictEqual(read({ defaultKind: 'plain' }).defaultKind, 'plain')
   deepStrictEqual(read({ retention: '7d' }).retention, { ageMs: 7 * 86_400_000 })
   deepStrictEqual(read({ retention: '1GiB, 10m' }).retention, { ageMs: 600_000, bytes: 1024 ** 3 })
   deepStrictEqual(read({ retention: '10GiB' }).retention, { bytes: 10 * 1024 ** 3 })
@@ -131,6 +133,7 @@ test('config: the error for a wrong setting says where it came from and what is 
   wrong({ flags: {}, env: { MILLRACE_TRANSACTION_RETENTION: '1h' } }, /RETENTION is '1h', but .* such as 36h/)
   wrong({ flags: { mergeHoldOffMs: '10' }, env: {} }, /--merge-hold-off is '10', but .* such as 90s/)
   wrong({ flags: { segmentsMax: '0' }, env: {} }, /--segments-max is '0', but .* from 1 to 10000/)
+  wrong({ flags: {}, env: { MILLRACE_DEFAULT_KIND: 'topic' } }, /must be metadata or plain/)
   wrong({ flags: { retention: '7' }, env: {} }, /such as 7d or 10GiB/)
   wrong({ flags: { retention: '6M' }, env: {} }, /such as 7d or 10GiB/)
   wrong({ flags: { retention: '7d,8d' }, env: {} }, /one of each/)

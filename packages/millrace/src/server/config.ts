@@ -10,6 +10,7 @@ import { textOfFile } from '../base/parsing/text.ts'
 import { readAgeAndSize, readRate, readSize, readSpan } from '../base/parsing/units.ts'
 import type { Retention } from '../client/metadata/policy.ts'
 import { TRANSACTION_LIMITS } from '../controller/transaction/lifecycle.ts'
+import type { DefaultKind } from '../protocol/admin/policy.ts'
 import { spellingProblem, userNameProblem } from '../protocol/names.ts'
 import { isLoopback } from '../base/host.ts'
 import { parseSubnet } from '../base/node/subnets.ts'
@@ -64,6 +65,7 @@ export interface ServerConfig extends ClusterConfig, S3Config {
   readonly segmentsMax: number
   /** The retention policy of new streams that have none of their own. Undefined: keep everything. */
   readonly retention: Retention | undefined
+  readonly defaultKind: DefaultKind
   /** Size limits in bytes, by scope. */
   readonly scopeSizes: ReadonlyMap<string, number>
   /** The write rate that this process sustains, in bytes per second. Undefined: no weights or guarantees. */
@@ -502,6 +504,15 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     fallback: undefined,
     parse: parseRetention,
   },
+  defaultKind: {
+    flag: '--default-kind',
+    env: 'MILLRACE_DEFAULT_KIND',
+    key: 'defaultKind',
+    argument: 'KIND',
+    help: "kind of new streams whose policy names none: metadata, or plain for Pravega's readers",
+    fallback: 'metadata',
+    parse: parseDefaultKind,
+  },
   scopeSizes: {
     flag: '--scope-size',
     env: 'MILLRACE_SCOPE_SIZE',
@@ -774,6 +785,7 @@ export function readConfig(sources: Sources): ServerConfig {
     segmentsMax: value('segmentsMax'),
     rescue: value('rescue'),
     retention: value('retention'),
+    defaultKind: value('defaultKind'),
     scopeSizes: value('scopeSizes'),
     capacity: value('capacity'),
     transactionLeaseMaxMs: value('transactionLeaseMaxMs'),
@@ -940,6 +952,11 @@ function parseScopeSizes(text: string): ReadonlyMap<string, number> {
     sizes.set(scope, bytes)
   }
   return sizes
+}
+
+function parseDefaultKind(text: string): DefaultKind {
+  if (text !== 'metadata' && text !== 'plain') throw new Error('must be metadata or plain')
+  return text
 }
 
 function parseLogLevel(text: string): LogLevel {

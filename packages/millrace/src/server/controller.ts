@@ -12,6 +12,7 @@ import {
   type ControllerEnv,
   createController,
 } from '../controller/controller.ts'
+import type { DefaultKind } from '../protocol/admin/policy.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { ServerEvent } from './logging/events.ts'
 import type { Listeners } from './listeners.ts'
@@ -21,6 +22,8 @@ import { CONTROLLER_ADDRESS, locator, STORE_ADDRESS } from './locate.ts'
 export interface ControllerSettings {
   /** The retention policy of new streams that have none of their own. Default: keep everything. */
   readonly retention?: Retention | undefined
+  /** The kind of new streams whose policy names none. Pravega's APIs always create plain streams. Default: `metadata`. */
+  readonly defaultKind?: DefaultKind | undefined
   /** Suspends retention, compaction, auto-scaling and the expiry of streams and offsets, so that an old backup stays whole. */
   readonly rescue?: boolean | undefined
   /** Size limits in bytes, by scope. The oldest events of a scope over its limit are deleted. */
@@ -121,6 +124,7 @@ export function startController(parts: {
       settings: settings.autoScaling,
       onEvent: (event) => onEvent({ kind: 'auto-scaling', event }),
     },
+    defaultKind: settings.defaultKind,
     retention: {
       ofNew: retentionPolicyOf(settings.retention ?? null),
       scopeSizes: settings.scopeSizes,

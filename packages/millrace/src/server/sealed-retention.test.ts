@@ -18,7 +18,7 @@ async function sealed(
   name: string,
   policy: StreamPolicy = {},
 ): Promise<Stream<number>> {
-  const stream = store.stream<number>(`shop/${name}`, { key: String, create: policy })
+  const stream = store.stream<number>(`shop/${name}`, { key: String, create: { ...policy, metadata: false } })
   for (const value of [0, 1, 2, 3]) {
     await stream.write(value)
     if (value === 0) await stream.scale(2)

@@ -63,7 +63,7 @@ test('tiering policy: every segment has it, through scales, rolls, updates and a
     deepStrictEqual((await reopened.info()).policy.tiering, tiering)
     await reopened.update({ tiering: {} })
     deepStrictEqual(await attributesOf(again.server), times(10, undefined, undefined))
-    deepStrictEqual((await reopened.info()).policy, { scaling: { segments: 1 } })
+    deepStrictEqual((await reopened.info()).policy, { metadata: true, scaling: { segments: 1 } })
     await again.close()
   })
 })
@@ -77,7 +77,7 @@ test('tiering policy: it decides the bytes in each tier, which info shows only w
       await world.sleep(ms)
       return (await orders.info()).tiers
     }
-    await orders.create({ scaling: { segments: 1 }, tiering: { archiveAfterMs: 'never' } })
+    await orders.create({ metadata: false, scaling: { segments: 1 }, tiering: { archiveAfterMs: 'never' } })
     // An event takes 9 bytes.
     await orders.write(1)
     const cut = await orders.cut('tail')

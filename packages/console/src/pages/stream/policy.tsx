@@ -32,6 +32,7 @@ export const isTopic = ({ partitions }: StreamPolicy) => partitions !== undefine
 
 export function describeKind(policy: StreamPolicy): string {
   if (isTopic(policy)) return policy.compact ? 'Compacted topic' : 'Topic'
+  if (policy.exposeEnvelopes) return 'Stream with metadata, envelopes exposed'
   return policy.metadata ? 'Stream with metadata' : 'Plain stream'
 }
 

@@ -23,6 +23,7 @@ interface Limits {
 
 export interface PolicyOptions {
   readonly metadata?: boolean
+  readonly exposeEnvelopes?: boolean
   readonly partitions?: number
   readonly compact?: boolean
   readonly protect?: boolean
@@ -105,7 +106,10 @@ export function addPolicyOptions(command: Command): Command {
 
 export function addKindOptions(command: Command): Command {
   return command
-    .option('--metadata', "store each event's key, headers and time; fixed at creation")
+    .option('--metadata', "store each event's key, headers and time, whatever the server's default")
+    .option('--no-metadata', "store only values, as Pravega's readers expect; fixed at creation")
+    .option('--expose-envelopes', "let Pravega's readers read a stream with metadata, as envelopes")
+    .option('--no-expose-envelopes', "refuse Pravega's readers on a stream with metadata")
     .addOption(
       option(
         '--partitions <n>',
@@ -202,9 +206,11 @@ function tieringOf({ archiveAfter, keepLocal }: PolicyOptions): Tiering {
 export function policyOf(options: PolicyOptions): StreamPolicy {
   const scaling = scalingOf(options)
   const retention = retentionOf(options)
-  const { guarantee, validate, metadata, partitions, compact, protect, expireAfter } = options
+  const { guarantee, validate, metadata, exposeEnvelopes, partitions, compact, protect, expireAfter } =
+    options
   return {
     ...(metadata !== undefined && { metadata }),
+    ...(exposeEnvelopes !== undefined && { exposeEnvelopes }),
     ...(partitions !== undefined && { partitions }),
     ...(compact !== undefined && { compact }),
     ...(protect !== undefined && { protected: protect }),
@@ -300,7 +306,8 @@ function atMostOne(options: Readonly<Record<string, unknown>>): void {
   if (given.length > 1) throw new CommandError(Exit.usage, `${given.join(' and ')} cannot be used together`)
 }
 
-export function showKind({ metadata, partitions, compact }: StreamPolicy): string {
+export function showKind({ metadata, exposeEnvelopes, partitions, compact }: StreamPolicy): string {
+  if (exposeEnvelopes === true) return 'stream with metadata, envelopes exposed'
   if (partitions === undefined) return metadata === true ? 'stream with metadata' : 'plain stream'
   return `${compact === true ? 'compacted ' : ''}topic, ${showCount(partitions, 'partition')}`
 }

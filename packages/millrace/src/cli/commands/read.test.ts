@@ -22,6 +22,7 @@ test(
   withServer(async (run) => {
     const read = async (...options: string[]): Promise<string> =>
       (await run(['read', 'a/b', ...options])).stdout
+    await run(['stream', 'create', 'a/b', '--no-metadata'])
     await run(['write', 'a/b', '--key-field', '1'], { input: 'x 1\ny 2\nx 3\ny 4\n' })
     match((await run(['read', 'a/b', '--match-key', 'x'])).stderr, /stores no keys/)
     strictEqual(await read('--match-key', 'x', '--key-field', '1', '--last', '1'), 'x 3\n')

@@ -62,12 +62,13 @@ const CREATE_HELP = `
 Also creates the scope if it does not exist. By default a stream starts with one segment, scales automatically with
 write throughput, and keeps all events, unless the server was started with --retention.
 
-A plain stream stores only values. With --metadata it also stores keys, headers and times, and Pravega's readers need
-Millrace's Serializer. --partitions or --compact creates a topic, which always has metadata, and routes keys as Kafka does.
+A stream stores each event's key, headers and time, unless the server was started with --default-kind plain. With
+--no-metadata it stores only values, which Pravega's readers need. --partitions or --compact creates a topic, which
+always has metadata, and routes keys as Kafka does.
 
 Examples:
   millrace stream create shop/orders --segments 4
-  millrace stream create shop/payments --metadata
+  millrace stream create shop/payments --no-metadata
   millrace stream create shop/prices --partitions 8 --compact
   millrace stream create shop/clicks --events-per-second 1000 --segments-min 2 --retention 7d
   millrace stream create shop/audit --retention 10GiB --tag legal --tag shop`

@@ -4,7 +4,7 @@ import { setImmediate as nextLoop, setTimeout as sleep } from 'node:timers/promi
 import { Command, InvalidArgumentError, Option } from 'commander'
 import { isUtf16 } from '../../base/parsing/text.ts'
 import { orAborted } from '../../base/concurrency/waiting.ts'
-import { isPlain, needsMetadata, type NewRecord, recordStream } from '../../client/records.ts'
+import { isPlain, type NewRecord, recordStream } from '../../client/records.ts'
 import type { Store } from '../../client/store.ts'
 import type { StreamHandle } from '../../client/stream-handle.ts'
 import type { Writer } from '../../client/write/writer.ts'
@@ -219,10 +219,7 @@ class LineWriter {
 
   #pushRecord(record: NewRecord): undefined | Promise<void> {
     const isRecords = this.#settings.records === true
-    this.#handle ??= recordStream(this.#store, this.#stream, {
-      metadata: isRecords || needsMetadata(record),
-      spreads: this.#settings.spread === true,
-    })
+    this.#handle ??= recordStream(this.#store, this.#stream, { spreads: this.#settings.spread === true })
     this.#writer ??= this.#handle.writer()
     if (isRecords && record.key !== null) this.#keysChecked ??= this.#warnIfPlain(this.#handle)
     const dateMs = notBeforeOf(record)
@@ -238,9 +235,9 @@ class LineWriter {
 
   async #warnIfPlain(handle: StreamHandle<NewRecord>): Promise<void> {
     // The writer reports why the stream cannot be reached.
-    if (await isPlain(handle, this.#stop).catch(() => false))
+    if (await isPlain(handle, { signal: this.#stop, creates: true }).catch(() => false))
       this.#terminal.note(
-        `Warning: ${this.#stream} is a plain stream, so it does not store the records' keys. To keep them, write to a new stream or a topic.`,
+        `Warning: ${this.#stream} is a plain stream, so it does not store the records' keys. To keep them, write to a stream with metadata or a topic.`,
       )
   }
 

@@ -18,6 +18,7 @@ import {
   isInForce,
   kindOf,
   kindProblem,
+  namesKind,
   policyOf,
   type StreamPolicy,
 } from './policy.ts'
@@ -38,11 +39,12 @@ export class StreamChanges {
     this.#name = metadata.stream
   }
 
-  async create(policy: StreamPolicy): Promise<boolean> {
+  async create(policy: StreamPolicy, isForQueue = false): Promise<boolean> {
     const config = {
       ...configOf(policy, this.#metadata.info),
       ...spellingField(this.#metadata.info.stream, this.#metadata.spelling),
       ...(policy.retention === null && { hasUnlimitedRetention: true }),
+      ...(!namesKind(policy) && { hasDefaultKind: true, ...(isForQueue && { isForQueue }) }),
     }
     if (config.kind !== undefined) await this.#requireKinds()
     let { status } = await this.#controller.createStream(config)
@@ -85,9 +87,8 @@ export class StreamChanges {
     return new MillraceError('unsupported', problem, { stream: this.#name })
   }
 
-  /** A policy that says nothing about the kind accepts any stream. */
   async #requireKindOf(policy: StreamPolicy): Promise<void> {
-    if ((policy.metadata ?? kindOf(policy)) === undefined) return
+    if (!namesKind(policy)) return
     const problem = kindProblem(policy, (await this.#metadata.config()).kind)
     if (problem !== undefined)
       throw new MillraceError('conflict', `${this.#name} already exists, but ${problem}`, {

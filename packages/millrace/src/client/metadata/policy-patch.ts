@@ -27,7 +27,14 @@ import {
 export interface PolicyPatch
   extends Pick<
     StreamPolicy,
-    'guarantee' | 'validate' | 'metadata' | 'partitions' | 'compact' | 'protected' | 'expireAfterMs'
+    | 'guarantee'
+    | 'validate'
+    | 'metadata'
+    | 'exposeEnvelopes'
+    | 'partitions'
+    | 'compact'
+    | 'protected'
+    | 'expireAfterMs'
   > {
   /** A new target rate keeps `segmentsMin`, and `segmentsMin` alone keeps the rate. */
   readonly scaling?: Scaling | { readonly segmentsMin: number } | undefined

@@ -14,12 +14,16 @@ test("policy: round-trips through the controller's format", () => {
     { scaling: { segments: 1 }, retention: { ageMs: 1000, ageMsMax: 9000, bytes: 5, bytesMax: 7 } },
     { scaling: { segments: 1 }, retention: { bytes: 2 ** 40, bytesMax: 2 ** 41 } },
   ]
-  for (const policy of policies) deepStrictEqual(policyOf(configOf(policy, INFO)), policy)
+  for (const policy of policies)
+    deepStrictEqual(policyOf(configOf(policy, INFO)), { ...policy, metadata: false })
 })
 
 test('policy: by default a stream has one segment that scales automatically, keeps everything, and has no tags', () => {
   const config = configOf({}, INFO)
-  deepStrictEqual(policyOf(config), { scaling: { bytesPerSecond: 32 * 1024 * 1024, segmentsMin: 1 } })
+  deepStrictEqual(policyOf(config), {
+    metadata: false,
+    scaling: { bytesPerSecond: 32 * 1024 * 1024, segmentsMin: 1 },
+  })
   strictEqual(config.retentionPolicy, undefined)
 })
 
@@ -35,7 +39,7 @@ test('policy: the controller gets rates in kilobytes', () => {
 test('policy: an update keeps what it does not mention', () => {
   const present = configOf({ scaling: { segments: 3 }, retention: { bytes: 5 }, tags: { a: '' } }, INFO)
   const updated = configOf({ tags: {} }, INFO, { ...present, rolloverSizeBytes: 77n })
-  deepStrictEqual(policyOf(updated), { scaling: { segments: 3 }, retention: { bytes: 5 } })
+  deepStrictEqual(policyOf(updated), { metadata: false, scaling: { segments: 3 }, retention: { bytes: 5 } })
   strictEqual(updated.rolloverSizeBytes, 77n)
 })
 

@@ -36,12 +36,13 @@ export function checkPolicy(
     guarantee: true,
     validate: true,
     metadata: true,
+    exposeEnvelopes: true,
     partitions: true,
     compact: true,
     protected: true,
     expireAfterMs: true,
   })
-  for (const name of ['metadata', 'compact', 'protected'] as const)
+  for (const name of ['metadata', 'exposeEnvelopes', 'compact', 'protected'] as const)
     if (policy[name] !== undefined && typeof policy[name] !== 'boolean')
       throw invalidArgument(`\`${name}\` must be true or false, not ${shown(policy[name])}`)
   if (policy.validate !== undefined && !VALIDATIONS.includes(policy.validate))
@@ -61,7 +62,7 @@ const BYTES_PER_SECOND = 32 * 1024 * KILOBYTE
 
 const DEFAULT_SCALING: Scaling = { bytesPerSecond: BYTES_PER_SECOND }
 
-/** Fields that the policy omits are taken from `present`, or get their default. The controller itself keeps `tiering`, `guarantee`, `validate`, `protected` and `expireAfterMs`. */
+/** Fields that the policy omits are taken from `present`, or get their default. The controller itself keeps `tiering`, `guarantee`, `validate`, `exposeEnvelopes`, `protected` and `expireAfterMs`. */
 export function configOf(
   policy: StreamPolicy,
   streamInfo: StreamConfig['streamInfo'],
@@ -88,17 +89,28 @@ export function configOf(
     ...(policy.tiering !== undefined && { tiering: tieringPolicyOf(policy.tiering) }),
     ...(policy.guarantee !== undefined && { guaranteedBytesPerSecond: guaranteedRateOf(policy.guarantee) }),
     ...(policy.validate !== undefined && { validate: policy.validate }),
+    ...(policy.exposeEnvelopes !== undefined && { exposeEnvelopes: policy.exposeEnvelopes }),
     ...(policy.protected !== undefined && { isProtected: policy.protected }),
     ...(policy.expireAfterMs !== undefined && { expireAfterMs: expiryOf(policy.expireAfterMs) }),
   }
 }
 
-type KindFields = Pick<StreamPolicy, 'metadata' | 'partitions' | 'compact'>
+type KindFields = Pick<StreamPolicy, 'metadata' | 'exposeEnvelopes' | 'partitions' | 'compact'>
 
-/** The kind of stream that the policy creates. Undefined for a plain one. */
-export function kindOf({ metadata, partitions, compact }: KindFields): StreamKind | undefined {
+/** The kind of stream that the policy asks for. Undefined for a plain one, and for the default. */
+export function kindOf({
+  metadata,
+  exposeEnvelopes,
+  partitions,
+  compact,
+}: KindFields): StreamKind | undefined {
   if (partitions !== undefined || compact === true) return 'topic'
-  return metadata === true ? 'metadata' : undefined
+  return (metadata ?? exposeEnvelopes) === true ? 'metadata' : undefined
+}
+
+/** A policy that names no kind creates the default kind, and accepts any existing stream. */
+export function namesKind(policy: KindFields): boolean {
+  return (policy.metadata ?? kindOf(policy)) !== undefined
 }
 
 /** Says what the policy asks for that a stream of this kind cannot have. */
@@ -106,6 +118,8 @@ export function kindProblem(policy: KindFields, kind: string | undefined): strin
   const advice = 'and that is fixed at creation. Create a new stream with this policy'
   if (kindOf(policy) === 'topic' && kind !== 'topic')
     return `\`partitions\` and \`compact\` need a topic. The stream is not one, ${advice}`
+  if (policy.exposeEnvelopes === true && kind !== 'metadata')
+    return `a ${kind ?? 'plain stream'} has no envelopes to expose. Omit \`exposeEnvelopes\``
   if (policy.metadata === undefined || policy.metadata === (kind !== undefined)) return undefined
   if (kind === 'topic') return 'a topic always has metadata. Omit `metadata`'
   return `the stream has ${kind === undefined ? 'no ' : ''}\`metadata\`, ${advice}`
@@ -158,7 +172,8 @@ export function policyOf(config: StreamConfig): StreamPolicy {
     ...((validate === 'id' || validate === 'full') && { validate }),
     ...(config.isProtected === true && { protected: true }),
     ...((config.expireAfterMs ?? 0n) > 0n && { expireAfterMs: Number(config.expireAfterMs) }),
-    ...(config.kind !== undefined && { metadata: true }),
+    metadata: config.kind !== undefined,
+    ...(config.kind === 'metadata' && config.exposeEnvelopes !== false && { exposeEnvelopes: true }),
     ...(config.kind === 'topic' && {
       partitions: scalingPolicy.minNumSegments,
       compact: config.compact === true,

@@ -31,7 +31,6 @@ import {
   unlessMissing,
   type Wait,
 } from '../wire/segment-calls.ts'
-import { needsEnvelope } from '../write/event-metadata.ts'
 import type { Pushed } from '../write/event-pusher.ts'
 import type { Output } from './effects.ts'
 
@@ -188,7 +187,6 @@ export class Committer {
     const begun = await parts.orCreate(
       () => beginTransaction(parts.calls, LEASE_MS_MIN, this.#wait, { decidedBy }),
       this.#wait,
-      events.some(({ metadata }) => needsEnvelope(metadata)),
     )
     const form: EventForm<Pushed> = {
       stream: parts.form.stream,

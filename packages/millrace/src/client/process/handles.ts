@@ -7,7 +7,7 @@ import type { Wait } from '../wire/segment-calls.ts'
 
 export interface OutputParts<T = unknown> extends TransactionParts<T> {
   /** Runs a call. If the stream is missing and the options allow it, creates the stream and retries. */
-  orCreate<R>(call: () => Promise<R>, wait: Wait, needsMetadata: boolean): Promise<R>
+  orCreate<R>(call: () => Promise<R>, wait: Wait): Promise<R>
 }
 
 export interface TableParts<V> {

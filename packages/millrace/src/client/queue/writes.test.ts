@@ -33,7 +33,7 @@ for (const create of [{}, { partitions: 1 }])
 
 test('queue: notBefore is refused on a plain stream, and unless it is a date', async () => {
   await using store = await testStore()
-  const stream = store.stream<number>('shop/jobs')
+  const stream = store.stream<number>('shop/jobs', { create: { metadata: false } })
   await stream.write(0)
   await rejects(stream.writeAll([1], { notBefore: new Date(1) }), {
     code: 'unsupported',

@@ -10,7 +10,7 @@ import { pairsOf } from './headers.ts'
 export type { EventHeaders }
 
 /**
- * The options that every kind of write takes. Topics and streams with `metadata: true` store them with the event. Key
+ * The options that every kind of write takes. Topics and streams with metadata store them with the event. Key
  * and headers may have 64 KiB together there, including 8 bytes for each header.
  */
 export interface EventOptions {
@@ -83,7 +83,7 @@ export function refusalOf(
 }
 
 export function metadataUnsupported(stream: string): MillraceError {
-  const problem = `${stream} stores only values, so it cannot take headers, a time, notBefore, delayMs or a tombstone. A stream's kind is fixed at creation. On a Millrace server, create a topic, or a new stream with the policy \`metadata: true\``
+  const problem = `${stream} stores only values, so it cannot take headers, a time, notBefore, delayMs or a tombstone. A stream's kind is fixed at creation. On a Millrace server, create a topic, or a new stream with the policy \`metadata: true\`. That is the default, unless the server has --default-kind plain, or the store still needs \`millrace upgrade --finish\``
   return new MillraceError('unsupported', problem, { stream })
 }
 

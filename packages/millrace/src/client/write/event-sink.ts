@@ -6,7 +6,7 @@ import { storeClosed } from '../errors.ts'
 import type { Completion } from './completion.ts'
 import type { EventQueue } from './event-queue.ts'
 import type { Wait } from '../wire/segment-calls.ts'
-import { type EventMetadata, mayBeRefused, needsEnvelope } from './event-metadata.ts'
+import { type EventMetadata, mayBeRefused } from './event-metadata.ts'
 import type { KindGuard } from './kind-guard.ts'
 
 /** Waiting producers resume when usage falls to this fraction of `bytesMax`. */
@@ -49,8 +49,6 @@ export class EventSink {
   readonly #waiters = new Map<EventQueue, Set<Waiter>>()
   /** `#admit` will be called. */
   #admitsSoon = false
-  /** That of the last event that a plain stream would refuse. */
-  #withEnvelope: Completion | undefined
   #bytes = 0
   #closed = false
   #capacity: Deferred<void> | undefined
@@ -66,11 +64,6 @@ export class EventSink {
 
   get closed(): boolean {
     return this.#closed
-  }
-
-  /** Whether a plain stream would refuse a pending event. */
-  get needsEnvelopes(): boolean {
-    return this.#withEnvelope?.settled === false
   }
 
   get hasWaiters(): boolean {
@@ -189,7 +182,6 @@ export class EventSink {
 
   /** Fails the event if the queue's stream cannot take it. */
   #takes(queue: EventQueue, metadata: EventMetadata, completion: Completion): boolean {
-    if (needsEnvelope(metadata)) this.#withEnvelope = completion
     if (queue === this.#options.early) return true
     const refusal = this.#refusalOf(metadata, completion)
     if (refusal !== undefined) completion.fail(refusal, 0)

@@ -1,7 +1,7 @@
 /** Keeps the events of a handle or a writer out of a stream of the wrong kind, which could drop their keys. */
 import { MillraceError } from '../errors.ts'
 import type { Segment } from '../metadata/metadata.ts'
-import { kindOf, kindProblem, type StreamPolicy } from '../metadata/policy.ts'
+import { kindProblem, namesKind, type StreamPolicy } from '../metadata/policy.ts'
 
 type Kind = Segment['kind']
 
@@ -22,7 +22,7 @@ export class KindGuard {
 
   get acceptsAll(): boolean {
     const policy = this.#policy
-    return (policy === undefined ? this.#stored : (policy.metadata ?? kindOf(policy))) === undefined
+    return policy === undefined ? this.#stored === undefined : !namesKind(policy)
   }
 
   /** `isDirect` is false for an alias, which may be pointed at any kind on purpose. */
@@ -49,8 +49,8 @@ export class KindGuard {
   }
 
   /** For a missing stream without a `create` option. A deleted topic stays missing, because its policy is unknown. */
-  defaultPolicy(needsMetadata: boolean): StreamPolicy | false {
+  defaultPolicy(): StreamPolicy | false {
     if (this.#stored === 'topic') return false
-    return needsMetadata || this.#stored !== undefined ? { metadata: true } : {}
+    return this.#stored === undefined ? {} : { metadata: true }
   }
 }

@@ -77,8 +77,6 @@ export interface EventWriterParts<T> {
   readonly push: (value: T, options: EventOptions | undefined, completion: Completion) => void
   /** Creates the writer's time. `flush` resolves when the events pushed so far are durable. */
   readonly newTime: (flush: () => Promise<void>) => WriterTime
-  /** Called before an event is held back. */
-  readonly onHold: (value: T, options: EventOptions) => void
   readonly onClosed: () => void
 }
 
@@ -122,7 +120,6 @@ export class EventWriter<T> implements Writer<T> {
   #hold(form: Form, value: T, options: EventOptions): Promise<void> {
     const { heldWrites, values, sink, push, stream } = this.#parts
     values.check(value)
-    this.#parts.onHold(value, options)
     const completion = this.#pushed
     const held = heldWrites.hold(this, form, { value }, (copy) => {
       try {

@@ -21,7 +21,10 @@ test('cluster: the metrics of the nodes add up to those of one server', () =>
       const all = await sums()
       deepStrictEqual(Object.fromEntries(Object.keys(expected).map((name) => [name, all[name]])), expected)
     }
-    const orders = store.stream<number>('shop/orders', { key: String, create: { scaling: { segments: 12 } } })
+    const orders = store.stream<number>('shop/orders', {
+      key: String,
+      create: { metadata: false, scaling: { segments: 12 } },
+    })
     const write = async (): Promise<void> => {
       for (let number = 10; number < 40; number++) await orders.write(number)
     }

@@ -33,6 +33,7 @@ test(
       patches.map((policy) => server.controller.patchStream({ ...streamInfo(NAME), policy, ...MERGE })),
     )
     deepStrictEqual((await orders.info()).policy, {
+      metadata: true,
       scaling: { bytesPerSecond: 1024, segmentsMin: 2 },
       retention: { ageMs: 2000, ageMsMax: 9000, bytes: 500, bytesMax: 600 },
       tags: { team: 'sales', tier: 'gold' },
@@ -71,7 +72,7 @@ test(
           JSON.stringify(policy),
         )
     await rejects(orders.update({ retention: { ageMs: NaN } }, MERGE), failsWith('invalid-argument'))
-    deepStrictEqual((await orders.info()).policy, POLICY)
+    deepStrictEqual((await orders.info()).policy, { ...POLICY, metadata: true })
   }),
 )
 
@@ -86,6 +87,7 @@ test(
     deepStrictEqual((await orders.info()).policy, {
       ...POLICY,
       scaling: { segments: 1 },
+      metadata: false,
       retention: { ageMs: 3000, bytes: 500 },
       tags: { [STATE_TAG]: '' },
     })

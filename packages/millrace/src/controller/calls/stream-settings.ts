@@ -3,6 +3,11 @@ import type { PolicyUpdate } from '../../client/metadata/policy-patch.ts'
 import type { RetentionPolicy, StreamConfig, StreamInfo } from '../../protocol/controller/messages.ts'
 import { joinRetention, splitRetention } from '../../protocol/controller/retention-limits.ts'
 import { isCompacted, isDeleting } from '../../protocol/kafka/topics.ts'
+import { isInternalName } from '../../protocol/names.ts'
+import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
+import type { DefaultKind } from '../../protocol/admin/policy.ts'
+import { rejection } from '../../protocol/controller/rejection.ts'
+import type { FormatGate } from '../../protocol/store-format.ts'
 import {
   isSameRetention,
   type SettingsPatch,
@@ -16,7 +21,7 @@ import { withConfigs } from '../stream/topic-configs.ts'
 import { withPartitions } from '../topics.ts'
 
 export function configOfRecord(streamInfo: StreamInfo, record: StreamRecord): StreamConfig {
-  const { tags, hasDefaultAge: _, ...rest } = record.settings
+  const { tags, hasDefaultAge: _, hidesEnvelopes: _hides, ...rest } = record.settings
   const config = { ...rest, retentionPolicy: shownRetention(record), streamInfo, tags: { tag: tags } }
   const { configs = {}, layout } = record.topic ?? {}
   return {
@@ -29,6 +34,38 @@ export function configOfRecord(streamInfo: StreamInfo, record: StreamRecord): St
 /** A compacted mirror shows the retention that its source applies for both. */
 function shownRetention({ topic, settings }: StreamRecord): RetentionPolicy | undefined {
   return isDeleting(topic?.configs ?? {}) ? settings.retentionPolicy : undefined
+}
+
+/**
+ * The kind of a new stream, and whether it refuses Pravega's readers. A store of format 9 cannot refuse them, so its
+ * default is plain.
+ */
+export function kindOfNew(
+  config: StreamConfig,
+  asked: StreamSettings,
+  { defaultKind, format }: { readonly defaultKind: DefaultKind; readonly format: FormatGate },
+): Pick<StreamSettings, 'kind' | 'hidesEnvelopes'> {
+  const { scope, stream } = config.streamInfo
+  const canHide = format.allows('hiddenEnvelopes')
+  let { kind } = asked
+  const isAlwaysPlain = isInternalName(stream) || asked.tags.includes(STATE_TAG)
+  if (kind === undefined && config.hasDefaultKind && defaultKind === 'metadata' && !isAlwaysPlain) {
+    if (canHide) kind = 'metadata'
+    // The release of format 9 gave a queue's stream metadata. A plain one would drop the keys of jobs without an error.
+    else if (config.isForQueue)
+      throw rejection(
+        'unsupported',
+        `A queue cannot create ${scope}/${stream} with the default kind, because a store of format 9 would not keep the keys and delays of its jobs. Open the stream with \`create: { metadata: true }\`, or run \`millrace upgrade --finish\``,
+      )
+  }
+  if (kind !== 'metadata') return { ...(kind && { kind }) }
+  if (config.exposeEnvelopes ?? !canHide) return { kind }
+  format.require('hiddenEnvelopes')
+  return { kind, hidesEnvelopes: true }
+}
+
+function envelopesPatch({ exposeEnvelopes }: Pick<StreamConfig, 'exposeEnvelopes'>): SettingsPatch {
+  return exposeEnvelopes === undefined ? {} : { hidesEnvelopes: !exposeEnvelopes || undefined }
 }
 
 /** For `patchStream`: those of the resulting settings that the update names. */
@@ -44,6 +81,7 @@ export function patchedSettings({ policy, merge }: PolicyUpdate, settings: Strea
     ...(policy.tiering !== undefined && { tiering }),
     ...(policy.guarantee !== undefined && { guaranteedBytesPerSecond }),
     ...(policy.validate !== undefined && { validate }),
+    ...envelopesPatch(policy),
     ...(policy.protected !== undefined && { isProtected: settings.isProtected }),
     ...(policy.expireAfterMs !== undefined && { expireAfterMs: settings.expireAfterMs }),
   }
@@ -111,6 +149,7 @@ export function replacedSettings(config: StreamConfig, settings: StreamSettings)
     ...(config.tiering !== undefined && { tiering }),
     ...(config.guaranteedBytesPerSecond !== undefined && { guaranteedBytesPerSecond }),
     ...(config.validate !== undefined && { validate }),
+    ...envelopesPatch(config),
     ...(config.isProtected !== undefined && { isProtected }),
     ...(config.expireAfterMs !== undefined && { expireAfterMs }),
   }

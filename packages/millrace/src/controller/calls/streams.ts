@@ -42,11 +42,13 @@ import { NoTableError } from '../records/records.ts'
 import { cutFromJson, orInvalid, settingsOf } from '../requests.ts'
 import {
   configOfRecord,
+  kindOfNew,
   patchedSettings,
   patchedTopic,
   replacedRetention,
   replacedSettings,
 } from './stream-settings.ts'
+import type { DefaultKind } from '../../protocol/admin/policy.ts'
 import type { Retainer } from '../retention/retainer.ts'
 import type { Scopes } from '../scopes.ts'
 import type { Sets } from '../sets/sets.ts'
@@ -99,6 +101,7 @@ export function streamCalls(
     clock: Clock
     retentionOfNew: RetentionPolicy | undefined
     retainer: Pick<Retainer, 'holdingQueue'> | undefined
+    defaultKind: DefaultKind
     hasArchive: boolean
     isCluster: boolean
   },
@@ -137,6 +140,15 @@ export function streamCalls(
     const to = (record: StreamRecord): StreamChange => {
       let settings = patchOf(record)
       if ('refused' in settings) return settings
+      const { kind, hidesEnvelopes } = record.settings
+      if (kind === 'metadata' && 'hidesEnvelopes' in settings && settings.hidesEnvelopes !== hidesEnvelopes) {
+        streams.format.require('hiddenEnvelopes')
+        if (record.mirror !== undefined)
+          return refuse(
+            'is-mirror',
+            `${name.scope}/${name.stream} is a mirror, and takes \`exposeEnvelopes\` from its source. Update it at site ${record.mirror.site}`,
+          )
+      }
       const { tags = record.settings.tags } = settings
       if (tags.includes(DEAD_LETTER_TAG)) {
         if (!record.settings.tags.includes(DEAD_LETTER_TAG))
@@ -218,7 +230,9 @@ export function streamCalls(
     async createStream(config, call) {
       const { scope, stream } = config.streamInfo
       const { spelling } = config
-      const asked = { ...supportedSettingsOf(config), ...spellingField(stream, spelling) }
+      const given = supportedSettingsOf(config)
+      const kind = kindOfNew(config, given, { defaultKind: parts.defaultKind, format: streams.format })
+      const asked = { ...given, ...kind, ...spellingField(stream, spelling) }
       const isOwn =
         asked.retentionPolicy !== undefined ||
         config.hasUnlimitedRetention ||
@@ -371,6 +385,9 @@ export function streamCalls(
       const holder = parts.retainer?.holdingQueue({ scope, stream }) ?? record.expiry?.queue
       return {
         ...configOfRecord({ scope, stream }, record),
+        // It also tells the connectors that all nodes take a negative length for this kind.
+        ...(record.settings.kind === 'metadata' &&
+          streams.format.allows('hiddenEnvelopes') && { exposeEnvelopes: !record.settings.hidesEnvelopes }),
         createdAtMs: BigInt(Math.floor(createdAtMs)),
         transactionLifetimeMs: BigInt(Math.floor(transactions.lifetimeMs)),
         ...(truncatedWriteMs !== undefined && { truncatedWriteMs: BigInt(Math.floor(truncatedWriteMs)) }),

@@ -274,8 +274,15 @@ export async function stageRescue(
   parts: readonly RescuePart[],
 ): Promise<Rescue> {
   const name = stream + UNREPLICATED_SUFFIX
-  const kind = (await streams.peek(open, stream))?.settings.kind && ('metadata' as const)
-  await streams.create(open, name, { ...UNREPLICATED, ...(kind && { kind }) })
+  const source = (await streams.peek(open, stream))?.settings
+  const kind = source?.kind && ('metadata' as const)
+  const hidesEnvelopes =
+    source?.kind === 'topic' ? streams.format.allows('hiddenEnvelopes') : source?.hidesEnvelopes
+  await streams.create(open, name, {
+    ...UNREPLICATED,
+    ...(kind && { kind }),
+    ...(hidesEnvelopes && { hidesEnvelopes }),
+  })
   const record = await streams.read(open, name)
   if (record?.state.kind !== 'active' || record.mirror !== undefined || record.settings.kind !== kind)
     throw rejection(

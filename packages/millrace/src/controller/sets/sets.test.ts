@@ -139,6 +139,7 @@ test('sets: bytesMax deletes the oldest events of all members, also after a rest
     let { store, close } = await embeddedStore(world.node('a').host)
     const names = ['eu-old', 'eu-new', 'us']
     const fill = async (name: string): Promise<void> => {
+      await streamOf(store, name).create({ metadata: false })
       await streamOf(store, name).writeAll(Array.from({ length: 100 }, () => 'x'.repeat(990)))
       await world.sleep(MINUTE)
     }

@@ -93,6 +93,8 @@ export interface StreamSettings {
   readonly validate?: 'id' | 'full'
   /** Fixed at creation. Absent for a plain stream. */
   readonly kind?: StreamKind
+  /** Only for the kind `metadata`. It is the opposite of `exposeEnvelopes`, so that streams of format 9 refuse no reader. */
+  readonly hidesEnvelopes?: true
   /** Set once a topic has `compact`, and never removed, because its homes may have gaps from then on. */
   readonly wasCompacted?: true
   /** See the role `protected` in rules.ts. A new mirror takes it from its source, and then each site sets its own. */
@@ -651,6 +653,7 @@ export function withSettings(record: StreamRecord, patch: SettingsPatch): Stream
     guaranteedBytesPerSecond,
     validate,
     kind: _,
+    hidesEnvelopes,
     wasCompacted,
     isProtected,
     expireAfterMs,
@@ -666,11 +669,15 @@ export function withSettings(record: StreamRecord, patch: SettingsPatch): Stream
     ...(validate && { validate }),
     ...(before.kind && { kind: before.kind }),
     ...(wasCompacted && { wasCompacted }),
+    ...(hidesEnvelopes && before.kind === 'metadata' && { hidesEnvelopes }),
     ...(isProtected && { isProtected }),
     ...(expireAfterMs !== undefined && { expireAfterMs }),
   }
   const changesSegments =
-    'tiering' in patch || validate !== before.validate || wasCompacted !== before.wasCompacted
+    'tiering' in patch ||
+    validate !== before.validate ||
+    wasCompacted !== before.wasCompacted ||
+    settings.hidesEnvelopes !== before.hidesEnvelopes
   return { ...(changesSegments ? withAttributesPending(record) : record), settings }
 }
 

@@ -55,7 +55,7 @@ export class PostponedWork {
     work: SegmentWork,
   ): Promise<void> {
     const key = keyOf({ scope, stream }, work)
-    const { rolloverSizeBytes, tiering, validate, readOnly, kind, wasCompacted } = settings
+    const { rolloverSizeBytes, tiering, validate, readOnly, kind, wasCompacted, hidesEnvelopes } = settings
     const atMs = this.#clock.now()
     const postponed = {
       stream: { scope, stream },
@@ -65,6 +65,7 @@ export class PostponedWork {
         ...(validate && { validate }),
         ...(readOnly && { readOnly }),
         ...(kind && { kind }),
+        ...(hidesEnvelopes && { hidesEnvelopes }),
         ...(wasCompacted && { wasCompacted }),
       },
       work,

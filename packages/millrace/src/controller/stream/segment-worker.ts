@@ -21,7 +21,7 @@ import { refuse, type Refused } from './refusal.ts'
 
 export type SegmentSettings = Pick<
   StreamSettings,
-  'rolloverSizeBytes' | 'tiering' | 'validate' | 'kind' | 'wasCompacted'
+  'rolloverSizeBytes' | 'tiering' | 'validate' | 'kind' | 'wasCompacted' | 'hidesEnvelopes'
 > & {
   /** The site that the stream is a mirror of. */
   readonly readOnly?: string
@@ -244,6 +244,7 @@ function withForm(settings: SegmentSettings, orderLog?: number): WireTiering {
     ...attributesOf(settings),
     ...(settings.kind && { form: settings.kind === 'topic' ? ofTopic : Form.envelopes }),
     ...(orderLog !== undefined && { orderLog }),
+    ...(settings.hidesEnvelopes && { hidesEnvelopes: true }),
   }
 }
 

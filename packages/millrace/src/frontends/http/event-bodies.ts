@@ -222,17 +222,20 @@ export async function writeEvents(
   write: (stream: StreamHandle<NewRecord>, events: readonly NewRecord[]) => Promise<void>,
 ): Promise<{ readonly written: number }> {
   const events = eventsOf(request)
-  const { records, spread } = request.query as WriteQuery
+  const { spread } = request.query as WriteQuery
   const params = request.params as StreamParams
   const isNeeded = events.some(needsMetadata)
   const stream = recordStream(request.session.store, scopedName(params.scope, request.spelling), {
-    metadata: isNeeded || (records === true && events.some(({ key }) => key !== null)),
     spreads: spread === true,
     // A stream token cannot create streams, and its holder must learn that this one is missing.
     mustExist: request.caller?.identity?.isStreamToken === true,
   })
   // The client refuses events one by one. It would store the others, or abort their transaction.
-  if (isNeeded && ('transaction' in params || !events.every(needsMetadata)) && (await isPlain(stream)))
+  if (
+    isNeeded &&
+    ('transaction' in params || !events.every(needsMetadata)) &&
+    (await isPlain(stream, { creates: !('transaction' in params) }))
+  )
     throw metadataUnsupported(stream.name)
   if (isNeeded) await stream.delayLimit.check(events.reduce((ms, one) => Math.max(ms, notBeforeOf(one)), 0))
   await write(stream, events)

@@ -57,7 +57,9 @@ test('http filters: select events and records, within the bound of each request'
 
 test('http filters: a plain stream needs a way to find its keys', async (t) => {
   const http = await serveHttp(t)
-  await http.store.stream('a/b', { key }).writeAll(range(0, 6).map((n) => ({ n })))
+  await http.store
+    .stream('a/b', { key, create: { metadata: false } })
+    .writeAll(range(0, 6).map((n) => ({ n })))
   deepStrictEqual(numbers(await read(http, 'match-key=2&key=/n&last=1')), [2])
   const web = connect(http.url)
   t.after(() => web.close())

@@ -13,7 +13,7 @@ const reads = (...all: string[]) => ({
 
 test('http positions: an outdated or forged one is refused before the status', async (t) => {
   const { store, call, url } = await serveHttp(t)
-  const orders = store.stream(NAME)
+  const orders = store.stream(NAME, { create: { metadata: false } })
   await orders.write(1)
   const [lost, untagged] = [await orders.cut('tail'), await orders.cut('tail', { format: 'pravega' })]
   await orders.delete()
@@ -35,7 +35,7 @@ test('http positions: an outdated or forged one is refused before the status', a
 
 test('http positions: a reader hears once of truncated events, and of deleted segments', async (t) => {
   const { store, call, url } = await serveHttp(t)
-  const orders = store.stream(NAME)
+  const orders = store.stream(NAME, { create: { metadata: false } })
   await orders.write(1)
   const from = await orders.cut('tail')
   await orders.write(2)

@@ -125,6 +125,7 @@ export interface Round {
     readonly tags: readonly string[]
     readonly validate?: 'id' | 'full' | undefined
     readonly kind?: StreamKind | undefined
+    readonly hidesEnvelopes?: true | undefined
     readonly wasCompacted?: true | undefined
     readonly isProtected?: true | undefined
     /** In milliseconds, as a decimal number. */

@@ -40,11 +40,19 @@ export interface StreamPolicy {
    */
   readonly validate?: Validation | undefined
   /**
-   * Pravega's own readers need Millrace's `Serializer` to read a stream that is created with this. The stream stores the
-   * key, the headers and the time of each event, and still splits and merges. It is fixed at creation, and the default
-   * is false. A topic always has metadata, and needs no `Serializer`. A Pravega server rejects it with `unsupported`.
+   * Whether the stream stores the key, the headers and the time of each event. It is fixed at creation. Pass false for a
+   * plain stream, which stores only values, and which Pravega's readers can read. A topic always has metadata.
+   *
+   * The default is true. It is false on a server with `--default-kind plain`, in a store of format 9, and on a Pravega
+   * server, which rejects true with `unsupported`. If you omit it, an existing stream of any kind is accepted.
    */
   readonly metadata?: boolean | undefined
+  /**
+   * Lets Pravega's readers read a stream with metadata. They get each event inside its envelope, so they need Millrace's
+   * `Serializer`, unless only Pravega's clients write to the stream. By default they get an error. True implies
+   * `metadata: true`. An update can change it, and mirrors follow their source. In a store of format 9 it is always true.
+   */
+  readonly exposeEnvelopes?: boolean | undefined
   /**
    * Creates a topic with this many partitions, in place of `scaling`. A topic routes keys as Kafka's Java client does, and
    * never splits or merges. An update can add partitions, which moves keys between them. It cannot turn a stream into a
@@ -95,6 +103,9 @@ export const EXPIRY_OBSTACLES: Readonly<Record<ExpiryObstacle, string>> = {
 
 /** How a stream stores keys, headers and times: in an envelope around each event, or in Kafka's batches. A plain stream has no kind. */
 export type StreamKind = 'metadata' | 'topic'
+
+/** The kind of a new stream whose policy names none. Pravega's APIs always create plain streams. */
+export type DefaultKind = 'metadata' | 'plain'
 
 /** What a stream checks of each new event: nothing, that it names a version of the subject, or also that it fits. */
 export type Validation = 'off' | 'id' | 'full'

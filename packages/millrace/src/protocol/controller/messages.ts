@@ -171,6 +171,12 @@ export interface StreamConfig {
   readonly truncatedWriteMs?: bigint | undefined
   /** A `StreamKind`. Absent for a plain stream. `updateStream` ignores it. */
   readonly kind?: string | undefined
+  /** Only in `createStream`: without `kind`, the stream gets the server's default kind. Pravega's server ignores it. */
+  readonly hasDefaultKind?: boolean | undefined
+  /** Only with `hasDefaultKind`: a queue creates the stream. It never changes the kind. See `kindOfNew`. */
+  readonly isForQueue?: boolean | undefined
+  /** Only for the kind `metadata`. An update without it keeps the setting. A store of format 9 omits it in responses. */
+  readonly exposeEnvelopes?: boolean | undefined
   /** Only for a topic. `updateStream` ignores it. */
   readonly compact?: boolean | undefined
   /** Only in responses: set once Kafka's producers can write to the stream, whatever its kind. */

@@ -58,6 +58,9 @@ export const Form = {
 } as const
 export type Form = (typeof Form)[keyof typeof Form]
 
+/** Millrace's own: set if Pravega's readers must not get the segment's envelopes. */
+export const HIDES_ENVELOPES = 'millrace-hideenv'
+
 /** Millrace's own, on each home of a topic: the number in the name of its order log. */
 export const ORDER_LOG = 'millrace-orderlg'
 

@@ -230,7 +230,8 @@ const FIELD_CODECS: { readonly [T in FieldType]: FieldCodec<FieldValues[T]> } = 
 
 function tieringSize(tiering: WireTiering | undefined): number {
   if (tiering === undefined) return 0
-  if (tiering.form !== undefined) return TIERING_BYTES + 8 + stringSize(tiering.readOnly ?? '') + 16
+  if (tiering.form !== undefined)
+    return TIERING_BYTES + 8 + stringSize(tiering.readOnly ?? '') + 16 + (tiering.hidesEnvelopes ? 8 : 0)
   if (tiering.readOnly !== undefined) return TIERING_BYTES + 8 + stringSize(tiering.readOnly)
   return TIERING_BYTES + (tiering.validate === undefined ? 0 : 8)
 }
@@ -242,7 +243,8 @@ function writeTiering(target: Buffer, position: number, tiering: WireTiering | u
   if (tiering.form !== undefined) {
     const { validate = LONG_MIN, readOnly = '', form, orderLog = LONG_MIN } = tiering
     const afterSite = writeString(target, writeLong(target, end, validate), readOnly)
-    return writeLong(target, writeLong(target, afterSite, form), orderLog)
+    const afterLog = writeLong(target, writeLong(target, afterSite, form), orderLog)
+    return tiering.hidesEnvelopes ? writeLong(target, afterLog, 1) : afterLog
   }
   if (tiering.readOnly !== undefined)
     return writeString(target, writeLong(target, end, tiering.validate ?? LONG_MIN), tiering.readOnly)
@@ -259,7 +261,13 @@ function readTiering(reader: ByteReader): WireTiering | undefined {
   const readOnly = reader.string()
   if (reader.left < 16) return { ...known, readOnly }
   const [form, orderLog] = [reader.long(), reader.long()]
-  return { ...known, ...(readOnly !== '' && { readOnly }), form, ...(orderLog !== LONG_MIN && { orderLog }) }
+  return {
+    ...known,
+    ...(readOnly !== '' && { readOnly }),
+    form,
+    ...(orderLog !== LONG_MIN && { orderLog }),
+    ...(reader.left >= 8 && reader.long() === 1 && { hidesEnvelopes: true }),
+  }
 }
 
 /**

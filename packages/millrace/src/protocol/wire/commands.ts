@@ -80,6 +80,8 @@ export interface WireTiering {
   /** The attributes `FORM` and `ORDER_LOG`. Without a value each stays as it is. `orderLog` needs `form`. */
   readonly form?: Long
   readonly orderLog?: Long
+  /** The attribute `HIDES_ENVELOPES`. It needs `form`. Without a value it is removed. */
+  readonly hidesEnvelopes?: true
 }
 
 /** The value that a field of each type has in a message. */

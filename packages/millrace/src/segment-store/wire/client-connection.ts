@@ -21,6 +21,8 @@ export interface ClientConnection {
   readonly isRust: boolean
   /** Whether the client is neither ours nor the Rust client, so that it is taken for Pravega's Java client. */
   readonly isJava: boolean
+  /** Whether the client is not ours, so that it is taken for one of Pravega's. */
+  readonly isForeign: boolean
   /** Whether the socket is full, so that replies have to wait. */
   readonly congested: boolean
   /** Sends a reply, or queues it while the socket is full. Replies keep their order. */

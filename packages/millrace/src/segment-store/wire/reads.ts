@@ -10,9 +10,9 @@ import type { ReadRequest, ReadResult } from '../container/reader.ts'
 import { formOf, isComputed, type Segment } from '../state/segment.ts'
 import { READ_BYTES_MAX, READ_BYTES_SHORT, READS_MAX, READS_IN_FLIGHT_MAX } from '../limits.ts'
 import { BLOCK_BYTES_MAX, LogError } from '../log/durable-log.ts'
-import { corruptionReply, errorMessage, refusalReply } from './replies.ts'
+import { corruptionReply, errorMessage, hiddenEnvelopesReply, refusalReply } from './replies.ts'
 import type { ClientConnection } from './client-connection.ts'
-import { Form } from '../../protocol/segment/segment-attributes.ts'
+import { Form, HIDES_ENVELOPES } from '../../protocol/segment/segment-attributes.ts'
 
 /** Memory of a read without a reply yet. */
 const PENDING_READ_BYTES = 1700
@@ -61,12 +61,16 @@ export class Reads {
       const refused = { code: 'no-such-segment', segment: name } as const
       return connection.answer(container, refusalReply(refused, requestId, offset))
     }
-    // Java's client cannot decode a new reply, so our connectors ask a topic for its records with a negative length.
-    const isNegated = suggestedLength < 0 && isComputed(segment)
+    // Java's client cannot decode a new reply, so our connectors ask for records or envelopes with a negative length.
+    const isNegated = suggestedLength < 0 && formOf(segment) !== Form.plain
     if ((suggestedLength < 0 && !isNegated) || offset < 0)
       return connection.reply(
         errorMessage(requestId, name, `A read of ${suggestedLength} bytes at ${offset}`),
       )
+    // The server cannot strip the envelopes, because Pravega's readers count the offsets themselves.
+    const expectsValues = message.kind === 'read-segment' && connection.isForeign && !isNegated
+    if (expectsValues && segment.attributes.get(HIDES_ENVELOPES) !== undefined)
+      return connection.reply(hiddenEnvelopesReply(requestId, name))
     const isAtTail = offset >= segment.durableLength && !segment.sealed && !segment.deleted
     if (isAtTail && this.#pending.size >= READS_MAX) return this.#askAgain({ segment, offset, requestId })
     const stillAuthorized = connection.stillAuthorized(message.delegationToken)

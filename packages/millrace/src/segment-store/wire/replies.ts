@@ -1,4 +1,5 @@
 /** Replies to requests that were refused. */
+import { streamOfSegment } from '../../protocol/names.ts'
 import { readOnlyText } from '../../protocol/segment/segment-copy.ts'
 import { codedMessage, type IntactPart } from '../../protocol/wire/coded-message.ts'
 import { LONG_MIN, type AnyMessage, type Long } from '../../protocol/wire/commands.ts'
@@ -45,18 +46,30 @@ export function refusalReply(refused: Refusal, requestId: string, offset: Long =
     case 'wrong-offset':
       return errorMessage(requestId, segment, `An append was refused: ${refused.code}`)
     case 'compacted':
-      // Java's reader retries an `error-message` for 100 s, and looks idle meanwhile. It throws this one at once.
-      return {
-        kind: 'auth-token-check-failed',
+      return unreadableReply(
         requestId,
-        serverStackTrace: `The topic of ${segment} is compacted, and Pravega's readers cannot skip removed events. Read it with Millrace's or Kafka's clients`,
-        errorCode: UNSPECIFIED,
-      }
+        `The topic of ${segment} is compacted, and Pravega's readers cannot skip removed events. Read it with Millrace's or Kafka's clients`,
+      )
     case 'invalid':
       return errorMessage(requestId, segment, refused.reason)
     default:
       return unreachable(refused)
   }
+}
+
+/** Java's reader retries an `error-message` for 100 s, and looks idle meanwhile. It throws this reply at once. */
+function unreadableReply(requestId: string, reason: string): AnyMessage {
+  return { kind: 'auth-token-check-failed', requestId, serverStackTrace: reason, errorCode: UNSPECIFIED }
+}
+
+export function hiddenEnvelopesReply(requestId: string, segment: string): AnyMessage {
+  const stream = streamOfSegment(segment)
+  return unreadableReply(
+    requestId,
+    `${stream} is a stream with metadata, so Pravega's readers would get envelopes instead of values. ` +
+      'Create it with `metadata: false` (--no-metadata), which `millrace serve --default-kind plain` makes the default. ' +
+      `Or read it with Millrace's Serializer, and set \`exposeEnvelopes\`: millrace stream update ${stream} --expose-envelopes`,
+  )
 }
 
 export function tooManyItems(count: number): string {

@@ -8,6 +8,8 @@ import {
   CREATION_TIME,
   EVENT_COUNT,
   FORM,
+  Form,
+  HIDES_ENVELOPES,
   KEEP_LOCAL,
   ORDER_LOG,
   ROLLOVER_BYTES,
@@ -232,6 +234,9 @@ function policyOf(message: Message<'create-segment' | 'update-segment-policy'>):
           { id: VALIDATE, value: tiering.validate ?? LONG_MIN },
           ...readOnlyValues(tiering.readOnly),
           ...(tiering.form === undefined ? [] : [{ id: FORM, value: tiering.form }]),
+          ...(tiering.form === Form.envelopes
+            ? [{ id: HIDES_ENVELOPES, value: tiering.hidesEnvelopes ? 1 : LONG_MIN }]
+            : []),
           ...(tiering.orderLog === undefined ? [] : [{ id: ORDER_LOG, value: tiering.orderLog }]),
         ]),
   ]

@@ -244,7 +244,11 @@ export class ServerConnection implements ClientConnection {
   }
 
   get isJava(): boolean {
-    return !this.#isOurs && !this.#wantsStoreId && !this.#isRust
+    return this.isForeign && !this.#isRust
+  }
+
+  get isForeign(): boolean {
+    return !this.#isOurs && !this.#wantsStoreId
   }
 
   get user(): string | undefined {

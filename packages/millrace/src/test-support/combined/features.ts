@@ -9,6 +9,7 @@ const FEATURES = {
   /** The kinds of streams, besides plain ones. */
   topics: [0.6],
   metadata: [0.5],
+  'a plain default': [0.25],
   cluster: [0.15],
   /** The cluster stores users. */
   users: [0.7, 'cluster'],

@@ -116,6 +116,7 @@ export class Run {
       return new Site(world, name, {
         isCluster,
         keepsClient: this.has('connected clients'),
+        defaultKind: this.has('a plain default') ? 'plain' : 'metadata',
         hasArchive: this.has('archive'),
         hasUsers: isCluster && this.has('users'),
         containers: random.between(2, 3),

@@ -22,6 +22,7 @@ const EFFECTS = [
   'client tombstone',
   'kafka tombstone',
   'a write is refused with quota-exceeded',
+  ...['values', 'envelopes', 'a refusal'].map((got) => `Pravega's reader gets ${got}`),
   'a record is deleted',
   'a record is compacted in the stream',
   'a record is compacted in the topic',

@@ -16,6 +16,7 @@ import { DELETIONS } from './actions/deletions.ts'
 import { expireStreams } from './actions/expiry.ts'
 import { FAILURES } from './actions/failures.ts'
 import { deleteAbandonedGroups, GROUPS, visit } from './actions/groups.ts'
+import { KINDS } from './actions/kinds.ts'
 import { acceptLoss } from './actions/losses.ts'
 import { catchUp, MIRRORS } from './actions/mirrors.ts'
 import { useNames } from './actions/names.ts'
@@ -43,6 +44,7 @@ export const ACTIONS: Actions = {
   ...POSITIONS,
   ...CLOCKS,
   ...PROTECTION,
+  ...KINDS,
   ...ACTIVE_ACTIVE,
 }
 export const COMBINED: SimulationOptions = { command: 'npm run sim -- combined', limitMs: 7 * DAY_MS }

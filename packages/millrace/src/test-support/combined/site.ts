@@ -14,6 +14,7 @@ import type { Mirror } from '../../client/metadata/mirror.ts'
 import type { Stream } from '../../client/stream.ts'
 import type { UserStorage } from '../../access/users/storage.ts'
 import type { Event } from '../../client/read/events.ts'
+import type { DefaultKind } from '../../protocol/admin/policy.ts'
 import type { LoginSource } from '../../server/security/access-control.ts'
 import { loginsWith } from '../harness/users.ts'
 import { collect } from '../harness/values.ts'
@@ -37,6 +38,7 @@ export interface SiteOptions {
   readonly hasUsers: boolean
   readonly containers: number
   readonly keepsClient?: boolean
+  readonly defaultKind?: DefaultKind
 }
 
 export class Site extends SimSite {

@@ -15,6 +15,7 @@ import { collect, untagged } from '../harness/values.ts'
 import type { Value } from '../kafka/history.ts'
 import { Producer } from '../kafka/producer.ts'
 import { checkedWatermarks } from '../mirrors/watermarks.ts'
+import { readAsPravega } from '../streams/foreign-reader.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { storedFields } from './fields.ts'
 import type { Places } from './snapshot.ts'
@@ -54,6 +55,7 @@ export async function writeDeployment(world: World): Promise<string[]> {
   await us.store.site('eu').add({ uri: eu.uri })
   for (const name of ['orders', 'prices', 'logs']) await us.mirror(name).create({ from: 'eu' })
   await writeFormat10(eu)
+  await writeKinds(eu)
   await writeOrderedQueue(world, eu)
   await us.stream('forked').create({ tiering: ARCHIVED })
   await us.stream('forked').writeAll(values(1))
@@ -81,6 +83,7 @@ async function writeStreams(eu: Site): Promise<void> {
   const { store, controller } = eu
   const orders = eu.stream('orders')
   await orders.create({
+    metadata: false,
     scaling: { segments: 1 },
     retention: { bytes: 1e9 },
     tags: { team: 'shop' },
@@ -179,6 +182,25 @@ async function writeFormat10(eu: Site): Promise<void> {
     .group('my_group', { from: 'tail' })
     .process(() => undefined, { table: eu.store.table('my_table'), until: 'tail' })
   await eu.store.table('my_table').put('key', 1)
+}
+
+/** A stream of the default kind, which refuses Pravega's readers, and one that exposes its envelopes. */
+async function writeKinds(eu: Site): Promise<void> {
+  await eu.stream('hidden').create()
+  await eu.stream('exposed').create({ exposeEnvelopes: true })
+  for (const name of ['hidden', 'exposed']) await eu.stream(name).writeAll(values(1))
+}
+
+async function useKinds(world: World, eu: Site): Promise<object> {
+  const use = async (name: string): Promise<object> => {
+    const { metadata, exposeEnvelopes } = (await eu.stream(name).info()).policy
+    return {
+      metadata,
+      exposeEnvelopes,
+      isRefused: typeof (await readAsPravega(world, eu, scoped(name))) === 'string',
+    }
+  }
+  return { hidden: await use('hidden'), exposed: await use('exposed') }
 }
 
 /** A paused queue on a topic that has grown. It has a completed, a failed and a cancelled job, and one with an expired lease. */
@@ -317,6 +339,7 @@ export async function useDeployment(world: World): Promise<unknown> {
     users: await useUsers(world, eu),
     ...(eu.server.store.format.allows('spellings') && {
       format10: await useFormat10(eu),
+      kinds: await useKinds(world, eu),
       orderedQueue: await useOrderedQueue(eu),
       eras: await useEras(eu, us),
     }),

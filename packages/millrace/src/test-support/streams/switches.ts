@@ -48,7 +48,7 @@ export async function playSwitches(world: World, deployment: Deployment): Promis
     store.stream<Order>(name, { key: ({ key }) => key, create: false })
   const version = (nth: number): Stream<Order> => open(admin, `${ALIAS}-v${nth}`)
   for (let nth = 0; nth <= SWITCHES; nth++) {
-    await version(nth).create({ scaling: { segments: 1 } })
+    await version(nth).create({ metadata: false, scaling: { segments: 1 } })
     await version(nth).scale(random.between(1, 4))
     if (nth > 0) await version(nth).writeAll([0, 1, 2, 3].map((key) => ({ key: `history ${key}`, nth })))
   }

@@ -23,7 +23,7 @@ export async function runWarehouses(
   )
   await store.site('depot').add({ uri: site.uri })
   for (const stream of streams) {
-    await stream.create({ metadata: true, scaling: { segments: 1 }, tags: { team: 'logistics' } })
+    await stream.create({ scaling: { segments: 1 }, tags: { team: 'logistics' } })
     await store.mirror(stream.name).create({ from: 'depot' })
     // The server's default retention does not apply to mirrors.
     await store.stream(stream.name).update({ retention: { bytes: 4 * MIB } })
@@ -57,7 +57,7 @@ export async function runSearch(store: Store, parts: Parts): Promise<void> {
   for (const version of [1, 2])
     await store
       .stream(`${alias.name}-v${version}`)
-      .create({ metadata: true, scaling: { segments: version }, tags: { team: 'web' } })
+      .create({ scaling: { segments: version }, tags: { team: 'web' } })
   await alias.point('searches-v1')
   await search(500)
   await alias.switch('searches-v2')

@@ -108,11 +108,11 @@ export async function openShop(store: Store, parts: Parts): Promise<Jobs> {
   const restock = async (product: keyof typeof PRICES): Promise<void> =>
     void (await stock.put(product, { available: random.integer(200), cents: PRICES[product] }))
 
-  await orders.create({ metadata: true, scaling: { eventsPerSecond: 50 }, tags: { team: 'checkout' } })
-  await views.create({ metadata: true, scaling: { eventsPerSecond: 60 }, tags: { team: 'web' } })
-  await payments.create({ metadata: true, scaling: { segments: 2 }, tags: { team: 'finance' } })
-  await webReviews.create({ metadata: true, scaling: { segments: 1 }, tags: { team: 'web' }, validate: 'id' })
-  await emails.create({ metadata: true, scaling: { segments: 1 }, tags: { team: 'checkout' } })
+  await orders.create({ scaling: { eventsPerSecond: 50 }, tags: { team: 'checkout' } })
+  await views.create({ scaling: { eventsPerSecond: 60 }, tags: { team: 'web' } })
+  await payments.create({ scaling: { segments: 2 }, tags: { team: 'finance' } })
+  await webReviews.create({ scaling: { segments: 1 }, tags: { team: 'web' }, validate: 'id' })
+  await emails.create({ scaling: { segments: 1 }, tags: { team: 'checkout' } })
   await store.scope(SCOPE).update({ quota: { bytes: 256 * 2 ** 20, streams: 20, segments: 100 } })
   // From the start, a visitor finds a failing job and one that waits behind it.
   await emails.writeAll(['Welcome', 'Your voucher'].map((subject) => ({ to: 'ada-13', subject })))

@@ -160,6 +160,7 @@ async function start(
     stateBytesMax: halfOfHeap(),
     containers: config.containers,
     retention: config.retention,
+    defaultKind: config.defaultKind,
     rescue: config.rescue,
     scopeSizes: config.scopeSizes,
     capacity: config.capacity,

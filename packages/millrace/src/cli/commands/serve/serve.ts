@@ -27,7 +27,7 @@ const GROUPS: readonly (readonly [heading: string, flags: RegExp])[] = [
   ['Kafka:', /^--kafka-/],
   ['Tiered storage:', /^--(archive|s3-|local-size|take-over)/],
   ['Cluster:', /^--(cluster|peer-|node-name|drain-time|journal-|bookkeeper-)/],
-  ['Streams:', /^--(merge-|segments-max|rescue|retention|scope-size|transaction-)/],
+  ['Streams:', /^--(default-kind|merge-|segments-max|rescue|retention|scope-size|transaction-)/],
   ['Security:', /^--(tls-|users|admin-|oidc-|insecure|audit-log)/],
   ['Monitoring:', /^--(log-level|report)/],
 ]

@@ -402,21 +402,25 @@ export class Copier {
   async #complete(round: Round): Promise<void> {
     const { replica } = this
     if (this.#record.mirror.hasGap) await replica.update({ hasGap: undefined })
+    const canHide = this.#parts.streams.format.allows('hiddenEnvelopes')
+    const hidesEnvelopes = canHide ? round.settings.hidesEnvelopes : undefined
     const completed = (record: MirroredRecord): StreamRecord => {
+      const followed =
+        hidesEnvelopes === record.settings.hidesEnvelopes ? record : withSettings(record, { hidesEnvelopes })
       const scalingPolicy = round.settings.scalingPolicy as ScalingPolicy
       const { spelling } = round.settings
       const expireAfterMs = followedPeriod(record, round)
       const isNewPeriod = expireAfterMs !== record.mirror.expireAfterMs
       const period = { expireAfterMs: expireAfterMs === undefined ? undefined : BigInt(expireAfterMs) }
       const settings = {
-        ...(isNewPeriod ? withSettings(record, period) : record).settings,
+        ...(isNewPeriod ? withSettings(followed, period) : followed).settings,
         ...(spelling !== undefined && { spelling }),
         scalingPolicy,
         timestampAggregationTimeout: BigInt(round.settings.timestampAggregationTimeout ?? 0),
         tags: followedTags(record, round.settings.tags),
       }
       const next = {
-        ...record,
+        ...followed,
         ...((round.term ?? 0) > (record.term ?? 0) && { term: round.term! }),
         ...(!isDeepStrictEqual(settings, record.settings) && { settings }),
         ...(round.isSealed &&

@@ -119,7 +119,8 @@ export class Copiers {
         // Two sites may mirror each other's scope. A stream that has just expired here must not come back as a mirror.
         if (!isKept && !isRestore && round.isMirror && round.originId === this.#parts.storeId)
           throw rejection('not-found', `Site ${site} has only a copy of ${name}, which was deleted here`)
-        const { scalingPolicy, tags, validate, kind, wasCompacted, isProtected } = round.settings
+        const { scalingPolicy, tags, validate, kind, hidesEnvelopes, wasCompacted, isProtected } =
+          round.settings
         // After a switch, this site's policy for the alias goes on in the new stream.
         const before = round.continues && (await streams.peek(open, round.continues.stream))
         const own = before?.mirror && before.settings
@@ -132,6 +133,7 @@ export class Copiers {
           ...spellingField(stream, round.settings.spelling),
           ...(validate && { validate }),
           ...(kind && { kind }),
+          ...(hidesEnvelopes && streams.format.allows('hiddenEnvelopes') && { hidesEnvelopes }),
           ...(wasCompacted && { wasCompacted }),
           ...(isProtected && { isProtected }),
           ...(own?.tiering && { tiering: own.tiering }),

@@ -206,6 +206,7 @@ export class Rounds {
         tags,
         validate,
         kind,
+        hidesEnvelopes: record.settings.hidesEnvelopes,
         wasCompacted,
         isProtected,
         partitions,

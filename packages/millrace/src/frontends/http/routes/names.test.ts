@@ -40,7 +40,7 @@ test('http: events, positions, groups and their metrics work on the name of an a
     deepStrictEqual(shown(await read(name, `?from=${lines[0]!.position}`)), shown(lines.slice(1)))
     const follow = { headers: { accept: 'text/event-stream', 'last-event-id': lines[0]!.position } }
     const sse = await (await call(`/api/streams/shop/${name}/events?limit=1`, follow)).text()
-    match(sse, new RegExp(`data: {"value":${lines[1]!.value},"stream":"${lines[1]!.stream}"`))
+    match(sse, new RegExp(`data: {"time":"[^"]+","value":${lines[1]!.value},"stream":"${lines[1]!.stream}"`))
 
     const group = `/api/groups/shop/of-${name}`
     await answer(call(group, { method: 'PUT', json: { stream: name } }), 201)

@@ -6,7 +6,7 @@ const PATH = '/api/sets/shop/eu'
 
 test('sets over HTTP: create, preview, update, list, seal and delete', async (t) => {
   const { call, store } = await serveHttp(t)
-  const member = store.stream<string>('shop/eu-a', { key: null })
+  const member = store.stream<string>('shop/eu-a', { key: null, create: { metadata: false } })
   await member.write('0123456789')
   const change = { set: 'shop/eu', streams: ['shop/eu-a'], deletesBytes: 0 }
   const create = { method: 'PUT', json: { prefix: 'eu-', policy: { retention: null } } }

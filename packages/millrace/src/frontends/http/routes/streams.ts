@@ -87,7 +87,11 @@ const policyOf = (amount: Schema, segments: Schema, removable = (one: Schema): S
     metadata: {
       type: 'boolean',
       description:
-        "Pravega's own readers then need Millrace's Serializer. Stores each event's key, headers and time. Fixed at creation",
+        "Stores each event's key, headers and time. Fixed at creation. True by default, unless the server has `--default-kind plain`. Pravega's readers need false",
+    },
+    exposeEnvelopes: {
+      type: 'boolean',
+      description: "Lets Pravega's readers read a stream with metadata. They then need Millrace's Serializer",
     },
     partitions: {
       ...SEGMENTS,

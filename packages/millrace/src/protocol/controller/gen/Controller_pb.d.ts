@@ -677,6 +677,27 @@ export declare type StreamConfig = Message<"io.pravega.controller.stream.api.grp
    * @generated from field: optional int64 transactionLifetimeMs = 1019;
    */
   transactionLifetimeMs?: bigint | undefined;
+
+  /**
+   * Ours, only in createStream: without a kind, the stream gets the server's default kind.
+   *
+   * @generated from field: optional bool hasDefaultKind = 1020;
+   */
+  hasDefaultKind?: boolean | undefined;
+
+  /**
+   * Ours, only for the kind metadata. An update without it keeps the setting. A store of format 9 omits it in responses.
+   *
+   * @generated from field: optional bool exposeEnvelopes = 1021;
+   */
+  exposeEnvelopes?: boolean | undefined;
+
+  /**
+   * Ours, only with hasDefaultKind: a queue creates the stream. It never changes the kind.
+   *
+   * @generated from field: optional bool isForQueue = 1022;
+   */
+  isForQueue?: boolean | undefined;
 };
 
 /**

@@ -60,7 +60,7 @@ async function create(
 ): Promise<void> {
   const policy = {
     sites: run.sites.map((one) => one.name),
-    ...random.pick([{}, { metadata: true }, { partitions: 1 }, { partitions: 2 }]),
+    ...random.pick([{}, { metadata: run.has('a plain default') }, { partitions: 1 }, { partitions: 2 }]),
     ...(!isRetainedLater && { retention }),
   }
   run.note(`  ${name} at ${site.name}: ${JSON.stringify(policy)}`)

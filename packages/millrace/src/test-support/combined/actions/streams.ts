@@ -243,10 +243,13 @@ async function createStream(run: Run, feed: Feed, name: string): Promise<number>
     ...(run.has('archive') && { tiering: { archiveAfterMs: random.pick([1000, HOUR_MS]), keepLocalMs: 0 } }),
     ...(run.has('validation') && { validate: 'full' }),
   }
+  const isDefault = (feed.kind === 'plain') === run.has('a plain default')
   if (feed.kind !== 'topic')
-    await primary
-      .stream(name)
-      .create({ ...policy, metadata: feed.kind === 'metadata', scaling: { segments: partitions } })
+    await primary.stream(name).create({
+      ...policy,
+      ...(!isDefault && { metadata: feed.kind === 'metadata' }),
+      scaling: { segments: partitions },
+    })
   else if (compaction === undefined) await primary.stream(name).create({ ...policy, partitions })
   else {
     await primary.kafka.createTopic(name, partitions, {

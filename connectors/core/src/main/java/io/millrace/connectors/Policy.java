@@ -17,11 +17,14 @@ final class Policy {
   private static final int WAS_COMPACTED = 1011;
   private static final int EARLIER_EPOCHS = 1018;
   private static final int TRANSACTION_LIFETIME_MS = 1019;
+  private static final int EXPOSE_ENVELOPES = 1021;
   private static final int PARTITION = 1002;
 
   final boolean isTopic;
   /** Also true for a topic. */
   final boolean hasMetadata;
+  /** Whether the server can refuse Pravega's readers on this stream, now or after an update. */
+  final boolean mayHideEnvelopes;
   final boolean wasCompacted;
   /** Added to the epochs of this stream, it sorts them after those of the streams that it continues. */
   final long earlierEpochs;
@@ -32,6 +35,7 @@ final class Policy {
     String kind = ByteString.copyFrom(fields.getField(KIND).getLengthDelimitedList()).toStringUtf8();
     isTopic = kind.equals("topic");
     hasMetadata = isTopic || kind.equals("metadata");
+    mayHideEnvelopes = fields.hasField(EXPOSE_ENVELOPES);
     wasCompacted = fields.getField(WAS_COMPACTED).getVarintList().contains(1L);
     earlierEpochs = fields.getField(EARLIER_EPOCHS).getVarintList().stream().findAny().orElse(0L);
     transactionLifetime =

@@ -117,8 +117,8 @@ public final class SegmentReader implements AutoCloseable {
       long from = offset + (part == header ? 0 : header.length) + filled;
       int share = Math.max(READ_BYTES_MIN, Math.min(READ_BYTES_MAX, READ_AHEAD_BYTES / cursors.size()));
       int length = from < end ? (int) Math.min(share, end - from) : share;
-      // A negative length asks a topic for records in place of values. See docs/formats/envelopes.md.
-      int asked = stream.policy.isTopic ? -length : length;
+      // A negative length asks for records or envelopes in place of values. See docs/formats/envelopes.md.
+      int asked = stream.policy.isTopic || stream.policy.mayHideEnvelopes ? -length : length;
       response = channel.send((id, name, token) -> new ReadSegment(name, from, asked, token, id))
           .thenApply(this::copy);
       response.whenComplete((reply, error) -> ready.add(this));

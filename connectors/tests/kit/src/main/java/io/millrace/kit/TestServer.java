@@ -133,6 +133,8 @@ public final class TestServer implements AutoCloseable {
     List<String> arguments = new ArrayList<>(List.of("serve", "--json", "--data", "data"));
     arguments.addAll(List.of("--controller-port", port("controller"), "--segment-store-port", port("segmentStore")));
     arguments.addAll(List.of("--http-port", port("http"), "--kafka-port", port("kafka")));
+    // The tests read with Pravega's client, and count bytes.
+    arguments.addAll(List.of("--default-kind", "plain"));
     arguments.addAll(flags);
     process = unchecked(() -> millrace(arguments).redirectOutput(directory.resolve("log").toFile()).start());
     Await.until("the server is ready", () -> {
