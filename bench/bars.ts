@@ -334,7 +334,7 @@ const FIGURE_BARS: readonly (Pick<Bar, 'part' | 'name' | 'bar'> & Partial<Pick<B
   { part: 'records', name: 'bytes stored with lz4, to Kafka', bar: 1.1 },
   { part: 'records', name: 'bytes stored with zstd, to Kafka', bar: 1.1 },
   { part: 'records', name: 'reading a zstd topic, to a plain stream', bar: 0.5, better: 'more' },
-  { part: 'records', name: 'P2 with metadata, to a plain stream', bar: 0.75, better: 'more' },
+  { part: 'records', name: 'P2 with metadata, to a plain stream', bar: 0.8, better: 'more' },
   { part: 'records', name: 'P4 with metadata, to a plain stream', bar: 0.9, better: 'more' },
   { part: 'connectors', name: '100 B, Flink to the Java client', bar: 0.7, better: 'more' },
   { part: 'connectors', name: '100 B, Spark to the Java client', bar: 0.7, better: 'more' },

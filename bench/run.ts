@@ -1,6 +1,7 @@
 /** `npm run bench`: runs the benchmarks, records the results, and reports which performance targets were met. */
 import { mkdirSync } from 'node:fs'
 import { endOnSignals } from '../interop/child.ts'
+import { usePlainStreams } from '../interop/server.ts'
 import { CACHE } from './servers/directories.ts'
 import { describeCommit, describeMachine, freeGigabytes, hasProcFs, loadNow } from './servers/machine.ts'
 import { measureAgainst, measureParts } from './measures/parts.ts'
@@ -34,6 +35,7 @@ async function main(args: readonly string[]): Promise<number> {
     return 2
   }
   endOnSignals()
+  usePlainStreams()
   const began = performance.now()
   const results = begin(options)
   const { against } = options

@@ -37,6 +37,14 @@ export interface ServerOptions {
   readonly onLog?: (line: string) => void
 }
 
+/**
+ * Gives all later servers `--default-kind plain`, for a suite that reads with Pravega's clients or counts stored bytes.
+ * Earlier versions ignore the variable.
+ */
+export function usePlainStreams(): void {
+  process.env['MILLRACE_DEFAULT_KIND'] = 'plain'
+}
+
 /** Disposing kills the server. */
 export class ServerProcess implements AsyncDisposable {
   /** The current process. */

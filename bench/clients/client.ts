@@ -319,7 +319,7 @@ class TailReader {
 async function run(spec: RunSpec, profile: string | undefined): Promise<ClientResult> {
   await using store = await connectFrom(spec)
   const stream = streamOf(store, spec, spec.segments, spec.writers)
-  await stream.create({ scaling: { segments: spec.segments }, ...(spec.metadata && { metadata: true }) })
+  await stream.create({ scaling: { segments: spec.segments }, metadata: spec.metadata === true })
   const phases = new Phases(spec, profile)
   const readers = Array.from({ length: spec.readers }, () => new TailReader(stream, spec, phases))
   const outcome = await (spec.load === 'ticks'

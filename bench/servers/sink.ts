@@ -92,6 +92,7 @@ const listener = await host.network.listen(ANY_PORT, (connection) => new SinkCon
 const server = await startServer({
   host,
   data: directory,
+  defaultKind: 'plain',
   listen: { controller: ANY_PORT, segmentStore: ANY_PORT, advertise: listener.address },
 })
 process.once('SIGTERM', () => void server.close().finally(() => process.exit()))

@@ -15,7 +15,7 @@ import { checkOutPreviousVersion } from '../checkout.ts'
 import { endOnSignals, within } from '../child.ts'
 import { checkLoads, startLoads } from '../crash/load.ts'
 import { needJava } from '../java.ts'
-import { MILLRACE, withDirectory } from '../server.ts'
+import { MILLRACE, usePlainStreams, withDirectory } from '../server.ts'
 import { Cluster, startStorage } from './nodes.ts'
 import { startTopicLoad } from './topic-load.ts'
 
@@ -25,6 +25,7 @@ const LOAD_MS = 2000
 
 const { values } = parseArgs({ options: { keep: { type: 'boolean', default: false } } })
 endOnSignals()
+usePlainStreams()
 await needJava()
 const previous = await checkOutPreviousVersion()
 const failure = await withDirectory(run, values).catch((error: Error) => error)

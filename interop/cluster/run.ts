@@ -19,7 +19,7 @@ import { checkLoads, type Load, startLoads } from '../crash/load.ts'
 import { seededRandom } from '../crash/random.ts'
 import { needJava } from '../java.ts'
 import { needMinio } from '../object-stores/servers.ts'
-import { withDirectory } from '../server.ts'
+import { usePlainStreams, withDirectory } from '../server.ts'
 import { FAULTS, type FaultName } from './faults.ts'
 import { enterNamespace, needNetworkTools, STORAGE_HOST, startNetwork } from './network.ts'
 import { Cluster, type Node, startStorage } from './nodes.ts'
@@ -56,6 +56,7 @@ const faults = named.length > 0 ? named : values.long ? all : SHORT[kind]
 const seed = Number(values.seed)
 
 endOnSignals()
+usePlainStreams()
 await needJava()
 await Promise.all([needNetworkTools(), kind === 'minio' ? needMinio() : fetchPravega()])
 await enterNamespace()

@@ -193,6 +193,11 @@ export const DATA: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
       await tab.submit('Abort')
       await tab.see('No open transactions')
 
+      await fetch(`${url}/api/streams/default/plain`, {
+        method: 'PUT',
+        headers: { 'content-type': 'application/json' },
+        body: '{"metadata":false}',
+      })
       await fetch(`${url}/api/streams/default/plain/events`, { method: 'POST', headers, body: '1' })
       await client.request('Metadata', 9, { topics: [{ name: 'plain' }] })
       succeeded(await client.produce({ topic: 'plain', partition: 0 }, batchOf([{ key: 'a', value: '2' }])))

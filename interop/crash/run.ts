@@ -16,7 +16,7 @@ import { checkOutPreviousVersion } from '../checkout.ts'
 import { endOnSignals, within } from '../child.ts'
 import { needJava, startJava } from '../java.ts'
 import { seededRandom } from './random.ts'
-import { freePorts, ServerProcess, withDirectory } from '../server.ts'
+import { freePorts, ServerProcess, usePlainStreams, withDirectory } from '../server.ts'
 import { type Load, startLoads } from './load.ts'
 
 const { values } = parseArgs({
@@ -63,6 +63,7 @@ interface Site {
 const previousVersion = values['previous-version'] ? await checkOutPreviousVersion() : undefined
 
 endOnSignals()
+usePlainStreams()
 await needJava()
 console.log(
   `seed ${SEED}; repeat with: npm run crash -- --cycles ${CYCLES} --seed ${SEED}${values.power ? ' --power' : ''}${values['previous-version'] ? ' --previous-version' : ''}${BUG ? ' --sync-does-nothing' : ''}`,

@@ -12,7 +12,7 @@ import { codecs, connect } from 'millrace'
 import { userLine } from '../../packages/millrace/src/test-support/harness/users.ts'
 import { endOnSignals } from '../child.ts'
 import { hadoopClasspath, needHadoop } from '../hadoop/cluster.ts'
-import { certify, freePorts, runMillrace, ServerProcess, withDirectory } from '../server.ts'
+import { certify, freePorts, runMillrace, ServerProcess, usePlainStreams, withDirectory } from '../server.ts'
 import { casesOf, choose, runSuite, until } from '../suite.ts'
 import { bootLinux } from './linux.ts'
 import { needHdfsPython, needLibnfs, nfsUrl, startGateway } from './peers.ts'
@@ -166,6 +166,7 @@ for path in fs.ls('/shop/orders') + fs.ls('/shop/current') + fs.find('/shop/chos
 }
 
 endOnSignals()
+usePlainStreams()
 await withDirectory(async (directory) => {
   const users = join(directory, 'users')
   writeFileSync(users, userLine('ada', 'password', 'prn::*,READ_UPDATE'), { mode: 0o600 })

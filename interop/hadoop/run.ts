@@ -13,7 +13,7 @@ import { parseChunkName } from '../../packages/millrace/src/segment-store/archiv
 import { positionOfBlock } from '../../packages/millrace/src/test-support/archive/direct-reader.ts'
 import { endOnSignals } from '../child.ts'
 import { startMinio } from '../object-stores/servers.ts'
-import { ServerProcess, withDirectory } from '../server.ts'
+import { ServerProcess, usePlainStreams, withDirectory } from '../server.ts'
 import { casesOf, choose, runSuite, until } from '../suite.ts'
 import { startHdfs } from './cluster.ts'
 import { buildJobs, JOB_USER, needS3a, type RunJob } from './jobs.ts'
@@ -165,6 +165,7 @@ async function check(directory: string, archive: Archive, runJob: RunJob): Promi
 }
 
 endOnSignals()
+usePlainStreams()
 await withDirectory(async (root) => {
   const runJob = await buildJobs(root)
   console.log("ok   hadoop: the connector's unit tests pass")

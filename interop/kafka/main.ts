@@ -1,5 +1,6 @@
 import { parseArgs } from 'node:util'
 import { endOnSignals } from '../child.ts'
+import { usePlainStreams } from '../server.ts'
 import { startStorage } from '../cluster/nodes.ts'
 import { deployClustersOn } from '../deployment.ts'
 import { choose, runSuite } from '../suite.ts'
@@ -19,6 +20,7 @@ export async function runKafkaCases(all: readonly KafkaCase[]): Promise<never> {
   }
 
   endOnSignals()
+  usePlainStreams()
   if (values.cluster) deployClustersOn(await startStorage('directory'))
   await runSuite(chosen)
   console.log(process.exitCode === undefined ? 'kafka passed' : 'kafka FAILED')

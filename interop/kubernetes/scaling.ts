@@ -41,7 +41,10 @@ export async function scaleAndUpgrade(directory: string, storage: object): Promi
   const token = await adminToken()
   {
     await using store = await connect(URI, { credentials: { token } })
-    await sizedStream(store, `${SCOPE}/${STREAM}`).create({ scaling: { segments: SEGMENTS } })
+    await sizedStream(store, `${SCOPE}/${STREAM}`).create({
+      metadata: false,
+      scaling: { segments: SEGMENTS },
+    })
   }
 
   const log = join(directory, 'java')

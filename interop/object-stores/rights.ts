@@ -6,11 +6,12 @@ import { decodeChunk } from '../../packages/millrace/src/test-support/archive/di
 import { millrace } from '../../packages/millrace/src/test-support/harness/command-line.ts'
 import { endOnSignals } from '../child.ts'
 import { startHdfs } from '../hadoop/cluster.ts'
-import { ServerProcess, withDirectory } from '../server.ts'
+import { ServerProcess, usePlainStreams, withDirectory } from '../server.ts'
 import { eventually } from '../suite.ts'
 import { startMinio } from './servers.ts'
 
 endOnSignals()
+usePlainStreams()
 
 interface Chunk {
   readonly from: number

@@ -1,4 +1,4 @@
-/** Java writers that the server refuses fail with its message, or continue in order if the cause ends in time. */
+/** Java clients that the server refuses fail with its message. Writers continue in order if the cause ends in time. */
 import assert from 'node:assert/strict'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
@@ -7,9 +7,10 @@ import { codecs, connect, isMillraceError, type Store } from 'millrace'
 import { connectGrpcController } from '../../packages/millrace/src/client/wire/grpc-controller.ts'
 import { range } from '../../packages/millrace/src/test-support/harness/values.ts'
 import type { PravegaCase } from './cases.ts'
+import { within } from '../child.ts'
 import { deploy } from '../deployment.ts'
 import { JavaPeer } from '../peer.ts'
-import { ServerProcess, withDirectory } from '../server.ts'
+import { runMillrace, ServerProcess, withDirectory } from '../server.ts'
 
 const [IMPATIENT, PATIENT] = [1, 2]
 const BYTES = 200_000
@@ -56,6 +57,14 @@ export const refusalCases: readonly PravegaCase[] = [
       withDirectory(async (directory) => {
         await using server = await deploy({ directory })
         await refuseInvalid(server.uri)
+      }),
+  },
+  {
+    name: 'refusal: Java readers of a stream with metadata fail with the remedies, and both remedies work',
+    run: () =>
+      withDirectory(async (directory) => {
+        await using server = await deploy({ directory, args: ['--default-kind', 'metadata'] })
+        await refuseReaders(server.uri)
       }),
   },
 ]
@@ -125,6 +134,31 @@ async function refuseInvalid(uri: string): Promise<void> {
   assert.equal(acked, 'acked 1000')
   assert.match(reason, /^refused invalid-batch: .* does not fit orders-value/)
   assert.equal((await orders.info()).bytes, 1000 * 108)
+}
+
+async function refuseReaders(uri: string): Promise<void> {
+  const stream = (...args: string[]): string => runMillrace(['stream', ...args, '--server', uri])
+  stream('create', 'shop/orders')
+  stream('create', 'shop/plain', '--no-metadata')
+  await using java = new JavaPeer(uri)
+  await java.command('stream', 'shop', 'own', 1)
+  const names = ['orders', 'plain', 'own']
+  for (const name of names) await java.command('write', 'shop', name, 1, 2, 10, 100)
+  await java.command('group', 'shop', 'refused', 'orders')
+  for (const command of [
+    ['read', 'shop', 'refused', 'reader', 1],
+    ['batch', 'shop', 'orders'],
+  ])
+    await assert.rejects(
+      within(10_000, 'the reader fails', java.command(...command)),
+      /failed .*`metadata: false`.*update shop\/orders --expose-envelopes/,
+    )
+
+  stream('update', 'shop/orders', '--expose-envelopes')
+  for (const name of names) {
+    await java.command('group', 'shop', name, name)
+    assert.equal((await java.events('read', 'shop', name, 'reader', 10)).length, 10)
+  }
 }
 
 /** Writes until our client gets the typed error. The store frees some disk space soon after its first refusal, so that error must last. */

@@ -32,7 +32,7 @@ import { permissionCases } from './permissions.ts'
 import { ownServerCases, type Language, sharedCases } from './python-rust.ts'
 import { refusalCases } from './refusals.ts'
 import { needRust, startRust } from '../rust.ts'
-import { withDirectory } from '../server.ts'
+import { usePlainStreams, withDirectory } from '../server.ts'
 import { setCases } from './sets.ts'
 import { watermarkCases } from './watermarks.ts'
 
@@ -66,6 +66,7 @@ if (values.cluster !== undefined && (storageKind === undefined || values.client 
   process.exit(2)
 }
 endOnSignals()
+usePlainStreams()
 await needJava()
 await using storage = storageKind && (await startStorage(storageKind))
 if (storage !== undefined) deployClustersOn(storage)

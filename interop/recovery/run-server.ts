@@ -10,7 +10,7 @@ import { connect, type Store, type Stream } from 'millrace'
 import { nodeHost } from '../../packages/millrace/src/base/node/host.ts'
 import { endOnSignals } from '../child.ts'
 import { startMinio } from '../object-stores/servers.ts'
-import { runMillrace, ServerProcess, startMillrace, withDirectory } from '../server.ts'
+import { runMillrace, ServerProcess, startMillrace, usePlainStreams, withDirectory } from '../server.ts'
 import { until } from '../suite.ts'
 
 const ORDERS = 'shop/orders'
@@ -80,6 +80,7 @@ async function backUpUnderLoad(store: Store, data: string, backups: string): Pro
 }
 
 endOnSignals()
+usePlainStreams()
 await withDirectory(async (root) => {
   await using minio = await startMinio()
   Object.assign(process.env, minio.env)

@@ -20,7 +20,7 @@ import { deployServer } from '../deployment.ts'
 import { needJava } from '../java.ts'
 import { needKafkaJava, needKcat } from '../kafka/clients.ts'
 import { SCOPE } from '../kafka/scene.ts'
-import { startMillrace, withDirectory } from '../server.ts'
+import { startMillrace, usePlainStreams, withDirectory } from '../server.ts'
 import { type Case, runSuite, until } from '../suite.ts'
 import { assertIntact, damageBackups, damageCluster } from './damage.ts'
 import { checkPipeline, PARTITIONS, Pipeline, TOPICS, type Topics } from './pipeline.ts'
@@ -74,6 +74,7 @@ const { smoke: isSmoke } = values
 const seed = Number(values.seed)
 
 endOnSignals()
+usePlainStreams()
 await Promise.all([needJava().then(needKafkaJava), needKcat()])
 const rehearse = async (root: string): Promise<void> => {
   const history = await backUpAndDestroy(chosen, root)

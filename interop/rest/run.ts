@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { connect } from 'millrace'
 import { endOnSignals } from '../child.ts'
-import { ServerProcess, withDirectory } from '../server.ts'
+import { ServerProcess, usePlainStreams, withDirectory } from '../server.ts'
 import { until } from '../suite.ts'
 import { type Request, sendAll } from './requests.ts'
 import { type Running, startStandalone } from './standalone.ts'
@@ -108,6 +108,7 @@ async function startPravega(directory: string): Promise<Running> {
 }
 
 endOnSignals()
+usePlainStreams()
 const millrace = await withDirectory((directory) => record(startMillrace, directory))
 const pravega = await withDirectory((directory) => record(startPravega, directory))
 const deliberate = new Map<string, number>()

@@ -12,7 +12,7 @@ import { connect, registryCodec } from 'millrace'
 import { endOnSignals } from '../child.ts'
 import { startStorage } from '../cluster/nodes.ts'
 import { deploy, deployClustersOn } from '../deployment.ts'
-import { runMillrace, withDirectory } from '../server.ts'
+import { runMillrace, usePlainStreams, withDirectory } from '../server.ts'
 import { needSerializers, runSerializers } from './serializers.ts'
 
 const FORMATS = ['avro', 'json', 'protobuf']
@@ -48,6 +48,7 @@ async function expectOrders(uri: string, name: string): Promise<void> {
 
 const { values } = parseArgs({ options: { cluster: { type: 'boolean', default: false } } })
 endOnSignals()
+usePlainStreams()
 await needSerializers()
 if (values.cluster) deployClustersOn(await startStorage('directory'))
 await withDirectory(async (directory) => {

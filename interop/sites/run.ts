@@ -9,7 +9,7 @@ import { endOnSignals } from '../child.ts'
 import { needJava } from '../java.ts'
 import { assertInOrder, namesOf, sizedStream } from '../numbered.ts'
 import { startStandalone } from '../rest/standalone.ts'
-import { withDirectory } from '../server.ts'
+import { usePlainStreams, withDirectory } from '../server.ts'
 import { casesOf, choose, runSuite, until } from '../suite.ts'
 import { retentionAtTwoSites } from './retention.ts'
 import { groupsOf, readAll, Scene, STREAM, untilFollowing } from './scene.ts'
@@ -235,6 +235,7 @@ async function activeActive(scene: Scene): Promise<void> {
 }
 
 endOnSignals()
+usePlainStreams()
 const cases = casesOf(CASES, (run) =>
   withDirectory(async (directory) => {
     await using scene = new Scene(directory)

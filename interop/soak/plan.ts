@@ -10,7 +10,8 @@ const tiering = { archiveAfterMs: MINUTE_MS, keepLocalMs: 0 }
 const retention = { ageMs: RETENTION_MS }
 
 export const STREAMS: Readonly<Record<string, StreamPolicy>> = {
-  orders: { scaling: { segments: 2 }, retention, tiering },
+  // Pravega's client reads it.
+  orders: { metadata: false, scaling: { segments: 2 }, retention, tiering },
   bills: { scaling: { segments: 1 }, retention, tiering },
   clicks: { partitions: 3, retention, tiering },
   jobs: { partitions: 2, retention, tiering },
