@@ -21,7 +21,7 @@ await emails(store).write({ to: 'ada', subject: 'Reminder' }, { delayMs: 4000 })
 console.log('Press Ctrl-C to stop the worker and list the dead letters.')
 await work(store, send, stop.signal)
 
-const unsent = store.stream('mail/unsent', { create: { metadata: true } })
+const unsent = store.stream('mail/unsent', { create: {} })
 for await (const { key, headers } of unsent.read({ until: 'tail' })) {
   console.log(`Gave up on ${key} after attempt ${headers['millrace-attempts']}: ${headers['millrace-error']}`)
 }

@@ -9,8 +9,8 @@ export type Send = (email: Email, idempotencyKey: string) => Promise<'sent' | 'b
 const DAY_MS = 86_400_000
 
 export function emails(store: Store): Stream<Email> {
-  // Delays need metadata. Retention keeps finished jobs for a day, and waits up to 30 days for the others.
-  const create = { metadata: true, retention: { ageMs: DAY_MS, ageMsMax: 30 * DAY_MS } }
+  // Retention keeps finished jobs for a day, and waits up to 30 days for the others.
+  const create = { retention: { ageMs: DAY_MS, ageMsMax: 30 * DAY_MS } }
   return store.stream<Email>('mail/emails', { key: (email) => email.to, create })
 }
 

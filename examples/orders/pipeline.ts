@@ -6,8 +6,7 @@ export type Order = { id: string; customer: string; cents: number }
 export type Invoice = Order & { taxCents: number }
 type Options = { until?: 'tail'; signal?: AbortSignal }
 
-// A plain stream stores no headers, so ask for metadata.
-const settings = { key: (order: Order) => order.customer, create: { metadata: true } }
+const settings = { key: (order: Order) => order.customer, create: {} }
 const orders = (store: Store) => store.stream<Order>('shop/orders', settings)
 const invoices = (store: Store) => store.stream<Invoice>('shop/invoices', settings)
 

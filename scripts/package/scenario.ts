@@ -23,7 +23,7 @@ async function simulated(): Promise<void> {
   await use(store, 'simulated')
   await store.crash()
   await expectEvents(store, 'simulated')
-  const jobs = store.stream('jobs', { create: { metadata: true } })
+  const jobs = store.stream('jobs')
   const notBefore = new Date(Date.now() + 7 * 86_400_000)
   await jobs.write('reminder', { notBefore })
   await jobs.queue('work').consume(({ attempt }) => ok(attempt > 3), { until: 'tail' })
