@@ -223,6 +223,11 @@ const PARTS: Readonly<Record<string, Part>> = {
     peers: ['chromium'],
     steps: [['interop/web/run.ts']],
   },
+  'recipe-nextjs': {
+    about: 'examples/nextjs in Chromium, through reloads, two replicas, kill -9 and a hot reload',
+    peers: ['chromium'],
+    steps: [['interop/recipes/nextjs.ts']],
+  },
   nginx: {
     about: "the guide's nginx over three nodes, with curl and Chromium, through crashes and restarts",
     peers: ['nginx', 'chromium'],

@@ -52,7 +52,7 @@ const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [/^re2js$/, /\/(broker|schemas\/json)\//],
   [/^ajv(\/|$)/, /\/(frontends\/http|schemas\/json|test-support\/harness)\/|^bench\//],
   [/^kafkajs$/, /\.test\.ts$|^interop\/|^bench\//],
-  [/^zod$/, /\.test\.ts$/],
+  [/^zod$/, /\.test\.ts$|^examples\/nextjs\//],
   [/^@platformatic\/kafka$/, /^interop\/kafka\/node\//],
   [/^bullmq$/, /^bench\/bullmq\/|^examples\/from-bullmq\//],
   [/^pg$/, /^examples\/postgres\//],

@@ -74,7 +74,7 @@ export function adaptLinks(
 }
 
 function listing(file: string, code: string): string {
-  const language = /^\.(ts|js|html|json|yaml)$/.exec(extname(file))?.[1] ?? 'text'
+  const language = /^\.(tsx?|js|html|json|yaml)$/.exec(extname(file))?.[1] ?? 'text'
   const fence = '````'
   return `---\naside: false\nprev: false\nnext: false\n---\n\n# ${file}\n\n${fence}${language}\n${code}${fence}\n`
 }
