@@ -10,6 +10,7 @@ import { encodeMarker, setAppendTime, setBaseOffset } from '../../protocol/kafka
 import { batchOfEnvelopes, Events } from '../../protocol/kafka/envelopes.ts'
 import { Code, isKafkaError } from '../../protocol/kafka/errors.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
+import type { KeyCondition } from '../../protocol/segment/key-condition.ts'
 import { DRAINING } from '../../protocol/segment/segment-attributes.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import type { AppendRequest, Outcome, Request } from '../../segment-store/state/requests.ts'
@@ -91,6 +92,17 @@ export class NativeWrites implements Leader {
 
   check(events: Buffer): InvalidEvent | undefined {
     return firstInvalid(this.#log, events, this.#partition.keyOrder.partitionsOfHome)
+  }
+
+  expectKeyConditions(): void {
+    this.#log.recent.want()
+  }
+
+  holdsSince(condition: KeyCondition, home: Segment, from: number): boolean {
+    const { recent, container, entries } = this.#log
+    return recent.holdsSince(condition, { home, from }, (position, end) =>
+      container.peek(entries.segment, position, end),
+    )
   }
 
   submit(append: AppendRequest): Outcome {

@@ -15,6 +15,7 @@ import type { AppendRequest, Refusal } from '../../segment-store/state/requests.
 import { answerOfIndex } from '../../segment-store/state/segment-index.ts'
 import { Changes, type BrokerEnv, unknownTopic, isMoving, untilDurable } from '../env.ts'
 import { Recovery } from '../loss/recovery.ts'
+import { RecentBatches } from '../native/recent-batches.ts'
 import { type Entry, EntryLog, hasPlace, Kind, NO_BYTES, TruncatedError, untilLocalByte } from './entries.ts'
 import { type Limits, limitsOf } from './limits.ts'
 import type { BatchMemory } from './memory.ts'
@@ -47,6 +48,7 @@ export class OrderLog {
   readonly entries: EntryLog
   readonly source: Source
   readonly state: PartitionState
+  readonly recent: RecentBatches = new RecentBatches()
   /** What consumers may see: the high watermark and the last stable offset. */
   readonly visible: { end: number; stable: number } = { end: 0, stable: 0 }
   /** Notified when `visible` changes, and when the log is closed. */
@@ -235,6 +237,10 @@ export class OrderLog {
     const request = entries.requestFor(entry)
     this.#requireAccepted(container.submitTogether(events === undefined ? [request] : [events, request]))
     this.position = entries.segment.length
+    if (this.recent.isWanted && events !== undefined && entry.kind === Kind.whole) {
+      const [home, end] = [events.segment, this.position]
+      this.recent.add({ home, from: entry.from, to: home.length, position: end - entry.body.length, end })
+    }
     state.apply(entry)
     if (entry.count > 0) this.#showWhenDurable()
     this.chargeProducers()

@@ -28,6 +28,8 @@ export interface Append {
   readonly eventCount: number
   /** The segment's required length; -1 for an unconditional append. */
   readonly expectedOffset: number
+  /** One of `Tolerates`. */
+  readonly tolerates?: Long | undefined
   /** Views of the frame's bytes, valid only as long as the frame is. */
   readonly data: readonly Buffer[]
 }

@@ -216,6 +216,8 @@ export const COMMANDS = {
       ['expectedOffset', 'offset'],
       ['data', 'bytes'],
       ['requestId', 'id64'],
+      // See `Tolerates` in key-condition.ts.
+      ['tolerates', 'ownLong'],
     ],
   },
   'data-appended': {

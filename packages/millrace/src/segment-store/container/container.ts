@@ -459,6 +459,11 @@ export class Container implements FrameSource {
   }
 
   /** See `ContainerReader`. */
+  peek(segment: Segment, from: number, to: number): Buffer | undefined {
+    return this.#failure === undefined ? this.#reader.peek(segment, from, to) : undefined
+  }
+
+  /** See `ContainerReader`. */
   isOnlyInLog(segment: Segment, offset: number): boolean {
     return this.#failure === undefined && this.#reader.isOnlyInLog(segment, offset)
   }

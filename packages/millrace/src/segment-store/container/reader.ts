@@ -467,6 +467,23 @@ export class ContainerReader {
     return blocks
   }
 
+  /** Copies a range, which need not be durable yet. Undefined unless all of it is retained and cached. */
+  peek(segment: Segment, from: number, to: number): Buffer | undefined {
+    if (segment.deleted || from < segment.startOffset || to > segment.length) return undefined
+    const slices: Buffer[] = []
+    for (let offset = from; offset < to; offset += slices.at(-1)!.length) {
+      const at = locate(segment, offset)
+      const extent = this.#extents.get(at.extent)
+      const block = extent && this.#cache.find(extent, at.offset)
+      if (block === undefined) return undefined
+      const start = at.offset - block.offset
+      slices.push(
+        block.buffer.subarray(start, start + Math.min(to - offset, at.length, block.end - at.offset)),
+      )
+    }
+    return Buffer.concat(slices)
+  }
+
   async #readBlock(extent: Extent, offset: number): Promise<Block> {
     this.#throwIfFailed()
     const file = this.#extents.fileOf(extent, offset)

@@ -270,7 +270,7 @@ export class Appends {
     this.#connection.regulate()
   }
 
-  append({ writerId, requestId, eventNumber, eventCount, expectedOffset, data }: Append): void {
+  append({ writerId, requestId, eventNumber, eventCount, expectedOffset, tolerates, data }: Append): void {
     if (eventCount < 1) return this.#connection.fail(new Error(`An append of ${eventCount} events`))
     const session = this.#sessions.get(writerId)
     if (session === undefined)
@@ -295,6 +295,7 @@ export class Appends {
       eventNumber,
       eventCount,
       expectedOffset,
+      tolerates,
       data,
       length,
     }

@@ -1,5 +1,6 @@
 /** A topic's homes store no bytes, so their appends and commits go to the leader of the partition. */
 import type { InvalidEvent } from '../../protocol/admin/schemas.ts'
+import type { KeyCondition } from '../../protocol/segment/key-condition.ts'
 import { ORDER_LOG } from '../../protocol/segment/segment-attributes.ts'
 import type { AnyMessage, Message } from '../../protocol/wire/commands.ts'
 import type { Container } from '../container/container.ts'
@@ -17,6 +18,10 @@ export type LeaderRefusal = WriteRefusal | 'retry'
 export interface Leader {
   /** The first event that the topic does not take. */
   check(events: Buffer): InvalidEvent | undefined
+  /** Makes `holdsSince` work for the next batches. */
+  expectKeyConditions(): void
+  /** Whether the condition is known to tolerate all events of the home from this offset on. */
+  holdsSince(condition: KeyCondition, home: Segment, from: number): boolean
   /** Like `Container.submit`. The data must be one buffer that has passed `check`. */
   submit(append: AppendRequest): Outcome
 }

@@ -3,10 +3,13 @@
  * durable together get one acknowledgement. Each conditional append gets an answer of its own.
  */
 import { groupOfSegment } from '../../protocol/names.ts'
+import { KeyCondition, SEARCH_BYTES_MAX } from '../../protocol/segment/key-condition.ts'
+import { Form } from '../../protocol/segment/segment-attributes.ts'
+import type { Append } from '../../protocol/wire/append.ts'
 import type { AnyMessage, Long } from '../../protocol/wire/commands.ts'
 import type { Container, Waiting } from '../container/container.ts'
 import type { AppendRequest, Refusal } from '../state/requests.ts'
-import type { Segment } from '../state/segment.ts'
+import { formOf, type Segment } from '../state/segment.ts'
 import { OPERATION_BYTES } from '../limits.ts'
 import type { LogError } from '../log/durable-log.ts'
 import { isOfTopic, type Leader } from './leaders.ts'
@@ -14,7 +17,7 @@ import { refusalReply, wrongHostReply } from './replies.ts'
 import { policySegmentOf } from './validation.ts'
 import type { ClientConnection } from './client-connection.ts'
 
-export type SessionAppend = AppendRequest & { readonly requestId: string }
+export type SessionAppend = AppendRequest & Pick<Append, 'requestId' | 'tolerates'>
 
 /** An append that the container has taken: its data is no longer valid. */
 type TakenAppend = Omit<SessionAppend, 'data'>
@@ -145,9 +148,26 @@ export class WriterSession {
 
   append(append: SessionAppend, leader?: Leader): void {
     if (this.#takesMore()) {
-      const outcome = (leader ?? this.container).submit(append)
+      const moves = append.tolerates !== undefined && this.#hasOnlyOtherKeys(append, leader)
+      const outcome = (leader ?? this.container).submit(
+        moves ? { ...append, expectedOffset: this.segment.length } : append,
+      )
       this.#expectAnswer(append, 'refused' in outcome ? outcome.refused : undefined)
     }
+  }
+
+  /** Whether events follow the expected offset, and the append is known to tolerate them all. */
+  #hasOnlyOtherKeys(append: SessionAppend, leader: Leader | undefined): boolean {
+    const { segment, expectedOffset: from } = append
+    leader?.expectKeyConditions()
+    if (from < segment.startOffset || from >= segment.length || segment.length - from > SEARCH_BYTES_MAX)
+      return false
+    const condition = KeyCondition.of(append)
+    if (condition === undefined) return false
+    if (leader !== undefined) return leader.holdsSince(condition, segment, from)
+    const events =
+      formOf(segment) === Form.envelopes ? this.container.peek(segment, from, segment.length) : undefined
+    return events !== undefined && condition.toleratesEvents(events)
   }
 
   /**
