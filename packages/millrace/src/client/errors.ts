@@ -1,12 +1,19 @@
 /** The constructors of `MillraceError`, and conversions from the errors of lower layers. */
 import { NetworkError, TlsError } from '../base/host.ts'
+import { orAborted } from '../base/concurrency/waiting.ts'
 import { parseRejection } from '../protocol/controller/rejection.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import { EVENT_BYTES_MAX } from '../protocol/limits.ts'
 import { parseCodedMessage } from '../protocol/wire/coded-message.ts'
-import { SegmentError } from './wire/segment-calls.ts'
+import { SegmentError, type Wait } from './wire/segment-calls.ts'
 import { IncompatibleStoreError } from './wire/store-connection.ts'
-import { type ErrorCode, isMillraceError, MillraceError, storeClosed } from './millrace-error.ts'
+import {
+  abortedTooLate,
+  type ErrorCode,
+  isMillraceError,
+  MillraceError,
+  storeClosed,
+} from './millrace-error.ts'
 
 export * from './millrace-error.ts'
 
@@ -99,7 +106,10 @@ export function txnLimit(stream: string, cause: ControllerError): MillraceError 
 export function txnOutcomeUnknown({ stream, transaction }: TransactionName, cause?: unknown): MillraceError {
   const problem = `Transaction ${transaction} of ${stream} may or may not have been committed`
   const isForgotten = isMillraceError(cause) && ['txn-not-found', 'stream-not-found'].includes(cause.code)
-  const why = isForgotten ? ': the server no longer knows it, probably because the stream was deleted' : ''
+  const detail = cause instanceof Error ? `: ${cause.message}` : ''
+  const why = isForgotten
+    ? ': the server no longer knows it, probably because the stream was deleted'
+    : detail
   return new MillraceError('unknown-outcome', problem + why, { stream, transaction, cause })
 }
 
@@ -119,6 +129,29 @@ export function afterLostResponse(error: unknown, stream: string): unknown {
   const why = cause instanceof Error ? cause.message : String(cause)
   const problem = `The events may or may not have been stored: the connection was lost, and the writer could not reconnect (${why})`
   return new MillraceError('unknown-outcome', problem, { stream, cause })
+}
+
+/** The progress of an abortable write. Before each request that can store it, check the signal and set `mayBeStored`. */
+export interface Sending extends Wait {
+  mayBeStored: boolean
+}
+
+/** Rejects as soon as the signal aborts: with `unknown-outcome` if the write may be stored, and otherwise with the reason. */
+export async function abortableWrite<T>(
+  stream: string,
+  signal: Wait['signal'],
+  write: (sending: Sending) => Promise<T>,
+): Promise<T> {
+  const sending: Sending = { signal, mayBeStored: false }
+  try {
+    return await orAborted(write(sending), signal)
+  } catch (error) {
+    throw sending.mayBeStored && isReasonOf(signal, error) ? abortedTooLate(stream, error) : error
+  }
+}
+
+export function isReasonOf(signal: Wait['signal'], error: unknown): boolean {
+  return signal?.aborted === true && error === signal.reason
 }
 
 export function resetPending(group: string, cause: unknown): MillraceError {

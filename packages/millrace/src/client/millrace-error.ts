@@ -154,6 +154,13 @@ export function partlyWritten(failure: MillraceError, stream: string, written: n
   return new MillraceError(code, problem, { stream, written, issues, event, bytesMax, cause: failure })
 }
 
+/** A write rejects with its signal's reason only if it is never stored. This is for all other aborts. */
+export function abortedTooLate(stream: string, cause: unknown): MillraceError {
+  const why = cause instanceof Error ? ` (${cause.message})` : ''
+  const problem = `The write to ${stream} may or may not be stored: its signal aborted too late to withdraw it${why}. Repeat it only if that is harmless`
+  return new MillraceError('unknown-outcome', problem, { stream, cause })
+}
+
 export function invalidValue(stream: string, issues: readonly ValueIssue[], cause?: unknown): MillraceError {
   const problem = `Invalid value for ${stream}: ${showIssues(issues)}`
   return new MillraceError('invalid-value', problem, { stream, issues, cause })

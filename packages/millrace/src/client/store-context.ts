@@ -68,7 +68,7 @@ export interface StoreContext {
   readonly writerTimes: Map<string | symbol, WriterTime>
   /** Writer identities for `ifTail`. They are reused, because the store keeps each one in memory for weeks. */
   readonly idleAuthors: Author[]
-  /** Serializes policy updates per stream, and table writes per key. */
+  /** Serializes policy updates per stream, table writes per key, and the searches of `ifTail` per segment. */
   readonly updates: KeyedQueue
   /** The application's open writers, readers and transactions. They are closed with the store. */
   readonly open: Set<Closeable>

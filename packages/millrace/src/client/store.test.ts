@@ -503,7 +503,7 @@ test(
     await orders.write(order(3))
     deepStrictEqual(
       (await valuesOf(orders.read({ until: 'tail' }))).map(({ id }) => id),
-      [1, 3],
+      [3],
     )
   }),
 )

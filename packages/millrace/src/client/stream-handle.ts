@@ -1,5 +1,5 @@
 /** The `Stream` handle that `store.stream` returns. It does no I/O until it is used. */
-import { orAborted } from '../base/concurrency/waiting.ts'
+import { isSignal, orAborted } from '../base/concurrency/waiting.ts'
 import type { EventPointer } from '../protocol/event-pointer.ts'
 import {
   groupStreamOf,
@@ -18,7 +18,16 @@ import { Completion } from './write/completion.ts'
 import { checkPointer, showCut, showCuts, showPravegaCuts, type StreamCut, withTags } from './read/cuts.ts'
 import { type Position, writtenPosition } from './read/positions.ts'
 import { allWithTags, seek, type SeekOptions } from './read/seek.ts'
-import { asMillraceError, invalidArgument, isMillraceError, MillraceError, partlyWritten } from './errors.ts'
+import {
+  abortableWrite,
+  abortedTooLate,
+  isReasonOf,
+  asMillraceError,
+  invalidArgument,
+  isMillraceError,
+  MillraceError,
+  partlyWritten,
+} from './errors.ts'
 import { DelayLimit } from './write/delay-limit.ts'
 import {
   EVENT_OPTIONS,
@@ -220,15 +229,30 @@ export class StreamHandle<T> implements Stream<T> {
     signal?.throwIfAborted()
     if (isAtomic(options)) return this.#writeAtomically([value], options)
     const completion = new Completion(undefined, this.#guard)
+    const sink = this.#sharedSink(completion)
+    if (isSignal(signal)) completion.batches = new Set()
     const release = this.#holdTime(completion)
     let queued: Promise<void> | undefined
     try {
-      queued = this.#pusher.pushInOrder(this.#sharedSink(completion), value, options, completion)
+      queued = this.#pusher.pushInOrder(sink, value, options, completion)
     } finally {
       if (queued === undefined) release?.()
     }
-    if (queued !== undefined) return queued.finally(release).then(() => orAborted(completion.done(), signal))
-    return signal === undefined ? completion.done() : orAborted(completion.done(), signal)
+    const done =
+      queued === undefined ? completion.done() : queued.finally(release).then(() => completion.done())
+    return isSignal(signal) ? this.#orWithdrawn(done, { sink, completion, signal }) : done
+  }
+
+  /** Waits for a call's events. An abort withdraws them, or rejects with `unknown-outcome`. */
+  async #orWithdrawn<R>(
+    waiting: Promise<R>,
+    { sink, completion, signal }: Wait & { readonly sink: EventSink; readonly completion: Completion },
+  ): Promise<R> {
+    try {
+      return await orAborted(waiting, signal)
+    } catch (error) {
+      throw isReasonOf(signal, error) && !sink.withdraw(completion) ? abortedTooLate(this.name, error) : error
+    }
   }
 
   #writeAll(values: Iterable<T>, options: Wait & WriteOptions): Promise<void> {
@@ -238,15 +262,16 @@ export class StreamHandle<T> implements Stream<T> {
       signal?.throwIfAborted()
       if (isAtomic(options)) return await this.#writeAtomically(values, options)
       const completion = new Completion(undefined, this.#guard)
+      const sink = this.#sharedSink(completion)
+      if (isSignal(signal)) completion.batches = new Set()
       const release = this.#holdTime(completion)
       try {
-        if (isCollection(values))
-          await this.#pusher.pushAllInOrder(this.#sharedSink(completion), values, options, completion)
-        else await this.#pushOneByOne(values, options, completion)
+        if (isCollection(values)) await this.#pusher.pushAllInOrder(sink, values, options, completion)
+        else await this.#pushOneByOne(sink, values, options, completion)
         await orAborted(completion.done(), signal)
       } catch (error) {
         // The number of stored events is known only once all of them have settled.
-        const written = await orAborted(completion.stored(), signal)
+        const written = await this.#orWithdrawn(completion.stored(), { sink, completion, signal })
         const failure = asMillraceError(completion.error ?? error, this.name)
         if (written === 0 || !isMillraceError(failure)) throw failure
         // After other failures, more events may be stored than were acknowledged.
@@ -270,19 +295,25 @@ export class StreamHandle<T> implements Stream<T> {
     const release = time?.hold()
     try {
       if (idempotencyKey !== undefined) {
-        const write = (): Promise<void> => writeOnce(this.#transactions, events, { idempotencyKey, signal })
         // The abort of an unfinished transaction may wait for the server, and continues in the background.
-        await orAborted(this.stepParts.orCreate(write, { signal }), signal)
+        await abortableWrite(this.name, signal, (sending) =>
+          this.stepParts.orCreate(() => writeOnce(this.#transactions, events, idempotencyKey, sending), {
+            signal,
+          }),
+        )
       } else if (ifTail !== undefined)
-        await writeIfTail(
-          {
-            context: this.#context,
-            metadata: this.#metadata,
-            guard: this.#guard,
-            spreads: this.#form.keyOf === null,
-          },
-          events,
-          { ifTail, signal },
+        await abortableWrite(this.name, signal, (sending) =>
+          writeIfTail(
+            {
+              context: this.#context,
+              metadata: this.#metadata,
+              guard: this.#guard,
+              form: this.#form,
+            },
+            events,
+            ifTail,
+            sending,
+          ),
         ).catch((error: unknown) => {
           this.#refuseMisspelled(error)
           throw error
@@ -294,12 +325,13 @@ export class StreamHandle<T> implements Stream<T> {
   }
 
   async #pushOneByOne(
+    first: EventSink,
     values: Iterable<T>,
     given: Wait & EventOptions,
     completion: Completion,
   ): Promise<void> {
     const options = { ...given, waitsForCapacity: true }
-    let sink = this.#sharedSink(completion)
+    let sink = first
     for (const value of values) {
       // The pool may have closed the sink while it was idle.
       if (sink.closed) sink = this.#sharedSink(completion)

@@ -143,7 +143,7 @@ test(
     ok(pendingBytes < 20e6, `${pendingBytes} bytes`)
     world.network.heal()
     await orders.write(order(2))
-    deepStrictEqual([...new Set(stored('ada'))], [0, 1, 2])
+    deepStrictEqual(stored('ada'), [0, 2])
   }),
 )
 

@@ -34,7 +34,7 @@ export interface Stream<T = Json> {
   readonly name: string
   /**
    * Appends one event, and resolves once it is durable (fsynced). Concurrent writes are batched, and the client's own
-   * retries never store an event twice. If the signal aborts, the event may still be stored.
+   * retries never store an event twice. If the call rejects with its signal's reason, the event is never stored.
    *
    * @throws `invalid-value` if the schema rejects the value.
    * @throws `encode` if the value cannot be encoded.
@@ -46,6 +46,7 @@ export interface Stream<T = Json> {
    * @throws `invalid-argument` if `notBefore` or `delayMs` is further away than the retention's `ageMsMax`.
    * @throws `unsupported` for `headers`, `time`, `notBefore` or `delayMs` on a plain stream, and for `idempotencyKey` on a Pravega server.
    * @throws `unknown-outcome` if a connection broke and the client could not find out whether the event was stored.
+   * @throws `unknown-outcome` if the signal aborts after the event was sent. Its `cause` is the signal's reason.
    * @example
    * ```ts
    * await orders.write({ customer: 'ada', total: 42 })

@@ -2,7 +2,13 @@
  * The pending writes of one stream. One batch is in flight at a time, which keeps events in order through retries. Each
  * batch has an idempotency key from its first attempt, because the client cannot know whether a failed attempt arrived.
  */
-import { type ErrorCode, isMillraceError, MillraceError, partlyWritten } from '../client/millrace-error.ts'
+import {
+  abortedTooLate,
+  type ErrorCode,
+  isMillraceError,
+  MillraceError,
+  partlyWritten,
+} from '../client/millrace-error.ts'
 import { isTransient, type Transport } from './transport.ts'
 
 /** Well below the 1 MiB that nginx allows for a body by default. */
@@ -56,7 +62,8 @@ export class Outbox {
           { stream },
         )
       const length = lines.reduce((sum, line) => sum + line.length, 0)
-      const onAbort = (): void => write.settle(signal!.reason)
+      const onAbort = (): void =>
+        write.settle(write.taken === 0 ? signal!.reason : abortedTooLate(stream, signal!.reason))
       const write: Write = {
         lines,
         taken: 0,

@@ -204,6 +204,20 @@ test('web: says how much of writeAll was stored, and never invites a retry that 
   await rejects(orders.write('refused at once'), { code: 'disk-full', retryable: true })
 })
 
+test('web: an abort after the request has begun leaves the outcome unknown', async (t) => {
+  const { url } = await serveHttp(t)
+  const orders = webStore(t, url).stream(NAME, keyed)
+  const stop = new AbortController()
+  const cause = new Error('enough')
+  const sent = orders.write(0, { signal: stop.signal })
+  await Promise.resolve()
+  const queued = orders.write(7, { signal: stop.signal })
+  stop.abort(cause)
+  await Promise.all([rejects(sent, { code: 'unknown-outcome', cause }), rejects(queued, cause)])
+  await orders.write(14)
+  deepStrictEqual(await valuesOf(orders.read({ until: 'tail' })), [0, 14])
+})
+
 test('web: a signal ends its call, and close finishes writes and ends reads', async (t) => {
   const { url, store } = await serveHttp(t)
   const web = webStore(t, url)

@@ -25,7 +25,10 @@ export interface StreamOptions<T> {
 
 /** The option that makes a call cancellable. Calls have no timeout of their own. */
 export interface Wait {
-  /** Stops waiting, and rejects the call with the signal's reason. An event that was already sent can still be stored. */
+  /**
+   * Stops waiting, and rejects the call with the signal's reason. A write that rejects this way is never stored. Once its
+   * request has begun, a write rejects with `unknown-outcome` instead, whose `cause` is the reason.
+   */
   readonly signal?: AbortSignal | undefined
 }
 

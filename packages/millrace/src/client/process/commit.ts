@@ -137,7 +137,11 @@ export class Committer {
       for (const { id } of open) this.#finished.add(id)
       return true
     } catch (error) {
-      if (isMillraceError(error) && READ_AGAIN.includes(error.code)) return false
+      if (isMillraceError(error) && READ_AGAIN.includes(error.code)) {
+        // A stop also leaves the outcome of a transaction's calls unknown.
+        this.#wait.signal?.throwIfAborted()
+        return false
+      }
       throw error
     } finally {
       await Promise.allSettled(writes)

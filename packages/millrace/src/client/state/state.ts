@@ -4,7 +4,9 @@ import { anyOf, isAbortOf, orAborted, pause, throwIfAborted } from '../../base/c
 import { type SpelledName, splitSegmentId } from '../../protocol/names.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import {
+  abortedTooLate,
   asMillraceError,
+  isReasonOf,
   invalidArgument,
   isMillraceError,
   MillraceError,
@@ -110,13 +112,16 @@ export class StateHandle<S, C> implements State<S, C> {
   async change(decide: (state: S) => readonly C[], options: Wait = {}): Promise<S> {
     checkOptions('change()', options, { signal: true })
     const signals = [options.signal, this.#context.closing, this.#closed.signal]
+    let mayBeStored = false
     // The lock is held until an abandoned append has ended, so that later calls see its outcome.
     const changed = this.#mutex.run(async () => {
       throwIfAborted(signals)
       const propose = ({ value }: { readonly value: S }): Proposal<unknown, S> => {
         throwIfAborted(signals)
         // The application gets copies, because a change to the replica would end up in the next snapshot.
-        return this.#propose(value, decide(structuredClone(value)))
+        const proposal = this.#propose(value, decide(structuredClone(value)))
+        mayBeStored = proposal.updates.length > 0
+        return proposal
       }
       let replica = await this.#latest()
       if (replica.sealedSegment !== undefined) {
@@ -136,6 +141,7 @@ export class StateHandle<S, C> implements State<S, C> {
       return state
     })
     return orAborted(changed, ...signals).catch((error: unknown) => {
+      if (mayBeStored && isReasonOf(options.signal, error)) throw abortedTooLate(this.#metadata.stream, error)
       throw asMillraceError(error, this.#metadata.stream)
     })
   }

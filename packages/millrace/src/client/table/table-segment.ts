@@ -19,7 +19,7 @@ import {
 } from '../../protocol/segment/change-token.ts'
 import { TABLE_ID, TABLE_SPELLING } from '../../protocol/segment/segment-attributes.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
-import { invalidArgument, MillraceError, tableNotFound } from '../errors.ts'
+import { invalidArgument, MillraceError, type Sending, tableNotFound } from '../errors.ts'
 import type { StoreContext } from '../store-context.ts'
 import {
   isConditionFailure,
@@ -180,7 +180,7 @@ export class TableSegment {
    * Resolves with the new version, or with `conflict` if the condition does not hold. Only a write that needs no
    * existing entry creates the table.
    */
-  async write(write: Write, wait: Wait): Promise<Long | 'deleted' | 'conflict'> {
+  async write(write: Write, wait: Sending): Promise<Long | 'deleted' | 'conflict'> {
     const { value, condition } = write
     const id = newWriteId(this.#context.host.random)
     const stored = { ...write, value: value && Buffer.concat([id, value]) }
@@ -192,8 +192,11 @@ export class TableSegment {
         continue
       }
       const length = condition === 'absent' ? await this.#length(wait) : undefined
+      wait.signal?.throwIfAborted()
+      wait.mayBeStored = true
       try {
         const outcome = await this.#unlessMissing(this.#send(stored, wait))
+        wait.mayBeStored = outcome !== undefined && outcome !== 'conflict'
         if (outcome !== undefined) return outcome
       } catch (error) {
         if (!isSegmentError(error, 'unknown-outcome')) throw error

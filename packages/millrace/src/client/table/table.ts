@@ -1,9 +1,16 @@
 /** The `Table` handle that `store.table` returns. It does no I/O until it is used. */
-import { anyOf, Backoff, orAborted, type Pauses } from '../../base/concurrency/waiting.ts'
+import { anyOf, Backoff, type Pauses } from '../../base/concurrency/waiting.ts'
 import { TABLE_VALUE_BYTES_MAX } from '../../protocol/limits.ts'
 import type { ScopedName } from '../../protocol/names.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
-import { asMillraceError, invalidArgument, isMillraceError, MillraceError } from '../errors.ts'
+import {
+  abortableWrite,
+  asMillraceError,
+  type Sending,
+  invalidArgument,
+  isMillraceError,
+  MillraceError,
+} from '../errors.ts'
 import { checkOptions, checkSynchronous } from '../options.ts'
 import type { StandardSchemaV1 } from '../schema.ts'
 import type { StoreContext } from '../store-context.ts'
@@ -194,7 +201,7 @@ export class TableHandle<V> implements Table<V> {
     options: Wait = {},
   ): Promise<V | undefined> {
     checkOptions('update()', options, { signal: true })
-    const { result } = await this.#untilWritten(key, options, async (bytes) => {
+    const { result } = await this.#untilWritten(key, options, async (bytes, sending) => {
       const [entry] = await this.#segment.read([bytes], options)
       const given = change(entry && this.#entryOf(entry).value)
       const next = given === undefined ? undefined : this.#form.check(given)
@@ -202,7 +209,7 @@ export class TableHandle<V> implements Table<V> {
       const value = next === undefined ? undefined : this.#encode(next)
       const outcome = await this.#segment.write(
         { key: bytes, value, condition: entry?.version ?? 'absent' },
-        options,
+        sending,
       )
       return outcome === 'conflict' ? outcome : { result: next }
     })
@@ -271,8 +278,7 @@ export class TableHandle<V> implements Table<V> {
     value: Buffer | undefined,
     { ifVersion, signal }: Wait & { ifVersion?: string | null | undefined },
   ): Promise<Long | 'deleted' | 'absent'> {
-    const wait = { signal }
-    return this.#untilWritten(key, wait, async (bytes) => {
+    return this.#untilWritten(key, { signal }, async (bytes, wait) => {
       if (ifVersion === undefined) {
         const condition = await this.#present(bytes, wait)
         if (condition === 'absent' && value === undefined) return condition
@@ -309,22 +315,22 @@ export class TableHandle<V> implements Table<V> {
   #untilWritten<R>(
     key: string,
     { signal }: Wait,
-    attempt: (key: Buffer) => Promise<R | 'conflict'>,
+    attempt: (key: Buffer, sending: Sending) => Promise<R | 'conflict'>,
   ): Promise<R> {
     const bytes = keyOf(key)
     const { host, updates, closing } = this.#context
-    const written = updates.run(`${this.#segment.name}/${key}`, async () => {
-      const backoff = new Backoff(host, AFTER_CONFLICT)
-      for (;;) {
-        signal?.throwIfAborted()
-        const result = await attempt(bytes)
-        if (result !== 'conflict') return result
-        await backoff.wait(closing, signal)
-      }
-    })
-    return orAborted(
-      written.finally(() => this.#wakeWatchers()),
-      signal,
+    const write = (sending: Sending): Promise<R> =>
+      updates.run(`${this.#segment.name}/${key}`, async () => {
+        const backoff = new Backoff(host, AFTER_CONFLICT)
+        for (;;) {
+          signal?.throwIfAborted()
+          const result = await attempt(bytes, sending)
+          if (result !== 'conflict') return result
+          await backoff.wait(closing, signal)
+        }
+      })
+    return abortableWrite(this.name, signal, (sending) =>
+      write(sending).finally(() => this.#wakeWatchers()),
     ).catch(this.#rethrow)
   }
 

@@ -2,9 +2,8 @@
 import { Backoff, UNTIL_DONE } from '../../base/concurrency/waiting.ts'
 import { IDEMPOTENCY_KEY_BYTES_MAX } from '../../protocol/limits.ts'
 import { murmur3OfText } from '../../protocol/murmur3.ts'
-import { type ErrorCode, invalidArgument, isMillraceError, MillraceError } from '../errors.ts'
+import { type ErrorCode, invalidArgument, isMillraceError, MillraceError, type Sending } from '../errors.ts'
 import type { EventForm } from '../read/events.ts'
-import type { Wait } from '../wire/segment-calls.ts'
 import type { EncodedEvent } from '../write/event-pusher.ts'
 import { beginTransaction } from './calls.ts'
 import { LEASE_MS, TransactionHandle, type TransactionParts } from './transaction.ts'
@@ -19,8 +18,10 @@ const TRIES_MAX = 6
 export async function writeOnce<T>(
   parts: TransactionParts<T>,
   events: readonly EncodedEvent[],
-  { idempotencyKey: key, signal }: Wait & { readonly idempotencyKey: string },
+  key: string,
+  sending: Sending,
 ): Promise<void> {
+  const { signal } = sending
   const { host, closing } = parts.context
   const { stream } = parts.calls.metadata
   checkKey(key)
@@ -34,6 +35,7 @@ export async function writeOnce<T>(
   const backoff = new Backoff(host, UNTIL_DONE)
   for (let tries = 0; ; await backoff.wait(signal, closing)) {
     const { keyState, ...begun } = await beginTransaction(parts.calls, LEASE_MS, { signal }, { idempotency })
+    sending.mayBeStored ||= keyState === 'committed' || keyState === 'committing'
     if (keyState === 'committed') return
     if (keyState === 'committing') continue
     if (keyState === 'conflict') {
@@ -50,6 +52,8 @@ export async function writeOnce<T>(
         throw new MillraceError('unsupported', problem, { stream })
       }
       await transaction.writeAll(events, { signal })
+      signal?.throwIfAborted()
+      sending.mayBeStored = true
       return await transaction.commit({ signal })
     } catch (error) {
       if (!isMillraceError(error) || !ASK_AGAIN.includes(error.code) || ++tries === TRIES_MAX) throw error

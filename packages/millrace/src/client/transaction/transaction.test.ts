@@ -709,7 +709,7 @@ test(
     const committing = transaction.commit({ signal: impatient.signal })
     await world.sleep(100)
     impatient.abort(reason)
-    await rejects(committing, reason)
+    await rejects(committing, { code: 'unknown-outcome', cause: reason, transaction: transaction.id })
     controller.transactions.finish(transaction.id)
     await transaction.commit()
     await rejects(transaction.write(order(2), { signal: impatient.signal }), reason)

@@ -4,16 +4,19 @@ import { ControllerError } from '../../protocol/controller/service.ts'
 import { routingKeyHash } from '../../protocol/hash.ts'
 import { Completion } from '../write/completion.ts'
 import {
+  abortedTooLate,
   asMillraceError,
   type ErrorCode,
   invalidArgument,
   isMillraceError,
+  isReasonOf,
   MillraceError,
   storeClosed,
   txnAborted,
   txnCommitted,
   txnLacksEvents,
   txnNotFound,
+  txnOutcomeUnknown,
 } from '../errors.ts'
 import { checkOptions, checkWriteAll, hasPlainKey } from '../options.ts'
 import type { DelayLimit } from '../write/delay-limit.ts'
@@ -55,6 +58,7 @@ export interface Transaction<T> extends AsyncDisposable {
    *
    * @throws `txn-aborted` or `txn-committed` if the transaction has ended, or `commit()` was called.
    * @throws `invalid-value`, `encode`, `event-too-large` or `unsupported` for a bad event. The transaction stays usable.
+   * @throws `unknown-outcome` if the signal aborts after the event was queued. A commit would include it.
    * @throws `disk-full` or another storage error. The transaction can then only be aborted.
    */
   write(value: T, options?: Wait & EventOptions): Promise<void>
@@ -80,7 +84,8 @@ export interface Transaction<T> extends AsyncDisposable {
    * Flushes, commits, and resolves once the events are readable. It is idempotent, so it is safe to retry.
    *
    * @throws `txn-aborted` if the transaction was aborted.
-   * @throws `unknown-outcome` if the commit may or may not have happened. Check `stream.transactionStatus(id)`.
+   * @throws `unknown-outcome` if the commit may or may not have happened, as when the signal aborts after the request.
+   *   Check `stream.transactionStatus(id)`.
    * @throws `disk-full` or another error that leaves the transaction open.
    */
   commit(options?: Wait): Promise<void>
@@ -289,11 +294,16 @@ export class TransactionHandle<T> implements Transaction<T> {
 
   #unlessRefused<V, O extends Wait & EventOptions>(
     value: V,
-    start: (value: V, options: O) => Promise<void>,
+    push: (value: V, options: O) => Promise<void>,
     options: O,
   ): Promise<void> {
     const signal = (options as O | null)?.signal
     const { heldWrites } = this.#context
+    let isStarted = false
+    const start: typeof push = (...given) => {
+      isStarted = signal?.aborted !== true
+      return push(...given)
+    }
     const write = (): Promise<void> => {
       const form = this.#delayLimit.formFor(this.#values, options)
       if (!heldWrites.mustHold(this, form)) return start(value, options)
@@ -307,7 +317,12 @@ export class TransactionHandle<T> implements Transaction<T> {
       // A later commit would be missing this event, and could overtake an abort.
       const isAfterCommit = this.#isCommitRequested || this.#committing.size > 0
       if (!isAfterCommit) this.#failure ??= refusal
-      await orAborted(refusal === undefined ? this.#track(write()) : Promise.reject(refusal), signal)
+      try {
+        await orAborted(refusal === undefined ? this.#track(write()) : Promise.reject(refusal), signal)
+      } catch (error) {
+        // The events stay in the transaction, so a commit would store them.
+        throw isStarted && isReasonOf(signal, error) ? abortedTooLate(this.#calls.name.stream, error) : error
+      }
     })
   }
 
@@ -328,6 +343,9 @@ export class TransactionHandle<T> implements Transaction<T> {
       this.#committing.add(commit)
       try {
         await commit
+      } catch (error) {
+        const mayCommit = this.#isCommitRequested || this.#committing.size > 1
+        throw mayCommit && isReasonOf(signal, error) ? txnOutcomeUnknown(this.#calls.name, error) : error
       } finally {
         this.#committing.delete(commit)
         // No commit was accepted and none is pending, so allow writes again.
@@ -341,6 +359,7 @@ export class TransactionHandle<T> implements Transaction<T> {
     const refusal = txnCommitted(this.#calls.name)
     this.#refusal ??= refusal
     await this.#flush(wait)
+    wait.signal?.throwIfAborted()
     this.#isCommitRequested = true
     try {
       await this.#finishIfEnded(() => this.#commitInEra(wait))

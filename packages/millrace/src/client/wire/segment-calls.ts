@@ -15,8 +15,10 @@ import type { Long, WireTiering } from '../../protocol/wire/commands.ts'
 /** The option that makes a call cancellable. Calls have no timeout of their own. */
 export interface Wait {
   /**
-   * Stops waiting, and rejects the call with the signal's reason. An operation that was already sent can still take
-   * effect. Pass `AbortSignal.timeout(ms)` for a timeout.
+   * Stops waiting, and rejects the call with the signal's reason. Pass `AbortSignal.timeout(ms)` for a timeout.
+   *
+   * A write to a stream, a table or a state that rejects with the reason is never stored. If it is too late for that, the
+   * write rejects with `unknown-outcome`, whose `cause` is the reason. Other operations can still take effect after an abort.
    */
   readonly signal?: AbortSignal | undefined
 }

@@ -5,9 +5,17 @@
 import { assert } from '../../base/assert.ts'
 import type { KindGuard } from './kind-guard.ts'
 
+/** See event-queue.ts. */
+interface Batch {
+  readonly wasSent: boolean
+  readonly queue: { withdraw(completion: Completion): number }
+}
+
 export class Completion {
   /** Says which kinds of streams the caller accepts. Callers that share a sink can differ. */
   readonly guard: KindGuard | undefined
+  /** Only for a call with a signal, until one of its events is stored: all batches that have held its events. */
+  batches: Set<Batch> | undefined
   #pending = 0
   #stored = 0
   #error: Error | undefined
@@ -46,6 +54,7 @@ export class Completion {
 
   succeed(events: number): void {
     this.#stored += events
+    this.batches = undefined
     if (events > 0) this.guard?.onStored()
     this.#settle(events)
   }
@@ -53,6 +62,16 @@ export class Completion {
   /** Settles an event that moved to another queue, which has counted it again. */
   markMoved(): void {
     this.#settle(1)
+  }
+
+  /** Removes all events from their queues, and returns their size. Does nothing if one may be stored. */
+  withdraw(): number | undefined {
+    const batches = this.batches && [...this.batches]
+    if (batches === undefined || batches.some(({ wasSent }) => wasSent)) return undefined
+    let bytes = 0
+    for (const one of new Set(batches.map(({ queue }) => queue))) bytes += one.withdraw(this)
+    this.#settle(this.#pending)
+    return bytes
   }
 
   #settle(events: number): void {

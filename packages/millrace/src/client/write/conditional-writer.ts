@@ -10,6 +10,7 @@ import { type Host, NetworkError } from '../../base/host.ts'
 import { Backoff } from '../../base/concurrency/waiting.ts'
 import type { Era } from '../../protocol/era.ts'
 import { NEVER_APPENDED } from '../../protocol/wire/commands.ts'
+import type { Sending } from '../errors.ts'
 import { checkTag } from '../read/cuts.ts'
 import { type ConnectionParts, connectTo } from '../wire/segment-connection.ts'
 import { failureOf } from '../wire/segment-replies.ts'
@@ -19,12 +20,14 @@ import type { Reply, StoreConnection } from '../wire/store-connection.ts'
 export const ANYWHERE = -1
 
 /** One event, or several as `data`. Both include the headers. */
-type Append = {
+export type Append = {
   readonly expectedOffset: number
   /** The tag of that offset. In another history, the append rejects with `position-lost`. */
   readonly tag?: Era | undefined
   readonly expireAfterMs?: number | undefined
-} & ({ readonly event: Buffer } | { readonly data: Buffer })
+  /** Its signal ends the append, unless an attempt was left without a reply. */
+  readonly sending?: Sending
+} & ({ readonly event: Buffer } | { readonly data: Buffer; readonly tolerates?: number | undefined })
 
 /**
  * A writer identity, which the store remembers for weeks. It can be shared across segments and by successive writers.
@@ -75,8 +78,7 @@ export class ConditionalWriter {
 
   /**
    * Resolves with true once the event is durable, or with false if the segment ends elsewhere. Rejects with `SegmentError`, or
-   * when the pool closes. The next call must wait for this one. There is no signal, because an abandoned append would have an
-   * unknown outcome.
+   * when the pool closes. The next call must wait for this one.
    */
   async append(append: Append): Promise<boolean> {
     assert(!this.#busy, 'A conditional append waits for the previous one')
@@ -101,12 +103,13 @@ export class ConditionalWriter {
   }
 
   async #attempt(
-    { expireAfterMs = Infinity, tag, ...append }: Append,
+    { expireAfterMs = Infinity, tag, sending, ...append }: Append,
     eventNumber: number,
   ): Promise<'stored' | 'elsewhere' | 'refused' | 'broken'> {
     const { writerId } = this.#author
+    const signal = this.#isInDoubt ? undefined : sending?.signal
     try {
-      const connection = await connectTo(this.#parts, this.#segment)
+      const connection = await connectTo(this.#parts, this.#segment, signal)
       if (connection !== this.#setUpOn || tag !== undefined) {
         const request = {
           kind: 'setup-append',
@@ -131,6 +134,8 @@ export class ConditionalWriter {
         if (info?.kind === 'stream-segment-info') checkTag(segment, info, append.expectedOffset, tag!)
         else if (info !== undefined) return this.#refused(info)
       }
+      signal?.throwIfAborted()
+      if (sending !== undefined) sending.mayBeStored = true
       this.#isInDoubt = true
       const sentMs = this.#parts.host.clock.monotonicMs()
       const reply = await connection.request(

@@ -38,10 +38,12 @@ export interface WriteOptions extends EventOptions {
    */
   readonly idempotencyKey?: string | undefined
   /**
-   * Writes only if the segment of the events' key still ends at this stream cut, for optimistic concurrency. Otherwise
-   * the call rejects with `conflict` and writes nothing. Events of other keys in that segment count too, and so does a
-   * scale that seals it. All events must have the same key, and are written atomically, up to 8 MiB together. It
-   * cannot be combined with `idempotencyKey`.
+   * Writes only if the events' key has no event or tombstone after this position, for optimistic concurrency. Otherwise
+   * the call rejects with `conflict` and writes nothing. So it does if events after the position are truncated, compacted or
+   * unreadable. In a plain stream, or without a key, any event in the same segment is a conflict, and so is a scale.
+   *
+   * All events must have the same key, and are written atomically, up to 8 MiB together. It cannot be combined with
+   * `idempotencyKey`.
    */
   readonly ifTail?: StreamCut | undefined
 }

@@ -49,7 +49,8 @@ const SPARE_EVENTS_MAX = 64 * 1024
 let spareEvents = 0
 
 export class Batch {
-  readonly slab: Slab
+  readonly queue: EventQueue
+  slab: Slab
   /** Where the batch lies in the slab. */
   start: number
   end: number
@@ -57,13 +58,16 @@ export class Batch {
   lastEventNumber = 0
   /** When it was last sent, by the monotonic clock. */
   sentMs = 0
+  /** Stays set after a rewind. */
+  wasSent = false
   next: Batch | undefined
   /** One item for each event. They begin with room for one, because most batches of a quiet segment get no more. */
   hashes: number[] = [Number.NaN]
   completions: (Completion | undefined)[] = [undefined]
   metadata: EventMetadata[] = [undefined]
 
-  constructor(slab: Slab, start: number) {
+  constructor(queue: EventQueue, slab: Slab, start: number) {
+    this.queue = queue
     this.slab = slab
     this.start = start
     this.end = start
@@ -101,6 +105,7 @@ export class Batch {
     this.hashes[index] = hash
     this.completions[index] = completion
     this.metadata[index] = metadata
+    completion.batches?.add(this)
   }
 
   /** Tells the completions of the first events, with one call for neighbours that share a completion. */
@@ -111,6 +116,32 @@ export class Batch {
       while (index < events && completions[index] === completions[first]) index++
       completions[first]!.succeed(index - first)
     }
+  }
+
+  /** Removes the events of one completion, and closes the gaps. */
+  remove(completion: Completion): void {
+    const { completions, hashes, metadata, slab } = this
+    const after = (at: number): number => at + EVENT_HEADER_BYTES + slab.bytes.readInt32BE(at + 4)
+    let [index, from] = [0, this.start]
+    for (let first: number; (first = completions.indexOf(completion, index)) >= 0; ) {
+      for (; index < first; index++) from = after(from)
+      let [count, to] = [0, from]
+      for (; completions[first + count] === completion; count++) to = after(to)
+      slab.bytes.copyWithin(from, to, this.end)
+      for (const list of [completions, hashes, metadata]) list.splice(first, count)
+      this.end -= to - from
+      this.eventCount -= count
+    }
+  }
+
+  /** Keeps the few events that `remove` has left from pinning a large slab throughout an outage. */
+  shrink(slabs: SlabPool): void {
+    const { slab, data } = this
+    if (slab.bytes.length <= Math.max(SLAB_BYTES_MIN, 2 * SLAB_EXCESS_MAX * data.length)) return
+    this.slab = slabs.take(data.length)
+    this.start = 0
+    this.end = data.copy(this.slab.bytes)
+    slab.unpin()
   }
 
   removeFirst(events: number): void {
@@ -219,6 +250,7 @@ export class EventQueue {
     assert(batch !== undefined, 'There is a batch to send')
     this.#firstUnsent = batch.next
     this.#sent++
+    batch.wasSent = true
     return batch
   }
 
@@ -231,7 +263,7 @@ export class EventQueue {
   /** Makes one batch of all, if together they are no more than a full one and none is in flight. */
   join(): void {
     if (this.#sent > 0 || this.#first === this.#last || this.#bytes > BATCH_BYTES_FULL) return
-    const joined = new Batch(this.#slabs.take(this.#bytes), 0)
+    const joined = new Batch(this, this.#slabs.take(this.#bytes), 0)
     for (const { slab, data, eventCount, hashes, completions, metadata } of this.#batches()) {
       joined.end += data.copy(joined.slab.bytes, joined.end)
       for (let index = 0; index < eventCount; index++)
@@ -313,6 +345,35 @@ export class EventQueue {
     this.#clear()
   }
 
+  /**
+   * For `Completion.withdraw`. Returns the size of the removed events. The later events were never sent either, so they
+   * can take over their numbers.
+   */
+  withdraw(completion: Completion): number {
+    let [bytes, number] = [0, this.#firstNumberOf(this.#first)]
+    this.#last = undefined
+    for (const batch of this.#batches()) {
+      if (completion.batches!.has(batch)) {
+        const before = batch.bytes
+        batch.remove(completion)
+        bytes += before - batch.bytes
+        if (batch.eventCount > 0) batch.shrink(this.#slabs)
+      }
+      number += batch.eventCount
+      batch.lastEventNumber = number - 1
+      if (batch.eventCount > 0) this.#last = batch
+      else {
+        if (this.#last === undefined) this.#first = batch.next
+        else this.#last.next = batch.next
+        if (this.#firstUnsent === batch) this.#firstUnsent = batch.next
+        batch.release()
+      }
+    }
+    this.#nextNumber = number
+    this.#bytes -= bytes
+    return bytes
+  }
+
   /** Fails every event and empties the queue. Returns the size of the events. */
   fail(error: Error): number {
     for (const { slab, completions, eventCount } of this.#batches()) {
@@ -348,7 +409,7 @@ export class EventQueue {
     const slab = isShared
       ? last.slab.pin()
       : this.#slabs.take(Math.max(bytes, SLAB_BYTES_MIN, Math.min(queued, SLAB_BYTES_MAX)))
-    const batch = new Batch(slab, isShared ? last.end : 0)
+    const batch = new Batch(this, slab, isShared ? last.end : 0)
     if (last !== undefined && last.eventCount >= MANY_EVENTS) batch.expectMany()
     if (last === undefined) this.#first = batch
     else last.next = batch

@@ -76,9 +76,9 @@ export class EventSink {
   }
 
   /**
-   * Whether an event must go through `enqueue`. A pushed event cannot be withdrawn, so during an outage, calls that
-   * time out would fill memory, as would calls with many events. Calls without a signal skip the wait, because a queued
-   * event takes less memory than a waiting call.
+   * Whether an event must go through `enqueue`. A call that was partly sent cannot be withdrawn, so during an outage,
+   * calls that time out could fill memory, as would calls with many events. Calls without a signal skip the wait, because
+   * a queued event takes less memory than a waiting call.
    */
   mustWait(
     hash: number,
@@ -191,6 +191,13 @@ export class EventSink {
   #refusalOf(metadata: EventMetadata, { guard }: Completion): Error | undefined {
     const conflict = guard && this.#options.conflictOf?.(guard)
     return conflict ?? (mayBeRefused(metadata) ? this.#options.refusalOf?.(metadata) : undefined)
+  }
+
+  /** Returns whether none of the completion's events will ever be stored. */
+  withdraw(completion: Completion): boolean {
+    const bytes = completion.withdraw()
+    if (bytes !== undefined) this.free(bytes)
+    return bytes !== undefined
   }
 
   /** Called when events have become durable or have failed, with their size. */

@@ -33,19 +33,22 @@ export class HeldWrites {
   ): Promise<void> {
     signal?.throwIfAborted()
     const copy = copyOf(value, new Map()) as V
+    let isStarted = false
     const held = new Promise<void>((resolve) => {
       const last = Promise.allSettled([preparation?.run(), this.#last.get(order)]).then(([prepared]) => {
         if (this.#last.get(order) === last) this.#last.delete(order)
         const started = async (): Promise<void> => {
           if (prepared.status === 'rejected') throw prepared.reason
           signal?.throwIfAborted()
+          isStarted = true
           await start(copy)
         }
         resolve(started())
       })
       this.#last.set(order, last)
     })
-    return orAborted(held, signal)
+    // Only a write that has started knows whether it can still be withdrawn.
+    return orAborted(held, signal).catch((error: unknown) => (isStarted ? held : Promise.reject(error)))
   }
 }
 

@@ -32,9 +32,12 @@ test('ifTail: one of several writes at the same cut wins, with all its events', 
   strictEqual((await log.group('audit').lag()).events, 3)
 })
 
-test('ifTail: only the segment of the key counts, and a scale of it is a conflict', async () => {
+test('ifTail: in a plain stream, the segment of the key counts, and a scale of it is a conflict', async () => {
   await using store = await testStore()
-  const log = store.stream<string>('bank/log', { key: null, create: { scaling: { segments: 2 } } })
+  const log = store.stream<string>('bank/log', {
+    key: null,
+    create: { metadata: false, scaling: { segments: 2 } },
+  })
   const empty = await log.cut('tail')
   await log.writeAll(['first'], { key: 'k0' })
   const keys = Array.from({ length: 20 }, (_, n) => `k${n}`)

@@ -1,97 +1,248 @@
-/** Writes with `ifTail`: one conditional append to the segment of the events' key. */
-import { Backoff, orAborted } from '../../base/concurrency/waiting.ts'
-import type { Era } from '../../protocol/era.ts'
+/**
+ * Writes with `ifTail`: a conditional append to the segment of the events' key. Where keys are stored, the server passes
+ * over recent events of other keys. If it refuses, the client searches for the key up to the tail, and tries again there.
+ */
+import { Backoff } from '../../base/concurrency/waiting.ts'
 import { EVENT_BYTES_MAX, EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { looksLikePosition } from '../../protocol/position.ts'
-import { afterLostResponse, eventsOutcomeUnknown, invalidArgument, MillraceError } from '../errors.ts'
-import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
-import { targetOf } from '../metadata/resolve.ts'
-import { checkReached, cutOfAnother, parseCuts, type StreamCut } from '../read/cuts.ts'
+import { Tolerates } from '../../protocol/segment/key-condition.ts'
+import {
+  afterLostResponse,
+  eventsOutcomeUnknown,
+  invalidArgument,
+  MillraceError,
+  type Sending,
+} from '../errors.ts'
+import { WantedKey } from '../find/key.ts'
+import { KeySearch, tailConflict } from '../find/key-search.ts'
+import type { Cut, Segment, StreamMetadata } from '../metadata/metadata.ts'
+import { chainOf, resolve, targetOf } from '../metadata/resolve.ts'
+import {
+  checkReached,
+  cutOfAnother,
+  parseCuts,
+  type ParsedCuts,
+  type StreamCut,
+  withTags,
+} from '../read/cuts.ts'
+import type { EventForm } from '../read/events.ts'
+import { isOfEarlierEpoch } from '../read/segment-order.ts'
 import type { StoreContext } from '../store-context.ts'
 import { routeOf } from '../wire/routes.ts'
 import { isSegmentError, unlessMissing, type Wait } from '../wire/segment-calls.ts'
-import { ConditionalWriter, newAuthor } from './conditional-writer.ts'
+import { type Append, ConditionalWriter, newAuthor } from './conditional-writer.ts'
 import type { EncodedEvent } from './event-pusher.ts'
 import { withHeaders } from './event-queue.ts'
 import { viewOf } from '../../protocol/segment/envelope.ts'
-import { beginEnvelope, envelopeBytesMax, isSameKey, keyIn, refusalOf } from './event-metadata.ts'
+import { beginEnvelope, envelopeBytesMax, isSameKey, type Key, keyIn, refusalOf } from './event-metadata.ts'
 import type { KindGuard } from './kind-guard.ts'
 import { Routing, SINGLE_ORDER } from './routing.ts'
 
-interface Parts {
+/** How often other keys or scales may overtake a write. */
+const ROUNDS_MAX = 20
+
+interface Parts<T> {
   readonly context: StoreContext
   readonly metadata: StreamMetadata
   readonly guard: KindGuard
-  /** Whether events without a key have no fixed segment. */
-  readonly spreads: boolean
+  readonly form: EventForm<T>
 }
 
-/** Rejects `conflict` unless the segment is still open and ends at the cut, or `position-lost`. */
-export async function writeIfTail(
-  parts: Parts,
+/** Where the events go now, and their bytes for that kind of stream. */
+interface Route {
+  readonly target: StreamMetadata
+  readonly open: readonly bigint[]
+  readonly segment: Segment
+  readonly data: Buffer
+}
+
+type Outcome = 'stored' | 'grown' | 'sealed'
+
+/** Rejects `conflict` unless the condition of `WriteOptions.ifTail` holds, or `position-lost`. */
+export async function writeIfTail<T>(
+  parts: Parts<T>,
   events: readonly EncodedEvent[],
-  { ifTail, signal }: Wait & { readonly ifTail: StreamCut },
+  ifTail: StreamCut,
+  sending: Sending,
 ): Promise<void> {
-  const { context, metadata } = parts
-  const { stream } = metadata
   if (typeof ifTail !== 'string' || !looksLikePosition(ifTail))
     throw invalidArgument("ifTail must be an exact position, such as the result of stream.cut('tail')")
   const cuts = parseCuts(ifTail)
-  const isOwn = cuts.of(stream) !== undefined
-  const target = isOwn ? metadata : await targetOf(metadata, { signal })
-  if (target === metadata && !isOwn) throw cutOfAnother(stream)
-  // The alias may have moved to another stream since the cut.
-  const cut: Cut = cuts.of(target.stream) ?? new Map<bigint, number>()
+  const { metadata } = parts
+  const { stream } = metadata
+  if (cuts.of(stream) === undefined && (await targetOf(metadata, { signal: sending.signal })) === metadata)
+    throw cutOfAnother(stream)
   if (events.length === 0) return
   const key = keyIn(events[0]!.metadata)
   if (events.some((event) => !isSameKey(keyIn(event.metadata), key)))
     throw invalidArgument(`All events of a write to ${stream} with ifTail must have the same key`)
-  if (key === undefined && parts.spreads && cut.size > 1)
-    throw invalidArgument(`A write with ifTail needs a key, because ${stream} has several segments`)
-  const open = await target.writable({ signal })
-  const routing = new Routing(open)
-  const conflict = parts.guard.refusalOf(routing.kind, target === metadata)
-  if (conflict !== undefined) throw conflict
-  const nowMs = context.host.clock.now()
-  const payloads = events.map((event) => {
-    const refusal = refusalOf(stream, routing.hasEnvelopes, event.metadata)
-    if (refusal !== undefined) throw refusal
-    return routing.hasEnvelopes ? envelopeOf(event, nowMs) : event.bytes
-  })
-  const data = oneAppendOf(payloads, stream)
-  const hash = key === undefined ? SINGLE_ORDER : context.keyHashes.of(key.toString())
-  const { id, name, kind, expireAfterMs } = routeOf(open, routing.hashOf(hash, events[0]!.metadata))!
-  // The cut lacks a segment that was created after it, and has no offset for one that a reader had not reached.
-  const expectedOffset = cut.get(id) ?? -1
-  const attempt = (): ReturnType<typeof append> =>
-    orAborted(append(parts, name, { data, expectedOffset, tag: cut.tags?.get(id), expireAfterMs }), signal)
-  let outcome = expectedOffset < 0 ? 'sealed' : await attempt()
-  // Behind an open Kafka transaction, a partition refuses although its tail has not moved. After a `conflict`, the
-  // application would find the same tail and try again at once.
-  for (const backoff = new Backoff(context.host); kind === 'topic' && outcome === 'grown'; ) {
-    const state = await unlessMissing(context.segments.segmentState(name, { signal }))
-    if (state?.writeOffset !== expectedOffset) break
-    await backoff.wait(signal, context.closing)
-    outcome = await attempt()
+  await new ConditionalWrite(parts, events, cuts, sending).run()
+}
+
+class ConditionalWrite<T> {
+  readonly #parts: Parts<T>
+  readonly #events: readonly EncodedEvent[]
+  readonly #key: Key | undefined
+  readonly #cuts: ParsedCuts
+  readonly #sending: Sending
+  readonly #wait: Wait
+
+  constructor(parts: Parts<T>, events: readonly EncodedEvent[], cuts: ParsedCuts, sending: Sending) {
+    this.#parts = parts
+    this.#events = events
+    this.#key = keyIn(events[0]!.metadata)
+    this.#cuts = cuts
+    this.#sending = sending
+    this.#wait = { signal: sending.signal }
   }
-  if (outcome === 'stored') return context.writes.count(events.length, data.length)
-  if (outcome === 'sealed' && cut.tags?.size)
-    await checkReached(target, context.segments, { cut, wait: { signal } })
-  const what = outcome === 'grown' ? 'no longer ends at the ifTail cut' : 'was sealed after the ifTail cut'
-  const problem = `Nothing was written to ${stream}: the key's segment ${what}. Read up to the current tail, and decide again`
-  throw new MillraceError('conflict', problem, { stream })
+
+  async run(): Promise<void> {
+    const { context, form } = this.#parts
+    let route = await this.#route()
+    if (this.#key === undefined || route.segment.kind === undefined) return this.#ifSegmentUnchanged(route)
+    const isDerived = typeof form.keyOf === 'function'
+    const search = new KeySearch(context, form, new WantedKey(this.#key, { isDerived }), this.#wait.signal)
+    // The key has no event between the application's position and this cut.
+    let cut = await this.#cutIn(route.target, search)
+    const backoff = new Backoff(context.host)
+    // During a scale, a reader can reach the successors before they are listed as open.
+    while (await this.#isAhead(route, cut)) {
+      await backoff.wait(this.#wait.signal, context.closing)
+      route = await this.#route()
+      if (route.segment.kind === undefined) return this.#ifSegmentUnchanged(route)
+      cut = await this.#cutIn(route.target, search)
+    }
+    for (let lost = 0; lost < ROUNDS_MAX; ) {
+      const [{ target, open, segment }, from] = [route, cut]
+      // One search at a time, so that a burst of writes does not open a connection for each.
+      if (hasScaled(route, from))
+        cut = await context.updates.run(segment.name, () => search.inStream(target, from, open))
+      const tried = cut
+      const outcome = await this.#append(
+        route,
+        tried,
+        isDerived ? Tolerates.otherKeys : Tolerates.otherKeysAndKeyless,
+      )
+      if (outcome === 'stored') return
+      if (outcome === 'grown')
+        cut = await context.updates.run(segment.name, () => search.inSegment(target, tried, segment))
+      else {
+        await backoff.wait(this.#wait.signal, context.closing)
+        route = await this.#route()
+        if (route.segment.kind === undefined) return this.#ifSegmentUnchanged(route)
+        if (route.target.stream !== target.stream) cut = await this.#cutIn(route.target, search)
+      }
+      // The wait for a scale to finish is no lost round.
+      if (outcome === 'grown' || route.segment.name !== segment.name) lost++
+    }
+    const problem = `Nothing was written to ${form.stream} because of contention: other keys or scales overtook the write ${ROUNDS_MAX} times. No event of its own key was found, so you can repeat it with the same ifTail`
+    throw new MillraceError('conflict', problem, { stream: form.stream })
+  }
+
+  async #isAhead({ target, open }: Route, cut: Cut): Promise<boolean> {
+    const newest = open.reduce((one, other) => (isOfEarlierEpoch(one, other) ? other : one))
+    const later = [...cut.keys()].find((id) => isOfEarlierEpoch(newest, id))
+    if (later === undefined) return false
+    return (
+      (await unlessMissing(this.#parts.context.segments.segmentState(target.nameOf(later), this.#wait))) !==
+      undefined
+    )
+  }
+
+  async #ifSegmentUnchanged(route: Route): Promise<void> {
+    const { stream, keyOf } = this.#parts.form
+    // The alias may have moved to another stream since the cut.
+    const cut: Cut = this.#cuts.of(route.target.stream) ?? new Map<bigint, number>()
+    if (this.#key === undefined && keyOf === null && cut.size > 1)
+      throw invalidArgument(`A write with ifTail needs a key, because ${stream} has several segments`)
+    const outcome = await this.#append(route, cut, undefined)
+    if (outcome === 'stored') return
+    const what = outcome === 'grown' ? 'no longer ends at' : 'was sealed after'
+    throw tailConflict(
+      stream,
+      `the segment ${what} the ifTail position. Without a stored key, the condition covers the whole segment`,
+    )
+  }
+
+  async #route(): Promise<Route> {
+    const { context, metadata, guard } = this.#parts
+    const open = await metadata.writable(this.#wait)
+    const target = metadata.ofSegment(open[0]!.name)
+    const routing = new Routing(open)
+    const conflict = guard.refusalOf(routing.kind, target === metadata)
+    if (conflict !== undefined) throw conflict
+    const nowMs = context.host.clock.now()
+    const payloads = this.#events.map((event) => {
+      const refusal = refusalOf(metadata.stream, routing.hasEnvelopes, event.metadata)
+      if (refusal !== undefined) throw refusal
+      return routing.hasEnvelopes ? envelopeOf(event, nowMs) : event.bytes
+    })
+    const hash = this.#key === undefined ? SINGLE_ORDER : context.keyHashes.of(this.#key.toString())
+    const segment = routeOf(open, routing.hashOf(hash, this.#events[0]!.metadata))!
+    return { target, open: open.map(({ id }) => id), segment, data: oneAppendOf(payloads, metadata.stream) }
+  }
+
+  /** The application's cut of the target. After a switch, it searches the earlier streams, and returns the place of the switch. */
+  async #cutIn(target: StreamMetadata, search: KeySearch<T>): Promise<Cut> {
+    const own = this.#cuts.of(target.stream)
+    if (own !== undefined) return own
+    const { metadata, context } = this.#parts
+    for (const oldest of (await resolve(metadata, this.#wait)).streams) {
+      const chain = await chainOf(metadata.of(oldest), this.#wait)
+      const last = chain.findIndex((link) => link.metadata.stream === target.stream)
+      const first = chain.findIndex((link) => this.#cuts.of(link.metadata.stream) !== undefined)
+      if (first < 0 || last < first) continue
+      for (const { metadata: one, entry } of chain.slice(first, last))
+        await search.inStream(one, this.#cuts.of(one.stream) ?? entry!)
+      return withTags(target, context.segments, chain[last]!.entry!, this.#wait)
+    }
+    throw tailConflict(
+      metadata.stream,
+      `it now writes to ${target.stream}, which does not continue the ifTail position`,
+    )
+  }
+
+  async #append({ target, segment, data }: Route, cut: Cut, tolerates: number | undefined): Promise<Outcome> {
+    const [{ context }, sending, wait] = [this.#parts, this.#sending, this.#wait]
+    const { id, name, kind, expireAfterMs } = segment
+    // The cut lacks a segment that was created after it, and has no offset for one that a reader had not reached.
+    const expectedOffset = cut.get(id) ?? -1
+    const conditional = { data, expectedOffset, tag: cut.tags?.get(id), expireAfterMs, tolerates, sending }
+    const attempt = async (): Promise<Outcome> => {
+      const result = await append(this.#parts, name, conditional)
+      sending.mayBeStored = result === 'stored'
+      return result
+    }
+    let outcome = expectedOffset < 0 ? 'sealed' : await attempt()
+    // Behind an open Kafka transaction, a partition refuses although its tail has not moved. After a `conflict`, the
+    // application would find the same tail and try again at once.
+    for (const backoff = new Backoff(context.host); kind === 'topic' && outcome === 'grown'; ) {
+      const state = await unlessMissing(context.segments.segmentState(name, wait))
+      if (state?.writeOffset !== expectedOffset) break
+      await backoff.wait(wait.signal, context.closing)
+      outcome = await attempt()
+    }
+    if (outcome === 'stored') context.writes.count(this.#events.length, data.length)
+    if (outcome === 'sealed' && cut.tags?.size) await checkReached(target, context.segments, { cut, wait })
+    return outcome
+  }
+}
+
+/** Whether segments other than the route's can have events of the key after the cut. */
+function hasScaled({ segment, open }: Route, cut: Cut): boolean {
+  if ((cut.get(segment.id) ?? -1) < 0) return true
+  // The growth of a topic moves keys between any two segments.
+  return (
+    segment.kind === 'topic' &&
+    [...cut.keys()].some((id) => isOfEarlierEpoch(id, segment.id) && !open.includes(id))
+  )
 }
 
 async function append(
-  { context, metadata }: Parts,
+  { context, metadata }: Pick<Parts<unknown>, 'context' | 'metadata'>,
   segment: string,
-  conditional: {
-    readonly data: Buffer
-    readonly expectedOffset: number
-    readonly tag: Era | undefined
-    readonly expireAfterMs: number | undefined
-  },
-): Promise<'stored' | 'grown' | 'sealed'> {
+  conditional: Append,
+): Promise<Outcome> {
   const { host, locations, appendPool: pool, idleAuthors } = context
   const author = idleAuthors.pop() ?? newAuthor(host)
   const writer = new ConditionalWriter({ host, locations, pool }, segment, author)

@@ -44,7 +44,7 @@ export interface Writer<T> extends Closeable {
    */
   push(value: T, options?: EventOptions): undefined | Promise<void>
   /**
-   * Resolves once every event pushed so far is durable.
+   * Resolves once every event pushed so far is durable. The signal ends only the wait, and withdraws no event.
    *
    * @throws The error of the first failed event, such as `stream-sealed`, `disk-full` or `unknown-outcome`.
    * @throws `closed` if the writer is closed.

@@ -47,6 +47,7 @@ const FEATURES = {
   'abandoned queues': [0.15, 'queues'],
   process: [0.25],
   'idempotency keys': [0.3],
+  'conditional and aborted writes': [0.5],
   'shared states': [0.3],
   mirrors: [0.75],
   'retention at mirrors': [0.4, 'mirrors'],

@@ -23,6 +23,10 @@ const EFFECTS = [
   'kafka tombstone',
   'a write is refused with quota-exceeded',
   ...['values', 'envelopes', 'a refusal'].map((got) => `Pravega's reader gets ${got}`),
+  'a write ends as aborted',
+  'a write ends as unknown-outcome',
+  'a conditional write ends as stored',
+  'a conditional write ends as conflict',
   'a record is deleted',
   'a record is compacted in the stream',
   'a record is compacted in the topic',
@@ -86,7 +90,7 @@ test('simulation: all features work together', async () => {
 })
 
 test('simulation: the model and the ledger import nothing from the product', () => {
-  for (const file of ['model.ts', 'ledger.ts', 'positions.ts', 'job-ids.ts'])
+  for (const file of ['model.ts', 'ledger.ts', 'positions.ts', 'job-ids.ts', 'write-results.ts'])
     doesNotMatch(
       readFileSync(join(import.meta.dirname, file), 'utf8'),
       /from '(?!node:|\.\/(model|positions|job-ids)\.ts)/,

@@ -12,6 +12,7 @@ import type { SimulationOptions } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { CLOCKS } from './actions/clocks.ts'
 import { ACTIVE_ACTIVE } from './actions/active-active.ts'
+import { useConditions } from './actions/conditions.ts'
 import { DELETIONS } from './actions/deletions.ts'
 import { expireStreams } from './actions/expiry.ts'
 import { FAILURES } from './actions/failures.ts'
@@ -100,6 +101,8 @@ async function act(run: Run, random: SimRandom): Promise<void> {
   for (const kind of ['queues', 'process'] as const)
     if (run.has(kind) && random.fork(kind).chance(0.2)) await work(run, kind, random.fork(`work of ${kind}`))
   if (random.fork('keys and state').chance(0.1)) await useKeysAndState(run)
+  if (run.has('conditional and aborted writes') && random.fork('conditions').chance(0.07))
+    await useConditions(run, random.fork('condition'))
   if (run.has('accepted losses') && random.fork('losses').chance(0.07))
     await acceptLoss(run, random.fork('loss'))
   const feed = random.pick(run.feeds)
