@@ -37,10 +37,14 @@ export interface Clock {
 
 /** What the application waits for. The probe's owner has a timer for it. */
 export interface ClockWait {
-  /** A running `handler` may do real I/O. A `required` delay keeps a call from ending, whereas another `delay` does not. */
-  readonly kind: 'handler' | 'required' | 'delay'
+  /**
+   * A running `handler` may do real I/O. A `required` delay keeps a call from ending, whereas another `delay` does not.
+   * The wait for a schedule's `tick` is never skipped, because another one follows.
+   */
+  readonly kind: 'handler' | 'required' | 'delay' | 'tick'
   /** Until the end of the delay, or the handler's time limit. */
   readonly ms: number
+  /** For a tick, the schedule. */
   readonly queue: string
 }
 

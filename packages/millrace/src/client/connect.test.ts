@@ -11,6 +11,7 @@ import { inspect } from 'node:util'
 import { nodeHost } from '../base/node/host.ts'
 import { open } from '../open.ts'
 import { failsWith } from '../test-support/harness/client.ts'
+import { copyRows, stored } from '../test-support/harness/relays.ts'
 import { type EmbeddedStore, embeddedStore } from '../test-support/stores/embedded-store.ts'
 import { connect } from './connect.ts'
 
@@ -167,4 +168,12 @@ test('connect: diagnostics are published on their channel, and nothing is printe
   `)
   strictEqual(output, 'event-skipped\n')
   strictEqual(status, 0)
+})
+
+test('connect: a relay learns the identity of its output over gRPC', async () => {
+  await using store = await connect(uri)
+  await copyRows(store, 2)
+  deepStrictEqual(await stored(store), [0, 1])
+  await store.stream('shop/out').delete()
+  await rejects(copyRows(store, 3), { code: 'conflict' })
 })

@@ -91,6 +91,7 @@ import { writeOnce } from './transaction/idempotent-write.ts'
 import { writeIfTail } from './write/if-tail.ts'
 import { codecs } from './codecs.ts'
 import { keptOptions } from './write/held-writes.ts'
+import { schedule, type ScheduleOptions } from './ingest/schedule.ts'
 import { WantedKey } from './find/key.ts'
 import { startOfLast } from './find/last.ts'
 import type { OutputParts } from './process/handles.ts'
@@ -507,6 +508,11 @@ export class StreamHandle<T> implements Stream<T> {
         () => ({ isForQueue: true }),
       )
     return new QueueHandle({ context: this.#context, form: this.#form, source, ensureStream }, options)
+  }
+
+  schedule(name: string, options: ScheduleOptions<T>): Promise<void> {
+    const ensureStream = (wait: Wait) => this.#orCreate(() => this.#metadata.writable(wait), wait)
+    return schedule({ context: this.#context, stream: this, ensureStream }, name, options)
   }
 
   transaction(options: TransactionOptions = {}): Promise<Transaction<T>> {

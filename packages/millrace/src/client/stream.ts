@@ -16,6 +16,7 @@ import type { Transaction, TransactionOptions } from './transaction/transaction.
 import type { TransactionStatus } from './transaction/calls.ts'
 import type { Json } from './values.ts'
 import type { Writer } from './write/writer.ts'
+import type { ScheduleOptions } from './ingest/schedule.ts'
 import type { Queue, QueueOptions } from './queue/types.ts'
 
 export type { StreamOptions }
@@ -129,6 +130,22 @@ export interface Stream<T = Json> {
    * ```
    */
   queue(name: string, options?: QueueOptions): Queue<T>
+  /**
+   * Writes one event for each tick of a cron expression, and resolves when the `signal` aborts. Every replica of an
+   * application can run the same call. A new schedule starts now. After more than 10 s of downtime, only the latest missed
+   * tick is written. The last tick is stored in the table `schedules` of the stream's scope.
+   *
+   * @param name Unique among the schedules of this stream. Up to 250 ASCII letters, digits, `_`, `.` and `-`.
+   * @throws `invalid-argument` at once for a bad name, cron expression or time zone.
+   * @throws The error of `value`. That tick then counts as missed.
+   * @throws `conflict` if the last tick is more than an hour ahead of the server's clock.
+   * @throws `unsupported` on a server of an earlier release, and the codes of {@link Stream.write}.
+   * @example
+   * ```ts
+   * await reports.schedule('daily', { cron: '0 6 * * *', value: (tick) => ({ at: tick.toISOString() }), signal })
+   * ```
+   */
+  schedule(name: string, options: ScheduleOptions<T>): Promise<void>
   /**
    * Begins a transaction. Its events become readable when it commits, or never.
    *

@@ -269,7 +269,7 @@ export function createController(options: ControllerOptions): Controller {
       isCluster: options.isCluster === true,
     }),
     ...segmentQueries(scopes, streams, options),
-    ...transactionCalls(scopes, transactions, expirer),
+    ...transactionCalls(scopes, transactions, expirer, host.clock),
     ...watermarkCalls(watermarks),
     ...groupCalls(scopes, sets, host.random),
     ...processingCalls({ scopes, streams, transactions, segments: options.segments, random: host.random }),

@@ -13,6 +13,17 @@ export interface DecidedBy {
   readonly step: number
 }
 
+/** Tells the stream of a step's transaction from other streams of its name. Times are the controller's wall-clock time. */
+export interface OutputIdentity {
+  /** Changes when the stream is recreated, restored alone or promoted. A restore of the whole store keeps it. */
+  readonly id: string
+  /** Whether it has come from another site or from `stream restore`. */
+  readonly isPromoted: boolean
+  /** When it got this id. 0 for a promotion in format 9. */
+  readonly sinceMs: number
+  readonly nowMs: number
+}
+
 /** How far one input segment is processed. */
 export interface Progress {
   /** Rises with each step, and when the controller fences one. */

@@ -15,6 +15,7 @@ const ADDITIONS = {
   jobHistory: [10, 'The history of jobs'],
   runStarts: [10, 'Storing where process() began'],
   groupOutputs: [10, 'Storing the outputs of process()'],
+  promotionTimes: [10, 'Storing when a stream was promoted'],
   groupTerms: [10, 'Storing the term in which a group was created'],
   scheduledTimes: [10, "Storing a job's date"],
   orderedGrowth: [10, 'An ordered queue with jobs from before partitions were added'],

@@ -41,7 +41,7 @@ export function pause(
   clock: Clock,
   delayMs: number,
   signal: AbortSignal,
-  options?: { weak?: boolean },
+  options?: { weak?: boolean; patient?: boolean },
 ): Promise<void> {
   return new Promise((resolve) => {
     if (signal.aborted) return resolve()

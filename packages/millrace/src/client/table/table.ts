@@ -21,7 +21,8 @@ import { type KeyBounds, TableSegment, WRITE_ID_BYTES } from './table-segment.ts
 import { watchTable } from './watch.ts'
 import type { TableParts } from '../process/handles.ts'
 import type { Step } from '../process/step.ts'
-import { ingest, type IngestOptions, type Next } from '../ingest/ingest.ts'
+import { ingest, type IngestOptions } from '../ingest/ingest.ts'
+import type { Next } from '../ingest/relay.ts'
 
 /** Options of `store.table()`. */
 export interface TableOptions<V> {

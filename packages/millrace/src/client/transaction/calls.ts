@@ -80,7 +80,7 @@ const TRIES_MAX = 6
 
 type EndCall = 'commitTransaction' | 'abortTransaction'
 
-export interface Begun extends Pick<CreateTxnResponse, 'keyState'> {
+export interface Begun extends Pick<CreateTxnResponse, 'keyState' | 'output'> {
   readonly calls: TransactionCalls
   readonly segments: readonly Segment[]
 }
@@ -99,7 +99,7 @@ export async function beginTransaction(
     scaleGracePeriod: 0n,
     ...terms,
   }
-  const { txnId, activeSegments, keyState } = await metadata
+  const { txnId, activeSegments, keyState, output } = await metadata
     .unlessSealed(() => controller.createTransaction(request, { signal }), { signal })
     .catch((error: unknown) => {
       const isLimit = error instanceof ControllerError && error.code === 'failed-precondition'
@@ -113,6 +113,7 @@ export async function beginTransaction(
     calls: new TransactionCalls({ ...parts, metadata: own }, uuid, segments[0]?.expireAfterMs),
     segments,
     keyState,
+    output,
   }
 }
 

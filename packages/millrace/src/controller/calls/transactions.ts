@@ -1,4 +1,5 @@
 /** Controller calls that open, ping, commit, abort and list transactions. */
+import type { Clock } from '../../base/host.ts'
 import {
   PingTxnStatus,
   type SegmentRange,
@@ -8,10 +9,13 @@ import {
   type TxnId,
 } from '../../protocol/controller/messages.ts'
 import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
+import type { OutputIdentity } from '../../protocol/steps.ts'
 import { longsOfUuid, uuidOfLongs } from '../../protocol/uuid.ts'
 import type { Expirer } from '../expiry/expirer.ts'
 import type { Scopes } from '../scopes.ts'
 import { checkedDecidedBy, checkedIdempotency } from '../requests.ts'
+import { firstNumber } from '../stream/history.ts'
+import type { StreamRecord } from '../stream/lifecycle.ts'
 import { rangesOf } from './segments.ts'
 import { checkedWriter } from './watermarks.ts'
 import type { PingAnswer, TransactionState } from '../transaction/lifecycle.ts'
@@ -36,6 +40,7 @@ export function transactionCalls(
   scopes: Scopes,
   transactions: Transactions,
   expirer: Pick<Expirer, 'keepIfCommitted'>,
+  clock: Clock,
 ): TransactionCalls {
   // One fsync can complete a thousand creations, and the list of a wide stream takes megabytes.
   const shared = new WeakMap<object, readonly SegmentRange[]>()
@@ -68,6 +73,7 @@ export function transactionCalls(
         activeSegments,
         delegationToken: '',
         ...(idempotency && { keyState: 'unused' }),
+        ...(decidedBy && { output: identityOf(record, clock.now()) }),
       }
     },
 
@@ -112,6 +118,13 @@ export function transactionCalls(
       }
     },
   }
+}
+
+/** Clients store the id, so its text must not change. */
+function identityOf(record: StreamRecord, nowMs: number): OutputIdentity {
+  const { createdAtMs, term = 0, forks, promotedAtMs = 0 } = record
+  const id = [createdAtMs, firstNumber(record), term, forks?.at(-1)?.id].join()
+  return { id, isPromoted: term > 0, sinceMs: term > 0 ? promotedAtMs : createdAtMs, nowMs }
 }
 
 function nameOf(request: { streamInfo: { scope: string; stream: string }; txnId: TxnId }): TransactionName {

@@ -700,7 +700,10 @@ export class Failover implements CopierHooks {
       : queueCopies.copyExactly(await copier.context(), round))
     await this.#parts.copyGroups(copier, { isFinal: true })
     await queueCopies.activate(copier.replica, { isExact: true }, (record) =>
-      withHomesInPlace(asSource({ ...record, term }, { force: false }), this.#parts.host.clock.now()),
+      withHomesInPlace(
+        asSource(this.#parts, { ...record, term }, { force: false }),
+        this.#parts.host.clock.now(),
+      ),
     )
     return term
   }
@@ -778,7 +781,7 @@ export class Failover implements CopierHooks {
       { id: host.random.bytes(8).toString('hex'), epoch, lengths, ...(logs.length > 0 && { logs }) },
     ]
     await this.#parts.queueCopies.activate(replica, { isExact: record.mirror.isRestore === true }, (now) =>
-      finish(asSource({ ...now, term, forks }, { force: true })),
+      finish(asSource(this.#parts, { ...now, term, forks }, { force: true })),
     )
     return term
   }
@@ -841,8 +844,17 @@ function requireDone(open: ScopeTable, stream: string, outcome: StreamOutcome): 
 }
 
 /** The record that a promotion writes. It must have the new term. */
-function asSource(record: StreamRecord, { force }: { readonly force: boolean }): StreamRecord {
-  const source = { ...record, mirror: undefined, ...(record.continuedIn && { promotesNext: { force } }) }
+function asSource(
+  { streams, host }: MirrorParts,
+  record: StreamRecord,
+  { force }: { readonly force: boolean },
+): StreamRecord {
+  const source = {
+    ...record,
+    mirror: undefined,
+    ...(streams.format.allows('promotionTimes') && { promotedAtMs: host.clock.now() }),
+    ...(record.continuedIn && { promotesNext: { force } }),
+  }
   return withAttributesPending(withTopicPromoted(source, { isForced: force }))
 }
 

@@ -193,6 +193,8 @@ export interface StreamRecord extends History {
   readonly wasMirrored?: true
   /** Rises with each promotion of a mirror. Absent for 0. */
   readonly term?: number
+  /** The wall-clock time of the last promotion or `restoreStream` at this site. */
+  readonly promotedAtMs?: number
   /** Set once the stream has stepped down at this site. */
   readonly wasSource?: true
   /** The forced promotions that led to this stream. */

@@ -7,7 +7,7 @@
  * - A field is optional only if its absence has a meaning.
  * - A constant that has the name of a message holds the values of that message's status.
  */
-import type { DecidedBy } from '../steps.ts'
+import type { DecidedBy, OutputIdentity } from '../steps.ts'
 
 type ValueOf<T> = T[keyof T]
 
@@ -330,6 +330,8 @@ export interface CreateTxnResponse {
   readonly delegationToken: string
   /** For a request with `idempotency`. Only `unused` comes with a transaction. Missing or empty from other servers. */
   readonly keyState?: 'unused' | UsedKey | '' | undefined
+  /** For a request with `decidedBy`. Missing from earlier releases. */
+  readonly output?: OutputIdentity | undefined
 }
 
 export interface TxnRequest {

@@ -142,8 +142,8 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
   ],
   'Reader groups': [
     gauge('groups', SERVER, 'Reader groups', (s) => s.survey.groupCount),
-    counter('process_steps_total', SERVER, 'Committed steps of `group.process()`', (s) => s.server.store.steps.committed),
-    counter('process_conflicts_total', SERVER, 'Steps of `group.process()` that were repeated, because a key or their progress had changed', (s) => s.server.store.steps.conflict),
+    counter('process_steps_total', SERVER, 'Committed steps of `process()`, `ingest()` and `schedule()`', (s) => s.server.store.steps.committed),
+    counter('process_conflicts_total', SERVER, 'Steps of `process()`, `ingest()` and `schedule()` that were repeated, because a key or their progress had changed', (s) => s.server.store.steps.conflict),
     gauge('group_lag_events', GROUP, 'Events that the group has not read yet', (g) => g.events),
     gauge('group_lag_bytes', GROUP, 'Unread bytes, including event headers', (g) => g.bytes),
     gauge('group_lag_seconds', GROUP, 'Age of the oldest unread event; 0 if there is none', (g) => seconds(g.ms)),

@@ -270,13 +270,24 @@ export class SimSite {
     return this.#cluster?.controllerNode ?? this.name
   }
 
+  /** Another client, which dies with the process of its host. */
+  clientOn(host: Host): Store {
+    return createStore({ host, controller: this.#controllerFrom(host) })
+  }
+
+  #controllerFrom(host: Host): ReturnType<typeof connectLocalController> {
+    return (
+      this.#cluster?.controller(host) ??
+      connectLocalController(host, { host: this.name, port: PORTS.controller })
+    )
+  }
+
   #connect(): void {
     const { keepsClient } = this.#settings
     if (keepsClient && this.store !== undefined) return
     const { name } = this
     const { host } = this.#world.node(`${name}-client`)
-    this.controller =
-      this.#cluster?.controller(host) ?? connectLocalController(host, { host: name, port: PORTS.controller })
+    this.controller = this.#controllerFrom(host)
     this.store = createStore({
       host,
       controller: this.controller,

@@ -76,7 +76,7 @@ export class LiveTime {
     if (timeline.hasUrgent) return this.#step()
     const waits = this.#waits().toSorted((a, b) => a.ms - b.ms)
     const hasHandler = waits.some(({ kind }) => kind === 'handler')
-    const first = waits.find(({ kind, ms }) => kind !== 'delay' || ms < PAUSE_MS_MAX)
+    const first = waits.find(({ kind, ms }) => (kind === 'delay' ? ms < PAUSE_MS_MAX : kind !== 'tick'))
     if (targetUs === undefined && first === undefined) return this.#warnLater(waits[0])
     if (targetUs === undefined && hasHandler) return this.#passInRealTime(first!.ms)
     const idleMs = Math.min(waits[0]?.ms ?? 0, ((targetUs ?? Infinity) - nowUs) / 1000)
@@ -106,8 +106,11 @@ export class LiveTime {
     this.#setRealTimer(`warn at ${nowUs}`, WARN_AFTER_MS, () => {
       if (this.#timeline.nowUs !== nowUs) return
       this.#hasWarned = true
+      const remedy = `but the clock of testStore() stands still. Call store.clock.advance(${Math.ceil(wait.ms)})`
       process.emitWarning(
-        `A worker of the queue ${wait.queue} waits for a delay or a lease, but the clock of testStore() stands still. Call store.clock.advance(${Math.ceil(wait.ms)}). consume() with until: 'tail' skips delays by itself`,
+        wait.kind === 'tick'
+          ? `The schedule ${wait.queue} waits for its next tick, ${remedy}`
+          : `A worker of the queue ${wait.queue} waits for a delay or a lease, ${remedy}. consume() with until: 'tail' skips delays by itself`,
         'MillraceWarning',
       )
     })

@@ -84,7 +84,11 @@ export class Calls {
             )
         if (typeof member === 'function')
           return (...args: unknown[]) =>
-            this.#call(() => Reflect.apply(member, target, args) as unknown, key, nameOf(name, key, args))
+            this.#call(
+              () => Reflect.apply(member, target, this.#withSteps(key, args, name)) as unknown,
+              key,
+              nameOf(name, key, args),
+            )
         return key === 'clock' ? this.watch(member as object, nameOf(name, key)) : member
       },
     })
@@ -98,6 +102,22 @@ export class Calls {
       if (!this.#ended) await handler(this.watch(job, name))
       await this.#answer(Promise.resolve(), `the acknowledgement of ${name}`, () => undefined)
     }
+  }
+
+  /** Likewise, each batch of `ingest` and each tick of `schedule` is a call, so that faults fall around their commits. */
+  #withSteps(key: string | symbol, args: readonly unknown[], owner: string): readonly unknown[] {
+    const counted = (make: unknown): unknown =>
+      typeof make !== 'function'
+        ? make
+        : async (...given: unknown[]) => {
+            const made: unknown = this.#ended ? undefined : await make(...given)
+            return this.#answer(Promise.resolve(), `a step of ${nameOf(owner, key, args)}`, () => made)
+          }
+    const [first, second, ...rest] = args
+    if (key === 'ingest') return [first, counted(second), ...rest]
+    if (key === 'schedule' && second instanceof Object && 'value' in second)
+      return [first, { ...second, value: counted(second.value) }]
+    return args
   }
 
   #call(call: () => unknown, key: string | symbol, name: string): unknown {

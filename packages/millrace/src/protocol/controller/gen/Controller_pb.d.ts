@@ -1393,6 +1393,13 @@ export declare type CreateTxnResponse = Message<"io.pravega.controller.stream.ap
    * @generated from field: string keyState = 1001;
    */
   keyState: string;
+
+  /**
+   * Ours, for a request with decidedBy.
+   *
+   * @generated from field: io.pravega.controller.stream.api.grpc.v1.OutputIdentity output = 1002;
+   */
+  output?: OutputIdentity | undefined;
 };
 
 /**
@@ -1400,6 +1407,37 @@ export declare type CreateTxnResponse = Message<"io.pravega.controller.stream.ap
  * Use `create(CreateTxnResponseSchema)` to create a new message.
  */
 export declare const CreateTxnResponseSchema: GenMessage<CreateTxnResponse>;
+
+/**
+ * @generated from message io.pravega.controller.stream.api.grpc.v1.OutputIdentity
+ */
+export declare type OutputIdentity = Message<"io.pravega.controller.stream.api.grpc.v1.OutputIdentity"> & {
+  /**
+   * @generated from field: string id = 1001;
+   */
+  id: string;
+
+  /**
+   * @generated from field: bool isPromoted = 1002;
+   */
+  isPromoted: boolean;
+
+  /**
+   * @generated from field: double sinceMs = 1003;
+   */
+  sinceMs: number;
+
+  /**
+   * @generated from field: double nowMs = 1004;
+   */
+  nowMs: number;
+};
+
+/**
+ * Describes the message io.pravega.controller.stream.api.grpc.v1.OutputIdentity.
+ * Use `create(OutputIdentitySchema)` to create a new message.
+ */
+export declare const OutputIdentitySchema: GenMessage<OutputIdentity>;
 
 /**
  * @generated from message io.pravega.controller.stream.api.grpc.v1.TxnRequest

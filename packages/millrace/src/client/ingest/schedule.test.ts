@@ -1,0 +1,169 @@
+import { deepStrictEqual, fail, ok, rejects } from 'node:assert/strict'
+import { test } from 'node:test'
+import { stored, withSites } from '../../test-support/harness/relays.ts'
+import { interruptStep } from '../../test-support/harness/steps.ts'
+import { range } from '../../test-support/harness/values.ts'
+import { sized } from '../../test-support/size.ts'
+import { START_MS } from '../../testing/sim/sim-clock.ts'
+import { crashTest } from '../../testing/test-store/crash-test.ts'
+import { testStore } from '../../testing/test-store/test-store.ts'
+import type { Store } from '../store.ts'
+
+const start = new Date(START_MS)
+const EACH_SECOND = '* * * * * *'
+const EACH_MINUTE = '* * * * *'
+
+/** Runs a schedule until `during` ends. Its events are the seconds since the start. */
+async function tick(
+  store: Store,
+  cron: string,
+  during: Promise<unknown>,
+  stream = 'shop/out',
+): Promise<void> {
+  const stop = new AbortController()
+  const value = (date: Date): number => (date.getTime() - START_MS) / 1000
+  await Promise.all([
+    store.stream(stream).schedule('tick', { cron, value, signal: stop.signal }),
+    during.then(() => stop.abort()),
+  ])
+}
+
+test('schedule: replicas write each tick once, and each stream has its own names', async () => {
+  await using store = await testStore({ start })
+  const passing = store.clock.advance(180_000)
+  const streams = ['shop/out', 'shop/out', 'shop/out', 'shop/my_other']
+  await Promise.all(streams.map((name) => tick(store, EACH_MINUTE, passing, name)))
+  for (const name of streams) deepStrictEqual(await stored(store, name), [60, 120, 180])
+})
+
+test('schedule: refuses bad arguments before it stores anything', async () => {
+  await using store = await testStore()
+  const stream = store.stream('shop/out')
+  const good = { cron: '@daily', value: Number }
+  const crons = [
+    '',
+    '* * * *',
+    '61 * * * *',
+    '0 0 30 2 *',
+    '2030-01-01T00:00:00',
+    '* * * * * * *',
+    '@reboot',
+    undefined,
+  ]
+  for (const bad of [
+    ...crons.map((cron) => ({ cron })),
+    { timeZone: 'Mars/Base' },
+    { timeZone: '' },
+    { value: 1 },
+    { tz: 'UTC' },
+  ])
+    await rejects(stream.schedule('tick', { ...good, ...bad } as never), { code: 'invalid-argument' })
+  await rejects(stream.schedule('a/b', good), { code: 'invalid-argument' })
+  await rejects(store.stream('shop/out', { create: false }).schedule('tick', good), {
+    code: 'stream-not-found',
+  })
+})
+
+test('schedule: a short delay loses no tick, and downtime leaves the latest', async () => {
+  await using store = await testStore({ start })
+  await tick(store, EACH_SECOND, store.clock.advance(2500))
+  await store.clock.advance(9000)
+  await tick(store, EACH_SECOND, store.clock.advance(1000))
+  await store.clock.advance(60_000)
+  await tick(store, EACH_SECOND, store.clock.advance(1000))
+  deepStrictEqual(await stored(store), [...range(1, 13), 72, 73])
+})
+
+test('schedule: waits for ticks beyond the range of setTimeout', async () => {
+  await using store = await testStore({ start })
+  await tick(store, '0 0 1 * *', store.clock.advance(60 * 86_400_000))
+  deepStrictEqual(await stored(store), [31 * 86_400, 59 * 86_400])
+})
+
+test('schedule: a new expression starts from now, and runs beside the old one', async () => {
+  await using store = await testStore({ start })
+  await tick(store, '*/5 * * * *', store.clock.advance(450_000))
+  const passing = store.clock.advance(460_000)
+  await Promise.all(['*/2 * * * *', '*/5 * * * *'].map((cron) => tick(store, cron, passing)))
+  deepStrictEqual(
+    await stored(store),
+    [5, 8, 10, 12, 14, 15].map((minute) => 60 * minute),
+  )
+})
+
+test('schedule: a tick outlasts an exception and the deletion of its stream', async () => {
+  await using store = await testStore({ start })
+  await tick(store, EACH_MINUTE, store.clock.advance(70_000))
+  await store.clock.advance(70_000)
+  await rejects(
+    store.stream('shop/out').schedule('tick', { cron: EACH_MINUTE, value: () => fail('no value') }),
+    /no value/,
+  )
+  await store.stream('shop/out').delete()
+  await tick(store, EACH_MINUTE, store.clock.advance(1000))
+  deepStrictEqual(await stored(store), [120])
+})
+
+test(
+  'schedule: neither wrong clocks of replicas nor a slow commit change the ticks',
+  withSites({}, async ({ world, eu }) => {
+    const passing = world.sleep(20_500 - world.nowMs)
+    await Promise.all(
+      [-86_400_000, 45_000].map(async (byMs) => {
+        const node = world.node(`replica ${byMs}`)
+        node.shiftClock(byMs)
+        await using store = eu.clientOn(node.host)
+        void world.sleep(3000).then(() => interruptStep(store, 'before', () => world.sleep(8000)))
+        await tick(store, EACH_SECOND, passing)
+      }),
+    )
+    deepStrictEqual(await stored(eu.store), range(1, 21))
+  }),
+)
+
+test(
+  "schedule: refuses to wait for a tick that the server's wrong clock has stored",
+  withSites({}, async ({ world, eu }) => {
+    world.node('eu').shiftClock(86_400_000)
+    await tick(eu.store, EACH_MINUTE, world.sleep(2000))
+    world.node('eu').shiftClock(-86_400_000)
+    await rejects(tick(eu.store, EACH_MINUTE, world.sleep(2000)), {
+      code: 'conflict',
+      message: /table\('shop\/schedules'\)\.delete\('out\/tick'\)/,
+    })
+    await eu.store.table('shop/schedules').delete('out/tick')
+    await tick(eu.store, EACH_MINUTE, world.sleep(60_000))
+    deepStrictEqual(await stored(eu.store), [60])
+  }),
+)
+
+for (const format of [9, undefined])
+  test(
+    `schedule: repeats no tick of another site, in ${format ? 'format 9' : 'a new store'}`,
+    withSites({ settings: () => ({ format }) }, async ({ world, eu, us, moveTo }) => {
+      for (const [at, site] of [eu, us, eu].entries()) {
+        if (at > 0) await moveTo(site)
+        await tick(site.store, '*/20 * * * * *', world.sleep(20_000 * at + 21_000 - world.nowMs))
+      }
+      await world.sleep(55_000)
+      await tick(eu.store, '*/20 * * * * *', world.sleep(1000))
+      deepStrictEqual(await stored(eu.store), [20, 40, 60, 100])
+    }),
+  )
+
+test('schedule: repeats no tick in crashTest', async () => {
+  let count = 0
+  await crashTest((store) => tick(store, EACH_SECOND, store.clock.advance(8000)), {
+    seeds: sized(5, 200),
+    prepare: async (store) => void (await store.stream('shop/out').create()),
+    async check(store) {
+      const ticks = await stored(store)
+      count += ticks.length
+      ok(
+        ticks.slice(1).every((one, at) => one === ticks[at]! + 1 || one > ticks[at]! + 10),
+        ticks.join(),
+      )
+    },
+  })
+  ok(count > 10)
+})

@@ -1,0 +1,177 @@
+/** `stream.schedule()`: a relay whose source is the server's clock, so that replicas agree on the time. */
+import { pause } from '../../base/concurrency/waiting.ts'
+import { parseScopedName } from '../../protocol/names.ts'
+import { invalidArgument, MillraceError } from '../errors.ts'
+import { checkOptions, untilStopped } from '../options.ts'
+import type { TableParts } from '../process/handles.ts'
+import { type Lifetime, runSteps } from '../process/lifetime.ts'
+import type { Step, StepOutput } from '../process/step.ts'
+import type { StoreContext } from '../store-context.ts'
+import { TableHandle } from '../table/table.ts'
+import type { Wait } from '../wire/segment-calls.ts'
+import type { Output } from './outputs.ts'
+import { Relay } from './relay.ts'
+import type { Ticks } from './ticks.ts'
+
+/** Options of `stream.schedule()`. */
+export interface ScheduleOptions<T> extends Wait {
+  /** Minute, hour, day of the month, month and weekday, such as `'30 6 * * MON-FRI'`. With six fields, the first is the second. */
+  readonly cron: string
+  /** An IANA name, such as `'Europe/Berlin'`. The default is `'UTC'`. */
+  readonly timeZone?: string | undefined
+  /** Returns the event of a tick. It can run several times for one tick, so it must have no side effects. */
+  readonly value: (tick: Date) => T
+}
+
+/** A schedule that is later than this has been down. */
+const LATE_MS_MAX = 10_000
+/** Timers notice neither a suspended machine nor a step of the server's clock. */
+const SLEEP_MS_MAX = 60_000
+/** A schedule waits for a clock that has gone back by up to this. */
+const AHEAD_MS_MAX = 3_600_000
+
+interface Expression {
+  readonly cron: string
+  readonly timeZone: string
+}
+
+/** No tick up to `lastMs` remains to be written. The expression is that of the replica that has stored it. */
+interface Cursor extends Expression {
+  readonly lastMs: number
+}
+
+interface StreamParts<T> {
+  readonly context: StoreContext
+  readonly stream: StepOutput<T>
+  readonly ensureStream: (wait: Wait) => Promise<unknown>
+}
+
+interface Schedule<T> extends StreamParts<T> {
+  /** `crashTest` makes it asynchronous. */
+  readonly value: (tick: Date) => T | Promise<T>
+  readonly table: TableParts<Cursor>
+  readonly key: string
+  readonly expression: Expression
+  readonly ticksOf: (expression: Expression) => Ticks
+}
+
+export async function schedule<T>(
+  parts: StreamParts<T>,
+  name: string,
+  options: ScheduleOptions<T>,
+): Promise<void> {
+  const { context, stream } = parts
+  if (typeof name !== 'string' || !/^[\w.-]{1,250}$/.test(name))
+    throw invalidArgument(
+      `Invalid schedule name '${name}': use 1 to 250 ASCII letters, digits, '_', '.' and '-'`,
+    )
+  checkOptions('schedule()', options, { cron: true, timeZone: true, value: true, signal: true })
+  const { cron, timeZone = 'UTC', value, signal } = options
+  if (typeof value !== 'function')
+    throw invalidArgument('The `value` of schedule() must be a function: (tick) => event')
+  context.closing.throwIfAborted()
+  const loading = import('./ticks.ts')
+  const loaded = await (context.host.whileLoading?.(loading) ?? loading)
+  const { scope, name: own } = parseScopedName(stream.name)
+  const all: Schedule<T> = {
+    ...parts,
+    value,
+    table: new TableHandle<Cursor>(context, { scope, name: 'schedules' }, {}).stepParts,
+    key: `${own}/${name}`,
+    expression: { cron, timeZone },
+    ticksOf: (expression) => new loaded.Ticks(expression),
+  }
+  await untilStopped(
+    options,
+    runSteps(context, { name: stream.name, signal }, (lifetime) => new Scheduler(all, lifetime).run()),
+  )
+}
+
+class Scheduler<T> {
+  readonly #schedule: Schedule<T>
+  readonly #lifetime: Lifetime
+  readonly #ticks: Ticks
+  /** The server's time when this replica first looked for ticks. */
+  #startedMs: number | undefined
+  /** The first tick of the batch in flight. */
+  #firstMs = 0
+  /** Another site may have written the ticks up to this time. */
+  #promotedMs = -Infinity
+  /** The next tick, on the monotonic clock. */
+  #dueMs = 0
+
+  constructor(parts: Schedule<T>, lifetime: Lifetime) {
+    this.#schedule = parts
+    this.#lifetime = lifetime
+    this.#ticks = parts.ticksOf(parts.expression)
+  }
+
+  async run(): Promise<never> {
+    const { table, key, ensureStream } = this.#schedule
+    const { context, signal } = this.#lifetime
+    const { clock } = context.host
+    const relay = new Relay(table, key, this.#lifetime, ([output]) => this.#onChanged(output!))
+    const leftMs = (): number => Math.max(this.#dueMs - clock.monotonicMs(), 0)
+    signal.throwIfAborted()
+    // The first tick may be months away, which is too late to learn of a wrong name.
+    await ensureStream({ signal })
+    const unwatch = clock.watch?.(() => ({ kind: 'tick', ms: leftMs(), queue: key }))
+    try {
+      for (;;) {
+        await relay.drain((cursor, step) => this.#next(cursor, step))
+        await pause(clock, Math.min(leftMs(), SLEEP_MS_MAX), signal, { patient: true })
+      }
+    } finally {
+      unwatch?.()
+    }
+  }
+
+  async #next(cursor: Cursor | undefined, step: Pick<Step, 'write'>): Promise<Cursor | undefined> {
+    const { table, stream, value, expression, ticksOf } = this.#schedule
+    const { context, signal } = this.#lifetime
+    const ticks = this.#ticks
+    const nowMs = (await context.segments.ask(table.segment.name, { about: 'clock', value: 0 }, { signal }))!
+    if (cursor === undefined) return { ...expression, lastMs: nowMs }
+    this.#check(cursor, nowMs)
+    // A new expression has missed nothing while the old one was on time. Replicas with both can run, so each asks only once.
+    if (
+      this.#startedMs === undefined &&
+      (cursor.cron !== expression.cron || cursor.timeZone !== expression.timeZone)
+    ) {
+      const onTimeMs = Math.min(ticksOf(cursor).after(cursor.lastMs) - 1, nowMs - LATE_MS_MAX)
+      if (onTimeMs > cursor.lastMs) return { ...expression, lastMs: onTimeMs }
+    }
+    this.#startedMs ??= nowMs
+    let tickMs = ticks.after(Math.max(cursor.lastMs, this.#promotedMs))
+    if (nowMs - tickMs > LATE_MS_MAX) tickMs = ticks.last(tickMs, nowMs)
+    this.#firstMs = tickMs
+    this.#dueMs = context.host.clock.monotonicMs() + (tickMs - nowMs)
+    let after: Cursor | undefined
+    for (; tickMs <= nowMs; tickMs = ticks.after(tickMs)) {
+      step.write(stream, await value(new Date(tickMs)))
+      after = { ...expression, lastMs: tickMs }
+    }
+    return after
+  }
+
+  #check(cursor: Cursor, nowMs: number): void {
+    const {
+      table: { segment },
+      key,
+      stream,
+    } = this.#schedule
+    const isValid = Number.isFinite(cursor?.lastMs)
+    if (isValid && cursor.lastMs - nowMs <= AHEAD_MS_MAX) return
+    const why = isValid
+      ? `its last tick is ${Math.round((cursor.lastMs - nowMs) / 60_000)} minutes ahead of the server's clock. Check that clock`
+      : 'its entry was overwritten'
+    const problem = `Cannot continue the schedule ${key}: ${why}. To start from now, call store.table('${segment.table}').delete('${key}')`
+    throw new MillraceError('conflict', problem, { stream: stream.name })
+  }
+
+  #onChanged({ isPromoted, sinceMs, nowMs }: Output): 'commit' | 'again' {
+    // Format 9 lacks the time of a promotion, and a wrong clock may have put it in the future.
+    if (isPromoted) this.#promotedMs = sinceMs > 0 && sinceMs <= nowMs ? sinceMs : this.#startedMs!
+    return this.#firstMs > this.#promotedMs ? 'commit' : 'again'
+  }
+}
