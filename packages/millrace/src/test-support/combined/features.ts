@@ -46,6 +46,8 @@ const FEATURES = {
   /** Planned promotions pass `withoutQueues`. */
   'abandoned queues': [0.15, 'queues'],
   process: [0.25],
+  relays: [0.25],
+  schedules: [0.15],
   'idempotency keys': [0.3],
   'conditional and aborted writes': [0.5],
   'shared states': [0.3],

@@ -184,7 +184,49 @@ class StateChanges {
   }
 }
 
+/** A schedule may skip ticks only if it is later than this. */
+const LATE_SECONDS_MAX = 10
+
+/** The rules on `ingest()` and `schedule()`. The source of the rows is outside the store, so nothing rolls it back. */
+class Relays {
+  /** The source has the numbers below this. */
+  rows = 0
+  #mayConflict = false
+
+  /** The output was promoted or deleted. */
+  declareChange(): void {
+    this.#mayConflict = true
+  }
+
+  noteConflict(): void {
+    if (!this.#mayConflict) fail('refused: a relay has a conflict, but its output has not changed')
+    this.#mayConflict = false
+  }
+
+  /** Takes a whole read after a relay has reached the end of the source. */
+  checkRows(stored: readonly number[]): void {
+    if (stored.length !== this.rows || stored.some((row, at) => row !== at))
+      fail(`inexact: the source has ${this.rows} rows, and the stream has ${stored.join()}`)
+    this.#mayConflict = false
+  }
+
+  /** Takes a whole read of a schedule for each second. It has run without a promotion since `fromSecond`. */
+  checkTicks(
+    ticks: readonly number[],
+    { fromSecond, nowSecond }: { fromSecond: number; nowSecond: number },
+  ): void {
+    for (const [at, tick] of ticks.entries()) {
+      const before = ticks[at - 1] ?? 0
+      if (tick <= before) fail(`duplicate: tick ${tick} follows ${before}`)
+      if (tick > nowSecond) fail(`early: tick ${tick} is stored at ${nowSecond}`)
+      if (before >= fromSecond && tick > before + 1 && tick <= before + LATE_SECONDS_MAX)
+        fail(`skipped: tick ${tick} follows ${before}`)
+    }
+  }
+}
+
 export class Ledger {
+  readonly relays: Relays = new Relays()
   readonly payments: Payments = new Payments()
   readonly state: StateChanges = new StateChanges()
   /** The time of the last restore. */

@@ -24,6 +24,7 @@ import { useNames } from './actions/names.ts'
 import { POSITIONS, replayPositions, usePositions } from './actions/positions.ts'
 import { useKeysAndState } from './actions/progress.ts'
 import { PROTECTION } from './actions/protection.ts'
+import { useRelays } from './actions/relays.ts'
 import { STREAM_RESTORES } from './actions/stream-restores.ts'
 import { createFeeds, STREAMS } from './actions/streams.ts'
 import { changeUsers, checkUsers } from './actions/users.ts'
@@ -103,6 +104,7 @@ async function act(run: Run, random: SimRandom): Promise<void> {
   if (random.fork('keys and state').chance(0.1)) await useKeysAndState(run)
   if (run.has('conditional and aborted writes') && random.fork('conditions').chance(0.07))
     await useConditions(run, random.fork('condition'))
+  if (random.fork('relays').chance(0.1)) await useRelays(run, random.fork('relay'))
   if (run.has('accepted losses') && random.fork('losses').chance(0.07))
     await acceptLoss(run, random.fork('loss'))
   const feed = random.pick(run.feeds)
@@ -138,6 +140,7 @@ async function finish(run: Run): Promise<void> {
   await checkAll()
   for (const group of run.groups) await visit(run, group, Infinity)
   await finishWork(run)
+  await useRelays(run, run.world.random.fork('last relays'))
   for (const feed of run.feeds) await replayPositions(run, feed)
   await deleteAbandonedGroups(run)
   await run.passTime(26 * HOUR_MS)

@@ -1,4 +1,4 @@
-/** What moves with the writers besides the feeds: the output of `process()`, idempotency keys and a shared state. */
+/** What moves with the writers besides the feeds: the output of `process()`, relays, idempotency keys and a shared state. */
 import { fail, rejects } from 'node:assert/strict'
 import type { SimRandom } from '../../../testing/sim/sim-random.ts'
 import { valuesOf } from '../../harness/values.ts'
@@ -6,6 +6,7 @@ import { withSlowMirror } from '../../mirrors/slow-mirror.ts'
 import { idsOf } from '../model.ts'
 import type { Run, Work } from '../run.ts'
 import { scoped } from '../site.ts'
+import { relayedStreams, useRelays } from './relays.ts'
 import { work } from './work.ts'
 import { write } from './writes.ts'
 
@@ -42,8 +43,10 @@ export async function useKeysAndState(run: Run): Promise<void> {
 export async function mirrorResults(run: Run): Promise<string[]> {
   const { primary, secondary, world } = run
   await useKeysAndState(run)
+  await useRelays(run, world.random.fork(`relays before ${run.promotions}`))
   const process = run.work.get('process')
   const streams = [
+    ...relayedStreams(run),
     ...(process ? [`${process.name}-out`] : []),
     ...(run.has('idempotency keys') ? [PAYMENTS] : []),
     ...(run.has('shared states') ? [STATE] : []),
@@ -82,6 +85,7 @@ export async function workUntilOutage(
       await work(run, 'process', random.fork('work'))
     }
     await useKeysAndState(run)
+    await useRelays(run, random.fork('relays'))
     await run.world.sleep(COPIED_MS)
     return cut()
   })
@@ -99,6 +103,8 @@ export async function promoteResults(
     ledger.payments.declareOutage()
     ledger.state.mayLose(run.has('a slow mirror') ? 1 : 0)
   }
+  ledger.relays.declareChange()
+  await useRelays(run, run.world.random.fork(`relays after ${promotions}`))
   await useKeysAndState(run)
   const process = run.work.get('process')
   if (process === undefined) return
