@@ -6,6 +6,7 @@ import type { OnProgress } from '../../base/progress.ts'
 import { blockingZstd } from '../../base/zstd.ts'
 import { CHUNK_BLOCK_BYTES, entriesOf, objectBytesMaxOf } from '../../segment-store/archive/chunk-blocks.ts'
 import {
+  foldCase,
   ChunkFormat,
   padded,
   parseChunkName,
@@ -90,7 +91,7 @@ export async function copyChunks(
   await to.list(STREAMS_PREFIX, ({ name, bytes }) => sizes.set(name, bytes))
   const losses = await listLosses(to)
   // A lost chunk may have been put back since.
-  const needed = chunks.filter(({ name, bytes }) => sizes.get(name) !== bytes || losses.has(name))
+  const needed = chunks.filter(({ name, bytes }) => sizes.get(name) !== bytes || losses.has(foldCase(name)))
   const totalBytes = bytesOf(needed)
   const memory = new ByteBudget({ bytesMax: IN_FLIGHT_BYTES_MAX })
   const failed = new AbortController()
@@ -103,7 +104,7 @@ export async function copyChunks(
       failed.signal.throwIfAborted()
       const written = await copyChunk(options, name, {
         bytes: sizes.get(name),
-        hasLoss: losses.has(name),
+        hasLoss: losses.has(foldCase(name)),
       })
       copiedBytes += written
       doneBytes += bytes

@@ -7,6 +7,7 @@ import { inParallel } from '../../base/concurrency/queues.ts'
 import { HOLDER_NAME, LOCK_NAME, type Random } from '../../base/host.ts'
 import { type ObjectStore, ObjectStoreError } from '../../base/object-store.ts'
 import { MillraceError } from '../../client/errors.ts'
+import { foldCase } from '../../segment-store/archive/chunk-format.ts'
 import { lostName } from '../../segment-store/archive/losses.ts'
 import type { Objects } from '../../segment-store/archive/objects.ts'
 import { checkStorage } from '../../segment-store/archive/probe.ts'
@@ -64,7 +65,7 @@ export class Destination {
   #prefix = ''
   #newest: Manifest | undefined
   /** The objects that the destination had before the snapshot, and that no kept backup names. */
-  readonly #unused = new Set<string>()
+  readonly #unused = new Map<string, string>()
   /** Those whose size differs from that in a manifest. */
   readonly #damaged = new Set<string>()
   readonly #added: string[] = []
@@ -126,7 +127,7 @@ export class Destination {
       await objects.list(prefix, ({ name, bytes }) => {
         const inner = name.replace(PREFIX, '')
         if (!COPIED.test(inner) && !PIECE.test(name)) return
-        this.#unused.add(name)
+        this.#unused.set(foldCase(name), name)
         if (!inner.startsWith('streams/')) this.sizes.set(name, bytes)
       })
     this.#keptMax = keep ?? 1
@@ -157,12 +158,12 @@ export class Destination {
   #keep(manifest: Manifest): void {
     const { prefix = '' } = manifest
     for (const { name } of objectsOf(manifest))
-      for (const used of [name, lostName(name)]) this.#unused.delete(prefix + used)
+      for (const used of [name, lostName(name)]) this.#unused.delete(foldCase(prefix + used))
     if (manifest.kind !== 'server') return
-    for (const { name } of manifest.files.flatMap(({ pieces }) => pieces)) this.#unused.delete(name)
+    for (const { name } of manifest.files.flatMap(({ pieces }) => pieces)) this.#unused.delete(foldCase(name))
     // A backup from the earlier layout may need any chunk.
     if (manifest.chunks.length < (manifest.archived?.count ?? 0))
-      for (const name of this.#unused) if (name.startsWith(prefix)) this.#unused.delete(name)
+      for (const [key, name] of this.#unused) if (name.startsWith(prefix)) this.#unused.delete(key)
   }
 
   /** Without an intact manifest, only the marker tells whose the destination is. */
@@ -271,7 +272,7 @@ export class Destination {
       if (number < this.#keptFrom) await objects.remove(manifestName(number))
     for (const number of await listCompleted(objects))
       if (number < this.#keptFrom) await objects.remove(completedName(number))
-    await inParallel([...this.#unused], REMOVALS_MAX, (name) => objects.remove(name))
+    await inParallel([...this.#unused.values()], REMOVALS_MAX, (name) => objects.remove(name))
   }
 }
 

@@ -4,7 +4,7 @@
  */
 import { sleep } from '../../base/concurrency/waiting.ts'
 import type { OnProgress } from '../../base/progress.ts'
-import { STREAMS_PREFIX } from '../../segment-store/archive/chunk-format.ts'
+import { foldCase, STREAMS_PREFIX } from '../../segment-store/archive/chunk-format.ts'
 import { listLosses } from '../../segment-store/archive/losses.ts'
 import { isComplete } from '../../segment-store/archive/pieces.ts'
 import { STORE_NAME } from '../../segment-store/archive/ownership.ts'
@@ -161,7 +161,7 @@ async function requireComplete(storage: Storage, identity: ClusterIdentity, rost
   })) {
     if (error !== undefined) throw incomplete(error.path ?? `the state of container ${id}`, error)
     for (const { name, bytes } of chunksOf(segments))
-      if (sizes.get(name) !== bytes && !losses.has(name) && !(await isComplete(objects, name)))
+      if (sizes.get(name) !== bytes && !losses.has(foldCase(name)) && !(await isComplete(objects, name)))
         throw incomplete(name)
   }
 }

@@ -70,7 +70,7 @@ async function putBack(options: Options, backup: Manifest, damage: readonly Dama
   // After a restore, two stores can give one name to different chunks. They share only the older ones.
   const sharedBelow = publicIdOf(identity) === idOf(backup).instance ? Infinity : since
   return withObjects(options, { url, s3 }, async (to) => {
-    const wanted = await listLosses(to)
+    const wanted = new Set((await listLosses(to)).values())
     for (const { kind, object } of damage) if (kind === 'chunk') wanted.add(object)
     const names = [...wanted].filter((name) => parseChunkName(name)!.term < sharedBelow)
     return withDestination(options, options.from!, (objects) =>

@@ -1,5 +1,6 @@
 /** Shows the backups of clusters and of single servers to a restore in one shape. */
 import type { Host } from '../../base/host.ts'
+import { foldCase } from '../../segment-store/archive/chunk-format.ts'
 import { listLosses } from '../../segment-store/archive/losses.ts'
 import type { Objects } from '../../segment-store/archive/objects.ts'
 import type { NamedChunk } from '../backup/chunks.ts'
@@ -95,10 +96,13 @@ async function requireComplete(
   { from, onCorruption }: BackupChoice,
 ): Promise<void> {
   const needed = objectsOf(onCorruption === undefined ? manifest : { ...manifest, chunks: [] })
-  const missing = new Map(needed.map(({ name, bytes }) => [name, bytes]))
-  for (const name of [LOCKED_NAME, ...(await listLosses(objects))]) missing.delete(name)
-  await objects.list('', ({ name, bytes }) => missing.get(name) === bytes && missing.delete(name))
-  const [path] = missing.keys()
+  const missing = new Map(needed.map((one) => [foldCase(one.name), one]))
+  for (const name of [LOCKED_NAME, ...(await listLosses(objects)).values()]) missing.delete(foldCase(name))
+  await objects.list(
+    '',
+    ({ name, bytes }) => missing.get(foldCase(name))?.bytes === bytes && missing.delete(foldCase(name)),
+  )
+  const path = missing.values().next().value?.name
   if (path === undefined) return
   const others = missing.size > 1 ? `, like ${missing.size - 1} more` : ''
   throw new LogError(

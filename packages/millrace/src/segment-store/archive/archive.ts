@@ -15,7 +15,7 @@ import type { Segment } from '../state/segment.ts'
 import { Acls } from './acls.ts'
 import { type ArchiveFile, heldArchiveFile, readOwnArchiveFile, updateArchiveFile } from './archive-file.ts'
 import { Archiver } from './archiver.ts'
-import { ChunkFormat, prefixOfChunk } from './chunk-format.ts'
+import { ChunkFormat, foldCase, prefixOfChunk } from './chunk-format.ts'
 import { listLosses, listLossesOf, lostName, readLoss } from './losses.ts'
 import { FIRST_GRACE_MS, Objects, type ObjectsEvent } from './objects.ts'
 import { attach, type Claim, Ownership, refuseCluster, STORE_NAME } from './ownership.ts'
@@ -405,7 +405,7 @@ export class Archive implements ContainerArchive {
     const nameOf = ({ container, segment, chunk }: MissingChunk): string =>
       this.formatOf(container, segment).nameOf(chunk)
     const accepted = await listLosses(objects)
-    this.#lost = this.#lost.filter((one) => !accepted.has(nameOf(one)))
+    this.#lost = this.#lost.filter((one) => !accepted.has(foldCase(nameOf(one))))
     for (let first; (first = this.#lost[0]) !== undefined; ) {
       if (!(await isComplete(objects, nameOf(first)))) {
         const problem = `Chunks are missing from ${objects.store.url} or cut short: ${this.#lost.length}, such as ${nameOf(first)}`

@@ -35,6 +35,14 @@ export function streamPrefix(scope: string, stream: string): string {
   return `${STREAMS_PREFIX}${[scope, stream].map((name) => name.replace(/^\./, '%2E').replace(/^_/, '%5F')).join('/')}/`
 }
 
+/**
+ * The form in which to compare a name with a listing. On macOS and Windows, the streams `Orders` and `orders` share a directory,
+ * which is listed in one spelling. The names of their chunks still differ, by the segment's id.
+ */
+export function foldCase(name: string): string {
+  return name.toLowerCase()
+}
+
 /** The directory of the stream that a chunk belongs to. */
 export function prefixOfChunk(name: string): string {
   return `${name.split('/', 3).join('/')}/`

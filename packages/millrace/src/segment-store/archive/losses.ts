@@ -5,7 +5,7 @@ import { partitionSegmentName } from '../../protocol/kafka/topics.ts'
 import { segmentName, type StreamName } from '../../protocol/names.ts'
 import type { LostRange } from '../../protocol/wire/coded-message.ts'
 import type { Segment } from '../state/segment.ts'
-import { parseChunkName, streamPrefix } from './chunk-format.ts'
+import { foldCase, parseChunkName, streamPrefix } from './chunk-format.ts'
 import type { Objects } from './objects.ts'
 
 const LOST_PREFIX = 'lost/'
@@ -15,11 +15,11 @@ export function lostName(name: string): string {
   return LOST_PREFIX + name
 }
 
-/** The names of the objects whose loss is accepted. Some may have been put back since. */
-export async function listLosses(objects: Pick<Objects, 'list'>): Promise<Set<string>> {
+/** The names of the objects whose loss is accepted, by their `foldCase`. Some may have been put back since. */
+export async function listLosses(objects: Pick<Objects, 'list'>): Promise<Map<string, string>> {
   const names = new Set<string>()
   await objects.list(LOST_PREFIX, ({ name }) => names.add(name.slice(LOST_PREFIX.length)))
-  return names
+  return new Map([...names].map((name) => [foldCase(name), name]))
 }
 
 /** The ranges in which a stream may have accepted losses. A chunk's name does not tell an order log from its bases. */

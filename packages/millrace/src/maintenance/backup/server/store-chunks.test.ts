@@ -335,3 +335,27 @@ for (const isInLog of [false, true])
         events.push(Number.parseInt(value, 10))
       deepStrictEqual(events, [...range(0, isInLog ? 15 : 9), 15])
     }))
+
+test('backup: keeps and restores chunks whose directory is listed in another case, as on macOS and Windows', () =>
+  play(async (world) => {
+    const { original, host: exact } = await setUp(world)
+    // The stream `Orders` has created the directory.
+    const spelled = (name: string): string => name.replace('shop/orders/', 'shop/Orders/')
+    const open: Host['objectStores']['open'] = async (url) => {
+      const store = await exact.objectStores.open(url)
+      if (url !== BACKUP.to) return store
+      return {
+        ...store,
+        create: (name, ...rest) => store.create(spelled(name), ...rest),
+        read: (name, ...rest) => store.read(spelled(name), ...rest),
+        remove: (name, ...rest) => store.remove(spelled(name), ...rest),
+      }
+    }
+    const host = { ...exact, objectStores: { ...exact.objectStores, open } }
+    await backUp({ host, ...BACKUP })
+    await backUp({ host, ...BACKUP })
+    await original.close()
+    deepStrictEqual((await verify({ host, directory: 'backup' })).problems, [])
+    await restoreStore({ host, ...RESTORE })
+    deepStrictEqual(await eventsIn(world), range(0, EVENTS))
+  }))

@@ -8,7 +8,12 @@ import {
   entriesOf,
   type StoredBlock,
 } from '../../../segment-store/archive/chunk-blocks.ts'
-import { ChunkFormat, parseChunkName, STREAMS_PREFIX } from '../../../segment-store/archive/chunk-format.ts'
+import {
+  foldCase,
+  ChunkFormat,
+  parseChunkName,
+  STREAMS_PREFIX,
+} from '../../../segment-store/archive/chunk-format.ts'
 import { listLosses, readLoss } from '../../../segment-store/archive/losses.ts'
 import type { Objects } from '../../../segment-store/archive/objects.ts'
 import { findSubstitute } from '../../../segment-store/archive/pieces.ts'
@@ -55,7 +60,7 @@ export async function checkChunks(
   if (isQuick === true) {
     const losses = await listLosses(objects)
     await objects.list(STREAMS_PREFIX, ({ name, bytes }) => {
-      if (unchecked.get(name) !== bytes || losses.has(name)) return
+      if (unchecked.get(name) !== bytes || losses.has(foldCase(name))) return
       unchecked.delete(name)
       count(bytes)
     })
