@@ -16,6 +16,7 @@ import { dirname, resolve } from 'node:path'
 import { assert } from '../assert.ts'
 import { type Disk, DiskError, type DiskErrorCode, type File } from '../host.ts'
 import { Mutex } from '../concurrency/mutex.ts'
+import { BUSY_REMEDY, mayBeBusy, retryWhileBusy } from './busy-files.ts'
 import { useReservedDescriptor } from './descriptors.ts'
 import { lockDirectory, OTHER_OWNER } from './lock.ts'
 
@@ -59,11 +60,11 @@ export const nodeDisk: Disk = {
   },
 
   async rename(from, to) {
-    await attempt<void>(from, `rename to ${to}`, (done) => fs.rename(from, to, done))
+    await retryWhileBusy(() => attempt<void>(from, `rename to ${to}`, (done) => fs.rename(from, to, done)))
   },
 
   async remove(path) {
-    await attempt<void>(path, 'remove', (done) => fs.unlink(path, done))
+    await retryWhileBusy(() => attempt<void>(path, 'remove', (done) => fs.unlink(path, done)))
   },
 
   syncDirectory,
@@ -286,7 +287,9 @@ async function syncDirectory(path: string): Promise<void> {
 async function open(path: string, flags: number): Promise<number> {
   for (;;) {
     try {
-      return await attempt<number>(path, 'open', (done) => fs.open(path, flags, 0o600, done))
+      return await retryWhileBusy(() =>
+        attempt<number>(path, 'open', (done) => fs.open(path, flags, 0o600, done)),
+      )
     } catch (error) {
       if (!hasTooManyFiles(errnoOf(error)) || !useReservedDescriptor()) throw error
     }
@@ -355,6 +358,7 @@ function diskError(path: string, action: string, error: NodeJS.ErrnoException): 
   const advice = hasTooManyFiles(error.code)
     ? 'raise the open-file limit of this process (ulimit -n)'
     : 'free space on its volume'
-  const remedy = code === 'full' ? `; ${advice}` : error.code === 'EACCES' ? `. ${OTHER_OWNER}` : ''
+  const refusal = mayBeBusy(error) ? `. ${BUSY_REMEDY}` : error.code === 'EACCES' ? `. ${OTHER_OWNER}` : ''
+  const remedy = code === 'full' ? `; ${advice}` : refusal
   return new DiskError(code, path, `Cannot ${action} ${path}: ${error.message}${remedy}`, { cause: error })
 }

@@ -170,7 +170,8 @@ function openLocked(path: string): number | 'locked' | undefined {
 function identify(file: number | string): string | undefined {
   const options = { bigint: true, throwIfNoEntry: false } as const
   const stats = typeof file === 'number' ? fstatSync(file, options) : statSync(file, options)
-  return stats === undefined ? undefined : `${stats.dev} ${stats.ino}`
+  // On Windows, some versions of Node report different devices for a path and for its descriptor.
+  return stats && `${process.platform === 'win32' ? 0 : stats.dev} ${stats.ino}`
 }
 
 /**

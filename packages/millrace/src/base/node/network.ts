@@ -166,17 +166,17 @@ function listen(
       server.on('error', () => undefined)
       if (file !== undefined) {
         server.unref()
-        try {
-          file.show()
-        } catch (error) {
-          server.close()
-          return onError(error as NodeJS.ErrnoException)
-        }
         const close = async (): Promise<void> => {
           server.close()
           file.remove()
         }
-        return resolve({ address, close })
+        return void file.show().then(
+          () => resolve({ address, close }),
+          (error: NodeJS.ErrnoException) => {
+            server.close()
+            onError(error)
+          },
+        )
       }
       const { port } = server.address() as net.AddressInfo
       // This frees the port at once. The server's `close` event would wait for all connections to end.

@@ -1,14 +1,28 @@
 /**
  * Paths for Unix domain sockets. They are limited to about 100 bytes, so a socket in a deep directory is reached through
- * a temporary symlink. Windows uses named pipes instead.
+ * a temporary symlink.
+ *
+ * Windows uses named pipes, which are not in any directory. The listener picks a random name, and writes it to a file in the
+ * socket's place. So each spelling of the path finds the pipe, and another user cannot create it in advance.
  */
-import { createHash } from 'node:crypto'
-import { chmodSync, mkdtempSync, renameSync, rmSync, statSync, symlinkSync } from 'node:fs'
+import { randomUUID } from 'node:crypto'
+import {
+  chmodSync,
+  mkdtempSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { basename, dirname, join, resolve } from 'node:path'
+import { retryWhileBusy } from './busy-files.ts'
 
 /** The smallest limit is that of macOS, 104 with the zero at the end. */
 const NAME_BYTES_MAX = 103
+const PIPES = String.raw`\\.\pipe\millrace-`
 
 interface ShortName {
   readonly name: string
@@ -18,7 +32,7 @@ interface ShortName {
 
 export function connectName(path: string): ShortName {
   const forget = (): void => undefined
-  if (process.platform === 'win32') return { name: pipeOf(path), forget }
+  if (process.platform === 'win32') return { name: PIPES + pipeIdIn(path), forget }
   if (Buffer.byteLength(path) <= NAME_BYTES_MAX) return { name: path, forget }
   const directory = mkdtempSync(join(tmpdir(), 'millrace-'))
   symlinkSync(dirname(resolve(path)), join(directory, 's'))
@@ -31,20 +45,26 @@ export function connectName(path: string): ShortName {
 interface ListenName {
   readonly name: string
   /** Restricts the socket to its owner, and moves it to its final path. No client can connect before that. */
-  show(): void
+  show(): Promise<void>
   remove(): void
 }
 
 export function listenName(path: string): ListenName {
-  if (process.platform === 'win32')
-    return { name: pipeOf(path), show: () => undefined, remove: () => undefined }
+  if (process.platform === 'win32') {
+    const id = randomUUID()
+    return {
+      name: PIPES + id,
+      show: () => retryWhileBusy(async () => writeFileSync(path, id)),
+      remove: () => forgetPipe(path, id),
+    }
+  }
   const early = `${path}.new`
   let made: string | undefined
   rmSync(early, { force: true })
   const { name, forget } = connectName(early)
   return {
     name,
-    show: () => {
+    show: async () => {
       forget()
       chmodSync(early, 0o600)
       renameSync(early, path)
@@ -64,6 +84,19 @@ function identityOf(path: string): string | undefined {
   return stats === undefined ? undefined : `${stats.dev} ${stats.ino}`
 }
 
-function pipeOf(path: string): string {
-  return `\\\\.\\pipe\\millrace-${createHash('sha256').update(resolve(path)).digest('hex')}`
+/** Without a valid file, returns an id that no pipe has. The connection is then refused, as with a missing socket. */
+function pipeIdIn(path: string): string {
+  try {
+    return /^[\da-f-]{36}$/.exec(readFileSync(path, 'latin1'))?.[0] ?? randomUUID()
+  } catch {
+    return randomUUID()
+  }
+}
+
+function forgetPipe(path: string, id: string): void {
+  try {
+    if (pipeIdIn(path) === id) rmSync(path)
+  } catch {
+    // Another program has the file open. The next owner overwrites it.
+  }
 }

@@ -9,6 +9,7 @@ import {
   ObjectStoreError,
   type ObjectStoreErrorCode,
 } from '../../object-store.ts'
+import { retryWhileBusy } from '../busy-files.ts'
 import { nodeDisk } from '../disk.ts'
 import {
   type Entry,
@@ -21,7 +22,8 @@ import {
 } from './calls.ts'
 
 const NO_LINKS = 'use a file system that has hard links, and mount no other one inside the archive'
-const NO_LINKS_ERRNOS = ['EPERM', 'ENOTSUP', 'ENOSYS']
+/** `EISDIR` is Node's name for the answer of Windows on FAT and exFAT. */
+const NO_LINKS_ERRNOS = ['EPERM', 'ENOTSUP', 'ENOSYS', 'EISDIR']
 const REMEDIES: Readonly<Record<string, readonly [ObjectStoreErrorCode, string]>> = {
   ENOSPC: ['full', 'free space on its volume'],
   EDQUOT: ['full', 'free space on its volume, or raise the quota'],
@@ -79,7 +81,7 @@ export function directoryStore(root: string, { isOnlyWriter = false }: Directory
     if (performance.now() - sweptAt < LEFTOVER_AGE_MS) return
     sweptAt = performance.now()
     for (const name of (await fs.readdir(root)).filter(isTemporary)) {
-      const stats = await unlessAbsent(fs.stat(join(root, name)))
+      const stats = await unlessAbsent(retryWhileBusy(() => fs.stat(join(root, name))))
       if (stats !== undefined && Date.now() - stats.mtimeMs > LEFTOVER_AGE_MS)
         await fs.rm(join(root, name), { force: true })
     }
@@ -88,14 +90,14 @@ export function directoryStore(root: string, { isOnlyWriter = false }: Directory
   /** Unlike `rename`, `link` never replaces a file. */
   async function linkOrRename(temporary: string, path: string): Promise<'created' | 'exists'> {
     try {
-      await fs.link(temporary, path)
+      await retryWhileBusy(() => fs.link(temporary, path))
       return 'created'
     } catch (error) {
       if (!isOnlyWriter || !NO_LINKS_ERRNOS.includes(errnoOf(error))) throw error
     }
     return renames.run(path, async () => {
       if ((await unlessAbsent(fs.stat(path))) !== undefined) return 'exists'
-      await fs.rename(temporary, path)
+      await nodeDisk.rename(temporary, path)
       return 'created'
     })
   }
@@ -105,7 +107,7 @@ export function directoryStore(root: string, { isOnlyWriter = false }: Directory
       try {
         if (attempt > 1) {
           for (const parent of parentsOf(name).reverse())
-            await fs.mkdir(join(root, parent), 0o700).catch(ignore('EEXIST'))
+            await retryWhileBusy(() => fs.mkdir(join(root, parent), 0o700)).catch(ignore('EEXIST'))
         }
         return await linkOrRename(temporary, join(root, name))
       } catch (error) {
@@ -119,14 +121,17 @@ export function directoryStore(root: string, { isOnlyWriter = false }: Directory
   /** In several calls, because a directory on NFS can have more files than one call has time for. */
   async function entriesOf(prefix: string, signal: AbortSignal | undefined): Promise<Entry[]> {
     const action = `list ${prefix || 'objects'}`
-    const all = (await call(action, signal, () => unlessAbsent(fs.readdir(join(root, prefix))))) ?? []
+    const all =
+      (await call(action, signal, () =>
+        unlessAbsent(retryWhileBusy(() => fs.readdir(join(root, prefix)))),
+      )) ?? []
     // The root of a volume has it, and only the superuser may read it.
     const names = all.filter((name) => prefix !== '' || name !== 'lost+found')
     const entries: Entry[] = []
     for (let at = 0; at < names.length; at += STATS_PER_CALL)
       await call(action, signal, async () => {
         for (const name of names.slice(at, at + STATS_PER_CALL)) {
-          const stats = await unlessAbsent(fs.stat(join(root, prefix, name)))
+          const stats = await unlessAbsent(retryWhileBusy(() => fs.stat(join(root, prefix, name))))
           if (stats !== undefined) entries.push({ name, bytes: stats.isDirectory() ? undefined : stats.size })
         }
       })
@@ -156,7 +161,7 @@ export function directoryStore(root: string, { isOnlyWriter = false }: Directory
             await unlessAbsent(nodeDisk.syncDirectory(dirname(join(root, path))))
           return outcome
         } finally {
-          await fs.unlink(temporary).catch(() => undefined)
+          await retryWhileBusy(() => fs.unlink(temporary)).catch(() => undefined)
         }
       }),
 
@@ -179,7 +184,7 @@ export function directoryStore(root: string, { isOnlyWriter = false }: Directory
 
     remove: (name, wait) =>
       call(`remove ${name}`, wait?.signal, async () => {
-        await unlessAbsent(fs.unlink(join(root, name)))
+        await unlessAbsent(retryWhileBusy(() => fs.unlink(join(root, name))))
         try {
           for (const parent of parentsOf(name)) await fs.rmdir(join(root, parent)).catch(ignore('ENOENT'))
         } catch {

@@ -33,7 +33,8 @@ export function loginCommand(terminal: Terminal): Command {
 export function logoutCommand(terminal: Terminal): Command {
   const command = new Command('logout').description('delete the saved credentials for a server')
   return addServerOption(command).action(async ({ server }: ServerOption) => {
-    if (!saveLogin(server, undefined)) throw new CommandError(Exit.notFound, `Not logged in to ${server}`)
+    if (!(await saveLogin(server, undefined)))
+      throw new CommandError(Exit.notFound, `Not logged in to ${server}`)
     terminal.note(`Logged out of ${server}`)
   })
 }
@@ -53,7 +54,7 @@ async function login(terminal: Terminal, name: string | undefined, options: Logi
   const credentials = options.credentials ?? (await askFor(terminal, name, options))
   const store = await connect(server, { tls: readTls(options), credentials })
   await store.close()
-  saveLogin(server, credentials)
+  await saveLogin(server, credentials)
   terminal.note(`Logged in to ${server}. Credentials saved in ${pathOfLogins()}`)
   if (/^tcp:\/\/(?!127\.|localhost|\[::1\])/i.test(server))
     terminal.note(

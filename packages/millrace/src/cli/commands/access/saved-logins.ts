@@ -2,6 +2,7 @@
 import { chmodSync, mkdirSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { dirname, join } from 'node:path'
+import { retryWhileBusy } from '../../../base/node/busy-files.ts'
 import { textOfFile } from '../../../base/parsing/text.ts'
 import type { Credentials } from '../../../client/wire/credentials.ts'
 import { CommandError, codeOf, Exit } from '../../exit.ts'
@@ -17,7 +18,7 @@ export function credentialsFor(server: string): Credentials | undefined {
 }
 
 /** Undefined `credentials` delete the saved login. Returns whether one existed before. */
-export function saveLogin(server: string, credentials: Credentials | undefined): boolean {
+export async function saveLogin(server: string, credentials: Credentials | undefined): Promise<boolean> {
   const { [keyOf(server)]: before, ...others } = readLogins()
   if (before === undefined && credentials === undefined) return false
   const logins = credentials === undefined ? others : { ...others, [keyOf(server)]: credentials }
@@ -26,7 +27,7 @@ export function saveLogin(server: string, credentials: Credentials | undefined):
     mkdirSync(dirname(path), { recursive: true, mode: 0o700 })
     writeFileSync(`${path}.new`, `${JSON.stringify(logins, undefined, 2)}\n`, { mode: 0o600 })
     chmodSync(`${path}.new`, 0o600)
-    renameSync(`${path}.new`, path)
+    await retryWhileBusy(async () => renameSync(`${path}.new`, path))
   } catch (error) {
     throw new CommandError(Exit.failed, `Cannot write ${path}: ${(error as Error).message}. ${NO_HOME}`)
   }

@@ -164,7 +164,7 @@ async function replacePassword(run: Run<PasswordOptions>, name: string): Promise
     terminal.note(`${name} can no longer use SCRAM. To allow it, set the password again with --scram.`)
   await printPassword(run, { user: name, password, done: `Changed the password of ${name}` })
   if (oldPassword !== undefined && options.credentials === undefined)
-    saveLogin(server, { user: name, password })
+    await saveLogin(server, { user: name, password })
 }
 
 /** Resolves with undefined for `--certificate`. */
