@@ -27,7 +27,7 @@ import { needApicurio, needJq, needKafkaBroker } from '../interop/migration/sour
 import { needCollector, needPromtool, needStatsdExporter } from '../interop/monitoring/programs.ts'
 import { needNginx } from '../interop/nginx/nginx.ts'
 import { needPostgres } from '../interop/postgres/server.ts'
-import { needBundlers } from '../interop/platforms/peers.ts'
+import { needBundlers, needWine } from '../interop/platforms/peers.ts'
 import { needPython } from '../interop/python.ts'
 import { needRust } from '../interop/rust.ts'
 import { needSchemaRegistry } from '../interop/schema-registry/registry.ts'
@@ -85,6 +85,7 @@ export type PeerName =
   | 'prometheus'
   | 'statsd-exporter'
   | 'otel-collector'
+  | 'wine'
 
 const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Promise<unknown> }>> = {
   actionlint: {
@@ -132,6 +133,7 @@ const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Prom
   prometheus: { needs: 'apt-get, or prometheus and promtool on the PATH', install: needPromtool },
   'statsd-exporter': { needs: 'Go', install: needStatsdExporter },
   'otel-collector': { needs: 'Go 1.26 or newer', install: needCollector },
+  wine: { needs: 'npm on x86-64, and the package wine64 or apt-get as root', install: needWine },
 }
 
 const names = process.argv.slice(2)

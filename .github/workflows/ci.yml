@@ -48,6 +48,52 @@ jobs:
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run
 
+  tarball:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 24
+          cache: npm
+      - run: npm ci
+      - run: npm run build
+      - run: mv "$(npm pack --silent ./dist/package)" millrace.tgz
+      - uses: actions/upload-artifact@v6
+        with:
+          name: tarball
+          path: millrace.tgz
+          retention-days: 3
+
+  # The cases of `test:full windows`, on the real systems.
+  platforms:
+    needs: tarball
+    runs-on: ${{ matrix.system }}
+    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        system: [macos-15, windows-2025]
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+          sparse-checkout: |
+            interop/platforms
+            scripts/package
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 24
+      - uses: actions/download-artifact@v7
+        with:
+          name: tarball
+      - run: node interop/platforms/run.ts
+        env:
+          TEST_TARBALL: millrace.tgz
+
   docs:
     runs-on: ubuntu-24.04
     timeout-minutes: 20

@@ -45,6 +45,20 @@ jobs:
       - run: npm ci
       - run: npm run test:full -- simulations --shard ${{ matrix.shard }}/${{ strategy.job-total }}
 
+  bundlers:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 24
+          cache: npm
+      - run: npm ci
+      - run: npm run test:full bundlers
+
   audit:
     runs-on: ubuntu-24.04
     timeout-minutes: 10
