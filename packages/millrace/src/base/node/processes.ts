@@ -66,7 +66,8 @@ export const nodeProcesses: Processes = {
       // If the worker has died, `close` reports why.
       send: (message) => void child.send(message as object, () => undefined),
       setKeepsAlive(keepsAlive) {
-        for (const handle of [child, child.channel]) handle?.[keepsAlive ? 'ref' : 'unref']()
+        // Bun's channel lacks these methods.
+        for (const handle of [child, child.channel]) handle?.[keepsAlive ? 'ref' : 'unref']?.()
       },
       end: () => end(),
     }
