@@ -56,7 +56,9 @@ test('ingest: polls an idle source without writing, and resolves on a stop', asy
     'rows',
     (cursor, step) => {
       writeLate = () => step.write(store.stream('shop/out'), 1)
-      return ++calls % 2 === 0 ? cursor : void writeLate()
+      if (++calls % 2 === 0) return cursor
+      writeLate()
+      return undefined
     },
     { pollMs: 2000, signal: stop.signal },
   )

@@ -1,5 +1,6 @@
 /** `stream.schedule()`: a relay whose source is the server's clock, so that replicas agree on the time. */
 import { pause } from '../../base/concurrency/waiting.ts'
+import { dateOf } from '../../base/date.ts'
 import { parseScopedName } from '../../protocol/names.ts'
 import { invalidArgument, MillraceError } from '../errors.ts'
 import { checkOptions, untilStopped } from '../options.ts'
@@ -148,7 +149,7 @@ class Scheduler<T> {
     this.#dueMs = context.host.clock.monotonicMs() + (tickMs - nowMs)
     let after: Cursor | undefined
     for (; tickMs <= nowMs; tickMs = ticks.after(tickMs)) {
-      step.write(stream, await value(new Date(tickMs)))
+      step.write(stream, await value(dateOf(tickMs)))
       after = { ...expression, lastMs: tickMs }
     }
     return after

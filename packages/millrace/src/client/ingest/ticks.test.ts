@@ -17,7 +17,11 @@ const CHANGES = {
 const EXPRESSIONS = [
   ...['* *', '0 *', '30 *', '15,45 *', '0 2,14', '0,30 0,1,2,3,23'].map((time) => `${time} * * *`),
   ...[23, 0, 1, 2, 3].flatMap((hour) => [0, 15, 30, 59].map((minute) => `${minute} ${hour} * * *`)),
-  ...['30 23 * * 6', '30 23 * * 0', '0 0 * * 0', '30 0 * * 6', '0 * * * 0'],
+  '30 23 * * 6',
+  '30 23 * * 0',
+  '0 0 * * 0',
+  '30 0 * * 6',
+  '0 * * * 0',
 ]
 
 /** Walks through the minutes. A fixed time ticks when the local clock first reaches or passes it, and others whenever it shows them. */

@@ -1,5 +1,6 @@
 /** The times of a cron expression, in milliseconds since 1970. Only schedules load this module. */
 import { Cron } from 'croner'
+import { dateOf } from '../../base/date.ts'
 import { invalidArgument } from '../errors.ts'
 
 const DAY_MS = 86_400_000
@@ -37,12 +38,12 @@ export class Ticks {
 
   /** The first tick after a time. */
   after(ms: number): number {
-    return Math.min(this.#cron.nextRun(new Date(ms))?.getTime() ?? Infinity, this.#skippedAfter(ms))
+    return Math.min(this.#cron.nextRun(dateOf(ms))?.getTime() ?? Infinity, this.#skippedAfter(ms))
   }
 
   /** croner drops a fixed time in a gap that ends at midnight, as in Greenland. This is that midnight, or Infinity. */
   #skippedAfter(ms: number): number {
-    const localMs = this.#local?.nextRun(new Date(ms + this.#offsetAt(ms)))?.getTime()
+    const localMs = this.#local?.nextRun(dateOf(ms + this.#offsetAt(ms)))?.getTime()
     if (localMs === undefined) return Infinity
     const midnight = (Math.floor(localMs / DAY_MS) + 1) * DAY_MS
     const endMs = midnight - this.#offsetAt(midnight + DAY_MS)

@@ -115,7 +115,7 @@ export class Calls {
           }
     const [first, second, ...rest] = args
     if (key === 'ingest') return [first, counted(second), ...rest]
-    if (key === 'schedule' && second instanceof Object && 'value' in second)
+    if (key === 'schedule' && typeof second === 'object' && second !== null && 'value' in second)
       return [first, { ...second, value: counted(second.value) }]
     return args
   }
