@@ -2,6 +2,7 @@
  * Two sites that use every stored format: the cluster `eu`, and the server `us` with an archive. `npm run fixture` saves their
  * buckets, directories and backups. A feature that stores something belongs in `writeDeployment`, and in `useDeployment`.
  */
+import { rejects } from 'node:assert/strict'
 import { hashPassword } from '../../access/password-hash.ts'
 import { newScramVerifier, scramPasswordHash } from '../../access/scram.ts'
 import { digestOfToken, newToken, showTokenKey } from '../../access/tokens.ts'
@@ -11,6 +12,7 @@ import { permissionOn } from '../../protocol/access/access-list.ts'
 import { longsOfUuid, parseUuid } from '../../protocol/uuid.ts'
 import { CLEANING_MS, DAY_MS } from '../combined/run.ts'
 import { SCOPE, scoped, Site } from '../combined/site.ts'
+import { copyRows, stored } from '../harness/relays.ts'
 import { collect, untagged } from '../harness/values.ts'
 import type { Value } from '../kafka/history.ts'
 import { Producer } from '../kafka/producer.ts'
@@ -63,6 +65,7 @@ export async function writeDeployment(world: World): Promise<string[]> {
   await world.sleep(2 * CLEANING_MS)
   await eu.mirror('forked').promote({ force: true })
   await writeEras(world, eu, us)
+  await writeRelays(world, eu)
   // A stop saves checkpoints.
   await us.server.close()
   await us.crash()
@@ -259,6 +262,41 @@ async function useEras(eu: Site, us: Site): Promise<object> {
   return { jobIds: jobs.map(({ id }) => id), later: later.map(({ value }) => value.id) }
 }
 
+/** A cursor with a conflict that stands, and with a second output that is deleted later. Also a schedule. */
+async function writeRelays(world: World, { store }: Site): Promise<void> {
+  await copyRows(store, 1, { to: () => ['shop/out', 'shop/kept', 'shop/gone'] })
+  await store.stream('shop/out').delete()
+  await rejects(copyRows(store, 2), { code: 'conflict' })
+  await store.stream('shop/gone').delete()
+  await tickFor(world, store)
+}
+
+async function tickFor(world: World, store: Site['store']): Promise<void> {
+  const stop = new AbortController()
+  const options = { cron: '0 0 1 1 *', value: Number, signal: stop.signal }
+  await Promise.all([
+    store.stream('shop/years').schedule('new', options),
+    world.sleep(3000).then(() => stop.abort()),
+  ])
+}
+
+async function useRelays(world: World, { store }: Site): Promise<object> {
+  const copy = (count: number, ...to: string[]): Promise<string> =>
+    copyRows(store, count, { to: () => to }).then(
+      () => 'copied',
+      ({ code }: { code: string }) => code,
+    )
+  const outcomes = [await copy(2, 'shop/kept')]
+  await store.table('shop/cursors').update('rows', (row) => row)
+  outcomes.push(await copy(2, 'shop/out', 'shop/kept'), await copy(3, 'shop/gone'))
+  await tickFor(world, store)
+  const schedules = (await collect(store.table('shop/schedules').entries())).map(({ key, value }) => [
+    key,
+    value,
+  ])
+  return { outcomes, kept: await stored(store, 'shop/kept'), schedules }
+}
+
 async function useFormat10(eu: Site): Promise<object> {
   const { store } = eu
   const stream = eu.stream('a_1')
@@ -341,6 +379,7 @@ export async function useDeployment(world: World): Promise<unknown> {
       format10: await useFormat10(eu),
       kinds: await useKinds(world, eu),
       orderedQueue: await useOrderedQueue(eu),
+      relays: await useRelays(world, eu),
       eras: await useEras(eu, us),
     }),
     mirrors: await useMirrors(world, eu, us),
