@@ -13,9 +13,9 @@ import { startSlowBucket } from './servers/slow-bucket.ts'
 
 const DELAY_MS = 60
 const RELAY = `
-  import { connect } from 'millrace'
-  import { openDatabase } from './database.ts'
-  import { relay } from './outbox.ts'
+  import { connect } from "millrace"
+  import { openDatabase } from "./database.ts"
+  import { relay } from "./outbox.ts"
   const store = await connect(process.argv[1])
   const rows = store.stream('bench/rows', { key: (row) => row.key })
   await relay(openDatabase(process.argv[2]), store.table('bench/cursors'), rows, new AbortController().signal)`
