@@ -86,7 +86,7 @@ async function wholeLife({ orders, other }: Scene): Promise<void> {
   assert.deepEqual(await idsOf(orders.read({ until: 'tail' })), range(100, 200))
   await orders.update({ scaling: { eventsPerSecond: 100, segmentsMin: 2 }, tags: { a: '' } })
   const policy = { scaling: { eventsPerSecond: 100, segmentsMin: 2 }, tags: { a: '' } }
-  assert.deepEqual((await other.info()).policy, policy)
+  assert.deepEqual((await other.info()).policy, { ...policy, metadata: false })
   await orders.seal()
   await refused(other.write({ id: 0, customer: 'late' }), 'stream-sealed')
   await refused(other.scale(2), 'stream-sealed')

@@ -90,7 +90,7 @@ for (const [kind, create] of Object.entries(KINDS)) {
     )
     deepStrictEqual([dead[0]!.raw.key, dead[0]!.raw.headers[0]], [key, { name: 'a', value: key }])
     strictEqual(JSON.stringify(events[0]!.headers), '{"a":"last","__proto__":""}')
-    await store.stream('a/plain').create()
+    await store.stream('a/plain').create({ metadata: false })
     await rejects(
       log.group('h').consume(() => Promise.reject(new Error('no')), { ...options, deadLetter: 'a/plain' }),
       namesPolicy,
@@ -111,10 +111,10 @@ for (const [kind, create] of Object.entries(KINDS)) {
   })
 }
 
-test('envelopes: a missing stream gets metadata if its first events need it', async () => {
+test('envelopes: a missing stream gets metadata from every kind of write', async () => {
   await using store = await testStore()
   const writes: ((log: Stream<number>) => Promise<unknown>)[] = [
-    (log) => Promise.all([log.write(1, { key: 'k' }), log.write(2, { headers })]),
+    (log) => log.write(1, { key: 'k' }),
     (log) => log.write(1, { key: 'k', time, idempotencyKey: 'once' }),
     (log) => log.remove('k'),
     async (log) => {
@@ -128,13 +128,17 @@ test('envelopes: a missing stream gets metadata if its first events need it', as
       await write(log)
       strictEqual((await eventsOf(log))[0]!.key, 'k')
     }
-  await rejects(store.stream('a/plain', { create: {} }).write(1, { headers }), /fixed at creation/)
+  await rejects(
+    store.stream('a/plain', { create: { metadata: false } }).write(1, { headers }),
+    /fixed at creation/,
+  )
 })
 
 for (const [kind, create] of Object.entries(KINDS)) {
   test(`envelopes: a handle for a ${kind} with keys writes nothing to a plain stream`, async () => {
     await using store = await testStore()
     const [plain, log] = [store.stream('a/log'), store.stream('a/log', { create })]
+    await plain.create({ metadata: false })
     await plain.write(0)
     const writer = log.writer()
     const ifTail = await plain.cut('tail')
@@ -167,6 +171,7 @@ for (const [kind, create] of Object.entries(KINDS)) {
       deepStrictEqual(await pairsOf(admin), ['k=2'])
       await admin.delete()
     }
+    await admin.create({ metadata: false })
     await admin.write(3)
     await writer.push(4)
     await rejects(writer.close(), failsWith('conflict'))
@@ -177,7 +182,7 @@ for (const [kind, create] of Object.entries(KINDS)) {
 
 test('envelopes: a plain stream refuses metadata, and stores the writes around it', async () => {
   await using store = await testStore()
-  const log = store.stream<number>('a/log', { create: {} })
+  const log = store.stream<number>('a/log', { create: { metadata: false } })
   for (const n of [0, 2])
     await Promise.all([
       log.write(n, { key: 'k', headers: {} }),
@@ -206,6 +211,7 @@ test('envelopes: a plain stream refuses metadata, and stores the writes around i
 test('envelopes: writes follow a stream that is created again with another kind', async () => {
   await using store = await testStore()
   const log = store.stream<number>('a/log')
+  await log.create({ metadata: false })
   await log.write(0)
   for (const first of [{}, { headers }]) {
     await log.delete()
@@ -213,7 +219,7 @@ test('envelopes: writes follow a stream that is created again with another kind'
     await log.write(1, { key: 'k', ...first })
     deepStrictEqual(await pairsOf(log), ['k=1'])
     await log.delete()
-    await log.create()
+    await log.create({ metadata: false })
     await Promise.all([rejects(log.write(2, { headers }), namesPolicy), log.write(3, { key: 'k' })])
     deepStrictEqual(await pairsOf(log), ['=3'])
   }
@@ -221,7 +227,7 @@ test('envelopes: writes follow a stream that is created again with another kind'
 
 test('envelopes: an alias can point to either kind, and a set can mix them', async () => {
   await using store = await testStore()
-  await store.stream('a/log-1').create()
+  await store.stream('a/log-1').create({ metadata: false })
   await store.stream('a/log-2').create(METADATA)
   for (const [n, target] of ['a/log-1', 'a/log-2', 'a/log-1'].entries()) {
     await store.alias('a/now').point(target)

@@ -42,7 +42,7 @@ function order(id: number, customer = `customer ${id % 7}`): Order {
 test(
   'store: the first write creates the stream, and its events can be read',
   withStore(async (store) => {
-    const orders = store.stream<Order>('shop/orders', byCustomer)
+    const orders = store.stream<Order>('shop/orders', { ...byCustomer, create: { metadata: false } })
     strictEqual(orders.name, 'shop/orders')
     await orders.write(order(1, 'ada'))
     await orders.writeAll([order(2, 'bob'), order(3, 'ada')])
@@ -121,7 +121,7 @@ test(
 test(
   'store: an event is printed, copied and sent on with its key and pointer, and one without a usable key is delivered, too',
   withStore(async (store) => {
-    const orders = store.stream<Order>('shop/orders', byCustomer)
+    const orders = store.stream<Order>('shop/orders', { ...byCustomer, create: { metadata: false } })
     await orders.write(order(1))
     for await (const event of orders.read({ until: 'tail' })) {
       const { key, pointer } = event
@@ -335,6 +335,7 @@ test(
   withStore(async (store) => {
     const orders = store.stream<Order>('shop/orders', byCustomer)
     const policy = {
+      metadata: false,
       scaling: { segments: 2 },
       retention: { ageMs: 3_600_000 },
       tags: { kind: 'money', area: 'eu' },
@@ -432,7 +433,7 @@ test(
     for (let i = 0; i < 40; i++) await free.write(i, i % 2 === 0 ? { key: 'even' } : {})
     const even: number[] = []
     for await (const { key, value } of free.read({ until: 'tail' })) {
-      strictEqual(key, undefined)
+      strictEqual(key, value % 2 === 0 ? 'even' : undefined)
       if (value % 2 === 0) even.push(value)
     }
     deepStrictEqual(
@@ -471,6 +472,7 @@ test(
   withStore(async (store) => {
     const text = store.stream<string>('shop/mixed', {
       key: null,
+      create: { metadata: false },
       codec: { encode: (value) => Buffer.from(value), decode: (value) => Buffer.from(value).toString() },
     })
     await text.writeAll(['1', 'two', '3'])
@@ -630,7 +632,7 @@ test(
     await orders.update({ tags: { width: 'wide' } })
     const info = await orders.info()
     deepStrictEqual(info.topology, topology)
-    deepStrictEqual(info.policy, { scaling: { segments: 1 }, tags: { width: 'wide' } })
+    deepStrictEqual(info.policy, { metadata: true, scaling: { segments: 1 }, tags: { width: 'wide' } })
     strictEqual((await orders.scale(2)).segments.length, 2)
     await orders.update({ scaling: { segments: 1 } })
     strictEqual((await orders.info()).topology.segments.length, 1)

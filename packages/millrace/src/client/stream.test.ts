@@ -46,7 +46,7 @@ test(
     await orders.update({ tags: { width: 'wide' } })
     const info = await orders.info()
     deepStrictEqual(info.topology, topology)
-    deepStrictEqual(info.policy, { scaling: { segments: 8 }, tags: { width: 'wide' } })
+    deepStrictEqual(info.policy, { metadata: false, scaling: { segments: 8 }, tags: { width: 'wide' } })
     await orders.update({ scaling: { segments: 2 } })
     strictEqual((await orders.info()).topology.segments.length, 2)
   }),
@@ -61,7 +61,7 @@ test(
       orders.update({ tags: policy.tags }),
       other('another').update({ scaling: policy.scaling }),
     ])
-    deepStrictEqual((await orders.info()).policy, policy)
+    deepStrictEqual((await orders.info()).policy, { ...policy, metadata: false })
 
     // Through one store, neither is lost even if the controller takes longer for the second one.
     let delayMs = 0
@@ -70,7 +70,7 @@ test(
     }
     const next = { scaling: { segments: 3 }, tags: { age: 'newer' } }
     await Promise.all([orders.update({ tags: next.tags }), orders.update({ scaling: next.scaling })])
-    deepStrictEqual((await orders.info()).policy, next)
+    deepStrictEqual((await orders.info()).policy, { ...next, metadata: false })
   }),
 )
 

@@ -29,7 +29,7 @@ function withOrders(scenario: (scene: Scene) => Promise<void>): () => Promise<vo
   return async () =>
     void (await simulate(1, async (world) => {
       world.network.conditions.rechunkChance = 0
-      const server = await securedServer(world, USERS)
+      const server = await securedServer(world, USERS, { defaultKind: 'plain' })
       const store = server.connect('ada')
       const orders = store.stream('shop/orders', { key: () => 'key', codec: codecs.text })
       await scenario({ world, server, store, orders })
@@ -194,7 +194,7 @@ test(
     const name = (await filesIn(tree, LINES))[0]!.path.at(-1)!
     strictEqual(await textOf(tree, await tree.follow(['_jsonl', 'shop', 'current', name])), linesOf(['old']))
 
-    await store.stream('shop/next', { key: null }).create()
+    await store.stream('shop/next', { key: null }).create({ metadata: false })
     await store.alias('shop/current').switch('shop/next')
     await world.sleep(FRESH_MS)
     deepStrictEqual((await tree.follow(['shop', 'current'])).path, ['shop', 'next'])

@@ -87,7 +87,7 @@ test('retention: an impossible subscriber position counts as having read nothing
     await simulate('overtaken', async (world) => {
       const { store, server, close } = await embeddedStore(world.node('a').host)
       const orders = store.stream<string>('shop/orders', { key: (value) => `${Number(value) % 10}` })
-      await orders.create({ scaling: { segments: 1 }, retention: { ageMs: MINUTE } })
+      await orders.create({ metadata: false, scaling: { segments: 1 }, retention: { ageMs: MINUTE } })
       const group = groupConfig('shop/billing', ['shop/orders'], { retentionType: GroupRetention.MANUAL })
       await server.controller.createReaderGroup(group)
       const values = Array.from({ length: 160 }, (_, n) => `${100 + n}`)
@@ -228,7 +228,10 @@ test('retention: a scope size limit deletes the oldest events across streams', a
     const scopeSizes = new Map([['shop', 100_000]])
     const { store, close } = await embeddedStore(world.node('a').host, { scopeSizes })
     const streamOf = (name: string, segments = 1): Stream<string> =>
-      store.stream<string>(name, { key: (value) => value, create: { scaling: { segments } } })
+      store.stream<string>(name, {
+        key: (value) => value,
+        create: { metadata: false, scaling: { segments } },
+      })
     const [old, busy, sealed, elsewhere] = [
       streamOf('shop/old'),
       streamOf('shop/busy', 3),
@@ -256,7 +259,7 @@ test('retention: a scope size limit deletes the oldest events across streams', a
   })
 })
 
-const SINGLE = { key: null, create: { scaling: { segments: 1 } } }
+const SINGLE = { key: null, create: { metadata: false, scaling: { segments: 1 } } }
 const SIZED = { scopeSizes: new Map([['shop', 100_000]]) }
 
 /** Creates a store with a stream that has 2 MB of events after a corrupt segment. */
@@ -334,7 +337,7 @@ test('retention: with limits by age and size, each deletes what is beyond it', a
   await simulate('both', async (world) => {
     const retention = { ageMs: 10 * MINUTE, bytes: 1000 }
     const { store, server, close } = await embeddedStore(world.node('a').host, { retention })
-    const orders = store.stream<string>('shop/orders', { key: null })
+    const orders = store.stream<string>('shop/orders', { key: null, create: { metadata: false } })
     const write = (count: number): Promise<void> => orders.writeAll(Array<string>(count).fill('x'.repeat(90)))
     const after = async (minutes: number): Promise<number> => {
       await world.sleep(minutes * MINUTE)
@@ -396,7 +399,11 @@ test('retention: the head ends exactly at the cut of a subscriber, also among ev
     await simulate('exact', async (world) => {
       const { store, server, close } = await embeddedStore(world.node('a').host)
       const orders = store.stream<string>('shop/orders', { key: null })
-      await orders.create({ scaling: { segments }, retention: { bytes: 90, bytesMax: 1000 } })
+      await orders.create({
+        metadata: false,
+        scaling: { segments },
+        retention: { bytes: 90, bytesMax: 1000 },
+      })
       const group = groupConfig('shop/billing', ['shop/orders'], { retentionType: GroupRetention.MANUAL })
       await server.controller.createReaderGroup(group)
       const keys = Array.from({ length: 20 }, (_, n) => `k${n}`)

@@ -288,7 +288,7 @@ test('web: notBefore is stored as the header that queues obey', async (t) => {
 
 test('web: a refused write does not fail the others of its batch', async (t) => {
   const { url, store } = await serveHttp(t)
-  await store.stream(NAME).create()
+  await store.stream(NAME).create({ metadata: false })
   const orders = webStore(t, url).stream(NAME)
   await Promise.all([
     orders.write(1),

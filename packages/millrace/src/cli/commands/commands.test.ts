@@ -45,6 +45,7 @@ test(
 test(
   'cli: --json prints binary events as base64, and the summary of write as JSON',
   withServer(async (run) => {
+    await run(['stream', 'create', 'bytes', '--no-metadata'])
     const written = await run(['write', 'bytes', '--json'], { input: Buffer.from([0xff, 10]) })
     const { ms, ...summary } = JSON.parse(written.stdout) as Record<string, unknown>
     deepStrictEqual(summary, { stream: 'default/bytes', events: 1, bytes: 1, durable: true })
@@ -269,6 +270,7 @@ test(
       policy: object
     }
     deepStrictEqual(info.policy, {
+      metadata: true,
       scaling: { eventsPerSecond: 100, segmentsMin: 2 },
       retention: { ageMs: 604_800_000 },
       tags: { colour: 'red' },
@@ -350,7 +352,7 @@ test(
   'cli: stream describe shows the event count, the oldest event and the next deletion',
   withServer(async (run) => {
     await run(['stream', 'create', 'shop/clicks', '--retention', '7d'])
-    await run(['stream', 'create', 'shop/sizes', '--retention', '1KiB'])
+    await run(['stream', 'create', 'shop/sizes', '--no-metadata', '--retention', '1KiB'])
     for (const stream of ['shop/clicks', 'shop/sizes']) await run(['write', stream], { input: 'one\ntwo\n' })
     const { stdout } = await run(['stream', 'describe', 'shop/clicks'])
     match(
@@ -378,6 +380,7 @@ test(
 test(
   'cli: groups can be created at a position, listed, described and deleted',
   withServer(async (run) => {
+    await run(['stream', 'create', 'demo/orders', '--no-metadata'])
     await run(['write', 'demo/orders'], { input: 'before\n' })
     const made = await run(['group', 'create', 'demo/late', 'demo/orders', '--from', 'tail'])
     deepStrictEqual([made.stdout, made.stderr], ['Created the group demo/late\n', ''])
@@ -410,6 +413,7 @@ test(
 test(
   'cli: delete asks for confirmation, and needs --yes without a terminal',
   withServer(async (run) => {
+    await run(['stream', 'create', 'demo/asked', '--no-metadata'])
     await run(['write', 'demo/asked'], { input: 'x\n' })
     const alone = await run(['stream', 'delete', 'demo/asked'])
     strictEqual(alone.status, 2)
@@ -565,6 +569,7 @@ test(
     )
     strictEqual(stdout, 'Updated the stream shop/orders. Its retention is now 2 seconds or 7 bytes\n')
     deepStrictEqual((JSON.parse((await stream('describe --json')).stdout) as { policy: object }).policy, {
+      metadata: true,
       scaling: { eventsPerSecond: 6, segmentsMin: 2 },
       retention: { ageMs: 2000, bytes: 7 },
       tags: { b: '', c: '1' },

@@ -61,7 +61,7 @@ test(
   withServer(async (run) => {
     await output(run, 'write new --header a=b=c --header d= --key-field 1', 'k\n')
     match(await output(run, 'read new --json'), /^\{"key":"k","headers":\{"a":"b=c","d":""\},"time":"/)
-    await output(run, 'stream create plain --segments 4')
+    await output(run, 'stream create plain --no-metadata --segments 4')
     match((await run(['write', 'plain', '--header', 'a=b'], { input: '1\n' })).stderr, /metadata: true/)
     match(
       (await run(['write', 'plain', '--records'], { input: '1\n' })).stderr,
@@ -101,7 +101,7 @@ test(
     match(await output(run, 'stream describe a'), /kind +compacted topic, 3 partitions/)
     await output(run, 'stream update a --no-compact')
     match(await output(run, 'stream describe a'), /kind +topic, 3 partitions/)
-    await output(run, 'stream create b')
+    await output(run, 'stream create b --no-metadata')
     ok((await run(['stream', 'update', 'b', '--metadata'])).status !== 0)
     await output(run, 'group create g b --kafka')
     match(await output(run, 'stream describe b'), /plain stream.*Keys do not cross protocols.*stored twice/s)
@@ -112,7 +112,7 @@ test(
   'cli: records keep their keys in a new stream, and a plain stream warns once',
   withServer(async (run) => {
     const input = '{"value":{"c":"a"}}\n{"key":"k","value":{"c":"b"}}\n{"key":"l","value":{"c":"c"}}\n'
-    await output(run, 'stream create plain')
+    await output(run, 'stream create plain --no-metadata')
     for (const [name, warnings] of [
       ['new', undefined],
       ['plain', 1],

@@ -7,6 +7,7 @@ test(
   withServer(async (run) => {
     const set = (verb: string, ...args: string[]) => run(['set', verb, 'shop/eu', ...args])
     const info = async (): Promise<unknown> => JSON.parse((await set('describe', '--json')).stdout)
+    await run(['stream', 'create', 'shop/eu-a', '--no-metadata'])
     for (const name of ['shop/eu-a', 'shop/us-a']) await run(['write', name], { input: `${name}\n` })
     strictEqual((await set('create')).status, 2)
     match((await set('create', '--prefix', 'eu-', '--retention', '1s', '--dry-run')).stdout, /1 member/)

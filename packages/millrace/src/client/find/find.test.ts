@@ -103,6 +103,7 @@ test('find: refuses a key that nothing stores, and the position of another strea
   await using store = await testStore()
   // Java's hash codes of these names are equal.
   const [log, other] = [store.stream<number>('a/v1'), store.stream<number>('a/to')]
+  for (const stream of [log, other]) await stream.create({ metadata: false })
   await Promise.all([log.write(1), other.write(1)])
   await rejects(read(log, { key: 'a' }), failsWith('unsupported', /stores no keys/))
   throws(() => log.read({ last: 1.5 }), failsWith('invalid-argument'))

@@ -57,7 +57,7 @@ test('quotas: bytes warn first, and are refused after a grace period that a cras
     const node = world.node('a')
     const first = await serve(node.host)
     const before = streamOf(first.store, 'shop/orders')
-    await before.create()
+    await before.create({ metadata: false })
     await first.store.scope('shop').update({ quota: { bytes: 5000, graceMs: 60_000 } })
     await before.writeAll(Array.from({ length: 10 }, () => KILOBYTE))
     await world.sleep(40_000)

@@ -32,7 +32,7 @@ test('http decoding: an event is decoded if the caller may see its schema, and o
   const users = { ada: 'prn::*,READ_UPDATE', ben: 'prn::/scope:shop/stream:orders,READ' }
   const served = await serveHttp(t, { users })
   const orders = served.store.stream('shop/orders', { key: null, codec: codecs.bytes })
-  await orders.create()
+  await orders.create({ metadata: false })
   const { id } = await register(served, 'orders-value', { schema: AVRO }, 'ada')
   const { id: secret } = await register(served, 'secret-value', { schema: '"string"' }, 'ada')
   const others = [framed(id, 2, 2), framed(999, 2), Buffer.from([0]), Buffer.from('{"n":1}'), Buffer.alloc(0)]

@@ -100,9 +100,17 @@ for (const policy of [{ metadata: true }, { partitions: 1 }, { compact: true }])
       deepStrictEqual(await answer(call(one(nth), { headers: { accept: 'application/json' } })), all[nth])
   })
 
+test('http records: a request that creates a plain stream stores none of its records if one needs metadata', async (t) => {
+  const { call } = await serveHttp(t, { defaultKind: 'plain' })
+  await refusal(call(`${EVENTS}?records=true`, { lines: [{ value: 1 }, { value: 2, time }] }), 400)
+  await answer(call(EVENTS, { json: 3 }))
+  deepStrictEqual((await linesOf(call(EVENTS))).map(recordIn), [{ value: 3 }])
+})
+
 test('http records: a plain stream refuses metadata, and stores nothing of that request', async (t) => {
   const served = await serveHttp(t)
   const { call } = served
+  await answer(call(EVENTS.replace('/events', ''), { method: 'PUT', json: { metadata: false } }), 201)
   await answer(call(EVENTS, { json: 0 }))
   const transaction = await begin(served)
   for (const [path, headers] of [

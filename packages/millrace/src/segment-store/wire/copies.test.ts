@@ -132,7 +132,7 @@ test('read-only: writers, open transactions and merges of clients are refused wi
     const secured = await securedServer(world, {})
     const calls = inside(secured.server)
     const orders = secured.connect(undefined).stream('shop/orders', { key: null })
-    await orders.create({ scaling: { segments: 1 } })
+    await orders.create({ metadata: false, scaling: { segments: 1 } })
     await orders.write(1)
     const transaction = await orders.transaction()
     await transaction.write(2)

@@ -477,7 +477,7 @@ test(
 test(
   'metrics: counts what a group and each reader have read, across a scale but not a reset',
   scene(async ({ store, read }) => {
-    const orders = store.stream<number>('shop/orders', { key: null })
+    const orders = store.stream<number>('shop/orders', { key: null, create: { metadata: false } })
     await orders.writeAll([1, 2, 3])
     const group = orders.group('billing')
     const reader = group.reader({ id: 'first' })
@@ -537,7 +537,7 @@ test(
   'metrics: a writer has series until its connection closes or it has been idle for a minute',
   scene(async ({ connect, world, read }) => {
     const store = connect()
-    const orders = store.stream<number>('shop/orders', { key: null })
+    const orders = store.stream<number>('shop/orders', { key: null, create: { metadata: false } })
     await orders.writeAll([1, 2, 3])
     const figures = await read('writer_')
     match(
@@ -562,7 +562,7 @@ test(
 test(
   'metrics: reports the bytes that wait for fsync, per stream and writer',
   scene(async ({ store, server, read }) => {
-    const orders = store.stream<number>('shop/orders', { key: null })
+    const orders = store.stream<number>('shop/orders', { key: null, create: { metadata: false } })
     await orders.write(1)
     const container = server.store.containerOf('shop/orders/0.#epoch.0')
     const whenDurable = container.whenDurable.bind(container)

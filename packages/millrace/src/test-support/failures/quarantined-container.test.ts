@@ -45,14 +45,17 @@ function pairOf(
   const store = createStore({ host, controller, report })
   return store.stream<string>('shop/orders', {
     key: (value) => value[0]!,
-    create: { scaling: { segments: 2 } },
+    create: { metadata: false, scaling: { segments: 2 } },
   })
 }
 
 /** The only key is the empty one, so all events have an order. */
 function ordersOf(host: Host, controller = connectLocalController(host, CONTROLLER)): Stream<string> {
   const store = createStore({ host, controller })
-  return store.stream<string>('shop/orders', { key: () => '', create: { scaling: { segments: 1 } } })
+  return store.stream<string>('shop/orders', {
+    key: () => '',
+    create: { metadata: false, scaling: { segments: 1 } },
+  })
 }
 
 /** `before` may delay or fail each successor lookup. */

@@ -21,7 +21,10 @@ import { isServerFault } from './events.ts'
 type Users = Readonly<Record<string, string>>
 
 export interface HttpTestOptions
-  extends Pick<ServerOptions, 'maxConnections' | 'memoryBytes' | 'retention' | 'history' | 'archive'> {
+  extends Pick<
+    ServerOptions,
+    'maxConnections' | 'memoryBytes' | 'retention' | 'defaultKind' | 'history' | 'archive'
+  > {
   /** Enables authentication. */
   readonly users?: Users
   /** Also opens a Kafka port. */

@@ -53,7 +53,10 @@ export async function start(
     onEvent: (event) => events.push(event),
   })
   const store = createStore({ host: server.host, controller: server.connectController() })
-  const orders = store.stream<string>('shop/orders', { key: () => '', create: { scaling: { segments: 1 } } })
+  const orders = store.stream<string>('shop/orders', {
+    key: () => '',
+    create: { metadata: false, scaling: { segments: 1 } },
+  })
   const name = 'shop/orders/0.#epoch.0'
   return {
     server,

@@ -103,7 +103,7 @@ test(
   'dead letters: a stream that would lose them or send them in a circle is refused',
   withBroker(async (broker) => {
     const { store } = broker
-    await store.stream('default/plain').create()
+    await store.stream('default/plain').create({ metadata: false })
     await broker.createTopic('compacted', 1, { 'cleanup.policy': 'compact' })
     await store.stream('target').create({ metadata: true })
     await store.alias('default/alias').point('default/target')

@@ -23,7 +23,7 @@ test('verify and inspect: take a cluster, its backup, and the server restored fr
     ]
     {
       await using store = await open(`${root}/old`)
-      await store.stream('shop/orders', { key: null }).write('tea')
+      await store.stream('shop/orders', { key: null, create: { metadata: false } }).write('tea')
       await store
         .stream('shop/local', { key: null, create: { tiering: { archiveAfterMs: 'never' } } })
         .write('milk')

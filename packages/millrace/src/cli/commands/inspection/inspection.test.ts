@@ -24,7 +24,7 @@ async function modificationTimes(directory: string): Promise<unknown[]> {
 
 async function withOrders(data: string): Promise<Awaited<ReturnType<typeof open>>> {
   const store = await open(data)
-  const orders = store.stream<string>('shop/orders', { key: null })
+  const orders = store.stream<string>('shop/orders', { key: null, create: { metadata: false } })
   for (const value of ['first', 'precious', 'last']) await orders.write(value)
   return store
 }
@@ -123,7 +123,7 @@ test('inspect: reads a segment from the archive, which verify checks and a backu
       string,
     ]
     await using store = await open(data, { archive })
-    const orders = store.stream<string>('shop/orders', { key: null })
+    const orders = store.stream<string>('shop/orders', { key: null, create: { metadata: false } })
     await orders.write('old')
     await orders.update({ tiering: { archiveAfterMs: 0, keepLocalMs: 0 } })
     const describe = async (): Promise<Record<string, unknown>> =>

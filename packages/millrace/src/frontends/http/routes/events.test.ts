@@ -61,7 +61,7 @@ async function follow({ url }: ServedHttp, query = '', headers = {}) {
 test('events: JSON, NDJSON and bytes are stored as they are, and read back', async (t) => {
   const http = await serveHttp(t)
   const { call, store } = http
-  await store.stream('shop/orders', { key: null }).create({ scaling: { segments: 1 } })
+  await store.stream('shop/orders', { key: null }).create({ metadata: false, scaling: { segments: 1 } })
   deepStrictEqual(
     await (await call(PATH, post('application/json', '\ufeff{"id":\n9007199254740993}'))).json(),
     { written: 1 },

@@ -92,8 +92,8 @@ test('polling: after the timeout, a reader of another protocol gets what was not
   const { poll, ack, orders } = await serveGroup(t, [1, 2, 3])
   const { receipt } = await poll({ limit: 1 })
   const lost = await poll({ receipt, limit: 1, timeoutMs: 100 })
-  for await (const { value, pointer } of orders.group('billing').reader()) {
-    deepStrictEqual([{ value, pointer }], lost.events)
+  for await (const { value, pointer, time } of orders.group('billing').reader()) {
+    deepStrictEqual([{ value, pointer, time: time!.toISOString() }], lost.events)
     break
   }
   await refusal(ack(lost), 409)
@@ -234,7 +234,7 @@ test('polling: truncated events are reported until the next acknowledgement', as
   const batch = await poll()
   deepStrictEqual(
     [valuesOf(batch), batch.missed],
-    [[3], [{ segment: 'shop/orders/0.#epoch.0', from: 0, to: 18 }]],
+    [[3], [{ segment: 'shop/orders/0.#epoch.0', from: 0, to: 64 }]],
   )
   deepStrictEqual(await poll(), batch)
   deepStrictEqual(await poll({ receipt: batch.receipt, waitMs: 1 }), { events: [], ended: false })

@@ -31,7 +31,7 @@ async function lines({ call }: ServedHttp, query: string): Promise<Line[]> {
 
 /** Writes 0 to 9 to one segment, splits it, and writes 10 to 19. Each event has 8 bytes of header. */
 async function splitStream({ store }: ServedHttp) {
-  const orders = store.stream<number>('orders', { key: String })
+  const orders = store.stream<number>('orders', { key: String, create: { metadata: false } })
   await orders.writeAll([0, 1, 2, 3, 4, 5, 6, 7, 8, 9])
   const split = await orders.cut('tail')
   await orders.scale(2)

@@ -118,7 +118,7 @@ test('streams over HTTP: from creation through scaling to deletion', async (t) =
   await answer(call(`${path}?merge=true`, removal))
   await orders.writeAll([1, 2, 3])
   const info = await orders.info()
-  deepStrictEqual(info.policy, { scaling: { segments: 2 }, tags: { team: 'sales' } })
+  deepStrictEqual(info.policy, { metadata: true, scaling: { segments: 2 }, tags: { team: 'sales' } })
   deepStrictEqual(await answer(call(path)), JSON.parse(JSON.stringify(info)))
 
   await answer(
