@@ -1,5 +1,6 @@
 /** A new stream gets the default kind however it is first used, and Pravega's readers get envelopes only if it exposes them. */
 import { fail } from 'node:assert/strict'
+import { called } from '../../../client/errors.ts'
 import { readAsPravega } from '../../streams/foreign-reader.ts'
 import type { Actions } from '../run.ts'
 
@@ -20,7 +21,9 @@ export const KINDS: Actions = {
       await run.withCrash(random, 30, () => run.retry(first))
       await run.retry(write)
       const check = async (expected: 'values' | 'envelopes' | 'a refusal'): Promise<void> => {
-        const read = await run.retry(() => readAsPravega(run.world, site, stream.name))
+        const read = await run.retry(() =>
+          called(stream.name, () => readAsPravega(run.world, site, stream.name)),
+        )
         const got = typeof read === 'string' ? 'a refusal' : read.includes('key') ? 'envelopes' : 'values'
         if (got !== expected)
           fail(`wrong kind: Pravega's reader of ${stream.name} gets ${got}, not ${expected}`)
