@@ -228,6 +228,11 @@ const PARTS: Readonly<Record<string, Part>> = {
     peers: ['chromium'],
     steps: [['interop/recipes/nextjs.ts']],
   },
+  'recipe-bullmq': {
+    about: 'examples/from-bullmq: the same tasks with BullMQ on Redis and with Millrace',
+    peers: ['bullmq'],
+    steps: [['interop/recipes/bullmq.ts']],
+  },
   nginx: {
     about: "the guide's nginx over three nodes, with curl and Chromium, through crashes and restarts",
     peers: ['nginx', 'chromium'],
