@@ -109,7 +109,7 @@ function tryLock(directory: string, holder: string): Lock | undefined {
       released = true
       try {
         if (holderFile !== undefined) ftruncateSync(holderFile)
-        if (holderFile !== undefined && identify(holderPath) === identify(holderFile)) rmSync(holderPath)
+        if (holderFile !== undefined && isAt(holderFile, holderPath)) rmSync(holderPath)
       } catch {
         // Stale content is harmless: closing the descriptor releases the lock.
       }
@@ -161,17 +161,23 @@ function openLocked(path: string): number | 'locked' | undefined {
   }
   const isLocked = process.platform === 'linux' && !flock(descriptor)
   // The previous holder may have unlinked the file since we opened it.
-  if (!isLocked && identify(descriptor) === identify(path)) return descriptor
+  if (!isLocked && isAt(descriptor, path)) return descriptor
   closeSync(descriptor)
   return 'locked'
 }
 
-/** The device and inode of a descriptor or path; undefined if the file does not exist. */
-function identify(file: number | string): string | undefined {
-  const options = { bigint: true, throwIfNoEntry: false } as const
-  const stats = typeof file === 'number' ? fstatSync(file, options) : statSync(file, options)
+/** The device and inode of a path; undefined if the file does not exist. */
+function identify(path: string): string | undefined {
+  const stats = statSync(path, { bigint: true, throwIfNoEntry: false })
+  return stats && `${stats.dev} ${stats.ino}`
+}
+
+/** Whether the path still names the open file. */
+function isAt(descriptor: number, path: string): boolean {
+  const { dev, ino } = fstatSync(descriptor, { bigint: true })
+  const named = statSync(path, { bigint: true, throwIfNoEntry: false })
   // On Windows, some versions of Node report different devices for a path and for its descriptor.
-  return stats && `${process.platform === 'win32' ? 0 : stats.dev} ${stats.ino}`
+  return named?.ino === ino && (named.dev === dev || process.platform === 'win32')
 }
 
 /**
