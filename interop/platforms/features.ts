@@ -57,6 +57,20 @@ const FEATURES: Readonly<Record<string, (data: string, served: Served) => Promis
     deepStrictEqual(await valuesOf(store.stream('out')), [42])
   },
 
+  async schedule(data) {
+    await using store = await open(data)
+    const ticks = store.stream<string>('ticks')
+    await ticks.create()
+    const stop = new AbortController()
+    const readOne = async (): Promise<void> => {
+      for await (const _ of ticks.read()) return stop.abort()
+    }
+    await Promise.all([
+      readOne(),
+      ticks.schedule('seconds', { cron: '* * * * * *', value: () => 'tick', signal: stop.signal }),
+    ])
+  },
+
   async testing() {
     await using store = await testStore()
     await work(store, 0)
