@@ -90,7 +90,7 @@ test(
   'kafka tenants: the write rate counts the decompressed values of a plain stream',
   withBroker(async (broker) => {
     const { client, world } = broker
-    await broker.store.stream('t').create({ scaling: { segments: 1 } })
+    await broker.store.stream('t').create({ metadata: false, scaling: { segments: 1 } })
     await broker.store.scope('default').update({ quota: { writeBytesPerSecond: RATE } })
     const startMs = world.nowMs
     for (let nth = 0; nth < 30; nth++) succeeded(await client.produce('t', batchOf([VALUE], { gzip: true })))

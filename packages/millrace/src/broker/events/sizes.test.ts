@@ -91,7 +91,7 @@ test(
       broker.server = await startServer({ host: broker.machine.restart(), data: 'data' })
       await broker.world.sleep(120_000)
     }
-    await broker.store.stream('default/plain', { key: null }).write(1)
+    await broker.store.stream('default/plain', { key: null, create: { metadata: false } }).write(1)
     await restartWithoutPorts()
     strictEqual(broker.server.loadedBroker(), undefined)
     await broker.restart()

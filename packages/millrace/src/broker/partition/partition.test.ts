@@ -27,7 +27,7 @@ for (const kind of ['topic', 'stream'])
   test(
     `kafka partition: keeps keys, headers and null values, and the ${kind} gets the values`,
     withBroker(async (broker) => {
-      await (kind === 'topic' ? broker.createTopic('t') : streamOf(broker).create())
+      await (kind === 'topic' ? broker.createTopic('t') : streamOf(broker).create({ metadata: false }))
       const records = [
         { key: 'k', value: 'a', timestamp: 5, headers: { trace: '1' } },
         { key: 'k', value: null, timestamp: 4, headers: {} },
@@ -167,7 +167,7 @@ for (const kind of ['topic', 'stream'])
     withBroker(
       async (broker) => {
         const { world } = broker
-        await (kind === 'topic' ? broker.createTopic('t') : streamOf(broker).create())
+        await (kind === 'topic' ? broker.createTopic('t') : streamOf(broker).create({ metadata: false }))
         await streamOf(broker).update({ tiering: { archiveAfterMs: 0, keepLocalMs: 0 } })
         const values = range(0, 30).map((nth) => String(nth).padEnd(5000))
         for (const [nth, value] of values.entries())

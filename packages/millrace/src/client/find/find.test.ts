@@ -10,7 +10,7 @@ import type { Stream } from '../stream.ts'
 const key = (n: number): string => `key-${n % 7}`
 const sorted = (values: number[]): number[] => values.toSorted((a, b) => a - b)
 const KINDS: Readonly<Record<string, StreamPolicy>> = {
-  'plain stream': {},
+  'plain stream': { metadata: false },
   'stream with metadata': { metadata: true },
   topic: { partitions: 1 },
 }

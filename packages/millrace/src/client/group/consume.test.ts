@@ -176,9 +176,10 @@ test(
       .consume(fail, { attempts: 1, deadLetter: 'shop/twice', until })
     const { raw, headers } = await firstOf('shop/twice')
     deepStrictEqual([raw.headers.length, headers['millrace-origin-group']], [5, 'shop/again'])
-    await store.stream('shop/plain').create()
+    await store.stream('shop/plain').create({ metadata: false })
+    await store.stream('shop/bare', { create: { metadata: false } }).write({ id: 1 })
     await store
-      .stream('shop/orders')
+      .stream('shop/bare')
       .group('bare')
       .consume(fail, { attempts: 1, deadLetter: 'shop/plain', until })
     deepStrictEqual(await texts(store, 'shop/plain'), ['{"id":1}'])

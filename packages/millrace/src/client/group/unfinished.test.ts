@@ -177,7 +177,7 @@ test(
   'group: process() names the event whose output is refused',
   groupHarness(2, async (harness) => {
     await harness.orders.writeAll(numbered(0, 60))
-    const plain = harness.client('one').store.stream<number>('shop/plain')
+    const plain = harness.client('one').store.stream<number>('shop/plain', { create: { metadata: false } })
     await plain.write(0)
     const processing = harness.orders
       .group('billing')

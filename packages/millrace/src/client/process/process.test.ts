@@ -233,6 +233,7 @@ for (const [when, kept] of [
 test(
   'process: an event that its output refuses stops exactly there',
   withShop(async ({ group, bills, billed }) => {
+    await bills.create({ metadata: false })
     const working = group.process(
       ({ value }, step) => step.write(bills, value, value === 4 ? { headers: { a: 'b' } } : {}),
       { until },

@@ -240,7 +240,10 @@ test('expiry: a new setting starts the period again, and only an update that nam
       await rejects(stream.update({ expireAfterMs }), { code: 'invalid-argument', message: /expireAfterMs/ })
     await rejects(site.controller.updateStream({ ...config, expireAfterMs: -1n }), /expireAfterMs/)
     const streamInfo = { ...config.streamInfo, stream: '_RGg' }
-    await rejects(site.controller.createStream({ ...config, streamInfo }), /internal stream cannot expire/)
+    await rejects(
+      site.controller.createStream({ ...config, streamInfo, kind: undefined }),
+      /internal stream cannot expire/,
+    )
     deepStrictEqual(rightsOf('createStream', config).slice(1), rightsOf('deleteStream', config.streamInfo))
   }))
 

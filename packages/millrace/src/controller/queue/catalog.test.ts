@@ -20,7 +20,7 @@ test(
   'queue catalog: a refused queue leaves no record, no partitions and no dead-letter stream',
   withBroker(async ({ store, server }) => {
     const controller = server.connectController()
-    await store.stream('shop/plain').create()
+    await store.stream('shop/plain').create({ metadata: false })
     await store.stream('shop/plain').group('readers').create()
     await store.stream('shop/compacted').create({ compact: true })
     await store.alias('shop/alias').point('shop/plain')

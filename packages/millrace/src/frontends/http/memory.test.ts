@@ -23,7 +23,7 @@ test('http memory: JSON with too many values is never parsed, but can be an even
     for (const record of [json, { base64: json }, { base64: '', headers: json }])
       strictEqual((await call(path, { json: record })).status, 400, path)
   await answer(call(EVENTS, { json }))
-  ok((await (await call(EVENTS)).text()).startsWith(`{"value":${JSON.stringify(json)},`))
+  ok((await (await call(EVENTS)).text()).includes(`,"value":${JSON.stringify(json)},`))
   await refusal(call(EVENTS, { json, body: `${JSON.stringify(json)}]` }), 400)
   ok(parse.mock.calls.every(({ arguments: [text] }) => text.length < VALUES_MAX))
 })

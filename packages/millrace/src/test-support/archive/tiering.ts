@@ -4,6 +4,7 @@
  * policy, and is deleted and created again. A direct reader reads the bucket all the time.
  */
 import { deepStrictEqual, ok } from 'node:assert/strict'
+import { unpack } from '../../protocol/segment/envelope.ts'
 import { isMillraceError } from '../../client/errors.ts'
 import type { Tiering as Policy } from '../../client/metadata/policy.ts'
 import type { Stream } from '../../client/stream.ts'
@@ -230,7 +231,7 @@ class Tiering implements Extension {
   #record({ stream, segment }: DirectChunk, runs: readonly Run[], session: string): void {
     const { history } = this.#stage
     for (const { offset, payload } of runs.flatMap(eventsOf)) {
-      const { id, key, note } = JSON.parse(payload.toString()) as Order
+      const { id, key, note } = JSON.parse(String(unpack(payload).value)) as Order
       ok(/^x*$/.test(note), `Event ${id} of ${segment} was altered`)
       if (stream === ORDERS)
         history.directReads.push({ id, key, segment, offset, session, at: history.now() })

@@ -6,6 +6,7 @@
  * recover by itself, and in the end leave nothing behind.
  */
 import { deepStrictEqual, ok } from 'node:assert/strict'
+import { unpack } from '../../protocol/segment/envelope.ts'
 import { type ErrorCode, isMillraceError } from '../../client/errors.ts'
 import { createStore } from '../../client/store.ts'
 import { memberOfFile, OPEN_FILES_MAX } from '../../segment-store/shared-log/backend.ts'
@@ -123,7 +124,7 @@ class Clustered implements Activities<FailingCluster> {
     const session = `${name}/${++this.seen.chunks}`
     if (chunk.continues || chunk.stream !== 'shop/orders') return
     for (const { offset, payload } of eventsOf(chunk)) {
-      const { id, key, note } = JSON.parse(payload.toString()) as Order
+      const { id, key, note } = JSON.parse(String(unpack(payload).value)) as Order
       ok(/^x*$/.test(note), `Event ${id} was altered in ${name}`)
       history.directReads.push({ id, key, segment: chunk.segment, offset, session, at: history.now() })
     }

@@ -37,7 +37,7 @@ export class CausalWrites {
       (_, id) => names.find((name) => containerOf(segmentOf(name), containers) === id)!,
     )
     this.streams = this.names.map((name) =>
-      store.stream<string>(name, { key: null, create: { scaling: { segments: 1 } } }),
+      store.stream<string>(name, { key: null, create: { metadata: false, scaling: { segments: 1 } } }),
     )
     this.#eventBytes = eventBytes
   }

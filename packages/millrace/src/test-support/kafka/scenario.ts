@@ -212,7 +212,7 @@ class Scenario {
 
   #policyOf(scaling: { eventsPerSecond: number; segmentsMin: number }): StreamPolicy {
     if (this.#kind === 'topic') return { partitions: scaling.segmentsMin }
-    return this.#kind === 'metadata' ? { scaling, metadata: true } : { scaling }
+    return { scaling, metadata: this.#kind === 'metadata' }
   }
 
   async #createTopics(store: Store): Promise<void> {

@@ -45,6 +45,8 @@ export async function start(
   const events: ServerEvent[] = []
   const machine = world.node(node)
   const server = await startServer({
+    // The tests count stored bytes.
+    defaultKind: 'plain',
     host: host(machine.running ? machine.host : machine.restart()),
     data,
     containers: 2,
@@ -53,10 +55,7 @@ export async function start(
     onEvent: (event) => events.push(event),
   })
   const store = createStore({ host: server.host, controller: server.connectController() })
-  const orders = store.stream<string>('shop/orders', {
-    key: () => '',
-    create: { metadata: false, scaling: { segments: 1 } },
-  })
+  const orders = store.stream<string>('shop/orders', { key: () => '', create: { scaling: { segments: 1 } } })
   const name = 'shop/orders/0.#epoch.0'
   return {
     server,

@@ -22,7 +22,7 @@ async function idsOf(stream: Stream, name: string): Promise<string[]> {
   return listed
 }
 
-for (const create of [{}, { metadata: true }, { partitions: 1 }])
+for (const create of [{ metadata: false }, { metadata: true }, { partitions: 1 }])
   test(
     `job ids: survive a restore, and are not used again, with ${JSON.stringify(create)}`,
     withSite(async (site) => {

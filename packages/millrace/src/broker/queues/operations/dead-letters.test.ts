@@ -34,7 +34,7 @@ function takeFailures({ events }: SimBroker): void {
 }
 
 for (const [kind, create] of Object.entries({
-  'plain stream': {},
+  'plain stream': { metadata: false },
   'stream with metadata': { metadata: true },
   topic: { partitions: 1 },
 })) {

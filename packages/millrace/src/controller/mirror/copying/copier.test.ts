@@ -341,7 +341,7 @@ test('mirror: an event that is larger than a request arrives whole', () =>
     const [from, to] = [contextOf(eu.store).segments, contextOf(us.store).segments]
     await create()
     await source.write('small')
-    await source.write('x'.repeat(6 * 1024 * 1024))
+    await eu.store.stream(source.name).write('x'.repeat(6 * 1024 * 1024))
     const { writeOffset } = await from.segmentState(FIRST)
     const lengths = new Set<number>()
     await sites.until(async () => lengths.add((await to.segmentState(FIRST)).writeOffset).has(writeOffset))

@@ -16,7 +16,7 @@ import { slowTest } from '../../../test-support/size.ts'
 
 const REQUEST = { scope: 'default', stream: 's', from: 'rescue' }
 const KINDS: Readonly<Record<string, StreamPolicy>> = {
-  'a plain stream': { scaling: { segments: 2 } },
+  'a plain stream': { metadata: false, scaling: { segments: 2 } },
   'a stream with metadata': { metadata: true, scaling: { segments: 2 } },
   'a topic': { partitions: 2 },
   'a compacted topic': { partitions: 2, compact: true },

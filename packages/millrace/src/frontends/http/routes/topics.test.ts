@@ -185,7 +185,7 @@ test('http topics: no GET or dry run fixes the partitions of a stream that is no
   const served = await serveHttp(t, { kafka: {} })
   const { call, store } = served
   const kafka = await connect(served)
-  await store.stream('plain', { key: null, create: { scaling: { segments: 4 } } }).write(1)
+  await store.stream('plain', { key: null, create: { metadata: false, scaling: { segments: 4 } } }).write(1)
   await store.stream('keyed', { create: { metadata: true, scaling: { segments: 4 } } }).write(1)
   for (const name of ['plain', 'keyed']) {
     const [topic, stream, group] = [

@@ -68,7 +68,7 @@ test('wide requests: on a bucket, 20 topics take little longer than one', async 
 test(
   'wide requests: the partitions of a plain stream open in a few durable writes',
   withBroker(async ({ store, server, client }) => {
-    await store.stream('t').create({ scaling: { segments: 300 } })
+    await store.stream('t').create({ metadata: false, scaling: { segments: 300 } })
     const before = server.store.stats().log.syncs
     for (const partition of await listOffsets(client, ['t'], 300)) succeeded(partition)
     const syncs = server.store.stats().log.syncs - before
