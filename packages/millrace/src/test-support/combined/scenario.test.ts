@@ -57,6 +57,8 @@ const EFFECTS = [
   'a job becomes a dead letter',
   'a dead letter is sent back',
   'a delayed job runs',
+  'a replica dies at its commit point',
+  'a relay continues after a conflict',
   'process() continues',
   'process() moves to another site',
   'a forced promotion loses outputs',
