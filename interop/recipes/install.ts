@@ -1,13 +1,13 @@
 /**
  * Installs a recipe, which is an example with a package.json of its own, as a user would: outside the checkout, with the
- * packed library. To skip the build, set `RECIPE_TARBALL` to the file that `npm run build && npm pack ./dist/package` writes.
+ * packed library. To skip the build, set `TEST_TARBALL` to the file that `npm run build && npm pack ./dist/package` writes.
  */
 import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { basename, join, resolve } from 'node:path'
-import { build, PACKAGE } from '../../scripts/build.ts'
+import { basename, join } from 'node:path'
 import { ROOT } from '../../scripts/jobs.ts'
 import { run } from '../../scripts/package/commands.ts'
+import { needTarball } from '../../scripts/package/install.ts'
 
 /** What a run inside the checkout leaves behind. */
 const NOT_COPIED = new Set(['node_modules', 'package-lock.json', '.next', 'example-data'])
@@ -23,8 +23,7 @@ export async function installRecipe(name: string): Promise<string> {
   })
   const file = join(folder, 'package.json')
   const manifest = JSON.parse(readFileSync(file, 'utf8')) as { dependencies: Record<string, string> }
-  manifest.dependencies['millrace'] =
-    `file:${resolve(process.env['RECIPE_TARBALL'] ?? (await pack(scratch)))}`
+  manifest.dependencies['millrace'] = `file:${await needTarball(scratch)}`
   writeFileSync(file, JSON.stringify(manifest))
   run('npm', ['install', '--ignore-scripts', '--no-audit', '--no-fund'], { cwd: folder })
   return folder
@@ -35,9 +34,4 @@ export function checkTypes(folder: string): void {
   run(process.execPath, [join(ROOT, 'node_modules/typescript/bin/tsc'), '-p', '.', '--noEmit'], {
     cwd: folder,
   })
-}
-
-async function pack(directory: string): Promise<string> {
-  await build()
-  return join(directory, run('npm', ['pack', '--silent', PACKAGE], { cwd: directory }).trim())
 }

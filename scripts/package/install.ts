@@ -12,17 +12,20 @@ export async function installPacked(
   others: Readonly<Record<string, string>> = {},
 ): Promise<void> {
   mkdirSync(directory, { recursive: true })
-  const tarball = resolve(process.env['TEST_TARBALL'] ?? (await pack(directory)))
+  const tarball = await needTarball(directory)
   const manifest = { private: true, type: 'module', dependencies: { ...others, millrace: `file:${tarball}` } }
   writeFileSync(join(directory, 'package.json'), JSON.stringify(manifest))
   // Through a shell, because npm is a batch file on Windows.
   execSync('npm install --ignore-scripts --prefer-offline --no-audit --no-fund', { cwd: directory })
 }
 
-async function pack(directory: string): Promise<string> {
+/** Returns the file that `TEST_TARBALL` names, or else packs the library into the directory. */
+export async function needTarball(directory: string): Promise<string> {
+  const given = process.env['TEST_TARBALL']
+  if (given !== undefined) return resolve(given)
   const { build, PACKAGE } = await import('../build.ts')
   await build()
-  return join(
+  return resolve(
     directory,
     execSync(`npm pack --silent "${PACKAGE}"`, { cwd: directory, encoding: 'utf8' }).trim(),
   )
