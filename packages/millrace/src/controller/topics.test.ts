@@ -168,7 +168,7 @@ test(
   withBroker(async (broker) => {
     const { store, server } = broker
     const stream = streamOf(broker)
-    await stream.create()
+    await stream.create({ metadata: false })
     await store.alias('default/alias').point('default/t')
     for (const [name, policy] of Object.entries({ a: { metadata: true }, b: { partitions: 1 } })) {
       await rejects(stream.create(policy), { code: 'conflict', message: /fixed at creation/ })

@@ -14,7 +14,7 @@ import { simulate } from '../testing/sim/simulate.ts'
 import type { World } from '../testing/sim/world.ts'
 
 const ADMIN = { admin: 'prn::*,READ_UPDATE' }
-const AT_ONCE = { scaling: { segments: 1 }, tiering: { archiveAfterMs: 0 } }
+const AT_ONCE = { metadata: false, scaling: { segments: 1 }, tiering: { archiveAfterMs: 0 } }
 const reads = (stream: string): string => `prn::/scope:shop/stream:${stream},READ`
 
 interface Page {

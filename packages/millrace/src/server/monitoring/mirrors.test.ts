@@ -41,7 +41,7 @@ test('metrics: a mirror in a cluster shows a cut link, also after a change of co
       ])
       return { problems, values: Object.fromEntries(values) as Record<string, number> }
     }
-    const orders = eu.store.stream<number>('shop/orders', { key: null })
+    const orders = eu.store.stream<number>('shop/orders', { key: null, create: { metadata: false } })
     await orders.writeAll([1, 2, 3])
     await us.controller.addSite({ site: 'eu', uri: eu.uri })
     await us.controller.createMirror({ scope: 'shop', stream: 'orders', from: 'eu' })
