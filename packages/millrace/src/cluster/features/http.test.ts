@@ -127,7 +127,7 @@ test('cluster: HTTP and gRPC work on any node with client certificates, also whi
           ).end()
         }).then(text)
       match(await as('/api/session'), /"user":"bob"/)
-      match(await as(path), /^\{"value":0,/)
+      match(await as(path), /^\{"key":"0","time":"[^"]+","value":0,/)
     }
   })
 
