@@ -21,8 +21,9 @@ test('ingest: competing relays store each batch once, and in order', async () =>
     cursors.ingest(
       'rows',
       (sent = 0, step) => {
+        if (sent === 100) return undefined
         for (const row of range(sent, sent + 5)) step.write(output, row)
-        return sent < 100 ? sent + 5 : undefined
+        return sent + 5
       },
       { until },
     )
@@ -45,6 +46,26 @@ test('ingest: an exception stores nothing of its batch', async () => {
   strictEqual((await cursors.get('rows'))?.value, 2)
 })
 
+for (const [what, last] of [
+  ['undefined', undefined],
+  ['the same cursor', 2],
+] as const)
+  test(`ingest: refuses a batch that returns ${what}`, async () => {
+    await using store = await testStore()
+    let calls = 0
+    const running = store.table<number>('shop/cursors').ingest(
+      'rows',
+      (page = 0, step) => {
+        ok(++calls <= 3)
+        step.write(store.stream('shop/out'), page)
+        return page < 2 ? page + 1 : last
+      },
+      { until },
+    )
+    await rejects(running, { code: 'invalid-argument', message: new RegExp(`but returned ${what}`) })
+    deepStrictEqual(await stored(store), [0, 1])
+  })
+
 test('ingest: polls an idle source without writing, and resolves on a stop', async () => {
   await using store = await testStore()
   const cursors = store.table<number>('shop/cursors')
@@ -56,9 +77,7 @@ test('ingest: polls an idle source without writing, and resolves on a stop', asy
     'rows',
     (cursor, step) => {
       writeLate = () => step.write(store.stream('shop/out'), 1)
-      if (++calls % 2 === 0) return cursor
-      writeLate()
-      return undefined
+      return ++calls % 2 === 0 ? cursor : undefined
     },
     { pollMs: 2000, signal: stop.signal },
   )
@@ -79,10 +98,11 @@ test('ingest: a slow source outlasts every lease, and a put during it wins', asy
     'rows',
     async (row = 0, step) => {
       seen.push(row)
+      if (row === 6) return undefined
       step.write(store.stream('shop/out'), row)
       if (row === 0) await store.clock.advance(600_000)
       if (row === 1) await cursors.put('rows', 5)
-      return row < 6 ? row + 1 : undefined
+      return row + 1
     },
     { until },
   )

@@ -2,7 +2,7 @@
 import { Backoff, orAborted, type Pauses } from '../../base/concurrency/waiting.ts'
 import { murmur3OfText } from '../../protocol/murmur3.ts'
 import { FIRST_INPUT, progressKey, runKey } from '../../protocol/steps.ts'
-import { tableNotFound } from '../errors.ts'
+import { invalidArgument, tableNotFound } from '../errors.ts'
 import { type Admit, Committer, type Snapshot } from '../process/commit.ts'
 import { Effects } from '../process/effects.ts'
 import type { TableParts } from '../process/handles.ts'
@@ -106,7 +106,13 @@ export class Relay<V> {
     const after = await orAborted(this.#collect(next, before, effects), signal).finally(
       () => (effects.isClosed = true),
     )
-    if (after === undefined || (effects.outputs.size === 0 && before?.equals(after) === true)) return 'idle'
+    if (after === undefined || before?.equals(after) === true) {
+      if (effects.outputs.size === 0) return 'idle'
+      // To drop the batch would lose a last page. To commit it would repeat it without end.
+      throw invalidArgument(
+        `The function of ingest('${this.#key.toString()}') on ${this.#table.segment.table} wrote events, but returned ${after === undefined ? 'undefined' : 'the same cursor'}. Nothing of this batch was stored. Return a new cursor with each batch, also with the last one`,
+      )
+    }
     const value = Buffer.concat([newWriteId(context.host.random), after])
     const puts = [{ key: this.#key, value, condition: cursor?.version ?? 'absent' } as const]
     const checks = [{ key: this.#conflictKey, condition: stored?.version ?? 'absent' } as const]
@@ -166,8 +172,7 @@ export class Relay<V> {
       write: (stream, value, options) => effects.step.write(stream, value, options),
       remove: (stream, key, options) => effects.step.remove(stream, key, options),
     })
-    if (cursor === undefined) return undefined
-    const after = table.encode(table.check(cursor))
+    const after = cursor === undefined ? undefined : table.encode(table.check(cursor))
     await effects.settle()
     return after
   }
