@@ -1,9 +1,11 @@
-import { deepStrictEqual, rejects } from 'node:assert/strict'
+import { deepStrictEqual, ok, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
 import { copyRows, stored, withSites } from '../../test-support/harness/relays.ts'
+import { interruptStep } from '../../test-support/harness/steps.ts'
 import { range } from '../../test-support/harness/values.ts'
 import { testStore } from '../../testing/test-store/test-store.ts'
 import { createStore, type Store } from '../store.ts'
+import { entryOf, hasChanged } from './outputs.ts'
 
 const CONFLICT = { code: 'conflict', message: /store\.table\('shop\/cursors'\)\.put\('rows', cursor\)/ }
 const setCursor = (store: Store, row: number): Promise<string> => store.table('shop/cursors').put('rows', row)
@@ -24,6 +26,37 @@ test('ingest: a recreated output needs a cursor that is set after its conflict',
   await store.table('shop/cursors').delete('rows')
   await copyRows(store, 2)
   deepStrictEqual(await stored(store), [0, 1])
+})
+
+test(
+  "ingest: another relay's batch in flight does not count as the put after a conflict",
+  withSites({}, async ({ world, eu }) => {
+    await copyRows(eu.store, 1)
+    await eu.store.stream('shop/out').delete()
+    const finder = eu.clientOn(world.node('finder').host)
+    const running = eu.store.table<number>('shop/cursors').ingest(
+      'rows',
+      async (row, step) => {
+        if (row !== 1) return undefined
+        // It stores the conflict, and dies before the abort of its transaction can fence this batch.
+        await new Promise<void>((resolve) => {
+          interruptStep(finder, 'after', () => new Promise(() => resolve(world.node('finder').crash())))
+          void copyRows(finder, 2)
+        })
+        step.write(eu.store.stream('shop/other'), row)
+        return 2
+      },
+      { until: 'tail' },
+    )
+    await rejects(running, CONFLICT)
+  }),
+)
+
+test('ingest: a clock that has gone back does not hide a recreated output', () => {
+  const conflict = { writeId: '', atMs: 9, outputs: [] }
+  const output = { stream: 'shop/out', id: 'old', isPromoted: false, sinceMs: 5, nowMs: 6 }
+  const entry = { key: Buffer.of(), version: 1, value: entryOf(output, conflict) }
+  ok(hasChanged({ ...output, id: 'new' }, entry, conflict))
 })
 
 test('ingest: a scale, a truncation, a switch and an expiry are no conflict', async () => {
