@@ -1,8 +1,10 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { partitionOfKey } from '../../protocol/kafka/partitioner.ts'
 import { KeyCondition } from '../../protocol/segment/key-condition.ts'
 import { compete, unlessInTransaction } from '../../test-support/combined/actions/conditions.ts'
 import { failsWith } from '../../test-support/harness/client.ts'
+import { securedServer } from '../../test-support/harness/secured-server.ts'
 import { range, valuesOf } from '../../test-support/harness/values.ts'
 import { succeeded } from '../../test-support/kafka/client.ts'
 import { withBroker } from '../../test-support/kafka/sim-broker.ts'
@@ -111,6 +113,38 @@ for (const [kind, create] of Object.entries(KINDS)) {
     })
   })
 
+  test(`ifTail: in a ${kind}, a writer without the right to read cannot probe for keys`, async (t) => {
+    await simulate(1, async (world) => {
+      const log = 'prn::/scope:bank/stream:log'
+      const secured = await securedServer(world, {
+        admin: 'prn::*,READ_UPDATE',
+        clerk: `${log},WRITE;${log},READ`,
+        till: `${log},WRITE`,
+      })
+      await secured.connect('admin').stream(NAME).create(create)
+      const [clerk, till] = [secured.connect('clerk').stream(NAME), secured.connect('till').stream(NAME)]
+      const ifTail = await till.cut('tail')
+      const searches = t.mock.method(KeySearch.prototype, 'inSegment')
+      for (const key of ['ada', 'eve']) await clerk.write(1, { key, ifTail })
+      strictEqual(searches.mock.callCount(), 0)
+      for (const key of ['ada', 'bob'])
+        await rejects(till.write(-1, { key, ifTail }), failsWith('conflict', /cannot be read/))
+      await secured.close()
+    })
+  })
+
+  test(`ifTail: in a ${kind}, a large transaction of the key conflicts between other keys`, async () => {
+    await using store = await testStore()
+    const log = store.stream<string>(NAME, { create })
+    const ifTail = await log.cut('tail')
+    await log.write('', { key: 'bob', ifTail })
+    const transaction = await log.transaction()
+    for (const _ of range(0, 3)) await transaction.write('x'.repeat(500_000), { key: 'ada' })
+    await transaction.commit()
+    await log.write('', { key: 'eve' })
+    await rejects(log.write('', { key: 'ada', ifTail }), HAS_KEY)
+  })
+
   test(`ifTail: in a ${kind}, steady writes of another process do not starve 20 writers`, async () => {
     await simulate(1, async (world) => {
       const server = new CrashingServer(world)
@@ -184,6 +218,20 @@ test(
     await rejects(log.write(-1, { key: 'bob', ifTail }), IS_REMOVED)
   }),
 )
+
+test("ifTail: a position within a topic's growth covers the key's earlier partition", async () => {
+  await using store = await testStore()
+  const log = store.stream<string>(NAME, { create: { partitions: 2 } })
+  const key = range(0, 100)
+    .map((nth) => Buffer.from(`${nth}`))
+    .find((one) => partitionOfKey(one, 2) === 1 && partitionOfKey(one, 3) === 0)!
+  for (const _ of range(0, 6)) await log.write('x'.repeat(500_000), { key })
+  await log.update({ partitions: 3 })
+  // The reader passes the empty partition, and reaches its successor while it still reads the other one.
+  const positions: string[] = []
+  for await (const { position } of log.read({ until: 'tail' })) positions.push(position)
+  for (const ifTail of positions.slice(0, -1)) await rejects(log.write('', { key, ifTail }), HAS_KEY)
+})
 
 test('ifTail: a write that other keys keep overtaking reports contention', async (t) => {
   await using store = await testStore()

@@ -226,9 +226,10 @@ export class Appends {
     const { requestId, writerId, segment: name } = message
     const lastEventNumber = last ?? LONG_MIN
     const stillAuthorized = this.#connection.stillAuthorized(message.delegationToken)
+    const mayRead = this.#connection.mayRead(message.delegationToken, name)
     const continues = earlier !== undefined && userStreamOf(earlier.segment.name) === userStreamOf(name)
     const counts = continues ? earlier.counts : undefined
-    const options = { writerId, segment, container, lastEventNumber, stillAuthorized, counts }
+    const options = { writerId, segment, container, lastEventNumber, stillAuthorized, mayRead, counts }
     const session = new WriterSession(this.#connection, options)
     // It has appended before, on another connection, and now resends whatever was not stored.
     if (last !== undefined && earlier === undefined) session.countRetry()

@@ -7,7 +7,13 @@ import { showRight } from '../../protocol/access/access-list.ts'
 import type { AuditedRequest, Claim, TokenCheck } from '../../protocol/access/claims.ts'
 import { accountOf, isConcerned } from '../../protocol/access/identity.ts'
 import { EVERYTHING, includes, type Right } from '../../protocol/access/resources.ts'
-import { changesStream, needsToken, rightsOfRequest, segmentsOf } from '../../protocol/access/rights.ts'
+import {
+  changesStream,
+  needsToken,
+  rightOnSegment,
+  rightsOfRequest,
+  segmentsOf,
+} from '../../protocol/access/rights.ts'
 import { isBrokerSegment, parsePartitionSegment } from '../../protocol/kafka/topics.ts'
 import { SYSTEM_SCOPE } from '../../protocol/names.ts'
 import type { AnyMessage } from '../../protocol/wire/commands.ts'
@@ -140,6 +146,12 @@ export class Authorizer {
     if (this.#isOpen()) return this.#isOpen
     const claim = this.#claimOf(token)
     return typeof claim === 'string' ? () => false : claim.isGood
+  }
+
+  mayRead(token: string, segment: string): boolean {
+    if (this.#isOpen()) return true
+    const claim = this.#claimOf(token)
+    return typeof claim !== 'string' && allows(claim, rightOnSegment(segment, 'read'))
   }
 
   #claimOf(token: string): Claim | 'ended' | 'refused' {

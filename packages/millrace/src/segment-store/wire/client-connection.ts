@@ -43,6 +43,8 @@ export interface ClientConnection {
   trackTransient(name: string): boolean
   /** Returns a function that tells whether the token of a writer or a read is still valid. */
   stillAuthorized(token: string): () => boolean
+  /** Whether a writer's token would also let it read the segment. */
+  mayRead(token: string, segment: string): boolean
   /** Charges the `inFlight` pool for a request. A negative number releases it. */
   charge(bytes: number): void
   /** Pauses or resumes reading, according to the current state. */

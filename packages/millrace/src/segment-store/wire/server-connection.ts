@@ -235,6 +235,10 @@ export class ServerConnection implements ClientConnection {
     return this.#authorizer?.stillAuthorized(token) ?? always
   }
 
+  mayRead(token: string, segment: string): boolean {
+    return this.#authorizer?.mayRead(token, segment) ?? true
+  }
+
   get isRust(): boolean {
     return this.#isRust
   }

@@ -71,6 +71,7 @@ export class WriterSession {
   #place = 0
   /** See `ClientConnection`. */
   readonly stillAuthorized: () => boolean
+  readonly #mayRead: boolean
   readonly #sealedBefore: boolean
   #wasDeleted = false
   #isReplaced = false
@@ -83,11 +84,13 @@ export class WriterSession {
       container: Container
       lastEventNumber: Long
       stillAuthorized: () => boolean
+      mayRead: boolean
       /** Those of the writer's previous session, to continue them. */
       counts: WriterCounts | undefined
     },
   ) {
     this.stillAuthorized = options.stillAuthorized
+    this.#mayRead = options.mayRead
     this.counts = options.counts ?? {
       events: 0,
       bytes: 0,
@@ -158,6 +161,8 @@ export class WriterSession {
 
   /** Whether events follow the expected offset, and the append is known to tolerate them all. */
   #hasOnlyOtherKeys(append: SessionAppend, leader: Leader | undefined): boolean {
+    // The answer tells whether a key has an event.
+    if (!this.#mayRead) return false
     const { segment, expectedOffset: from } = append
     leader?.expectKeyConditions()
     if (from < segment.startOffset || from >= segment.length || segment.length - from > SEARCH_BYTES_MAX)
