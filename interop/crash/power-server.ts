@@ -25,6 +25,8 @@ process.once('SIGUSR2', () => disk.lie(() => console.log(JSON.stringify({ event:
 const server = await startServer({
   host: { ...real, disk },
   data: values.data ?? './millrace-data',
+  // Either client may create the stream, and Java's reads it.
+  defaultKind: 'plain',
   listen: {
     controller: { host: '127.0.0.1', port: Number(values['controller-port'] ?? 0) },
     segmentStore: { host: '127.0.0.1', port: Number(values['segment-store-port'] ?? 0) },

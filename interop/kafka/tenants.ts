@@ -44,6 +44,7 @@ async function onSlowDisk(action: (scene: SlowScene) => Promise<void>): Promise<
     const server = await startServer({
       host: withSlowDisk(nodeHost(), DISK),
       data,
+      defaultKind: 'plain',
       capacity: DISK,
       listen: { controller: address, segmentStore: address, kafka: { address } },
     })
