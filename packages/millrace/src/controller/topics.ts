@@ -76,6 +76,11 @@ import { configsOf, firstRetention, retentionMsOf, withConfigs } from './stream/
 import { assert } from '../base/assert.ts'
 
 const KIND_NAMES = { plain: 'a plain stream', metadata: 'a stream with metadata', topic: 'a topic' }
+const KIND_OPTIONS = {
+  plain: '`metadata: false` (--no-metadata)',
+  metadata: '`metadata: true` (--metadata)',
+  topic: '`partitions` (--partitions)',
+}
 
 export interface TopicParts {
   readonly scopes: Pick<Scopes, 'open'>
@@ -528,7 +533,7 @@ export function continuingTopic(
   if (oldKind !== newKind)
     return refuse(
       'conflict',
-      `${from} is ${oldKind}, and ${to} is ${newKind}. Switch to ${oldKind}, or point the alias instead`,
+      `${from} is ${oldKind}, and ${to} is ${newKind}. Switch to a stream that is created with ${KIND_OPTIONS[old.record.settings.kind ?? 'plain']}, or point the alias instead`,
     )
   const other = record.topic?.continues?.earlier[0]
   if (other !== undefined && other.id !== id)

@@ -141,3 +141,13 @@ test(
     deepStrictEqual([await isRefused(eu), await isRefused(eu, 'shop/new')], [false, true])
   }),
 )
+
+test(
+  'default kind: the switch from a plain stream names the option that its target needs',
+  withSites({}, async ({ eu: { store }, orders }) => {
+    await orders.create({ metadata: false })
+    await store.stream('shop/next').create()
+    await store.alias('shop/current').point(NAME)
+    await rejects(store.alias('shop/current').switch('next'), /`metadata: false` \(--no-metadata\)/)
+  }),
+)
