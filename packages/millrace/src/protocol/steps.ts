@@ -22,6 +22,8 @@ export interface OutputIdentity {
   /** When it got this id. 0 for a promotion in format 9. */
   readonly sinceMs: number
   readonly nowMs: number
+  /** The sum of its term and those of the streams that it continues. A promotion raises it, and a switch keeps it. */
+  readonly terms: number
 }
 
 /** How far one input segment is processed. */

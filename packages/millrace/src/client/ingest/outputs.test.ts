@@ -174,3 +174,21 @@ test(
     deepStrictEqual(await stored(store), [0, 1])
   }),
 )
+
+test(
+  'ingest: a switch neither hides a promotion nor repeats its conflict',
+  withSites({}, async ({ eu, us, moveTo }) => {
+    await eu.store.stream('shop/v1').create()
+    await eu.store.alias('shop/out').point('v1')
+    await copyRows(eu.store, 2)
+    await moveTo(us, 'shop/v1')
+    for (const name of ['shop/v2', 'shop/v3']) await us.store.stream(name).create()
+    await us.store.alias('shop/out').switch('v2')
+    await rejects(copyRows(us.store, 3), CONFLICT)
+    await setCursor(us.store, 2)
+    await copyRows(us.store, 3)
+    await us.store.alias('shop/out').switch('v3')
+    await copyRows(us.store, 4)
+    deepStrictEqual(await stored(us.store), range(0, 4))
+  }),
+)

@@ -23,7 +23,7 @@ const NAMED_MAX = 5
 /** Each stream once, even if an alias has also led to it. */
 export function outputsOf(transactions: readonly Begun[]): readonly Output[] {
   const outputs = new Map<string, Output>()
-  for (const { calls, segments, output } of transactions) {
+  for (const { requested, calls, segments, output } of transactions) {
     const { stream } = calls.name
     if (output === undefined) {
       const problem = `Cannot write to ${stream}: ingest() and schedule() need a newer server. Upgrade it, or all nodes of the cluster`
@@ -32,6 +32,17 @@ export function outputsOf(transactions: readonly Begun[]): readonly Output[] {
     // A stream that expires is meant to be created again.
     if (output.isPromoted || segments[0]?.expireAfterMs === undefined)
       outputs.set(stream, { ...output, stream })
+    // The alias is an output too. Otherwise a switch to a new stream would hide the promotion before it.
+    if (requested !== stream && output.terms > 0) {
+      const sinceMs = output.isPromoted ? output.sinceMs : 0
+      outputs.set(requested, {
+        ...output,
+        stream: requested,
+        id: `${output.terms}`,
+        isPromoted: true,
+        sinceMs,
+      })
+    }
   }
   return [...outputs.values()]
 }

@@ -81,6 +81,8 @@ const TRIES_MAX = 6
 type EndCall = 'commitTransaction' | 'abortTransaction'
 
 export interface Begun extends Pick<CreateTxnResponse, 'keyState' | 'output'> {
+  /** The name by which it was begun, which can be an alias or a set. */
+  readonly requested: string
   readonly calls: TransactionCalls
   readonly segments: readonly Segment[]
 }
@@ -110,6 +112,7 @@ export async function beginTransaction(
   // The transaction stays with its stream, wherever an alias points later.
   const own = segments.length === 0 ? metadata : metadata.ofSegment(segments[0]!.name)
   return {
+    requested: metadata.stream,
     calls: new TransactionCalls({ ...parts, metadata: own }, uuid, segments[0]?.expireAfterMs),
     segments,
     keyState,

@@ -124,7 +124,8 @@ export function transactionCalls(
 function identityOf(record: StreamRecord, nowMs: number): OutputIdentity {
   const { createdAtMs, term = 0, forks, promotedAtMs = 0 } = record
   const id = [createdAtMs, firstNumber(record), term, forks?.at(-1)?.id].join()
-  return { id, isPromoted: term > 0, sinceMs: term > 0 ? promotedAtMs : createdAtMs, nowMs }
+  const terms = term + (record.continues?.terms ?? 0)
+  return { id, isPromoted: term > 0, sinceMs: term > 0 ? promotedAtMs : createdAtMs, nowMs, terms }
 }
 
 function nameOf(request: { streamInfo: { scope: string; stream: string }; txnId: TxnId }): TransactionName {

@@ -1431,6 +1431,11 @@ export declare type OutputIdentity = Message<"io.pravega.controller.stream.api.g
    * @generated from field: double nowMs = 1004;
    */
   nowMs: number;
+
+  /**
+   * @generated from field: int32 terms = 1005;
+   */
+  terms: number;
 };
 
 /**
