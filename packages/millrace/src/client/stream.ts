@@ -136,7 +136,7 @@ export interface Stream<T = Json> {
    * tick is written. The last tick is stored in the table `schedules` of the stream's scope.
    *
    * @param name Unique among the schedules of this stream. Up to 250 ASCII letters, digits, `_`, `.` and `-`.
-   * @throws `invalid-argument` at once for a bad name, cron expression or time zone.
+   * @throws `invalid-argument` at once for a bad name, cron expression or time zone, and for a stream with `sites`.
    * @throws The error of `value`. That tick then counts as missed.
    * @throws `conflict` if the last tick is more than an hour ahead of the server's clock.
    * @throws `unsupported` on a server of an earlier release, and the codes of {@link Stream.write}.

@@ -167,3 +167,17 @@ test('schedule: repeats no tick in crashTest', async () => {
   })
   ok(count > 10)
 })
+
+test(
+  'schedule: a stream with several sites is refused, and one member works',
+  withSites({}, async ({ world, eu, us }) => {
+    await eu.store.site('us').add({ uri: us.uri })
+    await eu.store.stream('shop/my_out').create({ sites: ['eu', 'us'] })
+    await rejects(tick(eu.store, EACH_SECOND, world.sleep(3000), 'shop/my_out'), {
+      code: 'invalid-argument',
+      message: /several sites.*shop\/my_out\.eu$/,
+    })
+    await tick(eu.store, EACH_SECOND, world.sleep(3000), 'shop/my_out.eu')
+    ok((await stored(eu.store, 'shop/my_out')).length > 0)
+  }),
+)

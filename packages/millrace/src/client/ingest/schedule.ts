@@ -1,7 +1,8 @@
 /** `stream.schedule()`: a relay whose source is the server's clock, so that replicas agree on the time. */
 import { pause } from '../../base/concurrency/waiting.ts'
 import { dateOf } from '../../base/date.ts'
-import { parseScopedName } from '../../protocol/names.ts'
+import { localMemberOf } from '../../protocol/admin/sets.ts'
+import { parseScopedName, storedName } from '../../protocol/names.ts'
 import { invalidArgument, MillraceError } from '../errors.ts'
 import { checkOptions, untilStopped } from '../options.ts'
 import type { TableParts } from '../process/handles.ts'
@@ -9,6 +10,7 @@ import { type Lifetime, runSteps } from '../process/lifetime.ts'
 import type { Step, StepOutput } from '../process/step.ts'
 import type { StoreContext } from '../store-context.ts'
 import { TableHandle } from '../table/table.ts'
+import { unlessPravega } from '../metadata/changes.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import type { Output } from './outputs.ts'
 import { Relay } from './relay.ts'
@@ -116,6 +118,7 @@ class Scheduler<T> {
     signal.throwIfAborted()
     // The first tick may be months away, which is too late to learn of a wrong name.
     await ensureStream({ signal })
+    await this.#requireOneSite()
     const unwatch = clock.watch?.(() => ({ kind: 'tick', ms: leftMs(), queue: key }))
     try {
       for (;;) {
@@ -125,6 +128,23 @@ class Scheduler<T> {
     } finally {
       unwatch?.()
     }
+  }
+
+  /** Sites share no tables, so each would write every tick. */
+  async #requireOneSite(): Promise<void> {
+    const {
+      context: { controller },
+      signal,
+    } = this.#lifetime
+    const stream = this.#schedule.stream.name
+    const { scope, name } = parseScopedName(stream)
+    const set = storedName(name)
+    const named = await unlessPravega(controller.describeName({ scope, stream: set }, { signal }))
+    if (named?.kind !== 'set') return
+    const member = localMemberOf(set, await controller.describeSet({ scope, set }, { signal }))
+    if (member === undefined) return
+    const problem = `Cannot run a schedule on ${stream}: it is written at several sites, and each would write every tick. Run it on the member of one site, such as ${stream}${member.slice(set.length)}`
+    throw new MillraceError('invalid-argument', problem, { stream })
   }
 
   async #next(cursor: Cursor | undefined, step: Pick<Step, 'write'>): Promise<Cursor | undefined> {

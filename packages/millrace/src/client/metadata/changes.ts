@@ -221,7 +221,7 @@ export class StreamChanges {
 }
 
 /** Undefined if the server does not have the call. */
-function unlessPravega<T>(call: Promise<T>): Promise<T | undefined> {
+export function unlessPravega<T>(call: Promise<T>): Promise<T | undefined> {
   return call.catch((error: unknown) => {
     if (error instanceof ControllerError && error.code === 'unimplemented') return undefined
     throw error

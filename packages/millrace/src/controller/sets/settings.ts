@@ -40,11 +40,6 @@ export function selects(set: StoredSet, stream: string, { tags, spelling }: Cand
   return stream.startsWith(set.prefix ?? '') && tagsOf(set.tags ?? {}).every((tag) => tags.includes(tag))
 }
 
-/** This site's own stream, if `createAtSites` has made or converted the set. */
-export function localMemberOf(name: string, { members, writesTo }: SetSettings): string | undefined {
-  return members !== undefined && writesTo?.startsWith(`${name}.`) ? writesTo : undefined
-}
-
 /** The limits of a policy besides its age. */
 export function withoutAge(policy: RetentionPolicy | undefined): SetPolicy['retention'] {
   const { bytes, bytesMax } = shownRetention(policy) ?? {}

@@ -10,7 +10,7 @@ import { chainOf } from '../names/chain.ts'
 import { aliasKind } from '../names/through-alias.ts'
 import type { Streams } from '../stream/streams.ts'
 import { membersAmong, membersOf, readFromHead, requireReadable, successorsOf } from './members.ts'
-import { localMemberOf } from './settings.ts'
+import { localMemberOf } from '../../protocol/admin/sets.ts'
 
 /** The calls that go to the member that takes the set's writes. */
 const OF_WRITERS: ReadonlySet<RpcName> = new Set<RpcName>([

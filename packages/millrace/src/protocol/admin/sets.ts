@@ -79,3 +79,8 @@ export interface SetRequest extends SetName, Pick<StoredSet, 'prefixSpelling'> {
   readonly merge?: boolean | undefined
   readonly dryRun?: boolean | undefined
 }
+
+/** This site's own stream, if `createAtSites` has made or converted the set. */
+export function localMemberOf(name: string, { members, writesTo }: SetSettings): string | undefined {
+  return members !== undefined && writesTo?.startsWith(`${name}.`) ? writesTo : undefined
+}
