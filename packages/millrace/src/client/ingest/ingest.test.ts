@@ -66,6 +66,27 @@ for (const [what, last] of [
     deepStrictEqual(await stored(store), [0, 1])
   })
 
+test('ingest: a last page without a new cursor is neither dropped nor repeated', async () => {
+  await using store = await testStore()
+  const cursors = store.table<unknown>('shop/cursors')
+  await cursors.put('rows', 'last')
+  for (const token of [undefined, null, '', Number.NaN, 'last']) {
+    const copy = (rows: number[]): Promise<void> =>
+      cursors.ingest(
+        'rows',
+        (_, step) => {
+          for (const row of rows.splice(0)) step.write(store.stream('shop/out'), row)
+          return token
+        },
+        { until },
+      )
+    await rejects(copy([1]), { code: 'invalid-argument', message: /'rows' of table shop\/cursors/ })
+    await copy([])
+    strictEqual((await cursors.get('rows'))?.value, 'last')
+  }
+  await rejects(stored(store), { code: 'stream-not-found' })
+})
+
 test('ingest: polls an idle source without writing, and resolves on a stop', async () => {
   await using store = await testStore()
   const cursors = store.table<number>('shop/cursors')

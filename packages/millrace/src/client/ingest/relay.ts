@@ -34,6 +34,8 @@ const AFTER_CONFLICT: Pauses = { delayMsMin: 10, delayMsMax: 1000, growth: 2 }
 /** The only input of a relay's run. */
 const INPUT = 'cursor'
 const ENDS = new Map([[INPUT, { offset: 0 }]])
+/** What sources give after their last page. As a cursor, each would lead back to the first page. */
+const NO_CURSOR = new Set<unknown>([undefined, null, '', Number.NaN])
 
 /** Commits the batches of one cursor, within one era. */
 export class Relay<V> {
@@ -106,13 +108,7 @@ export class Relay<V> {
     const after = await orAborted(this.#collect(next, before, effects), signal).finally(
       () => (effects.isClosed = true),
     )
-    if (after === undefined || before?.equals(after) === true) {
-      if (effects.outputs.size === 0) return 'idle'
-      // To drop the batch would lose a last page. To commit it would repeat it without end.
-      throw invalidArgument(
-        `The function of ingest('${this.#key.toString()}') on ${this.#table.segment.table} wrote events, but returned ${after === undefined ? 'undefined' : 'the same cursor'}. Nothing of this batch was stored. Return a new cursor with each batch, also with the last one`,
-      )
-    }
+    if (after === undefined) return 'idle'
     const value = Buffer.concat([newWriteId(context.host.random), after])
     const puts = [{ key: this.#key, value, condition: cursor?.version ?? 'absent' } as const]
     const checks = [{ key: this.#conflictKey, condition: stored?.version ?? 'absent' } as const]
@@ -161,7 +157,7 @@ export class Relay<V> {
     return undefined
   }
 
-  /** Resolves with the encoded cursor after the batch. */
+  /** Resolves with the encoded cursor after the batch, or with undefined if there is no batch. */
   async #collect(
     next: Next<V>,
     before: Buffer | undefined,
@@ -172,9 +168,14 @@ export class Relay<V> {
       write: (stream, value, options) => effects.step.write(stream, value, options),
       remove: (stream, key, options) => effects.step.remove(stream, key, options),
     })
-    const after = cursor === undefined ? undefined : table.encode(table.check(cursor))
+    const after = NO_CURSOR.has(cursor) ? undefined : table.encode(table.check(cursor as V))
     await effects.settle()
-    return after
+    if (after !== undefined && before?.equals(after) !== true) return after
+    if (effects.outputs.size === 0) return undefined
+    const returned = after === undefined ? String(cursor) || "''" : 'the same cursor'
+    throw invalidArgument(
+      `Cannot store a batch for the cursor '${this.#key.toString()}' of table ${table.segment.table}: the function of ingest() wrote events, but returned ${returned}. Return a new cursor after each batch. After a last page, return a marker such as 'done', and write nothing when you get it`,
+    )
   }
 }
 

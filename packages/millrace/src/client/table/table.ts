@@ -113,10 +113,10 @@ export interface Table<V = Json> {
    * run the same call, and the batches stay in order.
    *
    * @param next Gets the stored cursor, or undefined at first. It writes the batch that follows to `step`, and returns the
-   *   new cursor. Undefined means that the source has nothing new. It can run several times for
+   *   new cursor. If the source has nothing new, it writes nothing and returns undefined. It can run several times for
    *   one cursor, so it must not remove that batch from the source.
+   * @throws `invalid-argument` if `next` writes events without returning a new cursor. Null, `''` and NaN count as undefined.
    * @throws The error of `next`. Nothing of that batch is stored.
-   * @throws `invalid-argument` if `next` writes events, but returns undefined or the same cursor.
    * @throws `conflict` if an output was recreated, restored alone or promoted. Set the cursor with `put` after that error.
    * @throws `table-not-found` if the table is deleted during the call.
    * @throws `unsupported` on a server of an earlier release, and the codes of `stream.write()` and {@link Table.put}.
