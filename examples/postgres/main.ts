@@ -1,4 +1,4 @@
-/** One replica: it relays the outbox, and keeps the totals. Needs DATABASE_URL, and MILLRACE_URL for a server. */
+/** One replica: it relays the outbox, and keeps the totals. Needs DATABASE_URL, and MILLRACE_SERVER for a server. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect, open } from 'millrace'
 import { openDatabase } from './database.ts'
@@ -6,9 +6,9 @@ import { prune, relay } from './outbox.ts'
 import { project } from './projection.ts'
 import { type Order, totals } from './shop.ts'
 
-const { DATABASE_URL, MILLRACE_URL } = process.env
+const { DATABASE_URL, MILLRACE_SERVER } = process.env
 const pool = openDatabase(DATABASE_URL)
-const store = await (MILLRACE_URL === undefined ? open('./data') : connect(MILLRACE_URL))
+const store = await (MILLRACE_SERVER === undefined ? open('./data') : connect(MILLRACE_SERVER))
 
 const stopping = new AbortController()
 const { signal } = stopping

@@ -23,9 +23,9 @@ export const totals: Projection<Order> = {
   apply: (sql, orders) =>
     sql.query(
       `INSERT INTO totals
-       SELECT customer, sum(cents) FROM json_to_recordset($1) AS (customer text, cents bigint) GROUP BY 1
+       SELECT customer, sum(cents) FROM unnest($1::text[], $2::bigint[]) AS batch (customer, cents) GROUP BY 1
        ON CONFLICT (customer) DO UPDATE SET cents = totals.cents + excluded.cents`,
-      [JSON.stringify(orders)],
+      [orders.map((order) => order.customer), orders.map((order) => order.cents)],
     ),
   clear: (sql) => sql.query('DELETE FROM totals'),
 }

@@ -54,7 +54,7 @@ class Shop {
   start(...args: string[]): Child {
     const env = {
       DATABASE_URL: this.database.url,
-      MILLRACE_URL: String(this.server.announced!['controller']),
+      MILLRACE_SERVER: String(this.server.announced!['controller']),
     }
     this.#children.push(new Child({ name: args[0]!, command: process.execPath, args, cwd: folder, env }))
     return this.#children.at(-1)!
@@ -77,7 +77,7 @@ class Shop {
   }
 
   prune(): Promise<void> {
-    const cursors = `(await connect(process.env.MILLRACE_URL)).table('shop/cursors')`
+    const cursors = `(await connect(process.env.MILLRACE_SERVER)).table('shop/cursors')`
     return this.script(`await prune(pool, ${cursors}, '0 days')`).finish(60_000)
   }
 
@@ -179,6 +179,13 @@ const CASES: Record<string, (shop: Shop) => Promise<void>> = {
     await shop.untilReported(/has batch 1, but the outbox ends at 0/)
     await shop.store.table<number>('shop/cursors').put('outbox', 0)
     await shop.order('bob')
+  },
+
+  async 'text: a name that ends in half an emoji does not stop the projection'(shop) {
+    await shop.script(`await inTransaction(pool, (sql) => placeOrder(sql, 'zoe\\ud83d', 500))`).finish(60_000)
+    await eventually(async () =>
+      strictEqual(await shop.database.sql('SELECT sum(cents) FROM totals'), '1000'),
+    )
   },
 
   async 'retention: the projection stops before a gap'(shop) {
