@@ -54,7 +54,7 @@ test(
 
 test('ingest: a clock that has gone back does not hide a recreated output', () => {
   const conflict = { writeId: '', atMs: 9, outputs: [] }
-  const output = { stream: 'shop/out', id: 'old', isPromoted: false, sinceMs: 5, nowMs: 6 }
+  const output = { stream: 'shop/out', id: 'old', isPromoted: false, terms: 0, sinceMs: 5, nowMs: 6 }
   const entry = { key: Buffer.of(), version: 1, value: entryOf(output, conflict) }
   ok(hasChanged({ ...output, id: 'new' }, entry, conflict))
 })
