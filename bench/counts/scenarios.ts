@@ -29,7 +29,6 @@ export interface Scenario {
 
 const EVENT = { customer: 'ada', note: 'x'.repeat(70) }
 const KEYED = { key: (event: typeof EVENT) => event.customer }
-const PLAIN = { ...KEYED, create: { metadata: false } }
 const RECORDS_PER_FETCH = 100
 
 async function open(directory: string, options?: OpenOptions): Promise<OpenStore> {
@@ -38,7 +37,7 @@ async function open(directory: string, options?: OpenOptions): Promise<OpenStore
 
 const openWriteAndRead: Scenario['prepare'] = async (directory) => async (nth) => {
   const store = await open(join(directory, `${nth}`))
-  const stream = store.stream('shop/orders', PLAIN)
+  const stream = store.stream('shop/orders', KEYED)
   await stream.write(EVENT)
   strictEqual((await Array.fromAsync(stream.read({ until: 'tail' }))).length, 1)
   await store.close()
@@ -51,7 +50,7 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
   write: {
     runs: { warmUp: 100, counted: 500 },
     async prepare(directory) {
-      const stream = (await open(directory)).stream('shop/orders', PLAIN)
+      const stream = (await open(directory)).stream('shop/orders', KEYED)
       return () => stream.write(EVENT)
     },
   },
@@ -59,7 +58,7 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
     runs: { warmUp: 20, counted: 50 },
     async prepare(directory) {
       const store = await open(directory)
-      return (nth) => store.stream(`shop/orders-${nth}`, PLAIN).write(EVENT)
+      return (nth) => store.stream(`shop/orders-${nth}`, KEYED).write(EVENT)
     },
   },
   job: {
