@@ -14,7 +14,11 @@ test('retention: the size limit of a scope with many streams deletes the oldest 
       scopeSizes: new Map([['shop', 525_000]]),
     })
     const write = async (prefix: string, count: number): Promise<void> => {
-      await Promise.all(range(0, count).map((nth) => store.stream(`shop/${prefix}${nth}`).write(EVENT)))
+      await Promise.all(
+        range(0, count).map((nth) =>
+          store.stream(`shop/${prefix}${nth}`, { create: { metadata: false } }).write(EVENT),
+        ),
+      )
     }
     const eventsOf = async (prefix: string): Promise<number[]> =>
       (await toArray(store.streams({ scope: 'shop', prefix }))).map(({ events }) => events)
