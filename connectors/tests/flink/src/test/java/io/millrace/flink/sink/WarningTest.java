@@ -57,7 +57,9 @@ class WarningTest {
     assertWarns(copy(false, env(INTERVAL, "24h")), "aborts a transaction after 24 h");
     assertWarns(copy(false, env(INTERVAL, "1h", "execution.checkpointing.min-pause", "30h")), "30 h apart");
     assertWarns(copy(false, env(INTERVAL, "20h", "execution.checkpointing.mode", "AT_LEAST_ONCE")), "duplicates");
-    copy(true, env(INTERVAL, "20h", AFTER_FINISH, "false")).getJobExecutionResult().get();
+    // Without a pause, Flink 2.3 can take its first checkpoint at once, which commits the events so far.
+    copy(true, env(INTERVAL, "20h", "execution.checkpointing.min-pause", "1h", AFTER_FINISH, "false"))
+        .getJobExecutionResult().get();
     assertThat(warnings()).anyMatch(warning -> warning.contains(AFTER_FINISH));
     assertEquals(List.of(), output.read());
   }
