@@ -316,6 +316,7 @@ const CODES: { readonly [C in DiskErrorCode | LogErrorCode]: ErrorCode } = {
 }
 
 const OBJECT_CODES: Readonly<Record<ObjectStoreErrorCode, ErrorCode>> = {
+  restarted: 'unavailable',
   unavailable: 'unavailable',
   denied: 'unauthorized',
   invalid: 'invalid-argument',

@@ -1,4 +1,4 @@
-/** Long-term storage: an S3 bucket, HDFS or a directory. Objects are created once, and never change. */
+/** Long-term storage: a bucket, HDFS, a table in PostgreSQL, or a directory. Objects are created once, and never change. */
 
 interface Wait {
   readonly signal?: AbortSignal | undefined
@@ -43,6 +43,12 @@ export interface ObjectStore {
   readonly endpoint?: string | undefined
   /** The settings in effect, if there are any. */
   readonly s3?: S3Settings | undefined
+  /** How a cluster's journal should use this store. See `Pace`. Default: 5 ms and 128 KiB. */
+  readonly pace?: { readonly intervalMs: number; readonly recordCost?: number } | undefined
+  /** Present if the objects are rows of a database. */
+  readonly database?: Database | undefined
+  /** Present if the database has only the objects below `cluster/`. This store has the others. */
+  readonly bucket?: ObjectStore | undefined
   /** Atomic, and durable when it resolves. Of concurrent calls for one name, at most one gets `created`. */
   create(name: string, pieces: readonly Buffer[], wait?: Wait): Promise<'created' | 'exists'>
   /** Undefined if there is no such object. The result is shorter than the range only at the end of the object. */
@@ -60,6 +66,45 @@ export interface ObjectStore {
   setAcl?(prefix: string, readers: readonly string[], wait?: Wait): Promise<void>
   /** Closes idle connections. */
   close(): void
+}
+
+/** Unlike a bucket, a database can lose its last commits: in a fail-over, or in a restore to a point in time. */
+export interface Database {
+  /** Describes the writable server that answers now. */
+  server(wait?: Wait): Promise<DatabaseServer>
+  /**
+   * The same objects on the same connections, but each statement checks `DatabaseServer.run`. On any other run it has no
+   * effect, and its call rejects with the code `restarted`.
+   */
+  on(run: string): ObjectStore
+  /** When the newest object below `prefix` that is not empty was created, in milliseconds since 1970. */
+  lastCreatedMs(prefix: string, wait?: Wait): Promise<number | undefined>
+  /** It may read all names, so call it at most once a minute. */
+  health(wait?: Wait): Promise<DatabaseHealth>
+}
+
+export interface DatabaseServer {
+  /** PostgreSQL's system identifier. Standbys and physical backups share it. */
+  readonly system: string
+  /** Grows with each promotion and each restore to a point in time. */
+  readonly timeline: number
+  /** The object ids of the database and the table. Restoring a dump changes them. */
+  readonly table: string
+  /** Changes with any of the above, and with each start of the server. No commit is lost while it stays the same. */
+  readonly run: string
+}
+
+export interface DatabaseHealth {
+  /** False proves nothing where the provider replicates below PostgreSQL. */
+  readonly hasSynchronousStandby: boolean
+  /** The table's size on disk, with its index and its dead rows. */
+  readonly tableBytes: number
+  /** The sum of the objects' sizes. */
+  readonly liveBytes: number
+}
+
+export function isDatabaseUrl(url: string | undefined): boolean {
+  return /^postgres(ql)?:\/\//i.test(url ?? '')
 }
 
 /** From the first byte to before the last. Never empty. */
@@ -81,6 +126,8 @@ export type ObjectStoreErrorCode =
   /** The URL, bucket or region is wrong, or the storage cannot serve as this store's archive. */
   | 'invalid'
   | 'full'
+  /** See `Database.on`. */
+  | 'restarted'
 
 /** The message names the storage, the cause and the remedy. */
 export class ObjectStoreError extends Error {

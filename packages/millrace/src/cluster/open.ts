@@ -2,7 +2,7 @@
 import { crc32 } from 'node:zlib'
 import { Histogram } from '../base/collections/histogram.ts'
 import type { Host } from '../base/host.ts'
-import type { ObjectStore } from '../base/object-store.ts'
+import { isDatabaseUrl, type ObjectStore } from '../base/object-store.ts'
 import type { Tasks } from '../base/concurrency/tasks.ts'
 import { FormatGate } from '../protocol/store-format.ts'
 import { Archive } from '../segment-store/archive/archive.ts'
@@ -42,6 +42,7 @@ import { SharedLog } from '../segment-store/shared-log/shared-log.ts'
 import { absentContainer, type NewContainer } from './containers.ts'
 import { type OriginalParts, refuseCopy } from './copies/original.ts'
 import { RunObject } from './copies/run-objects.ts'
+import { openClusterStore, urlsOf } from './database/stores.ts'
 import {
   type ClusterIdentity,
   found,
@@ -123,8 +124,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
     throw new ClusterError(
       `--cluster-format is ${formatMax}, but this Millrace needs at least format ${VERSION_MIN}. Raise or remove it`,
     )
-  if (url === undefined)
-    throw new ClusterError('A cluster needs an archive that all its nodes reach. Add --archive URL')
+  const urls = urlsOf(cluster, url)
   if (options.archive?.takeOver === true)
     throw new ClusterError('--take-over does not apply to a cluster. Remove it')
   await host.disk.makeDirectory(directory)
@@ -152,7 +152,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
   try {
     await options.onHeld?.()
     const scratch = await emptyScratch(host, `${directory}/${SCRATCH_NAME}`, localBytesMax)
-    bucket = await host.objectStores.open(url)
+    bucket = await openClusterStore(host, urls)
     const requesting: ObjectsOptions = {
       host,
       store: bucket,
@@ -164,7 +164,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
         stopWaiting()
       },
     }
-    const objects = new Objects({ ...requesting, isHedged: true })
+    const objects = new Objects({ ...requesting, isHedged: bucket.database === undefined })
     const withGrace = (graceMs: number): Objects => new Objects({ ...requesting, failsFast: true, graceMs })
     const known = await readIdentity(withGrace(FIRST_GRACE_MS))
     const first = withGrace(known === undefined ? FIRST_GRACE_MS : Infinity)
@@ -260,7 +260,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
       directory,
       log,
       containers,
-      store: bucket,
+      store: bucket.bucket ? { ...bucket.bucket, close: bucket.close } : bucket,
       file: (chunks) => claimOf(host, chunks, rosters),
       writeLimit: options.writeLimit,
       graceMs: options.archive?.graceMs,
@@ -381,7 +381,7 @@ async function emptyScratch(
 }
 
 export function kindOf({ backend }: Pick<ClusterOptions, 'backend'>): ClusterIdentity['backend'] {
-  return backend === 'archive' ? 'archive' : 'bookkeeper'
+  return backend === 'archive' || isDatabaseUrl(backend) ? 'archive' : 'bookkeeper'
 }
 
 export async function openBackend(
@@ -389,11 +389,11 @@ export async function openBackend(
   { backend, quorum = { write: 3, ack: 2 }, tls, intervalMs }: Omit<ClusterOptions, 'peer'>,
   { objects, ...parts }: { objects: Objects } & Pick<BookKeeperOptions, 'closing' | 'onRequest'>,
 ): Promise<ClusterBackend<Roster>> {
-  if (backend === 'archive')
+  if (kindOf({ backend }) === 'archive')
     return bucketBackend({
       host,
       objects,
-      intervalMs: intervalMs ?? (objects.store.url.startsWith('s3:') ? 100 : 5),
+      intervalMs: intervalMs ?? objects.store.pace?.intervalMs ?? 5,
     })
   const [, url, root, name = ''] =
     /^(zks?:\/\/[^/?]+(\/[^?]*?)?)\/?(?:\?cluster=([\w.-]+))?$/.exec(backend) ?? []

@@ -189,7 +189,7 @@ test('config: the settings of a node are refused without the back end that they 
     [{ cluster: zk, bookkeeperTlsCa: 'ca.pem' }, /applies only with --cluster zks:/],
     [{ cluster: 'zks://a:1/l', bookkeeperTlsCert: 'a.pem' }, /must be set together/],
     [{ cluster: zk, bookkeeperQuorum: '2/3' }, /ACK from 1 to WRITE/],
-    [{ cluster: 'raft' }, /must be archive, or zk:/],
+    [{ cluster: 'raft' }, /must be postgres:.*, archive, or zk:/],
     [{ cluster: 'archive', peerHost: 'a:1' }, /without a port/],
   ] as const)
     throws(() => read(flags), message)

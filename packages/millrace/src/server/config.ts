@@ -15,6 +15,7 @@ import { spellingProblem, userNameProblem } from '../protocol/names.ts'
 import { isLoopback } from '../base/host.ts'
 import { parseSubnet } from '../base/node/subnets.ts'
 import { parseHostName, parseOrigin } from '../base/parsing/origin.ts'
+import { isDatabaseUrl } from '../base/object-store.ts'
 import { archiveUrlOf, LOCAL_BYTES_MIN } from './archive-url.ts'
 import { CONTAINERS_DEFAULT } from '../segment-store/limits.ts'
 import { parseTargets, REPORT_INTERVAL_MS, type ReportTarget } from './reporters/targets.ts'
@@ -884,8 +885,14 @@ function parseHost(text: string): string {
 }
 
 function parseBackend(text: string): string {
-  if (text !== 'archive' && !/^zks?:\/\/[^/?]+(\/[^?]*)?(\?cluster=[\w.-]+)?$/.test(text))
-    throw new Error('must be archive, or zk://HOST:PORT,.../ledgers with an optional ?cluster=NAME')
+  if (
+    text !== 'archive' &&
+    !isDatabaseUrl(text) &&
+    !/^zks?:\/\/[^/?]+(\/[^?]*)?(\?cluster=[\w.-]+)?$/.test(text)
+  )
+    throw new Error(
+      'must be postgres://USER@HOST/DATABASE, archive, or zk://HOST:PORT,.../ledgers with an optional ?cluster=NAME',
+    )
   return text
 }
 

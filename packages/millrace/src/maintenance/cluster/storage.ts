@@ -7,6 +7,7 @@ import { tooOld, VERSION, VERSION_MIN } from '../../segment-store/identity.ts'
 import type { ClusterBackend } from '../../segment-store/shared-log/backend.ts'
 import { Checkpoints } from '../../segment-store/shared-log/checkpoints.ts'
 import { tooNew } from '../../segment-store/shared-log/record.ts'
+import { openClusterStore, urlsOf } from '../../cluster/database/stores.ts'
 import { type ClusterIdentity, IDENTITY_NAME, readIdentity } from '../../cluster/identity.ts'
 import { kindOf, openBackend } from '../../cluster/open.ts'
 import { ClusterError, type ClusterOptions } from '../../cluster/options.ts'
@@ -42,8 +43,8 @@ export async function openStorage(options: StorageOptions): Promise<Storage> {
   const kind = kindOf(cluster)
   const closing = new AbortController()
   const signal = anyOf(options.signal, closing.signal)
-  const objects = await openObjects(host, options.archive, { signal, onRetry })
-  const { store } = objects
+  const store = await openClusterStore(host, urlsOf(cluster, options.archive))
+  const objects = await openObjects(host, store, { signal, onRetry })
   let problem: Error | undefined
   const unreachable = (cause: Error | undefined): Error =>
     new ObjectStoreError(

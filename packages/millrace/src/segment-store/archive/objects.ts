@@ -55,7 +55,7 @@ export const FIRST_GRACE_MS = 15_000
 /** For a command that an operator waits for. The caller closes its `store`. */
 export async function openObjects(
   host: Pick<Host, 'clock' | 'random' | 'objectStores'>,
-  url: string,
+  at: string | ObjectStore,
   {
     signal,
     onRetry,
@@ -69,7 +69,7 @@ export async function openObjects(
 ): Promise<Objects> {
   return new Objects({
     host,
-    store: await host.objectStores.open(url, s3, { isOnlyWriter }),
+    store: typeof at === 'string' ? await host.objectStores.open(at, s3, { isOnlyWriter }) : at,
     closing: signal ?? new AbortController().signal,
     failsFast: true,
     onEvent: (event) => event.kind === 'failing' && onRetry?.(event.error),

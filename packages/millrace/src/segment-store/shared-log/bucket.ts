@@ -85,7 +85,8 @@ class BucketJournals implements Journals {
 
   constructor(options: BucketOptions) {
     const { intervalMs } = options
-    this.pace = { recordBytes: 4 * MIB, eagerBytes: 4 * MIB, inFlightMax: 8, intervalMs, recordCost: MIB / 8 }
+    const { recordCost = MIB / 8 } = options.objects.store.pace ?? {}
+    this.pace = { recordBytes: 4 * MIB, eagerBytes: 4 * MIB, inFlightMax: 8, intervalMs, recordCost }
     this.#options = options
     this.#objects = options.objects
   }

@@ -2,6 +2,8 @@
 import { assert } from '../../base/assert.ts'
 import type { Clock } from '../../base/host.ts'
 import {
+  type DatabaseServer,
+  isDatabaseUrl,
   type ListedObject,
   type ObjectStore,
   ObjectStoreError,
@@ -31,7 +33,9 @@ export interface BucketConditions {
   ignoresConditions: boolean
 }
 
+/** With a `postgres://` URL it is a database, which can restart and go back in time. */
 export class SimBucket {
+  server: DatabaseServer = { system: '1', timeline: 1, table: '1', run: '1' }
   readonly objects: Map<string, Buffer> = new Map()
   readonly conditions: BucketConditions = {
     delayMs: 10,
@@ -51,6 +55,7 @@ export class SimBucket {
   }
   /** Called just before a create or a removal takes effect. */
   onChange: (name: string, content: Buffer | undefined) => void = () => undefined
+  readonly #createdMs = new WeakMap<Buffer, number>()
   readonly #url: string
   readonly #timeline: Timeline
   readonly #random: SimRandom
@@ -63,8 +68,23 @@ export class SimBucket {
     this.#random = random
   }
 
-  /** A client in the process of this clock. */
-  connect(clock: Clock): ObjectStore {
+  /** Another server answers from now on. It has these objects, or else all. */
+  restart(
+    change: Partial<DatabaseServer> = {},
+    objects: ReadonlyMap<string, Buffer> = new Map(this.objects),
+  ): void {
+    this.server = { ...this.server, ...change, run: this.#random.bytes(8).toString('hex') }
+    this.objects.clear()
+    for (const [name, content] of objects) this.objects.set(name, content)
+  }
+
+  /** Promotes a standby. Pass an earlier copy of `objects` for one that is behind. */
+  failOver(objects?: ReadonlyMap<string, Buffer>): void {
+    this.restart({ timeline: this.server.timeline + 1 }, objects)
+  }
+
+  /** A client in the process of this clock. For `run`, see `Database.on`. */
+  connect(clock: Clock, run?: string): ObjectStore {
     const { objects, conditions } = this
     const send = <T>(
       kind: keyof SimBucket['counts'],
@@ -72,15 +92,36 @@ export class SimBucket {
       effect: () => T,
       changed?: string,
     ): Promise<T> =>
-      this.#send(clock, { changed, signal }, () => {
+      this.#send(clock, { changed, signal, run }, () => {
         this.counts[kind]++
         return effect()
       })
     return {
       url: this.#url,
+      ...(this.#url.startsWith('s3:') && { pace: { intervalMs: 100 } }),
+      ...(isDatabaseUrl(this.#url) && {
+        pace: { intervalMs: 0, recordCost: 16 * 1024 },
+        database: {
+          server: ({ signal } = {}) => send('read', signal, () => this.server),
+          on: (pinned) => this.connect(clock, pinned),
+          lastCreatedMs: (prefix, { signal } = {}) =>
+            send('list', signal, () => {
+              const last = [...objects].findLast(
+                ([name, { length }]) => name.startsWith(prefix) && length > 0,
+              )
+              return last && this.#createdMs.get(last[1])
+            }),
+          health: ({ signal } = {}) =>
+            send('list', signal, () => {
+              const liveBytes = [...objects.values()].reduce((sum, { length }) => sum + length, 0)
+              return { hasSynchronousStandby: false, tableBytes: liveBytes, liveBytes }
+            }),
+        },
+      }),
       create: (name, pieces, { signal } = {}) => {
         assert(!/(^|\/)[._]/.test(name), 'Directories and HDFS do not list names that begin with . or _')
         const content = Buffer.concat(pieces)
+        if (run !== undefined) this.#createdMs.set(content, clock.now())
         return send(
           'create',
           signal,
@@ -128,7 +169,11 @@ export class SimBucket {
 
   #send<T>(
     clock: Clock,
-    { changed, signal }: { changed: string | undefined; signal: AbortSignal | undefined },
+    {
+      changed,
+      signal,
+      run,
+    }: { changed: string | undefined; run: string | undefined; signal: AbortSignal | undefined },
     effect: () => T,
   ): Promise<T> {
     const { conditions } = this
@@ -156,6 +201,8 @@ export class SimBucket {
               ? new ObjectStoreError('denied', `${changed} is denied`)
               : conditions.refusal
             if (refusal !== undefined) return answer(() => reject(refusal))
+            if (run !== undefined && run !== this.server.run)
+              return answer(() => reject(new ObjectStoreError('restarted', `${this.#url} has restarted`)))
             const result = effect()
             answer(() => resolve(result))
           })

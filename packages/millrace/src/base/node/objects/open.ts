@@ -2,6 +2,7 @@ import { resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import {
   type DirectoryOptions,
+  isDatabaseUrl,
   type ObjectStore,
   ObjectStoreError,
   type S3Settings,
@@ -26,6 +27,13 @@ export async function openObjectStore(
     return directoryStore(resolve(url), options)
   }
   if (scheme === 'file') return directoryStore(pathOf(url), options)
+  if (isDatabaseUrl(url)) {
+    const { openPostgres } = await importStore<'openPostgres'>(
+      '@millrace/postgres',
+      'A cluster on PostgreSQL',
+    )
+    return openPostgres({ url, ObjectStoreError, withTimeout })
+  }
   if (!['s3', 'webhdfs', 'swebhdfs'].includes(scheme)) throw invalid(`has the scheme ${scheme}; use ${FORMS}`)
   const [, authority, path = ''] = /^\w+:\/\/([^/?#]+)((?:\/(?!\.\.?(?:\/|$))[^/?#]+)*)\/?$/.exec(url) ?? []
   if (authority === undefined) throw invalid(`has a query, or a part that is empty, . or ..; use ${FORMS}`)
@@ -75,18 +83,29 @@ async function openBucket(bucket: string, path: string, settings: S3Settings): P
       'AWS_ENDPOINT_URL must be a URL such as https://s3.example.com:9000',
     )
   if (settings.addressing === 'virtual') checkVirtual(bucket, endpoint)
-  const s3 = await importOptional<{ openS3(options: object): Promise<ObjectStore> }>(
-    '@millrace/s3',
-    'An archive in S3',
-  ).catch((cause: unknown) => {
-    throw cause instanceof MissingPackageError
-      ? new ObjectStoreError('invalid', cause.message, { cause })
-      : cause
-  })
+  const s3 = await importStore<'openS3'>('@millrace/s3', 'An archive in S3')
   const root = `${path}/`.slice(1)
   const url = `s3://${bucket}${path}`
   const store = await s3.openS3({ ...settings, url, bucket, root, endpoint, ObjectStoreError, withTimeout })
-  return Object.values(settings).some(Boolean) ? { ...store, s3: settings } : store
+  // S3 bills each request.
+  return {
+    ...store,
+    pace: { intervalMs: 100 },
+    ...(Object.values(settings).some(Boolean) && { s3: settings }),
+  }
+}
+
+async function importStore<Name extends string>(
+  name: `@millrace/${string}`,
+  purpose: string,
+): Promise<Record<Name, (options: object) => Promise<ObjectStore>>> {
+  try {
+    return await importOptional(name, purpose)
+  } catch (cause) {
+    throw cause instanceof MissingPackageError
+      ? new ObjectStoreError('invalid', cause.message, { cause })
+      : cause
+  }
 }
 
 function pathOf(url: string): string {
