@@ -18,7 +18,8 @@ const CALL_MS_MAX = 60_000
 
 export interface StorageOptions {
   readonly host: Host
-  readonly archive: string
+  /** Optional for a cluster on PostgreSQL. */
+  readonly archive?: string | undefined
   readonly cluster: Omit<ClusterOptions, 'peer'>
   readonly signal?: AbortSignal | undefined
   /** A request has failed, and is retried. */

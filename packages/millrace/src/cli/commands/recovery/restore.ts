@@ -126,7 +126,7 @@ async function toCluster(common: RestoreOptions, options: Options, storage: Name
   const lines = [
     hasAuthentication ? access : `${UNLOCKED}\n${NO_OIDC}`,
     'Start each node with an empty data directory:',
-    `  millrace serve --cluster ${quoted(backend)} --archive ${quoted(archive)} --data DIR${users}`,
+    `  millrace serve --cluster ${quoted(backend)}${archive === undefined ? '' : ` --archive ${quoted(archive)}`} --data DIR${users}`,
     'Then restart the clients, add any sites again, and resume the backup schedule.',
   ]
   return { ...restored, fields: { cluster: backend, archive, hasAuthentication, hasUsers }, lines }

@@ -1,5 +1,6 @@
 /** The options by which a command finds the storage of a cluster. They are those of `millrace serve`. */
 import { type Command, Option } from 'commander'
+import { isDatabaseUrl } from '../../../base/object-store.ts'
 import { readConfig, SETTINGS } from '../../../server/config.ts'
 import type { ServerOptions } from '../../../server/server.ts'
 import { CommandError, Exit } from '../../exit.ts'
@@ -25,7 +26,8 @@ export type StorageFlags = S3Flags & { readonly [Key in (typeof KEYS)[number]]?:
 }
 
 export interface NamedStorage {
-  readonly archive: string
+  /** Undefined if the database also has the chunks. */
+  readonly archive: string | undefined
   readonly cluster: NonNullable<ServerOptions['cluster']>
 }
 
@@ -55,7 +57,7 @@ export function storageOf(flags: StorageFlags): NamedStorage | undefined {
       '--archive also needs --cluster archive or --cluster zk://HOST:PORT/ledgers. For a single server, pass --data',
     )
   }
-  if (config.archive === undefined)
+  if (config.archive === undefined && !isDatabaseUrl(cluster.backend))
     throw new CommandError(Exit.usage, "--cluster also needs the cluster's archive. Add --archive URL")
   return { archive: config.archive, cluster }
 }
