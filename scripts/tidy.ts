@@ -56,7 +56,7 @@ const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [/^zod$/, /\.test\.ts$|^examples\/nextjs\//],
   [/^@platformatic\/kafka$/, /^interop\/kafka\/node\//],
   [/^bullmq$/, /^bench\/bullmq\/|^examples\/from-bullmq\//],
-  [/^pg$/, /^examples\/postgres\//],
+  [/^pg$/, /^(packages|examples|interop|bench)\/postgres\//],
   [/^(next|ai|@ai-sdk)(\/|$)/, /^examples\/nextjs\//],
   [/^@nats-io\//, /^bench\/nats\//],
   [/^pino$/, /^packages\/millrace\/src\/(server|cli)\//],

@@ -1,13 +1,13 @@
 /** Installs and runs a real PostgreSQL server. */
 import { execFile } from 'node:child_process'
-import { appendFileSync, globSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { appendFileSync, globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
 import { Child } from '../child.ts'
 import { needProgram } from '../programs.ts'
 import { freePorts } from '../server.ts'
-import { eventually } from '../suite.ts'
+import { eventually, until } from '../suite.ts'
 
 /** Returns the directory of PostgreSQL's programs. Debian keeps them off the PATH. */
 export async function needPostgres(): Promise<string> {
@@ -21,13 +21,19 @@ export function unprivileged(command: string, args: readonly string[]): { comman
   return { command: 'unshare', args: ['--map-user=65534', '--map-group=65534', command, ...args] }
 }
 
+/** Lines of postgresql.conf, by name. */
+export type Settings = Readonly<Record<string, string | number>>
+
 /** Disposing kills the server, and removes its data. */
 export class Postgres implements AsyncDisposable {
   readonly port: number
   readonly url: string
+  /** The data directory. */
+  readonly data: string = mkdtempSync(join(tmpdir(), 'millrace-postgres-'))
   readonly #programs: string
-  readonly #data: string = mkdtempSync(join(tmpdir(), 'millrace-postgres-'))
   #child: Child | undefined
+  /** The URL from which a standby streams. */
+  #source = ''
 
   private constructor(programs: string, port: number) {
     this.#programs = programs
@@ -35,11 +41,12 @@ export class Postgres implements AsyncDisposable {
     this.url = `postgres://postgres@127.0.0.1:${port}/postgres`
   }
 
-  static async start(): Promise<Postgres> {
+  /** The role `postgres` needs no password. All others do. */
+  static async start(settings: Settings = {}): Promise<Postgres> {
     const server = new Postgres(await needPostgres(), (await freePorts(1))[0]!)
-    await server.#run('initdb', [
+    await server.run('initdb', [
       '-D',
-      server.#data,
+      server.data,
       '-U',
       'postgres',
       '-A',
@@ -48,34 +55,114 @@ export class Postgres implements AsyncDisposable {
       'UTF8',
       '--no-sync',
     ])
-    appendFileSync(
-      join(server.#data, 'postgresql.conf'),
-      `port = ${server.port}\nlisten_addresses = '127.0.0.1'\nunix_socket_directories = ''\n`,
+    writeFileSync(
+      join(server.data, 'pg_hba.conf'),
+      'host all,replication postgres all trust\nhost all all all scram-sha-256\nlocal all all scram-sha-256\n',
     )
+    server.#append({
+      port: server.port,
+      listen_addresses: '127.0.0.1',
+      unix_socket_directories: '',
+      ...settings,
+    })
     await server.restart()
     return server
   }
 
+  /** Changes settings that need no restart, and waits until the server has loaded them. */
+  async configure(settings: Settings): Promise<void> {
+    this.#append(settings)
+    const before = await this.sql('SELECT pg_conf_load_time()')
+    this.#child?.signal('SIGHUP')
+    await until(
+      'the settings are loaded',
+      async () => (await this.sql('SELECT pg_conf_load_time()')) !== before,
+    )
+  }
+
+  /** Starts a streaming standby on another port. If it is synchronous, commits on this server wait for it. */
+  async standby({ isSynchronous = false } = {}): Promise<Postgres> {
+    const standby = new Postgres(this.#programs, (await freePorts(1))[0]!)
+    const name = `standby${standby.port}`
+    await this.run('pg_basebackup', [
+      '-d',
+      this.url,
+      '-D',
+      standby.data,
+      '-c',
+      'fast',
+      '--no-sync',
+      '-C',
+      '-S',
+      name,
+    ])
+    writeFileSync(join(standby.data, 'standby.signal'), '')
+    standby.#source = `${this.url}?application_name=${name}`
+    standby.#append({
+      port: standby.port,
+      primary_conninfo: standby.#source,
+      primary_slot_name: name,
+      synchronous_standby_names: '',
+      wal_retrieve_retry_interval: 200,
+    })
+    await standby.restart()
+    if (isSynchronous) await this.configure({ synchronous_standby_names: name })
+    const state = `SELECT state, sync_state FROM pg_stat_replication WHERE application_name = '${name}'`
+    await until(
+      'the standby streams',
+      async () => (await this.sql(state)) === `streaming|${isSynchronous ? 'sync' : 'async'}`,
+    )
+    return standby
+  }
+
+  /** Disconnects this standby from its primary. A promotion then loses all later commits. */
+  async fallBehind(): Promise<void> {
+    await this.configure({ primary_conninfo: '' })
+    await until(
+      'the standby receives nothing',
+      async () => (await this.sql('SELECT pid FROM pg_stat_wal_receiver')) === '',
+    )
+  }
+
+  /** Connects this standby again if it is behind, and waits until it has all that its primary has committed. */
+  async catchUp(): Promise<void> {
+    await this.configure({ primary_conninfo: this.#source })
+    const end = await this.run('psql', [this.#source, '-XAtc', 'SELECT pg_current_wal_flush_lsn()'])
+    await until(
+      'the standby has caught up',
+      async () => (await this.sql(`SELECT pg_last_wal_receive_lsn() >= '${end.trim()}'`)) === 't',
+    )
+  }
+
+  /** Resolves when this standby accepts writes. It does not stop the old primary. */
+  async promote(): Promise<void> {
+    if ((await this.sql('SELECT pg_promote()')) !== 't') throw this.#child!.failure('was not promoted')
+  }
+
+  /** Suspends all processes of the server. Its connections stay open, and get no answer. */
+  freeze(): void {
+    this.#signalAll('SIGSTOP')
+  }
+
+  thaw(): void {
+    this.#signalAll('SIGCONT')
+  }
+
   /** Runs statements with psql. Returns a line for each row, with `|` between the columns. */
   async sql(statements: string): Promise<string> {
-    return (await this.#run('psql', [this.url, '-XAtq', '-c', statements])).trim()
+    return (await this.run('psql', [this.url, '-XAtq', '-c', statements])).trim()
   }
 
   /** Kills all processes of the server with SIGKILL. */
   async crash(): Promise<void> {
-    const child = this.#child
-    if (child?.alive !== true) return
-    child.signal('SIGSTOP')
-    for (const pid of readFileSync(`/proc/${child.pid}/task/${child.pid}/children`, 'utf8').match(/\d+/g) ??
-      [])
-      process.kill(Number(pid), 'SIGKILL')
-    await child.kill()
+    this.#signalAll('SIGKILL')
+    await this.#child?.ended
   }
 
   /** Kills the server if it is running, and starts it with the same port and data. */
   async restart(): Promise<void> {
     await this.crash()
-    const program = unprivileged(join(this.#programs, 'postgres'), ['-D', this.#data])
+    const program = unprivileged(join(this.#programs, 'postgres'), ['-D', this.data])
     const child = (this.#child = new Child({ name: 'PostgreSQL', ...program }))
     await eventually(() => this.sql('SELECT 1')).catch(() => {
       throw child.failure('did not start')
@@ -83,13 +170,34 @@ export class Postgres implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
+    this.thaw()
     // Unlike SIGKILL, an immediate shutdown frees the shared memory.
     this.#child?.signal('SIGQUIT')
     await this.#child?.ended
-    rmSync(this.#data, { recursive: true, force: true })
+    rmSync(this.data, { recursive: true, force: true })
   }
 
-  async #run(program: string, given: readonly string[]): Promise<string> {
+  #signalAll(signal: NodeJS.Signals): void {
+    const child = this.#child
+    if (child?.alive !== true) return
+    child.signal('SIGSTOP')
+    for (const pid of readFileSync(`/proc/${child.pid}/task/${child.pid}/children`, 'utf8').match(/\d+/g) ??
+      [])
+      try {
+        process.kill(Number(pid), signal)
+      } catch {
+        // The backend has ended meanwhile.
+      }
+    child.signal(signal)
+  }
+
+  #append(settings: Settings): void {
+    const lines = Object.entries(settings).map(([name, value]) => `${name} = '${value}'\n`)
+    appendFileSync(join(this.data, 'postgresql.conf'), lines.join(''))
+  }
+
+  /** Runs one of PostgreSQL's programs, such as pg_dump, and returns its output. */
+  async run(program: string, given: readonly string[]): Promise<string> {
     const { command, args } = unprivileged(join(this.#programs, program), given)
     return (await promisify(execFile)(command, args)).stdout
   }

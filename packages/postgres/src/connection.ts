@@ -1,0 +1,188 @@
+/** One connection, which runs one transaction at a time. It keeps no session state, so a pooler may be in between. */
+import { randomUUID } from 'node:crypto'
+import { connect, type Socket } from 'node:net'
+import type { ConnectionOptions } from 'node:tls'
+import pg from 'pg'
+import { passwordFor, transportsFor } from './credentials.ts'
+import { codeOf, Failure } from './errors.ts'
+import type { Address, Settings } from './settings.ts'
+
+/** SQL and its parameters. A buffer is sent in binary. */
+export type Statement = readonly [text: string, ...values: (string | Buffer)[]]
+export type Row = readonly (string | null)[]
+
+const CANCEL_REQUEST = 80_877_102
+const CANCEL_MS = 1000
+const KEEPALIVE_MS = 30_000
+
+const ignore = (): void => undefined
+
+export class Connection {
+  /** Begins each statement, so that `pg_stat_activity` shows which connection sent it. */
+  readonly tag: string = `/* ${randomUUID()} */`
+  readonly address: Address
+  onClose: () => void = ignore
+  readonly #settings: Settings
+  #client: pg.Client | undefined
+  #closedBy: Error | undefined
+  #reject: ((error: Error) => void) | undefined
+
+  constructor(settings: Settings, address: Address) {
+    this.#settings = settings
+    this.address = address
+  }
+
+  get isClosed(): boolean {
+    return this.#closedBy !== undefined
+  }
+
+  get bytesRead(): number {
+    return this.#socket.bytesRead
+  }
+
+  get #socket(): Socket {
+    return this.#client!.connection.stream as Socket
+  }
+
+  /** Resolves the host's name again. It has no timeout, but `close` ends it. */
+  async open(): Promise<void> {
+    const [first = false, second] = await transportsFor(this.#settings, this.address)
+    await this.#logIn(first).catch((error: Error) => {
+      const hasNoTls = error.message.includes('does not support SSL')
+      if (second !== undefined && (hasNoTls || codeOf(error) === '28000')) return this.#logIn(second)
+      throw hasNoTls
+        ? new Failure('invalid', 'the server has no TLS. Turn it on there, or change sslmode')
+        : error
+    })
+    this.#client!.on('error', (error) => this.close(error))
+    this.#socket.unref()
+  }
+
+  async #logIn(ssl: ConnectionOptions | false): Promise<void> {
+    if (this.#closedBy !== undefined) throw this.#closedBy
+    const { user, database, parameters } = this.#settings
+    // `pg` uses channel binding where it can, but cannot insist on it.
+    const binding = { isOffered: false, isDone: false }
+    const insist = (isBound: boolean): void => {
+      if (parameters.channel_binding === 'require' && !isBound)
+        throw new Failure(
+          'denied',
+          'the server offers no channel binding. Use TLS and SCRAM, or remove channel_binding=require',
+        )
+    }
+    const client = new pg.Client({
+      ...this.address,
+      user,
+      database,
+      ssl,
+      password: () => {
+        insist(binding.isOffered)
+        return passwordFor(this.#settings, this.address)
+      },
+      options: parameters.options,
+      application_name: parameters.application_name ?? 'millrace',
+      enableChannelBinding: ssl !== false && parameters.channel_binding !== 'disable',
+      sslnegotiation: ssl !== false && parameters.sslnegotiation === 'direct' ? 'direct' : 'postgres',
+      keepAlive: true,
+      keepAliveInitialDelayMillis: KEEPALIVE_MS,
+    })
+    this.#client = client.on('error', ignore)
+    client.connection.once('authenticationSASL', ({ mechanisms }: { mechanisms: string[] }) => {
+      binding.isOffered = ssl !== false && mechanisms.includes('SCRAM-SHA-256-PLUS')
+    })
+    client.connection.once('authenticationSASLFinal', () => {
+      binding.isDone = binding.isOffered
+    })
+    try {
+      await client.connect()
+      insist(binding.isDone)
+    } catch (error) {
+      this.#socket.destroy()
+      throw this.#closedBy ?? error
+    }
+  }
+
+  /**
+   * Runs the statements as one transaction in one round trip, and returns the rows of each. PostgreSQL commits at the
+   * Sync message, unless a statement has failed.
+   */
+  transact(statements: readonly Statement[]): Promise<Row[][]> {
+    if (this.#closedBy !== undefined) return Promise.reject(this.#closedBy)
+    const client = this.#client!
+    const results: Row[][] = []
+    let rows: Row[] = []
+    let isUnconfirmed = false
+    // A commit whose wait for the standby is cancelled reports success, with only a warning.
+    const onNotice = ({ routine }: { routine?: string | undefined }): void => {
+      isUnconfirmed ||= routine === 'SyncRepWaitForLSN'
+    }
+    client.on('notice', onNotice)
+    this.#socket.ref()
+    return new Promise<Row[][]>((resolve, reject) => {
+      this.#reject = reject
+      client.query({
+        submit: (wire: pg.Connection) => this.#send(wire, statements),
+        handleDataRow: ({ fields }: { fields: Row }) => rows.push(fields),
+        handleCommandComplete: () => {
+          results.push(rows)
+          rows = []
+        },
+        handleError: reject,
+        handleReadyForQuery: () =>
+          isUnconfirmed
+            ? reject(
+                new Failure(
+                  'unavailable',
+                  'the synchronous standby has not confirmed the commit. Check the standby',
+                ),
+              )
+            : resolve(results),
+      })
+    }).finally(() => {
+      this.#reject = undefined
+      client.off('notice', onNotice)
+      this.#socket.unref()
+    })
+  }
+
+  #send(wire: pg.Connection, statements: readonly Statement[]): void {
+    wire.stream.cork()
+    for (const [text, ...values] of statements) {
+      wire.parse({ name: '', text: `${this.tag} ${text}`, types: [] }, true)
+      wire.bind({ values }, true)
+      wire.execute({}, true)
+    }
+    wire.sync()
+    wire.stream.uncork()
+  }
+
+  /** A call that is in flight rejects with `reason`. */
+  close(reason: Error = new Failure('unavailable', 'the connection was closed. Try again')): void {
+    if (this.#closedBy !== undefined) return
+    this.#closedBy = reason
+    this.#reject?.(reason)
+    this.onClose()
+    if (this.#client === undefined) return
+    if (this.#reject !== undefined && !this.#socket.destroyed) return this.#cancel()
+    this.#client.connection.end()
+    this.#socket.destroy()
+  }
+
+  /** A backend that waits for a lock or a standby does not notice that its client has left, and would keep its slot. */
+  #cancel(): void {
+    const { processID, secretKey } = this.#client as unknown as { processID: number; secretKey: number }
+    const request = Buffer.alloc(16)
+    for (const [index, value] of [request.length, CANCEL_REQUEST, processID, secretKey].entries())
+      request.writeInt32BE(value, 4 * index)
+    const { host, port } = this.address
+    const socket = host.startsWith('/')
+      ? connect(`${host}/.s.PGSQL.${port}`)
+      : connect(port, this.#socket.remoteAddress ?? host)
+    socket.on('error', ignore).unref().write(request)
+    // A pooler forwards the request only while the client is connected.
+    setTimeout(() => {
+      socket.destroy()
+      this.#socket.destroy()
+    }, CANCEL_MS).unref()
+  }
+}

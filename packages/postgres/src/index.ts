@@ -1,0 +1,228 @@
+/** The `ObjectStore` of `millrace` on a table in PostgreSQL. Its src/base/object-store.ts has the contract. */
+import { setImmediate } from 'node:timers/promises'
+import { type Code, explain, Failure, refusalOf } from './errors.ts'
+import { readSettings, type Settings } from './settings.ts'
+import { type Call, type Server, Table } from './table.ts'
+
+interface Wait {
+  readonly signal?: AbortSignal | undefined
+}
+
+interface Range {
+  readonly from: number
+  readonly to: number
+}
+
+export interface PostgresStore {
+  readonly url: string
+  readonly pace: { readonly intervalMs: number; readonly recordCost: number }
+  readonly database: {
+    server(wait?: Wait): Promise<Server>
+    on(run: string): PostgresStore
+    lastCreatedMs(prefix: string, wait?: Wait): Promise<number | undefined>
+    health(wait?: Wait): Promise<{ hasSynchronousStandby: boolean; tableBytes: number; liveBytes: number }>
+  }
+  create(name: string, pieces: readonly Buffer[], wait?: Wait): Promise<'created' | 'exists'>
+  read(name: string, range?: Range, wait?: Wait): Promise<Buffer | undefined>
+  list(
+    prefix: string,
+    options?: Wait & { readonly after?: string | undefined },
+  ): AsyncIterable<{ name: string; bytes: number }>
+  remove(name: string, wait?: Wait): Promise<void>
+  close(): void
+}
+
+export interface PostgresOptions {
+  readonly url: string
+  readonly ObjectStoreError: new (
+    code: Code,
+    message: string,
+    options?: { cause?: unknown; mayPass?: boolean },
+  ) => Error
+  readonly withTimeout: <T>(
+    url: string,
+    signal: AbortSignal | undefined,
+    body: (signal: AbortSignal) => Promise<T>,
+  ) => Promise<T>
+}
+
+const PACE = { intervalMs: 0, recordCost: 16 * 1024 }
+/** `pg` receives bytes as one string of hex digits, and decoding a long one would block the event loop. */
+const READ_BYTES = 1024 * 1024
+/** PostgreSQL's limit for a value. */
+const OBJECT_BYTES_MAX = 2 ** 30
+const PAGE_NAMES = 1000
+const JOURNALS = 'cluster/journals/'
+const ROSTERS = 'cluster/rosters/'
+/** Sorts after each character of a name. */
+const LAST = '\x7f'
+
+/** Sends no request. Rejects with the code `invalid` if the URL or a `PG*` variable is malformed. */
+export async function openPostgres(options: PostgresOptions): Promise<PostgresStore> {
+  try {
+    const settings = readSettings(options.url, process.env)
+    return storeOn({ ...options, settings, table: new Table(settings) }, undefined)
+  } catch (error) {
+    throw error instanceof Failure ? new options.ObjectStoreError(error.code, error.message) : error
+  }
+}
+
+interface Shared extends PostgresOptions {
+  readonly settings: Settings
+  readonly table: Table
+}
+
+type Attempt = <T>(action: string, wait: Wait | undefined, body: (call: Call) => Promise<T>) => Promise<T>
+
+function storeOn(shared: Shared, run: string | undefined): PostgresStore {
+  const { settings, table, ObjectStoreError, withTimeout } = shared
+  const { url } = settings
+  const remove = remover(table, run)
+  const attempt: Attempt = (action, wait, body) =>
+    withTimeout(url, wait?.signal, (signal) =>
+      body({ signal, run }).catch((cause: unknown) => {
+        const [code, text] = explain(cause, settings)
+        const mayPass = code === 'unavailable' || (code !== 'restarted' && table.wasSeen)
+        throw new ObjectStoreError(code, `Cannot ${action} in ${url}: ${text}`, { cause, mayPass })
+      }),
+    )
+
+  return {
+    url,
+    pace: PACE,
+    database: { ...inspector(table, attempt), on: (pinned) => storeOn(shared, pinned) },
+
+    // The existing row may not have reached the standby. Unlike DO NOTHING, this locks it, which writes to the WAL. So the
+    // commit waits until the standby has everything before it.
+    create: (name, pieces, wait) =>
+      attempt(`create ${name}`, wait, async (call) => {
+        const text = `INSERT INTO ${table.name} (name, body) VALUES ($1, $2)
+          ON CONFLICT (name) DO UPDATE SET created = excluded.created WHERE false RETURNING 1`
+        const isUrgent = name.startsWith(JOURNALS) || name.startsWith(ROSTERS)
+        const rows = await table.insert([text, name, join(pieces)], { ...call, isUrgent })
+        return rows.length > 0 ? 'created' : 'exists'
+      }),
+
+    read: (name, range = { from: 0, to: OBJECT_BYTES_MAX }, wait = {}) =>
+      attempt(`read ${name}`, wait, (call) =>
+        read(table, name, range, { ...call, isUrgent: name.startsWith(ROSTERS) }),
+      ),
+
+    async *list(prefix, options) {
+      // `octet_length` reads only the header of a value.
+      const text = `SELECT name, octet_length(body) FROM ${table.name}
+        WHERE name > $1 AND name < $2 ORDER BY name LIMIT ${PAGE_NAMES}`
+      const isUrgent = prefix === ROSTERS
+      let after = options?.after !== undefined && options.after > prefix ? options.after : prefix
+      for (;;) {
+        const rows = await attempt(`list ${prefix || 'objects'}`, options, (call) =>
+          table.select([text, after, prefix + LAST], { ...call, isUrgent }),
+        )
+        for (const [name, bytes] of rows) yield { name: name!, bytes: Number(bytes) }
+        if (rows.length < PAGE_NAMES) return
+        after = rows.at(-1)![0]!
+      }
+    },
+
+    remove: (name, wait) => attempt(`remove ${name}`, wait, ({ signal }) => remove(name, signal)),
+    close: () => table.close(),
+  }
+}
+
+function inspector(table: Table, attempt: Attempt): Omit<PostgresStore['database'], 'on'> {
+  return {
+    server: (wait) =>
+      attempt('look for the table', wait, async ({ signal }) => {
+        for (;;)
+          try {
+            return await table.server({ signal, isUrgent: true })
+          } catch (error) {
+            // The run has changed between two of its statements.
+            if (refusalOf(error) !== 'millrace: restarted') throw error
+          }
+      }),
+
+    lastCreatedMs: (prefix, wait) =>
+      attempt(`list ${prefix || 'objects'}`, wait, async (call) => {
+        const text = `SELECT floor(extract(epoch FROM max(created)) * 1000) FROM ${table.name}
+          WHERE name > $1 AND name < $2 AND octet_length(body) > 0 HAVING count(*) > 0`
+        const [row] = await table.select([text, prefix, prefix + LAST], call)
+        return row && Number(row[0])
+      }),
+
+    health: (wait) =>
+      attempt('measure the table', wait, async (call) => {
+        // Without pg_monitor, a role sees that a standby is connected, but not its state.
+        const standbys = `SELECT FROM pg_stat_replication WHERE current_setting('synchronous_standby_names') <> ''
+          AND coalesce(sync_state, 'sync') IN ('sync', 'quorum')`
+        const sizes = `SELECT pg_total_relation_size('${table.name}'), sum(octet_length(body)) FROM ${table.name}`
+        const [[tableBytes, liveBytes] = []] = await table.select([sizes], call)
+        return {
+          hasSynchronousStandby: (await table.query([standbys], call)).length > 0,
+          tableBytes: Number(tableBytes ?? 0),
+          liveBytes: Number(liveBytes ?? 0),
+        }
+      }),
+  }
+}
+
+async function read(table: Table, name: string, range: Range, call: Call): Promise<Buffer | undefined> {
+  // `encode` does not depend on the setting `bytea_output`.
+  const text = `SELECT xmin, octet_length(body), encode(substring(body FROM $2::int + 1 FOR $3::int), 'hex')
+    FROM ${table.name} WHERE name = $1`
+  const pieces: Buffer[] = []
+  let version: unknown
+  for (let from = Math.min(range.from, OBJECT_BYTES_MAX); ; from += READ_BYTES) {
+    const [row] = await table.select(
+      [text, name, String(from), String(Math.min(READ_BYTES, range.to - from))],
+      call,
+    )
+    if (row === undefined) return undefined
+    const [creator, bytes, hex] = row
+    version ??= creator
+    // Another object has taken the name since the first piece.
+    if (creator !== version) return read(table, name, range, call)
+    pieces.push(Buffer.from(hex!, 'hex'))
+    if (from + READ_BYTES >= Math.min(range.to, Number(bytes))) return join(pieces)
+  }
+}
+
+interface Batch {
+  readonly removals: { name: string; signal: AbortSignal | undefined }[]
+  readonly done: Promise<void>
+}
+
+/** Concurrent calls share a statement, and so a commit. One statement runs at a time. */
+function remover(
+  table: Table,
+  run: string | undefined,
+): (name: string, signal: AbortSignal | undefined) => Promise<void> {
+  const text = `DELETE FROM ${table.name} WHERE name = ANY (string_to_array($1, E'\\n'))`
+  let open: Batch | undefined
+  let previous: Promise<unknown> = Promise.resolve()
+  const send = async (removals: Batch['removals']): Promise<void> => {
+    await previous
+    await setImmediate()
+    if (open?.removals === removals) open = undefined
+    const wanted = removals.filter(({ signal }) => signal?.aborted !== true)
+    if (wanted.length === 0) return
+    const all = new AbortController()
+    let left = wanted.length
+    for (const { signal } of wanted) signal?.addEventListener('abort', () => --left === 0 && all.abort())
+    await table.select([text, wanted.map(({ name }) => name).join('\n')], { run, signal: all.signal })
+  }
+  return (name, signal) => {
+    if (open === undefined || open.removals.length === PAGE_NAMES) {
+      const removals: Batch['removals'] = []
+      open = { removals, done: send(removals) }
+      // Its callers get the error.
+      previous = open.done.catch(() => undefined)
+    }
+    open.removals.push({ name, signal })
+    return open.done
+  }
+}
+
+function join(pieces: readonly Buffer[]): Buffer {
+  return pieces.length === 1 ? pieces[0]! : Buffer.concat(pieces)
+}
