@@ -275,6 +275,11 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Backups of {{ $labels.backup }} are scheduled, but none has ever succeeded. Read the output of the backup job, and run it again.
+      - alert: MillraceDatabaseRolledBack
+        expr: time() - (millrace_cluster_last_rollback_timestamp_seconds > 0) < 3600
+        labels: { severity: critical }
+        annotations:
+          summary: The database of {{ $labels.instance }} may have lost acknowledged writes. Run `millrace cluster status` to see since when.
       - alert: MillraceCertificateExpiring
         expr: millrace_certificate_expiry_time_seconds - time() < 14 * 86400
         labels: { severity: warning }

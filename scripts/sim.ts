@@ -10,6 +10,7 @@ import { bursts } from '../packages/millrace/src/test-support/volumes/bursts.ts'
 import { playClustered } from '../packages/millrace/src/test-support/cluster/clustered.ts'
 import { playLoss } from '../packages/millrace/src/test-support/cluster/losses.ts'
 import { playStoredUsers } from '../packages/millrace/src/test-support/cluster/stored-users.ts'
+import { playDatabase } from '../packages/millrace/src/test-support/cluster/database.ts'
 import { playCuts } from '../packages/millrace/src/test-support/cluster/cuts.ts'
 import { COMBINED, playCombined } from '../packages/millrace/src/test-support/combined/scenario.ts'
 import { containers } from '../packages/millrace/src/test-support/product/containers.ts'
@@ -47,6 +48,7 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
   combined: async (world) => (await playCombined(world)).records,
   containers,
   cuts: playCuts,
+  database: playDatabase,
   losses: playLoss,
   users: playStoredUsers,
   copies,

@@ -146,6 +146,7 @@ const PROBLEMS: Readonly<Record<string, Series>> = {
     [`${BACKUP}{backup="failing",instance="a"}`]: '0x800 stale',
     [`${BACKUP}{backup="failing",instance="b"}`]: '_x820 0x800',
   },
+  MillraceDatabaseRolledBack: { millrace_cluster_last_rollback_timestamp_seconds: '0x50 3000x10' },
   MillraceCertificateExpiring: { millrace_certificate_expiry_time_seconds: `${13 * 86_400}x60` },
   MillraceFailedLogins: { millrace_failed_logins_total: '0+5x60' },
   MillraceReporterFailing: { millrace_lost_exports_total: '0+6x60' },

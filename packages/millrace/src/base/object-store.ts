@@ -88,7 +88,7 @@ export interface DatabaseServer {
   readonly system: string
   /** Grows with each promotion and each restore to a point in time. */
   readonly timeline: number
-  /** The object ids of the database and the table. Restoring a dump changes them. */
+  /** The object ids of the database and the table. Restoring a dump changes them. Empty before the first create. */
   readonly table: string
   /** Changes with any of the above, and with each start of the server. No commit is lost while it stays the same. */
   readonly run: string

@@ -1,9 +1,11 @@
 /** The object that makes an archive a cluster's. It never changes. See docs/formats/cluster.md. */
 import { inParallel } from '../base/concurrency/queues.ts'
 import type { Certificate, Host } from '../base/host.ts'
+import { ObjectStoreError } from '../base/object-store.ts'
 import type { Objects } from '../segment-store/archive/objects.ts'
 import {
   CLUSTER_IDENTITY_NAME,
+  FIRST_OWNER_NAME,
   markArchive,
   checkArchiveFormat,
   STORE_NAME,
@@ -34,6 +36,8 @@ export interface ClusterIdentity {
   readonly store: string
   readonly containers: number
   readonly backend: 'archive' | 'bookkeeper'
+  /** The cluster is in a database, but its chunks are in a bucket. */
+  readonly hasBucket?: true | undefined
   /** The format and the version of the first roster. The version exceeds the term of every earlier chunk. */
   readonly format: number
   readonly firstVersion: number
@@ -46,8 +50,34 @@ export async function readIdentity(objects: Objects): Promise<ClusterIdentity | 
   const bytes = await objects.read(IDENTITY_NAME)
   if (bytes === undefined) await refuseUnfinishedRestore(objects)
   const identity = decodeChecked<ClusterIdentity>(bytes)
+  if (identity !== undefined && objects.store.database !== undefined) await checkBucket(objects, identity)
   if (bytes === undefined || identity !== undefined) return identity
   throw new ClusterError(`${IDENTITY_NAME} in ${objects.store.url} is corrupt. ${REPAIR_FIRST}`)
+}
+
+/** Rejects with `ObjectStoreError`, because `repair` takes any other error for a lost identity. A lost `store` passes. */
+async function checkBucket(objects: Objects, { hasBucket, store }: ClusterIdentity): Promise<void> {
+  const { url, bucket } = objects.store
+  if (hasBucket && bucket === undefined)
+    throw new ObjectStoreError(
+      'invalid',
+      `The cluster in ${url} keeps its chunks in a bucket. Add its --archive`,
+    )
+  if (bucket === undefined) return
+  if (!hasBucket)
+    throw new ObjectStoreError(
+      'invalid',
+      'The cluster keeps its chunks in its database. Remove --archive. To move them to a bucket, run `millrace backup`, and `millrace restore` with --archive and a new ?schema=',
+    )
+  const owner = /"store":"([\da-f]+)"/.exec(String(await objects.read(STORE_NAME)))?.[1] ?? store
+  if (owner !== store) throw otherClusterError(bucket.url)
+}
+
+function otherClusterError(bucket: string): ObjectStoreError {
+  return new ObjectStoreError(
+    'invalid',
+    `${bucket} has the chunks of another cluster. Check --cluster and --archive. Give each cluster its own prefix`,
+  )
 }
 
 /** Call if the identity is missing. */
@@ -88,8 +118,11 @@ export async function found(
       throw new ClusterError(
         `${IDENTITY_NAME} is missing from ${objects.store.url}, but nodes have written there. ${REPAIR_FIRST}. For a new cluster, choose an empty prefix`,
       )
+    const chunks = objects.withStore(objects.store.bucket ?? objects.store)
+    for (const name of [FIRST_OWNER_NAME, IDENTITY_NAME])
+      if ((await chunks.read(name)) !== undefined) throw otherClusterError(chunks.store.url)
     throw new ClusterError(
-      `${objects.store.url} is the archive of a single server. Run \`millrace cluster convert\` on that server's directory, or give the cluster its own prefix`,
+      `${chunks.store.url} is the archive of a single server. Run \`millrace cluster convert\` on that server's directory, or give the cluster its own prefix`,
     )
   }
   await checkStorage(objects, random)
@@ -117,7 +150,8 @@ export async function createIdentity(
     server: makeCertificate(authority, { ...validity, name: PEER_NAME, hosts: [PEER_NAME] }),
     client: makeCertificate(authority, { ...validity, name: PEER_NAME }),
   }
-  await objects.create(IDENTITY_NAME, [encodeChecked({ ...identity, peers })])
+  const hasBucket = objects.store.bucket && true
+  await objects.create(IDENTITY_NAME, [encodeChecked({ ...identity, hasBucket, peers })])
   const created = (await readIdentity(objects))!
   await markArchive(objects, created.store)
   return created

@@ -401,6 +401,18 @@ export class ClusterNode {
       host: cluster.peerHost ?? (isAnyHost ? services.addresses.store.host : cluster.peer.host),
       port,
     }
+    this.#opened.database?.start({
+      rosters,
+      archive: this.store.archive!,
+      tasks: this.#tasks,
+      runObject: this.#opened.runObject.name,
+      users: () => this.users.version,
+      isAnswering: ({ id }) => !this.peers.isFailing(id),
+      interrupt: () => {
+        services.disconnectClients(new Error('The node starts again, because its database has changed'))
+        this.interrupt()
+      },
+    })
     this.peers.start()
     void this.#poll()
     this.#watchPartitions()

@@ -42,6 +42,7 @@ import { SharedLog } from '../segment-store/shared-log/shared-log.ts'
 import { absentContainer, type NewContainer } from './containers.ts'
 import { type OriginalParts, refuseCopy } from './copies/original.ts'
 import { RunObject } from './copies/run-objects.ts'
+import { NodeDatabase, type Restarts } from './database/node-database.ts'
 import { openClusterStore, urlsOf } from './database/stores.ts'
 import {
   type ClusterIdentity,
@@ -75,6 +76,8 @@ export interface NodeOptions extends SegmentStoreOptions {
   /** Called after `onHeld`. */
   readonly hasAuthentication: () => boolean
   readonly users: NodeUsers
+  /** Required on a database. */
+  readonly restarts?: Restarts | undefined
   /** Undefined if the server cannot authenticate anybody. */
   readonly logins:
     | {
@@ -89,7 +92,7 @@ export interface NodeOptions extends SegmentStoreOptions {
 }
 
 export interface Dependency extends OperationCounts {
-  /** `bucket` for checkpoints and journals in the archive's object store, `bookies` or `zookeeper`. */
+  /** `bucket` or `database` for the store of the checkpoints, `bookies` or `zookeeper`. */
   readonly dependency: string
   readonly operation: string
   /** See `Objects.hedgesOf`. */
@@ -99,6 +102,7 @@ export interface Dependency extends OperationCounts {
 export interface OpenedNode {
   readonly identity: ClusterIdentity
   readonly runObject: RunObject
+  readonly database: NodeDatabase | undefined
   /** Of the roster at the start. */
   readonly takenOverAt: number | undefined
   readonly formatMax: number
@@ -141,6 +145,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
   const closing = new AbortController()
   const requests = new RequestCounts(host, onEvent)
   let bucket: ObjectStore | undefined
+  let database: NodeDatabase | undefined
   let runObject: RunObject | undefined
   let backend: ClusterBackend<Roster> | undefined
   let [isOpening, hasFailed] = [true, false]
@@ -152,14 +157,18 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
   try {
     await options.onHeld?.()
     const scratch = await emptyScratch(host, `${directory}/${SCRATCH_NAME}`, localBytesMax)
-    bucket = await openClusterStore(host, urls)
+    bucket = await openClusterStore(host, urls, (store) => {
+      database = new NodeDatabase(store, { host, restarts: options.restarts!, closing, onEvent })
+      return database.store
+    })
+    const dependency = database === undefined ? 'bucket' : 'database'
     const requesting: ObjectsOptions = {
       host,
       store: bucket,
       closing: closing.signal,
       delayMsMax: RETRY_MS_MAX,
       onEvent(event) {
-        onEvent({ ...event, kind: 'dependency', dependency: 'bucket' })
+        onEvent({ ...event, kind: 'dependency', dependency })
         hasFailed = true
         stopWaiting()
       },
@@ -214,9 +223,13 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
     if (roster !== undefined) await refuseProvenCopy(original, roster, brief)
     const lost = roster && (await lostRoster({ objects, backend, checkpoints }, roster))
     if (lost !== undefined) throw lost
+    if (roster !== undefined && database !== undefined) roster = await database.recover(first, roster)
     if (roster === undefined) await markArchive(first, identity.store)
     if (founded?.isFounder === true) onEvent({ kind: 'founded', archive: bucket.url })
-    const rosters = new Rosters(backend.membership, roster ?? noRoster(identity))
+    const rosters = new Rosters(
+      backend.membership,
+      roster ?? { ...noRoster(identity), ...(database && { database: database.server }) },
+    )
     const takenOverAt = roster?.takenOverAt
     const tasks = options.tasks.child({ signal: closing.signal })
     await users.start(
@@ -260,7 +273,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
       directory,
       log,
       containers,
-      store: bucket.bucket ? { ...bucket.bucket, close: bucket.close } : bucket,
+      store: database?.forChunks(bucket) ?? bucket,
       file: (chunks) => claimOf(host, chunks, rosters),
       writeLimit: options.writeLimit,
       graceMs: options.archive?.graceMs,
@@ -294,7 +307,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
       ...Array.from(objects.counts, ([operation, counts]) => ({
         ...counts,
         hedges: objects.hedgesOf(operation),
-        dependency: 'bucket',
+        dependency,
         operation,
       })).filter(({ operation }) => operation !== 'acl'),
       ...requests.all.values(),
@@ -302,6 +315,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
     return {
       identity,
       runObject,
+      database,
       takenOverAt,
       formatMax,
       backend,

@@ -53,6 +53,10 @@ export type ClusterEvent =
   | { readonly kind: 'skipped'; readonly object: string; readonly problem: 'missing' | 'corrupt' }
   /** The identity or the newest roster is missing or corrupt. */
   | { readonly kind: 'lost'; readonly objects: readonly string[] }
+  /** Another run of the database server answers, and has all writes of this node. */
+  | { readonly kind: 'database-restarted'; readonly timeline: number }
+  /** Writes after `sinceMs` may be lost. A running node drops its state and its clients, and starts again. */
+  | { readonly kind: 'rolled-back'; readonly sinceMs: number; readonly isCertain: boolean }
   | { readonly kind: 'controller'; readonly isHere: boolean }
   | { readonly kind: 'format'; readonly format: number }
   /** These nodes have had other users than this one for several seconds. Empty when all agree again. */

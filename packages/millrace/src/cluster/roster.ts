@@ -4,6 +4,8 @@
  */
 import { assert } from '../base/assert.ts'
 import { type Address, showAddress } from '../base/host.ts'
+import type { DatabaseServer } from '../base/object-store.ts'
+import type { Rollback } from '../protocol/admin/cluster-status.ts'
 import { type Era, firstEra } from '../protocol/era.ts'
 import { FormatGate } from '../protocol/store-format.ts'
 import type { MemberId } from '../segment-store/shared-log/backend.ts'
@@ -99,6 +101,14 @@ export interface Roster {
   readonly saved?: readonly Saved[]
   /** The brokers that have left, latest first. Nodes have no state, so this is where one finds its id again. */
   readonly formerBrokers?: readonly (Broker & Pick<Member, 'name'>)[]
+  /** The database server on which the members may write (rule D2). */
+  readonly database?: DatabaseServer
+  /** The members that have found their objects on another run of that server. */
+  readonly verified?: { readonly run: string; readonly members: readonly MemberId[] } | undefined
+  /** The last one, with the `version` and `lastMember` of the roster that recorded it. */
+  readonly rollback?: Rollback & { readonly version: number; readonly lastMember: MemberId }
+  /** The containers whose chunks have not all been found since the rollback (rule D7). Never empty. */
+  readonly unchecked?: readonly number[] | undefined
 }
 
 export function eraOf({ era, instance }: Roster): Era {

@@ -34,7 +34,9 @@ export class SelfCheck {
   /** Completes the sentence "The node …". Undefined if the last checks have passed. */
   get failure(): string | undefined {
     if (this.#ageMs < 3 * PERIOD_MS) return undefined
-    return this.#isAtDisk ? `cannot write to ${this.#scratch}` : 'cannot read from the bucket'
+    return this.#isAtDisk
+      ? `cannot write to ${this.#scratch}`
+      : `cannot read from the ${this.#objects.store.database ? 'database' : 'bucket'}`
   }
 
   get isLasting(): boolean {

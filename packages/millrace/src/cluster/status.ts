@@ -137,6 +137,7 @@ export interface StatusParts extends Pick<ClusterStatus, 'seenBy' | 'backend' | 
 /** Takes at most two seconds. */
 export async function statusOf(parts: StatusParts): Promise<ClusterStatus> {
   const { seenBy, backend, archive, roster, members } = parts
+  const { rollback } = roster
   const healths = new Map<MemberId, NodeHealth>()
   await within(parts.clock, ANSWER_MS_MAX, (over) =>
     Promise.allSettled(members.map(async ({ id }) => healths.set(id, await parts.ask(id, over)))),
@@ -169,6 +170,7 @@ export async function statusOf(parts: StatusParts): Promise<ClusterStatus> {
     containers: roster.owners.length,
     controller: memberOf(roster, roster.owners[CONTROLLER_CONTAINER]!.member)?.name,
     backedUpMs: roster.backedUpMs,
+    rollback: rollback && { atMs: rollback.atMs, sinceMs: rollback.sinceMs, isCertain: rollback.isCertain },
     nodes: nodes.toSorted((one, other) => one.name.localeCompare(other.name, 'en', { numeric: true })),
     problems: [
       ...problemsOfPartition(parts),

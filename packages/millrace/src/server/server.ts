@@ -3,6 +3,8 @@
  * communicate over an in-memory network. Ports are opened only if `listen` is given.
  */
 import type { Address } from '../base/host.ts'
+import { isDatabaseUrl } from '../base/object-store.ts'
+import type { Restarts } from '../cluster/database/node-database.ts'
 import { connectLocalController } from '../client/wire/local-controller.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import { type Context, contextOf } from './assembly/context.ts'
@@ -26,14 +28,18 @@ export async function startServer(options: ServerOptions): Promise<Server> {
     const { ClusterError } = await import('../cluster/options.ts')
     throw new ClusterError('A node of a cluster needs ports. Pass `listen`')
   }
+  if (options.cluster !== undefined && [options.cluster.backend, options.archive?.url].some(isDatabaseUrl)) {
+    const loading = import('./assembly/restarts.ts')
+    return (await (options.host.whileLoading?.(loading) ?? loading)).startWithRestarts(options, start)
+  }
   if (options.listen === undefined || options.cluster !== undefined) return start(options)
   return startHolding(options.host, options.data, () => start(options))
 }
 
-async function start(options: ServerOptions): Promise<Server> {
+async function start(options: ServerOptions, restarts?: Restarts): Promise<Server> {
   const context = await contextOf(options)
   try {
-    const served = await serveStore(context, await openStore(context), () => plane)
+    const served = await serveStore(context, await openStore(context, restarts), () => plane)
     const plane: ControlPlane = createControlPlane(context, served)
     await serveCalls(context, served, plane)
     const backend = await backendOf(context, served, plane)

@@ -3,6 +3,7 @@ import type { Host } from '../../base/host.ts'
 import type { ObjectStore } from '../../base/object-store.ts'
 import type { Objects } from '../../segment-store/archive/objects.ts'
 import type { ClusterBackend } from '../../segment-store/shared-log/backend.ts'
+import { BucketOwner, TAKE_OVER_BUCKET } from '../database/bucket-owner.ts'
 import type { ClusterIdentity } from '../identity.ts'
 import { ClusterError } from '../options.ts'
 import { OtherBucketError, outgoingPort } from '../peer-port.ts'
@@ -26,9 +27,11 @@ export interface OriginalParts {
 export async function refuseCopy(parts: OriginalParts, roster: Roster): Promise<void> {
   const { store } = parts.objects
   const running = await findRunningMember(parts, roster)
-  if (running?.sharesBucket === true) return
+  if (running?.sharesBucket === true) return refuseOtherBucket(parts, roster, running.member)
   if (running !== undefined) throw copyOfRunningError(store, running.member)
-  const remedy = `${TAKE_OVER}. If it is the cluster's only archive, and has just a new address, stop all nodes and add --moved to that command`
+  const remedy = store.bucket
+    ? TAKE_OVER_BUCKET
+    : `${TAKE_OVER}. If it is the cluster's only archive, and has just a new address, stop all nodes and add --moved to that command`
   const here = showLocation(locationOf(store))
   if (!isListed(roster, store))
     throw new ClusterError(
@@ -41,12 +44,27 @@ export async function refuseCopy(parts: OriginalParts, roster: Roster): Promise<
     )
 }
 
+/** On a database, run objects say nothing about the bucket beside it. */
+async function refuseOtherBucket(
+  { host, objects }: OriginalParts,
+  roster: Roster,
+  { name }: Member,
+): Promise<void> {
+  const { bucket } = objects.store
+  if (bucket === undefined || isListed(roster, objects.store)) return
+  const owner = new BucketOwner(objects)
+  if (!(await owner.isAtRecordedLocation()) && (await owner.probe(host.clock)) === undefined)
+    throw new ClusterError(
+      `${showLocation(locationOf(bucket))} is not the bucket that the running node ${name} uses. Pass the same --archive`,
+    )
+}
+
 const TAKE_OVER =
   'To use the copy, run `millrace cluster take-over --yes` with the same --cluster and --archive'
 
 export function copyOfRunningError(store: ObjectStore, { name }: Member): ClusterError {
   return new ClusterError(
-    `${showLocation(locationOf(store))} is a copy of the archive that the running node ${name} uses. To join that node, give this one the same archive. ${TAKE_OVER}`,
+    `${showLocation(locationOf(store))} is a copy of the archive that the running node ${name} uses. To join that node, give this one the same archive. ${store.bucket ? TAKE_OVER_BUCKET : TAKE_OVER}`,
   )
 }
 

@@ -2,6 +2,7 @@
 import type { Host } from '../../base/host.ts'
 import { isDatabaseUrl, type ObjectStore } from '../../base/object-store.ts'
 import { ClusterError, type ClusterOptions } from '../options.ts'
+import { pinForTool } from './pinned.ts'
 
 const CLUSTER_PREFIX = 'cluster/'
 
@@ -27,7 +28,7 @@ export function urlsOf({ backend }: Pick<ClusterOptions, 'backend'>, archive: st
 export async function openClusterStore(
   { objectStores }: Pick<Host, 'objectStores'>,
   urls: StoreUrls,
-  guard: (store: ObjectStore) => ObjectStore = (store) => store,
+  guard: (store: ObjectStore) => ObjectStore = pinForTool,
 ): Promise<ObjectStore> {
   const opened = await objectStores.open(urls.main)
   const main = opened.database === undefined ? opened : guard(opened)

@@ -46,7 +46,6 @@ export class NodeUsers implements UserStorage {
   #parts!: Parts
   #listener: UserStorageListener | undefined
   #state: 'starting' | 'serving' | 'refusing' = 'starting'
-  /** The latest committed version that this node has seen. */
   #version: UsersVersion | undefined
   /** A read lasts as long as an outage, so all attempts share one. */
   #reading: Promise<void> | undefined
@@ -65,6 +64,11 @@ export class NodeUsers implements UserStorage {
   /** False while this node cannot tell whether the credentials of a stored user are valid. */
   get areKnown(): boolean {
     return this.#state === 'serving'
+  }
+
+  /** The latest committed version that this node has seen. */
+  get version(): UsersVersion | undefined {
+    return this.#version
   }
 
   /** The number of the version in effect, or 0. */

@@ -50,6 +50,8 @@ export interface DestinationOptions {
   readHistory(): Promise<BackupHistory>
   /** Whether the store's own state proves that it is older than this backup of it. */
   isOlderThan(backup: Manifest): Promise<boolean>
+  /** When the store has recovered from a rollback of its database, if that was after this backup of it. */
+  rolledBackMs?(backup: Manifest): number | undefined
   onWarning(message: string): void
 }
 
@@ -188,7 +190,16 @@ export class Destination {
     const { instance, readHistory, isOlderThan } = this.#options
     const id = idOf(newest)
     const { restoredFrom, times = [], forgottenMs = -1 } = await readHistory()
-    if (id.instance === instance) {
+    const rolledBackMs = times.includes(id.atMs) ? undefined : this.#options.rolledBackMs?.(newest)
+    if (id.instance === instance && rolledBackMs !== undefined) {
+      // A journal file in that backup may have another end than the cluster's, so none of its objects is reused.
+      this.#prefix = `${STORES}${rolledBackMs.toString(16).padStart(16, '0')}/`
+      this.#keptFrom = Math.min(this.#keptFrom, newest.number)
+      this.#keep(newest)
+      this.#options.onWarning(
+        `Backup ${newest.number} may have events that the database has lost since. It stays at least until the next run`,
+      )
+    } else if (id.instance === instance) {
       const isUnknown = newest.isRecorded === true && id.atMs > forgottenMs && !times.includes(id.atMs)
       if (isUnknown || (await isOlderThan(newest))) throw this.rollbackError()
       this.#prefix = newest.prefix ?? ''

@@ -64,10 +64,20 @@ export function replayCut(
 }
 
 /** The journals of a cut that have lost their last records, as an earlier cut of the same instance proves. */
-export function truncatedSince(earlier: ClusterSnapshot, { ended }: ClusterSnapshot): Ended[] {
-  return ended.filter(({ member, end }) =>
-    earlier.ended.some((one) => one.member === member && isBefore(end, one.end)),
+export function truncatedSince(earlier: ClusterSnapshot, { ended, roster }: ClusterSnapshot): Ended[] {
+  // The cluster has accepted what its database has lost.
+  const accepted = isRolledBackSince(earlier, roster) ? roster.rollback!.lastMember : 0
+  return ended.filter(
+    ({ member, end }) =>
+      member > accepted && earlier.ended.some((one) => one.member === member && isBefore(end, one.end)),
   )
+}
+
+export function isRolledBackSince(
+  earlier: ClusterSnapshot,
+  { rollback }: ClusterSnapshot['roster'],
+): boolean {
+  return (rollback?.atMs ?? 0) > (earlier.roster.rollback?.atMs ?? 0)
 }
 
 /** The containers to replay together. Those of one owner share a journal. */

@@ -15,6 +15,8 @@ import { isDamage } from '../../segment-store/shared-log/record.ts'
 import type { Ended } from '../../segment-store/shared-log/replay.ts'
 import { findRunningMember, isListed, type OriginalParts } from '../../cluster/copies/original.ts'
 import { RunObject } from '../../cluster/copies/run-objects.ts'
+import { BucketOwner, TAKE_OVER_BUCKET } from '../../cluster/database/bucket-owner.ts'
+import { DatabaseRecovery } from '../../cluster/database/recovery.ts'
 import type { ClusterIdentity } from '../../cluster/identity.ts'
 import { ClusterError } from '../../cluster/options.ts'
 import { evicted, type Member, nextRoster, type Roster } from '../../cluster/roster.ts'
@@ -58,10 +60,13 @@ async function takeOver(storage: Storage, options: TakeOverOptions): Promise<Tak
   const archive = objects.store.url
   const runObject = new RunObject(host.random, objects)
   for (;;) {
-    const { identity, roster } = await readCopy(storage)
+    const { identity, roster: found } = await readCopy(storage)
     onProgress?.('Looking for running nodes', 0)
     await checkStorage(objects, host.random)
-    await requireStopped({ ...storage, identity, runObject }, roster, isMoved)
+    await requireStopped({ ...storage, identity, runObject }, found, isMoved)
+    const bucket = objects.store.bucket && (await prepareBucket(storage, isMoved))
+    const roster = bucket?.roster ?? found
+    if (roster.members.some(({ id }) => id > found.lastMember)) continue
     onProgress?.('Fencing the journals', 0)
     const ended: Ended[] = []
     for (const member of roster.members) {
@@ -84,9 +89,30 @@ async function takeOver(storage: Storage, options: TakeOverOptions): Promise<Tak
       await requireComplete(storage, identity!, next)
     }
     await runObject.create({ again: true })
-    if (await backend.membership.propose(next))
-      return { archive, instance: next.instance, fenced: roster.members.map(({ name }) => name) }
+    if (!(await backend.membership.propose(next))) continue
+    await bucket?.claim(next)
+    return { archive, instance: next.instance, fenced: roster.members.map(({ name }) => name) }
   }
+}
+
+/** Rule D6: for a database whose chunks are in a bucket. */
+async function prepareBucket(
+  { host, objects }: Storage,
+  isMoved: boolean,
+): Promise<{ roster: Roster; claim(next: Roster): Promise<void> }> {
+  const { bucket, database } = objects.store
+  const owner = new BucketOwner(objects)
+  if ((await objects.read(STORE_NAME)) === undefined)
+    throw new ClusterError(
+      `${bucket!.url} does not have the cluster's chunks. Check --archive, or copy all objects of the original bucket there`,
+    )
+  if (!isMoved && (await owner.isAtRecordedLocation()))
+    throw new ClusterError(`${bucket!.url} is the bucket of the original cluster. ${TAKE_OVER_BUCKET}`)
+  if ((await owner.probe(host.clock)) !== undefined)
+    throw new ClusterError(`Running nodes use ${bucket!.url}. ${TAKE_OVER_BUCKET}`)
+  const server = await objects.retry('read', () => database!.server(objects.wait))
+  const roster = await new DatabaseRecovery(host, objects, server).beforeTakeOver()
+  return { roster, claim: (next) => owner.claim(next, () => server) }
 }
 
 /** `repair` refuses a copy, so a copy in a bucket must get here without its identity. */

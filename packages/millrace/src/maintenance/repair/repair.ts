@@ -5,6 +5,7 @@ import { fileOf, positionOf } from '../../segment-store/shared-log/names.ts'
 import { openBackup, type OpenedBackup } from '../backup/cluster/open.ts'
 import type { Damage, Report } from '../verify/cluster/findings.ts'
 import { verifyCluster } from '../verify/cluster/verify.ts'
+import { requireOriginal } from '../cluster/peers.ts'
 import { openStorage, type Storage, type StorageOptions } from '../cluster/storage.ts'
 import { rebuildUsers } from '../cluster/users.ts'
 import { putBack, putBackFromServer } from './put-back.ts'
@@ -38,6 +39,9 @@ export async function repairCluster(options: StorageOptions & RepairOptions): Pr
   const storage = await openStorage(options)
   let backup: OpenedBackup | undefined
   try {
+    // Beside a database, a misspelled bucket looks like one that has lost all its objects.
+    const roster = storage.objects.store.bucket && (await storage.backend.membership.lastIntact()).roster
+    if (roster !== undefined) await requireOriginal(storage, roster)
     const isOfServer = from !== undefined && (await kindOfBackup(options, from)) === 'server'
     if (from !== undefined && !isOfServer) backup = await openBackup(host, from, options)
     const tried = new Map<string, 'rebuilt' | 'put back'>()

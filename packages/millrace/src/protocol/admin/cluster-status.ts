@@ -13,6 +13,8 @@ export interface ClusterStatus {
   readonly controller?: string | undefined
   /** The time of the last complete backup, in milliseconds since 1970. Absent if there has been none. */
   readonly backedUpMs?: number | undefined
+  /** The last time that the cluster's database went back in time, if it has. */
+  readonly rollback?: Rollback | undefined
   readonly nodes: readonly NodeStatus[]
   /** Sentences for the operator. Empty if the cluster is healthy. */
   readonly problems: readonly string[]
@@ -71,4 +73,14 @@ export interface DependencyHealth {
   readonly meanMs: number
   /** Why its requests fail at the moment, if they do. */
   readonly failure?: string | undefined
+}
+
+/** The database has lost its last commits, or may have. Times are in milliseconds since 1970. */
+export interface Rollback {
+  /** When the cluster noticed. */
+  readonly atMs: number
+  /** The last write that has survived, by the database's clock. Later ones may be lost. */
+  readonly sinceMs: number
+  /** False if no loss was found, but a stopped node could not check its writes. */
+  readonly isCertain: boolean
 }

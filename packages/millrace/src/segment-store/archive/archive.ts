@@ -305,6 +305,26 @@ export class Archive implements ContainerArchive {
     return this.#removal.hold()
   }
 
+  /** Of these containers, those that are here and have all their chunks, or have accepted the loss. It lists the archive. */
+  async completeOf(ids: readonly number[]): Promise<number[]> {
+    const here = this.#parts.containers.filter(({ id, failure }) => ids.includes(id) && failure === undefined)
+    if (here.length === 0) return []
+    const survey = await this.#removal.survey(() => true)
+    await this.#repair(survey)
+    const accepted = await listLosses(this.objects)
+    const incomplete = new Set<Container>()
+    for (const one of survey.missing.filter(isLost)) {
+      const name = this.#nameOf(one)
+      if (incomplete.has(one.container) || accepted.has(foldCase(name))) continue
+      if (!(await isComplete(this.objects, name))) incomplete.add(one.container)
+    }
+    return here.filter((one) => one.failure === undefined && !incomplete.has(one)).map(({ id }) => id)
+  }
+
+  #nameOf({ container, segment, chunk }: MissingChunk): string {
+    return this.formatOf(container, segment).nameOf(chunk)
+  }
+
   onDropped(container: Container, segment: Segment, chunks: Iterable<Chunk>): void {
     const format = this.formatOf(container, segment)
     for (const chunk of chunks) this.#removal.schedule(format.nameOf(chunk))
@@ -381,13 +401,7 @@ export class Archive implements ContainerArchive {
     // In a cluster, the next owner of a container may have removed chunks that this node still names.
     if (this.#parts.log.isStalled === true) return
     const missing = survey.missing.filter(({ container }) => container.failure === undefined)
-    const lost = missing.filter(({ segment, chunk, hasSubstitute }) => {
-      return (
-        !hasSubstitute &&
-        isNamed(segment, chunk) &&
-        Math.max(chunk.from, segment.startOffset) < segment.localFrom
-      )
-    })
+    const lost = missing.filter(isLost)
     const isReporting = this.#lost.length > 0
     this.#lost = lost
     if (lost.length === 0) this.#tasks.clear(LOST)
@@ -402,13 +416,11 @@ export class Archive implements ContainerArchive {
   /** `millrace repair` tells no server what it has done, so this asks the archive. */
   async #requireRepaired(): Promise<void> {
     const { objects } = this
-    const nameOf = ({ container, segment, chunk }: MissingChunk): string =>
-      this.formatOf(container, segment).nameOf(chunk)
     const accepted = await listLosses(objects)
-    this.#lost = this.#lost.filter((one) => !accepted.has(foldCase(nameOf(one))))
+    this.#lost = this.#lost.filter((one) => !accepted.has(foldCase(this.#nameOf(one))))
     for (let first; (first = this.#lost[0]) !== undefined; ) {
-      if (!(await isComplete(objects, nameOf(first)))) {
-        const problem = `Chunks are missing from ${objects.store.url} or cut short: ${this.#lost.length}, such as ${nameOf(first)}`
+      if (!(await isComplete(objects, this.#nameOf(first)))) {
+        const problem = `Chunks are missing from ${objects.store.url} or cut short: ${this.#lost.length}, such as ${this.#nameOf(first)}`
         throw new LogError('damaged', `${problem}. Run \`millrace repair\``)
       }
       if (this.#lost[0] === first) this.#lost.shift()
@@ -454,6 +466,12 @@ export class Archive implements ContainerArchive {
     assert(this.#ownership instanceof Ownership, 'Only one machine can be an old copy')
     return this.#ownership.giveUp(`This data directory is an old copy: it lacks the events of ${chunk}`)
   }
+}
+
+function isLost({ segment, chunk, hasSubstitute }: MissingChunk): boolean {
+  return (
+    !hasSubstitute && isNamed(segment, chunk) && Math.max(chunk.from, segment.startOffset) < segment.localFrom
+  )
 }
 
 function isNeeded({ container, segment, chunk }: Omit<MissingChunk, 'hasSubstitute'>): boolean {

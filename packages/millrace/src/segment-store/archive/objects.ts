@@ -46,6 +46,7 @@ export interface ObjectsOptions {
 
 const PAUSES = { delayMsMin: 50, delayMsMax: 5000, growth: 2 }
 const FAST_ATTEMPTS_MAX = 5
+const NEW_CAUSE_MS = 5000
 const REFUSALS_MAX = 4
 /** A store checksums and encrypts each piece without yielding to the event loop. */
 const PIECE_BYTES = 1024 * 1024
@@ -93,6 +94,7 @@ export class Objects {
   )
   readonly #options: ObjectsOptions
   readonly #failures = new Map<ObjectOperation, ObjectStoreError>()
+  readonly #told = new Map<ObjectOperation, { readonly message: string; readonly atMs: number }>()
   readonly #hedging = new Map<ObjectOperation, Hedging>()
 
   constructor(options: ObjectsOptions) {
@@ -211,6 +213,19 @@ export class Objects {
     return isCreated
   }
 
+  /** A database that comes back may fail for another reason, with another remedy. */
+  #noteFailure(operation: ObjectOperation, error: ObjectStoreError): void {
+    const nowMs = this.#options.host.clock.monotonicMs()
+    const told = this.#failures.has(operation) ? this.#told.get(operation) : undefined
+    this.#failures.set(operation, error)
+    if (told !== undefined) {
+      const hasNewCause = this.store.database !== undefined && told.message !== error.message
+      if (!hasNewCause || nowMs - told.atMs < NEW_CAUSE_MS) return
+    }
+    this.#told.set(operation, { message: error.message, atMs: nowMs })
+    this.#options.onEvent?.({ kind: 'failing', operation, error })
+  }
+
   /** Repeats `attempt` while it rejects with `ObjectStoreError`. Wrong credentials count too: an operator can fix them. */
   async retry<T>(
     operation: ObjectOperation,
@@ -238,10 +253,7 @@ export class Objects {
         const hasGrace = error.mayPass && host.clock.monotonicMs() < graceEndMs
         if (failsFast && !hasGrace && (!isTransient || attempts >= FAST_ATTEMPTS_MAX)) throw error
         // A single reset connection is normal.
-        if (!isTransient || attempts > 1) {
-          if (!this.#failures.has(operation)) onEvent?.({ kind: 'failing', operation, error })
-          this.#failures.set(operation, error)
-        }
+        if (!isTransient || attempts > 1) this.#noteFailure(operation, error)
         if (!isTransient && attempts >= refusalsMax) throw error
         await pause(host.clock, backoff.nextDelayMs(), closing, { weak: !failsFast })
       }

@@ -12,6 +12,9 @@ import { checkStorage } from './probe.ts'
 export const STORE_NAME = 'store'
 /** Present if the archive is a cluster's. */
 export const CLUSTER_IDENTITY_NAME = 'cluster/identity'
+/** Present if the archive has the chunks of a cluster on a database. See `BucketOwner`. */
+export const OWNERS = 'owners/'
+export const FIRST_OWNER_NAME = 'owners/0000000001'
 const ROSTERS = 'rosters/'
 const FORMAT = 2
 /** How long one look at the rosters is trusted. */
@@ -75,9 +78,13 @@ export function markOf(storeId: string): Buffer {
 export async function refuseCluster({ clock }: Host, store: ObjectStore): Promise<void> {
   const over = new AbortController()
   const timer = clock.setTimer(LOOK_MS_MAX, () => over.abort())
-  const identity = await store.read(CLUSTER_IDENTITY_NAME, undefined, over).catch(() => undefined)
+  const marks = await Promise.all(
+    [CLUSTER_IDENTITY_NAME, FIRST_OWNER_NAME].map((name) =>
+      store.read(name, undefined, over).catch(() => undefined),
+    ),
+  )
   timer.cancel()
-  if (identity !== undefined) throw clusterError(store)
+  if (marks.some((mark) => mark !== undefined)) throw clusterError(store)
 }
 
 function clusterError({ url }: ObjectStore): ObjectStoreError {

@@ -3,6 +3,7 @@ import { budgetOf } from '../../admission/budget.ts'
 import type { Host } from '../../base/host.ts'
 import { Locations } from '../../client/wire/locations.ts'
 import { createSegmentCalls } from '../../client/wire/segment-client.ts'
+import type { Restarts } from '../../cluster/database/node-database.ts'
 import type { ClusterNode, NodeUsers } from '../../cluster/node.ts'
 import type { Controller } from '../../controller/controller.ts'
 import { JavaReaders } from '../../controller/group/java-readers.ts'
@@ -48,7 +49,7 @@ export interface ServedStore extends OpenStore {
   readonly readers: ReaderWatch
 }
 
-export async function openStore(context: Context): Promise<OpenStore> {
+export async function openStore(context: Context, restarts?: Restarts): Promise<OpenStore> {
   const { options, host, shutdown, tasks, onEvent } = context
   let ports: Ports = {}
   const storeOptions = (users?: NodeUsers): SegmentStoreOptions =>
@@ -71,6 +72,7 @@ export async function openStore(context: Context): Promise<OpenStore> {
     tasks,
     cluster: options.cluster,
     users,
+    restarts,
     logins: logins && { ...logins, load: () => ports.access!.loadIfWanted() },
     stopping: options.stopping,
     hasAuthentication: () => ports.access?.requiresLogin() ?? false,

@@ -235,6 +235,7 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
     gauge('cluster_containers', NODE, 'Containers that this node serves', (n) => n.served.length),
     gauge('cluster_containers_max', NODE, 'Containers of the whole cluster', (n) => n.roster.owners.length),
     counter('cluster_failovers_total', NODE, 'Failed nodes that this node has evicted', (n) => n.peers.evictions),
+    gauge('cluster_last_rollback_timestamp_seconds', NODE, 'When the cluster last found that its database may have lost writes, in Unix time; 0 if it never has', (n) => seconds(n.roster.rollback?.atMs ?? 0)),
     counter('cluster_rejoins_total', NODE, 'Times that this node lost its containers and joined again', (n) => n.counts.rejoins),
     counter('cluster_adopted_containers_total', NODE, 'Containers that this node has taken over, after a failure or a hand-over', (n) => n.counts.adopted),
     counter('cluster_released_containers_total', NODE, 'Containers that this node has handed over', (n) => n.counts.released),

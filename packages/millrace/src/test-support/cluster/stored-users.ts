@@ -16,7 +16,7 @@ import type { ControllerError } from '../../protocol/controller/service.ts'
 import type { LoginSource } from '../../server/security/access-control.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { hostOf } from './backups.ts'
-import { CLUSTER_ARCHIVE, SimCluster } from './sim-cluster.ts'
+import { CLUSTER_ARCHIVE, SimCluster, type SimNodeSettings } from './sim-cluster.ts'
 
 type Edit = (text: string) => string
 
@@ -41,9 +41,14 @@ export class UsersCluster extends SimCluster {
   readonly storage: StorageOptions
   readonly tool: ClusterUsers
 
-  constructor(world: World, archive: string = CLUSTER_ARCHIVE) {
-    super(world, { containers: 3, archive: { url: archive }, cluster: { lingerMs: 0 } })
-    this.storage = { host: hostOf(world, 'operator'), archive, cluster: { backend: 'archive' } }
+  constructor(world: World, archive: string = CLUSTER_ARCHIVE, settings: SimNodeSettings = {}) {
+    super(world, {
+      containers: 3,
+      archive: { ...settings.archive, url: archive },
+      cluster: { ...settings.cluster, lingerMs: 0 },
+    })
+    const { backend = 'archive' } = settings.cluster ?? {}
+    this.storage = { host: hostOf(world, 'operator'), archive, cluster: { backend } }
     this.tool = clusterUsers(this.storage)
   }
 

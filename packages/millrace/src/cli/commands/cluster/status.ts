@@ -63,12 +63,18 @@ function showStatus(status: ClusterStatus): string {
   if (hasKafka) head.push('KAFKA', 'BROKER')
   return [
     `${showCount(nodes.length, 'node')}, ${showCount(containers, 'container')}, format ${format}, as seen by ${seenBy}\nArchive ${archive}, journals in ${backend === 'archive' ? 'the archive' : 'BookKeeper'}\nLast backup: ${backedUpMs === undefined ? 'never' : new Date(backedUpMs).toISOString()}`,
+    ...(status.rollback === undefined ? [] : [showRollback(status.rollback)]),
     showTable([head, ...nodes.map(rowOf)], { right: [4, 5, 6, 7] }),
     showDependencies(nodes),
     problems.length === 0
       ? 'The cluster is healthy.'
       : `Problems:\n${problems.map((one) => `  ${one}`).join('\n')}`,
   ].join('\n\n')
+}
+
+function showRollback({ atMs, sinceMs, isCertain }: NonNullable<ClusterStatus['rollback']>): string {
+  const [since, at] = [sinceMs, atMs].map((ms) => new Date(ms).toISOString())
+  return `The database ${isCertain ? 'went' : 'may have gone'} back in time: acknowledged writes may be lost from ${since} to ${at}`
 }
 
 /** Summed over all nodes, since their starts. */

@@ -16,6 +16,23 @@ export function logCluster(log: ServerLog, event: Extract<ServerEvent, { kind: '
         { objects: event.objects },
         `the cluster has lost ${event.objects.join(' and ')}, and maybe more. Keep all nodes running, and run \`millrace repair --from BACKUPS\``,
       )
+    case 'database-restarted':
+      return log.write(
+        'info',
+        { timeline: event.timeline },
+        'the database has restarted or failed over, and has all writes of this node',
+      )
+    case 'rolled-back': {
+      const since = new Date(event.sinceMs).toISOString()
+      const cause = event.isCertain
+        ? 'has gone back in time'
+        : 'has failed over or was restored, and a stopped node could not check its writes'
+      return log.write(
+        'error',
+        { since, isCertain: event.isCertain },
+        `the database ${cause}: acknowledged writes may be lost since ${since}. The cluster serves what the database has`,
+      )
+    }
     case 'waiting':
       return log.write('warn', {}, `cannot join the cluster yet. ${event.reason}`)
     case 'joined':

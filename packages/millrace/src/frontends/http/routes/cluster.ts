@@ -46,6 +46,18 @@ const OF_CLUSTER = {
   containers: INTEGER,
   controller: { ...TEXT, description: 'The node that has the controller' },
   backedUpMs: { ...INTEGER, description: 'The time of the last complete backup, if there has been one' },
+  rollback: {
+    type: 'object',
+    description: 'The last time that the database went back in time, if it has',
+    properties: {
+      atMs: { ...INTEGER, description: 'When the cluster noticed' },
+      sinceMs: { ...INTEGER, description: 'Writes after this time may be lost' },
+      isCertain: {
+        type: 'boolean',
+        description: 'False if no loss was found, but a stopped node could not check its writes',
+      },
+    },
+  },
   nodes: arrayOf(NODE),
   problems: { ...arrayOf(TEXT), description: 'Empty if the cluster is healthy' },
 }

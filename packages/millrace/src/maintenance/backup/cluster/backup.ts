@@ -18,7 +18,7 @@ import { bytesOf, type ClusterManifest, SHARED_FORMAT } from '../manifest.ts'
 import { openDestination } from '../objects.ts'
 import { withBackup } from '../../../segment-store/backup-history.ts'
 import { truncationError } from '../../../segment-store/shared-log/names.ts'
-import { type ClusterSnapshot, truncatedSince } from '../../cluster/contents.ts'
+import { type ClusterSnapshot, isRolledBackSince, truncatedSince } from '../../cluster/contents.ts'
 
 const CUTS_MAX = 5
 
@@ -84,6 +84,8 @@ async function backUp(
     readHistory: async () => (await rosters.read()).backups ?? {},
     isOlderThan: async (last) =>
       last.kind !== 'server' && (await rosters.read()).version < last.cut.roster.version,
+    rolledBackMs: (last) =>
+      last.kind !== 'server' && isRolledBackSince(last.cut, roster) ? roster.rollback!.atMs : undefined,
     onWarning,
   })
   const manifest = await copy(storage, rosters, destination, onProgress)

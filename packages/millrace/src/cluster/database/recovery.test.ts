@@ -1,0 +1,347 @@
+import { deepStrictEqual, match, notStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { backUpCluster } from '../../maintenance/backup/cluster/backup.ts'
+import { openStorage, readCluster } from '../../maintenance/cluster/storage.ts'
+import { takeOverCluster } from '../../maintenance/cluster/take-over.ts'
+import { repairCluster } from '../../maintenance/repair/repair.ts'
+import { ObjectStoreError } from '../../base/object-store.ts'
+import { onObjects } from '../../test-support/archive/archive-checks.ts'
+import { BACKUPS, restoreAs, startRestored } from '../../test-support/cluster/backups.ts'
+import {
+  CHUNKS,
+  DATABASE,
+  DatabaseCluster,
+  GRACE_MS,
+  playDatabase,
+} from '../../test-support/cluster/database.ts'
+import { adding, removing } from '../../test-support/cluster/stored-users.ts'
+import { readAll } from '../../test-support/harness/values.ts'
+import { sized } from '../../test-support/size.ts'
+import { simulate } from '../../testing/sim/simulate.ts'
+import type { World } from '../../testing/sim/world.ts'
+import { eraOf, type Roster } from '../roster.ts'
+
+const STAGING = 'postgres://staging/app'
+
+/** The nodes `a` and `b` run, and have the event 1. */
+function simTest(
+  name: string,
+  archive: string,
+  play: (cluster: DatabaseCluster, world: World) => Promise<void>,
+): void {
+  test(`database: ${name}`, async () => {
+    await simulate(1, async (world) => {
+      const cluster = new DatabaseCluster(world, archive)
+      await cluster.serve('ab')
+      await append(cluster, 1)
+      await play(cluster, world)
+    })
+  })
+}
+
+/** Resolves with all events, once they are archived. */
+async function append(cluster: DatabaseCluster, value: number, name = 'shop/orders'): Promise<number[]> {
+  await using store = cluster.client('client')
+  const stream = store.stream<number>(name, { key: null })
+  await stream.create({ scaling: { segments: 1 }, tiering: { archiveAfterMs: 0, keepLocalMs: 0 } })
+  await stream.write(value)
+  await cluster.world.sleep(15_000)
+  return await readAll(stream)
+}
+
+async function deleteOrders(cluster: DatabaseCluster): Promise<void> {
+  await using store = cluster.client('client')
+  await store.stream('shop/orders').delete()
+}
+
+function rosterOf({ servers }: DatabaseCluster): Roster {
+  return [...servers.values()][0]!.node!.roster
+}
+
+function chunksOf(world: World): string[] {
+  return [...world.bucket(CHUNKS).objects.keys()].filter((name) => name.startsWith('streams/shop/'))
+}
+
+async function problemsOf({ servers }: DatabaseCluster): Promise<string> {
+  return (await servers.get('a')!.node!.status()).problems.join('\n')
+}
+
+test('database: only the writes that it has lost are missing, through fail-overs, crashes and pauses', async () => {
+  for (let seed = 1; seed <= sized(1, 30); seed++) ok((await simulate(seed, playDatabase)).value > 20)
+})
+
+simTest('a restart and a synchronous fail-over keep the members and the era', DATABASE, async (cluster) => {
+  const before = rosterOf(cluster)
+  cluster.database.restart()
+  await append(cluster, 2)
+  cluster.database.failOver()
+  deepStrictEqual(await append(cluster, 3), [1, 2, 3])
+  strictEqual(cluster.takeReports(), 'intact')
+  deepStrictEqual([rosterOf(cluster).members, eraOf(rosterOf(cluster))], [before.members, eraOf(before)])
+})
+
+simTest(
+  'running nodes notice a rollback, even on the same timeline, and say since when',
+  DATABASE,
+  async (cluster, world) => {
+    const [snapshot, before, thenMs] = [
+      cluster.snapshot(),
+      rosterOf(cluster),
+      world.node('a').host.clock.now(),
+    ]
+    await append(cluster, 2)
+    cluster.database.restart({}, snapshot)
+    await world.sleep(5000)
+    deepStrictEqual(await append(cluster, 3), [1, 3])
+    strictEqual(cluster.takeReports(), 'lost')
+    notStrictEqual(eraOf(rosterOf(cluster)), eraOf(before))
+    const { rollback, problems } = await cluster.servers.get('a')!.node!.status()
+    ok(rollback!.sinceMs <= thenMs && rollback!.sinceMs > thenMs - 3000)
+    deepStrictEqual(problems, [])
+  },
+)
+
+simTest('no node writes its journal until all have checked theirs', DATABASE, async (cluster, world) => {
+  const written: string[] = []
+  world.node('b').pause()
+  cluster.database.failOver()
+  cluster.database.onChange = (name) => void written.push(name.split('/')[1]!)
+  await world.sleep(2900)
+  deepStrictEqual(written, ['rosters'])
+  world.node('b').resume()
+  deepStrictEqual(await append(cluster, 2), [1, 2])
+  strictEqual(cluster.takeReports(), 'intact')
+})
+
+simTest(
+  'without a member, a new timeline counts as a rollback, but a restart does not',
+  DATABASE,
+  async (cluster, world) => {
+    for (const [change, report] of [
+      ['restart', 'intact'],
+      ['failOver', 'maybe lost'],
+    ] as const) {
+      await cluster.serve('b')
+      cluster.kill('b', { power: true })
+      cluster.database[change]()
+      await world.sleep(20_000)
+      strictEqual(cluster.takeReports(), report)
+    }
+    await cluster.stop('a')
+    cluster.database.restart({ table: 'restored dump' })
+    await cluster.serve('a')
+    strictEqual(cluster.takeReports(), 'maybe lost')
+    deepStrictEqual(await append(cluster, 2), [1, 2])
+  },
+)
+
+simTest(
+  'a former primary and another system are unavailable, and get no writes',
+  DATABASE,
+  async (cluster, world) => {
+    const { database } = cluster
+    const old = cluster.snapshot()
+    database.failOver()
+    await append(cluster, 2)
+    const [objects, server] = [cluster.snapshot(), database.server]
+    for (const [change, problem] of [
+      [{ timeline: 1 }, /former primary/],
+      [{ ...server, system: '2' }, /system identifier/],
+    ] as const) {
+      database.restart(change, old)
+      await world.sleep(10_000)
+      match(await problemsOf(cluster), problem)
+      deepStrictEqual(database.objects, old)
+    }
+    database.restart(server, objects)
+    deepStrictEqual(await append(cluster, 3), [1, 2, 3])
+    strictEqual(cluster.takeReports(), 'intact')
+  },
+)
+
+simTest(
+  'a revocation holds through a rollback, also if only a late node remembers it',
+  DATABASE,
+  async (cluster, world) => {
+    await cluster.change('a', (text) => adding('ben')(adding('ada')(adding('eve')(text))))
+    for (const [user, isLate] of [
+      ['ben', false],
+      ['eve', true],
+    ] as const) {
+      const snapshot = cluster.snapshot()
+      await cluster.change('a', removing(user))
+      cluster.database.failOver(snapshot)
+      if (isLate) {
+        cluster.kill('a')
+        world.node('b').pause()
+        await cluster.serve('a')
+        world.node('b').resume()
+      }
+      await world.sleep(15_000)
+      deepStrictEqual(
+        [await cluster.answersTo(user), await cluster.answersTo('ada')],
+        ['unauthenticated', 'ok'],
+      )
+    }
+  },
+)
+
+simTest('a tool does not continue on another run of the server', DATABASE, async (cluster) => {
+  const storage = await openStorage(cluster.storage)
+  await readCluster(storage)
+  cluster.database.failOver()
+  await rejects(readCluster(storage), /Run the command again/)
+  await storage.close()
+})
+
+simTest(
+  'backups continue after a rollback, and keep the one with the lost events for now',
+  CHUNKS,
+  async (cluster, world) => {
+    const snapshot = cluster.snapshot()
+    await append(cluster, 2)
+    await backUpCluster({ ...cluster.storage, to: BACKUPS })
+    cluster.database.failOver(snapshot)
+    await world.sleep(5000)
+    await append(cluster, 3)
+    await backUpCluster({ ...cluster.storage, to: BACKUPS })
+    for (const number of [1, 2]) {
+      await restoreAs(world, 'server', `restored-${number}`, { number })
+      const { store, kill } = await startRestored(world, 'server', `restored-${number}`)
+      deepStrictEqual(await readAll(store.stream('shop/orders')), [1, number + 1])
+      await kill()
+    }
+  },
+)
+
+simTest(
+  'terms pass those in the bucket, also if stopped nodes meet one snapshot twice',
+  CHUNKS,
+  async (cluster, world) => {
+    const snapshot = cluster.snapshot()
+    await cluster.stop('b')
+    await append(cluster, 2)
+    for (const history of [1, 2]) {
+      cluster.killAll()
+      cluster.database.restart({}, snapshot)
+      await cluster.serve('a')
+      strictEqual(cluster.takeReports(), 'lost')
+      strictEqual(rosterOf(cluster).rollback!.version, history * 1_000_000)
+      deepStrictEqual(await append(cluster, 2 + history), [1, 2 + history])
+    }
+    await world.sleep(GRACE_MS + 120_000)
+    strictEqual(chunksOf(world).length, 2)
+  },
+)
+
+simTest('no chunk is removed while it is away', CHUNKS, async (cluster, world) => {
+  const [snapshot, chunks] = [cluster.snapshot(), chunksOf(world)]
+  await deleteOrders(cluster)
+  await world.sleep(5000)
+  cluster.database.conditions.refusal = new ObjectStoreError('unavailable', 'down')
+  await world.sleep(GRACE_MS + 20_000)
+  deepStrictEqual(chunksOf(world), chunks)
+  cluster.database.conditions.refusal = undefined
+  cluster.database.failOver(snapshot)
+  await world.sleep(10_000)
+  deepStrictEqual(await append(cluster, 2), [1, 2])
+})
+
+simTest(
+  'after a rollback beyond the grace period, nothing is removed until a repair',
+  CHUNKS,
+  async (cluster, world) => {
+    await backUpCluster({ ...cluster.storage, to: BACKUPS })
+    await world.sleep(60_000)
+    const snapshot = cluster.snapshot()
+    await deleteOrders(cluster)
+    for (const name of 'xyz') await append(cluster, 2, `shop/${name}`)
+    await world.sleep(GRACE_MS)
+    const later = chunksOf(world)
+    strictEqual(later.length, 3)
+    cluster.database.failOver(snapshot)
+    await world.sleep(GRACE_MS + 120_000)
+    deepStrictEqual(chunksOf(world), later)
+    match(await problemsOf(cluster), /Chunks are missing.*millrace repair/)
+    deepStrictEqual((await repairCluster({ ...cluster.storage, from: BACKUPS })).damage, [])
+    await world.sleep(70_000)
+    deepStrictEqual(
+      chunksOf(world).filter((name) => later.includes(name)),
+      [],
+    )
+    deepStrictEqual(await append(cluster, 3), [1, 3])
+  },
+)
+
+simTest('a copy cannot use the live bucket, but takes over a copy of it', CHUNKS, async (cluster, world) => {
+  world.bucket(STAGING).failOver(cluster.snapshot())
+  await cluster.stop('b')
+  await append(cluster, 2)
+  const [shared, chunks] = [new DatabaseCluster(world, CHUNKS, STAGING), chunksOf(world)]
+  world.network.partition(['a'], ['s', 'operator'])
+  await rejects(shared.serve('s'), /is a copy.*copy the bucket too/)
+  await rejects(takeOverCluster(shared.storage), /bucket of the original/)
+  await rejects(takeOverCluster({ ...shared.storage, isMoved: true }), /Running nodes use/)
+  const own = new DatabaseCluster(world, 's3://staging', STAGING)
+  await rejects(takeOverCluster(own.storage), /does not have the cluster's chunks/)
+  world.bucket('s3://staging').restart({}, world.bucket(CHUNKS).objects)
+  await takeOverCluster(own.storage)
+  await own.serve('s')
+  deepStrictEqual(await append(own, 3), [1, 3])
+  deepStrictEqual(chunksOf(world), chunks)
+  deepStrictEqual(await append(cluster, 4), [1, 2, 4])
+})
+
+simTest(
+  'a copy with the URL of the original, in another network, is refused',
+  CHUNKS,
+  async (cluster, world) => {
+    world.bucket(STAGING).failOver(cluster.snapshot())
+    world.network.partition(['a', 'b'], ['s'])
+    const host = onObjects(world.node('s').host, ({ url }) => ({ url: url === STAGING ? DATABASE : url }))
+    await rejects(new DatabaseCluster(world, CHUNKS, STAGING).start('s', { host }), /belongs to another copy/)
+    strictEqual(await problemsOf(cluster), '')
+  },
+)
+
+simTest('after a move, the old one can no longer change the bucket', CHUNKS, async (cluster, world) => {
+  await cluster.stop('b')
+  world.node('a').pause()
+  world.bucket(STAGING).restart({}, cluster.snapshot())
+  const moved = new DatabaseCluster(world, CHUNKS, STAGING)
+  await takeOverCluster({ ...moved.storage, isMoved: true })
+  await moved.serve('s')
+  deepStrictEqual(await append(moved, 2), [1, 2])
+  await moved.stop('s')
+  const chunks = chunksOf(world)
+  world.node('a').resume()
+  await append(cluster, 3, 'shop/late')
+  deepStrictEqual(chunksOf(world), chunks)
+  match(await problemsOf(cluster), /belongs to another copy/)
+  cluster.killAll()
+  await rejects(cluster.serve('a'), /belongs to another copy/)
+})
+
+simTest('nodes and tools refuse the wrong bucket, or none', CHUNKS, async (cluster, world) => {
+  await new DatabaseCluster(world, 's3://other', STAGING).serve('o')
+  await new DatabaseCluster(world, 'postgres://alone', 'postgres://alone').serve('p')
+  world.bucket('s3://copy').restart({}, world.bucket(CHUNKS).objects)
+  for (const [archive, database, refusal] of [
+    [DATABASE, DATABASE, /Add its --archive/],
+    ['s3://other', DATABASE, /chunks of another cluster/],
+    ['s3://copy', DATABASE, /is not the bucket that the running node/],
+    ['s3://empty', DATABASE, /is not the bucket that the running node/],
+    ['s3://empty', 'postgres://alone', /Remove --archive/],
+  ] as const) {
+    const wrong = new DatabaseCluster(world, archive, database)
+    await rejects(wrong.serve('x'), refusal)
+    await rejects(backUpCluster({ ...wrong.storage, to: BACKUPS }), refusal)
+    await rejects(repairCluster({ ...wrong.storage, rebuilds: true }), refusal)
+  }
+  await rejects(new DatabaseCluster(world, CHUNKS, 'postgres://new').serve('x'), /chunks of another cluster/)
+  deepStrictEqual(
+    [world.bucket('postgres://new').objects.size, world.bucket('s3://empty').objects.size],
+    [0, 0],
+  )
+  deepStrictEqual(await append(cluster, 2), [1, 2])
+})
