@@ -121,7 +121,7 @@ function orderProblem(file: string, target: string): string | undefined {
   return `imports ${target}: in the controller, ${from} may not depend on ${to}`
 }
 
-function importProblem(file: string, specifier: string): string | undefined {
+function importProblem(file: string, specifier: string, isType: boolean): string | undefined {
   if (specifier.startsWith('node:')) {
     if (NODE_ANYWHERE.test(specifier) || NODE_FILES.test(file)) return undefined
     if (
@@ -143,6 +143,9 @@ function importProblem(file: string, specifier: string): string | undefined {
   const target = normalize(join(dirname(file), specifier))
   // The console shares the types of the HTTP API with the server.
   if (file.startsWith('packages/console/src/api/') && target.startsWith(`${SOURCE}protocol/`))
+    return undefined
+  // An optional package is published without declarations, so nothing remains of such an import.
+  if (isType && !/^packages\/(millrace|console)\//.test(file) && target.startsWith(`${SOURCE}base/`))
     return undefined
   const home = /^packages\/[^/]+\//.exec(file)?.[0]
   if (
@@ -206,9 +209,10 @@ function findViolations(): string[] {
           findings.push(`${file}: cites pravega.md ${number}, which is not in its table`)
     }
     if (!code) continue
+    const withoutTypes = text.replaceAll(/^import type \{[^}]*\} from .*/gm, '')
     const specifiers = text.matchAll(/(?<![.\w'-])(?:from|import)\s*\(?\s*'([^'\s]+)'/g)
     for (const [, specifier = ''] of specifiers) {
-      const problem = importProblem(file, specifier)
+      const problem = importProblem(file, specifier, !withoutTypes.includes(`'${specifier}'`))
       if (problem !== undefined) findings.push(`${file}: ${problem}`)
       if (specifier.startsWith('.')) {
         const targets = imports.get(file) ?? []
