@@ -64,6 +64,8 @@ const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [/^jose$/, /\/access\/(oidc|issuer-keys)\.ts$/],
   [/^(fastify|@fastify\/swagger|ajv-formats)$/, /\/(frontends\/http|test-support\/harness)\/|^bench\//],
   [/^@opentelemetry\//, /^packages\/otlp\/|^examples\//],
+  [/^@azure\//, /^packages\/azure\/|^interop\//],
+  [/^(@google-cloud\/|google-auth-library$)/, /^packages\/gcs\//],
   [/^@aws-sdk\//, /^packages\/s3\/|^interop\//],
   [/^(react|react-dom|@tanstack\/react-query|uplot|diff)(\/|$)/, /^packages\/console\/|^examples\/nextjs\//],
   [/^eventsource-parser(\/|$)/, /^packages\/(console|millrace\/src\/web)\/|\.test\.ts$/],

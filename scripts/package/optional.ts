@@ -20,9 +20,11 @@ const SERVE = ['node_modules/millrace/bin/millrace.js', 'serve', ...PORTS]
 
 /** By folder of `packages/`. */
 const FEATURES: Readonly<Record<string, Feature>> = {
+  azure: onBucket('az://bucket/prefix', /^SharedKey account:/),
   bookkeeper: { flags: onBookKeeper('127.0.0.1:1'), use: askZooKeeper },
+  gcs: onBucket('gs://bucket/prefix', /google-api-nodejs-client/),
   otlp: { flags: ['--report', 'otlp'], use: exportMetrics },
-  s3: { flags: ['--archive', 's3://bucket/prefix'], use: askBucket },
+  s3: onBucket('s3://bucket/prefix', /Credential=key/),
 }
 
 /** `directory` has only `millrace` installed. */
@@ -58,26 +60,35 @@ async function exportMetrics(node: string, cwd: string): Promise<void> {
   expect(`${request.url} ${hasMetrics}`, '/v1/metrics true', 'export')
 }
 
-/** interop/object-stores has the real servers. This shows that the installed package signs a request and reads the answer. */
-async function askBucket(node: string, cwd: string): Promise<void> {
-  let authorization = ''
-  await using bucket = createServer((request, response) => {
-    authorization = request.headers.authorization ?? ''
-    response.writeHead(404).end('<Error><Code>NoSuchBucket</Code><Message>None</Message></Error>')
+/** `sender` matches the request's authorization, or else its user agent. */
+function onBucket(url: string, sender: RegExp): Feature {
+  return { flags: ['--archive', url], use: (node, cwd) => askBucket(node, cwd, url, sender) }
+}
+
+/** interop/object-stores has the servers. This shows that the installed package sends a request and reads the answer. */
+async function askBucket(node: string, cwd: string, url: string, sender: RegExp): Promise<void> {
+  let sentBy = ''
+  await using bucket = createServer(({ headers }, response) => {
+    sentBy = headers.authorization ?? headers['user-agent'] ?? ''
+    response.writeHead(404, { 'content-type': 'application/xml', 'x-ms-error-code': 'ContainerNotFound' })
+    response.end('<Error><Code>NoSuchBucket</Code><Message>None</Message></Error>')
   }).listen(0, '127.0.0.1')
   await once(bucket, 'listening')
+  const endpoint = `http://127.0.0.1:${(bucket.address() as AddressInfo).port}`
   const env = {
     ...process.env,
-    AWS_ENDPOINT_URL: `http://127.0.0.1:${(bucket.address() as AddressInfo).port}`,
+    AWS_ENDPOINT_URL: endpoint,
     AWS_ACCESS_KEY_ID: 'key',
     AWS_SECRET_ACCESS_KEY: 'secret',
+    AZURE_STORAGE_CONNECTION_STRING: `DefaultEndpointsProtocol=http;AccountName=account;AccountKey=a2V5;BlobEndpoint=${endpoint}/account`,
+    STORAGE_EMULATOR_HOST: endpoint,
   }
-  const args = ['node_modules/millrace/bin/millrace.js', 'archive', 'test', 's3://bucket/prefix']
+  const args = ['node_modules/millrace/bin/millrace.js', 'archive', 'test', url]
   const { stderr } = await promisify(execFile)(node, args, { cwd, env, timeout: 60_000 }).catch(
     (error: { stderr: string }) => error,
   )
-  const seen = `${/Credential=key/.test(authorization)} ${/NoSuchBucket/.exec(stderr)?.[0] ?? stderr}`
-  expect(seen, 'true NoSuchBucket', 'request to a missing bucket')
+  const seen = `${sender.test(sentBy)} ${/or create it/.exec(stderr)?.[0] ?? stderr}`
+  expect(seen, 'true or create it', 'request to a missing bucket')
 }
 
 function onBookKeeper(zooKeeper: string): string[] {

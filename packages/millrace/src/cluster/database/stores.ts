@@ -20,6 +20,10 @@ export function urlsOf({ backend }: Pick<ClusterOptions, 'backend'>, archive: st
       'PostgreSQL can hold the chunks only together with the journals. Pass its URL as --cluster, and remove --archive',
     )
   if (isDatabaseUrl(backend)) return { main: backend, bucket: archive === backend ? undefined : archive }
+  if (backend === 'archive' && /^(az|gs):\/\//i.test(archive ?? ''))
+    throw new ClusterError(
+      'Azure Blob Storage and Google Cloud Storage can hold chunks and backups, but not the journals of a cluster. Keep --archive, and use --cluster postgres://USER@HOST/DATABASE',
+    )
   if (archive !== undefined) return { main: archive }
   throw new ClusterError('A cluster needs an archive that all its nodes reach. Add --archive URL')
 }

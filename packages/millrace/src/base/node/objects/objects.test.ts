@@ -97,7 +97,9 @@ test('object stores: a URL is checked, and no error quotes its secret', async ()
     strictEqual((await openObjectStore(url)).url, expected)
   const wrong = [
     '',
+    'ftp://a',
     'gs://a',
+    'az://account.blob.core.windows.net/container',
     'hdfs://a/b',
     'file://a/b',
     's3:/a',
@@ -108,6 +110,8 @@ test('object stores: a URL is checked, and no error quotes its secret', async ()
   ]
   const secret = [
     's3://me:SECRET@a',
+    'gs://me:SECRET@bucket',
+    'az://container/a?sig=SECRET',
     's3://me/SECRET@a',
     'webhdfs://me:SECRET@a/b',
     'webhdfs://a/b?delegation=SECRET',

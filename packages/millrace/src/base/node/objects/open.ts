@@ -10,9 +10,25 @@ import {
 import { readS3Settings } from '../../parsing/s3-settings.ts'
 import { importOptional, MissingPackageError } from '../optional-package.ts'
 import { withTimeout } from './calls.ts'
+import type { OpenCloudBucket } from './cloud.ts'
 import { directoryStore } from './directory.ts'
 
-const FORMS = 's3://BUCKET/PREFIX, webhdfs://[USER@]HOST:PORT/PATH, the same with swebhdfs://, or a directory'
+const FORMS =
+  's3://BUCKET/PREFIX, az://CONTAINER/PREFIX, gs://BUCKET/PREFIX, webhdfs://[USER@]HOST:PORT/PATH, the same with swebhdfs://, or a directory'
+const CLOUDS = {
+  az: {
+    name: '@millrace/azure',
+    service: 'Azure Blob Storage',
+    buckets: /^(?=.{3,63}$)[a-z\d]+(-[a-z\d]+)*$/,
+    form: 'az://CONTAINER/PREFIX, with a valid name of a container; set the account in AZURE_STORAGE_ACCOUNT',
+  },
+  gs: {
+    name: '@millrace/gcs',
+    service: 'Google Cloud Storage',
+    buckets: /^[a-z\d][a-z\d._-]+[a-z\d]$/,
+    form: 'gs://BUCKET/PREFIX, with a valid name of a bucket',
+  },
+} as const
 
 /** Implements `ObjectStores.open`. Its errors do not quote the URL, because a wrong one may hold a secret. */
 export async function openObjectStore(
@@ -34,10 +50,12 @@ export async function openObjectStore(
     )
     return openPostgres({ url, ObjectStoreError, withTimeout })
   }
-  if (!['s3', 'webhdfs', 'swebhdfs'].includes(scheme)) throw invalid(`has the scheme ${scheme}; use ${FORMS}`)
+  if (!['s3', 'az', 'gs', 'webhdfs', 'swebhdfs'].includes(scheme))
+    throw invalid(`has the scheme ${scheme}; use ${FORMS}`)
   const [, authority, path = ''] = /^\w+:\/\/([^/?#]+)((?:\/(?!\.\.?(?:\/|$))[^/?#]+)*)\/?$/.exec(url) ?? []
   if (authority === undefined) throw invalid(`has a query, or a part that is empty, . or ..; use ${FORMS}`)
   if (scheme === 's3') return openBucket(authority, path, settingsOf(s3, remembered))
+  if (scheme === 'az' || scheme === 'gs') return openCloud(scheme, authority, path)
   const [, user, hosts = ''] = /^(?:([\w.-]+)@)?([^@]*)$/.exec(authority) ?? []
   const origins = hosts.split(',').map((host) => {
     const [protocol, port] = scheme === 'webhdfs' ? ['http', 9870] : ['https', 9871]
@@ -95,10 +113,23 @@ async function openBucket(bucket: string, path: string, settings: S3Settings): P
   }
 }
 
-async function importStore<Name extends string>(
+async function openCloud(scheme: keyof typeof CLOUDS, bucket: string, path: string): Promise<ObjectStore> {
+  const { name, service, buckets, form } = CLOUDS[scheme]
+  if (!buckets.test(bucket) || /[@\\]/.test(path)) throw invalid(`must be ${form}`)
+  const url = `${scheme}://${bucket}${path}`
+  const cloud = await importStore<'openBucket', OpenCloudBucket>(name, service)
+  const { cloudStore } = await import('./cloud.ts')
+  try {
+    return cloudStore(url, `${path}/`.slice(1), cloud.openBucket(bucket, process.env))
+  } catch (error) {
+    throw new ObjectStoreError('invalid', `Cannot use ${url}: ${(error as Error).message}`)
+  }
+}
+
+async function importStore<Name extends string, Open = (options: object) => Promise<ObjectStore>>(
   name: `@millrace/${string}`,
   purpose: string,
-): Promise<Record<Name, (options: object) => Promise<ObjectStore>>> {
+): Promise<Record<Name, Open>> {
   try {
     return await importOptional(name, purpose)
   } catch (cause) {

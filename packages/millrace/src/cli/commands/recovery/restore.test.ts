@@ -78,7 +78,7 @@ test('restore: takes the archive from --config, and the commands around it say w
     await run(['restore', backups, '--config', `${root}/new.json`], 0, /Its archive is \S+second/)
     await run(['inspect', 'backups', backups], 0, /^1 /m)
     await run(['stream', 'restore', 'shop/orders', '--from', backups], 2, /--rescue/)
-    await run(['verify', 'gs://backups'], 2, /URL of the backups/)
+    await run(['verify', 'ftp://backups'], 2, /URL of the backups/)
     await rm(`${backups}/streams`, { recursive: true })
     await run(['verify', backups], 1, /back up again to a new/)
   }))
