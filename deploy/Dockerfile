@@ -6,7 +6,7 @@ WORKDIR /checkout
 COPY . .
 RUN npm ci --ignore-scripts && node scripts/build.ts && npm pack --pack-destination / ./dist/package ./dist/optional/*
 WORKDIR /app
-# The image has all optional packages, such as @millrace/otlp.
+# The image has all optional packages, such as @millrace/postgres.
 RUN npm install --ignore-scripts --omit=dev --no-audit --no-fund /millrace-*.tgz
 
 FROM node:24-slim

@@ -8,8 +8,17 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# With a bucket, such as s3://my-bucket/millrace, the pods form a cluster and keep all data there.
-# Without one, a single server keeps its data on a volume.
+# With PostgreSQL, a bucket or both, the pods form a cluster and keep all data there.
+# With neither, a single server keeps its data on a volume.
+postgres:
+  # Without the password, such as postgres://millrace@db.example.org:5432/app.
+  url: ""
+  passwordSecret: { name: "", key: password }
+  # Instead of those, a Secret with the whole URL.
+  urlSecret: { name: "", key: uri }
+  # The CA of the database's certificate. The pods then require TLS and verify the host name, unless the URL has another sslmode.
+  caSecret: { name: "", key: ca.crt }
+# Such as s3://my-bucket/millrace. With PostgreSQL it holds only the history, and may also be az:// or gs://.
 bucket: ""
 s3:
   # For MinIO or another compatible server.
@@ -24,8 +33,11 @@ s3:
   kmsKey: ""
   # path or virtual. By default path with an endpoint, and virtual without.
   addressing: ""
+azure:
+  # The storage account of az://CONTAINER/PREFIX. There and in gs://, the pods log in with their identity.
+  account: ""
 
-# The number of pods, or with autoscaling the minimum. By default 1, or 3 with a bucket.
+# The number of pods, or with autoscaling the minimum. By default 1, or 3 in a cluster.
 replicas: null
 # The partitions of the store that pods share. Choose about eight for each pod. It can't be changed later.
 containers: 16
@@ -120,7 +132,7 @@ backup:
   schedule: ""
   # How many backups to keep.
   keep: 7
-  # The destination: a volume claim, or a bucket, such as s3://my-backups/millrace.
+  # The destination: a volume claim, or a bucket (s3://, az:// or gs://), such as s3://my-backups/millrace.
   existingClaim: ""
   bucket: ""
   # A Secret like s3.secret, or an existing account, with access to both buckets. By default those of the servers.
@@ -152,12 +164,14 @@ extraInitContainers: []
 # Recovery takes longer for a larger store, so the start may take 10 minutes.
 startupProbe: { periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 300 }
 readinessProbe: { periodSeconds: 2, timeoutSeconds: 5 }
+# It passes while the database or the bucket is down. Keep it patient: after a rollback of the database, a node closes its ports
+# until it has recovered.
 livenessProbe: { periodSeconds: 20, timeoutSeconds: 10, failureThreshold: 6 }
 
 serviceAccount:
   # An existing account. By default the chart creates one.
   name: ""
-  # For the pod's identity, such as eks.amazonaws.com/role-arn.
+  # For the pod's identity, such as eks.amazonaws.com/role-arn, azure.workload.identity/client-id or iam.gke.io/gcp-service-account.
   annotations: {}
 podSecurityContext:
   runAsNonRoot: true

@@ -1,196 +1,26 @@
-/** Lints and renders the Helm chart, and starts servers as its pods would. interop/kubernetes/ installs it for real. */
-import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
-import { execFile } from 'node:child_process'
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
-import { promisify } from 'node:util'
+/** The cases of the Helm chart. interop/kubernetes/ installs it for real. */
+import { deepStrictEqual, doesNotMatch, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { VERSION } from '../../packages/millrace/src/base/version.ts'
-import { readConfig, type ServerConfig, SETTINGS } from '../../packages/millrace/src/server/config.ts'
 import { statusOf } from '../../packages/millrace/src/test-support/harness/http.ts'
-import { Child } from '../child.ts'
-import { certify, MILLRACE, ServerProcess, withDirectory } from '../server.ts'
-import { needHelm } from './programs.ts'
+import { ServerProcess, withDirectory } from '../server.ts'
+import { PASSWORD, startDatabase } from './database.ts'
+import {
+  CHART,
+  DAILY,
+  guideValues,
+  helm,
+  IPV6,
+  type Pod,
+  render,
+  renderUpgrade,
+  startPod,
+} from './release.ts'
 
-const CHART = join(import.meta.dirname, '../../deploy/chart')
-const POD: Readonly<Record<string, string>> = {
-  'metadata.name': 'millrace-1',
-  'status.podIP': '127.0.0.1',
-}
-const POD_V6: typeof POD = { ...POD, 'status.podIP': '::1' }
-const IPV6 = 'ipFamilies={IPv6}'
 const LISTENER =
   'kafkaListeners[0].name=public,kafkaListeners[0].port=9094,kafkaListeners[0].advertise=k.example:9094'
 const BUCKET = 'bucket=s3://events'
-const DAILY = 'backup.schedule=0 3 * * *'
-const run = promisify(execFile)
-
-type Labels = Readonly<Record<string, string>>
-
-/** The fields that the cases read. */
-interface Manifest {
-  readonly kind: string
-  readonly metadata: { readonly name: string; readonly labels: Labels; readonly annotations?: Labels }
-  readonly stringData: Readonly<Record<string, string>>
-  readonly spec: {
-    readonly [field: string]: unknown
-    readonly template: { readonly metadata: { readonly labels: Labels }; readonly spec: Pod }
-    readonly jobTemplate: {
-      readonly spec: {
-        readonly template: { readonly metadata: { readonly labels: Labels }; readonly spec: Pod }
-      }
-    }
-  }
-}
-
-interface Pod {
-  readonly [field: string]: unknown
-  readonly terminationGracePeriodSeconds: number
-  readonly volumes: readonly { readonly name: string }[] | null
-  readonly containers: readonly {
-    readonly [field: string]: unknown
-    readonly image: string
-    readonly args: readonly string[]
-    readonly env: readonly { name: string; value?: string; valueFrom?: { fieldRef: { fieldPath: string } } }[]
-    readonly envFrom?: unknown
-    readonly resources: unknown
-    readonly ports: readonly { readonly name: string; readonly containerPort: number }[]
-    readonly volumeMounts: readonly { readonly name: string; readonly mountPath: string }[]
-    readonly readinessProbe: { readonly httpGet: { readonly scheme: string } }
-  }[]
-}
-
-interface Release {
-  /** By `KIND/NAME`. */
-  readonly objects: Readonly<Record<string, Manifest>>
-  readonly pod: Pod
-  readonly env: Readonly<Record<string, string>>
-  readonly config: ServerConfig
-}
-
-async function helm(...args: string[]): Promise<string> {
-  return (await run(await needHelm(), args)).stdout
-}
-
-/** Converts YAML documents with a chart of one line, because Helm has the parser of Kubernetes. */
-function parse(documents: string): Promise<Manifest[]> {
-  return withDirectory(async (chart) => {
-    mkdirSync(join(chart, 'templates'))
-    writeFileSync(join(chart, 'Chart.yaml'), '{ apiVersion: v2, name: parse, version: 1.0.0 }')
-    writeFileSync(join(chart, 'documents'), documents)
-    writeFileSync(
-      join(chart, 'templates/all.yaml'),
-      'all: [{{ range .Files.Get "documents" | splitList "\\n---\\n" }}{{ fromYaml . | toJson }},{{ end }}null]',
-    )
-    return (JSON.parse(/^all: (.*)/m.exec(await helm('template', chart))![1]!) as Manifest[]).slice(0, -1)
-  })
-}
-
-/** Each value is an argument of `--set`, or the path of a file. Also checks what holds for all values. */
-async function render(...values: string[]): Promise<Release> {
-  const set = values.flatMap((value) => [value.startsWith('/') ? '--values' : '--set', value])
-  await helm('lint', '--strict', CHART, ...set)
-  const manifests = await parse(await helm('template', 'millrace', CHART, '--namespace', 'shop', ...set))
-  const objects = Object.fromEntries(manifests.map((one) => [`${one.kind}/${one.metadata.name}`, one]))
-  const { spec } = objects['StatefulSet/millrace']!
-  const pod = spec.template.spec
-  const container = pod.containers[0]!
-  const env: Record<string, string> = {}
-  // The kubelet expands only variables that are defined earlier.
-  for (const { name, value, valueFrom } of container.env)
-    env[name] =
-      value?.replaceAll(/\$\((\w+)\)/g, (text, other: string) => env[other] ?? text) ??
-      (values.includes(IPV6) ? POD_V6 : POD)[valueFrom!.fieldRef.fieldPath]!
-  const known = new Set(Object.values(SETTINGS).map((setting) => setting.env))
-  for (const name of Object.keys(env))
-    ok(!name.startsWith('MILLRACE_') || known.has(name), `${name} is not a setting`)
-  const config = readConfig({ flags: {}, env })
-  deepStrictEqual(Object.fromEntries(container.ports.map((port) => [port.name, port.containerPort])), {
-    controller: config.controllerPort,
-    'segment-store': config.segmentStorePort,
-    kafka: config.kafkaPort,
-    ...(config.kafkaListeners[0] && { 'kafka-public': config.kafkaListeners[0].port }),
-    http: config.httpPort[0],
-    console: config.httpPort[1],
-    ...(config.cluster !== undefined && { peer: config.peerPort }),
-  })
-  deepStrictEqual(
-    container.volumeMounts.map(({ name }) => name),
-    [...('volumeClaimTemplates' in spec ? ['data'] : []), ...(pod.volumes ?? []).map(({ name }) => name)],
-  )
-  strictEqual(container.readinessProbe.httpGet.scheme, config.tlsCert === undefined ? 'HTTP' : 'HTTPS')
-  ok(pod.terminationGracePeriodSeconds * 1000 >= config.drainTimeMs + 30_000, 'No time for the hand-over')
-  return { objects, pod, env, config }
-}
-
-/** Writes each YAML block of the guide to a file, and returns the paths. */
-export function guideValues(directory: string): string[] {
-  const guide = readFileSync(join(CHART, '../../docs/guide/kubernetes.md'), 'utf8')
-  return Array.from(guide.matchAll(/```yaml\n(.*?)```/gs), ([, yaml], nth) => {
-    const path = join(directory, `values-${nth}.yaml`)
-    writeFileSync(path, yaml!)
-    return path
-  })
-}
-
-/** Starts the pod's command with its Secrets in a directory and with free ports, logs in with the chart's tokens, and runs a backup. */
-function startPod(...values: string[]): Promise<void> {
-  return withDirectory(async (root) => {
-    const { objects, pod, env, config } = await render(
-      'tls.secret=certificate',
-      DAILY,
-      'backup.existingClaim=backups',
-      ...values,
-    )
-    const loopback = env['POD_IP']!
-    const { args, volumeMounts } = pod.containers[0]!
-    const secret = objects['Secret/millrace-users']!.stringData
-    const millrace = async (words: string[], token = ''): Promise<string> => {
-      const options = { env: { ...process.env, MILLRACE_TOKEN: token } }
-      return (await run(process.execPath, [MILLRACE, ...words], options)).stdout
-    }
-    const { ca, cert, key } = certify(root, loopback)
-    const files: Record<string, Record<string, string>> = {
-      auth: { users: secret['users']! },
-      tls: { 'tls.crt': readFileSync(cert, 'utf8'), 'tls.key': readFileSync(key, 'utf8') },
-    }
-    for (const { name, mountPath } of volumeMounts) {
-      mkdirSync(join(root, mountPath), { recursive: true })
-      for (const [file, text] of Object.entries(files[name] ?? {}))
-        writeFileSync(join(root, mountPath, file), text)
-    }
-    const isNode = config.cluster !== undefined
-    const flags = [
-      `--host=${loopback}`,
-      ...['controller', 'segment-store', 'http', 'kafka'].map((port) => `--${port}-port=0`),
-      ...(isNode ? ['--peer-port=0', `--archive=${join(root, 'bucket')}`] : []),
-    ]
-    const inRoot = (text: string): string => text.replace(/(?<=^|=)\//, `${root}/`)
-    const ownEnv = Object.fromEntries(Object.entries(env).map(([name, value]) => [name, inRoot(value)]))
-    await using server = new Child({
-      name: 'the pod',
-      command: process.execPath,
-      args: [MILLRACE, ...args, ...flags, '--json'],
-      env: ownEnv,
-    })
-    const { controller } = await server.event('ready', 60_000)
-    const to = ['--server', String(controller), '--tls-ca', ca]
-    const create = ['scope', 'create', 'shop', ...to]
-    await Promise.all([
-      rejects(millrace(create), /credentials/),
-      rejects(millrace(create, secret['metrics-token']), /Permission denied/),
-      millrace(create, secret['admin-token']),
-      millrace(['cluster', 'status', ...to], secret['metrics-token']).then((status) =>
-        match(status, isNode ? /^millrace-1 +active/m : /single server/),
-      ),
-    ])
-    const job = objects['CronJob/millrace-backup']!.spec.jobTemplate.spec.template.spec.containers[0]!
-    deepStrictEqual(job.env, pod.containers[0]!.env)
-    await run(process.execPath, [MILLRACE, ...job.args.map(inRoot)], {
-      env: { ...process.env, ...ownEnv, ...(isNode && { MILLRACE_ARCHIVE: join(root, 'bucket') }) },
-    })
-    await millrace(['verify', inRoot(job.volumeMounts.find(({ name }) => name === 'backup')!.mountPath)])
-  })
-}
+const POSTGRES = 'postgres.url=postgres://millrace@db:5432/app'
+const URL_SECRET = 'postgres.urlSecret.name=database'
 
 const REFUSALS: readonly (readonly [values: string, reason: RegExp])[] = [
   ['replicas=2', /replicas is 2, but there is no bucket/],
@@ -218,6 +48,11 @@ const REFUSALS: readonly (readonly [values: string, reason: RegExp])[] = [
   [`${BUCKET},${LISTENER}`, /advertises the same address for all pods/],
   [`${LISTENER},kafkaListeners[0].port=9092`, /a port of its own/],
   [`${LISTENER},kafkaListeners[0].service.type=LoadBalancer,auth.enabled=false`, /public exposes the server/],
+  [`${POSTGRES},${URL_SECRET}`, /would override postgres.url/],
+  [`${POSTGRES},extraArgs={--cluster,archive}`, /must not name or override the database/],
+  ['postgres.passwordSecret.name=a', /but no database/],
+  ['bucket=gs://events', /cannot hold a cluster's journals/],
+  [`${POSTGRES},bucket=az://events`, /Set azure.account/],
   ['backup.keep=0', /keep.*minimum/],
   ['memory=1MiB', /at least 16MiB/],
   ['bucket=events', /bucket.*does not match pattern/],
@@ -422,13 +257,47 @@ export const CHART_CASES: Readonly<Record<string, () => Promise<void>>> = {
     deepStrictEqual([config.host, config.advertise?.host, config.peerHost], ['::', '::1', '::1'])
     strictEqual(env['MILLRACE_KAFKA_LISTENER'], '9094=[::1]:9094')
     deepStrictEqual(objects['Service/millrace-pods']!.spec['ipFamilies'], ['IPv6'])
-    await startPod(...values)
+    await startPod(values)
   },
   'chart: values that cannot work are refused with the reason': async () => {
     for (const [values, reason] of REFUSALS)
       await rejects(helm('template', CHART, '--set', values), { stderr: reason }, values)
   },
   "chart: a single server starts as rendered, and accepts the chart's tokens": () =>
-    startPod('extraArgs={--retention=7d}'),
-  "chart: a node starts as rendered, and accepts the chart's tokens": () => startPod(BUCKET),
+    startPod(['extraArgs={--retention=7d}']),
+  "chart: a node starts as rendered, and accepts the chart's tokens": () => startPod([BUCKET]),
+  'chart: a node on PostgreSQL and its backup start as rendered, with a password and a CA from Secrets':
+    async () => {
+      await using database = await startDatabase()
+      const values = `postgres.url=${database.url},postgres.passwordSecret.name=login,postgres.caSecret.name=ca`
+      await startPod([values], { secrets: { login: { password: PASSWORD }, ca: { 'ca.crt': database.ca } } })
+    },
+  'chart: PostgreSQL alone makes a cluster, and an upgrade can change only its address': async () => {
+    const release = await render(`${URL_SECRET},postgres.caSecret.name=ca,autoscaling.max=8`)
+    const { objects, config, env } = release
+    deepStrictEqual(
+      [config.cluster, env['MILLRACE_ARCHIVE'], env['PGSSLMODE']],
+      ['postgres://millrace:secret@db/app', undefined, 'verify-full'],
+    )
+    ok(!('volumeClaimTemplates' in objects['StatefulSet/millrace']!.spec))
+    strictEqual(objects['HorizontalPodAutoscaler/millrace']!.spec['minReplicas'], 3)
+    await renderUpgrade(release, POSTGRES)
+    await rejects(renderUpgrade(release, 'replicas=1'), /runs on PostgreSQL/)
+    await rejects(renderUpgrade(release, `${POSTGRES},${BUCKET}`), /does not move data/)
+    await rejects(renderUpgrade(release, `${POSTGRES},tls.secret=a`), /must agree/)
+    await rejects(renderUpgrade(await render(BUCKET), `${POSTGRES},${BUCKET}`), /runs without PostgreSQL/)
+  },
+  'chart: a password in the values is refused, and not printed': async () => {
+    for (const values of [
+      'postgres.url=postgres://ann:hunter2@db/app',
+      'postgres.url=postgres://db/app?password=hunter2',
+      'postgres.url=host=db password=hunter2',
+      'bucket=postgres://ann:hunter2@db/app',
+      'extraArgs={--cluster=postgres://ann:hunter2@db/app}',
+    ])
+      await rejects(helm('template', CHART, '--set', values), ({ stderr }: { stderr: string }) => {
+        doesNotMatch(stderr, /hunter2/)
+        return stderr.includes('postgres.url')
+      })
+  },
 }

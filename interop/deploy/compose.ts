@@ -1,5 +1,5 @@
 /**
- * Runs deploy/compose.yaml without Docker. Compose parses the file. MinIO, the nodes and Prometheus are then plain processes
+ * Runs the Compose files without Docker. Compose parses a file. Its storage, the nodes and Prometheus are then plain processes
  * with the file's settings, each on a loopback address of its own.
  */
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
@@ -15,6 +15,7 @@ import { needPrometheus } from '../monitoring/programs.ts'
 import { needMinio } from '../object-stores/servers.ts'
 import { MILLRACE, withDirectory } from '../server.ts'
 import { eventually } from '../suite.ts'
+import { startDatabase } from './database.ts'
 import { needCompose } from './programs.ts'
 
 const DEPLOY = join(import.meta.dirname, '../../deploy')
@@ -23,6 +24,7 @@ const NODES = ['node1', 'node2', 'node3']
 interface Service {
   readonly entrypoint: readonly string[]
   readonly environment: Readonly<Record<string, string>>
+  readonly healthcheck: { readonly test: readonly string[] }
   readonly ports?: readonly {
     readonly host_ip: string
     readonly target: number
@@ -36,8 +38,8 @@ interface Project {
   readonly configs: Readonly<Record<string, { readonly content?: string; readonly file: string }>>
 }
 
-async function readProject(): Promise<Project> {
-  const args = ['--file', join(DEPLOY, 'compose.yaml'), 'config', '--format', 'json']
+async function readProject(file: string): Promise<Project> {
+  const args = ['--file', join(DEPLOY, file), 'config', '--format', 'json']
   return JSON.parse(execFileSync(await needCompose(), args, { encoding: 'utf8' })) as Project
 }
 
@@ -49,64 +51,102 @@ function environmentOf({ environment }: Service): Record<string, string> {
   return { ...Object.fromEntries([...image].map(([, name, value]) => [name!, value!])), ...environment }
 }
 
-async function runProject(directory: string): Promise<void> {
-  const { services, configs } = await readProject()
-  const [minio, prometheus] = [await needMinio(), await needPrometheus()]
-  const [names, subnet] = [Object.keys(services), `127.${randomInt(1, 255)}.${randomInt(255)}`]
-  const addressOf = (name: string): string => `${subnet}.${names.indexOf(name) + 1}`
+/** The processes of a project. Disposing kills them. */
+class Processes extends AsyncDisposableStack {
+  readonly #services: Project['services']
+  readonly #directory: string
+  readonly #subnet = `127.${randomInt(1, 255)}.${randomInt(255)}`
+
+  constructor(services: Project['services'], directory: string) {
+    super()
+    this.#services = services
+    this.#directory = directory
+  }
+
+  addressOf(name: string): string {
+    return `${this.#subnet}.${Object.keys(this.#services).indexOf(name) + 1}`
+  }
+
   /** Replaces a service's own addresses and its volume, and the host names of all services. */
-  const localize = (name: string, text: string): string =>
-    text
-      .replaceAll(/0\.0\.0\.0|127\.0\.0\.1/g, addressOf(name))
-      .replaceAll(new RegExp(`\\b(${names.join('|')})(?=:\\d|$)`, 'g'), addressOf)
-      .replaceAll('/data', join(directory, name))
-  await using stack = new AsyncDisposableStack()
-  const start = (name: string, words: readonly string[], env?: Record<string, string>): Child => {
+  localize(name: string, text: string): string {
+    const hosts = new RegExp(`\\b(${Object.keys(this.#services).join('|')})(?=:\\d|$)`, 'g')
+    return text
+      .replaceAll(/0\.0\.0\.0|127\.0\.0\.1/g, this.addressOf(name))
+      .replaceAll(hosts, (host) => this.addressOf(host))
+      .replaceAll('/data', join(this.#directory, name))
+  }
+
+  start(name: string, words: readonly string[], env?: Record<string, string>): Child {
     const child = new Child({ name, command: words[0]!, args: words.slice(1), env })
-    stack.defer(() => child.kill())
+    this.defer(() => child.kill())
     return child
   }
 
-  start(
+  /** Starts the nodes, writes through one, and reads through another. `adapt` may change their variables. */
+  async checkNodes(adapt = (text: string): string => text): Promise<void> {
+    const nodes = NODES.map((name) => {
+      const env = Object.entries(environmentOf(this.#services[name]!)).map(([key, text]) => [
+        key,
+        adapt(this.localize(name, text)),
+      ])
+      return this.start(name, [process.execPath, MILLRACE, 'serve', '--json'], Object.fromEntries(env))
+    })
+    await Promise.all(nodes.map((node) => node.event('ready', 60_000)))
+    await using store = await connect(`pravega://${this.addressOf('node1')}:9090`)
+    const orders = store.stream<number>('shop/orders', { key: String, create: { scaling: { segments: 8 } } })
+    const written = Array.from({ length: 100 }, (_, index) => index)
+    await Promise.all(written.map((value) => orders.write(value)))
+    await using other = await connect(`pravega://${this.addressOf('node3')}:9290`)
+    const read = await valuesOf(other.stream<number>('shop/orders').read({ until: 'tail' }))
+    deepStrictEqual(
+      read.toSorted((a, b) => a - b),
+      written,
+    )
+  }
+}
+
+async function runOnPostgres(directory: string): Promise<void> {
+  const { services } = await readProject('compose.postgres.yaml')
+  const { environment, healthcheck } = services['postgres']!
+  const { POSTGRES_USER: user = '', POSTGRES_PASSWORD: password = '', POSTGRES_DB: name = '' } = environment
+  await using database = await startDatabase({ user, password, name })
+  const { server } = database
+  await server.run(healthcheck.test[1]!, [...healthcheck.test.slice(2), `--port=${server.port}`])
+  await using processes = new Processes(services, directory)
+  await processes.checkNodes((text) =>
+    text.replace(`${processes.addressOf('postgres')}:5432`, `127.0.0.1:${server.port}`),
+  )
+}
+
+async function runOnMinio(directory: string): Promise<void> {
+  const { services, configs } = await readProject('compose.yaml')
+  const [minio, prometheus] = [await needMinio(), await needPrometheus()]
+  await using processes = new Processes(services, directory)
+  processes.start(
     'MinIO',
-    services['minio']!.entrypoint.map((word) => localize('minio', word)),
+    services['minio']!.entrypoint.map((word) => processes.localize('minio', word)),
     {
       ...services['minio']!.environment,
       HOME: directory,
       PATH: dirname(minio) + delimiter + process.env['PATH']!,
     },
   )
-  await eventually(async () => ok((await fetch(`http://${addressOf('minio')}:9000/minio/health/cluster`)).ok))
-  const nodes = NODES.map((name) => {
-    const env = Object.entries(environmentOf(services[name]!)).map(([key, text]) => [
-      key,
-      localize(name, text),
-    ])
-    return start(name, [process.execPath, MILLRACE, 'serve', '--json'], Object.fromEntries(env))
-  })
+  await eventually(async () =>
+    ok((await fetch(`http://${processes.addressOf('minio')}:9000/minio/health/cluster`)).ok),
+  )
   for (const { source, target } of services['prometheus']!.configs) {
     const { content, file } = configs[source]!
-    const text = content === undefined ? readFileSync(file) : localize('prometheus', content)
+    const text = content === undefined ? readFileSync(file) : processes.localize('prometheus', content)
     writeFileSync(join(directory, basename(target)), text)
   }
-  const web = `${addressOf('prometheus')}:9090`
-  start('Prometheus', [
+  const web = `${processes.addressOf('prometheus')}:9090`
+  processes.start('Prometheus', [
     prometheus,
     `--config.file=${join(directory, 'prometheus.yml')}`,
     `--storage.tsdb.path=${join(directory, 'prometheus')}`,
     `--web.listen-address=${web}`,
   ])
-  await Promise.all(nodes.map((node) => node.event('ready', 60_000)))
-
-  await using store = await connect(`pravega://${addressOf('node1')}:9090`)
-  const orders = store.stream<number>('shop/orders', { key: String, create: { scaling: { segments: 8 } } })
-  const written = Array.from({ length: 100 }, (_, index) => index)
-  await Promise.all(written.map((value) => orders.write(value)))
-  const read = await valuesOf(orders.read({ until: 'tail' }))
-  deepStrictEqual(
-    read.toSorted((one, other) => one - other),
-    written,
-  )
+  await processes.checkNodes()
   const ask = async (path: string): Promise<string> => (await fetch(`http://${web}/api/v1/${path}`)).text()
   const query = encodeURIComponent(
     'count(millrace_cluster_members{job="millrace"} == 3 and millrace_utilization > 0)',
@@ -119,16 +159,19 @@ async function runProject(directory: string): Promise<void> {
 
 export const COMPOSE_CASES: Readonly<Record<string, () => Promise<void>>> = {
   'compose: the advertised ports are published unchanged, and all ports only on loopback': async () => {
-    const { services } = await readProject()
-    const ports = Object.values(services).flatMap((service) => service.ports ?? [])
-    deepStrictEqual(new Set(ports.map((port) => port.host_ip)), new Set(['127.0.0.1']))
-    strictEqual(new Set(ports.map((port) => port.published)).size, ports.length)
-    for (const name of NODES) {
-      const config = readConfig({ flags: {}, env: environmentOf(services[name]!) })
-      for (const port of [config.controllerPort, config.segmentStorePort, config.kafkaPort])
-        strictEqual(services[name]!.ports!.find(({ target }) => target === port)?.published, String(port))
+    for (const file of ['compose.yaml', 'compose.postgres.yaml']) {
+      const { services } = await readProject(file)
+      const ports = Object.values(services).flatMap((service) => service.ports ?? [])
+      deepStrictEqual(new Set(ports.map((port) => port.host_ip)), new Set(['127.0.0.1']))
+      strictEqual(new Set(ports.map((port) => port.published)).size, ports.length)
+      for (const name of NODES) {
+        const config = readConfig({ flags: {}, env: environmentOf(services[name]!) })
+        for (const port of [config.controllerPort, config.segmentStorePort, config.kafkaPort])
+          strictEqual(services[name]!.ports!.find(({ target }) => target === port)?.published, String(port))
+      }
     }
   },
   'compose: three nodes form a cluster on MinIO, and Prometheus scrapes them': () =>
-    withDirectory(runProject),
+    withDirectory(runOnMinio),
+  'compose: three nodes form a cluster on PostgreSQL': () => withDirectory(runOnPostgres),
 }

@@ -1,4 +1,4 @@
-/** `node interop/deploy/run.ts [PATTERN...]`: checks the Helm chart, the Compose file and the GitHub workflows, without Kubernetes and Docker. */
+/** `node interop/deploy/run.ts [PATTERN...]`: checks the Helm chart, the Compose files and the GitHub workflows, without Kubernetes and Docker. */
 import { endOnSignals } from '../child.ts'
 import { casesOf, choose, runSuite } from '../suite.ts'
 import { CHART_CASES } from './chart.ts'

@@ -10,7 +10,7 @@ import {
 } from '../../packages/millrace/src/test-support/harness/certificates.ts'
 import { userLine } from '../../packages/millrace/src/test-support/harness/users.ts'
 import { range, valuesOf } from '../../packages/millrace/src/test-support/harness/values.ts'
-import { guideValues } from '../deploy/chart.ts'
+import { guideValues } from '../deploy/release.ts'
 import type { S3Server } from '../object-stores/servers.ts'
 import { eventually } from '../suite.ts'
 import { apply, kubectl, run } from './kubernetes.ts'

@@ -42,8 +42,22 @@ annotations: {{ toJson . }}
 {{ toJson $affinity }}
 {{- end -}}
 
+{{/* Both are empty for false. */}}
+{{- define "millrace.hasPostgres" -}}
+{{- if or .Values.postgres.url .Values.postgres.urlSecret.name }}true{{ end -}}
+{{- end -}}
+{{- define "millrace.isCluster" -}}
+{{- if or .Values.bucket (include "millrace.hasPostgres" .) }}true{{ end -}}
+{{- end -}}
+
+{{/* The volume with the database's CA. Its Secret may also have the CA's private key, which the pods must not get. */}}
+{{- define "millrace.postgresVolume" -}}
+{{- $ca := .Values.postgres.caSecret -}}
+{ name: postgres, secret: { secretName: {{ quote $ca.name }}, items: [{ key: {{ quote $ca.key }}, path: ca.crt }] } }
+{{- end -}}
+
 {{- define "millrace.replicas" -}}
-{{- .Values.replicas | default (empty .Values.bucket | ternary 1 3) -}}
+{{- .Values.replicas | default (include "millrace.isCluster" . | empty | ternary 1 3) -}}
 {{- end -}}
 
 {{- define "millrace.usersSecret" -}}
@@ -112,10 +126,24 @@ $token${{ b64enc $digest | replace "+" "-" | replace "/" "_" | trimSuffix "=" }}
 {{- end }}
 - { name: MILLRACE_MEMORY, value: {{ .Values.memory }} }
 - { name: MILLRACE_CONTAINERS, value: "{{ .Values.containers }}" }
-{{- if .Values.bucket }}
+{{- if include "millrace.isCluster" . }}
 - { name: MILLRACE_ADVERTISE, value: {{ $advertise | default (print "$(POD_NAME)." (include "millrace.podDomain" .)) | quote }} }
-- { name: MILLRACE_CLUSTER, value: archive }
-- { name: MILLRACE_ARCHIVE, value: {{ quote .Values.bucket }} }
+{{- $postgres := .Values.postgres }}
+{{- if $postgres.urlSecret.name }}
+- { name: MILLRACE_CLUSTER, valueFrom: { secretKeyRef: {{ toJson $postgres.urlSecret }} } }
+{{- else }}
+- { name: MILLRACE_CLUSTER, value: {{ $postgres.url | default "archive" | quote }} }
+{{- end }}
+{{- if $postgres.passwordSecret.name }}
+- { name: PGPASSWORD, valueFrom: { secretKeyRef: {{ toJson $postgres.passwordSecret }} } }
+{{- end }}
+{{- if $postgres.caSecret.name }}
+- { name: PGSSLMODE, value: verify-full }
+- { name: PGSSLROOTCERT, value: /etc/millrace/postgres/ca.crt }
+{{- end }}
+{{- with .Values.bucket }}
+- { name: MILLRACE_ARCHIVE, value: {{ quote . }} }
+{{- end }}
 - { name: MILLRACE_NODE_NAME, value: $(POD_NAME) }
 # Nodes reach each other without DNS. The brackets allow an IPv6 address.
 - { name: MILLRACE_PEER_HOST, value: "[$(POD_IP)]" }
@@ -124,7 +152,7 @@ $token${{ b64enc $digest | replace "+" "-" | replace "/" "_" | trimSuffix "=" }}
 - { name: MILLRACE_ADVERTISE, value: {{ $advertise | default (include "millrace.host" .) | quote }} }
 {{- end }}
 {{- $s3 := .Values.s3 }}
-{{- range $name, $value := dict "AWS_REGION" $s3.region "AWS_ENDPOINT_URL" $s3.endpoint "MILLRACE_S3_ENCRYPTION" $s3.encryption "MILLRACE_S3_KMS_KEY" $s3.kmsKey "MILLRACE_S3_ADDRESSING" $s3.addressing "MILLRACE_TRUST_PROXY" (join "," .Values.trustProxy) }}
+{{- range $name, $value := dict "AWS_REGION" $s3.region "AWS_ENDPOINT_URL" $s3.endpoint "MILLRACE_S3_ENCRYPTION" $s3.encryption "MILLRACE_S3_KMS_KEY" $s3.kmsKey "MILLRACE_S3_ADDRESSING" $s3.addressing "AZURE_STORAGE_ACCOUNT" .Values.azure.account "MILLRACE_TRUST_PROXY" (join "," .Values.trustProxy) }}
 {{- with $value }}
 - { name: {{ $name }}, value: {{ quote . }} }
 {{- end }}

@@ -1,16 +1,17 @@
 {{- if .Values.backup.schedule }}
 {{- $name := include "millrace.name" . }}
+{{- $isCluster := include "millrace.isCluster" . }}
 {{- $backup := .Values.backup }}
 {{- $credentials := and (not $backup.secret) (not $backup.serviceAccount) .Values.s3.credentialsFileSecret }}
 {{- $args := list "backup" ($backup.bucket | default "/backup") (print "--keep=" $backup.keep) }}
 {{- /* The command must find the storage as the servers do, but takes none of their other flags. */}}
-{{- $flags := empty .Values.bucket | ternary "s3-[a-z-]+" "cluster|archive|config|s3-[a-z-]+|bookkeeper-(quorum|tls-[a-z]+)" }}
+{{- $flags := empty $isCluster | ternary "s3-[a-z-]+" "cluster|archive|config|s3-[a-z-]+|bookkeeper-(quorum|tls-[a-z]+)" }}
 {{- $isOfStorage := false }}
 {{- range .Values.extraArgs }}
 {{- if hasPrefix "-" . }}{{ $isOfStorage = regexMatch (print "^--(" $flags ")(=|$)") . }}{{ end }}
 {{- if $isOfStorage }}{{ $args = append $args . }}{{ end }}
 {{- end }}
-{{- if not .Values.bucket }}
+{{- if not $isCluster }}
 {{- $args = append $args "--data=/data" }}
 {{- end }}
 apiVersion: batch/v1
@@ -48,7 +49,7 @@ spec:
           {{ $key }}: {{ toJson . }}
           {{- end }}
           {{- end }}
-          {{- if not .Values.bucket }}
+          {{- if not $isCluster }}
           # The volume, and the server's socket in it, are usable only on the server's machine.
           affinity:
             podAffinity:
@@ -73,7 +74,7 @@ spec:
               securityContext: {{ toJson .Values.securityContext }}
               resources: {{ toJson $backup.resources }}
               volumeMounts:
-                {{- if not .Values.bucket }}
+                {{- if not $isCluster }}
                 - { name: data, mountPath: /data }
                 {{- end }}
                 {{- if $credentials }}
@@ -82,11 +83,14 @@ spec:
                 {{- if $backup.existingClaim }}
                 - { name: backup, mountPath: /backup }
                 {{- end }}
+                {{- if .Values.postgres.caSecret.name }}
+                - { name: postgres, mountPath: /etc/millrace/postgres, readOnly: true }
+                {{- end }}
                 {{- range .Values.extraVolumeMounts }}
                 - {{ toJson . }}
                 {{- end }}
           volumes:
-            {{- if not .Values.bucket }}
+            {{- if not $isCluster }}
             - { name: data, persistentVolumeClaim: { claimName: {{ .Values.persistence.existingClaim | default (print "data-" $name "-0") | quote }} } }
             {{- end }}
             {{- with $credentials }}
@@ -94,6 +98,9 @@ spec:
             {{- end }}
             {{- with $backup.existingClaim }}
             - { name: backup, persistentVolumeClaim: { claimName: {{ quote . }} } }
+            {{- end }}
+            {{- if .Values.postgres.caSecret.name }}
+            - {{ include "millrace.postgresVolume" . }}
             {{- end }}
             {{- range .Values.extraVolumes }}
             - {{ toJson . }}

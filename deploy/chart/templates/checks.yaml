@@ -2,12 +2,41 @@
 {{- $replicas := include "millrace.replicas" . | int }}
 {{- $max := int .Values.autoscaling.max }}
 {{- $containers := int .Values.containers }}
+{{- $hasPostgres := include "millrace.hasPostgres" . }}
+{{- $isCluster := include "millrace.isCluster" . }}
 {{- with .Values }}
-{{- if and (not .bucket) (gt $replicas 1) }}
-{{- fail (printf "replicas is %d, but there is no bucket, so each pod would be a separate store. Set bucket=s3://NAME" $replicas) }}
+{{- /* The schema lets a database's URL pass, because its error would print the password. */}}
+{{- if and .postgres.url (not (regexMatch "^postgres(ql)?://" .postgres.url)) }}
+{{- fail "postgres.url must look like postgres://USER@HOST:5432/DATABASE" }}
 {{- end }}
-{{- if and (not .bucket) $max }}
-{{- fail "autoscaling needs a bucket, because a single server cannot share its volume. Set bucket=s3://NAME" }}
+{{- if regexMatch "^[a-z]+://[^/]*:.*@|[?&]password=" .postgres.url }}
+{{- fail "postgres.url has a password, which everybody who can list pods would see. Move it to postgres.passwordSecret, or the whole URL to postgres.urlSecret" }}
+{{- end }}
+{{- if hasPrefix "postgres" .bucket }}
+{{- fail "bucket names a database. Set postgres.url or postgres.urlSecret.name instead" }}
+{{- end }}
+{{- if and .postgres.url .postgres.urlSecret.name }}
+{{- fail "postgres.urlSecret would override postgres.url. Remove one of them" }}
+{{- end }}
+{{- if and (not $hasPostgres) (or .postgres.passwordSecret.name .postgres.caSecret.name) }}
+{{- fail "postgres has a password or a CA, but no database. Set postgres.url or postgres.urlSecret.name" }}
+{{- end }}
+{{- $extraArgs := join " " .extraArgs }}
+{{- $hasOwnBackEnd := regexMatch "--cluster[= ]" $extraArgs }}
+{{- if or (regexMatch "postgres(ql)?://" $extraArgs) (and $hasPostgres $hasOwnBackEnd) }}
+{{- fail "extraArgs must not name or override the database. Set only postgres.url or postgres.urlSecret.name" }}
+{{- end }}
+{{- if and (regexMatch "^(az|gs):" .bucket) (not $hasPostgres) (not $hasOwnBackEnd) }}
+{{- fail "A bucket in Azure or Google Cloud cannot hold a cluster's journals. Also set postgres.url or postgres.urlSecret.name" }}
+{{- end }}
+{{- if and (or (hasPrefix "az:" .bucket) (hasPrefix "az:" .backup.bucket)) (not .azure.account) }}
+{{- fail "An az:// URL names only the container. Set azure.account to its storage account" }}
+{{- end }}
+{{- if and (not $isCluster) (gt $replicas 1) }}
+{{- fail (printf "replicas is %d, but there is no bucket or database, so each pod would be a separate store. Set postgres.url or bucket=s3://NAME" $replicas) }}
+{{- end }}
+{{- if and (not $isCluster) $max }}
+{{- fail "autoscaling needs a bucket or a database, because a single server cannot share its volume. Set postgres.url or bucket=s3://NAME" }}
 {{- end }}
 {{- if gt (max $replicas $max) $containers }}
 {{- fail (printf "%s is %d, but the store has only %d containers, so some pods would have no work. Lower it, or raise containers for a new store" (gt $max $replicas | ternary "autoscaling.max" "replicas") (max $replicas $max) $containers) }}
@@ -39,7 +68,7 @@
 {{- if and .backup.bucket (hasPrefix (print (trimSuffix "/" .bucket) "/") (print .backup.bucket "/")) }}
 {{- fail "backup.bucket is inside the cluster's own prefix. Choose another bucket" }}
 {{- end }}
-{{- if and .backup.schedule (not .bucket) (not .persistence.enabled) }}
+{{- if and .backup.schedule (not $isCluster) (not .persistence.enabled) }}
 {{- fail "A backup reads the server's volume, but there is none. Set persistence.enabled=true" }}
 {{- end }}
 {{- if and .ingress.enabled (not .auth.enabled) }}
@@ -54,8 +83,8 @@
 {{- if and .s3.kmsKey (eq .s3.encryption "AES256") }}
 {{- fail "s3.kmsKey has no effect with AES256. Set s3.encryption=aws:kms" }}
 {{- end }}
-{{- if and .networkPolicy.enabled .bucket (not .networkPolicy.egress) }}
-{{- fail "networkPolicy.egress is empty, so the pods could not reach the bucket. Add a rule for it" }}
+{{- if and .networkPolicy.enabled $isCluster (not .networkPolicy.egress) }}
+{{- fail "networkPolicy.egress is empty, so the pods could not reach the bucket or the database. Add a rule for it" }}
 {{- end }}
 {{- $taken := append (include "millrace.ports" $ | fromYaml | values | toStrings) "12346" }}
 {{- range .kafkaListeners }}
@@ -73,7 +102,7 @@
 {{- if and .tls.mutual (not .tls.secret) }}
 {{- fail "tls.mutual needs a certificate. Set tls.secret" }}
 {{- end }}
-{{- if and .bucket (gt (max $replicas $max) 1) .advertise (not (contains "$(" .advertise)) }}
+{{- if and $isCluster (gt (max $replicas $max) 1) .advertise (not (contains "$(" .advertise)) }}
 {{- fail "advertise is the same for all pods, but clients must reach each pod by itself. Put $(POD_NAME) or $(POD_IP) in it" }}
 {{- end }}
 {{- end }}
@@ -87,8 +116,13 @@
 {{- if ne $bucket $.Values.bucket }}
 {{- fail (printf "bucket is %q, but this release has %q. An upgrade does not move data. Keep the value, or uninstall the release first" $.Values.bucket $bucket) }}
 {{- end }}
-{{- if and $bucket (or (eq (hasKey $live "MILLRACE_INSECURE") $.Values.auth.enabled) (eq (hasKey $live "MILLRACE_TLS_CERT") (empty $.Values.tls.secret))) }}
-{{- fail "All pods of a cluster must agree on whether TLS and authentication are on, so an upgrade cannot change that. Uninstall the release and install it again. The bucket keeps the data" }}
+{{- /* The database's URL may change: it has the address, and may be in a Secret. */}}
+{{- $hadPostgres := and (hasKey $live "MILLRACE_CLUSTER") (ne (toString $live.MILLRACE_CLUSTER) "archive") }}
+{{- if eq $hadPostgres (empty $hasPostgres) }}
+{{- fail (printf "This release runs %s PostgreSQL. An upgrade does not move data. Keep the values of postgres, or restore a backup into a new release" (ternary "on" "without" $hadPostgres)) }}
+{{- end }}
+{{- if and $isCluster (or (eq (hasKey $live "MILLRACE_INSECURE") $.Values.auth.enabled) (eq (hasKey $live "MILLRACE_TLS_CERT") (empty $.Values.tls.secret))) }}
+{{- fail "All pods of a cluster must agree on whether TLS and authentication are on, so an upgrade cannot change that. Uninstall the release and install it again. The data stays" }}
 {{- end }}
 {{- if ne $live.MILLRACE_CONTAINERS (toString $containers) }}
 {{- fail (printf "containers is %d, but the store was created with %s. That cannot be changed" $containers $live.MILLRACE_CONTAINERS) }}

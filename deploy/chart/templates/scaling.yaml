@@ -1,4 +1,4 @@
-{{- if .Values.bucket }}
+{{- if include "millrace.isCluster" . }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

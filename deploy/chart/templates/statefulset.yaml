@@ -1,7 +1,8 @@
 {{- $name := include "millrace.name" . }}
+{{- $isCluster := include "millrace.isCluster" . }}
 {{- $image := print .Values.image.repository ":" (.Values.image.tag | default .Chart.AppVersion) }}
 {{- $ports := include "millrace.ports" . | fromYaml }}
-{{- $hasVolume := and (not .Values.bucket) .Values.persistence.enabled }}
+{{- $hasVolume := and (not $isCluster) .Values.persistence.enabled }}
 {{- $hasClaim := and $hasVolume (not .Values.persistence.existingClaim) }}
 {{- $scheme := empty .Values.tls.secret | ternary "HTTP" "HTTPS" }}
 apiVersion: apps/v1
@@ -41,7 +42,7 @@ spec:
       {{- with include "millrace.affinity" . | fromJson }}
       affinity: {{ toJson . }}
       {{- end }}
-      {{- $waitsForDns := and .Values.bucket .Values.dnsCacheSeconds (not .Values.advertise) }}
+      {{- $waitsForDns := and $isCluster .Values.dnsCacheSeconds (not .Values.advertise) }}
       {{- if or $waitsForDns .Values.extraInitContainers }}
       initContainers:
         {{- range .Values.extraInitContainers }}
@@ -72,7 +73,7 @@ spec:
             {{- range $port, $number := $ports }}
             - { name: {{ $port }}, containerPort: {{ $number }} }
             {{- end }}
-            {{- if .Values.bucket }}
+            {{- if $isCluster }}
             - { name: peer, containerPort: 12346 }
             {{- end }}
             {{- range .Values.kafkaListeners }}
@@ -97,6 +98,9 @@ spec:
             {{- if .Values.s3.credentialsFileSecret }}
             - { name: s3, mountPath: /etc/millrace/s3, readOnly: true }
             {{- end }}
+            {{- if .Values.postgres.caSecret.name }}
+            - { name: postgres, mountPath: /etc/millrace/postgres, readOnly: true }
+            {{- end }}
             {{- range .Values.extraVolumeMounts }}
             - {{ toJson . }}
             {{- end }}
@@ -120,6 +124,9 @@ spec:
         {{- end }}
         {{- with .Values.s3.credentialsFileSecret }}
         - { name: s3, secret: { secretName: {{ quote . }} } }
+        {{- end }}
+        {{- if .Values.postgres.caSecret.name }}
+        - {{ include "millrace.postgresVolume" . }}
         {{- end }}
         {{- range .Values.extraVolumes }}
         - {{ toJson . }}
