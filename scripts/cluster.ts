@@ -1,11 +1,16 @@
-/** `npm run cluster [-- --directory DIR] [--any-ports]`: three nodes on this machine, with a directory as their archive. */
+/** `npm run cluster`: three nodes on this machine, which keep their data in a directory or in PostgreSQL. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
+import { isDatabaseUrl } from '../packages/millrace/src/base/object-store.ts'
 
+const USAGE =
+  'Usage: npm run cluster -- [--directory DIR | --postgres postgres://USER@HOST:PORT/DATABASE] [--any-ports]'
 const COMMAND = join(import.meta.dirname, '../packages/millrace/bin/millrace.js')
 const RESTART_MS = 10_000
 /** Killing a node loses nothing, so Ctrl-C does not wait long for a drain. */
@@ -19,15 +24,38 @@ interface Ready {
   readonly kafka: string
 }
 
-const { values } = parseArgs({
-  options: { directory: { type: 'string', default: 'millrace-cluster' }, 'any-ports': { type: 'boolean' } },
-})
+const options = readOptions()
+const { postgres } = options
+// A node refuses the scratch directory of another cluster, and the next run may name another database.
+const directory =
+  postgres === undefined
+    ? (options.directory ?? 'millrace-cluster')
+    : mkdtempSync(join(tmpdir(), 'millrace-cluster-'))
 const stopping = new AbortController()
 const running = new Map<string, { readonly child: ChildProcess; ready?: Ready }>()
 const names = ['node1', 'node2', 'node3']
 
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, stop)
 await Promise.all(names.map(keepRunning))
+if (postgres !== undefined) rmSync(directory, { recursive: true })
+
+function readOptions(): { directory?: string; postgres?: string; 'any-ports'?: boolean } {
+  try {
+    const { values } = parseArgs({
+      options: {
+        directory: { type: 'string' },
+        postgres: { type: 'string' },
+        'any-ports': { type: 'boolean' },
+      },
+    })
+    if (values.postgres === undefined || (isDatabaseUrl(values.postgres) && values.directory === undefined))
+      return values
+  } catch {
+    // The error quotes the argument, which may have a password.
+  }
+  console.error(USAGE)
+  process.exit(2)
+}
 
 function stop(): void {
   if (stopping.signal.aborted) return
@@ -38,11 +66,10 @@ function stop(): void {
 }
 
 async function keepRunning(name: string, nth: number): Promise<void> {
-  const port = (first: number): number => (values['any-ports'] === true ? 0 : first + 100 * nth)
+  const port = (first: number): number => (options['any-ports'] === true ? 0 : first + 100 * nth)
   const settings = {
-    cluster: 'archive',
-    archive: join(values.directory, 'archive'),
-    data: join(values.directory, name),
+    ...(postgres === undefined && { archive: join(directory, 'archive') }),
+    data: join(directory, name),
     'node-name': name,
     'controller-port': port(9090),
     'segment-store-port': port(12_345),
@@ -55,6 +82,8 @@ async function keepRunning(name: string, nth: number): Promise<void> {
   const flags = Object.entries(settings).map(([flag, value]) => `--${flag}=${value}`)
   while (!stopping.signal.aborted) {
     const child = spawn(process.execPath, [COMMAND, 'serve', '--json', ...flags], {
+      // Other users of this machine can read a process's arguments, but not its environment.
+      env: { ...process.env, MILLRACE_CLUSTER: postgres ?? 'archive' },
       stdio: ['ignore', 'pipe', 'pipe'],
     })
     running.set(name, { child })
@@ -96,7 +125,7 @@ function showHelp(): void {
     ...running.get(name)!.ready!,
   }))
   console.log(`
-The cluster is ready. Its data is in ${values.directory}.
+The cluster is ready. Its data is in ${postgres === undefined ? directory : 'PostgreSQL'}.
 ${nodes.map(({ name, controller, http, kafka, pid }) => `  ${name}  ${controller}  ${http}  Kafka ${kafka}  pid ${pid}`).join('\n')}
 
 The console is at ${nodes[0]!.console}, and on the HTTP ports of the other nodes.

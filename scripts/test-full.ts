@@ -146,6 +146,11 @@ const PARTS: Readonly<Record<string, Part>> = {
     peers: ['kafka-java', 'kafka-python', 'kafka-go', 'kcat', 'minio'],
     steps: [[QUEUES], [QUEUES, '--cluster']],
   },
+  'deploy-postgres': {
+    about: "npm run cluster, the chart's probes and the guide's commands on PostgreSQL",
+    peers: ['postgresql', 'helm'],
+    steps: [['interop/deploy/postgres.ts']],
+  },
   kubernetes: {
     about:
       'the Helm chart on a real Kubernetes: autoscaling, an upgrade and a rollback under load. Needs root',
