@@ -185,7 +185,13 @@ export class ClusterNode {
       calls: this.#calls,
       self: () => this.self,
       silentMs: () => log.progress?.silentMs ?? Infinity,
-      onHeartbeat: (peer) => this.#time.onHeartbeat(peer),
+      onHeartbeat: (peer) => {
+        const compareTime = this.#time.onHeartbeat(peer)
+        return () => {
+          compareTime()
+          opened.database?.learn(peer.state?.databaseServer)
+        }
+      },
     })
     this.#time = new ClusterTime({
       clock: host.clock,
@@ -835,6 +841,7 @@ export class ClusterNode {
       usersNumber: this.users.number,
       wallMs: this.#host.clock.now(),
       time: this.#time.state,
+      databaseServer: this.#opened.database?.server,
       journal: this.#opened.log.progress,
       failure: this.#opened.selfCheck.failure,
       memory: { bytes: this.store.stateMemory.bytes, bytesMax: this.#stateBytesMax },

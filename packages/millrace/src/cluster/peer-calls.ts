@@ -1,4 +1,5 @@
 /** The calls between nodes. Two releases run side by side, so a field may be added but never changed. */
+import type { DatabaseServer } from '../base/object-store.ts'
 import type { ByteRange } from '../base/object-store.ts'
 import type { TokenFeed } from '../access/delegation-tokens.ts'
 import type { ArchivedChunk } from '../protocol/segment/archived-chunk.ts'
@@ -124,6 +125,8 @@ export interface NodeState extends ServerState {
   readonly quarantined: readonly number[]
   /** See `StateMemory`. `bytesMax` includes the reserve for a fail-over. */
   readonly memory?: { readonly bytes: number; readonly bytesMax: number }
+  /** The latest that it has seen, if the cluster is on a database. */
+  readonly databaseServer?: DatabaseServer | undefined
 }
 
 export interface Report {

@@ -1,7 +1,7 @@
 /** A node's use of its database, and of the bucket beside it. See "A database" in docs/formats/cluster.md. */
 import { CoalescedRuns } from '../../base/concurrency/queues.ts'
 import type { Tasks } from '../../base/concurrency/tasks.ts'
-import { orAborted } from '../../base/concurrency/waiting.ts'
+import { anyOf, orAborted } from '../../base/concurrency/waiting.ts'
 import type { Host } from '../../base/host.ts'
 import type { DatabaseServer, ObjectStore } from '../../base/object-store.ts'
 import type { Archive } from '../../segment-store/archive/archive.ts'
@@ -54,7 +54,7 @@ export class NodeDatabase {
     this.#parts = parts
     this.#pinned = new PinnedDatabase(store, {
       earlier: parts.restarts.earlier,
-      verify: (server, pinned) => this.#verify(server, pinned),
+      verify: (...args) => this.#verify(...args),
     })
   }
 
@@ -65,6 +65,11 @@ export class NodeDatabase {
   /** Known after the first request. */
   get server(): DatabaseServer {
     return this.#pinned.server!
+  }
+
+  /** Call with the `server` in each heartbeat. */
+  learn(server: DatabaseServer | undefined): void {
+    if (server !== undefined) this.#pinned.learn(server)
   }
 
   /** Call after `refuseCopy`. Resolves with the roster to join. */
@@ -125,14 +130,14 @@ export class NodeDatabase {
     this.#confirmed = { version: roster.version, atMs }
   }
 
-  async #verify(server: DatabaseServer, store: ObjectStore): Promise<void> {
+  async #verify(server: DatabaseServer, store: ObjectStore, signal: AbortSignal): Promise<void> {
     const { host, closing, onEvent } = this.#parts
     const running = this.#running
     closing.signal.throwIfAborted()
     // Before the first admission, the roster of a new cluster is not stored.
     if (running !== undefined && running.rosters.current.lastMember > 0) {
       const roster = (): Roster => running.rosters.current
-      const recovery = new DatabaseRecovery(host, this.#objectsOn(store), server)
+      const recovery = new DatabaseRecovery(host, this.#objectsOn(store, signal), server)
       const outcome = await recovery.afterRestart({
         ...running,
         roster,
@@ -160,9 +165,9 @@ export class NodeDatabase {
   }
 
   /** Gives up in an outage. The requests that wait for it then report the error, and retry. */
-  #objectsOn(database: ObjectStore): Objects {
+  #objectsOn(database: ObjectStore, signal?: AbortSignal): Objects {
     const { host, closing } = this.#parts
     const store = this.#bucket === undefined ? database : withBucket(database, this.#bucket)
-    return new Objects({ host, store, closing: closing.signal, failsFast: true })
+    return new Objects({ host, store, closing: anyOf(closing.signal, signal), failsFast: true })
   }
 }

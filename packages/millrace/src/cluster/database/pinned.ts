@@ -10,7 +10,7 @@ export interface PinnedOptions {
   /** A server that this process has used before. */
   readonly earlier?: DatabaseServer | undefined
   /** All calls wait for it, and fail with its error. `store` reaches only the new server. */
-  verify(server: DatabaseServer, store: ObjectStore): Promise<void>
+  verify(server: DatabaseServer, store: ObjectStore, signal: AbortSignal): Promise<void>
 }
 
 export interface Created {
@@ -33,6 +33,7 @@ export class PinnedDatabase {
   readonly #options: PinnedOptions
   #pinned: ObjectStore | undefined
   #pinning: Promise<ObjectStore> | undefined
+  #verifying = new AbortController()
   #isUsed = false
   #creates = 0
 
@@ -55,6 +56,14 @@ export class PinnedDatabase {
       },
       list: (prefix, listing) => this.#list(prefix, listing),
     }
+  }
+
+  /** A former primary may still take writes. A peer's server on a later timeline shows that it has been replaced. */
+  learn(server: DatabaseServer): void {
+    if (server.system !== this.server?.system || server.timeline <= this.server.timeline) return
+    this.server = server
+    this.#pinned = undefined
+    this.#verifying.abort(new ObjectStoreError('unavailable', `${this.#inner.url} has failed over`))
   }
 
   async #call<T>(
@@ -104,8 +113,10 @@ export class PinnedDatabase {
     if (this.server !== undefined) requireSuccessor(url, server, this.server)
     this.server = server
     const store = database!.on(server.run)
+    const { signal } = (this.#verifying = new AbortController())
     try {
-      if (this.#isUsed) await this.#options.verify(server, store)
+      if (this.#isUsed) await this.#options.verify(server, store, signal)
+      signal.throwIfAborted()
     } catch (cause) {
       throw isRestart(cause)
         ? new ObjectStoreError('unavailable', `${url} has restarted again`, { cause })

@@ -4,7 +4,7 @@ import { backUpCluster } from '../../maintenance/backup/cluster/backup.ts'
 import { openStorage, readCluster } from '../../maintenance/cluster/storage.ts'
 import { takeOverCluster } from '../../maintenance/cluster/take-over.ts'
 import { repairCluster } from '../../maintenance/repair/repair.ts'
-import { ObjectStoreError } from '../../base/object-store.ts'
+import { type ObjectStore, ObjectStoreError } from '../../base/object-store.ts'
 import { onObjects } from '../../test-support/archive/archive-checks.ts'
 import { BACKUPS, restoreAs, startRestored } from '../../test-support/cluster/backups.ts'
 import {
@@ -345,3 +345,28 @@ simTest('nodes and tools refuse the wrong bucket, or none', CHUNKS, async (clust
   )
   deepStrictEqual(await append(cluster, 2), [1, 2])
 })
+
+simTest(
+  'nodes stop using a running primary when a peer has reached its successor',
+  DATABASE,
+  async (cluster, world) => {
+    const [{ host }, standby] = [world.node('c'), world.bucket(STAGING)]
+    let reached = cluster.database
+    const on = (run: string): ObjectStore => ({
+      ...reached.connect(host.clock, run),
+      read: (...args) => reached.connect(host.clock, run).read(...args),
+    })
+    await cluster.start('c', {
+      host: onObjects(host, ({ database }) => ({
+        database: { ...database!, on, server: async () => reached.server },
+      })),
+    })
+    standby.failOver(cluster.snapshot())
+    reached = standby
+    await world.sleep(3000)
+    const left = cluster.snapshot()
+    await world.sleep(10_000)
+    strictEqual(cluster.database.objects.size, left.size)
+    match(await problemsOf(cluster), /former primary/)
+  },
+)
