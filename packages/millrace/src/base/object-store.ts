@@ -107,6 +107,34 @@ export function isDatabaseUrl(url: string | undefined): boolean {
   return /^postgres(ql)?:\/\//i.test(url ?? '')
 }
 
+/** For messages. The `url` of a database is no prefix: it can have a query, and name a bucket too. */
+export function showObject(url: string, name: string): string {
+  return isDatabaseUrl(url) ? `${name} in ${url}` : `${url}/${name}`
+}
+
+/** For text that is about to be used as a directory, whose name would then reveal a password. */
+export function isMistypedUrl(path: string): boolean {
+  return /:\/\/|^postgres(ql)?(:|\/\/)/i.test(path)
+}
+
+/** Keeps the user and the other parameters, so that the result still works with `PGPASSWORD`. Other URLs stay as they are. */
+export function withoutPassword(url: string): string {
+  if (!isDatabaseUrl(url)) return url
+  return url
+    .replace(/(?<=[?&])(?:ssl)?password=[^&]*&?/gi, '')
+    .replace(/^(\w+:\/\/[^:/?]*):(?!\d+[/,][^@?]*\?)(?:[^/?]*@(?=[^@]*(?:\?\w+=|$))|.*@)/s, '$1@')
+    .replace(/[?&]$/, '')
+}
+
+/** Only the nodes of a cluster notice that a database has gone back in time. Throws `ObjectStoreError`. */
+export function refuseDatabaseAsArchive(url: string | undefined): void {
+  if (isDatabaseUrl(url))
+    throw new ObjectStoreError(
+      'invalid',
+      'PostgreSQL cannot be the archive of a single server, because a database can go back in time. Choose a bucket or a directory, or run a cluster with --cluster postgres://...',
+    )
+}
+
 /** From the first byte to before the last. Never empty. */
 export interface ByteRange {
   readonly from: number

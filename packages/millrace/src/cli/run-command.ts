@@ -2,6 +2,7 @@
 import { Command, CommanderError, type OutputConfiguration } from 'commander'
 import { CommandError, Exit, explain } from './exit.ts'
 import type { Terminal } from './terminal.ts'
+import { isDatabaseUrl } from '../base/object-store.ts'
 import { VERSION } from '../base/version.ts'
 import { withSuggestion } from './synonyms.ts'
 import { withSegmentNumbers } from '../protocol/admin/segment-numbers.ts'
@@ -195,7 +196,10 @@ async function programFor(args: readonly string[], terminal: Terminal): Promise<
 function checkPaths(command: Command): void {
   for (const option of command.options) {
     const name = option.attributeName()
-    if (command.getOptionValue(name) !== '' || !/<(?:dir|file)>/i.test(option.flags)) continue
+    if (!/<(?:dir|file)>/i.test(option.flags)) continue
+    if (isDatabaseUrl(command.getOptionValue(name) as string | undefined))
+      throw new CommandError(Exit.usage, `${option.long} takes a path. Pass a database's URL as --cluster`)
+    if (command.getOptionValue(name) !== '') continue
     if (command.getOptionValueSource(name) === 'cli')
       throw new CommandError(Exit.usage, `${option.long} is empty. Pass a path, or omit the flag`)
     command.setOptionValueWithSource(name, option.defaultValue, 'default')
@@ -210,7 +214,11 @@ function settle(command: Command, output: OutputConfiguration): void {
       ...output,
       // Commander quotes arguments that it does not understand, such as a server address after a misspelled flag.
       outputError: (text, write) =>
-        write(withSuggestion(text, command).replace(/(?:(?<=:\/\/)|[^\s'=/:]+:(?!\/\/)).*@/, '')),
+        write(
+          withSuggestion(text, command)
+            .replace(/(?<=password=)[^\s&']*@/gi, '')
+            .replace(/(?:(?<=:\/\/)|[^\s'=/:]+:(?!\/\/| )).*@/, ''),
+        ),
     })
     .showSuggestionAfterError()
     .showHelpAfterError(`(see millrace ${pathOf(command)}--help)`)

@@ -4,7 +4,7 @@ import { FormatGate } from '../protocol/store-format.ts'
 import type { ArchiveEvent, ArchiveOptions, OpenedArchive } from './archive/archive.ts'
 import { inBackground } from './background.ts'
 import type { Host } from '../base/host.ts'
-import { ObjectStoreError } from '../base/object-store.ts'
+import { ObjectStoreError, refuseDatabaseAsArchive } from '../base/object-store.ts'
 import type { Tasks } from '../base/concurrency/tasks.ts'
 import { firstEra, NO_ERA } from '../protocol/era.ts'
 import { lockedDisk } from './locked-disk.ts'
@@ -80,6 +80,7 @@ export interface SegmentStoreOptions {
 export async function openSegmentStore(options: SegmentStoreOptions): Promise<SegmentStore> {
   const { directory } = options
   const { disk } = options.host
+  refuseDatabaseAsArchive(options.archive?.url)
   if (options.mustExist !== true) await disk.makeDirectory(directory)
   await refuseForeignDirectory(disk, options)
   let store: SegmentStore | undefined

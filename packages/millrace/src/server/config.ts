@@ -99,7 +99,7 @@ export interface ServerConfig extends ClusterConfig, S3Config {
 
 /** The settings of a node. Without `cluster`, the others are refused. */
 interface ClusterConfig {
-  /** `archive`, or the URL of BookKeeper. Undefined: a single server. */
+  /** `archive`, or the URL of PostgreSQL or BookKeeper. It may contain a password. Undefined: a single server. */
   readonly cluster: string | undefined
   readonly peerPort: number
   /** Undefined: the host that clients get. */
@@ -136,7 +136,7 @@ interface Setting<T> {
   readonly fallback: T
   /** The flag may be repeated, and the file may have an array. `parse` gets the values joined by commas. */
   readonly isList?: boolean
-  /** The setting is refused unless `--cluster` begins with this. */
+  /** The setting is refused unless `--cluster` begins with this. PostgreSQL counts as `archive`. */
   readonly needsCluster?: '' | 'archive' | 'zk' | 'zks://'
   /** Throws an Error that says what is allowed. */
   parse(text: string): T
@@ -329,7 +329,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_CLUSTER',
     key: 'cluster',
     argument: 'BACKEND',
-    help: 'join or found the cluster of --archive, with its journals in `archive` or in BookKeeper at zk://HOST:PORT,.../ledgers',
+    help: 'join or found a cluster, with its journals in postgres://USER@HOST/DATABASE, in the `archive`, or in BookKeeper at zk://HOST:PORT,.../ledgers; the last two need --archive',
     fallback: undefined,
     parse: parseBackend,
   },
@@ -388,7 +388,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_JOURNAL_INTERVAL',
     key: 'journalIntervalMs',
     argument: 'DURATION',
-    help: 'mean time between two log writes under a light load; by default 100ms on S3, otherwise 5ms',
+    help: 'mean time between two log writes under a light load; by default 0ms on PostgreSQL, 100ms on S3, otherwise 5ms',
     fallback: undefined,
     needsCluster: 'archive',
     parse: parseJournalInterval,
@@ -686,7 +686,12 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
   },
 }
 
-const BACKENDS = { '': '', archive: 'archive', zk: 'zk://...', 'zks://': 'zks://...' } as const
+const BACKENDS = {
+  '': '',
+  archive: 'archive or postgres://...',
+  zk: 'zk://...',
+  'zks://': 'zks://...',
+} as const
 
 interface Sources {
   /** The texts of the given flags, by the key of their setting. */
@@ -709,14 +714,17 @@ export function settingsReader(sources: Sources): <K extends keyof ServerConfig>
     const given = candidates.find(({ text }) => text !== undefined && text !== '')
     if (given?.text === undefined) return setting.fallback
     const { needsCluster } = setting
-    if (needsCluster !== undefined && value('cluster')?.startsWith(needsCluster) !== true)
+    if (needsCluster !== undefined && backend()?.startsWith(needsCluster) !== true)
       throw new ConfigError(`${given.from} applies only with --cluster ${BACKENDS[needsCluster]}`.trimEnd())
     try {
       return setting.parse(given.text)
     } catch (error) {
-      throw new ConfigError(`${given.from} is '${given.text}', but ${(error as Error).message}`)
+      // A mistyped URL can have its password anywhere.
+      const quote = key === 'cluster' ? '' : ` is '${given.text}', but`
+      throw new ConfigError(`${given.from}${quote} ${(error as Error).message}`)
     }
   }
+  const backend = (): string | undefined => (isDatabaseUrl(value('cluster')) ? 'archive' : value('cluster'))
   return value
 }
 
@@ -813,9 +821,9 @@ function readFile(path: string): Record<string, string> {
   try {
     parsed = JSON.parse(textOfFile(readFileSync(path)))
   } catch (error) {
-    throw new ConfigError(`Cannot read the configuration ${path}: ${(error as Error).message}`, {
-      cause: error,
-    })
+    // V8 quotes the text around an unexpected token, which may be a password.
+    const problem = (error as Error).message.replace(/^.* is not valid JSON$/s, 'It is not valid JSON')
+    throw new ConfigError(`Cannot read the configuration ${path}: ${problem}`)
   }
   if (typeof parsed !== 'object' || parsed === null || Array.isArray(parsed))
     throw new ConfigError(`The configuration ${path} must be a JSON object of settings`)

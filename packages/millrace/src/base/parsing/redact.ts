@@ -11,6 +11,9 @@ const CREDENTIALS: readonly RegExp[] = [
   // The user info of a URL. People forget to escape `/` and `@` in passwords. Over HTTP, the user may be an API key.
   /(:\/\/)[^\s/:@[]*:\S{0,500}(?=@)/g,
   /(https?:\/\/)[^\s/@]+(?=@)/gi,
+  // PostgreSQL's URLs, also with one slash or with a user such as `ada@server`, and its `KEY=VALUE` form.
+  /(postgres(?:ql)?:?\/{1,2})[^\s/:[]{0,200}:\S{0,500}(?=@)/gi,
+  /((?:^|[\s;'"])password=)(?:'[^']{0,500}'|[^\s'"]+)/gi,
   // Parameters of a query, such as those of a signed URL.
   /([?&][\w.-]{0,30}(?:token|signature|credential|password|secret|key|delegation)=)[^\s&'"]+/gi,
 ]

@@ -3,6 +3,7 @@ import { DiskError } from '../../base/host.ts'
 import {
   type ByteRange,
   type DirectoryOptions,
+  isDatabaseUrl,
   type ObjectStore,
   ObjectStoreError,
 } from '../../base/object-store.ts'
@@ -19,7 +20,12 @@ export interface DestinationAccess extends ToolAccess, DirectoryOptions {
 }
 
 /** The caller closes its `store`. */
-export function openDestination(access: DestinationAccess, url: string): Promise<Objects> {
+export async function openDestination(access: DestinationAccess, url: string): Promise<Objects> {
+  if (isDatabaseUrl(url))
+    throw new ControllerError(
+      'invalid-argument',
+      "PostgreSQL cannot hold backups, because a database can go back in time. Choose a bucket or a directory for them, and pass a cluster's database as --cluster",
+    )
   return openObjects(access.host, url, access).catch((error: unknown) => {
     if (!(error instanceof ObjectStoreError && error.code === 'invalid')) throw error
     throw new ControllerError('invalid-argument', error.message.replace('of the archive', 'of the backups'))

@@ -4,6 +4,7 @@
  * which that restore recognizes the archive as its own.
  */
 import { type Disk, DiskError, HOLDER_NAME, type Host, LOCK_NAME, VOLUME_NAME } from '../../base/host.ts'
+import { refuseDatabaseAsArchive } from '../../base/object-store.ts'
 import { type ArchiveFile, createArchiveFile } from '../../segment-store/archive/archive-file.ts'
 import { historyOf, TERMS_PER_HISTORY } from '../../segment-store/archive/chunk-format.ts'
 import type { Objects } from '../../segment-store/archive/objects.ts'
@@ -47,6 +48,7 @@ export async function restoreInto<T>(
 ): Promise<T> {
   const { host, to, archive } = target
   const { disk } = host
+  refuseDatabaseAsArchive(archive)
   await requireEmpty(disk, to)
   await disk.makeDirectory(`${to}/log`)
   const lock = await disk.lock(to, 'a restore')

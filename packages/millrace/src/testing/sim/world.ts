@@ -1,4 +1,5 @@
 import { assert } from '../../base/assert.ts'
+import { withoutPassword } from '../../base/object-store.ts'
 import type { ClockWait, Host } from '../../base/host.ts'
 import { nextLoopIteration } from '../../base/concurrency/waiting.ts'
 import { blockingZstd, type ZstdBatch } from '../../base/zstd.ts'
@@ -66,7 +67,8 @@ export class World {
   }
 
   /** The object store that all nodes reach at this URL. */
-  bucket(url: string): SimBucket {
+  bucket(given: string): SimBucket {
+    const url = withoutPassword(given)
     const bucket =
       this.#buckets.get(url) ?? new SimBucket(url, this.timeline, this.#root.fork(`bucket ${url}`))
     this.#buckets.set(url, bucket)

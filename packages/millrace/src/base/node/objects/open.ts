@@ -3,6 +3,7 @@ import { fileURLToPath } from 'node:url'
 import {
   type DirectoryOptions,
   isDatabaseUrl,
+  isMistypedUrl,
   type ObjectStore,
   ObjectStoreError,
   type S3Settings,
@@ -40,6 +41,7 @@ export async function openObjectStore(
   const scheme = /^([a-z][a-z\d+.-]+):\//i.exec(url)?.[1]?.toLowerCase()
   if (scheme === undefined) {
     if (url === '') throw invalid(`is empty; use ${FORMS}`)
+    if (isMistypedUrl(url)) throw invalid(`has no valid scheme; use ${FORMS}`)
     return directoryStore(resolve(url), options)
   }
   if (scheme === 'file') return directoryStore(pathOf(url), options)

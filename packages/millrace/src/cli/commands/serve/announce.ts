@@ -1,6 +1,7 @@
 /** Tells the operator how a server has started: the banner on stdout, and the first lines of the log. */
 import { resolve } from 'node:path'
 import { showAddress } from '../../../base/host.ts'
+import { withoutPassword } from '../../../base/object-store.ts'
 import type { ServerConfig } from '../../../server/config.ts'
 import { consoleUrlOf } from '../../../server/console-url.ts'
 import type { Server, ServerEvent } from '../../../server/server.ts'
@@ -68,7 +69,7 @@ function factsOf({ config, server }: Started): Facts {
   const archive = server.store.archive?.objects.store.url
   const { self, roster } = server.node ?? {}
   const cluster = self && {
-    backend: config.cluster!,
+    backend: withoutPassword(config.cluster!),
     node: self.name,
     peer: showAddress(self.peer),
     members: roster!.members.map(({ name }) => name),

@@ -8,7 +8,7 @@ export function logCluster(log: ServerLog, event: Extract<ServerEvent, { kind: '
       return log.write(
         'warn',
         {},
-        `${event.archive} had no cluster, so this node has founded a new one. If you expected data there, stop this node before clients write to it, and check --archive`,
+        `${event.archive} had no cluster, so this node has founded a new one. If you expected data there, stop this node before clients write to it, and check --cluster and --archive`,
       )
     case 'lost':
       return log.write(

@@ -15,6 +15,7 @@ Examples:
   millrace serve
   millrace serve --http-port 10081 --kafka-port 9092
   millrace serve --data /var/lib/millrace --host 0.0.0.0 --advertise store.example.org
+  millrace serve --cluster postgres://millrace@db.example.org/app
   millrace serve --cluster archive --archive s3://bucket/prefix --host 0.0.0.0 --users /etc/millrace/users
   millrace serve --controller-port 0 --segment-store-port 0 --json
 

@@ -46,7 +46,8 @@ export function chunkRoutes(app: Router, { backend }: RouteContext): void {
     {
       operationId: 'listChunks',
       summary: 'List the archived chunks of a stream, with signed URLs',
-      description: 'Requires `read` on the stream. A stream token is refused.',
+      description:
+        'Requires `read` on the stream. A stream token is refused. Chunks in PostgreSQL are `unsupported`.',
       querystring: optional({
         ...paging({ type: 'string', pattern: '^[0-9]{1,19}-[0-9]{1,16}$' }),
         ttlMs: {
@@ -68,6 +69,12 @@ export function chunkRoutes(app: Router, { backend }: RouteContext): void {
         throw new HttpError(
           400,
           `${scope}/${stream} is a topic. Its archive holds Kafka's batches, not events. Read its events instead`,
+          'unsupported',
+        )
+      if (archive?.store.database !== undefined)
+        throw new HttpError(
+          400,
+          `The chunks of ${scope}/${stream} are in PostgreSQL, where they cannot be read directly. Read its events instead`,
           'unsupported',
         )
       const ids = await metadata.between(await metadata.head(wait), new Map(), wait)

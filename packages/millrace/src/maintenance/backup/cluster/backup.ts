@@ -80,7 +80,7 @@ async function backUp(
     random: host.random,
     keep,
     instance: roster.instance,
-    archive: from,
+    archive: from.bucket ?? from,
     readHistory: async () => (await rosters.read()).backups ?? {},
     isOlderThan: async (last) =>
       last.kind !== 'server' && (await rosters.read()).version < last.cut.roster.version,
