@@ -90,3 +90,9 @@ export function showTable(
     })
     .join('\n')
 }
+
+export function showStandby(isVisible: boolean): string {
+  return isVisible
+    ? 'A synchronous standby is visible.'
+    : 'Note: no synchronous standby is visible. Unless your provider replicates below PostgreSQL, a fail-over of the database can lose the last writes.'
+}

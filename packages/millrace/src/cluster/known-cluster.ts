@@ -2,6 +2,7 @@
  * A node's directory remembers its cluster. Otherwise a node would found a new one in an archive that is emptied, unmounted or
  * misspelled, and take writes there. A restored backup and a copy keep the id, so they count as the same cluster.
  */
+import { isDatabaseUrl } from '../base/object-store.ts'
 import { SCRATCH_NAME } from '../segment-store/identity.ts'
 import { type DiskDirectory, readWholeFile, replaceFile } from '../segment-store/log/files/files.ts'
 import { decodeChecked, encodeChecked } from '../segment-store/shared-log/checked-json.ts'
@@ -27,7 +28,7 @@ export async function refuseOtherCluster(
   const [found, verb] =
     store === undefined ? ['no cluster', 'found a new'] : ['another cluster', 'join the other']
   throw new ClusterError(
-    `This node has belonged to the cluster ${known.store} in ${known.url}, but ${url} has ${found}. Check --archive and its mount. If the cluster's objects are lost, keep all other nodes running, and run \`millrace repair --from BACKUPS\`. If no node runs, use \`millrace restore\`. To ${verb} cluster instead, delete ${path}`,
+    `This node has belonged to the cluster ${known.store} in ${known.url}, but ${url} has ${found}. Check ${isDatabaseUrl(url) ? '--cluster' : '--archive and its mount'}. If the cluster's objects are lost, keep all other nodes running, and run \`millrace repair --from BACKUPS\`. If no node runs, use \`millrace restore\`. To ${verb} cluster instead, delete ${path}`,
   )
 }
 

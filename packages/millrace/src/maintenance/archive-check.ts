@@ -27,8 +27,15 @@ export interface CheckOptions {
   readonly onPassed: (check: string) => Promise<void>
 }
 
+export interface Checked {
+  readonly url: string
+  readonly latencies: Latency[]
+  /** Only for a database. See `DatabaseHealth`. */
+  readonly hasSynchronousStandby?: boolean
+}
+
 /** Uses only names below `probes/`, and removes them even if it fails. Rejects with `ObjectStoreError`. */
-export async function checkArchive(options: CheckOptions): Promise<{ url: string; latencies: Latency[] }> {
+export async function checkArchive(options: CheckOptions): Promise<Checked> {
   const { host, stop, onPassed } = options
   const store = await host.objectStores.open(options.url)
   const created = new Set<string>()
@@ -56,7 +63,11 @@ export async function checkArchive(options: CheckOptions): Promise<{ url: string
     await onPassed('conditional writes')
     await checkContents(objects, host.random)
     await onPassed('ranges, listing and removal')
-    return { url: store.url, latencies: await measure(objects, prefix, options) }
+    const { url, database } = store
+    const latencies = await measure(objects, prefix, options)
+    if (database === undefined) return { url, latencies }
+    const { hasSynchronousStandby } = await objects.retry('list', () => database.health())
+    return { url, latencies, hasSynchronousStandby }
   } finally {
     await Promise.allSettled([...created].map((name) => store.remove(name)))
     store.close()

@@ -7,6 +7,7 @@
 import { parseUsers } from '../access/users.ts'
 import { FileUserStorage } from '../access/users/file-storage.ts'
 import type { Host } from '../base/host.ts'
+import { isDatabaseUrl, withoutPassword } from '../base/object-store.ts'
 import { sleep } from '../base/concurrency/waiting.ts'
 import { Tasks } from '../base/concurrency/tasks.ts'
 import {
@@ -17,6 +18,7 @@ import {
   readIdentity,
 } from '../cluster/identity.ts'
 import { openStorage } from './cluster/storage.ts'
+import { urlsOf } from '../cluster/database/stores.ts'
 import { kindOf } from '../cluster/open.ts'
 import { ClusterError, type ClusterOptions } from '../cluster/options.ts'
 import { type Roster, withEra } from '../cluster/roster.ts'
@@ -24,14 +26,26 @@ import { createVersion, firstVersion, markCommitted } from '../cluster/users/ver
 import { readArchiveFile, readOwnArchiveFile } from '../segment-store/archive/archive-file.ts'
 import { padded } from '../segment-store/archive/chunk-format.ts'
 import type { Objects } from '../segment-store/archive/objects.ts'
-import { checkIdentity, endRosters, Ownership } from '../segment-store/archive/ownership.ts'
+import {
+  checkIdentity,
+  createRoster,
+  endRosters,
+  isLastRoster,
+  markArchive,
+  Ownership,
+} from '../segment-store/archive/ownership.ts'
+import { checkStorage } from '../segment-store/archive/probe.ts'
 import {
   ARCHIVE_NAME,
   ERA_NAME,
+  flagsOfMoved,
+  IDENTITY_NAME,
   MOVED_NAME,
+  type MovedTo,
   openIdentity,
   publicIdOf,
   readEra,
+  readIdentity as readStoreIdentity,
   readMoved,
   refuseOtherFormat,
   USERS_NAME,
@@ -47,12 +61,14 @@ import { readBackupHistory } from '../segment-store/backup-history.ts'
 
 const HOLDER = 'millrace cluster convert'
 const ATTEMPTS = 'cluster/conversions/'
+/** In a database: the id of the store that is converted. */
+const SOURCE_NAME = 'cluster/converted/from'
 const POLL_MS = 200
 
 export interface ConvertOptions {
   readonly host: Host
   readonly directory: string
-  /** Default: the archive that the store has. */
+  /** Default: the archive that the store has. A cluster on PostgreSQL needs none. */
   readonly archive?: string | undefined
   readonly cluster: Pick<ClusterOptions, 'backend' | 'quorum' | 'tls'>
   /** The path of the users file that the cluster stores. Default: the one in the directory, if it exists. */
@@ -67,16 +83,17 @@ export interface ConvertOptions {
 }
 
 export interface Converted {
-  readonly archive: string
+  /** Undefined if the database also has the chunks. */
+  readonly archive: string | undefined
   readonly containers: number
   /** Nodes without authentication are refused. */
   readonly hasAuthentication: boolean
 }
 
 /** The content of the file `moved`. */
-interface Moved {
-  readonly archive: string
-  readonly cluster: string
+interface Moved extends MovedTo {
+  /** The `ObjectStore.url` of a database, which does not depend on the credentials. */
+  readonly location?: string
   readonly identity: Omit<ClusterIdentity, 'peers'>
   /** The single server's public id. To clients and sites, the cluster is the same store. */
   readonly instance: string
@@ -88,7 +105,6 @@ interface Moved {
 }
 
 interface Parts extends ConvertOptions {
-  readonly archive: string
   readonly signal: AbortSignal
   readonly objects: Objects
   readonly backend: ClusterBackend<Roster>
@@ -99,22 +115,32 @@ interface Parts extends ConvertOptions {
  * `LogError`, or `DiskError` `locked` if the store is in use.
  */
 export async function convertStore(options: ConvertOptions): Promise<Converted> {
-  const { host, directory, cluster } = options
+  const { host, directory } = options
   const names = await host.disk.list(directory)
   const target = { disk: host.disk, directory }
   await refuseOtherFormat(target)
   const known = names.includes(MOVED_NAME) ? await readMoved<Moved>(target) : undefined
+  const isInDatabase = isDatabaseUrl(options.archive)
+  const cluster = isInDatabase ? { backend: urlsOf(options.cluster, options.archive).main } : options.cluster
   const file =
-    options.archive === undefined && names.includes(ARCHIVE_NAME) ? await readArchiveFile(target) : undefined
-  const archive = options.archive ?? known?.archive ?? file?.url
-  if (archive === undefined)
+    (options.archive === undefined || isInDatabase) && names.includes(ARCHIVE_NAME)
+      ? await readArchiveFile(target)
+      : undefined
+  if (isInDatabase && file !== undefined)
     throw new ClusterError(
-      `A cluster needs an archive that all its nodes reach, but the store in ${directory} has none. Add --archive URL`,
+      `The store in ${directory} must keep its archive, ${file.url}. Pass the database as --cluster, and remove --archive`,
     )
-  if (known !== undefined && (known.archive !== archive || known.cluster !== cluster.backend))
-    throw new ClusterError(
-      `The store in ${directory} has already moved to another cluster: --cluster ${known.cluster} --archive ${known.archive}`,
-    )
+  const archive = isInDatabase ? undefined : (options.archive ?? known?.archive ?? file?.url)
+  if (archive === undefined && !isDatabaseUrl(cluster.backend))
+    throw known !== undefined
+      ? movedError(directory, known)
+      : new ClusterError(
+          `A cluster needs an archive that all its nodes reach, but the store in ${directory} has none. Add --archive URL`,
+        )
+  const isOther = isDatabaseUrl(cluster.backend)
+    ? known?.location === undefined
+    : known?.cluster !== cluster.backend
+  if (known !== undefined && (isOther || known.archive !== archive)) throw movedError(directory, known)
   const objectStores = { open: (url: string) => host.objectStores.open(url, file?.s3) }
   const storage = await openStorage({
     ...options,
@@ -123,7 +149,9 @@ export async function convertStore(options: ConvertOptions): Promise<Converted> 
     cluster: { ...cluster, intervalMs: 0 },
   })
   try {
-    const parts = { ...options, ...storage, archive }
+    if (known?.location !== undefined && known.location !== storage.objects.store.url)
+      throw movedError(directory, known)
+    const parts = { ...options, ...storage, archive, cluster }
     const moved = known ?? (await move(parts))
     await finish(parts, moved)
     return { archive, containers: moved.identity.containers, hasAuthentication: moved.hasAuthentication }
@@ -138,14 +166,15 @@ async function move(parts: Parts): Promise<Moved> {
   if ((await backend.membership.read()) !== undefined) throw takenError(parts)
   // Fails before the long steps. The users can still change until the directory is locked.
   await readServerUsers(parts)
+  const { url, database } = objects.store
+  if (database !== undefined) await reserveDatabase(parts)
   await archiveAll(parts)
   const lock = await host.disk.lock(directory, HOLDER)
   try {
     const identity = await openIdentity(host, { directory, mustExist: true })
-    const ownership = new Ownership(parts, await readOwnArchiveFile(target), () => undefined)
-    await ownership.claim()
-    if (!ownership.isOwner) throw oldCopyError(parts)
-    const { store, term } = ownership.file
+    const { store, term } = await (archive === undefined
+      ? claimDatabase(parts, publicIdOf(identity))
+      : claimArchive(parts))
     // A request of a killed attempt may still arrive, so no attempt reuses a name.
     let member = 1
     await objects.list(ATTEMPTS, () => member++)
@@ -159,7 +188,8 @@ async function move(parts: Parts): Promise<Moved> {
         member,
         journals: backend.journals,
         checkpoints: new Checkpoints(objects, identity.version),
-        number: term,
+        // The last attempt must win, also if an earlier one counted its terms elsewhere.
+        number: database === undefined ? term : member,
       }),
       onProgress: (doneBytes, totalBytes) => parts.onProgress?.('journal', doneBytes, totalBytes),
     })
@@ -170,9 +200,11 @@ async function move(parts: Parts): Promise<Moved> {
     const text = await readServerUsers(parts)
     const users = text === undefined ? undefined : firstVersion(text, host.random.bytes(8).toString('hex'))
     if (users !== undefined) await createVersion(objects, users)
+    if (database !== undefined) await objects.create(exportedName(member), [])
     const moved: Moved = {
       archive,
-      cluster: cluster.backend,
+      cluster: withoutPassword(cluster.backend),
+      ...(database && { location: url }),
       // The term after this directory's is that of the last roster of the single server.
       identity: { store, containers, backend: kindOf(cluster), format, firstVersion: term + 2 },
       instance: publicIdOf(identity),
@@ -187,6 +219,59 @@ async function move(parts: Parts): Promise<Moved> {
   }
 }
 
+/** The object `store` in a bucket does not keep another store's conversion out of the database. */
+async function reserveDatabase(parts: Parts): Promise<void> {
+  const { host, directory, objects } = parts
+  const id = Buffer.from(publicIdOf(await readStoreIdentity({ disk: host.disk, directory }, IDENTITY_NAME)))
+  if ((await objects.firstName('cluster/')) === undefined) await objects.create(SOURCE_NAME, [id])
+  if ((await objects.read(SOURCE_NAME))?.equals(id) !== true) throw takenError(parts)
+}
+
+async function claimArchive(parts: Parts): Promise<{ store: string; term: number }> {
+  const file = await readOwnArchiveFile({ disk: parts.host.disk, directory: parts.directory })
+  const ownership = new Ownership(parts, file, () => undefined)
+  await ownership.claim()
+  if (!ownership.isOwner) throw oldCopyError(parts)
+  return ownership.file
+}
+
+/**
+ * The directory must not depend on a database, which can go back in time. So that never becomes its archive: all events go
+ * into the journal, and the nodes archive them. The roster keeps an earlier attempt on a copy of the directory from finishing.
+ */
+async function claimDatabase(parts: Parts, store: string): Promise<{ store: string; term: number }> {
+  const { host, objects } = parts
+  await checkStorage(objects, host.random)
+  await markArchive(objects, store)
+  const run = host.random.bytes(16).toString('hex')
+  for (let term = 1; ; term++) {
+    if (await createRoster(objects, { term, run })) return { store, term }
+    if (await isLastRoster(objects, term)) throw takenError(parts)
+  }
+}
+
+/** The last object of an attempt before `moved`. A database that has it also has all earlier ones. */
+function exportedName(member: MemberId): string {
+  return `cluster/converted/${padded(member, 10)}`
+}
+
+async function refuseLostExport(
+  { host, directory, objects }: Parts,
+  member: MemberId,
+  lastTerm: number,
+): Promise<void> {
+  const { url, database } = objects.store
+  if (database === undefined || (await objects.read(exportedName(member))) !== undefined) return
+  const problem = `${url} has lost the converted log, as after a fail-over of the database`
+  // Nodes may have changed the bucket since.
+  if (await isLastRoster(objects, lastTerm))
+    throw new ClusterError(
+      `${problem}. If no node has run yet, delete ${directory}/${MOVED_NAME}, and back up that directory. Then restore the newest backup into empty storage`,
+    )
+  await host.disk.remove(`${directory}/${MOVED_NAME}`)
+  throw new ClusterError(`${problem}. The store in ${directory} is still complete. Run the command again`)
+}
+
 async function readServerUsers({ host, directory, users }: Parts): Promise<string | undefined> {
   const path = users ?? `${directory}/${USERS_NAME}`
   const text = await new FileUserStorage(host, path).read()
@@ -195,7 +280,7 @@ async function readServerUsers({ host, directory, users }: Parts): Promise<strin
   return text
 }
 
-/** Runs the store until its archive has all events that it can take. The archiver also finds old copies and lost chunks. */
+/** Runs the store until its archive, if any, has all events that it can take. The archiver also finds old copies and lost chunks. */
 async function archiveAll(parts: Parts): Promise<void> {
   const { host, directory, archive: url } = parts
   const failed = new AbortController()
@@ -216,15 +301,16 @@ async function archiveAll(parts: Parts): Promise<void> {
     },
   })
   try {
-    const archive = store.archive!
-    const { waitingBytes: totalBytes } = archive.stats()
-    archive.flush()
+    const { archive } = store
+    const totalBytes = archive?.stats().waitingBytes ?? 0
+    archive?.flush()
     for (let isDone = false; !isDone; ) {
       const quarantined = store.containers.find(({ failure }) => failure !== undefined)
       if (quarantined !== undefined)
         throw new ClusterError(
           `Container ${quarantined.id} is quarantined, so the store cannot be converted. Run \`millrace verify --data ${directory}\`, and restore a backup`,
         )
+      if (archive === undefined) return
       await sleep(host.clock, POLL_MS, parts.signal, failed.signal)
       const { waitingBytes } = archive.stats()
       parts.onProgress?.('archive', totalBytes - waitingBytes, totalBytes)
@@ -243,10 +329,11 @@ async function finish(
   const { host, directory, objects, backend } = parts
   // A killed attempt may have left the file `moved` undurable.
   await host.disk.syncDirectory(directory)
+  await refuseLostExport(parts, member, identity.firstVersion - 1)
   await checkIdentity(objects, identity.store, (name) => objects.read(name))
   if (!(await endRosters(objects, identity.firstVersion - 1))) {
     await host.disk.remove(`${directory}/${MOVED_NAME}`)
-    throw oldCopyError(parts)
+    throw parts.archive === undefined ? takenError(parts) : oldCopyError(parts)
   }
   if ((await readIdentity(objects)) !== undefined) return
   if (hasAuthentication) await lockCluster(objects)
@@ -270,7 +357,17 @@ async function finish(
   await createIdentity(objects, identity)
 }
 
-function takenError({ cluster, archive }: Parts): ClusterError {
+function movedError(directory: string, known: Moved): ClusterError {
+  return new ClusterError(
+    `The store in ${directory} has already moved to another cluster: ${flagsOfMoved(known)}`,
+  )
+}
+
+function takenError({ cluster, archive, objects }: Parts): ClusterError {
+  if (objects.store.database !== undefined)
+    return new ClusterError(
+      `${withoutPassword(cluster.backend)} already has a cluster, or another store's conversion. Choose an unused ?schema=NAME in --cluster`,
+    )
   return new ClusterError(
     kindOf(cluster) === 'archive'
       ? `${archive} already belongs to a cluster. Start nodes on it, or convert into an empty --archive`

@@ -157,11 +157,11 @@ export function tooOld(what: string, format: number): string {
 export async function refuseClusterDirectory(target: DiskDirectory, names: readonly string[]): Promise<void> {
   const { directory } = target
   if (names.includes(MOVED_NAME) && names.includes(IDENTITY_NAME)) {
-    const { cluster, archive } = await readMoved(target)
+    const flags = flagsOfMoved(await readMoved(target))
     throw new DiskError(
       'exists',
       directory,
-      `The store in ${directory} has moved to a cluster. Connect to one of its nodes, or start one with --cluster ${cluster} --archive ${archive} and an empty data directory. If \`millrace cluster convert\` was interrupted, run it again first`,
+      `The store in ${directory} has moved to a cluster. Connect to one of its nodes, or start one with ${flags} and an empty data directory. If \`millrace cluster convert\` was interrupted, run it again first`,
     )
   }
   if (names.includes(SCRATCH_NAME) && names.every((name) => name === SCRATCH_NAME || MAY_BE_THERE.test(name)))
@@ -172,11 +172,19 @@ export async function refuseClusterDirectory(target: DiskDirectory, names: reado
     )
 }
 
+/** The settings of the nodes, in the file `moved`. They have no password. */
+export interface MovedTo {
+  readonly cluster: string
+  /** Undefined if the database also has the chunks. */
+  readonly archive?: string | undefined
+}
+
+export function flagsOfMoved({ cluster, archive }: MovedTo): string {
+  return `--cluster ${cluster.includes('?') ? `'${cluster}'` : cluster}${archive === undefined ? '' : ` --archive ${archive}`}`
+}
+
 /** Rejects with `LogError` `damaged`. */
-export async function readMoved<T extends { readonly cluster: string; readonly archive: string }>({
-  disk,
-  directory,
-}: DiskDirectory): Promise<T> {
+export async function readMoved<T extends MovedTo>({ disk, directory }: DiskDirectory): Promise<T> {
   const path = `${directory}/${MOVED_NAME}`
   const bytes = await readWholeFile(disk, path, 64 * 1024)
   try {

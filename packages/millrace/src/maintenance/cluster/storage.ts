@@ -93,7 +93,7 @@ export async function readCluster(storage: Storage): Promise<{ identity: Cluster
   const identity = await readIdentity(objects)
   if (identity === undefined)
     throw new ClusterError(
-      `${url} has no ${IDENTITY_NAME}. Check --archive. If it is the archive of a cluster, run \`millrace repair\``,
+      `${url} has no ${IDENTITY_NAME}. Check ${objects.store.database ? '--cluster. If it is the database' : '--archive. If it is the archive'} of a cluster, run \`millrace repair\``,
     )
   if (identity.backend !== kind)
     throw new ClusterError(

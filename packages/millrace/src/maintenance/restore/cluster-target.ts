@@ -19,13 +19,15 @@ import { createVersion, firstVersion, markCommitted } from '../../cluster/users/
 import type { Restorable } from './restorable.ts'
 
 interface Target extends Storage {
-  /** The value of `--cluster`. */
+  /** The URL of BookKeeper, or else `archive`. */
   readonly url: string
 }
 
 /** The content of `cluster/restoring`. */
 interface Marker extends Pick<Restorable, 'store' | 'number' | 'atMs'> {
   readonly cluster: string
+  /** The bucket beside a database. Only the first attempt checks that it is empty. */
+  readonly bucket?: string | undefined
   /** Tells the restore's roster from the original's, which has the same `store`. */
   readonly instance: string
 }
@@ -46,6 +48,7 @@ export async function restoreIntoCluster<T>(
     number,
     atMs,
     cluster: target.url,
+    bucket: objects.store.bucket?.url,
     instance: first.instance,
   })
   await markArchive(objects, store)
@@ -84,10 +87,14 @@ async function mark(target: Target, wanted: Marker): Promise<Marker> {
   }
   const found = parseMarker(await objects.read(RESTORING_NAME))
   if (found === undefined) throw notEmptyError(target)
-  if ((['store', 'number', 'atMs', 'cluster'] as const).every((key) => found[key] === wanted[key]))
+  if ((['store', 'number', 'atMs', 'cluster', 'bucket'] as const).every((key) => found[key] === wanted[key]))
     return found
+  const rest =
+    objects.store.database === undefined
+      ? `--cluster ${found.cluster}, or choose an empty prefix`
+      : `and ${found.bucket === undefined ? 'no --archive' : `--archive ${found.bucket}`}, or choose an unused ?schema=NAME in --cluster`
   throw new ClusterError(
-    `${objects.store.url} holds an unfinished restore of backup ${found.number}. Finish it from the same source with --backup ${found.number} --cluster ${found.cluster}, or choose an empty prefix`,
+    `${objects.store.url} holds an unfinished restore of backup ${found.number}. Finish it from the same source with --backup ${found.number} ${rest}`,
   )
 }
 
@@ -115,8 +122,13 @@ async function reserveMember(target: Target, first: Roster): Promise<MemberId> {
 }
 
 function notEmptyError({ objects }: Target): ClusterError {
+  const { url, database, bucket } = objects.store
+  const empty =
+    database === undefined
+      ? 'an empty prefix or directory'
+      : `an unused ?schema=NAME in --cluster${bucket === undefined ? '' : ', and an empty --archive'}`
   return new ClusterError(
-    `The archive ${objects.store.url} is not empty, so nothing was restored. Choose an empty prefix or directory. If an earlier restore into it has finished, start the nodes`,
+    `The ${database === undefined ? 'archive' : 'storage'} ${url} is not empty, so nothing was restored. Choose ${empty}. If an earlier restore into it has finished, start the nodes`,
   )
 }
 

@@ -61,7 +61,8 @@ export function restoreToCluster(options: ClusterRestoreOptions): Promise<Restor
     const { number, atMs, users, hasAuthentication } = backup
     const storage = await openStorage(options)
     try {
-      const bytes = await restoreIntoCluster({ ...storage, url: options.cluster.backend }, backup, (sink) =>
+      const url = storage.kind === 'archive' ? 'archive' : options.cluster.backend
+      const bytes = await restoreIntoCluster({ ...storage, url }, backup, (sink) =>
         copy(options, backup, storage.objects, sink),
       )
       return { number, atMs, bytes, hasAuthentication, hasUsers: users !== undefined }

@@ -100,7 +100,7 @@ export async function endRosters(objects: Objects, term: number): Promise<boolea
   return isLastRoster(objects, term)
 }
 
-async function isLastRoster(objects: Objects, term: number): Promise<boolean> {
+export async function isLastRoster(objects: Objects, term: number): Promise<boolean> {
   return (await objects.read(rosterName(term)))?.equals(lastRoster(term)) === true
 }
 

@@ -7,6 +7,7 @@ import { CommandError, Exit } from '../../exit.ts'
 import { checkStore } from '../../session.ts'
 import type { Terminal } from '../../terminal.ts'
 import { withProgress } from '../recovery/progress.ts'
+import { showStorage } from '../recovery/storage.ts'
 import { clusterOptionsOf } from '../serve/serve-cluster.ts'
 import { addS3Options, hostWith } from '../../s3-options.ts'
 
@@ -14,7 +15,10 @@ const HELP = `
 Stop the server first. Events that are already archived are not copied. If the command is interrupted, run it again.
 Afterwards no single server can use the directory, its copies or its archive.
 
+On PostgreSQL, a store that has an archive keeps it. Any other store moves into the database, unless you add --archive.
+
 Examples:
+  millrace cluster convert --data ./data --cluster postgres://millrace@db/app
   millrace cluster convert --data /var/lib/millrace --cluster archive
   millrace cluster convert --data ./data --archive s3://bucket/prefix --cluster zk://zk1:2181/ledgers`
 
@@ -31,7 +35,8 @@ const KEYS = [
 ] as const
 const HELPS: Partial<Record<(typeof KEYS)[number], string>> = {
   archive: "the cluster's archive; by default the one that the store has",
-  cluster: 'where the cluster keeps its log: archive, or zk://HOST:PORT,.../ledgers',
+  cluster:
+    'where the cluster keeps its log: postgres://USER@HOST/DATABASE, archive, or zk://HOST:PORT,.../ledgers',
   users: "the server's users file, if it is outside the data directory",
 }
 const STEPS = { archive: 'Archiving events', journal: 'Copying the rest' }
@@ -53,7 +58,7 @@ export function convertCommand(terminal: Terminal): Command {
       if (cluster === undefined)
         throw new CommandError(
           Exit.usage,
-          'Choose a back end: --cluster archive, or --cluster zk://HOST:PORT/ledgers',
+          'Choose a back end: --cluster postgres://USER@HOST/DATABASE, --cluster archive, or --cluster zk://HOST:PORT/ledgers',
         )
       if (!existsSync(join(data, 'moved'))) await checkStore(data)
       const { convertStore } = await import('../../../maintenance/convert.ts')
@@ -70,9 +75,11 @@ export function convertCommand(terminal: Terminal): Command {
         }),
       )
       const users = config.users ?? (existsSync(join(data, 'users')) ? join(data, 'users') : undefined)
+      const shown = showStorage({ cluster, archive: archive ?? converted.archive })
       const lines = [
         `The store in ${data} is now a cluster. Start each node with an empty data directory:`,
-        `  millrace serve --cluster ${cluster.backend} --archive ${converted.archive} --data DIR${config.staticUsers === undefined ? '' : ' --static-users FILE'}`,
+        `  millrace serve ${shown.flags} --data DIR${config.staticUsers === undefined ? '' : ' --static-users FILE'}`,
+        ...shown.notes,
         ...(users === undefined
           ? []
           : [
@@ -81,6 +88,6 @@ export function convertCommand(terminal: Terminal): Command {
         ...(config.staticUsers === undefined ? [] : [`Copy ${config.staticUsers} to FILE on every node.`]),
         `Delete ${data} when the cluster runs.`,
       ]
-      await terminal.result(options, { data, cluster: cluster.backend, ...converted }, lines.join('\n'))
+      await terminal.result(options, { data, cluster: shown.cluster, ...converted }, lines.join('\n'))
     })
 }

@@ -3,23 +3,27 @@ import { Command } from 'commander'
 import { CommandError, Exit } from '../../exit.ts'
 import type { Terminal } from '../../terminal.ts'
 import { withProgress } from '../recovery/progress.ts'
-import { addStorageOptions, type StorageFlags, storageOf } from '../recovery/storage.ts'
+import { addStorageOptions, showStorage, type StorageFlags, storageOf } from '../recovery/storage.ts'
 import { hostOf } from '../../s3-options.ts'
 
 const HELP = `
-Stop the replication into the copy first. With --cluster archive, the copy becomes a separate cluster, and the original may
-keep running. On BookKeeper, the cluster moves to the copy, so stop all nodes before you copy.
+Stop the replication into the copy first. The copy becomes a separate cluster, and the original may keep running.
+If a cluster on PostgreSQL has a bucket, a copy of its database needs its own copy of that bucket, or --moved.
+On BookKeeper, the cluster always moves to the copy, so stop all nodes before you copy.
 If the command is interrupted, run it again.
 
 Examples:
+  millrace cluster take-over --cluster postgres://millrace@staging/app --archive s3://staging/prefix --yes
   millrace cluster take-over --cluster archive --archive s3://replica/prefix --yes
   millrace cluster take-over --cluster archive --archive /new/mount/archive --moved --yes`
 
 type Options = StorageFlags & { readonly moved?: true; readonly yes?: true; readonly json?: true }
 
 export function takeOverCommand(terminal: Terminal): Command {
-  return addStorageOptions(new Command('take-over').description("make a copy of a cluster's archive usable"))
-    .option('--moved', "the archive only has a new address: keep the cluster's id, tokens and sites")
+  return addStorageOptions(
+    new Command('take-over').description("make a copy of a cluster's archive or database usable"),
+  )
+    .option('--moved', "the storage only has a new address: keep the cluster's id, tokens and sites")
     .option('--yes', 'skip the confirmation prompt')
     .option('--json', 'print JSON')
     .addHelpText('after', HELP)
@@ -30,19 +34,18 @@ export function takeOverCommand(terminal: Terminal): Command {
           Exit.usage,
           'Name the copy with --cluster and --archive. For a single server, use `millrace serve --take-over`',
         )
-      const { backend } = storage.cluster
+      const { cluster, place, flags, notes } = showStorage(storage)
       const isMoved = options.moved === true
       await terminal.confirm(
-        isMoved || backend !== 'archive'
-          ? `Move the cluster to ${storage.archive}, and give up its old location?`
-          : `Make ${storage.archive} a separate cluster with a new id?`,
+        isMoved || cluster.startsWith('zk')
+          ? `Move the cluster to ${place}, and give up its old location?`
+          : `Make ${place} a separate cluster with a new id?`,
         options.yes === true,
       )
       const { takeOverCluster } = await import('../../../maintenance/cluster/take-over.ts')
       const result = await withProgress(terminal, (watched) =>
         takeOverCluster({ ...storage, ...watched, host: hostOf(options), isMoved }),
       )
-      const flags = `--cluster ${backend} --archive ${result.archive}`
       const lines = [
         isMoved
           ? `The cluster has moved to ${result.archive}. Never start a node at the old location.`
@@ -50,6 +53,7 @@ export function takeOverCommand(terminal: Terminal): Command {
         'Check that nothing is missing, and start the nodes:',
         `  millrace verify ${flags}`,
         `  millrace serve ${flags} --data DIR`,
+        ...notes,
       ]
       await terminal.result(options, result, lines.join('\n'))
     })

@@ -2,16 +2,18 @@
 import { Command } from 'commander'
 import { checkArchive } from '../../../maintenance/archive-check.ts'
 import { CommandError, Exit } from '../../exit.ts'
-import { showBytes, showTable } from '../../show.ts'
+import { showBytes, showStandby, showTable } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'
 import { parsePositiveInteger } from '../../units.ts'
 import { addS3Options, hostOf, type S3Flags } from '../../s3-options.ts'
 
 const HELP = `
 The test writes only below probes/, and removes what it wrote. It is safe on an archive that is in use.
+In PostgreSQL, it creates Millrace's table if that is missing, and says whether a synchronous standby is visible.
 
 Examples:
   millrace archive test s3://my-bucket/millrace
+  millrace archive test postgres://millrace@db/app
   millrace archive test webhdfs://millrace@namenode:9870/millrace
   millrace archive test /mnt/archive --json`
 
@@ -21,7 +23,7 @@ export function archiveCommand(terminal: Terminal): Command {
     .description('check that storage can be an archive, and print its latencies')
     .argument(
       '<url>',
-      's3://BUCKET/PREFIX, webhdfs://HOST:PORT/PATH, swebhdfs://HOST:PORT/PATH, or a directory',
+      's3://BUCKET/PREFIX, webhdfs://HOST:PORT/PATH, swebhdfs://HOST:PORT/PATH, postgres://USER@HOST/DATABASE, or a directory',
     )
     .option('--samples <count>', 'requests for each latency', parsePositiveInteger, 20)
     .option('--config <file>', 'JSON configuration file of the server (MILLRACE_CONFIG)')
@@ -44,7 +46,11 @@ export function archiveCommand(terminal: Terminal): Command {
         ...[p50Ms, p99Ms].map((ms) => `${ms.toFixed(1)} ms`),
       ])
       const table = showTable([['request', 'size', 'p50', 'p99'], ...rows], { right: [1, 2, 3] })
-      await terminal.result(options, { ...result, samples }, `\n${table}\n\n${result.url} can be an archive`)
+      const verdict =
+        result.hasSynchronousStandby === undefined
+          ? 'can be an archive'
+          : `can hold a cluster\n${showStandby(result.hasSynchronousStandby)}`
+      await terminal.result(options, { ...result, samples }, `\n${table}\n\n${result.url} ${verdict}`)
     })
   return archive
 }

@@ -1,5 +1,6 @@
 /** `millrace verify`. */
 import { Command } from 'commander'
+import { showObject } from '../../../base/object-store.ts'
 import type { Damage, Report } from '../../../maintenance/verify/cluster/findings.ts'
 import type { ClusterSource } from '../../../maintenance/verify/cluster/view.ts'
 import {
@@ -23,6 +24,7 @@ The exit status is 1 if anything is damaged, and otherwise 3 if the storage or a
 
 Examples:
   millrace verify --data ./data
+  millrace verify --cluster postgres://millrace@db/app
   millrace verify --cluster archive --archive s3://bucket/prefix --quick
   millrace verify /mnt/backup/monday
   millrace verify s3://backups/orders`
@@ -205,7 +207,7 @@ function resultOf({
 }: Report): Outcome['result'] {
   const { files, bytes, segments, chunks, chunkBytes } = counts
   const withPath = (found: Damage): Damage & { path: string } => ({
-    path: `${url}/${found.object}`,
+    path: showObject(url, found.object),
     ...found,
   })
   const lost = damage.flatMap((found) => found.lost ?? [])

@@ -35,6 +35,7 @@ and must reach the peer ports of running nodes. The backup includes all chunks, 
 Examples:
   millrace backup /mnt/backup/monday
   millrace backup s3://backups/orders --data ./data --keep 7
+  millrace backup s3://backups/orders --cluster postgres://millrace@db/app
   millrace backup s3://backups/orders --cluster archive --archive s3://my-bucket/millrace --keep 7`
 
 export function backupCommand(terminal: Terminal): Command {

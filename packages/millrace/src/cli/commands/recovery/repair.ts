@@ -1,5 +1,6 @@
 /** `millrace repair`. */
 import { Command, Option } from 'commander'
+import { withoutPassword } from '../../../base/object-store.ts'
 import {
   acceptLosses,
   type ChunkCost,
@@ -19,7 +20,7 @@ import { showCount } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'
 import { showCost } from './chunk-cost.ts'
 import { withProgress } from './progress.ts'
-import { addStorageOptions, type StorageFlags, storageOf } from './storage.ts'
+import { addStorageOptions, passwordNotes, quoted, type StorageFlags, storageOf } from './storage.ts'
 import { hostOf } from '../../s3-options.ts'
 import { withSegmentNumbers } from '../../../protocol/admin/segment-numbers.ts'
 import { showTag } from '../../../protocol/era.ts'
@@ -42,6 +43,7 @@ storage. Positions from after the snapshot then fail with position-lost, and new
 The exit status is 1 if any damage is left, and 3 if the storage cannot be reached.
 
 Examples:
+  millrace repair --cluster postgres://millrace@db/app
   millrace repair --cluster archive --archive s3://bucket/prod
   millrace repair --cluster archive --archive s3://bucket/prod --from s3://backups/prod
   millrace repair --data ./data --from /mnt/backup`
@@ -227,6 +229,7 @@ async function report(
         ({ when, command }, nth) => `  ${nth === 0 ? 'Next' : 'Or'}${when ? `, ${when}` : ''}: ${command}`,
       ),
     )
+  if (damage.length > 0) lines.push(...passwordNotes(options.cluster, options.archive))
   lines.push(...unchecked)
   const ok = damage.length + unchecked.length === 0
   if (ok && checksAll(options))
@@ -326,9 +329,8 @@ function flagsOf(options: Options, isCluster: boolean): string[] {
   const repeated = isCluster ? /^(cluster|archive|config|bookkeeper|s3)/ : /^(data$|s3)/
   return Object.entries(options)
     .filter(([key]) => repeated.test(key))
-    .flatMap(([key, value]) => [`--${key.replace(/[A-Z]/g, '-$&').toLowerCase()}`, quoted(String(value))])
-}
-
-function quoted(word: string): string {
-  return /^[\w./:,=@%+-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
+    .flatMap(([key, value]) => [
+      `--${key.replace(/[A-Z]/g, '-$&').toLowerCase()}`,
+      quoted(withoutPassword(String(value))),
+    ])
 }

@@ -12,7 +12,14 @@ import { showBytes } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'
 import { parsePositiveInteger } from '../../units.ts'
 import { withProgress } from './progress.ts'
-import { addStorageOptions, type NamedStorage, type StorageFlags, storageOf } from './storage.ts'
+import {
+  addStorageOptions,
+  type NamedStorage,
+  quoted,
+  showStorage,
+  type StorageFlags,
+  storageOf,
+} from './storage.ts'
 import { hostOf } from '../../s3-options.ts'
 
 interface Options extends StorageFlags {
@@ -38,7 +45,7 @@ archive must be empty. If the command is interrupted, run it again. No server or
 Without --data, the directory and the archive can come from --config or the environment.
 
 The restored store has a new identity, so clients treat it as a different store, and both can run at once. On the
-original's BookKeeper, give it its own name with ?cluster=NAME.
+original's BookKeeper, give it its own name with ?cluster=NAME. In the original's database, use ?schema=NAME.
 
 The backup's users, grants and tokens are restored, even those that were revoked since. No backup has static users. If a
 cluster had no others, a single server gets a copy of the file in --users.
@@ -48,6 +55,7 @@ reads that, until you start it with \`millrace serve --take-over\`.
 
 Examples:
   millrace restore /mnt/backup --data ./restored --archive ./restored-archive
+  millrace restore s3://backups/shop --cluster 'postgres://millrace@db/app?schema=restored'
   millrace restore s3://backups/shop --cluster archive --archive s3://bucket/restored
   millrace restore s3://backups/shop --backup 6 --cluster 'zk://zk1:2181/ledgers?cluster=two' --archive s3://bucket/two`
 
@@ -101,7 +109,7 @@ export function restoreCommand(terminal: Terminal): Command {
       })
       const at = new Date(atMs).toISOString()
       const text = [
-        `Restored ${storage?.archive ?? options.data} as of ${at}: ${showBytes(bytes)} written`,
+        `Restored ${storage === undefined ? options.data : showStorage(storage).place} as of ${at}: ${showBytes(bytes)} written`,
         'A backup can be larger than that, because its log also has overhead, and events that are archived or deleted.',
         ...lines,
         ...(warnings > 0
@@ -114,8 +122,7 @@ export function restoreCommand(terminal: Terminal): Command {
 
 async function toCluster(common: RestoreOptions, options: Options, storage: NamedStorage): Promise<Outcome> {
   const { restoreToCluster } = await import('../../../maintenance/restore/restore.ts')
-  const { archive } = storage
-  const { backend } = storage.cluster
+  const { cluster, archive, flags, notes } = showStorage(storage)
   const restored = await restoreToCluster({ ...common, ...storage })
   const { hasAuthentication, hasUsers } = restored
   const access = hasUsers
@@ -126,10 +133,11 @@ async function toCluster(common: RestoreOptions, options: Options, storage: Name
   const lines = [
     hasAuthentication ? access : `${UNLOCKED}\n${NO_OIDC}`,
     'Start each node with an empty data directory:',
-    `  millrace serve --cluster ${quoted(backend)}${archive === undefined ? '' : ` --archive ${quoted(archive)}`} --data DIR${users}`,
+    `  millrace serve ${flags} --data DIR${users}`,
+    ...notes,
     'Then restart the clients, add any sites again, and resume the backup schedule.',
   ]
-  return { ...restored, fields: { cluster: backend, archive, hasAuthentication, hasUsers }, lines }
+  return { ...restored, fields: { cluster, archive, hasAuthentication, hasUsers }, lines }
 }
 
 async function clusterToServer(common: RestoreOptions, options: Options): Promise<Outcome> {
@@ -188,11 +196,6 @@ function howToStart(data: string, archive: string | undefined): string[] {
     ...(archive === undefined ? [] : [`Its archive is ${archive}.`]),
     `Start the server: millrace serve --data ${quoted(data)}`,
   ]
-}
-
-/** For a shell. */
-function quoted(text: string): string {
-  return /^[\w./:,@-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`
 }
 
 /** With `--data`, the configuration describes another store, so its archive does not apply. */

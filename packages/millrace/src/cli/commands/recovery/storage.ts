@@ -1,6 +1,6 @@
 /** The options by which a command finds the storage of a cluster. They are those of `millrace serve`. */
 import { type Command, Option } from 'commander'
-import { isDatabaseUrl } from '../../../base/object-store.ts'
+import { isDatabaseUrl, withoutPassword } from '../../../base/object-store.ts'
 import { readConfig, SETTINGS } from '../../../server/config.ts'
 import type { ServerOptions } from '../../../server/server.ts'
 import { CommandError, Exit } from '../../exit.ts'
@@ -16,7 +16,8 @@ const KEYS = [
   'bookkeeperTlsKey',
 ] as const
 const HELPS: Partial<Record<(typeof KEYS)[number], string>> = {
-  cluster: 'where the cluster keeps its log: archive, or zk://HOST:PORT,.../ledgers',
+  cluster:
+    'where the cluster keeps its log: postgres://USER@HOST/DATABASE, archive, or zk://HOST:PORT,.../ledgers',
   archive: 'the archive: a directory or s3://BUCKET/PREFIX',
 }
 
@@ -54,10 +55,38 @@ export function storageOf(flags: StorageFlags): NamedStorage | undefined {
     if (flags.archive === undefined) return undefined
     throw new CommandError(
       Exit.usage,
-      '--archive also needs --cluster archive or --cluster zk://HOST:PORT/ledgers. For a single server, pass --data',
+      '--archive also needs --cluster, with postgres://USER@HOST/DATABASE, archive or zk://HOST:PORT/ledgers. For a single server, pass --data',
     )
   }
   if (config.archive === undefined && !isDatabaseUrl(cluster.backend))
     throw new CommandError(Exit.usage, "--cluster also needs the cluster's archive. Add --archive URL")
   return { archive: config.archive, cluster }
+}
+
+/** For the operator, and without a password. `flags` is for a shell, and `notes` belong after a command that has them. */
+export function showStorage({ cluster: { backend }, archive }: NamedStorage): {
+  readonly cluster: string
+  readonly archive: string | undefined
+  readonly place: string
+  readonly flags: string
+  readonly notes: readonly string[]
+} {
+  const shown = { cluster: withoutPassword(backend), archive: archive && withoutPassword(archive) }
+  return {
+    ...shown,
+    place: [isDatabaseUrl(backend) && shown.cluster, shown.archive].filter(Boolean).join(' with '),
+    flags: `--cluster ${quoted(shown.cluster)}${shown.archive === undefined ? '' : ` --archive ${quoted(shown.archive)}`}`,
+    notes: passwordNotes(backend, archive),
+  }
+}
+
+export function passwordNotes(...urls: readonly (string | undefined)[]): string[] {
+  return urls.some((url) => url !== undefined && url !== withoutPassword(url))
+    ? ["The database's password is not shown. Add it to the URL, or set PGPASSWORD."]
+    : []
+}
+
+/** For a shell. */
+export function quoted(word: string): string {
+  return /^[\w./:,=@%+-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
 }

@@ -1,5 +1,5 @@
 /** What `millrace verify` reports about a cluster or its backups. */
-import { ObjectStoreError } from '../../../base/object-store.ts'
+import { ObjectStoreError, showObject } from '../../../base/object-store.ts'
 import { ControllerError } from '../../../protocol/controller/service.ts'
 import type { LostRange } from '../server/verify.ts'
 import type { LogError } from '../../../segment-store/log/durable-log.ts'
@@ -117,7 +117,7 @@ export function damaged(
   found: Pick<Damage, 'object' | 'kind' | 'problem'>,
   detail = '',
 ): Damage {
-  return { ...found, message: `${url}/${found.object} is ${found.problem}${detail}` }
+  return { ...found, message: `${showObject(url, found.object)} is ${found.problem}${detail}` }
 }
 
 function sorted(all: ReadonlyMap<string, Damage>): Damage[] {

@@ -45,7 +45,10 @@ export async function checkMetadata(storage: Storage, findings: Findings): Promi
   if (!hasIdentity) await refuseUnfinishedRestore(objects)
   if (!hasIdentity && checkpoints.size === 0 && !(await hasTracesOfNodes(objects, mark !== undefined)))
     throw mark === undefined
-      ? new ObjectStoreError('invalid', `${url} has no cluster. Check --archive and any mount`)
+      ? new ObjectStoreError(
+          'invalid',
+          `${url} has no cluster. Check ${objects.store.database ? '--cluster' : '--archive and any mount'}`,
+        )
       : new ClusterError(
           `${url} has no cluster. For the archive of a single server, pass that server's --data`,
         )
