@@ -133,13 +133,20 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Of the {{ $labels.operation }} requests from {{ $labels.instance }} to the {{ $labels.dependency }}, {{ $value | humanizePercentage }} fail. Read the cause in the node's log.
-      # Lower the threshold for BookKeeper.
+      # Lower the threshold for PostgreSQL or BookKeeper.
       - alert: MillraceSlowJournal
         expr: histogram_quantile(0.99, rate(millrace_fsync_duration_seconds_bucket[5m])) > 2 and millrace_cluster_members
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: Writes on {{ $labels.instance }} wait {{ $value | humanizeDuration }} for the journal at the 99th percentile. Check the bucket or the bookies.
+          summary: Writes on {{ $labels.instance }} wait {{ $value | humanizeDuration }} for the journal at the 99th percentile. Check the database and its standby, the bucket or the bookies.
+      # Vacuum rarely shrinks a table, so one that no longer grows is healthy. Only the controller's node has these metrics.
+      - alert: MillraceDatabaseBloated
+        expr: max by (job) (millrace_database_table_bytes > 2 * millrace_database_live_bytes + 2 ^ 31 and delta(millrace_database_table_bytes[15m]) > 2 ^ 24)
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: The table of {{ $labels.job }} in PostgreSQL takes {{ $value | humanize1024 }}B, is mostly dead rows, and keeps growing. End what stops vacuum, such as a long transaction in pg_stat_activity or a stale slot in pg_replication_slots.
       - alert: MillraceUsersDiffer
         expr: millrace_cluster_peers_with_other_users > 0
         for: 5m

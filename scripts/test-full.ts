@@ -251,7 +251,7 @@ const PARTS: Readonly<Record<string, Part>> = {
   monitoring: {
     about:
       'Prometheus with the dashboard and the alert rules, statsd_exporter and an OpenTelemetry Collector',
-    peers: ['prometheus', 'statsd-exporter', 'otel-collector'],
+    peers: ['prometheus', 'statsd-exporter', 'otel-collector', 'postgresql'],
     steps: [['interop/monitoring/run.ts']],
   },
   'object-stores': {

@@ -32,6 +32,9 @@ const NODE: Series = {
   millrace_cluster_unreachable_peers: '0x59 1',
   'millrace_cluster_failovers_total{instance="a"}': '0x50 1x10',
   'millrace_cluster_failovers_total{instance="b"}': '0x50 1x10',
+  // Vacuum works again, but has not shrunk the table.
+  millrace_database_table_bytes: '9e9x60',
+  millrace_database_live_bytes: '1e8x60',
   millrace_dependency_request_errors_total: '0+1x60',
   millrace_dependency_request_duration_seconds_count: '0+100x60',
   millrace_cluster_peers_with_other_users: '0x58 1 1',
@@ -119,6 +122,7 @@ const PROBLEMS: Readonly<Record<string, Series>> = {
   MillraceFrequentFailovers: { ...NODE, 'millrace_cluster_failovers_total{instance="a"}': '0x50 2x10' },
   MillraceDependencyFailing: { ...NODE, millrace_dependency_request_errors_total: '0+20x60' },
   MillraceSlowJournal: { ...NODE, ...latency('millrace_fsync_duration_seconds', 'stalling') },
+  MillraceDatabaseBloated: { ...NODE, millrace_database_table_bytes: '9e9+1e8x60' },
   MillraceUsersDiffer: { ...NODE, millrace_cluster_peers_with_other_users: '0x50 1x10' },
   MillraceMirrorStopped: { millrace_mirror_stopped: '0x59 1', millrace_mirror_lag_seconds: '0+60x60' },
   // The controller moves to another node meanwhile.

@@ -1,7 +1,7 @@
 /**
  * `node interop/monitoring/run.ts [--prometheus-only]`: one server, with TLS and authentication, is scraped by Prometheus
  * while it pushes to statsd_exporter and an OpenTelemetry Collector. Building those two takes minutes the first time.
- * The server is a cluster of one, because only a node has all metrics.
+ * The server is a cluster of one on PostgreSQL, because only such a node has all metrics.
  */
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -14,6 +14,7 @@ import { parseArgs } from 'node:util'
 import { Kafka, logLevel } from 'kafkajs'
 import { connect, type Store } from 'millrace'
 import { endOnSignals } from '../child.ts'
+import { Postgres } from '../postgres/server.ts'
 import { freePorts, runMillrace, ServerProcess, withDirectory } from '../server.ts'
 import { eventually } from '../suite.ts'
 import { checkAlerts } from './alerts.ts'
@@ -46,6 +47,7 @@ async function checkServer(
   const ca = readFileSync(join(directory, 'tls/ca.pem'), 'utf8')
   const [httpPort, kafkaPort, closedPort] = await freePorts(3)
   const targets = [...receivers.map(({ target }) => target), `statsd=127.0.0.1:${closedPort}`]
+  await using database = await Postgres.start()
   const server = new ServerProcess({
     data: join(directory, 'data'),
     env: {
@@ -56,7 +58,7 @@ async function checkServer(
       '--archive',
       join(directory, 'archive'),
       '--cluster',
-      'archive',
+      database.url,
       '--users',
       join(directory, 'users'),
       '--peer-port',

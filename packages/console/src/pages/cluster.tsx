@@ -17,6 +17,7 @@ import {
 const TONES = { active: 'good', joining: 'neutral', draining: 'warning', unreachable: 'bad' } as const
 const SERVICES: Readonly<Record<string, string>> = {
   bucket: 'Bucket',
+  database: 'Database',
   archive: 'Archive',
   bookies: 'Bookies',
   zookeeper: 'ZooKeeper',
@@ -92,6 +93,8 @@ function Cluster({ cluster }: { cluster: ClusterStatus }) {
     },
     { label: 'Version', numeric: true, wide: true, cell: ({ release }) => release },
   ]
+  const { database } = cluster
+  const places = [...new Set([database?.url ?? cluster.archive, cluster.archive])]
   const services = nodes
     .flatMap(({ name, health }) => health?.dependencies.map((one) => ({ ...one, node: name })) ?? [])
     .toSorted((a, b) => a.name.localeCompare(b.name))
@@ -106,13 +109,22 @@ function Cluster({ cluster }: { cluster: ClusterStatus }) {
       <Stats>
         <Stat label="Active nodes" value={`${active.length} of ${nodes.length}`} />
         <Stat label="Containers served" value={`${served} of ${containers}`} />
-        <Stat label="Journals" value={cluster.backend === 'archive' ? 'Bucket' : 'BookKeeper'} />
+        <Stat
+          label="Journals"
+          value={database ? 'PostgreSQL' : cluster.backend === 'archive' ? 'Bucket' : 'BookKeeper'}
+        />
+        {database?.hasSynchronousStandby !== undefined && (
+          <Stat
+            label="Synchronous standby"
+            value={database.hasSynchronousStandby ? 'Visible' : 'Not visible'}
+          />
+        )}
         <Stat label="Storage format" value={cluster.format} />
       </Stats>
       <Card title="Nodes" note={`as ${cluster.seenBy} sees them`}>
         <Table label="Nodes" columns={columns} rows={nodes} rowKey={({ name, peer }) => name + peer} />
       </Card>
-      <Card title="Storage" note={<span className="mono">{cluster.archive}</span>}>
+      <Card title="Storage" note={<span className="mono">{places.join(' with ')}</span>}>
         <Table label="Storage" columns={STORAGE} rows={services} rowKey={({ name, node }) => name + node} />
       </Card>
     </>

@@ -26,6 +26,7 @@ import { collect } from '../segment-store/shared-log/collector.ts'
 import { Containers } from './containers.ts'
 import { ClusterController, type ControllerHost } from './controller.ts'
 import { IDENTITY_NAME, lockCluster, NO_LOGINS } from './identity.ts'
+import { DatabaseWatch, placesOf } from './database/health.ts'
 import { Holds } from './hold.ts'
 import { copyOfRunningError, isProofOfCopy, withLocation } from './copies/original.ts'
 import { runObjectCollector } from './copies/run-objects.ts'
@@ -107,6 +108,7 @@ export class ClusterNode {
   readonly routes: Routes
   readonly peers: Peers
   readonly users: NodeUsers
+  readonly databaseWatch: DatabaseWatch = new DatabaseWatch()
   /** Counts since the start. */
   readonly counts = { rejoins: 0, adopted: 0, released: 0 }
   /** The nodes whose users have differed from this node's for a while. */
@@ -319,7 +321,7 @@ export class ClusterNode {
       clock: this.#host.clock,
       seenBy: this.self?.name ?? this.#options.cluster.name ?? 'this node',
       backend: identity.backend,
-      archive: objects.store.url,
+      ...placesOf(objects.store),
       roster: this.roster,
       members: this.members(),
       isMember: this.self !== undefined,
@@ -422,6 +424,7 @@ export class ClusterNode {
     this.peers.start()
     void this.#poll()
     this.#watchPartitions()
+    this.databaseWatch.start(this.#opened.objects.store, clock, this.#tasks, () => this.controller.isHere)
     this.#tasks.every({ name: 'cluster', part: 'damage' }, DAMAGE_CHECK_MS, () =>
       this.#vitals.recheckDamage(),
     )
@@ -803,6 +806,7 @@ export class ClusterNode {
     health: async () => ({
       ...this.#vitals.health(this.store, this.peers.all, this.dependencies(), this.#options.tasks.failing()),
       damaged: [...this.#spares.lost, ...this.users.damaged, ...this.#vitals.damaged],
+      database: this.databaseWatch.figures,
     }),
 
     chunks: async ({ segment, after }) => {

@@ -6,6 +6,7 @@ import type { TaskFailure } from '../base/concurrency/tasks.ts'
 import { showTask } from '../base/concurrency/task-names.ts'
 import type {
   ClusterStatus,
+  DatabaseFigures,
   DependencyHealth,
   NodeHealth,
   NodeStatus,
@@ -122,7 +123,7 @@ function summed(
   return { name, requests, errors, meanMs: Math.round((10_000 * seconds) / (requests || 1)) / 10, failure }
 }
 
-export interface StatusParts extends Pick<ClusterStatus, 'seenBy' | 'backend' | 'archive'> {
+export interface StatusParts extends Pick<ClusterStatus, 'seenBy' | 'backend' | 'archive' | 'database'> {
   readonly clock: Clock
   readonly roster: Roster
   readonly members: readonly (Member & { readonly last: NodeState | undefined; readonly aheadMs: number })[]
@@ -161,11 +162,13 @@ export async function statusOf(parts: StatusParts): Promise<ClusterStatus> {
       health: healths.get(id),
     }),
   )
+  const figures = [...healths.values()].find(({ database }) => database !== undefined)?.database
   return {
     isCluster: true,
     seenBy,
     backend,
     archive,
+    ...(parts.database && { database: { ...parts.database, ...figures } }),
     format: roster.format,
     containers: roster.owners.length,
     controller: memberOf(roster, roster.owners[CONTROLLER_CONTAINER]!.member)?.name,
@@ -176,6 +179,7 @@ export async function statusOf(parts: StatusParts): Promise<ClusterStatus> {
       ...problemsOfPartition(parts),
       ...problemsOfCluster(parts),
       ...problemsOfBrokers(roster),
+      ...problemsOfDatabase(figures),
       ...nodes.flatMap((node, nth) => [...problemsOf(node, parts, members[nth]!.last)]),
     ],
   }
@@ -213,6 +217,12 @@ function* problemsOfCluster({ roster, members, isMember, seenBy }: StatusParts):
     if (alike.length > 1)
       yield `The nodes differ in ${setting}: ${alike.map((some) => some.map(({ name }) => name).join(', ')).join(' against ')}. Start all nodes alike`
   }
+}
+
+function* problemsOfDatabase(figures: DatabaseFigures | undefined): Generator<string> {
+  if (figures?.isBloated !== true) return
+  const [table, live] = [figures.tableBytes, figures.liveBytes].map((bytes) => Math.round(bytes / 2 ** 20))
+  yield `The table in PostgreSQL takes ${table} MiB for ${live} MiB of live data, and keeps growing. End what stops vacuum: a long transaction in pg_stat_activity, or a stale slot in pg_replication_slots`
 }
 
 /** Checks what Kafka's clients are told, which is all in the roster. */

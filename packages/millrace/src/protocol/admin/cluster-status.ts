@@ -5,7 +5,10 @@ export interface ClusterStatus {
   /** The node that has answered. */
   readonly seenBy: string
   readonly backend: 'archive' | 'bookkeeper'
+  /** Where the chunks are. */
   readonly archive: string
+  /** Present if the journals are in PostgreSQL. `backend` is then `archive`. The figures are absent while no node knows them. */
+  readonly database?: { readonly url: string } & Partial<DatabaseFigures>
   /** The format that the nodes write. */
   readonly format: number
   readonly containers: number
@@ -18,6 +21,17 @@ export interface ClusterStatus {
   readonly nodes: readonly NodeStatus[]
   /** Sentences for the operator. Empty if the cluster is healthy. */
   readonly problems: readonly string[]
+}
+
+/** Measured once a minute. */
+export interface DatabaseFigures {
+  /** False proves nothing where the provider replicates below PostgreSQL. */
+  readonly hasSynchronousStandby: boolean
+  /** The table's size on disk, with its index and its dead rows. */
+  readonly tableBytes: number
+  readonly liveBytes: number
+  /** For 15 minutes, the table has been far larger than its live bytes, and has grown. */
+  readonly isBloated: boolean
 }
 
 export interface NodeStatus {
@@ -62,11 +76,13 @@ export interface NodeHealth {
   readonly failingTasks: readonly string[]
   /** The first few missing or corrupt objects that it has met. `millrace repair` lists all. */
   readonly damaged: readonly string[]
+  /** Only on the controller's node of a cluster on PostgreSQL. */
+  readonly database?: DatabaseFigures | undefined
 }
 
 /** The counts are since the start of the node. */
 export interface DependencyHealth {
-  /** `bucket` (journals and checkpoints), `archive` (chunks), `bookies` or `zookeeper`. */
+  /** `bucket` or `database` (journals and checkpoints), `archive` (chunks), `bookies` or `zookeeper`. */
   readonly name: string
   readonly requests: number
   readonly errors: number

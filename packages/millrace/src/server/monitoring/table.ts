@@ -67,6 +67,10 @@ const OPERATION = per(['operation'], ({ server }) =>
   [...(server.store.archive?.objects.counts ?? [])].map(([operation, counts]) => [[operation], counts]),
 )
 const NODE = per([], ({ server: { node } }) => (node === undefined ? [] : [[[], node]]))
+const DATABASE = per([], ({ server }) => {
+  const figures = server.node?.databaseWatch.figures
+  return figures === undefined ? [] : [[[], figures]]
+})
 const DEPENDENCY = per(['dependency', 'operation'], ({ server }) =>
   (server.node?.dependencies() ?? []).map((counts) => [[counts.dependency, counts.operation], counts]),
 )
@@ -244,6 +248,9 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
     gauge('cluster_isolated', NODE, '1 while a partition keeps this node out of the cluster', (n) => Number(n.isIsolated)),
     gauge('cluster_users_version', NODE, 'Version of the stored users that is in effect; 0 if there are none, or the node cannot load them', (n) => n.users.number),
     gauge('cluster_peers_with_other_users', NODE, 'Other nodes whose users have differed from those of this node for 10 s', (n) => n.differingUsers.length),
+    gauge('database_table_bytes', DATABASE, 'Size of the table in PostgreSQL, with its index and its dead rows', (d) => d.tableBytes),
+    gauge('database_live_bytes', DATABASE, 'Size of the objects in that table', (d) => d.liveBytes),
+    gauge('database_synchronous_standby', DATABASE, '1 if PostgreSQL shows a synchronous standby; some providers replicate without one', (d) => Number(d.hasSynchronousStandby)),
     histogram('dependency_request_duration_seconds', DEPENDENCY, 'Time for one attempt of a request for the journal, a checkpoint or the roster', (d) => d.durations),
     counter('dependency_request_errors_total', DEPENDENCY, 'Attempts that failed', (d) => d.errors),
     counter('dependency_hedged_requests_total', DEPENDENCY, 'Attempts that were sent because an earlier one took unusually long', (d) => d.hedges),

@@ -3,7 +3,7 @@ import { Command } from 'commander'
 import type { ClusterStatus, NodeStatus } from '../../../protocol/admin/cluster-status.ts'
 import { CommandError, Exit, unlessUnimplemented } from '../../exit.ts'
 import { addServerOption, type ServerOption, withController } from '../../session.ts'
-import { showBytes, showCount, showNumber, showTable } from '../../show.ts'
+import { showBytes, showCount, showNumber, showStandby, showTable } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'
 import { parsePositiveInteger } from '../../units.ts'
 
@@ -44,7 +44,7 @@ export function statusCommand(terminal: Terminal): Command {
 }
 
 function showStatus(status: ClusterStatus): string {
-  const { nodes, containers, format, archive, backend, seenBy, backedUpMs, problems } = status
+  const { nodes, containers, format, archive, seenBy, backedUpMs, problems } = status
   const hasKafka = nodes.some(({ kafka }) => kafka !== undefined)
   const rowOf = ({ name, state, controller, release, formatMax, health, ...node }: NodeStatus): string[] => [
     name,
@@ -62,7 +62,7 @@ function showStatus(status: ClusterStatus): string {
   const head = ['NODE', 'STATE', 'ADDRESS', 'RELEASE', 'FORMAT', 'CONTAINERS', 'LOAD', 'UNARCHIVED']
   if (hasKafka) head.push('KAFKA', 'BROKER')
   return [
-    `${showCount(nodes.length, 'node')}, ${showCount(containers, 'container')}, format ${format}, as seen by ${seenBy}\nArchive ${archive}, journals in ${backend === 'archive' ? 'the archive' : 'BookKeeper'}\nLast backup: ${backedUpMs === undefined ? 'never' : new Date(backedUpMs).toISOString()}`,
+    `${showCount(nodes.length, 'node')}, ${showCount(containers, 'container')}, format ${format}, as seen by ${seenBy}\nArchive ${archive}, journals in ${showJournals(status)}\nLast backup: ${backedUpMs === undefined ? 'never' : new Date(backedUpMs).toISOString()}`,
     ...(status.rollback === undefined ? [] : [showRollback(status.rollback)]),
     showTable([head, ...nodes.map(rowOf)], { right: [4, 5, 6, 7] }),
     showDependencies(nodes),

@@ -3,19 +3,30 @@ import type { RouteContext } from '../context.ts'
 import { arrayOf, BOOLEAN, INTEGER, object, response, TEXT } from '../openapi.ts'
 import type { Router } from '../rights.ts'
 
-const HEALTH = object({
-  bytesPerSecond: { ...INTEGER, description: 'Written to the journal, over the last ten seconds' },
-  unarchivedBytes: INTEGER,
-  isFull: { ...BOOLEAN, description: 'The node refuses appends, because its scratch space is full' },
-  unreachable: arrayOf(object({ node: TEXT, reason: TEXT })),
-  failingTasks: { ...arrayOf(TEXT), description: 'Its background work that fails, with the causes' },
-  damaged: { ...arrayOf(TEXT), description: 'The first few missing or corrupt objects that it has met' },
-  dependencies: arrayOf(
-    object({ name: TEXT, requests: INTEGER, errors: INTEGER, meanMs: { type: 'number' }, failure: TEXT }, [
-      'failure',
-    ]),
-  ),
-})
+const FIGURES = {
+  hasSynchronousStandby: { ...BOOLEAN, description: 'Some providers replicate without showing one' },
+  tableBytes: { ...INTEGER, description: "The table's size on disk, with its index and its dead rows" },
+  liveBytes: INTEGER,
+  isBloated: { ...BOOLEAN, description: 'The table is far larger than its live bytes, and keeps growing' },
+}
+
+const HEALTH = object(
+  {
+    bytesPerSecond: { ...INTEGER, description: 'Written to the journal, over the last ten seconds' },
+    unarchivedBytes: INTEGER,
+    isFull: { ...BOOLEAN, description: 'The node refuses appends, because its scratch space is full' },
+    unreachable: arrayOf(object({ node: TEXT, reason: TEXT })),
+    failingTasks: { ...arrayOf(TEXT), description: 'Its background work that fails, with the causes' },
+    damaged: { ...arrayOf(TEXT), description: 'The first few missing or corrupt objects that it has met' },
+    dependencies: arrayOf(
+      object({ name: TEXT, requests: INTEGER, errors: INTEGER, meanMs: { type: 'number' }, failure: TEXT }, [
+        'failure',
+      ]),
+    ),
+    database: object(FIGURES),
+  },
+  ['database'],
+)
 
 const NODE = object(
   {
@@ -42,6 +53,10 @@ const OF_CLUSTER = {
   seenBy: { ...TEXT, description: 'The node that has answered' },
   backend: { ...TEXT, enum: ['archive', 'bookkeeper'] },
   archive: TEXT,
+  database: {
+    ...object({ url: TEXT, ...FIGURES }, Object.keys(FIGURES)),
+    description: 'Present if the journals are in PostgreSQL',
+  },
   format: INTEGER,
   containers: INTEGER,
   controller: { ...TEXT, description: 'The node that has the controller' },
