@@ -121,8 +121,8 @@ export function isMistypedUrl(path: string): boolean {
 export function withoutPassword(url: string): string {
   if (!isDatabaseUrl(url)) return url
   return url
-    .replace(/(?<=[?&])(?:ssl)?password=[^&]*&?/gi, '')
-    .replace(/^(\w+:\/\/[^:/?]*):(?!\d+[/,][^@?]*\?)(?:[^/?]*@(?=[^@]*(?:\?\w+=|$))|.*@)/s, '$1@')
+    .replace(/(?<=\?|\?.*&)(?:ssl)?password=[^&]*&?/gi, '')
+    .replace(/^(\w+:\/\/[^:/?]*):.*@/s, '$1@')
     .replace(/[?&]$/, '')
 }
 

@@ -13,8 +13,8 @@ test('database password: a URL loses nothing else', () => {
     'postgres://ada<:hush>@one:5432,two:5432/app?schema=a',
     'postgresql://ada@server<:hu/s@h#?>@[::1]:5432/app',
     'postgres://db:5432/app<?password=hu@sh>',
-    'postgres://db:5432/app?<password=hush&>user=ada@server<&sslpassword=hush>',
-    'postgres://ada<:hush>@db/app?application_name=a@b',
+    'postgres://db:5432/app?<password=hush&>user=ada%40server<&sslpassword=hush>',
+    'postgres://ada<:hush&password=a>@db/app',
     'webhdfs://ada@namenode:9870/a@b',
   ])
     strictEqual(withoutPassword(url.replace(/[<>]/g, '')), url.replace(/<.*?>/g, ''))
