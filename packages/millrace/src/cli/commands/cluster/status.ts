@@ -94,3 +94,13 @@ function showDependencies(nodes: readonly NodeStatus[]): string {
   })
   return showTable([['DEPENDENCY', 'STATE', 'REQUESTS', 'ERRORS', 'MEAN'], ...rows], { right: [2, 3, 4] })
 }
+
+function showJournals({ backend, database }: ClusterStatus): string {
+  if (database === undefined) return backend === 'archive' ? 'the archive' : 'BookKeeper'
+  const { url, tableBytes = 0, liveBytes = 0, hasSynchronousStandby } = database
+  const figures =
+    hasSynchronousStandby === undefined
+      ? 'its size and its standby are not known at the moment'
+      : `${showBytes(liveBytes)} live in a table of ${showBytes(tableBytes)}\n${showStandby(hasSynchronousStandby)}`
+  return `PostgreSQL\nDatabase ${url}: ${figures}`
+}
