@@ -83,11 +83,14 @@ const PARTS: Readonly<Record<string, Part>> = {
     steps: [[INTEROP, '--client', 'java', '--cluster', 'directory']],
   },
   'cluster-faults': {
-    about: 'three nodes on MinIO and on BookKeeper are killed, paused, drained and partitioned under load',
-    peers: ['pravega-java', 'pravega-server', 'minio', 'nftables'],
+    about:
+      'three nodes on MinIO, BookKeeper and PostgreSQL are killed, paused, drained and partitioned under load',
+    peers: ['pravega-java', 'pravega-server', 'minio', 'nftables', 'postgresql'],
     steps: [
       ['interop/cluster/run.ts', 'minio', '--long'],
       ['interop/cluster/run.ts', 'bookkeeper', '--long'],
+      ['interop/cluster/run.ts', 'postgres', '--long'],
+      ['interop/cluster/run.ts', 'postgres-minio', '--long'],
     ],
   },
   'cluster-pauses': {

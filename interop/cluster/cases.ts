@@ -11,16 +11,19 @@ import type { Case } from '../suite.ts'
 import { Cluster, type Storage } from './nodes.ts'
 
 export function clusterCases(storage: Storage): readonly Case[] {
-  return [
+  const cases: Case[] = [
     {
       name: 'discovery: with pravega:// and one address, Java goes on after that node is killed',
       run: () => withDirectory((directory) => discovers(directory, storage)),
     },
-    {
+  ]
+  // That case copies a directory.
+  if (storage.database === undefined)
+    cases.push({
       name: 'take-over: nodes refuse a copy of the archive until it is taken over',
       run: () => withDirectory((directory) => takesOver(directory, storage)),
-    },
-  ]
+    })
+  return cases
 }
 
 async function discovers(directory: string, storage: Storage): Promise<void> {

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Network } from './network.ts'
-import type { Cluster, Node, Storage } from './nodes.ts'
+import type { Cluster, Node, Storage, StorageKind } from './nodes.ts'
 
 /** Longer than the silence after which a dead node is evicted, but too short for a living one to be isolated. */
 const PARTITION_MS = 10_000
@@ -113,4 +113,27 @@ export const FAULTS = {
     await FAULTS.kill(scene)
     await bookie.restart()
   },
+
+  /** PostgreSQL replays its log. The nodes cannot know which of their last statements it has committed. */
+  async 'database-crash'({ storage }: Scene): Promise<void> {
+    await storage.database!.restart()
+  },
+
+  /** The dead node cannot check its objects afterwards, and the others must not wait for it. */
+  async 'database-and-node'({ storage, victim, untilReplaced }: Scene): Promise<void> {
+    await Promise.all([storage.database!.restart(), victim.server.child.kill()])
+    await untilReplaced()
+    await victim.start()
+  },
+
+  async 'database-and-all'({ storage, cluster }: Scene): Promise<void> {
+    await Promise.all([storage.database!.restart(), cluster.kill()])
+    await cluster.startAll()
+  },
 } as const
+
+export function faultsOn(kind: StorageKind): FaultName[] {
+  return (Object.keys(FAULTS) as FaultName[]).filter((name) =>
+    name === 'bookie' ? kind === 'bookkeeper' : !name.startsWith('database-') || kind.startsWith('postgres'),
+  )
+}

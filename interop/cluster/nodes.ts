@@ -1,4 +1,4 @@
-/** Runs the nodes of a cluster as processes, on a directory, MinIO or BookKeeper. */
+/** Runs the nodes of a cluster as processes, on a directory, MinIO, BookKeeper or PostgreSQL. */
 import { mkdtempSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -6,6 +6,7 @@ import { connectController } from '../../packages/millrace/src/client/wire/contr
 import { containerOf } from '../../packages/millrace/src/protocol/hash.ts'
 import { segmentNameOfId } from '../../packages/millrace/src/protocol/names.ts'
 import type { BookKeeperServers } from '../bookkeeper/servers.ts'
+import { Postgres } from '../postgres/server.ts'
 import { freePorts, ServerProcess } from '../server.ts'
 
 const NODES = 3
@@ -196,7 +197,8 @@ const PROBES = Array.from({ length: CONTAINERS }, (_, container) => {
   return id
 })
 
-export const STORAGES = ['directory', 'minio', 'bookkeeper'] as const
+/** With `postgres` the database has all objects. With `postgres-minio` the chunks are in a bucket. */
+export const STORAGES = ['directory', 'minio', 'bookkeeper', 'postgres', 'postgres-minio'] as const
 export type StorageKind = (typeof STORAGES)[number]
 
 /** The servers that keep the data of any number of clusters. */
@@ -204,27 +206,43 @@ export interface Storage extends AsyncDisposable {
   /** Empty unless the log is in BookKeeper. */
   readonly bookies: readonly { kill(): Promise<void>; restart(): Promise<void> }[]
   readonly bookKeeper: BookKeeperServers | undefined
+  readonly database: Postgres | undefined
   /** The settings of a new cluster. The directory must have a unique name. `archive` replaces the default one. */
   settingsFor(directory: string, archive?: string): Pick<ClusterOptions, 'args' | 'env'>
 }
 
-/** Clusters on BookKeeper have their archive in a directory. */
+/** Clusters on BookKeeper have their archive in a directory. On PostgreSQL, each has its own schema. */
 export async function startStorage(kind: StorageKind, host = '127.0.0.1'): Promise<Storage> {
-  const minio =
-    kind === 'minio' ? await (await import('../object-stores/servers.ts')).startMinio({ host }) : undefined
+  const minio = kind.endsWith('minio')
+    ? await (await import('../object-stores/servers.ts')).startMinio({ host })
+    : undefined
   const servers =
     kind === 'bookkeeper'
       ? await (await import('../bookkeeper/servers.ts')).startBookKeeper({ host })
       : undefined
+  const database = kind.startsWith('postgres')
+    ? await Postgres.start({ listen_addresses: [...new Set(['127.0.0.1', host])].join() })
+    : undefined
   return {
+    database,
     bookies: servers?.bookies ?? [],
     bookKeeper: servers,
     settingsFor(directory, archive) {
       const name = basename(directory)
-      archive ??= minio === undefined ? join(directory, 'archive') : `${minio.url}/${name}`
+      archive ??= minio && `${minio.url}/${name}`
+      if (database !== undefined) {
+        const args = [
+          '--cluster',
+          `${database.url.replace('127.0.0.1', host)}?schema=${name.toLowerCase().replaceAll(/\W/g, '_')}`,
+        ]
+        return { args: archive === undefined ? args : [...args, '--archive', archive], env: minio?.env }
+      }
+      archive ??= join(directory, 'archive')
       const log = servers === undefined ? 'archive' : `${servers.url}?cluster=${name}`
       return { args: ['--cluster', log, '--archive', archive], env: minio?.env }
     },
-    [Symbol.asyncDispose]: async () => (minio ?? servers)?.[Symbol.asyncDispose](),
+    async [Symbol.asyncDispose]() {
+      for (const one of [minio, servers, database]) await one?.[Symbol.asyncDispose]()
+    },
   }
 }

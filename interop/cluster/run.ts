@@ -1,14 +1,16 @@
 /**
- * `node interop/cluster/run.ts minio|bookkeeper [--long] [--seed S] [--keep] [FAULT...]`: three nodes suffer faults while
+ * `node interop/cluster/run.ts STORAGE [--long] [--seed S] [--keep] [FAULT...]`: three nodes suffer faults while
  * Java's client and ours write, commit transactions, scale a stream and read it in groups. The cluster must recover from each
  * fault by itself. At the end, every acknowledged event must be there once and in order, and every transaction completely or
  * not at all. Needs Linux with unprivileged user namespaces.
  *
+ * - `STORAGE`: `minio`, `bookkeeper`, `postgres` or `postgres-minio`.
  * - `FAULT`: see faults.ts. By default a few of them hit the node of the controller.
  * - `--long`: every fault hits the node of the controller, and then another.
  * - `--keep`: keeps the lists of events, and the log of the nodes.
  */
-import { appendFileSync } from 'node:fs'
+import assert from 'node:assert/strict'
+import { appendFileSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
@@ -19,14 +21,17 @@ import { checkLoads, type Load, startLoads } from '../crash/load.ts'
 import { seededRandom } from '../crash/random.ts'
 import { needJava } from '../java.ts'
 import { needMinio } from '../object-stores/servers.ts'
+import { needPostgres } from '../postgres/server.ts'
 import { usePlainStreams, withDirectory } from '../server.ts'
-import { FAULTS, type FaultName } from './faults.ts'
+import { FAULTS, type FaultName, faultsOn } from './faults.ts'
 import { enterNamespace, needNetworkTools, STORAGE_HOST, startNetwork } from './network.ts'
 import { Cluster, type Node, startStorage } from './nodes.ts'
 
 const SHORT = {
   minio: ['kill', 'pause', 'drain'],
   bookkeeper: ['bookie', 'cut-both'],
+  postgres: ['kill', 'database-crash', 'database-and-node'],
+  'postgres-minio': ['database-crash', 'cut-storage', 'database-and-all'],
 } as const
 const [SCOPE, STREAM] = ['faults', 'stream']
 /** Java's client retries only every 30 s in the end, and its writers may have to catch up with several scales. */
@@ -43,22 +48,27 @@ const { values, positionals } = parseArgs({
     keep: { type: 'boolean', default: false },
   },
 })
-const [kind, ...named] = positionals
-if (
-  (kind !== 'minio' && kind !== 'bookkeeper') ||
-  !named.every((name): name is FaultName => Object.hasOwn(FAULTS, name))
-) {
-  console.error(`Name minio or bookkeeper, and then any of these faults: ${Object.keys(FAULTS).join(', ')}`)
+const [given, ...named] = positionals
+const kind = (Object.keys(SHORT) as (keyof typeof SHORT)[]).find((one) => one === given)
+if (kind === undefined) {
+  console.error(`Name one of: ${Object.keys(SHORT).join(', ')}`)
   process.exit(2)
 }
-const all = (Object.keys(FAULTS) as FaultName[]).filter((name) => name !== 'bookie' || kind === 'bookkeeper')
+const all = faultsOn(kind)
+if (!named.every((name): name is FaultName => all.some((one) => one === name))) {
+  console.error(`The faults on ${kind} are: ${all.join(', ')}`)
+  process.exit(2)
+}
 const faults = named.length > 0 ? named : values.long ? all : SHORT[kind]
 const seed = Number(values.seed)
 
 endOnSignals()
 usePlainStreams()
 await needJava()
-await Promise.all([needNetworkTools(), kind === 'minio' ? needMinio() : fetchPravega()])
+await needNetworkTools()
+if (kind === 'bookkeeper') await fetchPravega()
+if (kind.endsWith('minio')) await needMinio()
+if (kind.startsWith('postgres')) await needPostgres()
 await enterNamespace()
 console.log(`${kind}, seed ${seed}`)
 const failure = await withDirectory((directory) => run(kind, directory), values).catch(
@@ -118,7 +128,12 @@ async function run(storageKind: keyof typeof SHORT, directory: string): Promise<
         console.log(`ok   ${title}: ${steps.join(', ')}`)
       }
     await forAll(loads, 'ends', (load) => load.finish())
-    await checkLoads(loads, where, storageKind === 'minio' ? 1000 : 100)
+    await checkLoads(loads, where, storageKind === 'bookkeeper' ? 100 : 1000)
+    assert.doesNotMatch(
+      readFileSync(join(directory, 'nodes.log'), 'utf8'),
+      /acknowledged writes may be lost/i,
+      'The cluster has reported a rollback',
+    )
   } catch (error) {
     console.log(`last output of the nodes:\n${cluster.lastOutput}`)
     throw error
