@@ -59,6 +59,7 @@ const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [/^pg$/, /^(packages|examples|interop|bench)\/postgres\//],
   [/^(next|ai|@ai-sdk)(\/|$)/, /^examples\/nextjs\//],
   [/^@nats-io\//, /^bench\/nats\//],
+  [/^pg-boss$/, /^bench\/postgres\//],
   [/^pino$/, /^packages\/millrace\/src\/(server|cli)\//],
   [/^commander$/, /^packages\/millrace\/src\/cli\//],
   [/^jose$/, /\/access\/(oidc|issuer-keys)\.ts$/],

@@ -75,7 +75,7 @@ async function addDelayed(stream: Stream<string>): Promise<void> {
 }
 
 /** Writes a backlog, and returns the seconds from the start of a worker until its last acknowledgement is durable. */
-async function drain(stream: Stream<string>, jobs: number, jobMs = 0): Promise<number> {
+export async function drain(stream: Stream<string>, jobs: number, jobMs = 0): Promise<number> {
   await stream.writeAll(Array.from({ length: jobs }, () => VALUE))
   const queue = stream.queue('work')
   // `until: 'tail'` would wait for the delayed jobs.

@@ -1,0 +1,264 @@
+/**
+ * `node bench/postgres/run.ts [--seconds 10] [--pairs 3] [--minutes 20] [NAME...]`: measures a cluster on PostgreSQL against its
+ * targets, all on one server. bench/README.md describes the parts. The exit status is 1 if a target is missed.
+ */
+import assert from 'node:assert/strict'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { parseArgs } from 'node:util'
+import { endOnSignals, within } from '../../interop/child.ts'
+import { Cluster } from '../../interop/cluster/nodes.ts'
+import { startMinio } from '../../interop/object-stores/servers.ts'
+import { Postgres } from '../../interop/postgres/server.ts'
+import { needNodePackages } from '../../interop/programs.ts'
+import { freePorts, ServerProcess } from '../../interop/server.ts'
+import { choose } from '../../interop/suite.ts'
+import { tuneCollector } from '../../packages/millrace/src/cli/v8-settings.ts'
+import { codecs, connect, type Store, type Stream } from '../../packages/millrace/src/index.ts'
+import { drain } from '../measures/work/queues.ts'
+import { ownProgram } from '../program.ts'
+import { median } from '../results.ts'
+import { makeDirectory, temporaryDirectory } from '../servers/directories.ts'
+import { EVENTS, JOBS, medianMsOf, nextBody, rateOf, SMALL_BYTES } from './loads.ts'
+
+const DATABASE = 'bench'
+const SEGMENTS = 16
+const RUN_MS_MAX = 600_000
+const SIZE = { bytesPerSecond: 5e6, batch: 100, samples: 40, bytesMax: 2e9, growthMax: 1.1 }
+
+const { values, positionals } = parseArgs({
+  allowPositionals: true,
+  options: {
+    seconds: { type: 'string', default: '10' },
+    pairs: { type: 'string', default: '3' },
+    minutes: { type: 'string', default: '20' },
+  },
+})
+const [seconds, pairs, minutes] = [Number(values.seconds), Number(values.pairs), Number(values.minutes)]
+if (!(seconds > 0 && pairs >= 1 && minutes > 0)) {
+  console.error('--seconds, --pairs and --minutes must be positive numbers')
+  process.exit(2)
+}
+const parts = choose(
+  Object.entries({ latency, events, jobs, size, 'fail-over': failOver }).map(([name, run]) => ({
+    name,
+    run,
+  })),
+  positionals,
+)
+
+endOnSignals()
+tuneCollector()
+await needNodePackages(import.meta.dirname)
+// The servers keep their data in the temporary directory.
+process.env['TMPDIR'] = makeDirectory('postgres')
+let postgres = await Postgres.start()
+console.log(`PostgreSQL ${await postgres.sql('SHOW server_version')}, with its default settings`)
+try {
+  for (const part of parts) {
+    console.log(part.name)
+    await part.run()
+  }
+} finally {
+  await postgres[Symbol.asyncDispose]()
+}
+process.exit()
+
+async function latency(): Promise<void> {
+  const ratio = await compare('latency', 'ms', { 'INSERT with its commit': {} }, async (store) => {
+    const stream = await streamIn(store, 1)
+    return medianMsOf(seconds, () => stream.write(nextBody(SMALL_BYTES), { key: '0' }))
+  })
+  report(`one write takes ${show(ratio)} times as long as an INSERT`, 'at most 3', ratio <= 3)
+}
+
+async function events(): Promise<void> {
+  const baselines = { 'INSERTs of 100 rows': { rows: 100 }, 'INSERTs of 1,000 rows': { rows: EVENTS.batch } }
+  const ratio = await compare('events', '/s', baselines, async (store) => {
+    const stream = await streamIn(store, SEGMENTS)
+    const writers = Array.from({ length: EVENTS.writers }, () => stream.writer())
+    let written = 0
+    const rate = await rateOf(seconds, async (nth) => {
+      await push(writers[nth]!, EVENTS.batch)
+      await writers[nth]!.flush()
+      written += EVENTS.batch
+      return EVENTS.batch
+    })
+    assert.equal(await countOf(stream), written)
+    return rate
+  })
+  report(
+    `events of 1 KiB have ${show(ratio)} times the rate of the faster INSERTs`,
+    'at least 1.5',
+    ratio >= 1.5,
+  )
+}
+
+async function jobs(): Promise<void> {
+  // The second worker makes up for the jobs that ours prefetches.
+  const baselines = { 'pg-boss with one batch of 50': { workers: 1 }, 'pg-boss with two': { workers: 2 } }
+  const ratio = await compare('jobs', '/s', baselines, async (store) => {
+    const stream = store.stream<string>('bench/jobs', { create: { scaling: { segments: 1 } } })
+    const count = JOBS.backlogPerSecond * seconds
+    await drain(stream, count / 2)
+    return count / (await drain(stream, count))
+  })
+  report(`jobs have ${show(ratio)} times the rate of the faster pg-boss`, 'at least 3', ratio >= 3)
+}
+
+async function size(): Promise<void> {
+  using directory = temporaryDirectory('nodes')
+  await using minio = await startMinio()
+  const args = ['--cluster', await emptyDatabase(), '--archive', `${minio.url}/chunks`]
+  await using cluster = await Cluster.start({ directory: directory.path, args, env: minio.env })
+  await cluster.untilServedBy()
+  await using store = await connect(cluster.uri)
+  await using writer = (await streamIn(store, SEGMENTS)).writer()
+  const [startMs, totalMs] = [performance.now(), minutes * 60_000]
+  const sleepUntil = (ms: number): Promise<void> => sleep(Math.max(0, startMs + ms - performance.now()))
+  const write = async (): Promise<number> => {
+    let bytes = 0
+    for (; performance.now() < startMs + totalMs; await sleepUntil((1000 * bytes) / SIZE.bytesPerSecond)) {
+      await push(writer, SIZE.batch)
+      bytes += SIZE.batch * EVENTS.bytes
+    }
+    await writer.flush()
+    return (1000 * bytes) / (performance.now() - startMs)
+  }
+  const sizes: number[] = []
+  const sample = async (): Promise<void> => {
+    for (let nth = 1; nth <= SIZE.samples; nth++) {
+      await sleepUntil((nth * totalMs) / SIZE.samples)
+      const row = await postgres.sql(`SELECT pg_database_size('${DATABASE}'), sum(size) FROM pg_ls_waldir()`)
+      const [bytes, wal] = row.split('|').map(Number) as [number, number]
+      sizes.push(bytes)
+      console.log(
+        `  ${show((nth * minutes) / SIZE.samples)} min: ${show(bytes / 1e6)} MB, and ${show(wal / 1e6)} MB of WAL`,
+      )
+    }
+  }
+  const [rate] = await Promise.all([write(), sample()])
+  const peak = Math.max(...sizes)
+  const growth = peak / Math.max(...sizes.slice(0, 0.75 * SIZE.samples))
+  report(`the load was ${show(rate / 1e6)} MB/s`, '5', rate >= 0.98 * SIZE.bytesPerSecond)
+  report(
+    `the database had at most ${show(peak / 1e6)} MB in ${minutes} min`,
+    'below 2,000',
+    peak < SIZE.bytesMax,
+  )
+  report(
+    `the last quarter raised that peak ${show(growth)} times`,
+    `at most ${SIZE.growthMax}`,
+    growth <= SIZE.growthMax,
+  )
+}
+
+async function failOver(): Promise<void> {
+  for (const isSynchronous of [true, false]) {
+    const times: number[] = []
+    for (let nth = 0; nth < pairs; nth++) times.push(await promotionSeconds(isSynchronous))
+    const standby = isSynchronous ? 'a synchronous standby' : 'a standby that is behind'
+    report(
+      `writes work ${times.map(show).join(', ')} s after the promotion of ${standby}`,
+      'at most 10',
+      Math.max(...times) <= 10,
+    )
+  }
+}
+
+/** From the call of `pg_promote` until a running client has written to all segments. The standby becomes `postgres`. */
+async function promotionSeconds(isSynchronous: boolean): Promise<number> {
+  using directory = temporaryDirectory('nodes')
+  await emptyDatabase()
+  await using primary = postgres
+  postgres = await primary.standby({ isSynchronous })
+  const url = `postgres://postgres@127.0.0.1:${primary.port},127.0.0.1:${postgres.port}/${DATABASE}`
+  await using cluster = await Cluster.start({ directory: directory.path, args: ['--cluster', url] })
+  await cluster.untilServedBy()
+  await using store = await connect(cluster.uri)
+  const writer = (await streamIn(store, SEGMENTS)).writer()
+  const write = (): Promise<unknown> => push(writer, EVENTS.batch).then(() => writer.flush())
+  await write()
+  await postgres.catchUp()
+  if (!isSynchronous) await postgres.fallBehind()
+  await write()
+  await primary.crash()
+  const promote = async (): Promise<number> => {
+    // A failure takes time to detect, in which the nodes and the client back off.
+    await sleep(1000 * seconds)
+    const startMs = performance.now()
+    await postgres.promote()
+    return startMs
+  }
+  const [startMs] = await Promise.all([promote(), within(RUN_MS_MAX, 'a write', write())])
+  return (performance.now() - startMs) / 1000
+}
+
+/** Runs all sides in each pair, in alternating order. Returns the median ratio of one node to the highest baseline. */
+async function compare(
+  name: string,
+  unit: string,
+  baselines: Readonly<Record<string, object>>,
+  measure: (store: Store) => Promise<number>,
+): Promise<number> {
+  const ours = { title: 'Millrace', figures: [] as number[], run: () => onNode(measure) }
+  const theirs = Object.entries(baselines).map(([title, variant]) => ({
+    title,
+    figures: [] as number[],
+    run: () => runBaseline({ name, ...variant }),
+  }))
+  const sides = [ours, ...theirs]
+  for (let pair = 0; pair < pairs; pair++)
+    for (const side of pair % 2 === 0 ? sides : sides.toReversed()) side.figures.push(await side.run())
+  for (const { title, figures } of sides)
+    console.log(`  ${title}: ${show(median(figures))} ${unit} (${figures.map(show).join('; ')})`)
+  return median(
+    ours.figures.map((own, pair) => own / Math.max(...theirs.map(({ figures }) => figures[pair]!))),
+  )
+}
+
+async function onNode(measure: (store: Store) => Promise<number>): Promise<number> {
+  using directory = temporaryDirectory('node')
+  const args = ['--cluster', await emptyDatabase(), '--peer-port', `${(await freePorts(1))[0]}`]
+  await using node = new ServerProcess({ data: directory.path, args })
+  await using store = await connect(await node.ready)
+  return await measure(store)
+}
+
+async function runBaseline(settings: object): Promise<number> {
+  const url = await emptyDatabase()
+  await using child = ownProgram('postgres/baselines.js', [JSON.stringify({ ...settings, url, seconds })])
+  return Number((await child.event('result', RUN_MS_MAX))['value'])
+}
+
+/** Returns its URL. No run pays for the vacuum or the checkpoint of the one before. */
+async function emptyDatabase(): Promise<string> {
+  await postgres.sql(`DROP DATABASE IF EXISTS ${DATABASE} WITH (FORCE)`)
+  await postgres.sql(`CREATE DATABASE ${DATABASE}`)
+  await postgres.sql('CHECKPOINT')
+  return new URL(DATABASE, postgres.url).href
+}
+
+async function streamIn(store: Store, segments: number): Promise<Stream<Uint8Array>> {
+  const stream = store.stream<Uint8Array>('bench/events', { codec: codecs.bytes })
+  await stream.create({ scaling: { segments } })
+  return stream
+}
+
+async function push(writer: ReturnType<Stream<Uint8Array>['writer']>, count: number): Promise<void> {
+  for (let key = 0; key < count; key++) await writer.push(nextBody(EVENTS.bytes), { key: `${key}` })
+}
+
+async function countOf(stream: Stream<Uint8Array>): Promise<number> {
+  let count = 0
+  for await (const batch of stream.read({ until: 'tail' }).batches()) count += batch.length
+  return count
+}
+
+function report(result: string, target: string, isMet: boolean): void {
+  console.log(`  ${result}; target: ${target}; ${isMet ? 'met' : 'MISSED'}`)
+  if (!isMet) process.exitCode = 1
+}
+
+function show(figure: number): string {
+  return figure.toLocaleString('en', { maximumSignificantDigits: 3 })
+}
