@@ -39,6 +39,7 @@ import {
   needSeaweedFs,
   needTinyproxy,
 } from '../interop/object-stores/servers.ts'
+import { needAzurite, needFakeGcs } from '../interop/object-stores/emulators.ts'
 import { needSerializers } from '../interop/schemas/serializers.ts'
 import { needChromium } from '../interop/web/chromium.ts'
 
@@ -46,6 +47,7 @@ export type PeerName =
   | 'actionlint'
   | 'apicurio'
   | 'avro'
+  | 'azurite'
   | 'buf'
   | 'bullmq'
   | 'bundlers'
@@ -53,6 +55,7 @@ export type PeerName =
   | 'compose'
   | 'confluent-serializers'
   | 'engines'
+  | 'fake-gcs-server'
   | 'hadoop-s3a'
   | 'hadoop'
   | 'hdfs-python'
@@ -94,6 +97,7 @@ const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Prom
   },
   apicurio: { needs: 'JDK 17, Maven', install: needApicurio },
   avro: { needs: 'JDK 11 or newer, Maven', install: needAvro },
+  azurite: { needs: 'npm', install: needAzurite },
   buf: { needs: 'npm', install: needBuf },
   bullmq: { needs: 'npm, and micromamba or redis-server on the PATH', install: needBullMq },
   bundlers: { needs: 'npm', install: needBundlers },
@@ -101,6 +105,7 @@ const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Prom
   compose: { needs: 'micromamba, or docker-compose on the PATH', install: needCompose },
   'confluent-serializers': { needs: 'Python 3.10 or newer', install: needSerializers },
   engines: { needs: 'JDK 17, Maven', install: needEngines },
+  'fake-gcs-server': { needs: 'Go 1.26, or fake-gcs-server on the PATH', install: needFakeGcs },
   'hadoop-s3a': { needs: 'JDK 11 or newer, Maven, 1.3 GB of disk', install: needS3a },
   hadoop: { needs: 'JDK 11 or newer, Maven', install: needHadoop },
   'hdfs-python': { needs: 'Python 3.10 or newer', install: needHdfsPython },

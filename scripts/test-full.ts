@@ -268,6 +268,12 @@ const PARTS: Readonly<Record<string, Part>> = {
       ['interop/object-stores/rights.ts'],
     ],
   },
+  clouds: {
+    about:
+      'the acceptance suite, credentials, archives and backups against the emulators Azurite and fake-gcs-server',
+    peers: ['azurite', 'fake-gcs-server', 'postgresql'],
+    steps: [['interop/object-stores/azure.ts'], ['interop/object-stores/gcs.ts']],
+  },
   bookkeeper: {
     about: 'the acceptance suites, error messages and failures against ZooKeeper and real bookies',
     peers: ['pravega-server'],

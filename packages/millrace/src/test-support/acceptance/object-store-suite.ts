@@ -1,5 +1,6 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { describe, test } from 'node:test'
+import { gzipSync } from 'node:zlib'
 import type { ObjectStore } from '../../base/object-store.ts'
 
 /** Runs a scenario on an empty store. */
@@ -80,6 +81,26 @@ export function objectStoreSuite(
         deepStrictEqual(await namesOf(store, '%2Ea/'), ['%2Ea/b'])
         for (const object of names) await store.remove(object)
         deepStrictEqual(await namesOf(store, ''), [])
+      }))
+
+    test('a dot at the end of a part belongs to the name, and keeps its order', () =>
+      run(async (store) => {
+        const names = ['a.-/b', 'a../b', 'a..z/b', 'a./b', 'a./b.', 'a./b.-', 'a.0/b', 'a/b']
+        names.sort((a, b) => (keyOf(a) < keyOf(b) ? -1 : 1))
+        for (const object of names) strictEqual(await store.create(object, [bytes(object)]), 'created')
+        for (const object of names) strictEqual((await store.read(object))?.toString(), object)
+        deepStrictEqual(await namesOf(store, ''), names)
+        deepStrictEqual(await namesOf(store, 'a./', 'a./b'), ['a./b.', 'a./b.-'])
+      }))
+
+    test('content is never decoded, whatever it and its name look like', () =>
+      run(async (store) => {
+        const all = Buffer.from(numbers(256).map(Number))
+        const contents = { 'a.gz': gzipSync(all), 'a.json': bytes('{ "a": 1.0 }\r\n'), 'a.txt': all }
+        for (const [object, content] of Object.entries(contents)) {
+          await store.create(object, [content])
+          deepStrictEqual(await store.read(object), content)
+        }
       }))
 
     test('a listing is in the order of bytes, has sizes, and starts after any name', () =>
