@@ -23,9 +23,9 @@ import { mayHaveUsers, lacksUsers } from './server/security/users.ts'
 /** Options of {@link open}. */
 export interface OpenOptions {
   /**
-   * Long-term storage behind the local log: `s3://bucket/prefix` (needs the package `@millrace/s3`), `webhdfs://`,
-   * `swebhdfs://`, or a directory. The store remembers it, so later calls may omit it. It applies when this process owns
-   * the directory.
+   * Long-term storage behind the local log: `s3://bucket/prefix` (needs the package `@millrace/s3`),
+   * `az://container/prefix` (`@millrace/azure`), `gs://bucket/prefix` (`@millrace/gcs`), `webhdfs://`, `swebhdfs://`, or a
+   * directory. The store remembers it, so later calls may omit it. It applies when this process owns the directory.
    */
   readonly archive?: string | undefined
   /** The encryption and addressing of an archive in S3. A later call that omits `archive` keeps them. */

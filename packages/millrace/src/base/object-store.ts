@@ -24,7 +24,7 @@ export interface DirectoryOptions {
 
 export interface ObjectStores {
   /**
-   * `url` is `s3://bucket/prefix`, `webhdfs://host:port/path`, `swebhdfs://host:port/path`, or a directory. Sends no
+   * `url` is a directory, or has the scheme `s3`, `az`, `gs`, `webhdfs`, `swebhdfs` or `postgres`. Sends no
    * request. Rejects with `ObjectStoreError` `invalid` for any other URL, or if a package is missing. The settings of
    * this process override `remembered`.
    */
@@ -39,7 +39,7 @@ export interface ObjectStores {
 export interface ObjectStore {
   /** For messages. It has no secrets. */
   readonly url: string
-  /** The origin of the server, if the URL does not determine it, as with S3 outside AWS. */
+  /** The address of the server, if the URL does not determine it, as with Azure, or with S3 outside AWS. */
   readonly endpoint?: string | undefined
   /** The settings in effect, if there are any. */
   readonly s3?: S3Settings | undefined

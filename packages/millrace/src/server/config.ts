@@ -288,7 +288,7 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     env: 'MILLRACE_ARCHIVE',
     key: 'archive',
     argument: 'URL',
-    help: 'long-term storage for events: s3://BUCKET/PREFIX, webhdfs://HOST:PORT/PATH, swebhdfs://... or a directory',
+    help: 'long-term storage for events: s3://BUCKET/PREFIX, az://CONTAINER/PREFIX, gs://BUCKET/PREFIX, webhdfs://HOST:PORT/PATH, swebhdfs://... or a directory',
     fallback: undefined,
     parse: parseText,
   },

@@ -23,7 +23,7 @@ export function archiveCommand(terminal: Terminal): Command {
     .description('check that storage can be an archive, and print its latencies')
     .argument(
       '<url>',
-      's3://BUCKET/PREFIX, webhdfs://HOST:PORT/PATH, swebhdfs://HOST:PORT/PATH, postgres://USER@HOST/DATABASE, or a directory',
+      's3://BUCKET/PREFIX, az://CONTAINER/PREFIX, gs://BUCKET/PREFIX, webhdfs://HOST:PORT/PATH, swebhdfs://HOST:PORT/PATH, postgres://USER@HOST/DATABASE, or a directory',
     )
     .option('--samples <count>', 'requests for each latency', parsePositiveInteger, 20)
     .option('--config <file>', 'JSON configuration file of the server (MILLRACE_CONFIG)')

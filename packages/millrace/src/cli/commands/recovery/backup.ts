@@ -45,7 +45,7 @@ export function backupCommand(terminal: Terminal): Command {
     ),
     'data directory',
   )
-    .argument('<destination>', 'a directory or s3://BUCKET/PREFIX')
+    .argument('<destination>', 'a directory, s3://BUCKET/PREFIX, az://... or gs://...')
     .option('--keep <count>', 'how many backups to keep (default: as last time, or 1)', parsePositiveInteger)
     .option('--no-chunks', "leave out the chunks of a single server's archive")
     .addOption(usersOption())

@@ -80,7 +80,7 @@ export function repairCommand(terminal: Terminal): Command {
   const command = new Command('repair').description('list damaged objects, and repair them')
   return addStorageOptions(addDataOption(command, 'data directory of a single server'))
     .option('--rebuild', 'rebuild the objects that need no backup')
-    .option('--from <dest>', 'put back the objects that the backups in this directory or s3:// URL have')
+    .option('--from <dest>', 'put back the objects that the backups in this directory or bucket have')
     .option(
       '--accept-loss <object...>',
       'give up the events of these missing or corrupt chunks or journal records',

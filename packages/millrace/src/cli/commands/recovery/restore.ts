@@ -69,7 +69,7 @@ const NO_OIDC = 'If the original used OIDC instead, start with its --oidc-* flag
 export function restoreCommand(terminal: Terminal): Command {
   const command = new Command('restore').description('create a store or a cluster from a backup')
   return addStorageOptions(addDataOption(command, 'new or empty directory for a single server'))
-    .argument('<backups>', 'where the backups are: a directory or s3://BUCKET/PREFIX')
+    .argument('<backups>', 'where the backups are: a directory, s3://BUCKET/PREFIX, az://... or gs://...')
     .option('--backup <number>', 'which backup to restore (default: the newest)', parsePositiveInteger)
     .addOption(new Option('--users <file>', "the nodes' file of static users").env(SETTINGS.users.env))
     .option('--insecure', 'restore a cluster with authentication to a server without users')

@@ -18,7 +18,7 @@ const KEYS = [
 const HELPS: Partial<Record<(typeof KEYS)[number], string>> = {
   cluster:
     'where the cluster keeps its log: postgres://USER@HOST/DATABASE, archive, or zk://HOST:PORT,.../ledgers',
-  archive: 'the archive: a directory or s3://BUCKET/PREFIX',
+  archive: 'the archive: a directory, s3://BUCKET/PREFIX, az://... or gs://...',
 }
 
 export type StorageFlags = S3Flags & { readonly [Key in (typeof KEYS)[number]]?: string | undefined } & {

@@ -32,7 +32,7 @@ const CHUNK = object(
     continues: { ...BOOLEAN, description: 'It may begin inside an event of the previous chunk' },
     name: { ...TEXT, description: "The object, relative to the archive's URL" },
     bytes: { ...COUNT, description: 'The size of the object' },
-    url: { ...TEXT, description: 'Downloads the object without credentials. Only S3 has such URLs' },
+    url: { ...TEXT, description: 'Downloads the object without credentials. Only buckets have such URLs' },
     expiresAt: TIME,
   },
   ['url', 'expiresAt'],
@@ -103,7 +103,7 @@ export function chunkRoutes(app: Router, { backend }: RouteContext): void {
   )
 
   async function sign(name: string, ttlMs: number): Promise<{ url: string; expiresAt: Date } | undefined> {
-    // S3 counts whole seconds.
+    // Signatures count whole seconds.
     const wholeMs = Math.max(1, Math.floor(ttlMs / 1000)) * 1000
     const expiresAt = new Date(Math.floor(host.clock.now() / 1000) * 1000 + wholeMs)
     try {
