@@ -64,17 +64,19 @@ test('grpc client: replaces a connection on which the server never responds', as
   deepStrictEqual(await untilAnswered(client), { exists: true })
 })
 
-test('grpc client: a call that the server has not started is retryable', async (t) => {
-  const server = createHttp2Server().listen(0, '127.0.0.1')
-  server.on('stream', (stream) =>
-    stream.on('error', () => undefined).close(constants.NGHTTP2_ENHANCE_YOUR_CALM),
-  )
-  await once(server, 'listening')
-  const { port } = server.address() as AddressInfo
-  const client = connectGrpcController({ addresses: [{ host: '127.0.0.1', port }] })
-  t.after(async () => {
-    await client.close()
-    server.close()
+for (const [what, code] of [
+  ['has not started', constants.NGHTTP2_ENHANCE_YOUR_CALM],
+  ['ends without a status', constants.NGHTTP2_NO_ERROR],
+] as const)
+  test(`grpc client: a call that the server ${what} is retryable`, async (t) => {
+    const server = createHttp2Server().listen(0, '127.0.0.1')
+    server.on('stream', (stream) => stream.on('error', () => undefined).close(code))
+    await once(server, 'listening')
+    const { port } = server.address() as AddressInfo
+    const client = connectGrpcController({ addresses: [{ host: '127.0.0.1', port }] })
+    t.after(async () => {
+      await client.close()
+      server.close()
+    })
+    await rejects(client.checkScopeExists({ scope: 'a' }), { code: 'unavailable' })
   })
-  await rejects(client.checkScopeExists({ scope: 'a' }), { code: 'unavailable' })
-})

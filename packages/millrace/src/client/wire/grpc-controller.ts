@@ -330,9 +330,12 @@ function metadataOf(context: CallContext): grpc.Metadata {
  * It has the same status code as a full disk.
  */
 const NOT_BEGUN = 'Bandwidth exhausted or memory limit exceeded'
+/** What it can report, as an internal error, when a server closes during a call. */
+const NO_STATUS = 'Received RST_STREAM with code 0'
 
 function fromStatus(error: { code: number; details: string }, rpc: string): ControllerError {
-  const code = error.details === NOT_BEGUN ? 'unavailable' : (codes.get(error.code) ?? 'unknown')
+  const isInterrupted = error.details === NOT_BEGUN || error.details.startsWith(NO_STATUS)
+  const code = isInterrupted ? 'unavailable' : (codes.get(error.code) ?? 'unknown')
   return new ControllerError(
     code,
     error.details === '' ? `${rpc} failed: ${code}` : reasonIn(error.details),
