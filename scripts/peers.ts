@@ -26,6 +26,7 @@ import { needKubernetes } from '../interop/kubernetes/programs.ts'
 import { needApicurio, needJq, needKafkaBroker } from '../interop/migration/source.ts'
 import { needCollector, needPromtool, needStatsdExporter } from '../interop/monitoring/programs.ts'
 import { needNginx } from '../interop/nginx/nginx.ts'
+import { needPgBouncer } from '../interop/postgres/pgbouncer.ts'
 import { needPostgres } from '../interop/postgres/server.ts'
 import { needBundlers, needWine } from '../interop/platforms/peers.ts'
 import { needPython } from '../interop/python.ts'
@@ -75,6 +76,7 @@ export type PeerName =
   | 'nats'
   | 'nftables'
   | 'nginx'
+  | 'pgbouncer'
   | 'postgresql'
   | 'rclone'
   | 'seaweedfs'
@@ -125,6 +127,7 @@ const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Prom
   nats: { needs: 'npm, and Go 1.26 or nats-server 2.15 on the PATH', install: needNats },
   nftables: { needs: 'apt-get, or nft and ip on the PATH', install: needNetworkTools },
   nginx: { needs: 'apt-get or micromamba, or nginx on the PATH', install: needNginx },
+  pgbouncer: { needs: 'apt-get, or pgbouncer on the PATH', install: needPgBouncer },
   postgresql: { needs: 'micromamba, or an installed PostgreSQL', install: needPostgres },
   rclone: { needs: 'micromamba', install: needRclone },
   seaweedfs: { needs: 'micromamba, or weed on the PATH', install: needSeaweedFs },

@@ -118,6 +118,12 @@ const PARTS: Readonly<Record<string, Part>> = {
     peers: ['pravega-java', 'kafka-java', 'minio'],
     steps: [['interop/orders/run.ts']],
   },
+  'postgres-adapter': {
+    about:
+      '@millrace/postgres against PostgreSQL and PgBouncer: TLS, privileges, standbys, limits and a full disk',
+    peers: ['postgresql', 'pgbouncer'],
+    steps: [['interop/postgres/adapter.ts']],
+  },
   'recipe-postgres': {
     about: "the guide's outbox and projection as two replicas on PostgreSQL, through kill -9 and restores",
     peers: ['postgresql'],

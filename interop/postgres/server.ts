@@ -160,13 +160,25 @@ export class Postgres implements AsyncDisposable {
   }
 
   /** Kills the server if it is running, and starts it with the same port and data. */
-  async restart(): Promise<void> {
+  async restart(launch: typeof unprivileged = unprivileged): Promise<void> {
     await this.crash()
-    const program = unprivileged(join(this.#programs, 'postgres'), ['-D', this.data])
+    const program = launch(join(this.#programs, 'postgres'), ['-D', this.data])
     const child = (this.#child = new Child({ name: 'PostgreSQL', ...program }))
     await eventually(() => this.sql('SELECT 1')).catch(() => {
       throw child.failure('did not start')
     })
+  }
+
+  /** Restarts the server with the tablespace `small` on a file system of this size. Returns a path to that file system. */
+  async addSmallDisk(mebibytes: number): Promise<string> {
+    const disk = join(this.data, 'small')
+    const mount = `mkdir "$0" && mount -t tmpfs -o size=${mebibytes}m tmpfs "$0" && exec unshare --map-user=65534 --map-group=65534 "$@"`
+    await this.restart((command, args) => ({
+      command: 'unshare',
+      args: ['-rm', 'sh', '-c', mount, disk, command, ...args],
+    }))
+    await this.sql(`CREATE TABLESPACE small LOCATION '${disk}'`)
+    return `/proc/${this.#child!.pid}/root${disk}`
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

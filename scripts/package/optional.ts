@@ -24,6 +24,7 @@ const FEATURES: Readonly<Record<string, Feature>> = {
   bookkeeper: { flags: onBookKeeper('127.0.0.1:1'), use: askZooKeeper },
   gcs: onBucket('gs://bucket/prefix', /google-api-nodejs-client/),
   otlp: { flags: ['--report', 'otlp'], use: exportMetrics },
+  postgres: { flags: onPostgres('127.0.0.1:1'), use: askPostgres },
   s3: onBucket('s3://bucket/prefix', /Credential=key/),
 }
 
@@ -91,6 +92,27 @@ async function askBucket(node: string, cwd: string, url: string, sender: RegExp)
   expect(seen, 'true or create it', 'request to a missing bucket')
 }
 
+function onPostgres(address: string): string[] {
+  return [
+    '--data',
+    './scratch',
+    '--cluster',
+    `postgres://app@${address}/shop?sslmode=disable`,
+    '--peer-port',
+    '0',
+  ]
+}
+
+/** interop/postgres has the real servers. This shows that the installed package logs in. */
+async function askPostgres(node: string, cwd: string): Promise<void> {
+  const request = await firstRequest(node, cwd, onPostgres)
+  expect(
+    request.toString('utf8', 8).split('\0', 4).join(' '),
+    'user app database shop',
+    'login to PostgreSQL',
+  )
+}
+
 function onBookKeeper(zooKeeper: string): string[] {
   const cluster = ['--cluster', `zk://${zooKeeper}/ledgers`, '--peer-port', '0']
   return ['--data', './scratch', '--archive', './cluster', ...cluster]
@@ -98,13 +120,23 @@ function onBookKeeper(zooKeeper: string): string[] {
 
 /** interop/bookkeeper has the real servers. This shows that the installed package asks for a session. */
 async function askZooKeeper(node: string, cwd: string): Promise<void> {
-  await using zooKeeper = createTcpServer().listen(0, '127.0.0.1')
-  await once(zooKeeper, 'listening')
-  const flags = onBookKeeper(`127.0.0.1:${(zooKeeper.address() as AddressInfo).port}`)
+  const request = await firstRequest(node, cwd, onBookKeeper)
+  expect(String(request.readInt32BE()), '45', 'length of the first request to ZooKeeper')
+}
+
+/** Returns the first bytes that a server sends to the address in its flags. */
+async function firstRequest(
+  node: string,
+  cwd: string,
+  flagsFor: (address: string) => string[],
+): Promise<Buffer> {
+  await using peer = createTcpServer().listen(0, '127.0.0.1')
+  await once(peer, 'listening')
+  const flags = flagsFor(`127.0.0.1:${(peer.address() as AddressInfo).port}`)
   const ended = promisify(execFile)(node, [...SERVE, ...flags], { cwd, timeout: 60_000 })
-  const [socket] = (await Promise.race([once(zooKeeper, 'connection'), ended])) as [Socket]
+  const [socket] = (await Promise.race([once(peer, 'connection'), ended])) as [Socket]
   const [request] = (await once(socket, 'data')) as [Buffer]
   ended.child.kill('SIGKILL')
   await ended.catch(() => socket.destroy())
-  expect(String(request.readInt32BE()), '45', 'length of the first request to ZooKeeper')
+  return request
 }

@@ -1,18 +1,24 @@
-/** One connection, which runs one transaction at a time. It keeps no session state, so a pooler may be in between. */
+/** One connection, which runs one transaction at a time. A pooler may give each to another backend. */
 import { randomUUID } from 'node:crypto'
 import { connect, type Socket } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { ConnectionOptions } from 'node:tls'
 import pg from 'pg'
 import { passwordFor, transportsFor } from './credentials.ts'
-import { codeOf, Failure } from './errors.ts'
+import { codeOf, Failure, hasNoTls } from './errors.ts'
 import type { Address, Settings } from './settings.ts'
 
 /** SQL and its parameters. A buffer is sent in binary. */
 export type Statement = readonly [text: string, ...values: (string | Buffer)[]]
 export type Row = readonly (string | null)[]
 
+interface BackendKey {
+  readonly processID: number
+  readonly secretKey: number
+}
+
 const CANCEL_REQUEST = 80_877_102
-const CANCEL_MS = 1000
+const CANCEL = { attempts: 6, everyMs: 500 }
 const KEEPALIVE_MS = 30_000
 
 const ignore = (): void => undefined
@@ -24,6 +30,8 @@ export class Connection {
   onClose: () => void = ignore
   readonly #settings: Settings
   #client: pg.Client | undefined
+  /** The names of prepared statements, by their SQL. Undefined behind a pooler. */
+  #prepared: Map<string, string> | undefined
   #closedBy: Error | undefined
   #reject: ((error: Error) => void) | undefined
 
@@ -40,6 +48,10 @@ export class Connection {
     return this.#socket.bytesRead
   }
 
+  get #key(): BackendKey {
+    return this.#client as unknown as BackendKey
+  }
+
   get #socket(): Socket {
     return this.#client!.connection.stream as Socket
   }
@@ -47,15 +59,19 @@ export class Connection {
   /** Resolves the host's name again. It has no timeout, but `close` ends it. */
   async open(): Promise<void> {
     const [first = false, second] = await transportsFor(this.#settings, this.address)
-    await this.#logIn(first).catch((error: Error) => {
-      const hasNoTls = error.message.includes('does not support SSL')
-      if (second !== undefined && (hasNoTls || codeOf(error) === '28000')) return this.#logIn(second)
-      throw hasNoTls
-        ? new Failure('invalid', 'the server has no TLS. Turn it on there, or change sslmode')
-        : error
+    await this.#logIn(first).catch(async (error: unknown) => {
+      if (second === undefined || !(hasNoTls(error) || codeOf(error) === '28000')) throw error
+      await this.#logIn(second).catch((later: unknown) => {
+        // If the server refuses both ways, its reason for the preferred one says more.
+        throw hasNoTls(later) || codeOf(later) === codeOf(error) ? error : later
+      })
     })
     this.#client!.on('error', (error) => this.close(error))
+    // While a caller waits, its timeout keeps the process alive.
     this.#socket.unref()
+    // A pooler announces a process id of its own making.
+    const [rows] = await this.transact([['SELECT pg_backend_pid()']])
+    if (Number(rows![0]![0]) === this.#key.processID) this.#prepared = new Map()
   }
 
   async #logIn(ssl: ConnectionOptions | false): Promise<void> {
@@ -117,7 +133,6 @@ export class Connection {
       isUnconfirmed ||= routine === 'SyncRepWaitForLSN'
     }
     client.on('notice', onNotice)
-    this.#socket.ref()
     return new Promise<Row[][]>((resolve, reject) => {
       this.#reject = reject
       client.query({
@@ -127,7 +142,11 @@ export class Connection {
           results.push(rows)
           rows = []
         },
-        handleError: reject,
+        handleError: (error: Error) => {
+          // The server has skipped the rest of the messages, which may have prepared statements.
+          this.#prepared?.clear()
+          reject(error)
+        },
         handleReadyForQuery: () =>
           isUnconfirmed
             ? reject(
@@ -141,15 +160,20 @@ export class Connection {
     }).finally(() => {
       this.#reject = undefined
       client.off('notice', onNotice)
-      this.#socket.unref()
     })
   }
 
   #send(wire: pg.Connection, statements: readonly Statement[]): void {
     wire.stream.cork()
     for (const [text, ...values] of statements) {
-      wire.parse({ name: '', text: `${this.tag} ${text}`, types: [] }, true)
-      wire.bind({ values }, true)
+      const known = this.#prepared?.get(text)
+      const name = known ?? (this.#prepared === undefined ? '' : `s${this.#prepared.size}`)
+      if (known === undefined) {
+        if (name !== '') wire.close({ type: 'S', name }, true)
+        wire.parse({ name, text: `${this.tag} ${text}`, types: [] }, true)
+        this.#prepared?.set(text, name)
+      }
+      wire.bind({ statement: name, values }, true)
       wire.execute({}, true)
     }
     wire.sync()
@@ -163,26 +187,31 @@ export class Connection {
     this.#reject?.(reason)
     this.onClose()
     if (this.#client === undefined) return
-    if (this.#reject !== undefined && !this.#socket.destroyed) return this.#cancel()
+    if (this.#reject !== undefined && !this.#socket.destroyed) return void this.#cancel()
     this.#client.connection.end()
     this.#socket.destroy()
   }
 
   /** A backend that waits for a lock or a standby does not notice that its client has left, and would keep its slot. */
-  #cancel(): void {
-    const { processID, secretKey } = this.#client as unknown as { processID: number; secretKey: number }
+  async #cancel(): Promise<void> {
+    const { processID, secretKey } = this.#key
     const request = Buffer.alloc(16)
     for (const [index, value] of [request.length, CANCEL_REQUEST, processID, secretKey].entries())
       request.writeInt32BE(value, 4 * index)
     const { host, port } = this.address
-    const socket = host.startsWith('/')
-      ? connect(`${host}/.s.PGSQL.${port}`)
-      : connect(port, this.#socket.remoteAddress ?? host)
-    socket.on('error', ignore).unref().write(request)
-    // A pooler forwards the request only while the client is connected.
-    setTimeout(() => {
-      socket.destroy()
-      this.#socket.destroy()
-    }, CANCEL_MS).unref()
+    const target = host.startsWith('/')
+      ? { path: `${host}/.s.PGSQL.${port}` }
+      : { port, host: this.#socket.remoteAddress ?? host }
+    this.#client!.connection.once('readyForQuery', () => this.#socket.destroy())
+    // A pooler forwards the request only while the client is connected, and once the transaction has left its queue.
+    for (let left = CANCEL.attempts; left > 0 && !this.#socket.destroyed; left--) {
+      const signal = AbortSignal.timeout(CANCEL.attempts * CANCEL.everyMs)
+      connect({ ...target, signal })
+        .on('error', ignore)
+        .unref()
+        .write(request)
+      await sleep(CANCEL.everyMs, undefined, { ref: false })
+    }
+    this.#socket.destroy()
   }
 }

@@ -34,6 +34,10 @@ export function codeOf(error: unknown): string {
   return (error as { code?: string }).code ?? ''
 }
 
+export function hasNoTls(error: unknown): boolean {
+  return (error as Error).message.includes('does not support SSL')
+}
+
 export function refusalOf(error: unknown): Refusal | undefined {
   if (codeOf(error) === '25006') return 'millrace: read-only'
   if (codeOf(error) !== '22P02') return undefined
@@ -61,6 +65,7 @@ interface Names {
 
 export function explain(error: unknown, { user, database, schema }: Names): readonly [Code, string] {
   if (error instanceof Failure) return [error.code, error.message]
+  if (hasNoTls(error)) return ['invalid', 'the server has no TLS. Turn it on there, or change sslmode']
   const refusal = refusalOf(error)
   if (refusal !== undefined) return REFUSALS[refusal]
   const state = stateOf(error)
@@ -68,7 +73,9 @@ export function explain(error: unknown, { user, database, schema }: Names): read
   const grant =
     (error as { routine?: string }).routine === 'CheckMyDatabase'
       ? `GRANT CONNECT ON DATABASE "${database}" TO "${user}"`
-      : `GRANT USAGE ON SCHEMA "${schema}" TO "${user}"; GRANT SELECT, INSERT, UPDATE, DELETE ON "${schema}".objects TO "${user}"`
+      : /\bobjects\b/.test((error as Error).message)
+        ? `GRANT SELECT, INSERT, UPDATE, DELETE ON "${schema}".objects TO "${user}"`
+        : `GRANT USAGE ON SCHEMA "${schema}" TO "${user}"`
   const remedies: [RegExp, Code, string][] = [
     [
       /^28P01$/,

@@ -46,6 +46,7 @@ export interface PostgresOptions {
   ) => Promise<T>
 }
 
+/** Reading a small row takes about as long as reading 16 KiB of a large one. */
 const PACE = { intervalMs: 0, recordCost: 16 * 1024 }
 /** `pg` receives bytes as one string of hex digits, and decoding a long one would block the event loop. */
 const READ_BYTES = 1024 * 1024
@@ -155,7 +156,8 @@ function inspector(table: Table, attempt: Attempt): Omit<PostgresStore['database
         // Without pg_monitor, a role sees that a standby is connected, but not its state.
         const standbys = `SELECT FROM pg_stat_replication WHERE current_setting('synchronous_standby_names') <> ''
           AND coalesce(sync_state, 'sync') IN ('sync', 'quorum')`
-        const sizes = `SELECT pg_total_relation_size('${table.name}'), sum(octet_length(body)) FROM ${table.name}`
+        const sizes = `SELECT pg_total_relation_size('${table.name}'), sum(octet_length(body))
+          FROM ${table.name} WHERE name > ''`
         const [[tableBytes, liveBytes] = []] = await table.select([sizes], call)
         return {
           hasSynchronousStandby: (await table.query([standbys], call)).length > 0,

@@ -2,13 +2,13 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Connection, type Row, type Statement } from './connection.ts'
 import { codeOf, explain, refusalOf } from './errors.ts'
-import type { Address, Settings } from './settings.ts'
+import type { Settings } from './settings.ts'
 import { closingAfter, Watchdog } from './watchdog.ts'
 
 /** The watchdog has the eighth. */
 const SIZE_MAX = 7
-/** Only urgent transactions may use the last ones. */
-const RESERVED = 2
+/** Urgent and ordinary transactions may each use so many. So uploads cannot starve the journal, nor the reverse. */
+const SHARE = 5
 /** These stay open when idle, because the server may refuse new ones later. */
 const SIZE_KEPT = 3
 const IDLE_MS = 30_000
@@ -29,6 +29,12 @@ interface Waiter extends Request {
   reject(error: unknown): void
 }
 
+interface Choice {
+  readonly connection: Connection
+  /** 0 if the URL has only one host. */
+  readonly timeline: number
+}
+
 export class Pool {
   readonly #settings: Settings
   readonly #timelineOf: (connection: Connection) => Promise<number>
@@ -40,19 +46,24 @@ export class Pool {
   readonly #retired = new WeakSet<Connection>()
   readonly #urgent = new Set<Waiter>()
   readonly #ordinary = new Set<Waiter>()
-  #primary: Address | undefined
+  #primary: Choice | undefined
   #opening: readonly Connection[] = []
   #connectMs = FIRST_CONNECT_MS
   #growthPause: NodeJS.Timeout | undefined
   /** The last attempt to add a connection has failed. */
   #isCapped = false
   #resets = 0
+  #wasUrgent = false
+  #isSeekingSuccessor = false
 
   /** `timelineOf` rejects unless the server is writable. */
   constructor(settings: Settings, timelineOf: (connection: Connection) => Promise<number>) {
     this.#settings = settings
     this.#timelineOf = timelineOf
-    this.#watchdog = new Watchdog(settings, () => this.reset())
+    this.#watchdog = new Watchdog(settings, {
+      onLoss: () => this.reset(),
+      onDelay: () => void this.#seekSuccessor(),
+    })
   }
 
   /** The signal ends only the wait for a connection. A transaction keeps its slot to its end, so backends cannot pile up. */
@@ -123,14 +134,19 @@ export class Pool {
   }
 
   #dispatch(): void {
-    for (const waiter of this.#urgent) if (!this.#serve(this.#urgent, waiter)) break
-    let ordinary = [...this.#busy.values()].filter(({ isUrgent }) => isUrgent !== true).length
-    const share = Math.min(SIZE_MAX - RESERVED, this.#isCapped ? Math.max(1, this.#size - 1) : SIZE_MAX)
-    for (const waiter of this.#ordinary) {
-      if (ordinary >= share || !this.#serve(this.#ordinary, waiter)) break
-      ordinary++
+    const share = Math.min(SHARE, this.#isCapped ? Math.max(1, this.#size - 1) : SHARE)
+    let isShort = false
+    // The kinds take turns, because there may be only one connection.
+    for (const isUrgent of [!this.#wasUrgent, this.#wasUrgent]) {
+      const queue = isUrgent ? this.#urgent : this.#ordinary
+      let used = [...this.#busy.values()].filter((one) => (one.isUrgent === true) === isUrgent).length
+      for (const waiter of queue) {
+        if (used >= share || !this.#serve(queue, waiter)) break
+        this.#wasUrgent = isUrgent
+        used++
+      }
+      isShort ||= queue.size > 0 && used < SHARE
     }
-    const isShort = this.#urgent.size > 0 || (this.#ordinary.size > 0 && ordinary < SIZE_MAX - RESERVED)
     const mayGrow = this.#size === 0 || (this.#size < SIZE_MAX && this.#growthPause === undefined)
     if (isShort && mayGrow && this.#opening.length === 0) void this.#grow()
   }
@@ -147,11 +163,13 @@ export class Pool {
   async #grow(): Promise<void> {
     const resets = this.#resets
     const addresses =
-      this.#primary === undefined || this.#size === 0 ? this.#settings.addresses : [this.#primary]
+      this.#primary === undefined || this.#size === 0
+        ? this.#settings.addresses
+        : [this.#primary.connection.address]
     this.#opening = addresses.map((address) => new Connection(this.#settings, address))
     try {
-      const connection = await this.#choose(this.#opening)
-      if (!connection.isClosed) this.#add(connection)
+      const choice = await this.#choose(this.#opening)
+      if (!choice.connection.isClosed) this.#add(choice)
     } catch (error) {
       if (resets === this.#resets) this.#onRefusal(error)
     }
@@ -159,8 +177,9 @@ export class Pool {
     this.#dispatch()
   }
 
-  #add(connection: Connection): void {
-    this.#primary = connection.address
+  #add(choice: Choice): void {
+    const { connection } = choice
+    this.#primary = choice
     this.#connectMs = CONNECT_MS
     this.#isCapped = false
     connection.onClose = () => {
@@ -185,14 +204,30 @@ export class Pool {
     }, GROWTH_PAUSE_MS).unref()
   }
 
+  /** A primary whose synchronous standby has been promoted still answers, but never commits again. */
+  async #seekSuccessor(): Promise<void> {
+    const primary = this.#primary
+    const others = this.#settings.addresses.filter((address) => address !== primary?.connection.address)
+    if (primary === undefined || others.length === 0 || this.#isSeekingSuccessor) return
+    this.#isSeekingSuccessor = true
+    const candidates = others.map((address) => new Connection(this.#settings, address))
+    // Normally no other host is writable.
+    const other = await this.#choose(candidates).catch(() => undefined)
+    this.#isSeekingSuccessor = false
+    other?.connection.close()
+    if (other === undefined || other.timeline <= (this.#primary?.timeline ?? Infinity)) return
+    this.reset()
+    for (const connection of this.#busy.keys()) connection.close()
+  }
+
   /** Opens all, and keeps the writable one with the highest timeline. Another may be an old primary that has come back. */
-  async #choose(candidates: readonly Connection[]): Promise<Connection> {
+  async #choose(candidates: readonly Connection[]): Promise<Choice> {
     const timeoutMs = Number(this.#settings.parameters.connect_timeout) * 1000 || this.#connectMs
     const timelines = candidates.map(() => -1)
     const attempts = candidates.map((connection, index) =>
       closingAfter(timeoutMs, connection, async () => {
         await connection.open()
-        timelines[index] = candidates.length === 1 ? 0 : await this.#timelineOf(connection)
+        timelines[index] = this.#settings.addresses.length === 1 ? 0 : await this.#timelineOf(connection)
       }),
     )
     await Promise.any(attempts).catch(({ errors }: AggregateError) => {
@@ -201,8 +236,9 @@ export class Pool {
       throw lasting ?? errors.find((error) => refusalOf(error) === undefined) ?? errors[0]
     })
     await Promise.race([Promise.allSettled(attempts), sleep(OTHER_HOSTS_MS, undefined, { ref: false })])
-    const best = candidates[timelines.indexOf(Math.max(...timelines))]!
+    const timeline = Math.max(...timelines)
+    const best = candidates[timelines.indexOf(timeline)]!
     for (const connection of candidates) if (connection !== best) connection.close()
-    return best
+    return { connection: best, timeline }
   }
 }

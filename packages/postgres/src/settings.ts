@@ -113,6 +113,10 @@ function parseQuery(query: string): Parameters {
 }
 
 function check(parameters: Parameters): void {
+  // After a wrong separator, the password is part of a value that messages quote.
+  const { user, dbname, host, options, application_name: application } = parameters
+  if (user?.includes(':') === true || /password=/i.test([user, dbname, host, options, application].join()))
+    throw invalid(`is malformed. ${FORM}`)
   for (const [name, choices] of Object.entries(CHOICES)) {
     const value = parameters[name as keyof Parameters]
     if (value !== undefined && !choices.includes(value))

@@ -1,4 +1,4 @@
-/** The table of objects: its creation, its identity, and the check that ends each transaction on it. */
+/** The table of objects: its creation, its identity, and the check that begins each transaction on it. */
 import type { Row, Statement } from './connection.ts'
 import { codeOf, Failure, NO_TABLE } from './errors.ts'
 import { Pool, type Request } from './pool.ts'
@@ -22,6 +22,9 @@ const READ_COMMITTED: Statement = [`SET transaction_isolation = 'read committed'
 /** Both last until the end of the commit. `Connection` needs to see its warnings. */
 const DURABLE = `set_config('client_min_messages', 'warning', true),
   CASE current_setting('synchronous_commit') WHEN 'remote_apply' THEN '' ELSE set_config('synchronous_commit', 'on', true) END`
+
+/** The statistics never know the newest names. The planner would expect few, and sort or scan them all for each call. */
+const USE_INDEX = `set_config('enable_sort', 'off', true), set_config('enable_seqscan', 'off', true)`
 
 /** The timeline of the last checkpoint alone would be the old one for minutes after a promotion. */
 const TIMELINE = [
@@ -77,18 +80,18 @@ export class Table {
 
   /** Finds no rows if there is no table yet. */
   async select(statement: Statement, call: Call): Promise<Row[]> {
-    return this.#isReady || (await this.#find(call)).table !== '' ? this.query(statement, call) : []
+    return this.#isReady || (await this.#find(call)).table !== '' ? this.#access(statement, call) : []
   }
 
   /** Creates the table if there is none yet. */
   async insert(statement: Statement, call: Call): Promise<Row[]> {
     if (!this.#isReady && (await this.#find(call)).table === '') await this.#create(call)
-    return this.query(statement, call)
+    return this.#access(statement, call)
   }
 
-  /** The check comes last, when the statement's lock keeps the table from being replaced. */
+  /** For a statement that does not use the table. */
   async query(statement: Statement, call: Call): Promise<Row[]> {
-    return (await this.#pool.transact([READ_COMMITTED, statement, this.#check(call)], call))[1]!
+    return (await this.#pool.transact([READ_COMMITTED, this.#check(call), statement], call))[2]!
   }
 
   async server(request: Request): Promise<Server> {
@@ -104,6 +107,13 @@ export class Table {
 
   close(): void {
     this.#pool.close()
+  }
+
+  /** Naming the table locks it, so it cannot be replaced between the check and the statement. */
+  async #access(statement: Statement, call: Call): Promise<Row[]> {
+    const [text, ...values] = this.#check(call)
+    const check: Statement = [`WITH locked AS (SELECT FROM ${this.name}) ${text}, ${USE_INDEX}`, ...values]
+    return (await this.#pool.transact([READ_COMMITTED, check, statement], call))[2]!
   }
 
   /** Plain SQL cannot raise an error, so this casts the reason to a number. */
@@ -160,15 +170,13 @@ export class Table {
         ALTER TABLE ${this.name} ALTER body SET STORAGE EXTERNAL, ALTER body SET STATISTICS 0;
       END IF;
     END $$`
-    await this.#pool
-      .transact([READ_COMMITTED, this.#check(call), [create]], call)
-      .catch((error: Error & { where?: string }) => {
-        if (codeOf(error) !== '42501') throw error
-        const remedy = error.where?.includes('CREATE SCHEMA')
-          ? `GRANT CREATE ON DATABASE "${database}" TO "${user}", or: CREATE SCHEMA "${schema}" AUTHORIZATION "${user}"`
-          : `GRANT USAGE, CREATE ON SCHEMA "${schema}" TO "${user}"`
-        throw new Failure('denied', `${error.message}. Run: ${remedy}`)
-      })
+    await this.query([create], call).catch((error: Error & { where?: string }) => {
+      if (codeOf(error) !== '42501') throw error
+      const remedy = error.where?.includes('CREATE SCHEMA')
+        ? `GRANT CREATE ON DATABASE "${database}" TO "${user}", or: CREATE SCHEMA "${schema}" AUTHORIZATION "${user}"`
+        : `GRANT USAGE, CREATE ON SCHEMA "${schema}" TO "${user}"`
+      throw new Failure('denied', `${error.message}. Run: ${remedy}`)
+    })
     seen.add(url)
   }
 }

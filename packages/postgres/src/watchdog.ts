@@ -48,18 +48,25 @@ interface Watched {
   misses: number
 }
 
+interface Events {
+  /** Connections are about to be closed. */
+  onLoss(): void
+  /** A transaction is slow, but not lost. */
+  onDelay(): void
+}
+
 export class Watchdog {
   readonly #settings: Settings
-  readonly #onLoss: () => void
+  readonly #events: Events
   readonly #watched = new Set<Watched>()
   #timer: NodeJS.Timeout | undefined
   #probe: Connection | undefined
   #pauseMs = 0
   #answers = 0
 
-  constructor(settings: Settings, onLoss: () => void) {
+  constructor(settings: Settings, events: Events) {
     this.#settings = settings
-    this.#onLoss = onLoss
+    this.#events = events
   }
 
   /** Closes the connection if its transaction is lost. */
@@ -103,6 +110,7 @@ export class Watchdog {
     this.#probe = undefined
     this.#pauseMs = SUSPECT_MS
     const silent = suspects.filter((one) => this.#watched.has(one) && one.silentMs >= SUSPECT_MS)
+    if (silent.length === 0) return
     if (Array.isArray(found))
       for (const one of silent) {
         if (found.some((query) => query.startsWith(one.connection.tag)))
@@ -112,13 +120,13 @@ export class Watchdog {
     const lost = silent.filter(
       (one) => found === 'down' || one.misses > 2 || one.silentMs > UNCONFIRMED_MS_MAX,
     )
-    if (lost.length === 0) return
+    if (lost.length === 0) return this.#events.onDelay()
     // Transactions that began later would otherwise wait for a probe of their own.
     const all =
       found === 'down'
         ? [...this.#watched].filter(({ connection }) => connection.address === probe.address)
         : lost
-    this.#onLoss()
+    this.#events.onLoss()
     for (const { connection } of all) connection.close(silence())
   }
 

@@ -1,0 +1,150 @@
+/** The table's creation, its identity, and what calls cost. */
+import { deepStrictEqual, notStrictEqual, ok, strictEqual } from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
+import { join } from 'node:path'
+import { until } from '../../suite.ts'
+import { allFail, backends, BODY, type Cases, fails, times } from './fixture.ts'
+
+const SCHEMAS = `SELECT count(*) FROM pg_namespace WHERE nspname = 'millrace'`
+const MIB = 1024 * 1024
+
+export const TABLE: Cases = {
+  'table: only a create makes it, also in a race at serializable': async ({ server, store, open, url }) => {
+    await server.sql('ALTER ROLE app SET default_transaction_isolation = serializable')
+    const { table, run } = await store.database.server()
+    const pinned = store.database.on(run)
+    strictEqual(table, '')
+    strictEqual(await pinned.read('a'), undefined)
+    deepStrictEqual(await Array.fromAsync(pinned.list('')), [])
+    await pinned.remove('a')
+    strictEqual(await store.database.lastCreatedMs(''), undefined)
+    deepStrictEqual(await store.database.health(), {
+      hasSynchronousStandby: false,
+      tableBytes: 0,
+      liveBytes: 0,
+    })
+    await allFail(store.database.on('another'), 'restarted')
+    strictEqual(await server.sql(SCHEMAS), '0')
+    const founders = await times(8, () => open(url))
+    await Promise.all(founders.map((one) => one.read('a')))
+    for (let round = 0; round < 20; round++) {
+      const results = await Promise.all(founders.map((one) => one.create(`n${round}`, BODY)))
+      strictEqual(results.filter((result) => result === 'created').length, 1)
+    }
+    await allFail(pinned, 'restarted')
+  },
+
+  'table: a restart or TRUNCATE ends a run, also between two pages': async ({ server, store }) => {
+    await store.create('a', BODY)
+    await server.sql(`INSERT INTO millrace.objects (name, body) SELECT 'n' || generate_series(1, 1500), ''`)
+    const before = await store.database.server()
+    const pinned = store.database.on(before.run)
+    const listing = pinned.list('')
+    await listing[Symbol.asyncIterator]().next()
+    await server.restart()
+    await fails(Array.fromAsync(listing), 'restarted')
+    await allFail(pinned, 'restarted')
+    strictEqual(await server.sql(`SELECT name FROM millrace.objects WHERE name NOT LIKE 'n%'`), 'a')
+    const after = await store.database.server()
+    deepStrictEqual({ ...after, run: before.run }, before)
+    deepStrictEqual(await store.database.on(after.run).read('a'), BODY[0])
+    // The read arrives before TRUNCATE commits.
+    const truncated = server.sql('TRUNCATE millrace.objects; SELECT pg_sleep(2)')
+    await until(
+      'it is locked',
+      async () => (await server.sql(`SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'`)) !== '',
+    )
+    await allFail(store.database.on(after.run), 'restarted')
+    await truncated
+  },
+
+  'table: it is unavailable until a dump is restored completely': async ({ server, store, open, url }) => {
+    await store.create('a', BODY)
+    const before = await store.database.server()
+    const dump = join(server.data, 'dump')
+    await server.run('pg_dump', ['-Fc', '-f', dump, server.url])
+    await server.sql('DROP SCHEMA millrace CASCADE')
+    for (const one of [store, await open(url)]) await allFail(one, 'unavailable', /dump/)
+    strictEqual(await server.sql(SCHEMAS), '0')
+    for (const section of ['pre-data', 'data', 'post-data']) {
+      await fails(store.database.server(), 'unavailable', /dump/)
+      await server.run('pg_restore', ['--section', section, '-d', server.url, dump])
+      await allFail(store.database.on(before.run), 'restarted')
+    }
+    notStrictEqual((await store.database.server()).table, before.table)
+    deepStrictEqual(await store.read('a'), BODY[0])
+  },
+
+  'table: ranges, sizes and times': async ({ server, store }) => {
+    await server.sql('ALTER ROLE app SET bytea_output = escape')
+    const body = randomBytes(3 * MIB)
+    const fromMs = Date.now()
+    await store.create('d/a', [body.subarray(0, 5), body.subarray(5)])
+    const toMs = Date.now()
+    ok((await store.read('d/a'))?.equals(body))
+    for (const [from, to] of [
+      [1, MIB + 2],
+      [MIB, 2 * MIB],
+      [5, 2 ** 53],
+      [2 ** 40, 2 ** 41],
+    ] as const)
+      ok((await store.read('d/a', { from, to }))?.equals(body.subarray(from, to)))
+    await store.create('d/empty', [])
+    await store.create('d/a', BODY)
+    await store.create('e', [Buffer.alloc(MIB)])
+    const atMs = (await store.database.lastCreatedMs('d/'))!
+    ok(atMs >= fromMs && atMs <= toMs)
+    const { liveBytes, tableBytes } = await store.database.health()
+    strictEqual(liveBytes, 4 * MIB)
+    ok(tableBytes > liveBytes, 'the zeros are not compressed')
+  },
+
+  'table: a listing reads each row once and no body, and removals share commits': async ({
+    server,
+    store,
+  }) => {
+    await server.configure({ autovacuum: 'off' })
+    await store.create('d/big', [randomBytes(MIB)])
+    await server.sql(`INSERT INTO millrace.objects (name, body) SELECT 'd/' || generate_series(0, 9999), ''`)
+    const counts = async (): Promise<number[]> => {
+      store.close()
+      await until('the backends have reported', async () => (await backends(server)) === 0)
+      const text = `SELECT seq_tup_read + idx_tup_fetch, toast_blks_hit + toast_blks_read, txid_current()
+        FROM pg_stat_user_tables JOIN pg_statio_user_tables USING (relid)`
+      return (await server.sql(text)).split('|').map(Number)
+    }
+    const before = await counts()
+    strictEqual((await Array.fromAsync(store.list('d/'))).length, 10_001)
+    const listed = await counts()
+    ok(listed[0]! - before[0]! < 11_000, `${listed[0]} rows were read`)
+    strictEqual(listed[1], before[1])
+    await times(10_000, (index) => store.remove(`d/${index}`))
+    ok((await counts())[2]! - listed[2]! < 20)
+    deepStrictEqual(await Array.fromAsync(store.list('')), [{ name: 'd/big', bytes: MIB }])
+  },
+
+  'table: vacuum frees space for reuse, however few of the rows are dead': async ({ server, store }) => {
+    // With these settings, only the table's own options start a vacuum.
+    await server.configure({
+      autovacuum_naptime: 1,
+      autovacuum_vacuum_scale_factor: 100,
+      autovacuum_vacuum_insert_threshold: -1,
+    })
+    const body = [randomBytes(16 * MIB)]
+    await store.create('kept', body)
+    await server.sql('VACUUM millrace.objects')
+    const vacuums = `SELECT pg_stat_get_autovacuum_count(reltoastrelid) FROM pg_class WHERE relname = 'objects'`
+    for (let round = 0; round < 3; round++) {
+      await store.create('a', body)
+      const before = await server.sql(vacuums)
+      await store.remove('a')
+      store.close()
+      await until('vacuum has run', async () => (await server.sql(vacuums)) !== before, {
+        everyMs: 500,
+        timeoutMs: 30_000,
+      })
+    }
+    const { tableBytes } = await store.database.health()
+    ok(tableBytes > 32 * MIB && tableBytes < 40 * MIB, `${tableBytes} bytes`)
+  },
+}
