@@ -265,12 +265,13 @@ const PARTS: Readonly<Record<string, Part>> = {
   },
   'object-stores': {
     about:
-      'the acceptance suite, error messages and access rights against MinIO, SeaweedFS and HDFS, and the probe against rclone',
-    peers: ['minio', 'rclone', 'seaweedfs', 'tinyproxy', 'hadoop'],
+      'the acceptance suite, error messages and access rights against MinIO, SeaweedFS, HDFS and PostgreSQL, and the probe against rclone',
+    peers: ['minio', 'rclone', 'seaweedfs', 'tinyproxy', 'hadoop', 'postgresql'],
     steps: [
       ['interop/object-stores/s3.ts'],
       ['interop/object-stores/s3-setups.ts'],
       ['interop/object-stores/hdfs.ts'],
+      ['interop/object-stores/postgres.ts'],
       ['interop/object-stores/rights.ts'],
     ],
   },
