@@ -12,6 +12,7 @@ import type { World } from '../../testing/sim/world.ts'
 import { backUpCluster } from '../backup/cluster/backup.ts'
 import { backUp } from '../backup/server/run.ts'
 import { convertStore } from '../convert.ts'
+import { withCluster } from '../repair/chunk-losses.ts'
 import { restoreToCluster, restoreToServer } from '../restore/restore.ts'
 import { verifyCluster } from '../verify/cluster/verify.ts'
 import type { StorageOptions } from './storage.ts'
@@ -149,3 +150,13 @@ scene(
     strictEqual(world.bucket(url).objects.size, 0)
   },
 )
+
+scene("a copy cannot accept losses in the original's bucket", async (world) => {
+  await write(world, 0, 's3://chunks')
+  await convert(world)
+  databaseOf(world, 'copy').restart({}, databaseOf(world, 'app').objects)
+  await rejects(
+    withCluster(storage(world, 'copy', 's3://chunks'), async () => undefined),
+    /is a copy of/,
+  )
+})

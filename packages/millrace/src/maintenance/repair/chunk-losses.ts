@@ -5,6 +5,7 @@ import type { OnProgress } from '../../base/progress.ts'
 import { blockingZstd } from '../../base/zstd.ts'
 import { CutView } from '../verify/cluster/view.ts'
 import { type HeldCut, takeCut } from '../cluster/cut.ts'
+import { requireOriginal } from '../cluster/peers.ts'
 import { openStorage, type StorageOptions } from '../cluster/storage.ts'
 import { decodeRecord } from '../../controller/records/codec.ts'
 import { STREAM_CODEC } from '../../controller/stream/codec.ts'
@@ -96,6 +97,8 @@ export async function withCluster<T>(
   let source: HeldCut | undefined
   try {
     source = await takeCut(storage)
+    // A copy of the database must not change the original's bucket.
+    if (storage.objects.store.bucket !== undefined) await requireOriginal(storage, source.cut.roster)
     const view = new CutView(source, options.onProgress ?? (() => undefined))
     return await use({
       host: options.host,

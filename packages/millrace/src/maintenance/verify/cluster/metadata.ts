@@ -50,7 +50,7 @@ export async function checkMetadata(storage: Storage, findings: Findings): Promi
           `${url} has no cluster. Check ${objects.store.database ? '--cluster' : '--archive and any mount'}`,
         )
       : new ClusterError(
-          `${url} has no cluster. For the archive of a single server, pass that server's --data`,
+          `${url} has no cluster. Check --cluster. For the archive of a single server, pass that server's --data`,
         )
   const identity = await readIdentity(objects).catch((error: unknown) => {
     if (!(error instanceof ClusterError)) throw error

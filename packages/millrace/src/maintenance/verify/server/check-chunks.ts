@@ -1,7 +1,7 @@
 /** Checks chunks by their names, in the archive or the backup of either kind of store. It sends only reads and listings. */
 import { ByteBudget } from '../../../base/concurrency/byte-budget.ts'
 import { inParallel } from '../../../base/concurrency/queues.ts'
-import type { ByteRange } from '../../../base/object-store.ts'
+import { type ByteRange, showObject } from '../../../base/object-store.ts'
 import type { OnProgress } from '../../../base/progress.ts'
 import {
   CHUNK_BLOCK_BYTES,
@@ -105,7 +105,14 @@ export async function loadChunk(
   const isAccepted = (await readLoss(objects, object)) !== undefined
   return {
     blocks,
-    fault: { name, object, problem, message: `${objects.store.url}/${object} ${what}`, ranges, isAccepted },
+    fault: {
+      name,
+      object,
+      problem,
+      message: `${showObject(objects.store.url, object)} ${what}`,
+      ranges,
+      isAccepted,
+    },
   }
 }
 
