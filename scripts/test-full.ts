@@ -155,6 +155,12 @@ const PARTS: Readonly<Record<string, Part>> = {
     peers: ['kafka-java', 'kafka-python', 'kafka-go', 'kcat', 'minio'],
     steps: [[QUEUES], [QUEUES, '--cluster']],
   },
+  'postgres-tools': {
+    about:
+      'every command on PostgreSQL with and without a bucket, bad input, copies of the database, and its password',
+    peers: ['postgresql'],
+    steps: [['interop/postgres/tools.ts']],
+  },
   'deploy-postgres': {
     about: "npm run cluster, the chart's probes and the guide's commands on PostgreSQL",
     peers: ['postgresql', 'helm'],
