@@ -87,8 +87,14 @@ async function checkTools(cli: Operator, server: Postgres, hasBucket: boolean): 
   if (hasBucket) rmSync(`${bucket}/${chunk}`)
   else await sql(server, `DELETE FROM ${name}.objects WHERE name = '${chunk}'`)
   match(await cli.run(['verify', ...storage], { status: 1 }), /streams\/\S+ in postgres:.* is missing/)
-  const repair = adviceIn(await cli.run(['repair', ...storage], { status: 1 }), 'repair .*--from')
-  match(await cli.run(repair.with(-1, backups), { env }), /No damage is left/)
+  const repair = adviceIn(await cli.run(['repair', ...storage], { status: 1 }), 'repair')
+  match(
+    await cli.run(
+      repair.map((word) => word.replace('BACKUP', backups)),
+      { env },
+    ),
+    /No damage is left/,
+  )
   await cli.run(['user', 'add', 'ada', '--generate', ...storage])
   match(await cli.run(['user', 'list'], { env: variables }), /ada/)
   console.log(`ok   ${name}: backup, verify, inspect, repair and users`)
