@@ -35,7 +35,7 @@ export interface Backend extends CallerBackend {
   /** Undefined if the store has no archive. It checks no rights. */
   readonly archive:
     | {
-        readonly store: Pick<ObjectStore, 'sign'>
+        readonly store: Pick<ObjectStore, 'sign' | 'database'>
         /** The first few chunks that end after the offset, ascending. Rejects with `data-loss` if the container is corrupt. */
         chunksOf(segment: string, after: number, signal: AbortSignal): Promise<readonly ArchivedChunk[]>
       }

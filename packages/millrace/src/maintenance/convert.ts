@@ -79,7 +79,7 @@ export interface ConvertOptions {
   /** `archive` uploads the events that are not archived yet. `journal` copies the bytes that cannot be archived. */
   readonly onProgress?: (step: 'archive' | 'journal', doneBytes: number, totalBytes: number) => void
   /** A request has failed, and is retried. */
-  readonly onRetry?: (error: Error) => void
+  readonly onRetry?: ((error: Error) => void) | undefined
 }
 
 export interface Converted {

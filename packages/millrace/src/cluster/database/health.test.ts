@@ -16,7 +16,7 @@ test('database health: one node has the metrics, and any node has the status', a
     const [a, b] = [await cluster.start('a'), await cluster.start('b')]
     const samplesOf = async (server: typeof a): Promise<number> =>
       (await new Metrics(server).collect()).flatMap(({ name, samples }) =>
-        name.startsWith('database_') ? samples : [],
+        name.startsWith('database_') ? [...samples] : [],
       ).length
     await world.sleep(3000)
     deepStrictEqual([await samplesOf(a), await samplesOf(b)], [3, 0])
