@@ -26,8 +26,9 @@ export async function backUpTo(
   host: Host,
   to: string = BACKUPS,
   archive: string = CLUSTER_ARCHIVE,
+  backend: string = cluster.backend,
 ): Promise<number> {
-  return (await backUpCluster({ host, archive, cluster, to, keep: 100 })).number
+  return (await backUpCluster({ host, archive, cluster: { backend }, to, keep: 100 })).number
 }
 
 /** Restores on the machine `name`, into the archive `s3://NAME`. */

@@ -64,6 +64,11 @@ const FEATURES = {
   'restored old sources': [0.5, 'mirrors'],
   crashes: [0.5],
   'wrong clocks': [0.7, 'cluster'],
+  /** The cluster's journals are in a database. */
+  database: [0.5, 'cluster'],
+  'a bucket beside the database': [0.5, 'database'],
+  /** The database loses its last commits. The application's client stays open. */
+  rollbacks: [0.8, 'database'],
 } as const
 
 export type Feature = keyof typeof FEATURES

@@ -3,6 +3,7 @@ import { fail } from 'node:assert/strict'
 import { isMillraceError } from '../../client/errors.ts'
 import type { SimRandom } from '../../testing/sim/sim-random.ts'
 import type { World } from '../../testing/sim/world.ts'
+import type { Standby } from '../mirrors/sim-sites.ts'
 import { drawFeatures, type Feature } from './features.ts'
 import { Ledger } from './ledger.ts'
 import type { Copy, Feed, Progress, View } from './model.ts'
@@ -64,8 +65,9 @@ export interface Work {
 
 export type Shape = Pick<Feed, 'streams' | 'partitions' | 'isSealed'>
 
-/** The model's part of a backup. */
+/** The model's part of a backup, or of a standby that has fallen behind. */
 export interface Backup {
+  readonly standby?: Standby
   /** A stream that moves to the other site before the first restore. */
   readonly oldSource: string | undefined
   readonly site: Site
@@ -115,7 +117,9 @@ export class Run {
       const isCluster = this.has('cluster') && name === cluster
       return new Site(world, name, {
         isCluster,
-        keepsClient: this.has('connected clients'),
+        database: isCluster && this.has('database') ? `postgres://${name}/app` : undefined,
+        hasBucket: isCluster && this.has('a bucket beside the database'),
+        keepsClient: this.has('connected clients') || (isCluster && this.has('rollbacks')),
         defaultKind: this.has('a plain default') ? 'plain' : 'metadata',
         hasArchive: this.has('archive'),
         hasUsers: isCluster && this.has('users'),

@@ -10,7 +10,7 @@ import { COMBINED_BUGS } from './planted-bugs.ts'
 import { ACTIONS, COMBINED, playCombined } from './scenario.ts'
 
 /** Cheap seeds that together cover every feature, action and effect. */
-const SEEDS = [30, 45, 52, 60, 61, 322, 1005, 1012, 1031, 1053, 1063, 1103, 1104, 1106, 1140]
+const SEEDS = [4, 30, 45, 46, 52, 60, 61, 322, 1005, 1012, 1031, 1053, 1063, 1103, 1104, 1106, 1140]
 
 /** An action proves nothing unless these follow from it. */
 const EFFECTS = [
@@ -75,6 +75,9 @@ const EFFECTS = [
   'a backup of an older history is refused',
   'a reader stays connected through a restore',
   'a restored old source is fenced',
+  ...['with', 'without'].map((form) => `a database ${form} a bucket is rolled back`),
+  'a source is rolled back',
+  'a mirror is rolled back',
   'a stream expires',
   'work continues after an accepted loss',
   'a user is added',

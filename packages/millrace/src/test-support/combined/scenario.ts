@@ -13,6 +13,7 @@ import type { World } from '../../testing/sim/world.ts'
 import { CLOCKS } from './actions/clocks.ts'
 import { ACTIVE_ACTIVE } from './actions/active-active.ts'
 import { useConditions } from './actions/conditions.ts'
+import { DATABASE } from './actions/database.ts'
 import { DELETIONS } from './actions/deletions.ts'
 import { expireStreams } from './actions/expiry.ts'
 import { FAILURES } from './actions/failures.ts'
@@ -48,6 +49,7 @@ export const ACTIONS: Actions = {
   ...PROTECTION,
   ...KINDS,
   ...ACTIVE_ACTIVE,
+  ...DATABASE,
 }
 export const COMBINED: SimulationOptions = { command: 'npm run sim -- combined', limitMs: 7 * DAY_MS }
 
@@ -146,7 +148,7 @@ async function finish(run: Run): Promise<void> {
   await run.passTime(26 * HOUR_MS)
   for (const feed of run.feeds) for (const site of run.sitesOf(feed)) await checkExpiry(run, site, feed)
   await checkAll()
-  if (run.has('restores')) for (const site of run.sites) await backUp(run, site)
+  if (run.has('restores') || run.has('rollbacks')) for (const site of run.sites) await backUp(run, site)
   for (const site of run.sites) await site.close()
 }
 

@@ -37,6 +37,9 @@ export interface SiteOptions {
   readonly hasArchive: boolean
   readonly hasUsers: boolean
   readonly containers: number
+  readonly database?: string | undefined
+  /** Whether a cluster on a database keeps its chunks in a bucket. */
+  readonly hasBucket?: boolean
   readonly keepsClient?: boolean
   readonly defaultKind?: DefaultKind
 }
@@ -48,7 +51,11 @@ export class Site extends SimSite {
   users: readonly string[] = []
   readonly #usersOf: WeakMap<UserStorage, string | undefined>
 
-  constructor(world: World, name: string, { isCluster, hasArchive, hasUsers, ...settings }: SiteOptions) {
+  constructor(
+    world: World,
+    name: string,
+    { isCluster, hasArchive, hasUsers, hasBucket, ...settings }: SiteOptions,
+  ) {
     const usersOf = new WeakMap<UserStorage, string | undefined>()
     const logins: LoginSource = {
       async open({ storage }) {
@@ -58,8 +65,9 @@ export class Site extends SimSite {
       },
     }
     const listen = { kafka: { address: { host: '0.0.0.0', port: KAFKA_PORT } }, ...(hasUsers && { logins }) }
-    const archive = { url: `s3://${name}`, chunkBytes: 16 * 1024 }
-    super(world, name, { ...settings, listen, ...(hasArchive && { archive }) }, isCluster)
+    const url = settings.database === undefined || hasBucket ? `s3://${name}` : settings.database
+    const archive = { url, chunkBytes: 16 * 1024 }
+    super(world, name, { ...settings, listen, ...((hasArchive || hasBucket) && { archive }) }, isCluster)
     this.isCluster = isCluster
     this.#usersOf = usersOf
     this.kafka = new Kafka(world.node(`${name}-client`).host, this.machines)

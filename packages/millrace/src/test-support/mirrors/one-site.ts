@@ -13,11 +13,17 @@ export function withSite(
     isCluster = false,
     keepsClient = true,
     format,
-  }: { readonly keepsClient?: boolean; readonly isCluster?: boolean; readonly format?: number } = {},
+    database,
+  }: {
+    readonly keepsClient?: boolean
+    readonly isCluster?: boolean
+    readonly format?: number
+    readonly database?: string
+  } = {},
 ): () => Promise<void> {
   const listen = { kafka: { address: { host: '0.0.0.0', port: KAFKA_PORT } } }
   const options = {
-    settings: () => ({ keepsClient, listen, format }),
+    settings: () => ({ keepsClient, listen, format, database }),
     ...(isCluster && { cluster: 'eu' }),
   }
   return async () => {

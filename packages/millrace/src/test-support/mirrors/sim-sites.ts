@@ -19,6 +19,7 @@ import { VERSION, writeIdentity } from '../../segment-store/identity.ts'
 import { type Server, type ServerEvent, type ServerOptions, startServer } from '../../server/server.ts'
 import { backUpTo } from '../cluster/backups.ts'
 import { CLUSTER_ARCHIVE, SimCluster } from '../cluster/sim-cluster.ts'
+import type { SimBucket } from '../../testing/sim/sim-objects.ts'
 import type { World } from '../../testing/sim/world.ts'
 
 const PORTS = { controller: 9090, store: 12_345 }
@@ -31,7 +32,12 @@ type Settings = Partial<Omit<ServerOptions, 'cluster' | 'listen'>> & {
   readonly format?: number | undefined
   /** `store` stays connected through a restore, and checks its store as `connect()` does. */
   readonly keepsClient?: boolean
+  /** The URL of a cluster's database. It also has the chunks, unless `archive` names a bucket. */
+  readonly database?: string | undefined
 }
+
+/** The objects of a database at one time. */
+export type Standby = ReadonlyMap<string, Buffer>
 
 export interface SitesOptions {
   /** The site that is a cluster of two nodes. The others are single servers. */
@@ -118,7 +124,11 @@ export class SimSite {
     this.machines = isCluster ? [name, `${name}-2`] : [name]
     this.#world = world
     this.#settings = { containers: 2, onEvent: (event) => void this.events.push(event), ...settings }
-    this.#cluster = isCluster ? new SimCluster(world, this.#settings) : undefined
+    const storage = {
+      archive: { ...settings.archive, url: this.#archive },
+      cluster: { backend: this.#backend },
+    }
+    this.#cluster = isCluster ? new SimCluster(world, { ...this.#settings, ...storage }) : undefined
     this.#servers = this.#cluster?.servers ?? new Map()
     this.#connect()
   }
@@ -188,7 +198,8 @@ export class SimSite {
 
   /** Backs a single server up into a directory of its machine, or a cluster into a bucket. */
   async backUp(to: string): Promise<void> {
-    if (this.#cluster !== undefined) return void (await backUpTo(this.#operator, `s3://${to}`, this.#archive))
+    if (this.#cluster !== undefined)
+      return void (await backUpTo(this.#operator, `s3://${to}`, this.#archive, this.#backend))
     const { host } = this.#world.node(this.name)
     await copyStore({ host, from: this.#data, to, held: await this.server.store.holdFiles() })
   }
@@ -215,7 +226,7 @@ export class SimSite {
     const accept = (owner: ChunkOwner): Promise<unknown> => acceptLosses(owner, chunks)
     await (this.#cluster === undefined
       ? withDirectory({ host: this.#world.node(this.name).host, directory: this.#data }, accept)
-      : withCluster({ host: this.#operator, archive, cluster: { backend: 'archive' } }, accept))
+      : withCluster({ host: this.#operator, archive, cluster: { backend: this.#backend } }, accept))
   }
 
   /** Replaces the server by one on the restored backup, which takes the archive over. A cluster loses its archive first. */
@@ -235,6 +246,24 @@ export class SimSite {
     this.#connect()
   }
 
+  get database(): SimBucket {
+    return this.#world.bucket(this.#settings.database ?? fail(`Site ${this.name} has no database`))
+  }
+
+  /** A standby of the database that gets no further commits. */
+  standby(): Standby {
+    return new Map(this.database.objects)
+  }
+
+  /** Promotes the standby under the running nodes. Resolves when all have started their servers again. */
+  async rollBack(standby: Standby): Promise<void> {
+    // Otherwise an idle cluster would lose nothing, and continue in place.
+    await this.store.stream(`lost/rollback-${this.#restores++}`).create()
+    const earlier = this.servers.map(({ node }) => node)
+    this.database.failOver(standby)
+    while (this.servers.some(({ node }) => earlier.includes(node))) await this.#world.sleep(POLL_MS)
+  }
+
   async close(): Promise<void> {
     await this.#restarted
     await this.store.close()
@@ -247,19 +276,23 @@ export class SimSite {
     for (const machine of this.machines) cluster.kill(machine)
     // Their last requests are still in flight.
     await this.#world.sleep(1000)
-    this.#world.bucket(archive).objects.clear()
+    for (const url of [archive, this.#settings.database ?? archive]) this.#world.bucket(url).objects.clear()
     await restoreToCluster({
       host: this.#operator,
       from: `s3://${from}`,
       archive,
-      cluster: { backend: 'archive' },
+      cluster: { backend: this.#backend },
     })
     await this.start()
     this.#connect()
   }
 
   get #archive(): string {
-    return this.#settings.archive?.url ?? CLUSTER_ARCHIVE
+    return this.#settings.archive?.url ?? this.#settings.database ?? CLUSTER_ARCHIVE
+  }
+
+  get #backend(): string {
+    return this.#settings.database ?? 'archive'
   }
 
   get #operator(): Host {

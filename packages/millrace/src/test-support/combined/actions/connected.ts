@@ -11,7 +11,8 @@ import { write } from './writes.ts'
 /** Call before the primary is restored, and call the result afterwards. Both write, so the same offsets get other records. */
 export async function acrossRestore(run: Run, any: Feed, random: SimRandom): Promise<() => Promise<void>> {
   const feed = run.work.get('queues')?.feed ?? any
-  const checkReader = run.has('connected clients') ? await follow(run, feed) : undefined
+  const isConnected = run.has('connected clients') || run.backup!.standby !== undefined
+  const checkReader = isConnected ? await follow(run, feed) : undefined
   if (random.chance(0.7)) await write(run, feed, random.fork('before'))
   // A mirror that loses its source between a commit and the copy of its values would show them only in the topic.
   if (run.isMirrored && run.has('transactions')) await awaitMirror(run, feed)

@@ -21,10 +21,11 @@ export async function createOldSource(run: Run, site: Site, random: SimRandom): 
   return name
 }
 
-/** Restores the backup. */
+/** Restores the backup, or promotes the standby. */
 export async function restoreOldSource(run: Run, backup: Backup, random: SimRandom): Promise<void> {
-  const { site: old, oldSource: name, restores } = backup
-  if (name === undefined || restores > 0) return old.restore(destinationOf(old))
+  const { site: old, oldSource: name, restores, standby } = backup
+  const goBack = (): Promise<void> => (standby ? old.rollBack(standby) : old.restore(destinationOf(old)))
+  if (name === undefined || restores > 0) return goBack()
   const next = run.sites.find((site) => site !== old)!
   const add = (at: Site, other: Site) => run.retry(() => at.store.site(other.name).add({ uri: other.uri }))
   const read = (stream: string) => valuesOf(streamAt(old, stream).read({ until: 'tail' }))
@@ -42,7 +43,7 @@ export async function restoreOldSource(run: Run, backup: Backup, random: SimRand
   await run.retry(() => next.store.mirror(name).promote({ force }))
   await streamAt(next, name).write('theirs')
 
-  await old.restore(destinationOf(old))
+  await goBack()
   const refusal = await streamAt(old, name)
     .write('my own')
     .then(
