@@ -295,6 +295,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
       identity: storeIdentity,
       format: new FormatGate(() => rosters.current.format),
       era: eraOf(rosters.current),
+      rollbackVersion: rosters.current.rollback?.version,
       lock,
       log,
       containers,

@@ -109,6 +109,8 @@ export interface ControllerOptions extends Endpoints {
   readonly defaultKind?: DefaultKind | undefined
   /** See `SegmentStore.era`. */
   readonly era?: () => number
+  /** See `SegmentStore.rollbackVersion`. */
+  readonly rollbackVersion?: number | undefined
   /** Gets the failures of background work. */
   readonly tasks: Tasks
   /** Reports failures of calls that the caller did not cause, and corruption found at startup. */
@@ -593,6 +595,7 @@ function assemble(
   })
   const openScope = (scope: string): Promise<ScopeTable | undefined> => scopes.open(scope)
   const registry = lazyRegistry({
+    rollbackVersion: options.rollbackVersion,
     host,
     segments,
     queue,
@@ -728,7 +731,7 @@ function assemble(
   const shared = { aliases, scopes, streams, transactions, registry, ledger, holds }
   const expirer = new Expirer({
     ...options,
-    storeId: options.sites?.storeId ?? '',
+    storeId: [options.sites?.storeId, options.rollbackVersion].filter(Boolean).join('@'),
     ...shared,
     segments,
     clock,

@@ -64,6 +64,7 @@ export interface SegmentStoreParts {
   readonly identity: StoreIdentity
   readonly format: FormatGate
   readonly era: Era
+  readonly rollbackVersion?: number | undefined
   /** See `ContainerOptions`. */
   readonly marking: { era: Era }
   readonly lock: Lock
@@ -161,6 +162,14 @@ export class SegmentStore {
     this.#era = era
     this.#parts.marking.era = this.format.allows('eras') ? era : NO_ERA
     if (isNew) this.onNewEra()
+  }
+
+  /**
+   * The roster's version at the last rollback of a cluster's database, which is a new multiple of a million each time. Unlike
+   * in a restore, Kafka's clients then keep running, with the offsets and schema ids of the lost history.
+   */
+  get rollbackVersion(): number | undefined {
+    return this.#parts.rollbackVersion
   }
 
   /** Undefined while the format has no eras. */

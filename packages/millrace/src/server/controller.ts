@@ -99,6 +99,7 @@ export function startController(parts: {
     time: store.time,
     format: store.format,
     era: () => store.era,
+    rollbackVersion: store.rollbackVersion,
     hasArchive: store.archive !== undefined,
     sites: {
       storeId: store.publicId,

@@ -68,7 +68,11 @@ export class Lags {
 /** Whether the offset is a record that reached the order log as it arrived. The log's index then has its time, without a read. */
 function isIndexed({ isTopic, isCopy, state }: OrderLog, offset: number): boolean {
   return (
-    isTopic && !isCopy && state.promoted.term === 0 && offset >= Math.max(state.heldTo, state.base?.to ?? 0)
+    isTopic &&
+    !isCopy &&
+    state.promoted.term === 0 &&
+    offset >= (state.gaps.at(-1)?.[1] ?? 0) &&
+    offset >= Math.max(state.heldTo, state.base?.to ?? 0)
   )
 }
 

@@ -35,7 +35,10 @@ export const Kind = {
   carried: 10,
   /** The body is an `Inheritance`. */
   inherited: 11,
-  /** A promotion has begun the term `mark`. After a forced one, it takes the offsets that lost records may have. */
+  /**
+   * A promotion has begun the term `mark`. After a forced one, it takes the offsets that lost records may have. With `mark` 0,
+   * it only takes those offsets, after a rollback.
+   */
   promoted: 12,
   /** Only in a base. The body is a batch, and then the gap in the home before each of its records. */
   compacted: 13,

@@ -280,8 +280,10 @@ export class Follower {
     if (run === undefined) return waits ? source.untilByteAt(id, () => Math.max(cursor.at, end)) : undefined
     if (run.count === 0 && run.length > 0) await this.#pass(id, from, from + run.length)
     this.#notePassed(id, run.count)
-    const isBeforeFork = splitSegmentId(id).epoch <= (log.topic.forkEpoch ?? -1)
-    const mark = isBeforeFork && env.store.format.allows('jobTags') ? GAP_OFFSETS : 0
+    const isBeforeGap =
+      splitSegmentId(id).epoch <= (log.topic.forkEpoch ?? -1) ||
+      (log.state.gaps.length > 0 && log.isBeforeRollback(from + 1, state.marks))
+    const mark = isBeforeGap && env.store.format.allows('jobTags') ? GAP_OFFSETS : 0
     if (run.count > 0) log.append({ ...run, kind: Kind.run, segment: id, from, mark, bytes: run.length })
     this.#progress.notify()
     // Bytes from the cache never make the loop wait.

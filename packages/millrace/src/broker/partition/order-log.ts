@@ -1,6 +1,7 @@
 /** A partition's order log, which assigns its offsets, with the state that follows from it. */
 import { CoalescedRuns } from '../../base/concurrency/queues.ts'
 import type { Task } from '../../base/concurrency/tasks.ts'
+import { type Marks, NO_MARKS } from '../../protocol/era.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { BASE_ID_ATTRIBUTE, SNAPSHOT_ATTRIBUTE as SNAPSHOT } from '../../protocol/kafka/mirrors.ts'
 import {
@@ -10,6 +11,7 @@ import {
   type Topic,
 } from '../../protocol/kafka/topics.ts'
 import type { Container } from '../../segment-store/container/container.ts'
+import { isOfEra } from '../../segment-store/state/marks.ts'
 import { readOnlySourceOf } from '../../segment-store/state/read-only.ts'
 import type { AppendRequest, Refusal } from '../../segment-store/state/requests.ts'
 import { answerOfIndex } from '../../segment-store/state/segment-index.ts'
@@ -22,7 +24,7 @@ import type { BatchMemory } from './memory.ts'
 import { Source } from './source.ts'
 import { type Base, PartitionState } from './state.ts'
 
-/** The offsets that a forced promotion skips. They fit into one batch. */
+/** The offsets that a forced promotion or a rollback skips. They fit into one batch. */
 export const GAP_OFFSETS: number = 2 ** 30
 /** Bounds the replay when a partition is opened. */
 const SNAPSHOT_EVERY_BYTES = 4 * 1024 * 1024
@@ -80,7 +82,7 @@ export class OrderLog {
     const log = new OrderLog(env, memory, topic, index)
     const { state, entries } = log
     await log.durable()
-    const { startOffset } = entries.segment
+    const { startOffset, length, marks } = entries.segment
     const { snapshotAt = -1 } = log
     // A mirror that has skipped what its source had truncated lacks a snapshot until it has caught up.
     const hasSnapshot = snapshotAt >= startOffset
@@ -115,6 +117,10 @@ export class OrderLog {
     else if ((topic.term ?? 0) > state.promoted.term) {
       const count = (topic.forcedTerm ?? 0) > state.promoted.term ? GAP_OFFSETS : 0
       log.append({ kind: Kind.promoted, mark: topic.term!, count })
+      await log.durable()
+    } else if (log.isBeforeRollback(length, marks)) {
+      // A consumer that has read lost records would skip the new ones at their offsets.
+      log.append({ kind: Kind.promoted, mark: 0, count: GAP_OFFSETS })
       await log.durable()
     }
     Object.assign(log.visible, { end: state.end, stable: state.stable })
@@ -197,9 +203,17 @@ export class OrderLog {
     return base
   }
 
-  /** How many offsets are in the range, without those that forced promotions have skipped. Across those, it counts up to a billion. */
+  /** Whether the cluster's database has been rolled back since a segment reached this offset. */
+  isBeforeRollback(offset: number, marks: Marks = NO_MARKS): boolean {
+    const { rollbackVersion, storedEra } = this.env.store
+    return rollbackVersion !== undefined && storedEra !== undefined && !isOfEra(marks, offset, storedEra)
+  }
+
+  /** How many offsets are in the range, without the skipped ones. Across those, it counts up to a billion. */
   countBetween(from: number, to: number): number {
-    const mayHaveGaps = this.topic.forcedTerm !== undefined && from <= this.state.promoted.offset
+    const { promoted, gaps } = this.state
+    const mayHaveGaps =
+      (this.topic.forcedTerm !== undefined && from <= promoted.offset) || from <= (gaps.at(-1)?.[0] ?? -1)
     return Math.max(0, to - from) % (mayHaveGaps ? GAP_OFFSETS : Infinity)
   }
 

@@ -111,7 +111,7 @@ export class PartitionState {
   switched: Switched | undefined
   /** The term of the last promotion, and the offset at which it began. */
   promoted: Readonly<Record<'term' | 'offset', number>> = { term: 0, offset: 0 }
-  /** The offsets that forced promotions have skipped. */
+  /** The offsets that forced promotions and rollbacks have skipped. */
   gaps: (readonly [from: number, to: number])[] = []
   losses: Loss[] = []
   /** In a topic: the epoch of each finished home, and the offset after its records. An earlier release has not noted its own. */
@@ -296,9 +296,10 @@ export class PartitionState {
   }
 
   #promote({ mark: term, offset, count }: Entry): void {
+    if (count > 0) this.gaps.push([offset, this.end])
+    if (term === 0) return
     this.promoted = { term, offset }
     if (this.start > 0 && this.base === undefined) this.hasForeignStart = true
-    if (count > 0) this.gaps.push([offset, this.end])
   }
 
   #inherit({ shifts, producers }: Inheritance): void {

@@ -52,6 +52,7 @@ interface Parts {
   /** Store time. */
   readonly time: { now(): number; ageOf(ms: number): number; soonest(inMs: number): number }
   readonly tasks: Tasks
+  /** See `ExpiryRecord.storeId`. */
   readonly storeId: string
   readonly scopes: Pick<Scopes, 'find'>
   readonly streams: Streams
@@ -193,7 +194,7 @@ export class Expirer implements ExpiryHooks {
 
   /** Resolves with undefined if it has deleted the stream. */
   async #expire(at: Located, record: StreamRecord): Promise<Delay | undefined> {
-    // The backup lacks the writes that came after it. The restore was no later than this start.
+    // A restore or a rollback has lost the last writes. It was no later than this start.
     if (record.expiry!.storeId !== this.#parts.storeId) {
       await this.#restart(at, this.#startedMs)
       return AGAIN

@@ -38,6 +38,8 @@ import {
 import { isLive, View } from './view.ts'
 
 export interface RegistryParts extends CatalogParts {
+  /** See `SegmentStore.rollbackVersion`. */
+  readonly rollbackVersion?: number | undefined
   readonly findSpelling: FindSpelling
   readonly openScope: (scope: string) => Promise<ScopeTable | undefined>
 }
@@ -47,6 +49,8 @@ type Response<N extends RegistryRpcName> = ReturnType<RegistryService[N]>
 type Named = { readonly scope: string; readonly subject?: string | undefined }
 
 const PROBLEMS_MAX = 100
+/** Leaves room below the largest id, after any number of rollbacks. */
+const SKIPPED_IDS_MAX = 2e9
 /** Mirrors ask in every round. A catalog replaces its list of versions when it changes. */
 const TAGS = new WeakMap<readonly VersionInfo[], string>()
 
@@ -55,11 +59,14 @@ export class Registry implements RegistryService {
   readonly #openScope: RegistryParts['openScope']
   readonly #findSpelling: FindSpelling
   readonly #engine: SchemaEngine
+  /** Running serializers may remember lost schemas by the ids up to this. */
+  readonly #lostIdMax: number
 
   constructor(parts: RegistryParts) {
     this.catalogs = new Catalogs(parts)
     this.#openScope = parts.openScope
     this.#findSpelling = parts.findSpelling
+    this.#lostIdMax = (parts.rollbackVersion ?? 0) % SKIPPED_IDS_MAX
     this.#engine = engineOf(parts.host)
   }
 
@@ -95,7 +102,7 @@ export class Registry implements RegistryService {
       const id =
         givenId ??
         [...catalog.schemas.keys()].find((one) => catalog.fingerprintOf(one) === parsed.guid) ??
-        catalog.head.highestId + 1
+        Math.max(catalog.head.highestId, this.#lostIdMax) + 1
       // An import replaces a schema that a crash has left without a version.
       const isStored = isImport ? catalog.versions().some((one) => one.id === id) : catalog.schemas.has(id)
       if (versions.some((one) => one.version === version && one.id !== id))

@@ -151,7 +151,7 @@ export interface Roll {
 export interface ExpiryRecord {
   /** The period starts no earlier: when the setting took effect, or the last write to a segment that was truncated away. */
   readonly sinceMs: number
-  /** The store in which the period began. A restored store has another id. */
+  /** The store in which the period began. A restored store has another id, and a rollback adds `@VERSION`. */
   readonly storeId: string
   /** The next check. `EXPIRING_TABLE` has an entry with this time. */
   readonly dueMs: number

@@ -26,11 +26,20 @@ export function markAfter(
   return isNew && !segment.attributes.has(READ_ONLY) ? mark(segment, 0, era) : undefined
 }
 
+/** Whether this era has written the byte before the offset, or created the segment for offset 0. */
+export function isOfEra(marks: Marks, offset: number, era: Era): boolean {
+  return eraAt(marks, offset) === tagIn(marks, era)
+}
+
+/** A promoted mirror may have the name of a deleted segment, which this era has written too. Their first marks differ. */
+function tagIn(marks: Marks, era: Era): Era {
+  return marks.length === 0 || marks[1] === era ? era : (era + marks[1]!) % 2 ** 48
+}
+
 function mark(segment: Segment, from: number, own: Era): SetMarks | undefined {
   const { marks } = segment
   if (segment.hasParent || segment.type !== 'stream' || from > segment.length) return undefined
-  // A promoted mirror may have the name of a deleted segment, which this era has written too. Their first marks differ.
-  const era = marks.length === 0 || marks[1] === own ? own : (own + marks[1]!) % 2 ** 48
+  const era = tagIn(marks, own)
   // A former mirror may have marks for bytes that it never got.
   if (marks.length > 0 && marks[marks.length - 1] === era && marks[marks.length - 2]! <= from)
     return undefined

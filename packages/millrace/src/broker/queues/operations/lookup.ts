@@ -62,7 +62,8 @@ export async function locate(
   const idOf = jobIdsOf(log)
   const found = ids.map(({ offset, tag }) => (tag === undefined ? offset : null))
   const ascending = [...ids.entries()].toSorted(([, a], [, b]) => a.offset - b.offset)
-  for (const shift of log.topic.forcedTerm === undefined ? [0] : [0, GAP_OFFSETS]) {
+  const hasGap = log.topic.forcedTerm !== undefined || log.state.gaps.length > 0
+  for (const shift of hasGap ? [0, GAP_OFFSETS] : [0]) {
     const reader = new Reader(partition)
     for (const [nth, { offset, tag }] of ascending) {
       const at = offset + shift
