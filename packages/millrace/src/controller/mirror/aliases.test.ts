@@ -395,3 +395,21 @@ test(
     deepStrictEqual([name, target], ['default/my_alias', 'default/user_events'])
   }),
 )
+
+test(
+  'mirrored alias: stays at a stopped mirror, however often the source has switched since',
+  withSites(async (eu, us, sites) => {
+    const states = async () => (await us.store.mirrors()).map(({ state }) => state).join()
+    await us.store.mirror('default/*').create({ from: 'eu' })
+    await sites.until(async () => (await states()) === 'following')
+    sites.cut('eu', 'us')
+    await sites.world.sleep(2000)
+    await eu.stream().write('missed')
+    await eu.stream(V1).truncate('tail')
+    for (const next of [V2, V3]) await eu.switchTo(next)
+    sites.heal()
+    await sites.until(async () => (await states()) === 'stopped,following,following')
+    await sites.world.sleep(3000)
+    deepStrictEqual([await us.chain(), await us.events()], [[V1], ['a']])
+  }),
+)

@@ -11,7 +11,7 @@ import { isDeepStrictEqual } from '../../base/equal.ts'
 import type { Round, RoundAlias } from '../../protocol/admin/mirror-rounds.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { scopedName } from '../../protocol/names.ts'
-import { leadsInto } from '../names/chain.ts'
+import { leadsInto, streamsBefore } from '../names/chain.ts'
 import { currentEpoch } from '../stream/history.ts'
 import type { StreamRecord } from '../stream/lifecycle.ts'
 import type { ScopeTable } from '../stream/streams.ts'
@@ -30,7 +30,7 @@ export async function describeSwitches(
   { names, streams }: MirrorParts,
   { open, stream }: { readonly open: ScopeTable; readonly stream: string },
   record: StreamRecord,
-): Promise<Pick<Round, 'aliases' | 'continues' | 'continuedIn'>> {
+): Promise<Pick<Round, 'aliases' | 'continues' | 'earlier' | 'continuedIn'>> {
   const { continues, continuedIn } = record
   const before = continues && (await streams.peek(open, continues.stream))
   // `continues` is written before the switch, which may then have failed.
@@ -46,6 +46,7 @@ export async function describeSwitches(
       former,
     })),
     continues: isSwitched ? continues : undefined,
+    earlier: continues && (await streamsBefore(streams, open, stream)),
     continuedIn: hasNext ? continuedIn : undefined,
   }
 }
@@ -66,7 +67,7 @@ export async function finishSwitch(
 export async function unfinishedBefore(
   { streams }: MirrorParts,
   open: ScopeTable,
-  { continues }: Round,
+  { continues }: { readonly continues?: { readonly stream: string } | undefined },
 ): Promise<StreamRecord['mirror']> {
   const before = continues && (await streams.peek(open, continues.stream))
   return before?.continuedIn === undefined && before?.mirror?.stop?.code !== 'deleted'
@@ -140,9 +141,16 @@ export class AliasCopies implements CopierHooks {
     // A successor that has not taken over yet may lack the newest aliases of this site.
     if (round.isPartial || record.continuedIn !== undefined || record.mirror.successor !== undefined) return
     if (continues !== undefined) await finishSwitch(this.#parts, open, continues.stream)
-    if (aliases !== undefined && (await unfinishedBefore(this.#parts, open, round)) === undefined)
+    if (aliases !== undefined && (await this.#hasFinishedSwitches(open, round)))
       await this.#parts.aliases.copy(open, name.stream, aliases, await this.#moving(context, aliases))
     await this.#followSwitch(context, round)
+  }
+
+  /** Otherwise an alias would lead past events that are missing here. */
+  async #hasFinishedSwitches(open: ScopeTable, { continues, earlier = [] }: Round): Promise<boolean> {
+    for (const before of [continues, ...earlier.slice(1).map((stream) => ({ stream }))])
+      if ((await unfinishedBefore(this.#parts, open, { continues: before })) !== undefined) return false
+    return true
   }
 
   /** The aliases that the source has pointed at a stream which is being copied. Their names must not become free meanwhile. */

@@ -699,6 +699,7 @@ export class Failover implements CopierHooks {
       ? queueCopies.drop(copier.replica)
       : queueCopies.copyExactly(await copier.context(), round))
     await this.#parts.copyGroups(copier, { isFinal: true })
+    if (round.isMirror) await this.#requireSteppedDown(copier)
     await queueCopies.activate(copier.replica, { isExact: true }, (record) =>
       withHomesInPlace(
         asSource(this.#parts, { ...record, term }, { force: false }),
@@ -706,6 +707,16 @@ export class Failover implements CopierHooks {
       ),
     )
     return term
+  }
+
+  /** `SecondWriters` compares the sites once after a rollback, and finds no second writer if this one is still a mirror. */
+  async #requireSteppedDown({ site, replica }: Copier): Promise<void> {
+    const { round } = await this.#roundAt(site, replica.open, replica.name.stream)
+    if (round?.isMirror === false)
+      throw rejection(
+        'conflict',
+        `The stream at site ${site} accepts writes again, because it was rolled back or promoted meanwhile. Promote again`,
+      )
   }
 
   async #force(copier: Copier): Promise<Omit<Promoted, 'name'>> {

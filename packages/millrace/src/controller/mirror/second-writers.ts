@@ -20,7 +20,7 @@ type Parts = MirrorParts & { readonly sites: Sites; readonly failover: Failover 
 interface Comparison {
   readonly site: string
   readonly siteId: string
-  /** This store is a backup or a copy of the one that first added the site. */
+  /** This store is a backup or a copy of the one that first added the site, or was rolled back since the last comparison. */
   readonly isRestored: boolean
 }
 
@@ -63,15 +63,16 @@ export class SecondWriters {
     const { holder } = await sites.connect(site)
     const own = `${storeId}@${era()} `
     const compared = watch.compared ?? (await sites.comparedWith(site))
+    const isRolledBack = compared?.startsWith(own) === false
     const theirs = await sites
       .ask(site, (calls, signal) => calls.describeStore({}, { signal }))
       .catch((error: unknown) => {
         // An outage is no sign of a second writer, unless this store has been rolled back.
-        if (compared?.startsWith(own) === false) throw error
+        if (isRolledBack) throw error
       })
     const histories = `${own}${theirs?.storeId}@${theirs?.era}`
     if (theirs === undefined || theirs.isRescue === true || histories === compared) return
-    const comparison = { site, siteId: theirs.storeId, isRestored: holder !== storeId }
+    const comparison = { site, siteId: theirs.storeId, isRestored: holder !== storeId || isRolledBack }
     const errors = new FirstError()
     for await (const open of scopes.everyScope())
       for await (const page of streams.everyRecord(open)) {

@@ -2,7 +2,7 @@
 import type { Retention } from './policy.ts'
 import type { StreamKind } from './policy.ts'
 import type { CallContext } from '../controller/call-context.ts'
-import type { Marks } from '../era.ts'
+import type { Era, Marks } from '../era.ts'
 import type { GroupOffsets, TopicRound } from '../kafka/mirrors.ts'
 import type { KeyRange } from '../key-range.ts'
 import type { StreamName } from '../names.ts'
@@ -95,10 +95,14 @@ export interface Round {
   readonly continuedIn?: Continuation | undefined
   /** Set if a switch has led into the stream. */
   readonly continues?: Continues | undefined
+  /** With `continues`: the streams from which switches lead into this one, newest first. */
+  readonly earlier?: readonly string[] | undefined
   /** The aliases that read the stream. Absent if the source is Pravega. */
   readonly aliases?: readonly RoundAlias[] | undefined
   /** The round may end inside a transaction: later epochs did not fit, or the source is an incomplete mirror. */
   readonly isPartial?: boolean | undefined
+  /** The source's era. The round's offsets mean nothing in another. */
+  readonly era?: Era | undefined
   /** Changes when the source's controller does. A restore may have come in between. */
   readonly run?: string | undefined
   /** Changes with every commit of a transaction, and with `run`. Absent if the source cannot cut between commits. */

@@ -149,7 +149,8 @@ export class Copier {
       : undefined
     const promotion = this.#parts.tasks.failureOf({ name: 'promotion', subject: scopedName(scope, stream) })
     const takeOver = promotion && `Cannot finish the promotion: ${messageOf(promotion.error)}`
-    const failure = this.#failure ?? silence ?? takeOver ?? upstream ?? this.#periodicFailure
+    const failure =
+      this.#failure ?? silence ?? takeOver ?? this.#lostPromotion ?? upstream ?? this.#periodicFailure
     const reason = mirror.stop?.reason ?? failure
     const isSwitching = this.#last?.continuedIn !== undefined && this.#record.continuedIn === undefined
     const working = mirror.isComplete && this.#cut !== undefined && !isSwitching ? 'following' : 'copying'
@@ -170,6 +171,13 @@ export class Copier {
       lastContactAgoMs: this.#contactMs === undefined ? undefined : silentMs,
       copiedBytes: this.#copiedBytes,
     }
+  }
+
+  /** After a rollback to before its promotion, this mirror copies from its own mirror. */
+  get #lostPromotion(): string | undefined {
+    const { isMirror, originId, successor = this.#record.mirror.successor } = this.#last ?? {}
+    if (!isMirror || successor !== undefined || originId !== this.#parts.storeId) return undefined
+    return `No site accepts writes: site ${this.site} mirrors this one, which has lost its promotion. Run \`millrace mirror promote --force\` here`
   }
 
   /** Copies in the background, unless the mirror has stopped. */
@@ -480,8 +488,10 @@ export class Copier {
     await inParallel(parts, CALL_CONCURRENCY, async ({ segment, from, to, eventsAtEnd, eras }) => {
       const length = lengths.get(segment) ?? 0
       if (to < length) throw restored(`${segment} has ${to} bytes, and the mirror has ${length}`)
-      if (isCompared || eventsAtEnd !== undefined) return
-      if (0 < length && length <= from && needsProof(record, round))
+      if (isCompared) return
+      // The home of a topic has only its marks. Those outlast the compaction of the order log.
+      const hasBytes = eventsAtEnd === undefined
+      if (hasBytes && 0 < length && length <= from && needsProof(record, round))
         throw restored(
           `it has compacted the part of ${segment} that would show whether it has the mirror's records`,
         )
@@ -490,7 +500,10 @@ export class Copier {
         (await unlessMissing(this.#parts.segments.segmentState(segment))) ?? {}
       const isOtherEra = length > 0 && tagsDiffer(eraAt(marks, length), eraAt(eras, length))
       const shared = { segment, from: Math.max(from, start), to: length }
-      if (isOtherEra || !(await endsAlike([this.#parts.segments, source.segments], shared, signal)))
+      if (
+        isOtherEra ||
+        (hasBytes && !(await endsAlike([this.#parts.segments, source.segments], shared, signal)))
+      )
         throw restored(`${segment} has other bytes before offset ${length}`)
     })
     if (round.topic !== undefined || record.topic?.layout === undefined) this.#compared = { run: round.run }

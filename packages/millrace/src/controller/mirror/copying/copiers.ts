@@ -324,7 +324,6 @@ export class Copiers {
           : cause
       })
     }
-    const { segments } = source
     return {
       connection,
       budget,
@@ -333,11 +332,11 @@ export class Copiers {
         hold: (cut, wait) => timed(CALL_MS_MAX, wait, (limit) => source.hold(cut, limit)),
         segments: {
           readSegment: (segment, part, wait) =>
-            timed(READ_MS_MAX, wait, (limit) => segments.readSegment(segment, part, limit)),
+            timed(READ_MS_MAX, wait, (limit) => source.segments.readSegment(segment, part, limit)),
           arrivals: (segment, part, wait) =>
-            timed(READ_MS_MAX, wait, (limit) => segments.arrivals(segment, part, limit)),
+            timed(READ_MS_MAX, wait, (limit) => source.segments.arrivals(segment, part, limit)),
           ask: (segment, query, wait) =>
-            timed(READ_MS_MAX, wait, (limit) => segments.ask(segment, query, limit)),
+            timed(READ_MS_MAX, wait, (limit) => source.segments.ask(segment, query, limit)),
         },
       },
     }

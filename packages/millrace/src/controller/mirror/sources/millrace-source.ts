@@ -4,14 +4,17 @@ import { ControllerError } from '../../../protocol/controller/service.ts'
 import type { StreamName } from '../../../protocol/names.ts'
 import { type MirrorSource, SourceLost } from './source.ts'
 
-/** `holder` is the id of the mirror's store. */
+/** `holder` is the id of the mirror's store. Reads fail once the era of the first round has ended. */
 export function millraceSource(
-  { controllerOnce: controller, segments }: StoreContext,
+  { controllerOnce: controller, segmentsIn, known }: StoreContext,
   name: StreamName,
   holder: string,
 ): MirrorSource {
+  let era: AbortSignal | undefined
   return {
-    segments,
+    get segments() {
+      return segmentsIn(era ?? known.era)
+    },
     async round(request, { signal }) {
       const { round, isExpired } = await controller
         .getMirrorRound({ ...name, ...request, holder }, { signal })
@@ -21,6 +24,9 @@ export function millraceSource(
         })
       if (isExpired) throw new SourceLost('expired', 'has expired')
       if (round === undefined) throw new SourceLost('deleted', 'was deleted')
+      // The first connection to a segment store may already reach the next era.
+      if (!known.isCurrent(round.era)) await known.admit(round.era!)
+      era ??= known.era
       return round
     },
     async hold(held, { signal }) {

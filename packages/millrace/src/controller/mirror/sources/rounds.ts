@@ -133,6 +133,8 @@ export class Rounds {
   ): Promise<Round | 'committing'> {
     const name = { scope: open.scope, stream }
     const { segments, transactions } = this.#parts
+    // A mirror that got the new epoch of a forced promotion before its fork would take that epoch for its own.
+    if (record.mirror?.stop?.code === 'promoting') return 'committing'
     const current = currentEpoch(record)
     const first = Math.min(Math.max(sinceEpoch, firstKnownEpoch(record)), current)
     const bound = Math.min(current, first + EPOCHS_MAX)
@@ -195,6 +197,7 @@ export class Rounds {
       isSealed: record.state.kind === 'sealed' && last === current,
       isPartial,
       topic,
+      era: this.#parts.era(),
       run: this.#run,
       tellsProgress: true,
       commits: [this.#run, commits, ...(topic?.cuts ?? []).map(({ log }) => log.to)].join('/'),
