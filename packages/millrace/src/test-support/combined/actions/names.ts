@@ -37,7 +37,9 @@ const USES: Readonly<Record<string, Use>> = {
     })
   },
   async 'dead letter'(store, name, { id, own }) {
-    const queue = store.stream(own).queue(id, { deadLetter: name, attempts: 1 })
+    const queue = store
+      .stream(own, { create: { metadata: true } })
+      .queue(id, { deadLetter: name, attempts: 1 })
     await queue.create()
     await store.stream(own).write(id, { key: 'k' })
     await queue.consume(() => Promise.reject(new Error('It fails')), { until: 'tail' })
