@@ -163,7 +163,7 @@ const PARTS: Readonly<Record<string, Part>> = {
   },
   'deploy-postgres': {
     about: "npm run cluster, the chart's probes and the guide's commands on PostgreSQL",
-    peers: ['postgresql', 'helm'],
+    peers: ['postgresql', 'helm', 'azurite', 'fake-gcs-server'],
     steps: [['interop/deploy/postgres.ts']],
   },
   kubernetes: {

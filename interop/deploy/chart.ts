@@ -160,8 +160,8 @@ export const CHART_CASES: Readonly<Record<string, () => Promise<void>>> = {
       { name: 'backup', persistentVolumeClaim: { claimName: 'backups' } },
     ])
     deepStrictEqual(
-      spec.containers[0]!.volumeMounts.slice(0, -1),
-      pod.containers[0]!.volumeMounts.slice(0, 1),
+      spec.containers[0]!.volumeMounts!.slice(0, -1),
+      pod.containers[0]!.volumeMounts!.slice(0, 1),
     )
     const term = {
       topologyKey: 'kubernetes.io/hostname',
@@ -223,7 +223,7 @@ export const CHART_CASES: Readonly<Record<string, () => Promise<void>>> = {
     const job = objects['CronJob/millrace-backup']!.spec.jobTemplate.spec.template
     for (const { metadata, spec } of [job, objects['StatefulSet/millrace']!.spec.template]) {
       strictEqual(metadata.labels['team'], 'sales')
-      const { mountPath } = spec.containers[0]!.volumeMounts.find(({ name }) => name === 's3')!
+      const { mountPath } = spec.containers[0]!.volumeMounts!.find(({ name }) => name === 's3')!
       strictEqual(env['AWS_SHARED_CREDENTIALS_FILE'], `${mountPath}/credentials`)
     }
     strictEqual(env['MILLRACE_S3_KMS_KEY'], 'alias/events')
@@ -286,6 +286,17 @@ export const CHART_CASES: Readonly<Record<string, () => Promise<void>>> = {
     await rejects(renderUpgrade(release, `${POSTGRES},${BUCKET}`), /does not move data/)
     await rejects(renderUpgrade(release, `${POSTGRES},tls.secret=a`), /must agree/)
     await rejects(renderUpgrade(await render(BUCKET), `${POSTGRES},${BUCKET}`), /runs without PostgreSQL/)
+  },
+  "chart: the servers and their backup have Azure's workload identity": async () => {
+    const { objects, env } = await render(
+      `${POSTGRES},bucket=az://events,azure.account=shop,${DAILY},backup.bucket=az://backups`,
+      'serviceAccount.annotations.client-id=app,podLabels.identity=use',
+    )
+    deepStrictEqual([env['MILLRACE_ARCHIVE'], env['AZURE_STORAGE_ACCOUNT']], ['az://events', 'shop'])
+    deepStrictEqual(objects['ServiceAccount/millrace']!.metadata.annotations, { 'client-id': 'app' })
+    const job = objects['CronJob/millrace-backup']!.spec.jobTemplate.spec.template
+    for (const { metadata, spec } of [job, objects['StatefulSet/millrace']!.spec.template])
+      deepStrictEqual([metadata.labels['identity'], spec['serviceAccountName']], ['use', 'millrace'])
   },
   'chart: a password in the values is refused, and not printed': async () => {
     for (const values of [

@@ -33,6 +33,13 @@ interface Variable {
   }
 }
 
+export interface Probe {
+  readonly httpGet: { readonly scheme: string; readonly path: string }
+  readonly periodSeconds: number
+  readonly timeoutSeconds: number
+  readonly failureThreshold: number
+}
+
 interface Volume {
   readonly name: string
   readonly secret?: {
@@ -69,8 +76,9 @@ export interface Pod {
     readonly envFrom?: unknown
     readonly resources: unknown
     readonly ports: readonly { readonly name: string; readonly containerPort: number }[]
-    readonly volumeMounts: readonly { readonly name: string; readonly mountPath: string }[]
-    readonly readinessProbe: { readonly httpGet: { readonly scheme: string } }
+    readonly volumeMounts: readonly { readonly name: string; readonly mountPath: string }[] | null
+    readonly readinessProbe: Probe
+    readonly livenessProbe: Probe
   }[]
 }
 
@@ -134,7 +142,7 @@ async function renderWith(secrets: Secrets, values: readonly string[]): Promise<
     ...(config.cluster !== undefined && { peer: config.peerPort }),
   })
   deepStrictEqual(
-    container.volumeMounts.map(({ name }) => name),
+    container.volumeMounts!.map(({ name }) => name),
     [...('volumeClaimTemplates' in spec ? ['data'] : []), ...(pod.volumes ?? []).map(({ name }) => name)],
   )
   strictEqual(container.readinessProbe.httpGet.scheme, config.tlsCert === undefined ? 'HTTP' : 'HTTPS')
@@ -168,7 +176,7 @@ export function guideValues(directory: string): string[] {
 
 /** Makes the pod's volumes below `root`, with the files of their Secrets. */
 function mount(root: string, { containers, volumes }: Pod, secrets: Secrets): void {
-  for (const { name, mountPath } of containers[0]!.volumeMounts) {
+  for (const { name, mountPath } of containers[0]!.volumeMounts ?? []) {
     mkdirSync(join(root, mountPath), { recursive: true })
     const secret = volumes?.find((volume) => volume.name === name)?.secret
     if (secret === undefined) continue
@@ -248,7 +256,7 @@ export function startPod(values: readonly string[], options: PodOptions = {}): P
     mount(join(root, 'job'), job, secrets)
     const jobEnv = Object.fromEntries(Object.entries(ownEnv).map(([name, value]) => [name, inJob(value)]))
     await millrace(args.map(inRoot), jobEnv)
-    const claim = job.containers[0]!.volumeMounts.find(({ name }) => name === 'backup')
+    const claim = job.containers[0]!.volumeMounts?.find(({ name }) => name === 'backup')
     await millrace(['verify', inRoot(claim?.mountPath ?? args[1]!)], jobEnv)
   })
 }
