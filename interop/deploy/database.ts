@@ -21,6 +21,10 @@ export async function startDatabase({
   user = 'millrace',
   password = PASSWORD,
   name = 'app',
+}: {
+  user?: string
+  password?: string
+  name?: string
 } = {}): Promise<Database> {
   await using stack = new AsyncDisposableStack()
   const server = stack.use(await Postgres.start())

@@ -9,7 +9,7 @@ import { Child } from '../child.ts'
 import { certify, MILLRACE, withDirectory } from '../server.ts'
 import { needHelm } from './programs.ts'
 
-export const CHART = join(import.meta.dirname, '../../deploy/chart')
+export const CHART: string = join(import.meta.dirname, '../../deploy/chart')
 const POD: Readonly<Record<string, string>> = {
   'metadata.name': 'millrace-1',
   'status.podIP': '127.0.0.1',

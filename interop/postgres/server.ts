@@ -81,7 +81,7 @@ export class Postgres implements AsyncDisposable {
   }
 
   /** Starts a streaming standby on another port. If it is synchronous, commits on this server wait for it. */
-  async standby({ isSynchronous = false } = {}): Promise<Postgres> {
+  async standby({ isSynchronous = false }: { isSynchronous?: boolean } = {}): Promise<Postgres> {
     const standby = new Postgres(this.#programs, (await freePorts(1))[0]!)
     const name = `standby${standby.port}`
     await this.run('pg_basebackup', [
