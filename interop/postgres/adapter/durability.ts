@@ -22,6 +22,9 @@ export const DURABILITY: Cases = {
     await store.create('a', BODY)
     await server.configure({ fsync: 'off' })
     await allFail(store, 'invalid', /Set fsync = on/)
+    // These are the settings of Neon.
+    await server.configure({ synchronous_standby_names: 'walproposer' })
+    deepStrictEqual(await store.read('a'), BODY[0])
   },
 
   'durability: created and exists wait for the standby, also through PgBouncer': async ({

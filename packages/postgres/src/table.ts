@@ -23,6 +23,9 @@ const READ_COMMITTED: Statement = [`SET transaction_isolation = 'read committed'
 const DURABLE = `set_config('client_min_messages', 'warning', true),
   CASE current_setting('synchronous_commit') WHEN 'remote_apply' THEN '' ELSE set_config('synchronous_commit', 'on', true) END`
 
+/** Neon turns fsync off, because each commit waits for its storage service: https://neon.tech/docs/reference/compatibility. */
+const IS_VOLATILE = `current_setting('fsync') = 'off' AND current_setting('synchronous_standby_names') <> 'walproposer'`
+
 /** The statistics never know the newest names. The planner would expect few, and sort or scan them all for each call. */
 const USE_INDEX = `set_config('enable_sort', 'off', true), set_config('enable_seqscan', 'off', true)`
 
@@ -121,7 +124,7 @@ export class Table {
     return [
       `SELECT CASE
         WHEN current_setting('transaction_read_only') = 'on' THEN 'millrace: read-only'
-        WHEN current_setting('fsync') = 'off' THEN 'millrace: fsync'
+        WHEN ${IS_VOLATILE} THEN 'millrace: fsync'
         WHEN $1::text <> 'any' AND $1 <> ${this.#stamp} THEN 'millrace: restarted'
       END::int, ${DURABLE}`,
       run?.slice(run.indexOf('@') + 1) ?? 'any',
