@@ -1,49 +1,24 @@
-/** The `ObjectStore` of `millrace` on a table in PostgreSQL. Its src/base/object-store.ts has the contract. */
+/** The `ObjectStore` of `millrace` on a table in PostgreSQL. */
 import { setImmediate } from 'node:timers/promises'
-import { type Code, explain, Failure, refusalOf } from './errors.ts'
+import type { withTimeout as timed } from '../../millrace/src/base/node/objects/calls.ts'
+import type {
+  ByteRange,
+  Database,
+  ObjectStore,
+  ObjectStoreError as StoreError,
+} from '../../millrace/src/base/object-store.ts'
+import { explain, Failure, refusalOf } from './errors.ts'
 import { readSettings, type Settings } from './settings.ts'
-import { type Call, type Server, Table } from './table.ts'
+import { type Call, Table } from './table.ts'
 
 interface Wait {
   readonly signal?: AbortSignal | undefined
 }
 
-interface Range {
-  readonly from: number
-  readonly to: number
-}
-
-export interface PostgresStore {
-  readonly url: string
-  readonly pace: { readonly intervalMs: number; readonly recordCost: number }
-  readonly database: {
-    server(wait?: Wait): Promise<Server>
-    on(run: string): PostgresStore
-    lastCreatedMs(prefix: string, wait?: Wait): Promise<number | undefined>
-    health(wait?: Wait): Promise<{ hasSynchronousStandby: boolean; tableBytes: number; liveBytes: number }>
-  }
-  create(name: string, pieces: readonly Buffer[], wait?: Wait): Promise<'created' | 'exists'>
-  read(name: string, range?: Range, wait?: Wait): Promise<Buffer | undefined>
-  list(
-    prefix: string,
-    options?: Wait & { readonly after?: string | undefined },
-  ): AsyncIterable<{ name: string; bytes: number }>
-  remove(name: string, wait?: Wait): Promise<void>
-  close(): void
-}
-
 export interface PostgresOptions {
   readonly url: string
-  readonly ObjectStoreError: new (
-    code: Code,
-    message: string,
-    options?: { cause?: unknown; mayPass?: boolean },
-  ) => Error
-  readonly withTimeout: <T>(
-    url: string,
-    signal: AbortSignal | undefined,
-    body: (signal: AbortSignal) => Promise<T>,
-  ) => Promise<T>
+  readonly ObjectStoreError: typeof StoreError
+  readonly withTimeout: typeof timed
 }
 
 /** Reading a small row takes about as long as reading 16 KiB of a large one. */
@@ -59,7 +34,7 @@ const ROSTERS = 'cluster/rosters/'
 const LAST = '\x7f'
 
 /** Sends no request. Rejects with the code `invalid` if the URL or a `PG*` variable is malformed. */
-export async function openPostgres(options: PostgresOptions): Promise<PostgresStore> {
+export async function openPostgres(options: PostgresOptions): Promise<ObjectStore> {
   try {
     const settings = readSettings(options.url, process.env)
     return storeOn({ ...options, settings, table: new Table(settings) }, undefined)
@@ -75,7 +50,7 @@ interface Shared extends PostgresOptions {
 
 type Attempt = <T>(action: string, wait: Wait | undefined, body: (call: Call) => Promise<T>) => Promise<T>
 
-function storeOn(shared: Shared, run: string | undefined): PostgresStore {
+function storeOn(shared: Shared, run: string | undefined): ObjectStore {
   const { settings, table, ObjectStoreError, withTimeout } = shared
   const { url } = settings
   const remove = remover(table, run)
@@ -130,7 +105,7 @@ function storeOn(shared: Shared, run: string | undefined): PostgresStore {
   }
 }
 
-function inspector(table: Table, attempt: Attempt): Omit<PostgresStore['database'], 'on'> {
+function inspector(table: Table, attempt: Attempt): Omit<Database, 'on'> {
   return {
     server: (wait) =>
       attempt('look for the table', wait, async ({ signal }) => {
@@ -168,7 +143,7 @@ function inspector(table: Table, attempt: Attempt): Omit<PostgresStore['database
   }
 }
 
-async function read(table: Table, name: string, range: Range, call: Call): Promise<Buffer | undefined> {
+async function read(table: Table, name: string, range: ByteRange, call: Call): Promise<Buffer | undefined> {
   // `encode` does not depend on the setting `bytea_output`.
   const text = `SELECT xmin, octet_length(body), encode(substring(body FROM $2::int + 1 FOR $3::int), 'hex')
     FROM ${table.name} WHERE name = $1`

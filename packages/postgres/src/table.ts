@@ -1,15 +1,9 @@
 /** The table of objects: its creation, its identity, and the check that begins each transaction on it. */
+import type { DatabaseServer } from '../../millrace/src/base/object-store.ts'
 import type { Row, Statement } from './connection.ts'
 import { codeOf, Failure, NO_TABLE } from './errors.ts'
 import { Pool, type Request } from './pool.ts'
 import type { Settings } from './settings.ts'
-
-export interface Server {
-  readonly system: string
-  readonly timeline: number
-  readonly table: string
-  readonly run: string
-}
 
 export interface Call extends Request {
   /** The transaction has no effect on any other run. */
@@ -97,7 +91,7 @@ export class Table {
     return (await this.#pool.transact([READ_COMMITTED, this.#check(call), statement], call))[2]!
   }
 
-  async server(request: Request): Promise<Server> {
+  async server(request: Request): Promise<DatabaseServer> {
     const { table, stamp } = await this.#find(request)
     const query = (statement: Statement): Promise<Row[]> => this.query(statement, { ...request, run: stamp })
     const system = (await firstPermitted(SYSTEM, query)) ?? 'unknown'
