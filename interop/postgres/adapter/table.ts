@@ -54,8 +54,7 @@ export const TABLE: Cases = {
       'it is locked',
       async () => (await server.sql(`SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'`)) !== '',
     )
-    await allFail(store.database.on(after.run), 'restarted')
-    await truncated
+    await Promise.all([truncated, allFail(store.database.on(after.run), 'restarted')])
   },
 
   'table: it is unavailable until a dump is restored completely': async ({ server, store, open, url }) => {
