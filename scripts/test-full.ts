@@ -162,7 +162,7 @@ const PARTS: Readonly<Record<string, Part>> = {
     steps: [['interop/postgres/tools.ts']],
   },
   'deploy-postgres': {
-    about: "npm run cluster, the chart's probes and the guide's commands on PostgreSQL",
+    about: "npm run cluster, the chart's pods and the guide's commands on PostgreSQL",
     peers: ['postgresql', 'helm', 'azurite', 'fake-gcs-server'],
     steps: [['interop/deploy/postgres.ts']],
   },

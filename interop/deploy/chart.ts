@@ -3,7 +3,6 @@ import { deepStrictEqual, doesNotMatch, match, ok, rejects, strictEqual } from '
 import { VERSION } from '../../packages/millrace/src/base/version.ts'
 import { statusOf } from '../../packages/millrace/src/test-support/harness/http.ts'
 import { ServerProcess, withDirectory } from '../server.ts'
-import { PASSWORD, startDatabase } from './database.ts'
 import {
   CHART,
   DAILY,
@@ -266,12 +265,6 @@ export const CHART_CASES: Readonly<Record<string, () => Promise<void>>> = {
   "chart: a single server starts as rendered, and accepts the chart's tokens": () =>
     startPod(['extraArgs={--retention=7d}']),
   "chart: a node starts as rendered, and accepts the chart's tokens": () => startPod([BUCKET]),
-  'chart: a node on PostgreSQL and its backup start as rendered, with a password and a CA from Secrets':
-    async () => {
-      await using database = await startDatabase()
-      const values = `postgres.url=${database.url},postgres.passwordSecret.name=login,postgres.caSecret.name=ca`
-      await startPod([values], { secrets: { login: { password: PASSWORD }, ca: { 'ca.crt': database.ca } } })
-    },
   'chart: PostgreSQL alone makes a cluster, and an upgrade can change only its address': async () => {
     const release = await render(`${URL_SECRET},postgres.caSecret.name=ca,autoscaling.max=8`)
     const { objects, config, env } = release

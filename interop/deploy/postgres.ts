@@ -133,6 +133,13 @@ const CASES: Readonly<Record<string, () => Promise<void>>> = {
     }
   },
 
+  'chart: a node on PostgreSQL and its backup start as rendered, with a password and a CA from Secrets':
+    async () => {
+      await using database = await startDatabase()
+      const values = `postgres.url=${database.url},postgres.passwordSecret.name=login,postgres.caSecret.name=ca`
+      await startPod([values], { secrets: { login: { password: PASSWORD }, ca: { 'ca.crt': database.ca } } })
+    },
+
   async 'chart: the liveness probe survives an outage and a rollback of the database'() {
     await using database = await startDatabase()
     await using standby = await database.server.standby()
