@@ -18,7 +18,11 @@ type Env = Readonly<Record<string, string>>
 export function urlOf(
   { port }: Postgres,
   schema: string,
-  { database = 'app', user = 'app', password = PASSWORD } = {},
+  {
+    database = 'app',
+    user = 'app',
+    password = PASSWORD,
+  }: { database?: string; user?: string; password?: string } = {},
 ): string {
   return `postgres://${user}:${encodeURIComponent(password)}@127.0.0.1:${port}/${database}?schema=${schema}`
 }
