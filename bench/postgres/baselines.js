@@ -50,7 +50,9 @@ async function jobs({ workers }) {
     return (1000 * count) / (performance.now() - startMs)
   }
   await drain('warm-up', (JOBS.backlogPerSecond * seconds) / 2)
-  return drain('measured', JOBS.backlogPerSecond * seconds).finally(() => boss.stop())
+  const rate = await drain('measured', JOBS.backlogPerSecond * seconds)
+  await boss.stop()
+  return rate
 }
 
 tuneCollector()
