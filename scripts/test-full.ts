@@ -124,6 +124,11 @@ const PARTS: Readonly<Record<string, Part>> = {
     peers: ['postgresql', 'pgbouncer'],
     steps: [['interop/postgres/adapter.ts']],
   },
+  'postgres-fail-over': {
+    about: "three nodes under Java clients and an ordered queue, while PostgreSQL's standby is promoted",
+    peers: ['postgresql', 'pgbouncer', 'pravega-java', 'kafka-java', 'minio'],
+    steps: [['interop/postgres/fail-over.ts']],
+  },
   'recipe-postgres': {
     about: "the guide's outbox and projection as two replicas on PostgreSQL, through kill -9 and restores",
     peers: ['postgresql'],

@@ -1,5 +1,5 @@
 /**
- * `acked.ts URI SCOPE STREAM LOG SEED plain|elastic fast|paced`: the counterpart of `Acked.java` with our client. Writes and reads
+ * `acked.ts URI SCOPE STREAM LOG SEED plain|elastic fast|paced|slow`: the counterpart of `Acked.java` with our client. Writes and reads
  * across server kills until stdin ends. Lists acknowledged, sent and read events in LOG, LOG.sent and LOG.read.
  * With `elastic` it also scales the stream and writes transactions, listed in LOG.transactions. The lines "behind" and
  * "level" from `Acked.java` on stdin pause and resume the scaling.
@@ -25,12 +25,12 @@ const SCALE_PAUSE_MS_MIN = 2000
 const SCALE_PAUSE_MS_MAX = 8000
 const IN_FLIGHT_MAX = 256
 const EVENTS_PER_PAUSE = 8
-const PAUSE_MS = { fast: 4, paced: 40 }
+const PAUSE_MS = { fast: 4, paced: 40, slow: 400 }
 const TELL_MS = 20
 
 const [uri = '', scope = '', streamName = '', logPath = '', seed = '', manner = '', pace] =
   process.argv.slice(2)
-const isPaced = pace === 'paced'
+const isPaced = pace === 'paced' || pace === 'slow'
 const logs = {
   acked: createWriteStream(logPath),
   sent: createWriteStream(`${logPath}.sent`),
@@ -79,7 +79,7 @@ async function write(writer: number): Promise<void> {
       const writing = send({ writer, key, sequence, bytes }).finally(() => inFlight.delete(writing))
       inFlight.add(writing)
     }
-    await pause(isPaced ? PAUSE_MS.paced : PAUSE_MS.fast)
+    await pause(isPaced ? PAUSE_MS[pace] : PAUSE_MS.fast)
   }
   await Promise.all(inFlight)
 }

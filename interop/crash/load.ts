@@ -9,7 +9,8 @@ import { assertInOrder, parseName } from '../numbered.ts'
 const LOOK_MS = 20
 const CHECK_MS_MAX = 600_000
 
-export interface Load {
+/** Disposing kills the program. */
+export interface Load extends AsyncDisposable {
   readonly name: string
   /** Path of its lists, which are complete when `finish` has resolved. */
   readonly log: string
@@ -35,6 +36,10 @@ export interface LoadOptions {
   readonly transactional?: boolean
   /** Whether they write a tenth as fast, and end only when their readers have caught up. */
   readonly paced?: boolean
+  /** With `paced`: whether they write a hundredth as fast. */
+  readonly slow?: boolean
+  /** With `paced`: how long the Java program waits for its reader at the end. Default: no limit. */
+  readonly readerSecondsMax?: number | undefined
 }
 
 /** Starts a program with the Java client and one with ours. */
@@ -50,17 +55,18 @@ export function startLoads(options: LoadOptions): Load[] {
 }
 
 export function startJavaLoad(options: LoadOptions): ProgramLoad {
+  const more = options.readerSecondsMax === undefined ? [] : [`${options.readerSecondsMax}`]
   return new ProgramLoad('the Java client', join(options.directory, 'java'), (log, onLine) =>
-    startJava('Acked', argumentsOf(options, log), { onLine }),
+    startJava('Acked', [...argumentsOf(options, log), ...more], { onLine }),
   )
 }
 
 function argumentsOf(
-  { controller, scope, stream, seed, elastic, transactional, paced }: LoadOptions,
+  { controller, scope, stream, seed, elastic, transactional, paced, slow }: LoadOptions,
   log: string,
 ): string[] {
   const manner = elastic ? 'elastic' : transactional ? 'transactional' : 'plain'
-  return [controller, scope, stream, log, `${seed}`, manner, paced ? 'paced' : 'fast']
+  return [controller, scope, stream, log, `${seed}`, manner, paced ? (slow ? 'slow' : 'paced') : 'fast']
 }
 
 class ProgramLoad implements Load {
@@ -102,6 +108,10 @@ class ProgramLoad implements Load {
     if (status !== 0) throw this.#child.failure(`ended with ${status}`)
   }
 
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#child.kill()
+  }
+
   #onLine(line: string): void {
     if (line === 'behind' || line === 'level') {
       this.#isBehind = line === 'behind'
@@ -133,9 +143,12 @@ export async function checkLoads(
   await startJava('Check', args, { env, heapGiB: 4, onLine: show, onErrorLine: show }).finish(CHECK_MS_MAX)
 }
 
+export function linesOf(path: string): string[] {
+  return readFileSync(path, 'utf8').split('\n').slice(0, -1)
+}
+
 /** The reader that ran through the faults has got each acknowledged event of its program once, and in the order of its key. */
 export function checkReader({ name, log }: Pick<Load, 'name' | 'log'>): void {
-  const linesOf = (path: string): string[] => readFileSync(path, 'utf8').split('\n').slice(0, -1)
   const read = linesOf(`${log}.read`)
   assertInOrder(read.map(parseName))
   const got = new Set(read)

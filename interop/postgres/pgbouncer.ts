@@ -15,7 +15,7 @@ export async function needPgBouncer(): Promise<{ path: string; env?: Record<stri
 
 /** Serves the user of `url`, which has a password. The result's `url` is the same with PgBouncer's port. */
 export async function startPgBouncer(
-  server: Postgres,
+  server: Pick<Postgres, 'data' | 'port'>,
   url: string,
   settings: Settings = {},
 ): Promise<AsyncDisposable & { readonly url: string }> {

@@ -42,12 +42,13 @@ import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 
 /**
- * {@code Acked URI SCOPE STREAM LOG SEED plain|transactional|elastic fast|paced|steered}: writers and a reader that work while the server is killed, until the
+ * {@code Acked URI SCOPE STREAM LOG SEED plain|transactional|elastic fast|paced|slow|steered [SECONDS]}: writers and a reader that work while the server is killed, until the
  * standard input ends. Acknowledged, sent and read events are listed in LOG, LOG.sent and LOG.read, one per line with writer, key and sequence, for
  * {@link Check}. The program prints the number of acknowledgements when it grows. With {@code elastic} it also scales the stream at times
  * and writes transactions, listed in LOG.transactions. It prints "behind" when one of its writers lags, and "level" when none does any more.
  * {@code transactional} is like {@code elastic}, but leaves the scaling to the caller.
- * With {@code paced} it writes a tenth as fast, and ends only when its reader has got the acknowledged events.
+ * With {@code paced} it writes a tenth as fast, and ends only when its reader has got the acknowledged events, or has had SECONDS for that.
+ * {@code slow} is like {@code paced}, at a tenth of its rate.
  * {@code steered} is like {@code paced}, but each line of the input sets the writers' pause in milliseconds, and they retry as the client does
  * by default. It also prints "waited MS", the longest wait for an acknowledgement since the last such line.
  */
@@ -90,6 +91,7 @@ public final class Acked {
     private final boolean paced;
     private final boolean steered;
     private final int inFlightMax;
+    private final long readerSecondsMax;
     private volatile long pauseMs;
     private final AtomicLong waitedNanos = new AtomicLong();
     private final AtomicBoolean stopping = new AtomicBoolean();
@@ -114,9 +116,11 @@ public final class Acked {
         elastic = args[5].equals("elastic");
         transactional = elastic || args[5].equals("transactional");
         steered = args[6].equals("steered");
-        paced = steered || args[6].equals("paced");
+        boolean slow = args[6].equals("slow");
+        paced = steered || slow || args[6].equals("paced");
+        readerSecondsMax = args.length > 7 ? Long.parseLong(args[7]) : Long.MAX_VALUE;
         inFlightMax = steered ? STEERED_IN_FLIGHT_MAX : IN_FLIGHT_MAX;
-        pauseMs = paced ? PACED_PAUSE_MS : PAUSE_MS;
+        pauseMs = slow ? 10 * PACED_PAUSE_MS : paced ? PACED_PAUSE_MS : PAUSE_MS;
         transactions = new TransactionLoad(config, scope, stream, Path.of(args[3] + ".transactions"), seed, stopping);
     }
 
@@ -183,7 +187,8 @@ public final class Acked {
         for (Thread writer : writers) {
             writer.join();
         }
-        while (paced && !readLog.reaches(ackLog)) {
+        long writtenAt = System.nanoTime();
+        while (paced && !readLog.reaches(ackLog) && secondsSince(writtenAt) < readerSecondsMax) {
             pause(20);
         }
         readerStopping.set(true);
