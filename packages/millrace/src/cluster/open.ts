@@ -43,6 +43,7 @@ import { absentContainer, type NewContainer } from './containers.ts'
 import { type OriginalParts, refuseCopy } from './copies/original.ts'
 import { RunObject } from './copies/run-objects.ts'
 import { NodeDatabase, type Restarts } from './database/node-database.ts'
+import { DATABASE_FORMAT_MIN } from './database/recovery.ts'
 import { openClusterStore, urlsOf } from './database/stores.ts'
 import {
   type ClusterIdentity,
@@ -129,6 +130,10 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
       `--cluster-format is ${formatMax}, but this Millrace needs at least format ${VERSION_MIN}. Raise or remove it`,
     )
   const urls = urlsOf(cluster, url)
+  if (isDatabaseUrl(urls.main) && formatMax < DATABASE_FORMAT_MIN)
+    throw new ClusterError(
+      `A cluster on PostgreSQL needs format ${DATABASE_FORMAT_MIN}. Raise or remove --cluster-format`,
+    )
   if (options.archive?.takeOver === true)
     throw new ClusterError('--take-over does not apply to a cluster. Remove it')
   await host.disk.makeDirectory(directory)

@@ -186,6 +186,10 @@ simTest(
   },
 )
 
+simTest('a node cannot keep a format without eras', DATABASE, (cluster) =>
+  rejects(cluster.start('c', { cluster: { formatMax: 9 } }), /PostgreSQL needs format 10/),
+)
+
 simTest('a tool does not continue on another run of the server', DATABASE, async (cluster) => {
   const storage = await openStorage(cluster.storage)
   await readCluster(storage)

@@ -12,11 +12,13 @@ import type { ClusterBackend } from '../../segment-store/shared-log/backend.ts'
 import { bucketBackend } from '../../segment-store/shared-log/bucket.ts'
 import { encodeChecked } from '../../segment-store/shared-log/checked-json.ts'
 import { JOURNALS, rosterName } from '../../segment-store/shared-log/names.ts'
-import { evicted, type Member, nextRoster, numberOfUsers, type Roster, withEra } from '../roster.ts'
+import { evicted, type Member, nextRoster, numberOfUsers, type Roster } from '../roster.ts'
 import { createVersion, markCommitted, type UsersVersion } from '../users/versions.ts'
 import { BucketOwner } from './bucket-owner.ts'
 import type { Created } from './pinned.ts'
 
+/** A rollback needs eras. A converted or restored cluster may still have format 9 for its first minute. */
+export const DATABASE_FORMAT_MIN = 10
 const POLL_MS = 100
 /** How long the cluster waits for the check of a member. A starting node cannot tell which members answer. */
 const PATIENCE_MS = { answering: 20_000, silent: 3000, unknown: 8000 }
@@ -158,7 +160,8 @@ export class DatabaseRecovery {
     const hasNewerUsers = users !== undefined && numberOfUsers(users.name) > numberOfUsers(stored.users)
     if (hasNewerUsers) await createVersion(objects, users)
     await this.#propose(stored, {
-      ...withEra(stored, newEra(host)),
+      format: Math.max(stored.format, own.format, DATABASE_FORMAT_MIN),
+      era: newEra(host),
       ...(hasNewerUsers && { users: users.name }),
       version,
       lastMember,
