@@ -85,15 +85,18 @@ async function asynchronous(scene: Scene): Promise<void> {
 }
 
 async function farBehind(scene: Scene): Promise<void> {
+  await scene.untilArchived()
   await scene.backUp()
   await scene.fallBehind()
-  // So rosters, terms and checkpoints are lost too, and the destination has a backup of the lost history.
+  // So rosters and terms are lost too, while chunks and a backup of the lost history stay.
   await scene.killNode()
+  await scene.untilArchived()
   await scene.backUp()
   await scene.expectRollback('none')
   await scene.parts.primary.crash()
   await scene.promote()
   await scene.expectRollback('certain')
+  await scene.untilArchived()
 }
 
 async function frozenPrimary(scene: Scene): Promise<void> {

@@ -9,7 +9,7 @@ import { millrace } from '../../packages/millrace/src/test-support/harness/comma
 import { within } from '../child.ts'
 import { Cluster } from '../cluster/nodes.ts'
 import { ServerProcess } from '../server.ts'
-import { eventually } from '../suite.ts'
+import { eventually, until } from '../suite.ts'
 import type { Postgres } from './server.ts'
 import type { Workload, Writer } from './workloads.ts'
 
@@ -20,6 +20,7 @@ const BEHIND_MS = 2000
 const SETTLE_MS = 1000
 const ROLLBACK_LINE = /acknowledged writes may be lost/i
 const ROLLBACK_METRIC = /^millrace_cluster_last_rollback_timestamp_seconds\S* (\S+)$/m
+const CHUNKS_METRIC = /^millrace_archive_compressed_bytes_total\S* (\S+)$/m
 
 export interface SceneParts {
   readonly directory: string
@@ -73,6 +74,16 @@ export class Scene implements AsyncDisposable {
     await this.untilProgress(`the kill of ${victim.name}`)
     await victim.start()
     await this.cluster.untilServedBy()
+  }
+
+  /** Resolves when the nodes have written more chunks. */
+  async untilArchived(): Promise<void> {
+    const bytes = async (): Promise<number> => {
+      const all = await Promise.all(this.cluster.nodes.map(metricsOf))
+      return all.reduce((sum, metrics) => sum + Number(CHUNKS_METRIC.exec(metrics)?.[1] ?? 0), 0)
+    }
+    const before = await bytes()
+    await until('a chunk is written', async () => (await bytes()) > before, { everyMs: 500 })
   }
 
   /** Disconnects the standby, and lets the clients work on. */

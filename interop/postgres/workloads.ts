@@ -83,7 +83,7 @@ export async function topicWorkload({ uri, brokers }: Cluster, by: 'kafka' | 'mi
   const streamIn = (store: Store): Stream<string> => store.stream(by, { key: keyOf, codec: codecs.text })
   await using starting = new AsyncDisposableStack()
   const stream = streamIn(starting.use(await connect(uri)))
-  await stream.create({ partitions: PARTITIONS })
+  await stream.create({ partitions: PARTITIONS, tiering: { archiveAfterMs: 1000, keepLocalMs: 0 } })
   const queue = stream.queue('workers', { ordered: true, attempts: 100, leaseMs: 5000, backoffMs: 20 })
   await queue.create()
   const client = starting.use(by === 'kafka' ? await kafkaClient(brokers, by) : ownClient(stream))
