@@ -162,8 +162,7 @@ async function kafkaClient(brokers: string, topic: string): Promise<TopicClient>
       const due = stored.filter((event) => partitionOfKey(Buffer.from(keyOf(event)), PARTITIONS) === 0)
       const got = (): string[] => assigned.records().map(({ value }) => value!)
       await until(`${name} has the last record`, () => got().includes(due.at(-1)!))
-      // It keeps its offset through a rollback, which gives that offset to another record.
-      if (windows.size > 0) describeReader(name, got(), due)
+      if (windows.size > 0) checkReader(name, got(), due)
       else assert.deepEqual(got(), due)
     },
     // One at a time, because the program does not tell which part of a batch is acknowledged.
