@@ -45,8 +45,8 @@ export const ACCESS: Cases = {
     }
     await fails(read(url.replace(PASSWORD, `1/${PASSWORD}`)), 'invalid', /percent-encode/)
     await fails(read(urlOf({ port: 1 })), 'unavailable', /ECONNREFUSED/)
-    await server.sql('CREATE TABLE objects (name text PRIMARY KEY); GRANT ALL ON objects TO app')
-    await fails(read(`${url}?schema=public`), 'invalid', /not a table of Millrace/)
+    await server.sql('CREATE SCHEMA shop AUTHORIZATION app CREATE TABLE objects (name text PRIMARY KEY)')
+    await fails(read(`${url}?schema=shop`), 'invalid', /not a table of Millrace/)
   },
 
   'access: sslmode, channel binding and client certificates': async ({ server, open, url }) => {

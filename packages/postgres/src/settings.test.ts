@@ -56,6 +56,7 @@ test('postgres: a wrong URL is refused without quoting it', () => {
     ['h/d?sslmode=hunter', /verify-full/],
     ['h/d?sslmode=require&sslrootcert=system', /needs sslmode=verify-full/],
     ["h/d?schema=hunter'", /63 letters/],
+    ['u:hunter@h/d?schema=public', /schema=public.*Remove that parameter/],
     ['h/d?connect_timeout=hunter', /whole seconds/],
     ['h:65536/d', /between 1 and 65535/],
     ['h/d?port=1,2', /one for each host/],
