@@ -29,8 +29,8 @@ export async function refuseCopy(parts: OriginalParts, roster: Roster): Promise<
   const running = await findRunningMember(parts, roster)
   if (running?.sharesBucket === true) return refuseOtherBucket(parts, roster, running.member)
   if (running !== undefined) throw copyOfRunningError(store, running.member)
-  const remedy = store.bucket
-    ? TAKE_OVER_BUCKET
+  const remedy = store.database
+    ? `${NEW_ADDRESS}. ${store.bucket ? TAKE_OVER_BUCKET : TAKE_OVER}`
     : `${TAKE_OVER}. If it is the cluster's only archive, and has just a new address, stop all nodes and add --moved to that command`
   const here = showLocation(locationOf(store))
   if (!isListed(roster, store))
@@ -59,6 +59,8 @@ async function refuseOtherBucket(
     )
 }
 
+const NEW_ADDRESS =
+  'If the database only has a new address, such as a pooler or another list of hosts, stop all nodes, and run `millrace cluster take-over --moved --yes` with the new --cluster'
 const TAKE_OVER =
   'To use the copy, run `millrace cluster take-over --yes` with the same --cluster and --archive'
 

@@ -374,3 +374,24 @@ simTest(
     match(await problemsOf(cluster), /former primary/)
   },
 )
+
+for (const archive of [DATABASE, CHUNKS])
+  simTest(
+    `a new address needs a running node or a move, with ${archive}`,
+    archive,
+    async (cluster, world) => {
+      const through = (url: string, machine: string) => ({
+        host: onObjects(world.node(machine).host, (store) => (store.database ? { url } : {})),
+      })
+      await cluster.start('c', through('postgres://pooler/app', 'c'))
+      for (const name of 'abc') await cluster.stop(name)
+      const moved = 'postgres://one,two/app'
+      await rejects(
+        cluster.start('d', through(moved, 'd')),
+        /confirms it. If the database only has a new address[^.]*--moved/,
+      )
+      await takeOverCluster({ ...cluster.storage, ...through(moved, 'operator'), isMoved: true })
+      await cluster.start('e', through(moved, 'e'))
+      deepStrictEqual(await append(cluster, 2), [1, 2])
+    },
+  )
