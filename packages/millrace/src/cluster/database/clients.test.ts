@@ -1,4 +1,4 @@
-import { deepStrictEqual, notStrictEqual, rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, match, notStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { contextOf } from '../../client/store.ts'
 import { Code } from '../../protocol/kafka/errors.ts'
@@ -6,6 +6,7 @@ import { Kafka } from '../../test-support/combined/kafka.ts'
 import { collect, range, valuesOf } from '../../test-support/harness/values.ts'
 import { Producer } from '../../test-support/kafka/producer.ts'
 import { withSite } from '../../test-support/mirrors/one-site.ts'
+import { readAsPravega } from '../../test-support/streams/foreign-reader.ts'
 
 const ON_DATABASE = { isCluster: true, database: 'postgres://eu/app' }
 const ALL = { until: 'tail' } as const
@@ -40,6 +41,21 @@ test(
     await Promise.all([working, reader.close(), following])
     deepStrictEqual([read, done, ids.size], [range(1, 7), range(1, 7), 6])
     deepStrictEqual(await valuesOf(orders.read(ALL)), [1, 4, 5, 6])
+  }, ON_DATABASE),
+)
+
+test(
+  "rollback: Pravega's reader gets an error at a lost offset, instead of waiting for it",
+  withSite(async (site, { world }) => {
+    const orders = site.store.stream<number>('shop/orders', {
+      create: { metadata: false, scaling: { segments: 1 } },
+    })
+    await orders.write(1)
+    const standby = site.standby()
+    await orders.write(2)
+    const { length } = await readAsPravega(world, site, orders.name)
+    await site.rollBack(standby)
+    match(String(await readAsPravega(world, site, orders.name, 1000, length)), /gone back in time/)
   }, ON_DATABASE),
 )
 

@@ -10,7 +10,13 @@ import type { ReadRequest, ReadResult } from '../container/reader.ts'
 import { formOf, isComputed, type Segment } from '../state/segment.ts'
 import { READ_BYTES_MAX, READ_BYTES_SHORT, READS_MAX, READS_IN_FLIGHT_MAX } from '../limits.ts'
 import { BLOCK_BYTES_MAX, LogError } from '../log/durable-log.ts'
-import { corruptionReply, errorMessage, hiddenEnvelopesReply, refusalReply } from './replies.ts'
+import {
+  corruptionReply,
+  errorMessage,
+  hiddenEnvelopesReply,
+  lostOffsetReply,
+  refusalReply,
+} from './replies.ts'
 import type { ClientConnection } from './client-connection.ts'
 import { Form, HIDES_ENVELOPES } from '../../protocol/segment/segment-attributes.ts'
 
@@ -71,6 +77,9 @@ export class Reads {
     const expectsValues = message.kind === 'read-segment' && connection.isForeign && !isNegated
     if (expectsValues && segment.attributes.get(HIDES_ENVELOPES) !== undefined)
       return connection.reply(hiddenEnvelopesReply(requestId, name))
+    // Pravega's readers know no eras. Waiting for this offset would skip the new events before it.
+    if (offset > segment.length && connection.isForeign && connection.store.rollbackVersion !== undefined)
+      return connection.reply(lostOffsetReply(requestId, name, offset))
     const isAtTail = offset >= segment.durableLength && !segment.sealed && !segment.deleted
     if (isAtTail && this.#pending.size >= READS_MAX) return this.#askAgain({ segment, offset, requestId })
     const stillAuthorized = connection.stillAuthorized(message.delegationToken)

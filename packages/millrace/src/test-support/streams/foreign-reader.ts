@@ -17,6 +17,7 @@ export async function readAsPravega(
   { controller }: SimSite,
   name: string,
   suggestedLength = 1000,
+  skippedBytes = 0,
 ): Promise<Buffer | string> {
   const info = streamInfo(name)
   const { segments, delegationToken } = await controller.getSegments({ streamInfo: info, timestamp: 0n })
@@ -28,7 +29,7 @@ export async function readAsPravega(
     client.send({
       kind: 'read-segment',
       segment,
-      offset,
+      offset: offset + skippedBytes,
       suggestedLength,
       delegationToken,
       requestId: requestIdOf(1),

@@ -30,7 +30,7 @@ export function logCluster(log: ServerLog, event: Extract<ServerEvent, { kind: '
       return log.write(
         'error',
         { since, isCertain: event.isCertain },
-        `the database ${cause}: acknowledged writes may be lost since ${since}. The cluster serves what the database has`,
+        `the database ${cause}: acknowledged writes may be lost since ${since}. The cluster serves what the database has. Restart Pravega's readers, if you have any`,
       )
     }
     case 'waiting':
