@@ -1,6 +1,7 @@
 import { deepStrictEqual, match, notStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { contextOf } from '../../client/store.ts'
+import { beginClusterEra } from '../../maintenance/repair/rolled-back.ts'
 import { Code } from '../../protocol/kafka/errors.ts'
 import { Kafka } from '../../test-support/combined/kafka.ts'
 import { collect, range, valuesOf } from '../../test-support/harness/values.ts'
@@ -174,3 +175,26 @@ test(
     deepStrictEqual(await collect(site.store.streams({ scope: 'chats' })), [])
   }, ON_DATABASE),
 )
+
+for (const how of ['a disk snapshot and a repair', 'a disk snapshot and a late repair'])
+  test(
+    `rollback: no offset is used again after ${how}`,
+    withSite(async (site, { world }) => {
+      const { host } = world.node('operator')
+      const kafka = new Kafka(host, site.machines)
+      const offsetOf = async (id: number): Promise<number> => {
+        await site.store.stream('t', { create: { partitions: 1 } }).write({ id })
+        return (await kafka.readAll('t')).at(-1)!.offset
+      }
+      await offsetOf(1)
+      const snapshot = site.standby()
+      const lost = await offsetOf(2)
+      for (const machine of site.machines) await site.stop(machine)
+      site.database.restart({}, snapshot)
+      if (how.includes('late')) await site.start()
+      await beginClusterEra({ host, cluster: { backend: ON_DATABASE.database } })
+      await site.start()
+      await world.sleep(15_000)
+      strictEqual(await offsetOf(3), lost + 2 ** 30)
+    }, ON_DATABASE),
+  )

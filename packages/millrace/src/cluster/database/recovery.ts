@@ -100,6 +100,17 @@ export class DatabaseRecovery {
     }
   }
 
+  /** For a rollback that only the operator knows of. Resolves with a roster that has recorded it. */
+  async declareRollback(): Promise<Roster> {
+    await this.#refuseRunningOwner()
+    const { version } = await this.#read()
+    for (;;) {
+      const stored = await this.#read()
+      if ((stored.rollback?.version ?? 0) > version) return stored
+      await this.#rollBack(stored, true)
+    }
+  }
+
   /** A copy of the database may have the URL of the original, in another network. Then only the bucket connects the two. */
   async #refuseRunningOwner(): Promise<void> {
     const owner = this.#owner

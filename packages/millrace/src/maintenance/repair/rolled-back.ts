@@ -1,6 +1,7 @@
 /** Begins a new era in a store that went back in time without a restore, for example to a snapshot of its disk. */
 import type { Host } from '../../base/host.ts'
-import { withEra } from '../../cluster/roster.ts'
+import { DatabaseRecovery } from '../../cluster/database/recovery.ts'
+import { eraOf, withEra } from '../../cluster/roster.ts'
 import { Rosters } from '../../cluster/rosters.ts'
 import { type Era, newEra } from '../../protocol/era.ts'
 import { FormatGate } from '../../protocol/store-format.ts'
@@ -28,6 +29,12 @@ export async function beginClusterEra(options: StorageOptions): Promise<Era> {
   try {
     const { roster } = await readCluster(storage)
     await requireOriginal(storage, roster)
+    const { objects } = storage
+    const { database } = objects.store
+    if (database !== undefined) {
+      const server = await objects.retry('read', () => database.server(objects.wait))
+      return eraOf(await new DatabaseRecovery(options.host, objects, server).declareRollback())
+    }
     new FormatGate(() => roster.format).require('eras')
     const era = newEra(options.host)
     await new Rosters(storage.backend.membership, roster).change((next) => withEra(next, era))
