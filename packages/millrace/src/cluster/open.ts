@@ -300,6 +300,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
       identity: storeIdentity,
       format: new FormatGate(() => rosters.current.format),
       era: eraOf(rosters.current),
+      lostHistories: rosters.current.rollback?.histories,
       rollbackVersion: rosters.current.rollback?.version,
       lock,
       log,

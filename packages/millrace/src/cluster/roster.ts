@@ -106,7 +106,12 @@ export interface Roster {
   /** The members that have found their objects on another run of that server. */
   readonly verified?: { readonly run: string; readonly members: readonly MemberId[] } | undefined
   /** The last one, with the `version` and `lastMember` of the roster that recorded it. */
-  readonly rollback?: Rollback & { readonly version: number; readonly lastMember: MemberId }
+  readonly rollback?: Rollback & {
+    readonly version: number
+    readonly lastMember: MemberId
+    /** More than 1 if it has also undone earlier rollbacks. */
+    readonly histories: number
+  }
   /** The containers whose chunks have not all been found since the rollback (rule D7). Never empty. */
   readonly unchecked?: readonly number[] | undefined
 }

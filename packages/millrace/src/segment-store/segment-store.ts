@@ -64,6 +64,7 @@ export interface SegmentStoreParts {
   readonly identity: StoreIdentity
   readonly format: FormatGate
   readonly era: Era
+  readonly lostHistories?: number | undefined
   readonly rollbackVersion?: number | undefined
   /** See `ContainerOptions`. */
   readonly marking: { era: Era }
@@ -170,6 +171,11 @@ export class SegmentStore {
    */
   get rollbackVersion(): number | undefined {
     return this.#parts.rollbackVersion
+  }
+
+  /** 1, plus the earlier rollbacks that the last one has undone. Each of those has skipped offsets too. */
+  get lostHistories(): number {
+    return this.#parts.lostHistories ?? 1
   }
 
   /** Undefined while the format has no eras. */

@@ -120,7 +120,10 @@ export class OrderLog {
       await log.durable()
     } else if (log.isBeforeRollback(length, marks)) {
       // A consumer that has read lost records would skip the new ones at their offsets.
-      log.append({ kind: Kind.promoted, mark: 0, count: GAP_OFFSETS })
+      log.inOneFrame(() => {
+        for (let left = env.store.lostHistories; left > 0; left--)
+          log.append({ kind: Kind.promoted, mark: 0, count: GAP_OFFSETS })
+      })
       await log.durable()
     }
     Object.assign(log.visible, { end: state.end, stable: state.stable })

@@ -198,3 +198,26 @@ for (const how of ['a disk snapshot and a repair', 'a disk snapshot and a late r
       strictEqual(await offsetOf(3), lost + 2 ** 30)
     }, ON_DATABASE),
   )
+
+test(
+  'rollback: no offset is used again if the database returns to one point several times',
+  withSite(async (site, { world }) => {
+    const kafka = new Kafka(world.node('consumer').host, site.machines)
+    await kafka.createTopic('t', 1, {})
+    await site.store.stream('t').write({ id: 0 })
+    const standby = site.standby()
+    for (const id of [1, 2, 3]) {
+      if (id < 3) await site.rollBack(standby)
+      else {
+        for (const machine of site.machines) await site.stop(machine)
+        site.database.failOver(standby)
+        await site.start()
+      }
+      await site.store.stream('t').write({ id })
+      deepStrictEqual(
+        (await kafka.readAll('t')).map(({ offset }) => offset),
+        [0, id * 2 ** 30 + 1],
+      )
+    }
+  }, ON_DATABASE),
+)

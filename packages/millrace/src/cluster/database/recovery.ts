@@ -160,10 +160,15 @@ export class DatabaseRecovery {
   ): Promise<void> {
     const [host, objects] = [this.#host, this.#objects]
     const own = memory?.roster() ?? stored
-    const history = historyOf(Math.max(stored.version, own.version, above)) + 1
+    const { system, timeline } = stored.database ?? this.#server
+    // Without a bucket or a running node, only the timeline tells of earlier restores to this point.
+    const histories = Math.max(
+      historyOf(Math.max(stored.version, own.version, above)) + 1 - historyOf(stored.version),
+      system === this.#server.system ? this.#server.timeline - timeline : 0,
+    )
+    const history = historyOf(stored.version) + histories
     const version = history * TERMS_PER_HISTORY
-    const lastMember =
-      Math.max(stored.lastMember, own.lastMember) + MEMBERS_SKIPPED * (history - historyOf(stored.version))
+    const lastMember = Math.max(stored.lastMember, own.lastMember) + MEMBERS_SKIPPED * histories
     const sinceMs = await objects.retry('list', () =>
       objects.store.database!.lastCreatedMs(JOURNALS, objects.wait),
     )
@@ -181,6 +186,7 @@ export class DatabaseRecovery {
       rollback: {
         version,
         lastMember,
+        histories,
         atMs: Math.floor(host.clock.now()),
         sinceMs: Math.floor(sinceMs ?? 0),
         isCertain,
