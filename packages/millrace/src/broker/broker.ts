@@ -85,7 +85,9 @@ export interface BrokerCalls
     CopyCalls,
     HoldCalls {
   /** With `unreadFrom`, it also answers with the lag of a group that has committed this offset. */
-  endOffset(request: ViewName & { unreadFrom?: number }): Promise<{ offset: number; lagMs?: number }>
+  endOffset(
+    request: ViewName & { unreadFrom?: number },
+  ): Promise<{ offset: number; lagMs?: number; skipped?: number }>
   /** See `TransactionCoordinator.join`. */
   joinTransaction(
     request: Transactional &
@@ -263,7 +265,7 @@ export class Broker {
           offset,
           metadata,
           endOffset: end?.offset,
-          lag: end && Math.max(0, end.offset - offset),
+          lag: end && Math.max(0, end.offset - offset - (end.skipped ?? 0)),
           lagMs: end?.lagMs,
         }
       },
@@ -333,10 +335,16 @@ export class Broker {
           await view.partition.log.durable()
           const { end: offset, first, shift, earlier } = view
           if (unreadFrom === undefined) return { offset }
-          const own = await this.lags.ageFrom(view.partition.log, Math.max(unreadFrom, first) - shift)
-          if (earlier === undefined || unreadFrom >= first) return { offset, lagMs: own }
+          const from = Math.max(unreadFrom, first) - shift
+          const own = await this.lags.ageFrom(view.partition.log, from)
+          // Many consumers commit only after a record, so in an idle partition they never pass a gap.
+          const skipped = view.partition.log.state.gaps.reduce(
+            (sum, [start, end]) => sum + Math.max(0, end - Math.max(start, from)),
+            0,
+          )
+          if (earlier === undefined || unreadFrom >= first) return { offset, skipped, lagMs: own }
           const before = await this.callLeader('endOffset', { ...earlier, unreadFrom }, signal)
-          return { offset, lagMs: Math.max(own, before?.lagMs ?? 0) }
+          return { offset, skipped, lagMs: Math.max(own, before?.lagMs ?? 0) }
         },
       ),
 

@@ -221,3 +221,16 @@ test(
     }
   }, ON_DATABASE),
 )
+
+test(
+  "rollback: the skipped offsets are not part of a Kafka group's lag",
+  withSite(async (site, { world }) => {
+    const kafka = new Kafka(world.node('consumer').host, site.machines)
+    await site.store.stream('t', { create: { partitions: 1 } }).writeAll([{ id: 1 }, { id: 2 }])
+    await kafka.consume('billing', 't', 1)
+    await site.rollBack(site.standby())
+    await site.store.stream('t').write({ id: 3 })
+    const { offsets } = await (await site.server.broker()).describeGroup('default', 'billing')
+    strictEqual(offsets[0]!.lag, 2)
+  }, ON_DATABASE),
+)
