@@ -45,6 +45,7 @@ import { RunObject } from './copies/run-objects.ts'
 import { NodeDatabase, type Restarts } from './database/node-database.ts'
 import { DATABASE_FORMAT_MIN } from './database/recovery.ts'
 import { openClusterStore, urlsOf } from './database/stores.ts'
+import { overdueChunksIn } from './database/unused-chunks.ts'
 import {
   type ClusterIdentity,
   found,
@@ -279,7 +280,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
       log,
       containers,
       store: database?.forChunks(bucket) ?? bucket,
-      file: (chunks) => claimOf(host, chunks, rosters),
+      file: (chunks) => claimOf(host, chunks, rosters, database && overdueChunksIn(objects)),
       writeLimit: options.writeLimit,
       graceMs: options.archive?.graceMs,
       chunkBytes: options.archive?.chunkBytes,
@@ -439,8 +440,9 @@ export async function openBackend(
  * A node may change the chunks of the containers that it has. Their term is the version of its roster, which is below the term
  * of any later owner (rule F1).
  */
-function claimOf({ clock }: Host, objects: Objects, rosters: Rosters): Claim {
+function claimOf({ clock }: Host, objects: Objects, rosters: Rosters, overdueOf: Claim['overdueOf']): Claim {
   return {
+    overdueOf,
     get file() {
       const { store, version } = rosters.current
       // No node can be an old copy, and every unused chunk gets its grace period.

@@ -4,7 +4,7 @@ import { type DatabaseServer, type ObjectStore, ObjectStoreError } from '../../b
 import { JOURNALS } from '../../segment-store/shared-log/names.ts'
 
 /** Nothing depends on these objects, and other processes may remove them at any time. */
-const DISPOSABLE = /^(probes|cluster\/runs|cluster\/spares)\//
+const DISPOSABLE = /^(probes|cluster\/runs|cluster\/spares|cluster\/unused)\//
 
 export interface PinnedOptions {
   /** A server that this process has used before. */

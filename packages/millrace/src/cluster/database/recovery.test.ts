@@ -4,6 +4,7 @@ import { backUpCluster } from '../../maintenance/backup/cluster/backup.ts'
 import { openStorage, readCluster } from '../../maintenance/cluster/storage.ts'
 import { takeOverCluster } from '../../maintenance/cluster/take-over.ts'
 import { repairCluster } from '../../maintenance/repair/repair.ts'
+import { verifyCluster } from '../../maintenance/verify/cluster/verify.ts'
 import { type ObjectStore, ObjectStoreError } from '../../base/object-store.ts'
 import { onObjects } from '../../test-support/archive/archive-checks.ts'
 import { BACKUPS, restoreAs, startRestored } from '../../test-support/cluster/backups.ts'
@@ -395,3 +396,31 @@ for (const archive of [DATABASE, CHUNKS])
       deepStrictEqual(await append(cluster, 2), [1, 2])
     },
   )
+
+test('database: a chunk is removed after a grace period that is longer than any node runs', async () => {
+  const [dayMs, graceMs] = [86_400_000, 7 * 86_400_000]
+  const play = async (world: World): Promise<void> => {
+    const cluster = new DatabaseCluster(world, CHUNKS)
+    await cluster.serve('a')
+    await append(cluster, 1)
+    await append(cluster, 1, 'shop/kept')
+    await deleteOrders(cluster)
+    const counts: number[][] = []
+    for (const days of [0, 6, 2, 2]) {
+      await cluster.stop('a')
+      await world.sleep(days * dayMs)
+      await cluster.start('a', { archive: { url: CHUNKS, graceMs } })
+      await world.sleep(70_000)
+      const lists = [...cluster.snapshot().keys()].filter((name) => name.startsWith('cluster/unused/'))
+      counts.push([chunksOf(world).length, lists.length])
+      deepStrictEqual((await verifyCluster(cluster.storage)).damage, [])
+    }
+    deepStrictEqual(counts, [
+      [2, 1],
+      [2, 1],
+      [1, 1],
+      [1, 0],
+    ])
+  }
+  await simulate(1, play, { limitMs: 2 * graceMs })
+})

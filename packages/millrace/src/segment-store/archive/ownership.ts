@@ -162,6 +162,14 @@ export interface Claim {
   /** Resolves with whether the claim still held a moment ago. Call it before any change. */
   confirm(): Promise<boolean>
   update(change: Pick<ArchiveFile, 'sweptMs'>): Promise<void>
+  /** Records that these chunks are unused. Resolves with those that any process has recorded at least `graceMs` ago. */
+  readonly overdueOf?:
+    | ((
+        unused: readonly string[],
+        graceMs: number,
+        time: { now(): number; ageOf(ms: number): number },
+      ) => Promise<string[]>)
+    | undefined
 }
 
 export class Ownership implements Claim {

@@ -1,5 +1,5 @@
 /**
- * Removes the chunks that the state no longer names. Nothing about that is stored: a chunk that a crash has left behind
+ * Removes the chunks that the state no longer names. No state records that: a chunk that a crash has left behind
  * is found by listing the archive, at each start, once a day, and after a node has adopted a container.
  *
  * A chunk is removed only if it is not of a later term, is not being uploaded, and is missing from a state that has
@@ -152,10 +152,22 @@ export class Removal {
     // A probe that is still running needs its object, so these always get the grace period.
     await objects.list(PROBES_PREFIX, ({ name }) => this.schedule(name))
     const isOverdue = Math.abs(clock.now() - ownership.file.sweptMs) >= SWEEP_MS
-    if (!isOverdue) return unused.forEach((name) => this.schedule(name))
+    if (!isOverdue) {
+      for (const name of unused) this.schedule(name)
+      return this.#removeOverdue(unused)
+    }
     const names = unused.filter((name) => !this.#dueMs.has(name))
     for (let at = 0; at < names.length; at += BATCH) await this.#remove(names.slice(at, at + BATCH))
     await ownership.update({ sweptMs: clock.now() })
+  }
+
+  /** In the background, because a hold may last until a repair. */
+  #removeOverdue(unused: readonly string[]): void {
+    const { ownership, containers, tasks, graceMs = GRACE_MS } = this.#parts
+    if (ownership.overdueOf === undefined || graceMs <= GRACE_MS) return
+    void tasks.run({ name: 'archive', part: 'overdue chunks' }, async () =>
+      this.#remove(await ownership.overdueOf!(unused, graceMs, containers[0]!.time)),
+    )
   }
 
   async #removeWhenDue(): Promise<void> {
