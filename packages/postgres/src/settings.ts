@@ -130,10 +130,10 @@ function check(parameters: Parameters): void {
     throw invalid('or PGCONNECT_TIMEOUT has a wrong connect_timeout. Use whole seconds')
   if (!/^(?!pg_)[\w-]{1,63}$/.test(parameters.schema ?? DEFAULT_SCHEMA))
     throw invalid('has a wrong schema. Use up to 63 letters, digits, _ and -, and do not begin with pg_')
-  // Prisma's URLs end in it. Prisma drops the tables there that it does not know, and Supabase grants them to anonymous users.
+  // Prisma's URLs end in it. Prisma deletes the tables there that it does not know, and Supabase grants them to anonymous users.
   if (parameters.schema === 'public')
     throw invalid(
-      "has schema=public, where your application's migrations could drop the table, and its roles could read the cluster's keys. Remove that parameter to use the schema millrace",
+      "has schema=public, where your application's migrations could delete the table, and its roles could read the cluster's keys. Remove that parameter to use the schema millrace",
     )
 }
 
