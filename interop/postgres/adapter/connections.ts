@@ -2,10 +2,22 @@
 import { ok, rejects, strictEqual } from 'node:assert/strict'
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
+import { PinnedDatabase } from '../../../packages/millrace/src/cluster/database/pinned.ts'
 import { within } from '../../child.ts'
 import { eventually, until } from '../../suite.ts'
 import { startPgBouncer } from '../pgbouncer.ts'
-import { backends, BODY, type Cases, fails, staysPending, times, untilCommitWaits, urlOf } from './fixture.ts'
+import { Postgres } from '../server.ts'
+import {
+  backends,
+  BODY,
+  type Cases,
+  fails,
+  PASSWORD,
+  staysPending,
+  times,
+  untilCommitWaits,
+  urlOf,
+} from './fixture.ts'
 
 /** About 4 s, with room for a busy machine. */
 const GIVE_UP_MS = 6000
@@ -97,27 +109,64 @@ export const CONNECTIONS: Cases = {
   },
 
   'connections: those in a black hole are given up while new ones work': async ({ server, open }) => {
-    const sockets: Socket[] = []
-    await using proxy = createServer((near) => {
-      const far = connect(server.port, '127.0.0.1')
-      for (const socket of [near, far]) sockets.push(socket.on('error', () => undefined))
-      near.pipe(far).pipe(near)
-    }).listen(0, '127.0.0.1')
-    await once(proxy, 'listening')
-    try {
-      const store = await open(urlOf(proxy.address() as AddressInfo))
-      await times(200, (index) => store.create(`n${index}`, BODY))
-      for (const socket of sockets) socket.unpipe()
-      strictEqual(
-        await within(
-          GIVE_UP_MS,
-          'the write',
-          eventually(() => store.create('a', BODY)),
-        ),
-        'created',
-      )
-    } finally {
-      for (const socket of sockets) socket.destroy()
-    }
+    using proxy = await startProxy(() => server)
+    const store = await open(urlOf(proxy))
+    await times(200, (index) => store.create(`n${index}`, BODY))
+    for (const socket of proxy.sockets) socket.unpipe()
+    const write = eventually(() => store.create('a', BODY))
+    strictEqual(await within(GIVE_UP_MS, 'the write', write), 'created')
   },
+
+  'connections: a node leaves a running server when it knows of a better one': async ({
+    server,
+    store,
+    open,
+  }) => {
+    await store.create('a', BODY)
+    await using standby = await server.standby()
+    await using stranger = await Postgres.start()
+    await stranger.sql(`CREATE ROLE app LOGIN PASSWORD '${PASSWORD}'`)
+    let target = stranger
+    using proxy = await startProxy(() => target)
+    const earlier = await store.database.server()
+    let checks = 0
+    const pin = async (url: string): Promise<PinnedDatabase> =>
+      new PinnedDatabase(await open(url), { earlier, verify: async () => void checks++ })
+    const misled = await pin(urlOf(proxy))
+    await fails(misled.store.read('a'), 'unavailable', /system identifier/)
+    target = server
+    const [told, growing] = [await pin(urlOf(server, standby)), await pin(urlOf(proxy))]
+    for (const one of [told, growing]) await one.store.read('a')
+    await standby.promote()
+    target = standby
+    told.learn(await (await open(urlOf(standby))).database.server())
+    // Only its second connection reaches the new primary.
+    while (checks === 0) await times(2, () => growing.store.read('a'))
+    await Promise.allSettled(
+      Object.entries({ growing, misled, told }).map(([name, one]) => one.store.create(name, BODY)),
+    )
+    strictEqual(
+      await standby.sql('SELECT name FROM millrace.objects ORDER BY name'),
+      'a\ngrowing\nmisled\ntold',
+    )
+  },
+}
+
+/** Like a name in DNS, a new target applies only to new connections. */
+async function startProxy(target: () => Postgres): Promise<Disposable & { port: number; sockets: Socket[] }> {
+  const sockets: Socket[] = []
+  const proxy = createServer((near) => {
+    const far = connect(target().port, '127.0.0.1')
+    for (const socket of [near, far]) sockets.push(socket.on('error', () => undefined))
+    near.pipe(far).pipe(near)
+  }).listen(0, '127.0.0.1')
+  await once(proxy, 'listening')
+  return {
+    port: (proxy.address() as AddressInfo).port,
+    sockets,
+    [Symbol.dispose]() {
+      proxy.close()
+      for (const socket of sockets) socket.destroy()
+    },
+  }
 }

@@ -72,10 +72,9 @@ export class Pool {
     try {
       return await this.#watchdog.watch(connection, connection.transact(statements))
     } catch (error) {
-      const refusal = refusalOf(error)
-      if (refusal === 'millrace: read-only') this.reset()
-      // After these errors, the connection leads to the wrong server, or the server is about to close it.
-      else if (refusal === 'millrace: restarted' || /^(08|57P)/.test(codeOf(error))) connection.close()
+      if (refusalOf(error) === 'millrace: read-only') this.reset()
+      // After these errors, the server is about to close the connection.
+      else if (/^(08|57P)/.test(codeOf(error))) connection.close()
       throw error
     } finally {
       this.#release(connection)

@@ -55,7 +55,6 @@ export class Table {
    * the timeline of a writable server cannot change without a new start time.
    */
   readonly #stamp: string
-  #timelineMax = 0
   #isReady = false
 
   constructor(settings: Settings) {
@@ -92,13 +91,12 @@ export class Table {
   }
 
   async server(request: Request): Promise<DatabaseServer> {
+    // Open connections may lead to a former primary that is still running.
+    this.#pool.reset()
     const { table, stamp } = await this.#find(request)
     const query = (statement: Statement): Promise<Row[]> => this.query(statement, { ...request, run: stamp })
     const system = (await firstPermitted(SYSTEM, query)) ?? 'unknown'
     const timeline = await this.#timeline(query)
-    // This is an old primary. The next call looks for the new one.
-    if (timeline < this.#timelineMax) this.#pool.reset()
-    this.#timelineMax = Math.max(this.#timelineMax, timeline)
     return { system, timeline, table, run: `${system}-${timeline}@${stamp}` }
   }
 

@@ -70,7 +70,7 @@ export interface ObjectStore {
 
 /** Unlike a bucket, a database can lose its last commits: in a fail-over, or in a restore to a point in time. */
 export interface Database {
-  /** Describes the writable server that answers now. */
+  /** Connects again, and describes the writable server that the URL leads to now. */
   server(wait?: Wait): Promise<DatabaseServer>
   /**
    * The same objects on the same connections, but each statement checks `DatabaseServer.run`. On any other run it has no
