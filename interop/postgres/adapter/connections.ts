@@ -124,9 +124,9 @@ export const CONNECTIONS: Cases = {
   }) => {
     await store.create('a', BODY)
     await using standby = await server.standby()
-    await using stranger = await Postgres.start()
-    await stranger.sql(`CREATE ROLE app LOGIN PASSWORD '${PASSWORD}'`)
-    let target = stranger
+    await using unrelated = await Postgres.start()
+    await unrelated.sql(`CREATE ROLE app LOGIN PASSWORD '${PASSWORD}'`)
+    let target = unrelated
     using proxy = await startProxy(() => target)
     const earlier = await store.database.server()
     let checks = 0

@@ -416,6 +416,10 @@ export class ClusterNode {
       runObject: this.#opened.runObject.name,
       users: () => this.users.version,
       isAnswering: ({ id }) => !this.peers.isFailing(id),
+      peerTimelines: () =>
+        this.peers.all
+          .filter(({ member }) => !this.peers.isFailing(member.id))
+          .map(({ state }) => state?.databaseServer?.timeline ?? 0),
       interrupt: () => {
         services.disconnectClients(new Error('The node starts again, because its database has changed'))
         this.interrupt()

@@ -1,7 +1,7 @@
 /** A node's use of its database, and of the bucket beside it. See "A database" in docs/formats/cluster.md. */
 import { CoalescedRuns } from '../../base/concurrency/queues.ts'
 import type { Tasks } from '../../base/concurrency/tasks.ts'
-import { anyOf, orAborted } from '../../base/concurrency/waiting.ts'
+import { anyOf, orAborted, sleep } from '../../base/concurrency/waiting.ts'
 import type { Host } from '../../base/host.ts'
 import type { DatabaseServer, ObjectStore } from '../../base/object-store.ts'
 import type { Archive } from '../../segment-store/archive/archive.ts'
@@ -17,6 +17,7 @@ import { withBucket } from './stores.ts'
 /** How long one look at the bucket's owner is trusted. */
 const CONFIRMED_MS = 10_000
 const CHUNK_CHECK_MS = 60_000
+const PEERS_LEARN = { looks: 30, pauseMs: 100 }
 
 /** Links the servers that one process starts one after another. */
 export interface Restarts {
@@ -37,6 +38,8 @@ interface Running extends Omit<NodeMemory, 'lastCreated' | 'roster'> {
   readonly rosters: Rosters
   readonly archive: Archive
   readonly tasks: Tasks
+  /** From the last heartbeat of each peer that answers. */
+  peerTimelines(): number[]
   /** Stops serving at once. */
   interrupt(): void
 }
@@ -145,6 +148,10 @@ export class NodeDatabase {
       })
       if (outcome.mayContinue) return onEvent({ kind: 'database-restarted', timeline: server.timeline })
       this.#report(outcome.stored, roster())
+      // A restart ends the heartbeats. Peers on a former primary would evict this node, and keep writing there.
+      const isKnown = (): boolean => running.peerTimelines().every((one) => one >= server.timeline)
+      for (let looks = 0; looks < PEERS_LEARN.looks && !isKnown(); looks++)
+        await sleep(host.clock, PEERS_LEARN.pauseMs, closing.signal)
     }
     this.#restart()
     throw closing.signal.reason

@@ -21,6 +21,7 @@ import { sized } from '../../test-support/size.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { eraOf, type Roster } from '../roster.ts'
+import { PinnedDatabase } from './pinned.ts'
 
 const STAGING = 'postgres://staging/app'
 
@@ -148,6 +149,7 @@ simTest(
     for (const [change, problem] of [
       [{ timeline: 1 }, /former primary/],
       [{ ...server, system: '2' }, /system identifier/],
+      [{ ...server, table: '' }, /no longer has the table/],
     ] as const) {
       database.restart(change, old)
       await world.sleep(10_000)
@@ -351,31 +353,6 @@ simTest('nodes and tools refuse the wrong bucket, or none', CHUNKS, async (clust
   deepStrictEqual(await append(cluster, 2), [1, 2])
 })
 
-simTest(
-  'nodes stop using a running primary when a peer has reached its successor',
-  DATABASE,
-  async (cluster, world) => {
-    const [{ host }, standby] = [world.node('c'), world.bucket(STAGING)]
-    let reached = cluster.database
-    const on = (run: string): ObjectStore => ({
-      ...reached.connect(host.clock, run),
-      read: (...args) => reached.connect(host.clock, run).read(...args),
-    })
-    await cluster.start('c', {
-      host: onObjects(host, ({ database }) => ({
-        database: { ...database!, on, server: async () => reached.server },
-      })),
-    })
-    standby.failOver(cluster.snapshot())
-    reached = standby
-    await world.sleep(3000)
-    const left = cluster.snapshot()
-    await world.sleep(10_000)
-    strictEqual(cluster.database.objects.size, left.size)
-    match(await problemsOf(cluster), /former primary/)
-  },
-)
-
 for (const archive of [DATABASE, CHUNKS])
   simTest(
     `a new address needs a running node or a move, with ${archive}`,
@@ -423,4 +400,73 @@ test('database: a chunk is removed after a grace period that is longer than any 
     ])
   }
   await simulate(1, play, { limitMs: 2 * graceMs })
+})
+
+for (const lagMs of [0, 3200])
+  simTest(
+    `nodes stop using a running primary when a peer has reached its successor, ${lagMs} ms behind`,
+    DATABASE,
+    async (cluster, world) => {
+      const [{ host }, standby] = [world.node('c'), world.bucket(STAGING)]
+      let reached = cluster.database
+      const on = (run: string): ObjectStore => ({
+        ...reached.connect(host.clock, run),
+        create: (...args) => reached.connect(host.clock, run).create(...args),
+        read: (...args) => reached.connect(host.clock, run).read(...args),
+      })
+      const { store } = await cluster.start('c', {
+        host: onObjects(host, ({ database }) => ({
+          database: { ...database!, on, server: async () => reached.server },
+        })),
+      })
+      standby.conditions.delayMs = 2
+      standby.failOver(cluster.snapshot())
+      if (lagMs > 0) await world.sleep(lagMs)
+      reached = standby
+      // The node notices between two heartbeats.
+      store.archive!.objects.read('store').catch(() => undefined)
+      await world.sleep(3000)
+      const left = cluster.snapshot()
+      await world.sleep(10_000)
+      strictEqual(cluster.database.objects.size, left.size)
+      match(await problemsOf(cluster), /former primary/)
+    },
+  )
+
+simTest('a stopped node cannot take the bucket back to a former primary', CHUNKS, async (cluster) => {
+  const old = cluster.snapshot()
+  cluster.database.failOver()
+  await append(cluster, 2)
+  cluster.killAll()
+  cluster.database.restart({ timeline: 1 }, old)
+  await rejects(cluster.serve('a'), /belongs to another copy/)
+})
+
+simTest(
+  'a lost roster alone is a rollback, and so is a fence in place of a record',
+  DATABASE,
+  async (cluster, world) => {
+    await cluster.stop('b')
+    for (const lost of ['rosters', 'journals']) {
+      await world.sleep(5000)
+      const objects = cluster.snapshot()
+      const last = [...objects.keys()].findLast((name) => name.startsWith(`cluster/${lost}/`))!
+      if (lost === 'rosters') objects.delete(last)
+      else objects.set(last, Buffer.alloc(0))
+      cluster.database.failOver(objects)
+      await world.sleep(10_000)
+      strictEqual(cluster.takeReports(), 'lost', lost)
+    }
+  },
+)
+
+test('database: a late answer of a former primary acknowledges nothing', async () => {
+  await simulate(1, async (world) => {
+    const database = world.bucket(DATABASE)
+    const pinned = new PinnedDatabase(database.connect(world.node('a').host.clock), {
+      verify: async () => undefined,
+    })
+    database.onChange = () => pinned.learn({ ...database.server, timeline: 2 })
+    await rejects(pinned.store.create('late', []), /former primary/)
+  })
 })
