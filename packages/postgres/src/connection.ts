@@ -8,8 +8,8 @@ import { passwordFor, transportsFor } from './credentials.ts'
 import { codeOf, Failure, hasNoTls } from './errors.ts'
 import type { Address, Settings } from './settings.ts'
 
-/** SQL and its parameters. A buffer is sent in binary. */
-export type Statement = readonly [text: string, ...values: (string | Buffer)[]]
+/** SQL and its parameters. Buffers are the pieces of one binary value, and must not change afterwards. */
+export type Statement = readonly [text: string, ...values: (string | readonly Buffer[])[]]
 export type Row = readonly (string | null)[]
 
 interface BackendKey {
@@ -17,6 +17,7 @@ interface BackendKey {
   readonly secretKey: number
 }
 
+const TEXT_RESULTS = Buffer.alloc(2)
 const CANCEL_REQUEST = 80_877_102
 const CANCEL = { attempts: 6, everyMs: 500 }
 const KEEPALIVE_MS = 30_000
@@ -173,7 +174,7 @@ export class Connection {
         wire.parse({ name, text: `${this.tag} ${text}`, types: [] }, true)
         this.#prepared?.set(text, name)
       }
-      wire.bind({ statement: name, values }, true)
+      for (const piece of bindMessage(name, values)) wire.stream.write(piece)
       wire.execute({}, true)
     }
     wire.sync()
@@ -214,4 +215,27 @@ export class Connection {
     }
     this.#socket.destroy()
   }
+}
+
+/** `pg` would copy each value three times. See Bind in https://www.postgresql.org/docs/current/protocol-message-formats.html. */
+function bindMessage(statement: string, values: readonly (string | readonly Buffer[])[]): Buffer[] {
+  const head = Buffer.allocUnsafe(11 + statement.length + 2 * values.length)
+  // The length is filled in below, and the portal has no name.
+  let at = head.writeInt16BE(values.length, head.write(`B....\0${statement}\0`))
+  const pieces: Buffer[] = [head]
+  for (const value of values) {
+    at = head.writeInt16BE(typeof value === 'string' ? 0 : 1, at)
+    const content = typeof value === 'string' ? [Buffer.from(value)] : value
+    const length = Buffer.allocUnsafe(4)
+    length.writeInt32BE(bytesOf(content))
+    pieces.push(length, ...content)
+  }
+  head.writeInt16BE(values.length, at)
+  pieces.push(TEXT_RESULTS)
+  head.writeInt32BE(bytesOf(pieces) - 1, 1)
+  return pieces
+}
+
+function bytesOf(pieces: readonly Buffer[]): number {
+  return pieces.reduce((sum, { length }) => sum + length, 0)
 }

@@ -75,7 +75,7 @@ function storeOn(shared: Shared, run: string | undefined): ObjectStore {
         const text = `INSERT INTO ${table.name} (name, body) VALUES ($1, $2)
           ON CONFLICT (name) DO UPDATE SET created = excluded.created WHERE false RETURNING 1`
         const isUrgent = name.startsWith(JOURNALS) || name.startsWith(ROSTERS)
-        const rows = await table.insert([text, name, join(pieces)], { ...call, isUrgent })
+        const rows = await table.insert([text, name, pieces], { ...call, isUrgent })
         return rows.length > 0 ? 'created' : 'exists'
       }),
 

@@ -96,6 +96,7 @@ export class Objects {
   readonly #failures = new Map<ObjectOperation, ObjectStoreError>()
   readonly #told = new Map<ObjectOperation, { readonly message: string; readonly atMs: number }>()
   readonly #hedging = new Map<ObjectOperation, Hedging>()
+  #combined: { readonly given: AbortSignal; readonly signal: AbortSignal } | undefined
 
   constructor(options: ObjectsOptions) {
     this.store = options.store
@@ -161,8 +162,16 @@ export class Objects {
         signal.throwIfAborted()
         return request({ signal })
       })
-    if (hedging === undefined || bytes === undefined) return attempt(anyOf(closing, aborted))
+    if (hedging === undefined || bytes === undefined) return attempt(this.#withClosing(aborted))
     return hedging.run(bytes, attempt, closing, aborted)
+  }
+
+  /** A journal passes one signal with all its records, and combining signals is slow. */
+  #withClosing(given: AbortSignal | undefined): AbortSignal {
+    const { closing } = this.#options
+    if (given === undefined) return closing
+    if (this.#combined?.given !== given) this.#combined = { given, signal: anyOf(closing, given) }
+    return this.#combined.signal
   }
 
   remove(name: string): Promise<void> {
