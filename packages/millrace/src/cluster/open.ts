@@ -38,7 +38,7 @@ import type {
 import { bucketBackend } from '../segment-store/shared-log/bucket.ts'
 import { Checkpoints } from '../segment-store/shared-log/checkpoints.ts'
 import { REPAIR_FIRST } from '../segment-store/shared-log/names.ts'
-import { SharedLog } from '../segment-store/shared-log/shared-log.ts'
+import { FILE_COST_MAX, SharedLog } from '../segment-store/shared-log/shared-log.ts'
 import { absentContainer, type NewContainer } from './containers.ts'
 import { type OriginalParts, refuseCopy } from './copies/original.ts'
 import { RunObject } from './copies/run-objects.ts'
@@ -63,6 +63,8 @@ import { SelfCheck } from './self-check.ts'
 import type { NodeUsers } from './users/node-users.ts'
 
 const SCRATCH_BYTES_MAX = 8 * 1024 ** 3
+/** Space in a database is expensive. So a node's journal keeps only so many files there, unless the archive is behind. */
+const DATABASE_FILES = 4
 /** Writers wait for the journal, so it must notice the end of an outage soon. */
 const RETRY_MS_MAX = 1000
 /** A dependency has recovered if none of its requests of a kind has failed for this long. */
@@ -282,6 +284,8 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
       store: database?.forChunks(bucket) ?? bucket,
       file: (chunks) => claimOf(host, chunks, rosters, database && overdueChunksIn(objects)),
       writeLimit: options.writeLimit,
+      localBytesMax:
+        database && Math.min(scratch.bytesMax / 2, DATABASE_FILES * (cluster.fileCostMax ?? FILE_COST_MAX)),
       graceMs: options.archive?.graceMs,
       chunkBytes: options.archive?.chunkBytes,
       cacheBytesMax: shared.cache.bytesMax,

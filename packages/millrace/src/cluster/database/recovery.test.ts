@@ -193,6 +193,23 @@ simTest('a node cannot keep a format without eras', DATABASE, (cluster) =>
   rejects(cluster.start('c', { cluster: { formatMax: 9 } }), /PostgreSQL needs format 10/),
 )
 
+simTest(
+  'archived events leave it, however much scratch space the nodes have',
+  CHUNKS,
+  async (cluster, world) => {
+    await using store = cluster.client('client')
+    const stream = store.stream<string>('shop/large', { key: null })
+    for (let nth = 0; nth < 100; nth++) {
+      await stream.write('x'.repeat(100_000))
+      await world.sleep(200)
+    }
+    await world.sleep(130_000)
+    const bytes = [...cluster.database.objects.values()].reduce((sum, { length }) => sum + length, 0)
+    ok(bytes < 3e6, `The database still has ${bytes} bytes of 10 MB`)
+    strictEqual((await readAll(stream)).length, 100)
+  },
+)
+
 simTest('a tool does not continue on another run of the server', DATABASE, async (cluster) => {
   const storage = await openStorage(cluster.storage)
   await readCluster(storage)

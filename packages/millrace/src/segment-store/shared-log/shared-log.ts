@@ -28,7 +28,7 @@ import { bytesOfFrame, decodeRecord, type FrameCounts, readRecords } from './rec
 import { costOf, type Paused, RecordWriter, type WriterSource, type WrittenRecord } from './record-writer.ts'
 import { type Adoption, type ReplayParts, replay, type Saved } from './replay.ts'
 
-const FILE_COST_MAX = 64 * 1024 * 1024
+export const FILE_COST_MAX: number = 64 * 1024 * 1024
 /** Checkpoints are due after this many files, which bounds the time of a fail-over, but not before a multiple of their size. */
 const CHECKPOINT = { files: 2, statesMin: 4 }
 const SAVES_MAX = 16
