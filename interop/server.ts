@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process'
 import { randomInt } from 'node:crypto'
 import { once } from 'node:events'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -203,4 +203,17 @@ export async function freePorts(count: number): Promise<number[]> {
     ports.push(port)
   }
   return ports
+}
+
+/** The clients' ends of the open IPv4 connections to these ports. It asks Linux, so it also sees a client that reconnects silently. */
+export function connectionsTo(ports: readonly number[]): string[] {
+  const ESTABLISHED = '01'
+  return readFileSync('/proc/net/tcp', 'utf8')
+    .split('\n')
+    .map((line) => line.trim().split(/\s+/))
+    .filter(
+      ([, local = '', , state]) =>
+        state === ESTABLISHED && ports.includes(parseInt(local.split(':')[1]!, 16)),
+    )
+    .map(([, local, remote]) => `${remote} ${local}`)
 }

@@ -167,6 +167,8 @@ export const CLIENTS: readonly Client[] = [JAVA, CONFLUENT, KAFKA_PYTHON, KAFKAJ
 export interface Consumer {
   /** What it has read so far. Throws if it has failed. */
   records(): Consumed[]
+  /** The number of those records, also after a failure. */
+  count(): number
   /** Counted only by Java. */
   rebalances(): number
   /** Commits, and leaves the group. */
@@ -218,6 +220,7 @@ export class Program implements AsyncDisposable {
           if (error !== undefined) throw new Error(`${name} of ${this.#child.name} failed: ${error}`)
           return record ?? []
         }),
+      count: () => reports.filter(({ record }) => record !== undefined).length,
       rebalances: () => reports.filter(({ rebalanced }) => rebalanced).length,
       close: () => this.call('close', { name }),
     }

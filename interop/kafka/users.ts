@@ -8,9 +8,17 @@ import { readAll } from '../../packages/millrace/src/test-support/harness/values
 import { deploy, type Deployment } from '../deployment.ts'
 import { needJava } from '../java.ts'
 import { JavaPeer } from '../peer.ts'
-import { withDirectory } from '../server.ts'
-import { CONFLUENT, JAVA, kcat, Program } from './clients.ts'
-import { expectConsumed, type KafkaCase, numberedRecords, readTopic } from './scene.ts'
+import { connectionsTo, withDirectory } from '../server.ts'
+import { eventually } from '../suite.ts'
+import { CONFLUENT, type Consumer, JAVA, KAFKAJS, type KafkaRecord, kcat, Program } from './clients.ts'
+import {
+  expectConsumed,
+  expectRecords,
+  type KafkaCase,
+  numberedRecords,
+  readTopic,
+  untilRead,
+} from './scene.ts'
 import { flagsOf } from './security.ts'
 
 const GUIDE = join(import.meta.dirname, '../../docs/guide/kafka-security.md')
@@ -26,6 +34,10 @@ export const userCases: readonly KafkaCase[] = [
   {
     name: "users: librdkafka's admin client creates, lists and deletes a user",
     run: () => withAdmin(librdkafka),
+  },
+  {
+    name: 'users: kafkajs and Java keep their connections through a grant, and a revocation stops them',
+    run: () => withAdmin(changes),
   },
 ]
 
@@ -144,6 +156,73 @@ async function librdkafka(server: Deployment): Promise<void> {
   assert.equal((await readTopic(server.brokers, 'orders', flags)).length, 1)
   assert.deepEqual(await admin.call('forget', { user }), ['orders'])
   await assert.rejects(kcat(server.brokers, ['-L', '-m', '3', ...flags]), /Invalid user name/)
+}
+
+async function changes(server: Deployment): Promise<void> {
+  const [uri, { user, password }] = [server.uri, TILL]
+  const change = async (request: string, body: object): Promise<void> => {
+    const [method, path] = request.split(' ') as [string, string]
+    const headers = { authorization: basic(ADMIN.user, ADMIN.password), 'content-type': 'application/json' }
+    const url = `${server.servers().at(-1)!.server.http}/api/users/${path}`
+    const response = await fetch(url, { method, headers, body: JSON.stringify(body) })
+    assert.ok(response.ok, await response.text())
+  }
+  await using store = await connect(uri, { credentials: { user: ADMIN.user, password: ADMIN.password } })
+  await store.stream('shop/sales').create({ partitions: 1 })
+  const onSales = { permission: 'update', resource: 'shop/sales' }
+  await change(`PUT ${user}`, {
+    password,
+    grants: [onSales, { permission: 'read', resource: 'shop/group:*' }],
+  })
+  await using java = await Program.start(JAVA, server.brokers, javaLogin({ ...TILL, mechanism: 'PLAIN' }))
+  await using kafkajs = await Program.start(KAFKAJS, server.brokers, {
+    sasl: { mechanism: 'plain', username: `shop:${user}`, password },
+  })
+  const [next, written, consumers] = [numberedRecords(1), [] as KafkaRecord[], [] as Consumer[]]
+  for (const program of [java, kafkajs]) {
+    await program.call('producer', { name: 'till' })
+    consumers.push(await program.consume({ topic: 'sales' }))
+  }
+  const work = async (): Promise<void> => {
+    for (const program of [java, kafkajs]) {
+      const records = next(10)
+      written.push(...records)
+      await program.write('till', 'sales', records)
+    }
+    for (const consumer of consumers) await untilRead([consumer], written)
+  }
+  await work()
+  const ports = server.brokers.split(',').map((broker) => Number(broker.split(':').at(-1)))
+  const before = connectionsTo(ports)
+  assert.ok(before.length >= 4, `${before.length} connections`)
+  for (const [request, body] of [
+    [`POST ${user}/grants`, { permission: 'read', resource: 'shop/prices' }],
+    [`POST ${user}/tokens`, { name: 'app' }],
+    ['PUT other', { password }],
+  ] as const) {
+    await change(request, body)
+    await work()
+  }
+  const open = connectionsTo(ports)
+  assert.deepEqual(
+    before.filter((one) => !open.includes(one)),
+    [],
+  )
+  for (const consumer of consumers) expectRecords(consumer.records(), written)
+
+  await change(`DELETE ${user}/grants`, onSales)
+  await store.stream('shop/sales').write('secret')
+  for (const program of [java, kafkajs])
+    await assert.rejects(
+      program.write('till', 'sales', next(1)),
+      /TopicAuthorization|TOPIC_AUTHORIZATION_FAILED/,
+    )
+  for (const consumer of consumers)
+    await eventually(async () =>
+      assert.throws(() => consumer.records(), /TopicAuthorization|TOPIC_AUTHORIZATION_FAILED/),
+    )
+  for (const consumer of consumers)
+    assert.equal(consumer.count(), written.length, 'a waiting Fetch got the secret')
 }
 
 function javaLogin({ mechanism, user, password }: typeof ADMIN): Record<string, string> {

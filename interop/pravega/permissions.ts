@@ -9,8 +9,8 @@ import { readAll } from '../../packages/millrace/src/test-support/harness/values
 import { namesOf, type SizedEvent, sizedStream } from '../numbered.ts'
 import { JavaPeer } from '../peer.ts'
 import { deploy } from '../deployment.ts'
-import { withDirectory } from '../server.ts'
-import type { Case } from '../suite.ts'
+import { connectionsTo, withDirectory } from '../server.ts'
+import { type Case, eventually, until } from '../suite.ts'
 
 export const permissionCases: readonly Case[] = [
   {
@@ -29,6 +29,10 @@ export const permissionCases: readonly Case[] = [
     name: 'permissions: Java clients with credentials keep working when authentication is turned on',
     run: () => withShop(survivesTurningOn),
   },
+  {
+    name: 'permissions: Java keeps its connections through a grant, and a revocation stops its writer',
+    run: () => withShop(survivesGrant),
+  },
 ]
 
 /** Each password equals the user's name. */
@@ -42,12 +46,17 @@ const PATIENCE_MS = 60_000
 const LARGE_BYTES = 9 * 1024 * 1024
 
 interface Shop {
+  readonly uri: string
   readonly admin: Store
   /** `shop/orders`, as the administrator. */
   readonly orders: Stream<SizedEvent>
   java(user: keyof typeof USERS): JavaPeer
   /** Resolves when the server requires authentication. */
   lock(): Promise<void>
+  /** Replaces access lists, and keeps the passwords. A server notices that within a second or two. */
+  change(lists: Partial<typeof USERS>): Promise<void>
+  /** Those to the segment stores. */
+  connections(): string[]
 }
 
 function withShop(scenario: (shop: Shop) => Promise<void>): Promise<void> {
@@ -58,14 +67,23 @@ function withShop(scenario: (shop: Shop) => Promise<void>): Promise<void> {
     await using admin = await connect(uri, { credentials: { user: 'admin', password: 'admin' } })
     const orders = sizedStream(admin, 'shop/orders')
     await orders.create({ scaling: { segments: 1 } })
+    const logins = Object.keys(USERS).map((name) => [name, userLine(name, name, '').trim()] as const)
+    const setUsers = (lists: Readonly<Record<string, string>>): Promise<void> => {
+      writeFileSync(
+        join(directory, 'users'),
+        logins.map(([name, login]) => `${login}${lists[name]}\n`).join(''),
+      )
+      return server.importUsers(join(directory, 'users'))
+    }
     await scenario({
+      uri,
       admin,
       orders,
       java: (user) => peers.use(new JavaPeer(uri, { login: `${user}:${user}` })),
+      change: (lists) => setUsers({ ...USERS, ...lists }),
+      connections: () => connectionsTo(server.servers().map(({ server: one }) => one.ports[1])),
       async lock() {
-        const lines = Object.entries(USERS).map(([name, access]) => userLine(name, name, access))
-        writeFileSync(join(directory, 'users'), lines.join(''))
-        await server.importUsers(join(directory, 'users'))
+        await setUsers(USERS)
         const untilRefused = async (address: string): Promise<void> => {
           await using anonymous = await connect(address)
           for (const signal = AbortSignal.timeout(PATIENCE_MS); !signal.aborted; await sleep(100))
@@ -148,6 +166,43 @@ async function survivesTurningOn(shop: Shop): Promise<void> {
   assert.notEqual(lockedAt, await shop.orders.cut('tail'), 'Java was still writing')
   assert.equal(acked.length, 1000)
   assert.deepEqual(namesOf(read), namesOf(acked))
+}
+
+async function survivesGrant(shop: Shop): Promise<void> {
+  await shop.lock()
+  await shop.admin.stream('shop/times').create()
+  const [till, clerk] = [shop.java('till'), shop.java('clerk')]
+  await clerk.command('group', 'shop', 'team', 'orders')
+  const reading = clerk.events('read', 'shop', 'team', 'reader', 1000)
+  const writing = till.events('write', 'shop', 'orders', 1, 10, 1000, 100, 15_000)
+  await Promise.race([untilWritten(shop, 0), writing])
+  const before = shop.connections()
+  assert.ok(before.length >= 2, `${before.length} connections`)
+  const more = ';prn::/scope:shop/stream:times,READ'
+  await shop.change({ till: USERS.till + more, clerk: USERS.clerk + more })
+  await using granted = await connect(shop.uri, { credentials: { user: 'clerk', password: 'clerk' } })
+  await eventually(() => granted.stream('shop/times').info())
+  await untilWritten(shop, (await shop.orders.info()).events + 10)
+  const open = shop.connections()
+  assert.deepEqual(
+    before.filter((one) => !open.includes(one)),
+    [],
+  )
+  assert.deepEqual(namesOf(await reading), namesOf(await writing))
+
+  // Java retries for minutes before it reports the refusal.
+  till.events('write', 'shop', 'orders', 2, 10, 1000, 100, 30_000).catch(() => undefined)
+  await untilWritten(shop, 1000)
+  await shop.change({ till: 'prn::/scope:shop/stream:times,WRITE' })
+  await eventually(() => assert.rejects(granted.stream('shop/times').info(), { code: 'unauthorized' }))
+  await sleep(1000)
+  const { events } = await shop.orders.info()
+  await sleep(1000)
+  assert.deepEqual([(await shop.orders.info()).events, events < 2000], [events, true])
+}
+
+function untilWritten({ orders }: Shop, count: number): Promise<void> {
+  return until(`more than ${count} events are written`, async () => (await orders.info()).events > count)
 }
 
 async function firstEventOf(stream: Stream<SizedEvent>): Promise<void> {

@@ -3,7 +3,6 @@ import type { Address } from '../base/host.ts'
 import type { AuditedRequest } from '../protocol/access/claims.ts'
 import type { Identity } from '../protocol/access/identity.ts'
 import type { Right } from '../protocol/access/resources.ts'
-import type { UserReference } from '../protocol/access/user-reference.ts'
 import type { ControllerService } from '../protocol/controller/service.ts'
 
 /** A client of a front end, with what it presented. */
@@ -14,6 +13,18 @@ export interface Caller {
   readonly authorization: string | undefined
   readonly peer: string | undefined
   readonly remoteAddress: Address | undefined
+  /** The request that the caller is making, if that must end with the caller's rights. */
+  readonly request?: RevocableRequest | undefined
+}
+
+/** See `running-requests.ts`. */
+export interface RevocableRequest {
+  /** Aborts when the caller has lost a right that the request relies on, or its login has ended. */
+  readonly signal: AbortSignal
+  /** Records a right that the caller has, and that the request relies on until it ends. */
+  relyOn(right: Right): void
+  /** Rejects with the refusal if there is one before the work begins, or when the work fails. Work that succeeds keeps its result. */
+  run<T>(work: () => T | Promise<T>): Promise<T>
 }
 
 /** The part of a server that authorizes and audits the requests of a `Caller`. */
@@ -29,6 +40,6 @@ export interface CallerBackend {
    * @throws `ControllerError` with code `unauthenticated` or `permission-denied`.
    */
   readonly authorize: (caller: Caller, call: string, right?: Right) => void
-  /** With the rights that it has now. An OIDC user keeps the groups that it had. Undefined if it was removed. */
-  readonly findUser: (user: UserReference) => Identity | undefined
+  /** The caller has access to the data directory, so no change of the users can take its rights. */
+  readonly isLocal?: boolean
 }

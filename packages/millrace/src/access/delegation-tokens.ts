@@ -4,14 +4,23 @@
  *
  * Tokens are JWTs, because Pravega's clients read their expiry. All tokens of one client expire together, because the
  * segment store closes a connection whenever a token in use expires.
+ *
+ * A change of a user makes its tokens outdated. Such a token allows only what the user still has, by the users of the node that checks it.
  */
 import { createHmac, timingSafeEqual } from 'node:crypto'
 import { HeapCache } from '../base/collections/lru.ts'
 import type { Host } from '../base/host.ts'
-import { parentOf } from '../protocol/access/identity.ts'
+import {
+  type Identity,
+  isConcerned,
+  parentOf,
+  permissionOnAnySpelling,
+  withGroupsOn,
+} from '../protocol/access/identity.ts'
 import type { Claim, TokenCheck } from '../protocol/access/claims.ts'
 import { showPermission } from '../protocol/access/access-list.ts'
-import type { Right } from '../protocol/access/resources.ts'
+import type { Permission, Right } from '../protocol/access/resources.ts'
+import type { UserReference } from '../protocol/access/user-reference.ts'
 
 /** Size of the cache of verified tokens. */
 const CHECKED_BYTES = 20 * 1024 * 1024
@@ -32,6 +41,7 @@ interface Payload {
   readonly sub: string
   /** See `Identity`. */
   readonly account: string | undefined
+  readonly isStreamToken: boolean | undefined
   readonly aud: 'segmentstore'
   readonly iat: number
   readonly exp: number
@@ -46,7 +56,20 @@ interface Payload {
   readonly endsAtMs: number
   /** See `Identity`. JSON encodes infinity as null. */
   readonly untilMs: number | null | undefined
+  /** Without it, any change of the principal revokes the token. */
+  readonly login: TokenLogin | undefined
 }
+
+/** What a node needs to look up the present rights of a token's principal. */
+interface TokenLogin extends Pick<UserReference, 'oidc'> {
+  /** A keyed digest of the stored password or API token. */
+  readonly credential: string
+  /** By resource, the spellings on which the principal's ACLs depend. */
+  readonly spellings: Readonly<Record<string, string>> | undefined
+}
+
+/** Undefined if the user was removed. An OIDC user has no credential. */
+export type FindLogin = (user: UserReference) => { identity: Identity; credential?: string } | undefined
 
 interface Key {
   readonly secret: Buffer
@@ -68,7 +91,7 @@ export interface TokenFeed {
 
 /** A node that has had no feed for this long may have missed revocations, and accepts no token. */
 const FED_MS_MAX = 30_000
-/** The same limit for a principal whose change the node has seen itself. Feeds come once a second. */
+/** The same limit for a token without a `login`, if the node has seen its principal change. Feeds come once a second. */
 const FED_MS_MAX_AFTER_CHANGE = 2000
 
 export class DelegationTokens implements TokenCheck {
@@ -78,6 +101,7 @@ export class DelegationTokens implements TokenCheck {
   readonly #checked = new HeapCache<Claim>(CHECKED_BYTES)
   readonly #host: Pick<Host, 'clock' | 'random'>
   readonly #areNeeded: () => boolean
+  readonly #findLogin: FindLogin
   /** Staggers the expiry times of different holders. */
   readonly #salt: Buffer
   /** Newest first. */
@@ -87,6 +111,8 @@ export class DelegationTokens implements TokenCheck {
   #revokedUpTo = 0
   /** Counts revocations, so that cached results can be invalidated. */
   #revocations = 0
+  /** Counts the changes of principals that this node has seen, for the same purpose. */
+  #changes = 0
   /** Revocations by resource (including its contents) or by principal, oldest first. */
   readonly #revoked = new Map<string, { readonly upTo: number; readonly atMs: number }>()
   /** The principals whose revocation the next feed should bring. */
@@ -98,7 +124,12 @@ export class DelegationTokens implements TokenCheck {
     | { readonly version: TokenFeed['version'] | undefined; readonly aheadMs: number; readonly atMs: number }
     | undefined
 
-  constructor(host: Pick<Host, 'clock' | 'random'>, areNeeded: () => boolean) {
+  constructor(
+    host: Pick<Host, 'clock' | 'random'>,
+    areNeeded: () => boolean,
+    findLogin: FindLogin = () => undefined,
+  ) {
+    this.#findLogin = findLogin
     this.#host = host
     this.#areNeeded = areNeeded
     this.#salt = host.random.bytes(16)
@@ -177,12 +208,15 @@ export class DelegationTokens implements TokenCheck {
     options: {
       readonly name: string
       readonly account?: string | undefined
+      readonly isStreamToken?: boolean | undefined
       readonly holder: string
       readonly untilMs?: number | undefined
       readonly seq?: number
       /** See `Claim`. */
       readonly also?: Right | undefined
       readonly related?: Claim['related'] | undefined
+      /** The caller, and the spellings that its rights were checked with. With it, the token outlasts changes that keep those rights. */
+      readonly caller?: { readonly identity: Identity; readonly spellings: TokenLogin['spellings'] }
       /** States an early expiry, for a client that renews a token only then. The token stays valid as long as any other. */
       readonly seemsBrief?: boolean
     },
@@ -197,9 +231,13 @@ export class DelegationTokens implements TokenCheck {
     const iat = Math.floor(clock.now() / 1000)
     const statedMs = Math.min(endsAtMs - nowMs, options.seemsBrief === true ? STATED_BRIEF_MS : Infinity)
     const exp = iat + Math.floor(statedMs / 1000)
+    // A call may outlast its controller. The next one could not revoke such a token, so no node may accept it.
+    const key = this.#fed === undefined ? this.#keyAt(nowMs) : this.#newKey(nowMs)
+    const resources = resourcesOf({ ...options, right })
     const payload: Payload = {
       sub: name,
       account,
+      isStreamToken: options.isStreamToken,
       aud: 'segmentstore',
       iat,
       exp,
@@ -209,11 +247,22 @@ export class DelegationTokens implements TokenCheck {
       seq,
       endsAtMs,
       untilMs: options.untilMs,
+      login: options.caller && this.#loginOf(options.caller, resources, key),
     }
-    // A call may outlast its controller. The next one could not revoke such a token, so no node may accept it.
-    const key = this.#fed === undefined ? this.#keyAt(nowMs) : this.#newKey(nowMs)
     const signed = `${key.header}.${encode({ ...payload, [right.resource]: showPermission(right.permission) })}`
     return `${signed}.${sign(key, signed)}`
+  }
+
+  #loginOf(
+    { identity, spellings }: { identity: Identity; spellings: TokenLogin['spellings'] },
+    resources: readonly string[],
+    key: Key,
+  ): TokenLogin | undefined {
+    // The password may have been replaced during the call.
+    const found = identity.current?.() && this.#findLogin(identity)
+    if (found === undefined) return undefined
+    const { oidc } = withGroupsOn(identity, resources, (user) => this.#findLogin(user)?.identity)
+    return { oidc, credential: digestOf(key, found.credential), spellings }
   }
 
   #keyAt(nowMs: number): Key {
@@ -249,27 +298,10 @@ export class DelegationTokens implements TokenCheck {
     const expected = Buffer.from(sign(key, `${header}.${payload}`))
     const given = Buffer.from(signature)
     if (given.length !== expected.length || !timingSafeEqual(given, expected)) return 'refused'
-    const {
-      sub: name,
-      account,
-      right,
-      also,
-      related,
-      seq,
-      endsAtMs,
-      untilMs,
-    } = JSON.parse(Buffer.from(payload, 'base64url').toString()) as Payload
-    const isGood = this.#isGoodWhile({
-      name,
-      resources: [
-        right.resource,
-        ...(also === undefined ? [] : [also.resource]),
-        ...Object.keys(related ?? {}),
-      ],
-      seq,
-      endsAtMs,
-    })
-    if (!isGood()) return 'ended'
+    const fields = JSON.parse(Buffer.from(payload, 'base64url').toString()) as Payload
+    const { sub: name, account, right, also, related, untilMs } = fields
+    const checks = this.#checksOf(fields, key)
+    if (!checks.isGood()) return 'ended'
     const login =
       typeof untilMs === 'number' ? { hasLoginEnded: () => this.#host.clock.now() >= untilMs } : {}
     return {
@@ -278,16 +310,18 @@ export class DelegationTokens implements TokenCheck {
       ...(related === undefined ? {} : { related }),
       name,
       ...(account === undefined ? {} : { account }),
+      ...(fields.isStreamToken === true && { isStreamToken: true }),
       ...login,
-      isGood,
+      ...checks,
     }
   }
 
   /**
-   * Revokes the delegation tokens of a principal whose permissions changed. A client that is still authorized fetches a
-   * new one. `alice` also covers her API tokens, such as `alice/billing`, and `oidc` covers all OIDC users.
+   * Call when the entry of a principal has changed. Its delegation tokens lose what it has lost. `alice` also covers her API tokens,
+   * such as `alice/billing`, and `oidc` covers all OIDC users.
    */
   revokeForPrincipal(name: string): void {
+    this.#changes++
     if (this.#fed !== undefined) this.#changedSinceFeed.add(name)
     this.#revoke(`of ${name}`)
     this.onRevoked()
@@ -324,38 +358,77 @@ export class DelegationTokens implements TokenCheck {
     this.#revoked.clear()
   }
 
-  /** The returned check must be cheap: it runs every second for each writer and pending read. */
-  #isGoodWhile(token: {
-    name: string
-    resources: readonly string[]
-    seq: number
-    endsAtMs: number
-  }): () => boolean {
-    let knownRevocations: number | undefined
-    let isRevoked = false
+  /** The checks must be cheap: they run for each request, and every second for each writer and pending read. */
+  #checksOf(
+    token: Payload,
+    key: Key,
+  ): Pick<Claim, 'isGood' | 'isOutdated' | 'permissionNow' | 'hasSameLogin'> {
+    const { sub: name, seq, endsAtMs, login } = token
+    const resources = resourcesOf(token)
     const generation = this.#generation
-    return () => {
-      if (generation !== this.#generation) return false
-      if (knownRevocations !== this.#revocations)
-        isRevoked ||= token.resources.some((resource) => this.#isRevoked({ ...token, resource }))
-      knownRevocations = this.#revocations
-      return !isRevoked && this.#issuerMs() < token.endsAtMs && !this.#missesRevocationOf(token.name)
+    const findHolder = (): Identity | undefined => {
+      const found = login && this.#findLogin({ name, oidc: login.oidc })
+      return found && digestOf(key, found.credential) === login!.credential ? found.identity : undefined
+    }
+    let known: number | undefined
+    let isRevoked = false
+    /** By resource. Undefined until the token is outdated. */
+    let permissions: Map<string, Permission | undefined> | undefined
+    const review = (): void => {
+      if (isRevoked || known === this.#revocations + this.#changes) return
+      known = this.#revocations + this.#changes
+      const scopes = resources.map((resource) => resource.slice(0, resource.lastIndexOf('/')))
+      isRevoked = seq <= this.#revokedUpTo || this.#isAnyRevoked([...resources, ...scopes], seq)
+      const hasChanged =
+        permissions !== undefined ||
+        this.#isAnyRevoked([`of ${name}`, `of ${parentOf(name)}`], seq) ||
+        (login !== undefined && isConcerned(name, this.#changedSinceFeed))
+      if (isRevoked || !hasChanged) return
+      const holder = findHolder()
+      isRevoked = holder === undefined
+      permissions = holder && new Map(resources.map((one) => [one, permissionOf(holder, one, login!)]))
+    }
+    return {
+      isGood: () => {
+        review()
+        if (isRevoked || generation !== this.#generation || this.#issuerMs() >= endsAtMs) return false
+        return login !== undefined || !this.#missesRevocationOf(name)
+      },
+      isOutdated: () => (review(), permissions !== undefined),
+      permissionNow: (resource) => permissions?.get(resource),
+      hasSameLogin: () => findHolder() !== undefined,
     }
   }
 
   /** A partition keeps the feed from a node, but not the users. */
   #missesRevocationOf(name: string): boolean {
-    const changed = this.#changedSinceFeed
-    if (changed.size === 0 || !(changed.has(name) || changed.has(parentOf(name)))) return false
+    if (this.#changedSinceFeed.size === 0 || !isConcerned(name, this.#changedSinceFeed)) return false
     return this.#host.clock.monotonicMs() - this.#fed!.atMs > FED_MS_MAX_AFTER_CHANGE
   }
 
-  #isRevoked({ name, resource, seq }: { name: string; resource: string; seq: number }): boolean {
-    if (seq <= this.#revokedUpTo) return true
-    const scope = resource.slice(0, resource.lastIndexOf('/'))
-    const all = [resource, scope, `of ${name}`, `of ${parentOf(name)}`]
-    return all.some((subject) => seq <= (this.#revoked.get(subject)?.upTo ?? 0))
+  #isAnyRevoked(subjects: readonly string[], seq: number): boolean {
+    return subjects.some((subject) => seq <= (this.#revoked.get(subject)?.upTo ?? 0))
   }
+}
+
+function resourcesOf({
+  right,
+  also,
+  related,
+}: Pick<Payload, 'right'> & Partial<Pick<Payload, 'also' | 'related'>>): string[] {
+  return [right.resource, ...(also === undefined ? [] : [also.resource]), ...Object.keys(related ?? {})]
+}
+
+function permissionOf(holder: Identity, resource: string, { spellings }: TokenLogin): Permission | undefined {
+  const spelling = spellings?.[resource]
+  return spelling === undefined
+    ? permissionOnAnySpelling(holder, resource)
+    : holder.permissionOn(resource, spelling)
+}
+
+/** Keyed, because the client can read its token. No signed part of a token has a space, so this is never a signature. */
+function digestOf(key: Key, credential = ''): string {
+  return sign(key, `login ${credential}`).slice(0, 16)
 }
 
 function sign({ secret }: Key, text: string): string {

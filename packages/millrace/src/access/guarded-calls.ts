@@ -15,6 +15,7 @@ import {
 } from '../protocol/access/resources.ts'
 import { isTable } from '../protocol/access/rights.ts'
 import { type FindSpelling, withSpellings } from '../protocol/access/spellings.ts'
+import { STREAM_TOKEN_CALLS, streamTokenRefusal } from '../protocol/access/stream-token-rights.ts'
 import { CALLS, isForAnybody, rightsOf, subjectOf } from '../protocol/controller/calls.ts'
 import {
   AccessOperation,
@@ -49,10 +50,12 @@ export interface GuardOptions {
 /** The status with which every mutating call reports success. */
 const SUCCESS = 0
 
-/** Rejects an unauthenticated client, except for the calls that need no authentication. */
+/** Rejects an unauthenticated client, except for the calls that need no authentication, and a stream token outside of its calls. */
 export function admitCallers({ tokens, onAudit }: Pick<GuardOptions, 'tokens' | 'onAudit'>): Admit {
   return (rpc, { identity, remoteAddress }) => {
     if (!tokens.areNeeded || isForAnybody(rpc)) return undefined
+    if (identity?.isStreamToken === true && !STREAM_TOKEN_CALLS.has(rpc))
+      refuseStreamToken(identity, { from: remoteAddress, call: rpc, onAudit })
     if (identity !== undefined) return identity
     onAudit({ who: undefined, from: remoteAddress, call: rpc, resource: '', outcome: 'refused' })
     throw new ControllerError(
@@ -71,6 +74,8 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
     if (identity === undefined && !isAudited) return call()
     const seq = tokens.nextSeq()
     const { remoteAddress } = context
+    const spellings: Record<string, string> = {}
+    const findSpelling = spellingsIn(service, spellings)
     const onTable =
       identity !== undefined && rpc === 'getDelegationToken'
         ? await rightOnJavaTable(service, request as StreamInfo, identity)
@@ -89,7 +94,7 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
         ...needed.map(({ resource }) => resource),
         ...inToken.map((one) => streamResource(scope, one)),
       ]
-      identity = await withSpellings(spellingsIn(service), identity, resources, { forToken })
+      identity = await withSpellings(findSpelling, identity, resources, { forToken })
     }
     // Changing an alias or a set needs no permission on its name, but a denial counts.
     if (isAudited && identity?.hasDenial?.(subjectOf(rpc, request)))
@@ -120,21 +125,20 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
       if (isTable(asked.stream)) await requireScope(service, asked.scope)
       // A stream that was missing at the check may have been created since, in the other spelling.
       if (identity.hasAcls === true)
-        identity = await withSpellings(
-          spellingsIn(service),
-          identity,
-          [streamResource(asked.scope, asked.stream)],
-          { forToken: true },
-        )
+        identity = await withSpellings(findSpelling, identity, [streamResource(asked.scope, asked.stream)], {
+          forToken: true,
+        })
       const right = rightInToken(rpc, asked, identity)
       return {
         ...response,
         delegationToken: tokens.issue(onTable ?? right, {
           name: identity.name,
           account: identity.account,
+          isStreamToken: identity.isStreamToken,
           holder,
           untilMs: identity.untilMs,
           seq,
+          caller: { identity, spellings: identity.hasAcls === true ? spellings : undefined },
           also: onTable !== undefined && isAllowed(identity, right) ? right : undefined,
           related:
             rpc === 'getDelegationToken' ? relatedRights(asked, context.alsoInToken, identity) : undefined,
@@ -171,12 +175,32 @@ export function checkRight(
   throw new MissingRightError(identity, right)
 }
 
-function spellingsIn(service: ControllerService): FindSpelling {
-  return (name) =>
-    service.getStreamConfiguration(name).catch((error: unknown) => {
+/** Audits and throws `permission-denied`, for a request that `stream-token-rights.ts` does not list. */
+function refuseStreamToken(
+  { name: who, account }: Identity,
+  { from, call, onAudit }: Pick<AuditEvent, 'from' | 'call'> & Pick<GuardOptions, 'onAudit'>,
+): never {
+  onAudit({
+    who,
+    ...(account === undefined ? {} : { account }),
+    from,
+    call,
+    resource: '',
+    outcome: 'refused',
+  })
+  throw streamTokenRefusal()
+}
+
+/** `found` gets the spelling of each stream that exists, by resource. */
+function spellingsIn(service: ControllerService, found: Record<string, string> = {}): FindSpelling {
+  return async (name) => {
+    const config = await service.getStreamConfiguration(name).catch((error: unknown) => {
       if (error instanceof ControllerError && error.code === 'not-found') return undefined
       throw error
     })
+    if (config !== undefined) found[streamResource(name.scope, name.stream)!] = config.spelling ?? name.stream
+    return config
+  }
 }
 
 /** Memory is limited per scope. Tables in nonexistent scopes would evade that limit, and no listing would show them. */

@@ -1,8 +1,9 @@
 /** Authenticates clients against the stored and the static users and, if configured, an OIDC provider. */
 import type { Address, Host } from '../base/host.ts'
+import { following } from '../protocol/access/identity.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import type { IdentityProvider, Identity, Login, OidcUser, OpenLogins, Refusal } from './identity.ts'
-import { type BasicCredentials, PasswordChecks } from './password-checks.ts'
+import { type BasicCredentials, hashOf, PasswordChecks } from './password-checks.ts'
 import { NO_PASSWORD } from './password-hash.ts'
 import { SCRAM_MECHANISMS, type ScramKeys, scramKeysOf, type ScramMechanism } from './scram.ts'
 import { digestOfToken, showTokenKey } from './tokens.ts'
@@ -17,6 +18,7 @@ import {
   ownerOf,
   parseUsers,
   passwordOf,
+  type User,
 } from './users.ts'
 import { UserAdmin, type UserAdminOptions } from './users/admin.ts'
 import { FileUserStorage } from './users/file-storage.ts'
@@ -124,11 +126,9 @@ class StoredLogins implements OpenLogins {
     signal?: AbortSignal,
   ): Promise<Identity | undefined> {
     if (!this.#isAuthEnabled) return undefined
-    if (authorization === undefined) {
-      const user = this.#users.byName.get(peer ?? '')
-      // mTLS authenticates only users without a password: the CA could issue a password user's name to another client.
-      return user?.password !== NO_PASSWORD ? undefined : identityOf(user)
-    }
+    // mTLS authenticates only users without a password: the CA could issue a password user's name to another client.
+    if (authorization === undefined)
+      return this.#followUser(peer ?? '', ({ password }) => password === NO_PASSWORD)
     const token = BEARER.exec(authorization)?.[1]
     if (token !== undefined) return this.#identifyToken(token, from)
     const { provider } = this.#options
@@ -136,11 +136,15 @@ class StoredLogins implements OpenLogins {
     if (provider !== undefined && webToken !== undefined) {
       const oidcUser = await provider.find(webToken)
       if ('reason' in oidcUser) return this.refuse({ user: undefined, from, ...oidcUser })
-      return identityOfOidcUser(oidcUser, this.#users)
+      return following(() => identityOfOidcUser(oidcUser, this.#users))
     }
     const claim = parseBasic(authorization)
     const user = claim === undefined ? 'wrong' : await this.#checks.userOf(claim, from, signal)
-    if (typeof user === 'object') return identityOf(user)
+    if (typeof user === 'object') {
+      const { scram } = claim!
+      const verified = hashOf(user, scram).text
+      return this.#followUser(user.name, (now) => hashOf(now, scram).text === verified)
+    }
     // Any other name may be a password or a token in the wrong field.
     const isKnown = [this.#users.byName, this.#users.tokensByName].some((names) =>
       names.has(claim?.name ?? ''),
@@ -171,16 +175,25 @@ class StoredLogins implements OpenLogins {
     return [...this.#users.byName.values()].map(identityOf)
   }
 
+  #followUser(name: string, isSameLogin: (user: User) => boolean): Identity | undefined {
+    return following(() => {
+      const user = this.#users.byName.get(name)
+      return user !== undefined && isSameLogin(user) ? identityOf(user) : undefined
+    })
+  }
+
   /** API tokens are too long to guess, so they need only a fast digest and no throttling. */
   #identifyToken(secret: string, from: Address | undefined): Identity {
-    const { byName, tokens } = this.#users
-    const token = tokens.get(digestOfToken(secret) ?? '')
-    if (token === undefined) return this.refuse({ user: undefined, from, reason: 'wrong' })
-    const owner = byName.get(ownerOf(token.name) ?? '')
-    const { untilMs = Number.POSITIVE_INFINITY } = token.key
-    if (owner === undefined || this.#options.host.clock.now() >= untilMs)
-      return this.refuse({ user: token.name, from, reason: 'ended' })
-    return identityOfToken(token, owner)
+    const digest = digestOfToken(secret) ?? ''
+    const name = this.#users.tokens.get(digest)?.name
+    if (name === undefined) return this.refuse({ user: undefined, from, reason: 'wrong' })
+    const identity = following(() => {
+      const [token, owner] = [this.#users.tokens.get(digest), this.#users.byName.get(ownerOf(name) ?? '')]
+      if (token?.name !== name || owner === undefined) return undefined
+      const hasExpired = this.#options.host.clock.now() >= (token.key.untilMs ?? Infinity)
+      return hasExpired ? undefined : identityOfToken(token, owner)
+    })
+    return identity ?? this.refuse({ user: name, from, reason: 'ended' })
   }
 
   refuse(refusal: Omit<Refusal, 'kind'>): never {

@@ -20,6 +20,11 @@ export interface BasicCredentials {
   readonly scram?: ScramMechanism | undefined
 }
 
+/** What checks the user's password, or the ClientKey of a SCRAM mechanism. Its text changes when that is replaced. */
+export function hashOf(user: User | undefined, scram: ScramMechanism | undefined): PasswordHash {
+  return scram === undefined ? (user ? passwordOf(user) : NO_PASSWORD) : clientKeyHash(scram, user?.scram)
+}
+
 export class PasswordChecks {
   readonly #queue: HashQueue
   readonly #users: () => ReadonlyMap<string, User>
@@ -52,9 +57,7 @@ export class PasswordChecks {
     signal?: AbortSignal,
   ): Promise<User | Exclude<Outcome, 'right'>> {
     signal?.throwIfAborted()
-    const hashOf = (user: User | undefined): PasswordHash =>
-      scram === undefined ? (user ? passwordOf(user) : NO_PASSWORD) : clientKeyHash(scram, user?.scram)
-    const stored = hashOf(this.#users().get(name))
+    const stored = hashOf(this.#users().get(name), scram)
     const cacheKey = `${name}:${scram ?? ''}`
     // Includes the stored hash, so that a password change invalidates the cache entry.
     const digest = hash('sha256', `${this.#salt}${stored.text}:${name}:${password}`)
@@ -76,6 +79,6 @@ export class PasswordChecks {
     this.#sessions.add(session)
     // The users file may have changed during the hash.
     const user = this.#users().get(name)
-    return user !== undefined && hashOf(user).text === stored.text ? user : 'wrong'
+    return user !== undefined && hashOf(user, scram).text === stored.text ? user : 'wrong'
   }
 }

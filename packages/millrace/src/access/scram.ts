@@ -195,10 +195,10 @@ export function openProof(
 /** Checks a ClientKey like a password. A wrong one costs a password hash, so guessing is throttled in the same way. */
 export function clientKeyHash(mechanism: ScramMechanism, verifier: ScramVerifier | undefined): PasswordHash {
   const keys = verifier?.credentials.find((one) => one.mechanism === mechanism)?.keys
-  if (verifier === undefined || keys === undefined) return NO_PASSWORD
+  if (keys === undefined) return NO_PASSWORD
   const { algorithm, bytes } = HASHES[mechanism]
   return {
-    text: `${mechanism} ${verifier.text}`,
+    text: `${mechanism} ${keys.toString('base64')}`,
     async matches(clientKey) {
       const storedKey = hash(algorithm, Buffer.from(clientKey, 'base64'), 'buffer')
       return timingSafeEqual(storedKey, keys.subarray(0, bytes)) || NO_PASSWORD.matches(clientKey)

@@ -2,6 +2,7 @@
 import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Clock } from '../base/host.ts'
+import { nodeClock } from '../base/node/clock.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import type { World } from '../testing/sim/world.ts'
 import { type Budget, budgetOf, POOLS, totalBytesOf } from './budget.ts'
@@ -341,6 +342,24 @@ test('time: each principal gets its allowance per loop iteration, however many c
   const perIteration = floods.map((usedMs) => Math.round(usedMs.reduce((sum, ms) => sum + ms) / 1000))
   deepStrictEqual(perIteration, [20, 20, 2, 3])
   for (const usedMs of floods) ok(Math.min(...usedMs) > 0.75 * Math.max(...usedMs))
+})
+
+test('time: turns are charged for all their promises, and leave the event loop to others', async () => {
+  let nowMs = 0
+  const control = new AdmissionControl({ ...nodeClock, monotonicMs: () => nowMs })
+  const [greedy, other] = [new Client(control, 'greedy'), new Client(control, 'other')]
+  let finished = 0
+  const work = async (): Promise<void> => {
+    await control.takeTurn('greedy')
+    for (let step = 0; step < 5; step++) await Promise.resolve().then(() => nowMs++)
+    finished++
+  }
+  const all = Promise.all(Array.from({ length: 100 }, work))
+  await new Promise(setImmediate)
+  await other.flow.takeTurn()
+  ok(finished > 0 && finished <= 3, `${finished} turns of 5 ms came first`)
+  await all
+  for (const { flow } of [greedy, other]) flow.close()
 })
 
 test('time: light use never blocks a flow, and rarely costs a scheduling round', () => {

@@ -11,13 +11,11 @@ import type { Clock, Timer } from '../base/host.ts'
 import { type Budget, budgetOf, type Pool, POOLS } from './budget.ts'
 import { DeadlineError, type Flow, type FlowHandler } from './flow.ts'
 import { addTo, type Holder, noUsage, Pools, type Principal, type Usage } from './pools.ts'
-import { Scheduler, type Task } from './scheduler.ts'
+import { Scheduler, type Task, TIME_SLICE_MS } from './scheduler.ts'
 import { type Capacity, Tenants } from './tenants.ts'
 
 /** How long a connection may stay anonymous. The same limit applies to a TLS handshake. */
 export const AUTHENTICATION_MS = 30_000
-/** A flow yields to other flows after this much work. */
-const TIME_SLICE_MS = 2
 /** Smaller requests need no reservation. */
 const SMALL_REQUEST_BYTES = 64 * 1024
 /** While other flows wait for a reservation, a flow that holds one must have received this much in this time. */
@@ -69,6 +67,12 @@ export class AdmissionControl {
   readonly guard: (abort: () => void) => () => void = (abort) => {
     const flow = this.open({ resume: () => undefined, evict: () => abort() })
     return () => flow.close()
+  }
+
+  /** Like `Flow.takeTurn`, for work that the connections of a principal share. A principal without any has no account. */
+  takeTurn(principal: string): Promise<void> | undefined {
+    const time = this.#shared.pools.find(principal)?.time
+    return time && this.#shared.scheduler.takeTurn(time)
   }
 
   /** Closes all connections from outside the process. */
@@ -251,6 +255,10 @@ class OpenFlow implements Flow, Holder, Task {
     } finally {
       this.spend(clock.monotonicMs() - startMs)
     }
+  }
+
+  takeTurn(): Promise<void> {
+    return this.#shared.scheduler.takeTurn(this.#principal.time)
   }
 
   spend(ms: number): void {

@@ -63,6 +63,8 @@ export interface Flow {
    * In the second case the listener gets `resume`. This ignores memory: `step` asks `isBlocked` if it needs to.
    */
   run(step: () => boolean): void
+  /** Like `run`, for work that consists of promises. See `Scheduler.takeTurn`. */
+  takeTurn(): Promise<void>
   /** Charges event-loop time that was used outside of `run`. */
   spend(ms: number): void
   /** Releases the connection slot and the pools `receive` and `session`. */

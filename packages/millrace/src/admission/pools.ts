@@ -82,6 +82,10 @@ export class Pools {
     return this.#authenticatedFlows + this.anonymous.flows.size
   }
 
+  find(name: string): Principal | undefined {
+    return this.#authenticated.get(name)
+  }
+
   /** Adds a flow to a principal. Returns an error if the principal has its share of the connections. */
   join(name: string, flow: Holder): Principal | Error {
     if (name === ANONYMOUS) {

@@ -9,6 +9,12 @@ const DEBT_MS_MAX = 100
 /** Use below this part of the allowance is carried over: a round after each short request would cost more than the request. */
 const CARRIED_OVER = 1 / 8
 
+/**
+ * A flow yields to other flows after this much work. So do an account's turns, because what they start, such as requests to the
+ * segment store, costs several times as much in later iterations.
+ */
+export const TIME_SLICE_MS = 2
+
 export interface Task {
   resume(): void
 }
@@ -20,6 +26,10 @@ export class TimeAccount {
   usedMs = 0
   /** Tasks that wait for time, oldest first. */
   readonly queue: Set<Task> = new Set()
+  /** Those who wait in `takeTurn`, oldest first. The first one may be having its turn. */
+  readonly turns: Set<() => void> = new Set()
+  /** What the turns have used since they last yielded. */
+  turnsMs = 0
 
   constructor(allowanceMs: number) {
     this.allowanceMs = allowanceMs
@@ -47,6 +57,36 @@ export class Scheduler {
   enqueue(account: TimeAccount, task: Task): void {
     account.queue.add(task)
     this.#activate(account)
+  }
+
+  /**
+   * For work that consists of promises. Resolves when the account has time, and charges all that follows until no promise is ready.
+   * The turns of an account run one at a time, so that each is charged before the next begins.
+   */
+  takeTurn(account: TimeAccount): Promise<void> {
+    return new Promise((resolve) => {
+      if (account.turns.add(resolve).size === 1) this.#nextTurn(account)
+    })
+  }
+
+  #nextTurn(account: TimeAccount): void {
+    const [begin] = account.turns
+    if (begin === undefined) return
+    if (account.isUsedUp || account.turnsMs > TIME_SLICE_MS) {
+      account.turnsMs = 0
+      return this.enqueue(account, { resume: () => this.#nextTurn(account) })
+    }
+    const startMs = this.#clock.monotonicMs()
+    const end = (): void => {
+      const ms = this.#clock.monotonicMs() - startMs
+      this.spend(account, ms)
+      account.turnsMs += ms
+      account.turns.delete(begin)
+      this.#nextTurn(account)
+    }
+    begin()
+    if (this.#clock.afterMicrotasks === undefined) void Promise.resolve().then(end)
+    else this.#clock.afterMicrotasks(end)
   }
 
   #activate(account: TimeAccount): void {

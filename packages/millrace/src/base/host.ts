@@ -31,6 +31,8 @@ export interface Clock {
   setTimer(delayMs: number, callback: () => void, options?: { weak?: boolean; patient?: boolean }): Timer
   /** Calls back after the input that has already arrived is handled, so that its results can be processed as one batch. */
   defer(callback: () => void): void
+  /** Calls back when no microtask is left, before any input. A simulated clock lacks it, because its microtasks take no time. */
+  afterMicrotasks?(callback: () => void): void
   /** Only a simulated clock has it. `testStore()` calls `probe` to decide whether time passes. Returns a function that ends that. */
   watch?(probe: () => ClockWait | undefined): () => void
 }

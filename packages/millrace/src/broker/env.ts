@@ -5,6 +5,8 @@ import { untilAborted, withDeadline } from '../base/concurrency/waiting.ts'
 import type { Tasks } from '../base/concurrency/tasks.ts'
 import type { Store } from '../client/store.ts'
 import type { SegmentCalls } from '../client/wire/segment-calls.ts'
+import type { Identity } from '../protocol/access/identity.ts'
+import type { UserReference } from '../protocol/access/user-reference.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import { Code, isKafkaError, KafkaError } from '../protocol/kafka/errors.ts'
 import type { TopicCall } from '../protocol/kafka/topics.ts'
@@ -24,6 +26,12 @@ export interface BrokerEnv {
   readonly connect: () => Store
   readonly tenants: Tenants
   readonly validator: Validator
+  /** For work that continues on behalf of a user. */
+  readonly users: {
+    readonly requiresLogin: () => boolean
+    /** With the rights that it has now. An OIDC user keeps the groups that it had. Undefined if it was removed, or has expired. */
+    readonly findUser: (user: UserReference) => Identity | undefined
+  }
   /** Undefined on a single server. */
   readonly cluster: Cluster | undefined
   /** Kafka's `transaction.max.timeout.ms`. */

@@ -1,4 +1,4 @@
-import { deepStrictEqual, equal, ok, rejects } from 'node:assert/strict'
+import { deepStrictEqual, doesNotMatch, equal, ok, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Identity } from '../protocol/access/identity.ts'
 import type { Permission } from '../protocol/access/resources.ts'
@@ -134,7 +134,11 @@ function isRefusal(response: unknown): boolean {
   )
 }
 
-type LogIn = (user: string, permissionOn: Identity['permissionOn']) => Promise<KafkaClient>
+type LogIn = (
+  user: string,
+  permissionOn: Identity['permissionOn'],
+  more?: Partial<Identity>,
+) => Promise<KafkaClient>
 
 /** The topics `orders` and `carts` have a record each, and the groups `billing` and `other` an offset in both. */
 function withUsers(
@@ -143,8 +147,8 @@ function withUsers(
   let next: Identity | undefined
   const users: Identity[] = []
   const play = async (broker: SimBroker): Promise<void> => {
-    const logIn: LogIn = async (user, permissionOn) => {
-      next = { name: user, account: user.split('/')[0]!, permissionOn }
+    const logIn: LogIn = async (user, permissionOn, more) => {
+      next = { name: user, account: user.split('/')[0]!, permissionOn, ...more }
       users.push(next)
       const client = await broker.connect()
       await client.request('SaslHandshake', 1, { mechanism: 'PLAIN' })
@@ -250,6 +254,33 @@ test(
         (call) => `alice ${call} done`,
       ),
     )
+  }),
+)
+
+test(
+  'kafka rights: a stream token reaches only the APIs for records, whatever its permissions',
+  withUsers(async (broker, logIn) => {
+    await broker.store.stream('default/plain').create({ scaling: { segments: 2 } })
+    const served: string[] = []
+    for (const [api, needs, ask] of rows()) {
+      if (needs === 'public') continue
+      const response = await ask(await logIn('visitor', () => 'update', { isStreamToken: true }))
+      if (needs === 'listing') doesNotMatch(JSON.stringify(response), /orders|billing|admin/, api)
+      else if (!isRefusal(response)) served.push(api)
+    }
+    deepStrictEqual(served, [
+      'FindCoordinator',
+      'Metadata',
+      'Produce',
+      'Fetch',
+      'ListOffsets',
+      'InitProducerId',
+    ])
+
+    const visitor = await logIn('visitor', () => 'read-write', { isStreamToken: true })
+    await visitor.produce('plain', ['new'])
+    await visitor.fetch('plain', 0)
+    equal((await (await broker.server.broker()).topics.current('default', 'plain'))!.isFixed, false)
   }),
 )
 

@@ -1,5 +1,5 @@
 /** Checks one request against its entry in the table of rights. Only this module turns names into the resources whose rights count. */
-import type { Caller, CallerBackend } from '../access/caller.ts'
+import type { Caller, CallerBackend, RevocableRequest } from '../access/caller.ts'
 import { assert } from '../base/assert.ts'
 import { creation } from '../protocol/access/call-rights.ts'
 import { accountOf, isAllowed } from '../protocol/access/identity.ts'
@@ -47,9 +47,17 @@ export class Rights {
   readonly #client: Client
   readonly #call: string
   readonly #entry: KafkaRights
+  readonly #request: RevocableRequest | undefined
 
-  /** `call` is the request's name in the audit log. */
-  constructor(topics: Topics, client: Client, call: string, entry: KafkaRights) {
+  /** `call` is the request's name in the audit log. `request` ends when the caller loses a right that it has required. */
+  constructor(
+    topics: Topics,
+    client: Client,
+    call: string,
+    entry: KafkaRights,
+    request: RevocableRequest | undefined = client.caller.request,
+  ) {
+    this.#request = request
     this.scope = client.scope
     this.#topics = topics
     this.#client = client
@@ -66,7 +74,10 @@ export class Rights {
   }
 
   require(kind: Exclude<Kind, 'topic'>, name = ''): void {
-    if (!this.may(kind, name)) this.#authorize(kind, this.#rightOn(kind, name, this.#needed(kind)))
+    if (this.#isOpen) return
+    const right = this.#rightOn(kind, name, this.#needed(kind))
+    if (this.#has(right)) this.#request?.relyOn(right)
+    else this.#authorize(kind, right)
   }
 
   /** Prepares `may` for names that may be aliases. */
@@ -90,7 +101,7 @@ export class Rights {
     if (this.#isOpen) return
     const permission = this.#needed('topic')
     const right = this.#rightOnStream(name, found, permission)
-    if (this.#has(right)) return
+    if (this.#has(right)) return this.#request?.relyOn(right)
     // Without the permission on the name itself, an alias looks like any other name.
     this.#authorize(
       'topic',
@@ -137,7 +148,8 @@ export class Rights {
 
   /** See `KafkaRights.fixesPartitions`. An alias must have been resolved. */
   mayFixPartitions(topic: string): boolean {
-    return this.#entry.fixesPartitions === true && this.mayReadOrWrite(topic)
+    const isVisitor = this.#client.caller.identity?.isStreamToken === true
+    return this.#entry.fixesPartitions === true && !isVisitor && this.mayReadOrWrite(topic)
   }
 
   mayReadOrWrite(topic: string): boolean {

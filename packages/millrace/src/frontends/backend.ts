@@ -1,5 +1,6 @@
 /** What a front end needs from its server. */
 import type { CallerBackend } from '../access/caller.ts'
+import type { RunningRequests } from '../access/running-requests.ts'
 import type { ScramKeys, ScramMechanism } from '../access/scram.ts'
 import type { UserAdmin } from '../access/users/admin.ts'
 import type { AdmissionControl } from '../admission/control.ts'
@@ -21,6 +22,8 @@ export interface Backend extends CallerBackend {
   readonly storeId: string
   readonly admission: AdmissionControl
   readonly identify: Identify
+  /** Every request that can wait or loop must run through it, so that it ends with its caller's rights. */
+  readonly requests: Pick<RunningRequests, 'track'>
   /** Whether a partition keeps this node out of its cluster. Clients must then use another node. */
   readonly isIsolated: () => boolean
   /**

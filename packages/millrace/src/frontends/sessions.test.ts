@@ -2,6 +2,7 @@ import { deepStrictEqual, notStrictEqual, strictEqual, throws } from 'node:asser
 import { test } from 'node:test'
 import type { Caller } from '../access/caller.ts'
 import { identityOfToken, type Token, type User } from '../access/users.ts'
+import { AdmissionControl } from '../admission/control.ts'
 import type { Identity } from '../protocol/access/identity.ts'
 import { serviceOf } from '../protocol/controller/service.ts'
 import { simulate } from '../testing/sim/simulate.ts'
@@ -12,7 +13,8 @@ import { Sessions } from './sessions.ts'
 /** `presented` lists the credentials of each controller call. */
 function sessionsIn(world: World): { sessions: Sessions; presented: unknown[] } {
   const presented: unknown[] = []
-  const backend: Pick<Backend, 'host' | 'controller' | 'identify'> = {
+  const backend: Pick<Backend, 'host' | 'admission' | 'controller' | 'identify'> = {
+    admission: new AdmissionControl(world.node('server').host.clock),
     host: world.node('server').host,
     controller: serviceOf(async () => ({})),
     identify: async (authorization) => void presented.push(authorization),

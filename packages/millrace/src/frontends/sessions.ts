@@ -3,10 +3,12 @@
  * the table of rights are the same as for any other client. Callers with the same rights share one client.
  */
 import type { Caller } from '../access/caller.ts'
+import { EVERYONE } from '../admission/flow.ts'
 import type { Timer } from '../base/host.ts'
 import { createStore, type Store, contextOf, type StoreParts } from '../client/store.ts'
 import { KeyHashes } from '../client/write/key-hashes.ts'
 import { SlabPool } from '../client/write/slabs.ts'
+import { principalOf } from '../protocol/access/identity.ts'
 import { callByName, type ControllerService, serviceOf } from '../protocol/controller/service.ts'
 import type { Backend } from './backend.ts'
 
@@ -34,6 +36,8 @@ export class Session {
     this.#caller = caller
     this.#onUse = onUse
     this.controller = serviceOf(async (rpc, request, { signal, metadata }) => {
+      // Opening a read takes several calls, and what follows each is charged too.
+      await backend.admission.takeTurn(principalOf(caller.identity) ?? EVERYONE)
       const { authorization, peer, remoteAddress } = this.#caller
       // Authenticates each call, because a reader can outlive its user's rights.
       const identity = await backend.identify(authorization, remoteAddress, peer, signal)

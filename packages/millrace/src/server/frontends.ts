@@ -1,4 +1,5 @@
 /** Connects the front ends to their server. Loaded only if one of them has a port. */
+import { RunningRequests } from '../access/running-requests.ts'
 import type { AdmissionControl } from '../admission/control.ts'
 import type { Address, Host, Network } from '../base/host.ts'
 import type { ClusterNode } from '../cluster/node.ts'
@@ -47,6 +48,7 @@ export async function openBackend(parts: {
     admission,
     controller,
     identify: access?.identify ?? (async () => undefined),
+    requests: access?.requests ?? new RunningRequests({ authorize: () => undefined }),
     requiresLogin,
     isIsolated: () => node?.isIsolated ?? false,
     // Only `access` returns identities.
@@ -55,7 +57,6 @@ export async function openBackend(parts: {
     watchUsers: (listener) => access?.watchUsers(listener),
     audit: (caller, request) => access?.audit(caller, request),
     users: () => access?.users() ?? [],
-    findUser: (user) => access?.findUser(user),
     userAdmin: () => userAdminOf(access),
     archive: store.archive && {
       store: store.archive.objects.store,

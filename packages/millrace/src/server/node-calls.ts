@@ -1,5 +1,6 @@
 /** Answers the calls of `NodeService` on the controller's port. */
 import type { Caller } from '../access/caller.ts'
+import { anyOf } from '../base/concurrency/waiting.ts'
 import { type ErrorCode, isMillraceError } from '../client/errors.ts'
 import type { ClusterNode } from '../cluster/node.ts'
 import type { ReaderWatch } from '../controller/group/reader-watch.ts'
@@ -20,6 +21,7 @@ import {
   ControllerError,
   type ControllerErrorCode,
   type ControllerService,
+  type RpcName,
 } from '../protocol/controller/service.ts'
 import type { GroupPosition, TopicService } from '../protocol/kafka/service.ts'
 import type { AccessControl } from './security/access-control.ts'
@@ -33,6 +35,8 @@ interface Parts {
   topicsOf(caller: Caller, guard?: AccessControl): Promise<TopicService>
   queuesOf(caller: Caller, guard?: AccessControl): Promise<QueueService>
 }
+
+type Handler = (request: never, call?: CallContext) => Promise<object>
 
 const LOCATE_MS = 1000
 const CODES: Readonly<Partial<Record<ErrorCode, ControllerErrorCode>>> = {
@@ -55,25 +59,35 @@ export function withNodeCalls(
       // With `unavailable`, the command would report that the server is down.
       throw new ControllerError(CODES[error.code] ?? 'failed-precondition', error.message)
     })
-  const queues = (call: CallContext | undefined): Promise<QueueService> =>
-    parts.queuesOf(callerOf(call), guard)
+  /** These can wait or loop, so their signal also aborts when the caller loses a right. */
+  const onQueue =
+    <N extends keyof QueueService>(rpc: N) =>
+    (request: Parameters<QueueService[N]>[0], call?: CallContext): ReturnType<QueueService[N]> => {
+      const serve = async (caller: Caller, context: CallContext | undefined): Promise<unknown> =>
+        (await parts.queuesOf(caller, guard))[rpc](request as never, context)
+      const running = call?.identity && guard?.requests.track(callerOf(call), rpc)
+      const serving =
+        running?.run(() => serve(running.caller, { ...call, signal: anyOf(call!.signal, running.signal) })) ??
+        serve(callerOf(call), call)
+      return serving as ReturnType<QueueService[N]>
+    }
   const calls: NodeService = {
-    describeJob: async (request, call) => (await queues(call)).describeJob(request, call),
-    listCompletedJobs: async (request, call) => (await queues(call)).listCompletedJobs(request, call),
-    listJobs: async (request, call) => (await queues(call)).listJobs(request, call),
-    skipJob: async (request, call) => (await queues(call)).skipJob(request, call),
-    retryJobs: async (request, call) => (await queues(call)).retryJobs(request, call),
-    cancelJobs: async (request, call) => (await queues(call)).cancelJobs(request, call),
-    pauseQueue: async (request, call) => (await queues(call)).pauseQueue(request, call),
-    redriveJobs: async (request, call) => (await queues(call)).redriveJobs(request, call),
-    resetQueue: async (request, call) => (await queues(call)).resetQueue(request, call),
-    putQueue: async (request, call) => (await queues(call)).putQueue(request, call),
-    listQueues: async (request, call) => (await queues(call)).listQueues(request, call),
-    describeQueue: async (request, call) => (await queues(call)).describeQueue(request, call),
-    deleteQueue: async (request, call) => (await queues(call)).deleteQueue(request, call),
-    receiveJobs: async (request, call) => (await queues(call)).receiveJobs(request, call),
-    cancelReceives: async (request, call) => (await queues(call)).cancelReceives(request, call),
-    settleJobs: async (request, call) => (await queues(call)).settleJobs(request, call),
+    describeJob: onQueue('describeJob'),
+    listCompletedJobs: onQueue('listCompletedJobs'),
+    listJobs: onQueue('listJobs'),
+    skipJob: onQueue('skipJob'),
+    retryJobs: onQueue('retryJobs'),
+    cancelJobs: onQueue('cancelJobs'),
+    pauseQueue: onQueue('pauseQueue'),
+    redriveJobs: onQueue('redriveJobs'),
+    resetQueue: onQueue('resetQueue'),
+    putQueue: onQueue('putQueue'),
+    listQueues: onQueue('listQueues'),
+    describeQueue: onQueue('describeQueue'),
+    deleteQueue: onQueue('deleteQueue'),
+    receiveJobs: onQueue('receiveJobs'),
+    cancelReceives: onQueue('cancelReceives'),
+    settleJobs: onQueue('settleJobs'),
     async describeCluster(_request, call) {
       if (parts.node === undefined) return {}
       // The status names hosts and storage, so it needs the same right as the metrics.
@@ -121,7 +135,16 @@ export function withNodeCalls(
       wasDeleted: await kafka(call, (one) => one.deleteGroup(name)),
     }),
   }
-  return { ...service, ...calls }
+  if (guard === undefined) return { ...service, ...calls }
+  // No guard stands in front of these calls, and their handlers check only rights.
+  const admitted = Object.entries(calls).map(([rpc, serve]: [string, Handler]): [string, Handler] => [
+    rpc,
+    async (request, call) => {
+      if (call?.identity?.isStreamToken === true) guard.admit(rpc as RpcName, call)
+      return serve(request, call)
+    },
+  ])
+  return { ...service, ...Object.fromEntries(admitted) }
 }
 
 function checkPosition({ to, topic = '' }: GroupPosition): void {

@@ -2,6 +2,7 @@ import type { Clock } from '../host.ts'
 
 // Captured at load time, so that an application's fake timers or fake Date cannot stall an embedded store.
 const { setTimeout, clearTimeout, setImmediate } = globalThis
+const nextTick = process.nextTick.bind(process)
 const now = Date.now.bind(Date)
 const monotonicMs = performance.now.bind(performance)
 
@@ -26,5 +27,9 @@ export const nodeClock: Clock = {
   },
   defer(callback) {
     setImmediate(callback)
+  },
+  afterMicrotasks(callback) {
+    // A tick that a microtask has requested waits for all other microtasks.
+    void Promise.resolve().then(() => nextTick(callback))
   },
 }

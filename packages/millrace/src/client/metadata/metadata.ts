@@ -136,7 +136,13 @@ export class StreamMetadata {
   }
 
   async mirror({ signal }: Wait): Promise<MirrorStatus | undefined> {
-    return (await this.#controller.listMirrors(this.info, { signal })).mirrors[0]
+    try {
+      return (await this.#controller.listMirrors(this.info, { signal })).mirrors[0]
+    } catch (error) {
+      // A stream token may describe its stream, but not the sites behind it.
+      if (error instanceof ControllerError && error.code === 'permission-denied') return undefined
+      throw error
+    }
   }
 
   ofSegment(segment: string): StreamMetadata {

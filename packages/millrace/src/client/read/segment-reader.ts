@@ -31,6 +31,8 @@ const REPLIES_MAX = 2
 const READER_BYTES = 4096
 /** A larger reply is not copied just to complete the event that the previous one began. */
 const JOIN_BYTES_MAX = 64 * 1024
+/** Shared, because a front end can close thousands of readers at once, and creating an error costs more than closing one. */
+const STOPPED = new DOMException('The reader was closed', 'AbortError')
 
 export type Chunk =
   | {
@@ -181,7 +183,7 @@ export class SegmentReader {
   }
 
   close(): void {
-    this.#stopped.abort()
+    this.#stopped.abort(STOPPED)
     this.#endSession('over')
     for (const chunk of this.#chunks.splice(0)) this.#free(chunk)
     this.#reportHeld()

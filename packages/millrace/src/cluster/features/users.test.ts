@@ -188,6 +188,51 @@ test('cluster: removing a stored user revokes its delegation tokens within 3 s, 
     )
 })
 
+test('cluster: on every node, a change of a user takes away only what it revokes, also from a waiting receive', async () => {
+  const bobWith = (access: string): string => `${ALICE_LINES}\n${userOf('bob', access)[1]}`
+  await withThreeNodes(
+    async (nodes) => {
+      const { world, cluster, connect, controllerFor } = nodes
+      const change = (access: string) => cluster.servers.get('b')!.node!.users.update(() => bobWith(access))
+      const orders = connect(ALICE).stream<number>('shop/orders', { key: String, create: { partitions: 6 } })
+      await orders.create()
+      await orders.queue('work').create()
+      const token = await tokenOf(nodes, BOB)
+      const demand = {
+        scope: 'shop',
+        stream: 'orders',
+        queue: 'work',
+        limit: 1,
+        waitMs: 20_000,
+        isIdle: true,
+      }
+      const receive = (as: typeof BOB) =>
+        controllerFor(as).receiveJobs({ ...demand, worker: { id: 'w', host: 'h' } })
+      let outcome = 'waiting'
+      receive(BOB).then(
+        () => (outcome = 'answered'),
+        ({ code }: { code: string }) => (outcome = code),
+      )
+      await change('prn::*,READ_UPDATE')
+      await world.sleep(3000)
+      deepStrictEqual([await acceptedBy(nodes, token), outcome], ['abc', 'waiting'])
+      await change('prn::/scope:shop/reader-group:*,READ')
+      await orders.write(1)
+      deepStrictEqual([await acceptedBy(nodes, token), outcome], ['', 'permission-denied'])
+      strictEqual((await receive(ALICE)).jobs[0]?.attempt, 1)
+    },
+    (name, world) => ({
+      listen: {
+        logins: {
+          initialUsers: async () => bobWith('prn::*,READ'),
+          open: ({ storage, ...given }) =>
+            openLogins({ host: world.node(name).host, stored: storage!, ...given }),
+        },
+      },
+    }),
+  )
+})
+
 test('cluster: a set grants nothing, and a reader fails on a member that it may not read', async () => {
   const rights = ['prn::/scope:shop/stream:eu-secret,NONE', 'prn::/scope:shop,READ_UPDATE']
   const [CAROL, CAROL_LINES] = userOf('carol', [...rights, 'prn::/scope:shop/*,READ_UPDATE'].join(';'))

@@ -4,7 +4,7 @@ import type { FlowSocket } from '../../admission/flow-socket.ts'
 import { DeadlineError, EVERYONE, type Flow } from '../../admission/flow.ts'
 import { type Address, showAddress } from '../../base/host.ts'
 import { nodeClock } from '../../base/node/clock.ts'
-import { accountOf, type Identity, isConcerned } from '../../protocol/access/identity.ts'
+import { type Identity, isConcerned, principalOf } from '../../protocol/access/identity.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import type { CallConnection, CallOptions, Queue } from './grpc-call.ts'
 import { GrpcStream } from './grpc-stream.ts'
@@ -48,7 +48,7 @@ export class GrpcConnection implements CallConnection {
   #unsentBytes = 0
   /** The latest identity of the principal that authenticated first. */
   #caller: Identity | undefined
-  /** Pings since that identity expired or its rights changed. Undefined while it is valid. */
+  /** Pings since that identity's login has ended. Undefined while it is valid. */
   #pingsUnverified: number | undefined
   #awaitsPong = false
 
@@ -80,12 +80,12 @@ export class GrpcConnection implements CallConnection {
 
   onAuthenticated(identity: Identity | undefined): void {
     const { isAnonymous } = this.flow
-    if (isAnonymous || accountOf(identity) === accountOf(this.#caller)) {
+    if (isAnonymous || principalOf(identity) === principalOf(this.#caller)) {
       this.#caller = identity
       this.#pingsUnverified = undefined
     }
     if (!isAnonymous) return
-    const tooMany = this.flow.assign(accountOf(identity) ?? EVERYONE)
+    const tooMany = this.flow.assign(principalOf(identity) ?? EVERYONE)
     if (tooMany !== undefined) {
       this.#report(tooMany)
       throw new ControllerError('unavailable', tooMany.message)
@@ -106,7 +106,10 @@ export class GrpcConnection implements CallConnection {
   }
 
   onRightsChanged(names: ReadonlySet<string>): void {
-    if (isConcerned(this.#caller?.name, names)) this.#pingsUnverified ??= 0
+    if (!isConcerned(this.#caller?.name, names)) return
+    const current = this.#caller!.current?.()
+    if (current === undefined) this.#pingsUnverified ??= 0
+    else this.#caller = current
   }
 
   /** Accepts no more calls, and closes after those in flight. */

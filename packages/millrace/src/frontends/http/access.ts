@@ -5,7 +5,7 @@ import type { Caller } from '../../access/caller.ts'
 import { ANONYMOUS, EVERYONE } from '../../admission/flow.ts'
 import { peerOf } from '../../base/node/tls.ts'
 import { isOriginOf, WebPages } from '../../base/web-pages.ts'
-import { accountOf } from '../../protocol/access/identity.ts'
+import { principalOf } from '../../protocol/access/identity.ts'
 import { parseStreamToken } from '../../protocol/access/stream-token.ts'
 import { whenUnblocked } from './bodies.ts'
 import { type HttpOptions, transportOf } from './context.ts'
@@ -143,7 +143,7 @@ export async function authenticate(
     throw error
   })
   if (identity !== undefined || !backend.requiresLogin()) {
-    const tooMany = flow.assign(accountOf(identity) ?? EVERYONE)
+    const tooMany = flow.assign(principalOf(identity) ?? EVERYONE)
     if (tooMany !== undefined) throw new HttpError(429, tooMany.message, 'unavailable')
     // Authenticates again after a wait: a principal that has lost its rights meanwhile must not use them.
     if (flow.isBlocked) identity = await whenUnblocked(transport).then(identify)

@@ -190,7 +190,7 @@ function refuseWhileIsolated(app: FastifyInstance, { backend }: HttpOptions): vo
   })
 }
 
-/** Gives each handler its session, and runs it under admission control. */
+/** Gives each handler its session, and runs it under admission control while its caller has the rights. */
 function wrapHandlers(app: FastifyInstance, sessions: Sessions): void {
   app.addHook('onRoute', (route) => {
     if (route.config?.isPublic === true) return
@@ -198,7 +198,9 @@ function wrapHandlers(app: FastifyInstance, sessions: Sessions): void {
     route.handler = async function (request, reply) {
       request.session = sessions.hold(request.caller)
       try {
-        return await request.memory.run(() => handler.call(this, request, reply))
+        return await request.memory.run(() =>
+          request.caller.request!.run(() => handler.call(this, request, reply)),
+        )
       } finally {
         request.session.release()
       }

@@ -99,7 +99,7 @@ export function transportOf(request: FastifyRequest): FlowSocket {
 /** Shared, because it ends every request that waits. */
 export const DISCONNECTED: Error = new Error('The client has closed the connection')
 
-/** Aborts when the response has ended or the client has gone. */
+/** Aborts when the response has ended, the client has gone, or it has lost a right that the request relies on. */
 export function signalOf(reply: FastifyReply): AbortSignal {
   const ended = new AbortController()
   const transport = transportOf(reply.request)
@@ -113,5 +113,8 @@ export function signalOf(reply: FastifyReply): AbortSignal {
     transport.on('close', abort)
     reply.raw.once('close', abort)
   }
+  const revoked = (reply.request.caller as Caller | undefined)?.request?.signal
+  if (revoked?.aborted === true) ended.abort(revoked.reason)
+  else revoked?.addEventListener('abort', () => ended.abort(revoked.reason))
   return ended.signal
 }

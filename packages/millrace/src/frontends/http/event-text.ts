@@ -169,6 +169,9 @@ export class EventText {
     this.chargeTo(sender)
     if (this.#eventsLeft === 0 || this.#scannedBytes >= (this.range.scanBytes ?? Infinity)) return undefined
     while (!this.#batch?.data.length) {
+      // The first call opens a reader for each segment.
+      await sender.takeTurn()
+      signal.throwIfAborted()
       this.#batch = await this.#source.next(signal).catch((error: unknown) => {
         throw asMillraceError(error, this.range.stream)
       })
@@ -312,6 +315,7 @@ export interface Sink {
   write(text: Buffer | string): void
   send(text: Buffer): Promise<void>
   charge(bytes: number): void
+  takeTurn(): Promise<void>
   schedule<T>(work: () => T): Promise<T | undefined>
   ready(signal: AbortSignal): Promise<void>
 }
@@ -397,6 +401,11 @@ export class Sender implements Sink {
     this.#transport.flow.charge('session', bytes)
   }
 
+  /** See `Flow.takeTurn`. */
+  takeTurn(): Promise<void> {
+    return this.#transport.flow.takeTurn()
+  }
+
   /** Runs `work` once the principal has event-loop time, and charges it. Resolves with undefined if the connection closes first. */
   schedule<T>(work: () => T): Promise<T | undefined> {
     const transport = this.#transport
@@ -452,6 +461,7 @@ export class Sender implements Sink {
       write,
       send: async (text) => write(text),
       charge: (bytes) => this.charge(bytes),
+      takeTurn: () => this.takeTurn(),
       schedule: (work) => this.schedule(work),
       ready: async (signal) => {
         await this.ready(signal, Math.min(ownBytes, this.unsentBytes))

@@ -9,7 +9,7 @@ import type { ServerResponse } from 'node:http'
 import type { FastifyInstance, FastifyRequest } from 'fastify'
 import type { FlowSocket } from '../../admission/flow-socket.ts'
 import type { Tenants } from '../../admission/tenants.ts'
-import { accountOf } from '../../protocol/access/identity.ts'
+import { principalOf } from '../../protocol/access/identity.ts'
 import type { Route } from '../../protocol/access/route-rights.ts'
 import type { Backend } from '../backend.ts'
 import { DISCONNECTED, transportOf } from './context.ts'
@@ -172,7 +172,7 @@ export class RequestMemory {
     // A handler may wait for its scope's read limit. Other scopes must not wait behind it, or for its memory.
     const isLimited = tenants.limitsReads(scope)
     const runningMax = isLimited ? (8 * MIB) / bytes : Infinity
-    const key = `${route} ${isLimited ? scope : ''} ${accountOf(caller.identity)}`
+    const key = `${route} ${isLimited ? scope : ''} ${principalOf(caller.identity)}`
     const queue = queues.get(key) ?? { running: 0, waiting: new Set() }
     queues.set(key, queue)
     const advance = (): void => {

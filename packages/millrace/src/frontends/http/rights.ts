@@ -16,6 +16,7 @@ import {
   type RouteRight,
   rightsOfRoute,
 } from '../../protocol/access/route-rights.ts'
+import { STREAM_TOKEN_ROUTES, streamTokenRefusal } from '../../protocol/access/stream-token-rights.ts'
 import { scopedName, spellingProblem, storedName } from '../../protocol/names.ts'
 import type { Backend } from '../backend.ts'
 
@@ -56,11 +57,18 @@ export function addRightsHooks(app: FastifyInstance, backend: Backend): void {
   app.decorateRequest('spelling', '')
   app.addHook('onRequest', async (request) => {
     convertNames(request)
-    const identity = request.caller?.identity
-    const route = identity && request.routeOptions.config.route
-    if (identity === undefined || route === undefined) return
+    const { route, isPublic } = request.routeOptions.config
+    if (route === undefined || isPublic === true) return
+    const running = backend.requests.track(request.caller, route)
+    const { identity } = (request.caller = running.caller)
+    if (identity === undefined) return
+    if (identity.isStreamToken === true && !STREAM_TOKEN_ROUTES.has(route)) {
+      backend.audit(request.caller, { call: route, resource: '', outcome: 'refused' })
+      throw streamTokenRefusal()
+    }
     const rights = rightsOfRoute(route, request.params as Record<string, string>)
-    if (rights.every((right) => right.notForStreamTokens === undefined && isAllowed(identity, right))) return
+    if (rights.every((right) => isAllowed(identity, right)))
+      return rights.forEach((right) => running.relyOn(right))
     // No principal has rights on an invalid name, but its sender needs to hear that it is invalid.
     const validity: unknown = request.getValidationFunction('params')?.(request.params)
     if (typeof validity === 'object') throw (validity as { error: Error }).error
@@ -81,21 +89,19 @@ function convertNames(request: FastifyRequest): void {
 /** Asks the controller only if the caller lacks the permission on the name itself. A refusal names no other stream. */
 export async function requireRights(
   backend: Backend,
-  { caller, routeOptions }: FastifyRequest,
+  { caller, routeOptions }: Pick<FastifyRequest, 'caller' | 'routeOptions'>,
   rights: readonly RouteRight[],
 ): Promise<void> {
   const { identity } = caller
   const route = routeOptions.config.route!
   if (identity === undefined) return
   for (const right of rights) {
-    const { through, permission, notForStreamTokens: hint } = right
-    if (hint !== undefined && identity.isStreamToken === true)
-      backend.authorize(
-        { ...caller, identity: { ...identity, hint, permissionOn: () => undefined } },
-        route,
-        right,
-      )
-    if (isAllowed(identity, right)) continue
+    const { through, permission } = right
+    // The streams of an alias or a set can change while a request runs. The segment store checks the ones that it reads.
+    if (isAllowed(identity, right)) {
+      caller.request?.relyOn(right)
+      continue
+    }
     const resourcesOf = async (streams: 'any' | 'heads'): Promise<string[]> =>
       through === undefined || identity.hasDenial?.(right.resource)
         ? []

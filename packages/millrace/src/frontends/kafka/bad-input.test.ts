@@ -408,7 +408,7 @@ test(
     for (let nth = 0; nth < 5; nth++)
       await broker.client.produce('orders', compressed(batchOf([{ value: Buffer.alloc(40_000) }]), ZSTD))
     const backend = { authorize: () => undefined, requiresLogin: () => false }
-    const service = topicService(await broker.server.broker(), { backend } as unknown as Client)
+    const service = topicService(await broker.server.broker(), { backend, caller: {} } as unknown as Client)
     const { records, next } = await service.read({
       scope: 'default',
       topic: 'orders',

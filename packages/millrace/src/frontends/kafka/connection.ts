@@ -8,6 +8,7 @@ import { EVERYONE } from '../../admission/flow.ts'
 import type { Connection } from '../../base/host.ts'
 import { pause } from '../../base/concurrency/waiting.ts'
 import { API_RIGHTS } from '../../protocol/access/kafka-rights.ts'
+import { ONLY_EVENTS, STREAM_TOKEN_APIS } from '../../protocol/access/stream-token-rights.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import {
   type ApiName,
@@ -249,7 +250,9 @@ export class KafkaConnection {
     if (turn !== undefined) await turn
     if (PARKED.has(header.name)) charges.park()
     mergeRepeats(header.name, request)
-    const reply = await handler(request as never, new Call(session, header, charges))
+    const call = new Call(session, header, charges)
+    const reply = await (call.running?.run(() => handler(request as never, call)) ??
+      handler(request as never, call))
     const encode = (response: Reply<ApiName> | undefined): Buffer[] => {
       session.broker.traffic.answered(header.name, response, clock.monotonicMs() - startMs)
       return response === undefined || session.signal.aborted
@@ -274,7 +277,11 @@ export class KafkaConnection {
     if (handler === undefined) throw new ProtocolError('malformed', `Kafka's API ${name} is not served`)
     if (caller.identity === undefined && !API_RIGHTS[name].beforeLogin)
       backend.authorize(caller, `kafka ${name}`)
-    return handler
+    const isOpenToUsers = Object.keys(API_RIGHTS[name]).length === 0
+    if (!isOpenToUsers || caller.identity?.isStreamToken !== true || STREAM_TOKEN_APIS.has(name))
+      return handler
+    backend.audit(caller, { call: `kafka ${name}`, resource: '', outcome: 'refused' })
+    return async () => ({ errorCode: Code.CLUSTER_AUTHORIZATION_FAILED, errorMessage: ONLY_EVENTS })
   }
 
   #send(pieces: readonly Buffer[], charges: Charges): void {

@@ -230,17 +230,40 @@ test('kafka login: a certificate identifies a user without a password, who can c
   await rejects(plain(await as('other'), 'shop:reports', 'any'), FAILED)
 })
 
-test('kafka login: a change to a user closes the connections of that user and of their tokens', async (t) => {
-  const { connect, setUsers } = await serve(t, USERS)
-  const [alice, token, bob] = [
-    await plain(await connect(), 'shop:alice'),
-    await plain(await connect(), 'shop:till', TOKEN),
-    await plain(await connect(), 'shop:bob'),
+test('kafka login: a connection takes the new rights of its user, and closes only when its login has ended', async (t) => {
+  const { connect, setUsers } = await serve(t, USERS, { ...serverCertificate(), clientCa: AUTHORITY.cert })
+  const as = (name = 'other'): Promise<KafkaClient> =>
+    connect({ ...clientCertificate(name), ca: AUTHORITY.cert })
+  const withScram = await as()
+  await scram(withScram, 'SCRAM-SHA-256', 'shop:alice', 'secret')
+  const clients = [
+    await plain(await as(), 'shop:alice'),
+    withScram,
+    await plain(await as(), 'shop:till', TOKEN),
+    await plain(await as('reports'), 'shop:reports', 'any'),
+    await logIn(await as(), 'OAUTHBEARER', bearer(WEB_TOKEN)),
   ]
-  await worksInShop(alice)
-  const waiting = rejects(token.fetch('orders', 1, { maxWaitMs: 60_000 }), { code: 'closed' })
-  await setUsers({ ...USERS, alice: userLine('alice', 'secret', '') })
-  await Promise.all([alice.closed, waiting, worksInShop(bob)])
+  const [bob, [alice, , token, reports, carol]] = [await plain(await as(), 'shop:bob'), clients]
+  await worksInShop(bob)
+  const withAccess = (access: string): typeof USERS => ({
+    ...USERS,
+    alice: USERS.alice.replace(SHOP, access),
+    reports: USERS.reports.replace(SHOP, access),
+    group: USERS.group.replace(SHOP, access),
+  })
+  await setUsers(withAccess('prn::/scope:shop/*,READ'))
+  for (const client of clients)
+    equal(
+      (await client.produce('orders', [{ value: Buffer.of(1) }])).errorCode,
+      Code.TOPIC_AUTHORIZATION_FAILED,
+    )
+  await setUsers(withAccess(`${SHOP};prn::/scope:other,READ`))
+  for (const client of clients) await worksInShop(client)
+
+  await setUsers({ ...USERS, alice: userLine('alice', 'new', SHOP), reports: '' })
+  await Promise.all([alice!.closed, withScram.closed, reports!.closed, worksInShop(token!)])
+  await setUsers({ ...USERS, token: '' })
+  await Promise.all([token!.closed, worksInShop(bob), worksInShop(carol!)])
 })
 
 test('kafka login: without users any login chooses a scope, until the first user is added', async (t) => {

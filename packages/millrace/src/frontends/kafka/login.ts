@@ -1,10 +1,10 @@
 /**
- * Identifies the client of one connection, by its certificate or by SASL. The connection closes when its credentials expire or its
- * user changes. The client then connects again, and gets the rights that it has by then.
+ * Identifies the client of one connection, by its certificate or by SASL. When its user changes, the connection takes the new rights.
+ * It closes only when its credentials expire, or are removed or replaced.
  */
 import { EVERYONE } from '../../admission/flow.ts'
 import type { Timer } from '../../base/host.ts'
-import { accountOf, type Identity, isConcerned } from '../../protocol/access/identity.ts'
+import { type Identity, isConcerned, principalOf, withoutRights } from '../../protocol/access/identity.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { userNameProblem } from '../../protocol/names.ts'
@@ -29,7 +29,7 @@ export class Login implements Sasl {
   #certified: string | undefined
   #timer: Timer | undefined
   /** Set during `whileChangingUsers`. */
-  #changing: { isConcerned: boolean } | undefined
+  #changing: { ended?: KafkaError } | undefined
 
   constructor(session: Session, close: (reason: Error) => void) {
     this.#session = session
@@ -88,19 +88,13 @@ export class Login implements Sasl {
     }
   }
 
-  /** An administrator may change their own entry. The connection then stays open for the response, and its login is checked again. */
+  /** An administrator may end their own login. The connection then stays open for the response. */
   async whileChangingUsers(change: () => Promise<unknown>): Promise<void> {
-    const changing = (this.#changing = { isConcerned: false })
+    this.#changing = {}
     try {
       await change()
     } finally {
-      while (changing.isConcerned) {
-        changing.isConcerned = false
-        const { caller } = this.#session
-        const identity = await this.#identify(caller.authorization).catch(() => undefined)
-        if (identity !== undefined) this.#session.caller = { ...caller, identity }
-        else this.#refuse(refused(`The credentials of ${caller.identity!.name} have changed`))
-      }
+      if (this.#changing.ended !== undefined) this.#refuse(this.#changing.ended)
       this.#changing = undefined
     }
   }
@@ -108,12 +102,16 @@ export class Login implements Sasl {
   /** `names` are the principals whose entries have changed. */
   onUsersChanged(names: ReadonlySet<string>): void {
     const { backend, caller, flow } = this.#session
-    const hasChanged = isConcerned(caller.identity?.name, names)
-    if (this.#changing !== undefined) this.#changing.isConcerned ||= hasChanged
-    else if (hasChanged)
-      this.#close(refused(`The credentials or permissions of ${caller.identity!.name} have changed`))
-    else if (caller.identity === undefined && !flow.isAnonymous && backend.requiresLogin())
-      this.#close(refused('The server now requires authentication'))
+    if (caller.identity === undefined && !flow.isAnonymous && backend.requiresLogin())
+      return this.#close(refused('The server now requires authentication'))
+    if (this.refusal !== undefined || !isConcerned(caller.identity?.name, names)) return
+    const identity = caller.identity!.current?.()
+    if (identity !== undefined) return this.#use(identity, caller.authorization)
+    // Work that outlasts the connection must not use the old rights.
+    this.#session.caller = { ...caller, identity: withoutRights(caller.identity!) }
+    const ended = refused(`The credentials of ${caller.identity!.name} were removed or replaced`)
+    if (this.#changing === undefined) this.#close(ended)
+    else this.#changing.ended = ended
   }
 
   /** Resolves with the milliseconds until the client must have authenticated again, or 0 for never. */
@@ -126,7 +124,7 @@ export class Login implements Sasl {
       )
     const identity = await this.#identify(authorization)
     if (identity === undefined && session.backend.requiresLogin()) throw refused('Authentication required')
-    const isSame = accountOf(identity) === accountOf(session.caller.identity) && scope === session.scope
+    const isSame = principalOf(identity) === principalOf(session.caller.identity) && scope === session.scope
     if (this.#mechanism.used !== undefined && !isSame)
       throw refused('A re-authentication cannot change the user or the scope')
     this.#adopt(identity, authorization)
@@ -142,9 +140,13 @@ export class Login implements Sasl {
   }
 
   #adopt(identity: Identity | undefined, authorization: string | undefined): void {
-    const session = this.#session
-    const tooMany = session.flow.assign(accountOf(identity) ?? EVERYONE)
+    const tooMany = this.#session.flow.assign(principalOf(identity) ?? EVERYONE)
     if (tooMany !== undefined) throw new ControllerError('unavailable', tooMany.message)
+    this.#use(identity, authorization)
+  }
+
+  #use(identity: Identity | undefined, authorization: string | undefined): void {
+    const session = this.#session
     session.caller = { ...session.caller, identity, authorization }
     const checkExpiry = (): void => {
       const leftMs = (identity?.untilMs ?? Infinity) - session.backend.host.clock.now()

@@ -11,10 +11,18 @@ export interface Claim extends Right {
   readonly name: string
   /** See `Identity`. */
   readonly account?: string
+  /** See `Identity`. */
+  readonly isStreamToken?: true
   /** Whether the principal's login has expired, which may be long after the token. Absent if it never expires. */
   hasLoginEnded?(): boolean
+  /** Whether the principal still has the password or API token that it had then. If absent, any change may have replaced it. */
+  hasSameLogin?(): boolean
   /** False once the token has expired or been revoked. */
   isGood(): boolean
+  /** Whether the principal has changed since the token was issued. A new token may then allow more, or less. */
+  isOutdated?(): boolean
+  /** Of an outdated token: what the principal has now on one of the token's resources. */
+  permissionNow?(resource: string): Permission | undefined
 }
 
 export interface TokenCheck {

@@ -1,5 +1,6 @@
 import type { Acl, IdOperation } from './kafka-acls.ts'
 import { includes, parseResource, type Permission, type Right } from './resources.ts'
+import type { UserReference } from './user-reference.ts'
 
 /** An authenticated caller and its permissions. */
 export interface Identity {
@@ -18,7 +19,12 @@ export interface Identity {
   readonly isShared?: boolean | undefined
   /** The caller presented a token of `store.token()`. `name` and `account` are those of its issuer. */
   readonly isStreamToken?: boolean | undefined
-  /** What an OIDC provider has said about the caller. */
+  /**
+   * The same login with the rights that it has now. It costs no password hash. Undefined once the user was removed, or the password or
+   * token was replaced. If absent, any change of the user ends the login.
+   */
+  readonly current?: (() => Identity | undefined) | undefined
+  /** What an OIDC provider has said about the caller, or about the issuer of a stream token. */
   readonly oidc?: Omit<OidcUser, 'untilMs'> | undefined
   /** Explains, for error messages, why the caller has few or no permissions. */
   readonly hint?: string | undefined
@@ -63,9 +69,30 @@ export interface OidcUser {
   readonly untilMs: number
 }
 
+/** An OIDC user may be in hundreds of groups. A token names only those that give a permission on one of its resources. */
+export function withGroupsOn(
+  { name, oidc }: UserReference,
+  resources: readonly string[],
+  find: (user: UserReference) => Identity | undefined,
+): UserReference {
+  if (oidc === undefined) return { name }
+  const groups = oidc.groups.filter((group) => {
+    const member = find({ name, oidc: { ...oidc, groups: [group] } })
+    return resources.some((resource) => member?.permissionOn(resource) !== undefined)
+  })
+  return { name, oidc: { name: oidc.name, subject: oidc.subject, groups } }
+}
+
 /** The stable key of the caller's principal. */
 export function accountOf(caller: Pick<Identity, 'name' | 'account'> | undefined): string | undefined {
   return caller?.account ?? caller?.name
+}
+
+/** Whom admission control charges. The holders of a user's stream tokens have one share together, so that they cannot starve that user. */
+export function principalOf(
+  caller: Pick<Identity, 'name' | 'account' | 'isStreamToken'> | undefined,
+): string | undefined {
+  return caller?.isStreamToken === true ? `${accountOf(caller)} (stream tokens)` : accountOf(caller)
 }
 
 /** The users file has no entry for such a caller, only for its groups. */
@@ -81,6 +108,17 @@ export function parentOf(name: string): string {
 
 export function isConcerned(name: string | undefined, changed: ReadonlySet<string>): boolean {
   return name !== undefined && (changed.has(name) || changed.has(parentOf(name)))
+}
+
+/** Gives the identity that `find` returns a `current`, which calls `find` again. */
+export function following(find: () => Identity | undefined): Identity | undefined {
+  const identity = find()
+  return identity && { ...identity, current: () => following(find) }
+}
+
+/** The same principal for the audit log. `hint` says why it may do nothing. */
+export function withoutRights({ name, account, untilMs, isStreamToken }: Identity, hint?: string): Identity {
+  return { name, account, untilMs, isStreamToken, hint, permissionOn: () => undefined }
 }
 
 export function isAllowed(

@@ -24,7 +24,7 @@ export interface KafkaRights extends KafkaPermissions {
   readonly beforeLogin?: true
   /**
    * The request may fix the partitions of a stream, if the caller has more than `describe` on it. That limits how the stream
-   * can scale from then on, so a request that only describes must not have it, and neither must an HTTP GET.
+   * can scale from then on, so a request that only describes must not have it, and neither must an HTTP GET. A stream token never fixes them.
    */
   readonly fixesPartitions?: true
 }

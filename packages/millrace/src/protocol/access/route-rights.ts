@@ -27,8 +27,6 @@ export interface RouteRight extends Right {
    * streams where readers begin. With `any`, one stream suffices, and the controller checks the one that gets the call.
    */
   readonly through?: StreamName & { readonly streams: 'any' | 'heads' }
-  /** Why the holder of a stream token is refused, even if the token has the permission. */
-  readonly notForStreamTokens?: string
 }
 
 /** The parameters of the path. Pravega's `scopeName`, `streamName` and `readerGroupName` have our names here. */
@@ -98,11 +96,6 @@ const subject =
 /** A follower of an idle stream would otherwise be refused only after its status was sent. */
 const reader: OfPath = (path) => [rightOnName('read', path, 'heads')]
 
-/** A browser should get neither the address of the archive nor truncated events. */
-const archiveReader: OfPath = (path) => [
-  { ...onlyStream('read')(path)[0]!, notForStreamTokens: 'a stream token cannot list chunks' },
-]
-
 /** `isolatedDeclarations` needs the casts, because the type `Route` comes from these keys. */
 const TABLE = {
   // The console's page and its files. They contain no data.
@@ -152,7 +145,7 @@ const TABLE = {
   'GET /api/streams/:scope/:stream/epochs': stream('describe') as OfPath,
   'GET /api/streams/:scope/:stream/history': stream('describe') as OfPath,
   'GET /api/streams/:scope/:stream/topic': onlyStream('describe') as OfPath,
-  'GET /api/streams/:scope/:stream/chunks': archiveReader as OfPath,
+  'GET /api/streams/:scope/:stream/chunks': onlyStream('read') as OfPath,
   'POST /api/streams/:scope/:stream/events': stream('write') as OfPath,
   'GET /api/streams/:scope/:stream/events': reader as OfPath,
   'GET /api/streams/:scope/:stream/event': stream('read') as OfPath,

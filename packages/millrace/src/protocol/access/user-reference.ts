@@ -5,3 +5,6 @@ export interface UserReference {
     | { readonly name: string; readonly subject: string; readonly groups: readonly string[] }
     | undefined
 }
+
+/** A client of the network ports while the server had no users. No user can have this name, because it has a colon. */
+export const ANONYMOUS_USER: UserReference = { name: 'anonymous:client' }

@@ -131,9 +131,9 @@ export class Appends {
     return this.#checked.length > 0 && this.#checked.next!.invalid === undefined
   }
 
-  /** Whether the token of a writer has expired. */
+  /** Whether the token of a writer has expired, or has lost its right. */
   get needToken(): boolean {
-    for (const session of this.#sessions.values()) if (!session.stillAuthorized()) return true
+    for (const session of this.#sessions.values()) if (session.access() !== 'granted') return true
     return false
   }
 
@@ -225,11 +225,11 @@ export class Appends {
   ): void {
     const { requestId, writerId, segment: name } = message
     const lastEventNumber = last ?? LONG_MIN
-    const stillAuthorized = this.#connection.stillAuthorized(message.delegationToken)
-    const mayRead = this.#connection.mayRead(message.delegationToken, name)
+    const access = this.#connection.watchAccess(message.delegationToken, name, 'write')
+    const readAccess = this.#connection.watchAccess(message.delegationToken, name, 'read')
     const continues = earlier !== undefined && userStreamOf(earlier.segment.name) === userStreamOf(name)
     const counts = continues ? earlier.counts : undefined
-    const options = { writerId, segment, container, lastEventNumber, stillAuthorized, mayRead, counts }
+    const options = { writerId, segment, container, lastEventNumber, access, readAccess, counts }
     const session = new WriterSession(this.#connection, options)
     // It has appended before, on another connection, and now resends whatever was not stored.
     if (last !== undefined && earlier === undefined) session.countRetry()

@@ -174,14 +174,15 @@ test('authorizer: writers and parked reads stop when their token expires, or whe
     },
     check: () => ({ ...claim('shop/stream:orders', 'read'), isGood: () => isGood }),
   })
-  const early = authorizer.stillAuthorized('')
-  strictEqual(early(), true)
+  const segment = 'shop/orders/0.#epoch.0'
+  const early = authorizer.watchAccess('', segment, 'read')
+  strictEqual(early(), 'granted')
   state.areNeeded = true
-  const late = authorizer.stillAuthorized('any')
-  deepStrictEqual([early(), late()], [false, true])
+  const late = authorizer.watchAccess('any', segment, 'read')
+  deepStrictEqual([early(), late()], ['ended', 'granted'])
   isGood = false
-  strictEqual(late(), false)
-  strictEqual(new Authorizer(undefined).stillAuthorized('')(), true)
+  strictEqual(late(), 'ended')
+  strictEqual(new Authorizer(undefined).watchAccess('', segment, 'read')(), 'granted')
 })
 
 test('authorizer: a large request is refused without reading more of it than its names and its token', async (t) => {

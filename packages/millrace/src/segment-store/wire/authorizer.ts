@@ -5,7 +5,7 @@
  */
 import { showRight } from '../../protocol/access/access-list.ts'
 import type { AuditedRequest, Claim, TokenCheck } from '../../protocol/access/claims.ts'
-import { accountOf, isConcerned } from '../../protocol/access/identity.ts'
+import { isConcerned, principalOf } from '../../protocol/access/identity.ts'
 import { EVERYTHING, includes, type Right } from '../../protocol/access/resources.ts'
 import {
   changesStream,
@@ -14,6 +14,7 @@ import {
   rightsOfRequest,
   segmentsOf,
 } from '../../protocol/access/rights.ts'
+import { ONLY_EVENTS, STREAM_TOKEN_COMMANDS } from '../../protocol/access/stream-token-rights.ts'
 import { isBrokerSegment, parsePartitionSegment } from '../../protocol/kafka/topics.ts'
 import { SYSTEM_SCOPE } from '../../protocol/names.ts'
 import type { AnyMessage } from '../../protocol/wire/commands.ts'
@@ -32,16 +33,26 @@ const CHANGES_MADE: ReadonlySet<AnyMessage['kind']> = new Set([
   'segments-batch-merged',
 ])
 
+/** `ended`: the token has expired, or its login has ended. `denied`: its principal lacks the right. */
+export type Access = 'granted' | 'denied' | 'ended'
+
+/** The client then asks for a new token, and the controller or the segment store tells it what it lacks. */
+export function outdatedTokenReply(requestId: string): AnyMessage {
+  const serverStackTrace = "The token is older than the user's permissions"
+  return { kind: 'auth-token-check-failed', requestId, serverStackTrace, errorCode: ENDED }
+}
+
 export class Authorizer {
   /** Undefined if the client needs no token. */
   readonly #tokens: TokenCheck | undefined
   /** The claim of the current request. */
   #claim: Claim | undefined
   #user: string | undefined
-  /** The latest valid token of `#user`. Reset when that user may have lost rights. */
+  /** The latest valid token of `#user`. Reset when that user's login has ended. */
   #proof: Claim | undefined
   readonly #onAudit: ((request: AuditedRequest) => void) | undefined
   readonly #isOpen = (): boolean => this.#tokens?.areNeeded !== true
+  readonly #whileOpen = (): Access => (this.#isOpen() ? 'granted' : 'ended')
 
   constructor(tokens?: TokenCheck, onAudit?: (request: AuditedRequest) => void) {
     this.#tokens = tokens
@@ -53,15 +64,16 @@ export class Authorizer {
     return this.#user === undefined && !this.#isOpen()
   }
 
-  /** Whether the client has presented no valid token since its rights last changed. */
+  /** Whether the client has presented no valid token since its login has ended. */
   get isUnverified(): boolean {
     return this.#proof === undefined && !this.#isOpen()
   }
 
   /** Call every second, even if no rights have changed, because a login can expire. */
   review(names: ReadonlySet<string>): void {
-    if (isConcerned(this.#proof?.name, names) || this.#proof?.hasLoginEnded?.() === true)
-      this.#proof = undefined
+    const proof = this.#proof
+    const isReplaced = isConcerned(proof?.name, names) && proof!.hasSameLogin?.() !== true
+    if (isReplaced || proof?.hasLoginEnded?.() === true) this.#proof = undefined
   }
 
   /** The principal of the first valid token. The connection is charged to it. */
@@ -107,8 +119,18 @@ export class Authorizer {
     if (this.#isOpen()) return undefined
     const claim = this.#claimOf(delegationToken)
     if (claim === 'ended') return refusal(ENDED, 'The token has expired or was revoked')
+    const isOrderLog = hidden !== undefined && message.kind !== 'get-segment-attribute'
+    if (
+      claim !== 'refused' &&
+      claim.isStreamToken &&
+      (isOrderLog || !STREAM_TOKEN_COMMANDS.has(message.kind))
+    ) {
+      onAudit?.({ ...callerOf(claim), call: message.kind, resource: claim.resource, outcome: 'refused' })
+      return refusal(REFUSED, ONLY_EVENTS)
+    }
     const missing = firstMissing(rightsOfRequest(message), claim)
     if (missing === undefined) return undefined
+    if (claim !== 'refused' && claim.isOutdated?.() === true) return outdatedTokenReply(requestId)
     const { resource } = missing
     const isStale = claim !== 'refused' && mayPredateSwitch(claim, resource)
     // The writers of an alias get here at every switch.
@@ -141,25 +163,22 @@ export class Authorizer {
     })
   }
 
-  /** Returns a function that tells whether the token of a writer or a read is still valid. */
-  stillAuthorized(token: string): () => boolean {
-    if (this.#isOpen()) return this.#isOpen
+  /** Returns a function that tells whether a token still lets its writer or read use the segment. */
+  watchAccess(token: string, segment: string, use: 'read' | 'write'): () => Access {
+    if (this.#isOpen()) return this.#whileOpen
     const claim = this.#claimOf(token)
-    return typeof claim === 'string' ? () => false : claim.isGood
-  }
-
-  mayRead(token: string, segment: string): boolean {
-    if (this.#isOpen()) return true
-    const claim = this.#claimOf(token)
-    return typeof claim !== 'string' && allows(claim, rightOnSegment(segment, 'read'))
+    const right = rightOnSegment(segment, use)
+    if (typeof claim === 'string') return () => 'ended'
+    if (!allows(claim, right)) return () => 'denied'
+    return () => (claim.isGood() ? (isKept(claim, right) ? 'granted' : 'denied') : 'ended')
   }
 
   #claimOf(token: string): Claim | 'ended' | 'refused' {
     const claim = this.#tokens?.check(token) ?? 'refused'
     if (typeof claim === 'string') return claim
     this.#claim = claim
-    this.#user ??= accountOf(claim)
-    if (this.#user === accountOf(claim)) this.#proof = claim
+    this.#user ??= principalOf(claim)
+    if (this.#user === principalOf(claim)) this.#proof = claim
     return claim
   }
 }
@@ -177,10 +196,15 @@ function firstMissing(needed: Iterable<Right>, claim: Claim | 'refused'): Right 
   return undefined
 }
 
-function allows(claim: Claim, { resource, permission }: Right): boolean {
+function allows(claim: Claim, right: Right): boolean {
+  const { resource, permission } = right
   const held = claim.resource === resource ? claim : claim.also
-  if (held?.resource === resource) return includes(held.permission, permission)
-  return includes(claim.related?.[resource] ?? undefined, permission)
+  const stated = held?.resource === resource ? held.permission : (claim.related?.[resource] ?? undefined)
+  return includes(stated, permission) && isKept(claim, right)
+}
+
+function isKept(claim: Claim, { resource, permission }: Right): boolean {
+  return claim.isOutdated?.() !== true || includes(claim.permissionNow?.(resource), permission)
 }
 
 /**

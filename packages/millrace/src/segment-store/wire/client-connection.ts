@@ -5,6 +5,7 @@ import type { Container } from '../container/container.ts'
 import type { AnyMessage } from '../../protocol/wire/commands.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import type { Acknowledgements } from './acknowledgements.ts'
+import type { Access } from './authorizer.ts'
 
 export interface ClientConnection {
   readonly store: SegmentStore
@@ -41,10 +42,8 @@ export interface ClientConnection {
   reportGroupWrite(segment: string, events: readonly Uint8Array[], outcome: { isOvertaken: boolean }): void
   /** Deletes the segment when the connection closes. Returns false if the connection has too many of them. */
   trackTransient(name: string): boolean
-  /** Returns a function that tells whether the token of a writer or a read is still valid. */
-  stillAuthorized(token: string): () => boolean
-  /** Whether a writer's token would also let it read the segment. */
-  mayRead(token: string, segment: string): boolean
+  /** Returns a function that tells whether a token still lets its writer or read use the segment. */
+  watchAccess(token: string, segment: string, use: 'read' | 'write'): () => Access
   /** Charges the `inFlight` pool for a request. A negative number releases it. */
   charge(bytes: number): void
   /** Pauses or resumes reading, according to the current state. */

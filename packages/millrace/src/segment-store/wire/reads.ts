@@ -17,6 +17,7 @@ import {
   lostOffsetReply,
   refusalReply,
 } from './replies.ts'
+import { type Access, outdatedTokenReply } from './authorizer.ts'
 import type { ClientConnection } from './client-connection.ts'
 import { Form, HIDES_ENVELOPES } from '../../protocol/segment/segment-attributes.ts'
 
@@ -82,14 +83,14 @@ export class Reads {
       return connection.reply(lostOffsetReply(requestId, name, offset))
     const isAtTail = offset >= segment.durableLength && !segment.sealed && !segment.deleted
     if (isAtTail && this.#pending.size >= READS_MAX) return this.#askAgain({ segment, offset, requestId })
-    const stillAuthorized = connection.stillAuthorized(message.delegationToken)
+    const access = connection.watchAccess(message.delegationToken, name, 'read')
     const throttle = this.#isCharged ? connection.tenants.throttleRead(name) : undefined
     const read = new PendingRead(this, {
       segment,
       offset,
       requestId,
       suggested: Math.min(Math.abs(suggestedLength), throttle?.bytesMax ?? Infinity),
-      stillAuthorized,
+      access,
       withForm: message.kind === 'read-records',
       isNegated,
     })
@@ -131,7 +132,9 @@ export class Reads {
     try {
       const answer = await container.read(read)
       if (!isAtTail) store.readDurations.record(store.host.clock.monotonicMs() - receivedMs)
-      if (!('refused' in answer)) this.#reply(read, answer)
+      if (read.isCancelled()) {
+        if (!('refused' in answer)) answer.release()
+      } else if (!('refused' in answer)) this.#reply(read, answer)
       else if (container.failure === undefined)
         connection.answer(container, refusalReply(answer.refused, requestId, offset))
       else if (answer.refused.code === 'truncated')
@@ -167,10 +170,16 @@ export class Reads {
     this.#connection.reply({ kind: 'segment-read', segment: segment.name, offset, requestId, ...empty })
   }
 
-  /** Whether the token of a pending read has expired. */
-  get needToken(): boolean {
-    for (const read of this.#pending) if (!read.stillAuthorized()) return true
-    return false
+  /** Refuses the pending reads that have lost their right. Returns false if the token of one has ended. */
+  review(): boolean {
+    for (const read of this.#pending) {
+      const access = read.access()
+      if (access === 'ended') return false
+      if (access === 'granted' || read.isCancelled()) continue
+      this.#connection.reply(outdatedTokenReply(read.requestId))
+      read.cancel()
+    }
+    return true
   }
 
   /** The socket accepts data again. */
@@ -273,7 +282,7 @@ class PendingRead implements ReadRequest {
   /** Whether the command was `read-records`. */
   readonly withForm: boolean
   /** See `ClientConnection`. */
-  readonly stillAuthorized: () => boolean
+  readonly access: () => Access
   wake: (() => void) | undefined
   /** Bytes that this read may reply with. */
   granted = 0
@@ -290,7 +299,7 @@ class PendingRead implements ReadRequest {
       suggested: number
       withForm: boolean
       isNegated: boolean
-      stillAuthorized: () => boolean
+      access: () => Access
     },
   ) {
     this.#reads = reads
@@ -300,7 +309,7 @@ class PendingRead implements ReadRequest {
     this.withForm = options.withForm
     this.requestId = options.requestId
     this.suggested = options.suggested
-    this.stillAuthorized = options.stillAuthorized
+    this.access = options.access
   }
 
   get asRecords(): boolean {

@@ -29,7 +29,7 @@ import type { Container } from '../container/container.ts'
 import { ITEM_BYTES, OPERATION_BYTES, TRANSIENTS_MAX, WRITER_SESSION_BYTES } from '../limits.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { Acknowledgements } from './acknowledgements.ts'
-import type { Authorizer } from './authorizer.ts'
+import type { Access, Authorizer } from './authorizer.ts'
 import { Appends, type SharedByWriters } from './appends.ts'
 import type { ClientConnection } from './client-connection.ts'
 import { readOnlyReply } from './copies.ts'
@@ -56,7 +56,7 @@ import { answerTableRequest } from './table-requests.ts'
 const LARGE_REQUEST_BYTES = 16 * 1024
 /** A connection keeps the name of each transient segment for a while. */
 const TRANSIENT_BYTES = 2 * WRITER_SESSION_BYTES
-/** How long a client may stay without a new token after its rights have changed. */
+/** How long a client may stay without a new token after its login has ended. */
 const UNVERIFIED_MS_MAX = 30_000
 /** How long a closing connection waits for the client to read its last replies. */
 const LAST_REPLIES_MS_MAX = 10_000
@@ -198,12 +198,12 @@ export class ServerConnection implements ClientConnection {
   }
 
   /**
-   * Closes the connection if a writer or a read relies on an expired token. The client reconnects with a new one. A
-   * principal whose rights have `changed` must present a new token soon, or it would keep its share of the connections.
+   * Closes the connection if a writer or a read relies on an expired token, or a writer on a revoked right. The client reconnects with a new
+   * token. A principal whose login has ended must present one soon, or it would keep its share of the connections.
    */
   checkToken(changed: ReadonlySet<string>): void {
     if (this.#ending || this.#authorizer === undefined) return
-    if (this.#appends.needToken || this.#reads.needToken) return this.dismiss()
+    if (this.#appends.needToken || !this.#reads.review()) return this.dismiss()
     if (!this.#authorizer.isUnverified) this.#unverifiedSinceMs = undefined
     this.#authorizer.review(changed)
     if (!this.#authorizer.isUnverified) return
@@ -231,12 +231,8 @@ export class ServerConnection implements ClientConnection {
     this.#lastRepliesTimer ??= this.store.host.clock.setTimer(LAST_REPLIES_MS_MAX, destroy, { weak: true })
   }
 
-  stillAuthorized(token: string): () => boolean {
-    return this.#authorizer?.stillAuthorized(token) ?? always
-  }
-
-  mayRead(token: string, segment: string): boolean {
-    return this.#authorizer?.mayRead(token, segment) ?? true
+  watchAccess(token: string, segment: string, use: 'read' | 'write'): () => Access {
+    return this.#authorizer?.watchAccess(token, segment, use) ?? always
   }
 
   get isRust(): boolean {
@@ -637,4 +633,4 @@ export class ServerConnection implements ClientConnection {
   }
 }
 
-const always = (): boolean => true
+const always = (): Access => 'granted'

@@ -15,6 +15,7 @@ import type { LogError } from '../log/durable-log.ts'
 import { isOfTopic, type Leader } from './leaders.ts'
 import { refusalReply, wrongHostReply } from './replies.ts'
 import { policySegmentOf } from './validation.ts'
+import type { Access } from './authorizer.ts'
 import type { ClientConnection } from './client-connection.ts'
 
 export type SessionAppend = AppendRequest & Pick<Append, 'requestId' | 'tolerates'>
@@ -70,8 +71,8 @@ export class WriterSession {
   /** See `Acknowledgements.add`. */
   #place = 0
   /** See `ClientConnection`. */
-  readonly stillAuthorized: () => boolean
-  readonly #mayRead: boolean
+  readonly access: () => Access
+  readonly #readAccess: () => Access
   readonly #sealedBefore: boolean
   #wasDeleted = false
   #isReplaced = false
@@ -83,14 +84,14 @@ export class WriterSession {
       segment: Segment
       container: Container
       lastEventNumber: Long
-      stillAuthorized: () => boolean
-      mayRead: boolean
+      access: () => Access
+      readAccess: () => Access
       /** Those of the writer's previous session, to continue them. */
       counts: WriterCounts | undefined
     },
   ) {
-    this.stillAuthorized = options.stillAuthorized
-    this.#mayRead = options.mayRead
+    this.access = options.access
+    this.#readAccess = options.readAccess
     this.counts = options.counts ?? {
       events: 0,
       bytes: 0,
@@ -162,7 +163,7 @@ export class WriterSession {
   /** Whether events follow the expected offset, and the append is known to tolerate them all. */
   #hasOnlyOtherKeys(append: SessionAppend, leader: Leader | undefined): boolean {
     // The answer tells whether a key has an event.
-    if (!this.#mayRead) return false
+    if (this.#readAccess() !== 'granted') return false
     const { segment, expectedOffset: from } = append
     leader?.expectKeyConditions()
     if (from < segment.startOffset || from >= segment.length || segment.length - from > SEARCH_BYTES_MAX)

@@ -10,6 +10,7 @@ import { transactionLimits } from '../../controller/transaction/lifecycle.ts'
 import type { KafkaAddress } from '../../cluster/roster.ts'
 import type { Broker } from '../../broker/broker.ts'
 import { watchDeletions } from '../../protocol/access/deletions.ts'
+import type { UserReference } from '../../protocol/access/user-reference.ts'
 import type { QueueService } from '../../protocol/controller/queues.ts'
 import type { TopicService } from '../../protocol/kafka/service.ts'
 import { parsePartitionSegment } from '../../protocol/kafka/topics.ts'
@@ -132,7 +133,7 @@ export async function serveCalls(
 
 function lazyBroker(
   context: Context,
-  { store, node, segments, validator, insideHost }: ServedStore,
+  { store, node, segments, validator, insideHost, access }: ServedStore,
   plane: () => ControlPlane,
 ): LazyBroker {
   const { options, host, admission, modules, shutdown, onFailure } = context
@@ -156,6 +157,10 @@ function lazyBroker(
         topics: plane().control.topics,
         tenants,
         validator,
+        users: {
+          requiresLogin: () => access?.requiresLogin() ?? false,
+          findUser: (user: UserReference) => access?.findUser(user),
+        },
         transactionMsMax,
         compactionBytes: admission.budget.compaction,
         isRescue: options.rescue,
@@ -196,7 +201,7 @@ function lazyBroker(
       controller: plane().forNetwork,
       requiresLogin: () => guard?.requiresLogin() ?? false,
       audit: (...call: Parameters<AccessControl['audit']>) => guard?.audit(...call),
-      findUser: (...call: Parameters<AccessControl['findUser']>) => guard?.findUser(...call),
+      isLocal: guard === undefined,
       authorize: (...call: Parameters<AccessControl['authorize']>) => guard?.authorize(...call),
     }
     const client = { backend, caller, settings: settingsOf(options.listen?.kafka) }

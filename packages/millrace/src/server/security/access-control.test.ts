@@ -326,7 +326,7 @@ test('access control: closes a connection that presents no valid token in time',
   })
 })
 
-test('access control: after a permission change, closes a connection unless it re-authenticates as the same user', async () => {
+test('access control: closes the idle connection of a removed user, but not that of a changed one', async () => {
   await simulate('removed', async (world) => {
     const locked = await securedServer(world, { admin: FULL, removed: FULL, changed: FULL })
     const open = new Map<string, WireClient>()
@@ -345,10 +345,54 @@ test('access control: after a permission change, closes a connection unless it r
     await showToken('removed', 'admin')
     locked.grant('removed', undefined)
     locked.grant('changed', SHOP)
-    await world.sleep(MINUTE / 3)
-    await showToken('changed')
     await world.sleep(MINUTE)
     deepStrictEqual([...open.keys()], ['admin', 'changed'])
+    await locked.close()
+  })
+})
+
+test('access control: a change of a user ends only the writers and reads that lose their rights', async () => {
+  await simulate('changed', async (world) => {
+    const locked = await securedServer(world, { admin: FULL, till: 'prn::/scope:shop/*,READ' })
+    const orders = ordersOf(locked.connect('admin'))
+    await orders.create({ scaling: { segments: 1 }, metadata: false })
+    const open = async () => {
+      const { delegationToken } = await locked
+        .controllerFor('till')
+        .getDelegationToken({ scope: 'shop', stream: 'orders' })
+      const client = await WireClient.connect(world.node('till').host.network, SEGMENT_STORE)
+      const request = { requestId: requestIdOf(1), segment: 'shop/orders/0.#epoch.0', delegationToken }
+      const setUp = { kind: 'setup-append', ...request, writerId: 'w'.repeat(16) } as const
+      return { client, request, setUp }
+    }
+    const reader = await open()
+    reader.client.send({ kind: 'read-segment', ...reader.request, offset: 0, suggestedLength: 100 })
+    await world.sleep(1000)
+    locked.grant('till', SHOP)
+    const { errorCode } = await reader.client.call(reader.setUp, 'auth-token-check-failed')
+    deepStrictEqual(errorCode, 1, 'the client is told to fetch a token with its new right')
+    const writer = await open()
+    await writer.client.call(writer.setUp, 'append-setup')
+    const closed: string[] = []
+    void reader.client.closed.then(() => closed.push('reader'))
+    void writer.client.closed.then(() => closed.push('writer'))
+    const after = async (access: string): Promise<string[]> => {
+      locked.grant('till', access)
+      await world.sleep(MINUTE)
+      return closed.splice(0)
+    }
+    deepStrictEqual(await after(FULL), [])
+    deepStrictEqual(await after('prn::/scope:shop/*,READ;prn::/scope:shop/*,WRITE'), [])
+    await writer.client.call({ kind: 'seal-segment', ...writer.request }, 'auth-token-check-failed')
+    deepStrictEqual(reader.client.pending, [])
+    deepStrictEqual(await after('prn::/scope:shop/*,WRITE'), [])
+    await orders.write(1)
+    await world.sleep(1000)
+    deepStrictEqual(
+      reader.client.pending.map(({ kind }) => kind),
+      ['auth-token-check-failed'],
+    )
+    deepStrictEqual(await after('prn::/scope:other/*,WRITE'), ['writer'])
     await locked.close()
   })
 })

@@ -2,9 +2,10 @@
  * Access control for the server's ports: authentication, authorization and delegation tokens. The code is loaded only
  * when needed. Clients in the same process or data directory have full access, because they can read the files anyway.
  */
-import type { DelegationTokens } from '../../access/delegation-tokens.ts'
+import type { DelegationTokens, FindLogin } from '../../access/delegation-tokens.ts'
 import type { AuditEvent, checkRight } from '../../access/guarded-calls.ts'
 import type { OpenLogins } from '../../access/identity.ts'
+import { RunningRequests } from '../../access/running-requests.ts'
 import type { ScramKeys, ScramMechanism } from '../../access/scram.ts'
 import type { UserAdmin } from '../../access/users/admin.ts'
 import type { UserStorage } from '../../access/users/storage.ts'
@@ -12,7 +13,12 @@ import type { NodeUsers } from '../../cluster/node.ts'
 import type { Connection, Host, Timer } from '../../base/host.ts'
 import type { AuditedRequest, TokenCheck } from '../../protocol/access/claims.ts'
 import { watchDeletions } from '../../protocol/access/deletions.ts'
-import { type Identity, isOidcUser, permissionOnAnySpelling } from '../../protocol/access/identity.ts'
+import {
+  type Identity,
+  isOidcUser,
+  permissionOnAnySpelling,
+  withGroupsOn,
+} from '../../protocol/access/identity.ts'
 import type { UserReference } from '../../protocol/access/user-reference.ts'
 import { includes, type Right, streamResource } from '../../protocol/access/resources.ts'
 import { ExpiredTokenError, parseSessionToken, parseStreamToken } from '../../protocol/access/stream-token.ts'
@@ -94,6 +100,7 @@ export class AccessControl {
   failedLogins = 0
   /** Counts the changes of users that have taken effect here. */
   userChanges = 0
+  readonly requests: RunningRequests = new RunningRequests(this)
   readonly #options: AccessControlOptions
   readonly #tokens: TokenCheck
   /** Deduplicates audit lines between checks: a client can truncate a segment 100,000 times a second. */
@@ -171,12 +178,11 @@ export class AccessControl {
     if (identity === undefined || this.#loaded === undefined) return undefined
     const { logins, checkRight } = this.#loaded
     const { name, account, untilMs } = identity
-    // A token that could renew itself would never expire.
-    const entitled = identity.isStreamToken
-      ? { ...identity, hint: 'a stream token cannot issue tokens', permissionOn: () => undefined }
-      : identity
-    checkRight(entitled, right, { from: caller.remoteAddress, call: 'token', onAudit: this.#options.onAudit })
-    if (isOidcUser(identity)) return { name, account, untilMs, oidc: identity.oidc }
+    checkRight(identity, right, { from: caller.remoteAddress, call: 'token', onAudit: this.#options.onAudit })
+    if (isOidcUser(identity)) {
+      const { oidc } = withGroupsOn(identity, [right.resource], (user) => this.findUser(user))
+      return { name, account, untilMs, oidc }
+    }
     // If the user was removed during the call, no login will ever match the token.
     return { name, account, untilMs, credential: logins.find(name)?.credential ?? '' }
   }
@@ -314,10 +320,17 @@ export class AccessControl {
     return this.#loaded?.logins.users() ?? []
   }
 
-  /** See `Backend.findUser`. */
-  findUser({ name, oidc }: UserReference): Identity | undefined {
+  /** See `BrokerEnv.users`. */
+  findUser(user: UserReference): Identity | undefined {
+    const identity = this.#findLogin(user)?.identity
+    return this.#options.host.clock.now() < (identity?.untilMs ?? Infinity) ? identity : undefined
+  }
+
+  readonly #findLogin: FindLogin = ({ name, oidc }) => {
     const logins = this.#loaded?.logins
-    return oidc ? logins?.findOidcUser?.({ ...oidc, untilMs: Infinity }) : logins?.find(name)?.identity
+    if (oidc === undefined) return logins?.find(name)
+    const identity = logins?.findOidcUser?.({ ...oidc, untilMs: Infinity })
+    return identity && { identity }
   }
 
   #announceReaders(): void {
@@ -366,7 +379,7 @@ export class AccessControl {
       storage: this.#options.clusterUsers,
     })
     if (this.#closed) return logins.close()
-    const tokens = new DelegationTokens(host, () => logins.isAuthEnabled)
+    const tokens = new DelegationTokens(host, () => logins.isAuthEnabled, this.#findLogin)
     this.#loaded = {
       logins,
       tokens,
@@ -378,7 +391,7 @@ export class AccessControl {
     this.#announceReaders()
   }
 
-  /** Makes these principals fetch new delegation tokens, which succeeds only if they are still authorized. */
+  /** Takes from the connections and delegation tokens of these principals what they have lost. */
   #renew(names: readonly string[]): void {
     if (names.length > 0) this.userChanges++
     for (const name of names) this.#loaded?.tokens.revokeForPrincipal(name)
@@ -386,6 +399,7 @@ export class AccessControl {
     if (!this.#wasAuthEnabled && this.#tokens.areNeeded) this.#disconnectAll()
     this.#wasAuthEnabled = this.#tokens.areNeeded
     const changed = new Set(names)
+    this.requests.onUsersChanged(changed)
     this.#options.listeners()?.onRightsChanged(changed)
     for (const watcher of this.#userWatchers) watcher(changed)
     this.#check(changed)
@@ -397,6 +411,7 @@ export class AccessControl {
     if (this.#segmentServer === undefined) return
     this.#options.listeners()?.disconnectCallers()
     this.#segmentServer.disconnectOutside()
+    this.requests.onUsersChanged(new Set())
     for (const watcher of this.#userWatchers) watcher(new Set())
   }
 

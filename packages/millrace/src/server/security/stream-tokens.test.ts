@@ -130,7 +130,7 @@ test(
       await rejects(ordersOf(store).seal(), refused)
       await rejects(store.table('shop/orders').put('key', 1), refused)
     }
-    await rejects(reader.token(READ), { ...refused, message: /a stream token cannot issue tokens/ })
+    await rejects(reader.token(READ), { ...refused, message: /a stream token can only read or write events/ })
     await rejects(writer.token(WRITE), refused)
     const early = connect({ token: await admin.token({ ...WRITE, stream: 'shop/missing' }) })
     await rejects(early.stream('shop/missing', { key: null }).write(1), refused)
@@ -226,12 +226,16 @@ test(
 )
 
 test(
-  "stream tokens: expire with their issuer's OIDC token",
+  "stream tokens: end with the permission of their issuer's groups, and with its OIDC token",
   withSetup(
     async ({ world, connect, ordersWith, setUsers }) => {
       await setUsers('@staff:$group:prn::*,READ\n')
       const token = await connect({ token: 'a.b.c' }).token(READ)
       deepStrictEqual(await readAll(ordersWith(token)), [1])
+      await setUsers('@staff:$group:prn::/scope:other/*,READ\n')
+      await rejects(ordersWith(token).info(), ended)
+      await setUsers('@staff:$group:prn::*,READ_UPDATE\n')
+      await ordersWith(token).info()
       await world.sleep(MINUTE)
       await rejects(ordersWith(token).info(), ended)
     },

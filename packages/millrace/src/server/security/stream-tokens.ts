@@ -6,7 +6,7 @@ import { createHmac, timingSafeEqual } from 'node:crypto'
 import type { Login, OpenLogins } from '../../access/identity.ts'
 import type { Address, Clock } from '../../base/host.ts'
 import type { TokenSecret } from '../../controller/token-secret.ts'
-import type { Identity } from '../../protocol/access/identity.ts'
+import { following, type Identity } from '../../protocol/access/identity.ts'
 import { includes, type Right, shorthandOf } from '../../protocol/access/resources.ts'
 import {
   ExpiredTokenError,
@@ -41,7 +41,7 @@ interface Claims extends Right {
   readonly account?: string | undefined
   /** Identifies the issuer's password or API token, so that replacing it ends the token. */
   readonly login?: string | undefined
-  /** Only with a prefix, because the issuer's groups may be denied some of its streams. */
+  /** Of an OIDC issuer, with the groups that grant the right. The token ends when they lose it. */
   readonly oidc?: Identity['oidc']
 }
 
@@ -103,43 +103,10 @@ export class StreamTokens {
     const secret = await (await this.#secret).find()
     const claims = secret && claimsOf<Claims>(token, sign(secret, token.payload))
     if (!claims) return logins.refuse({ user: undefined, from, reason: 'wrong' })
-    const { resource, permission, untilMs, name, account, login, oidc } = claims
-    const issuer = logins.find(name ?? '')
-    const isSameLogin = issuer !== undefined && fingerprintOf(secret, issuer.credential) === login
-    const current = oidc
-      ? logins.findOidcUser?.({ ...oidc, untilMs })
-      : isSameLogin
-        ? issuer.identity
-        : undefined
-    const isIssuerEntitled = (asked: string, spelling?: string): boolean =>
-      (login ?? oidc) === undefined || includes(current?.permissionOn(asked, spelling), permission)
-    const covers = (asked: string): boolean =>
-      hasPrefix(claims) ? asked.startsWith(resource.slice(0, -1)) : asked === resource
-    const own = claims.spelling
-    const coversSpelling = (spelling: string | undefined): boolean =>
-      own === undefined ||
-      spelling === undefined ||
-      (hasPrefix(claims) ? startsAs : isSpelledAs)(own, spelling)
-    if (this.#clock.now() >= untilMs)
+    if (this.#clock.now() >= claims.untilMs)
       throw new ExpiredTokenError('unauthenticated', 'The token has expired or was revoked')
-    if (name === undefined || !isIssuerEntitled(resource))
-      return logins.refuse({ user: name, from, reason: 'ended' })
-    return {
-      name,
-      account,
-      untilMs,
-      // With the login, so that a new token does not share a session with revoked ones.
-      variant: [permission, resource, own, login ?? current?.variant].join(' '),
-      isShared: true,
-      isStreamToken: true,
-      hasDenial: issuer?.identity.hasDenial,
-      hasAcls: own !== undefined || issuer?.identity.hasAcls,
-      hint: `this token allows only ${permission} ${shorthandOf(resource)}`,
-      permissionOn: (asked, spelling) =>
-        covers(asked) && coversSpelling(spelling) && isIssuerEntitled(asked, spelling)
-          ? permission
-          : undefined,
-    }
+    const identity = following(() => holderOf(claims, issuerIn(logins, secret, claims)))
+    return identity ?? logins.refuse({ user: claims.name, from, reason: 'ended' })
   }
 
   /** Rejects like `Logins.identify`. */
@@ -151,14 +118,15 @@ export class StreamTokens {
     const secret = await (await this.#secret).find()
     const claims = secret && claimsOf<SessionClaims>(token, signSession(secret, token.payload))
     if (!claims) return logins.refuse({ user: undefined, from, reason: 'wrong' })
-    const { name, oidc, login, untilMs } = claims
-    const known = logins.find(name)
-    const isSame = known !== undefined && fingerprintOf(secret, known.credential) === login
-    const identity = oidc ? logins.findOidcUser?.({ ...oidc, untilMs }) : isSame ? known.identity : undefined
+    const { untilMs } = claims
+    const identity = following(() => {
+      const user = issuerIn(logins, secret, claims)
+      // Its own variant, so that its reads and writes never continue with credentials that last longer.
+      return user && { ...user, untilMs, variant: token.signature }
+    })
     if (identity === undefined || this.#clock.now() >= untilMs)
       throw new ExpiredTokenError('unauthenticated', 'The session has ended. Log in again')
-    // Its own variant, so that its reads and writes never continue with credentials that last longer.
-    return { ...identity, untilMs, variant: token.signature }
+    return identity
   }
 
   /** `credential` is absent for an OIDC user. */
@@ -191,7 +159,7 @@ export class StreamTokens {
       untilMs: Math.min(this.#clock.now() + ttlMs, issuer?.untilMs ?? Infinity),
       name: issuer?.name,
       account: issuer?.account,
-      oidc: hasPrefix(right) ? issuer?.oidc : undefined,
+      oidc: issuer?.oidc,
       login: issuer?.credential === undefined ? undefined : fingerprintOf(secret, issuer.credential),
     }
     const payload = Buffer.from(JSON.stringify(claims)).toString('base64url')
@@ -199,8 +167,46 @@ export class StreamTokens {
     if (parseStreamToken(token) !== undefined) return token
     throw new ControllerError(
       'invalid-argument',
-      'The issuer has too many groups for a token with a prefix. Issue it with an API token',
+      'The issuer has too many groups for a stream token. Issue it with an API token',
     )
+  }
+}
+
+/** The issuer of a token or a session, with the rights that it has now. Undefined if its login has ended. */
+function issuerIn(
+  logins: OpenLogins,
+  secret: string,
+  { name = '', oidc, login, untilMs }: Pick<Claims, 'name' | 'oidc' | 'login' | 'untilMs'>,
+): Identity | undefined {
+  if (oidc !== undefined) return logins.findOidcUser?.({ ...oidc, untilMs })
+  const known = logins.find(name)
+  return known !== undefined && fingerprintOf(secret, known.credential) === login ? known.identity : undefined
+}
+
+/** The client that presents a stream token. Undefined if its issuer has lost the right. */
+function holderOf(claims: Claims, issuer: Identity | undefined): Identity | undefined {
+  const { resource, permission, untilMs, name, account, login, oidc, spelling: own } = claims
+  const isIssuerEntitled = (asked: string, spelling?: string): boolean =>
+    (login ?? oidc) === undefined || includes(issuer?.permissionOn(asked, spelling), permission)
+  const covers = (asked: string): boolean =>
+    hasPrefix(claims) ? asked.startsWith(resource.slice(0, -1)) : asked === resource
+  const coversSpelling = (spelling: string | undefined): boolean =>
+    own === undefined || spelling === undefined || (hasPrefix(claims) ? startsAs : isSpelledAs)(own, spelling)
+  if (name === undefined || !isIssuerEntitled(resource)) return undefined
+  return {
+    name,
+    account,
+    untilMs,
+    // With the login, so that a new token does not share a session with revoked ones.
+    variant: [permission, resource, own, login ?? issuer?.variant].join(' '),
+    oidc,
+    isShared: true,
+    isStreamToken: true,
+    hasDenial: issuer?.hasDenial,
+    hasAcls: own !== undefined || issuer?.hasAcls,
+    hint: `this token allows only ${permission} ${shorthandOf(resource)}`,
+    permissionOn: (asked, spelling) =>
+      covers(asked) && coversSpelling(spelling) && isIssuerEntitled(asked, spelling) ? permission : undefined,
   }
 }
 

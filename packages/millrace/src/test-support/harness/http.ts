@@ -71,10 +71,14 @@ export async function serveHttp(t: TestContext, options: HttpTestOptions = {}): 
     await writeFile(`${file}.next`, text)
     await rename(`${file}.next`, file)
   }
+  // A new salt would be a new password, which ends the user's requests.
+  const lines = new Map<string, string>()
+  const lineOf = (name: string): string =>
+    lines.get(name) ?? lines.set(name, userLine(name, name, '').trim()).get(name)!
   const writeUsers = (all: Users): Promise<void> =>
     writeText(
       Object.entries(all)
-        .map(([name, access]) => `${userLine(name, name, access)}\n`)
+        .map(([name, access]) => `${lineOf(name)}${access}\n`)
         .join(''),
     )
   if (users !== undefined) await writeUsers(users)

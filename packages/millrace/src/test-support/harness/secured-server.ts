@@ -4,6 +4,7 @@ import { createStore, type Store } from '../../client/store.ts'
 import { withCredentials } from '../../client/wire/credentials.ts'
 import { connectLocalController } from '../../client/wire/local-controller.ts'
 import { type AccessList, parseAccessList, permissionOn } from '../../protocol/access/access-list.ts'
+import { following } from '../../protocol/access/identity.ts'
 import { type ControllerClient, ControllerError } from '../../protocol/controller/service.ts'
 import type { LoginSource } from '../../server/security/access-control.ts'
 import { type Server, type ServerEvent, type ServerOptions, startServer } from '../../server/server.ts'
@@ -67,7 +68,7 @@ export async function securedServer(
         const [name = '', password] = Buffer.from(header.replace('Basic ', ''), 'base64')
           .toString()
           .split(':')
-        return (password === name ? find(name)?.identity : undefined) ?? refuse()
+        return (password === name ? following(() => find(name)?.identity) : undefined) ?? refuse()
       },
       refresh: async () => undefined,
       close: () => undefined,

@@ -1,7 +1,7 @@
 /**
  * Moves failed jobs to their queue's dead-letter stream. A job is durably failed before its dead letter is written, and is removed
  * after that. So a crash can repeat a dead letter, but never loses one. Our own client writes them, so they are routed, validated
- * and charged like any other event.
+ * and charged like any other event. They are copied on behalf of the user who has set `deadLetter`, and only while that user has the rights.
  */
 import { KeyedQueue } from '../../../base/concurrency/queues.ts'
 import type { Task } from '../../../base/concurrency/tasks.ts'
@@ -10,11 +10,14 @@ import { codecs } from '../../../client/codecs.ts'
 import { isMillraceError } from '../../../client/errors.ts'
 import { parseSpelledName } from '../../../client/metadata/stream-name.ts'
 import type { Store } from '../../../client/store.ts'
+import { DEAD_LETTER_RIGHTS } from '../../../protocol/access/kafka-rights.ts'
+import { ANONYMOUS_USER, type UserReference } from '../../../protocol/access/user-reference.ts'
 import { type DeadLetterFacts, withDeadLetterHeaders } from '../../../protocol/admin/queue-operations.ts'
 import { DEAD_LETTER_TAG, QUEUE_LIMITS, untaggedProblem } from '../../../protocol/admin/queues.ts'
 import { isCompacted, type Topic } from '../../../protocol/kafka/topics.ts'
 import type { Envelope } from '../../../protocol/segment/envelope.ts'
 import { type BrokerEnv, isGone, isMoving } from '../../env.ts'
+import { Rights } from '../../rights.ts'
 import type { Topics } from '../../topics.ts'
 import { jobIdsOf } from '../delivery/job-ids.ts'
 import type { Job } from '../jobs.ts'
@@ -31,6 +34,8 @@ interface Parts {
   readonly env: BrokerEnv
   readonly topics: Topics
 }
+
+type CopiedStream = Pick<Topic, 'scope' | 'stream' | 'name'>
 
 export class DeadLetters {
   readonly #parts: Parts
@@ -112,6 +117,23 @@ export class DeadLetters {
     return undefined
   }
 
+  /** Whether the user may copy events between these streams now. Without a user, the operator has set `deadLetter`. */
+  mayCopy(user: UserReference | undefined, sources: readonly CopiedStream[], target?: CopiedStream): boolean {
+    const { env, topics } = this.#parts
+    if (user === undefined) return true
+    const backend = { ...env.users, authorize: () => undefined, audit: () => undefined }
+    const identity = env.users.findUser(user)
+    const caller = { identity, authorization: undefined, peer: undefined, remoteAddress: undefined }
+    const may = (use: 'read' | 'write', one: CopiedStream): boolean =>
+      new Rights(
+        topics,
+        { backend, caller, scope: one.scope },
+        'putQueue',
+        DEAD_LETTER_RIGHTS[use],
+      ).mayOnStream(one.stream, one)
+    return sources.every((one) => may('read', one)) && (target === undefined || may('write', target))
+  }
+
   /** Writes the events in this order, and returns a promise for each. */
   write(target: Topic, events: readonly { record: Envelope; facts: DeadLetterFacts }[]): Promise<void>[] {
     const stream = this.store.stream(`${target.scope}/${shownName(target.stream, target.name)}`, {
@@ -165,7 +187,14 @@ export class DeadLetters {
     if (wanted.length === 0 || jobs.policy.deadLetter !== name) return false
     const { scope, stream } = log.topic
     const states = new Map(wanted.map((job) => [job, job.state]))
-    const [target] = await Promise.all([this.find(name), queue.durable()])
+    const [target, { definitions, deadLetterSetBy }] = await Promise.all([
+      this.find(name),
+      this.#parts.env.topics('listQueues', { scope, queue: queue.name }),
+      queue.durable(),
+    ])
+    // The user has approved only the stream that is stored with it.
+    if (definitions[0]?.policy.deadLetter !== name)
+      throw new Error('The option is being changed. If this lasts, set deadLetter again')
     if (target === undefined)
       throw new Error(`It does not exist. Create it with metadata: true, and the tag ${DEAD_LETTER_TAG}`)
     const refusal = await this.refusalOf(target, [`${scope}/${stream}`])
@@ -190,6 +219,8 @@ export class DeadLetters {
           facts: { error, attempts: attempt, id: idOf(job.offset, record), ...origin },
         }
       })
+    if (!this.mayCopy(deadLetterSetBy, [log.topic], target))
+      throw new Error(revokedProblem(deadLetterSetBy!, origin.stream, name))
     const results = await Promise.allSettled(this.write(target, letters))
     const errors: unknown[] = []
     for (const [nth, result] of results.entries()) {
@@ -203,6 +234,14 @@ export class DeadLetters {
     if (errors.length > 0) throw errors[0]
     return true
   }
+}
+
+function revokedProblem({ name }: UserReference, source: string, target: string): string {
+  const cause =
+    name === ANONYMOUS_USER.name
+      ? 'That was set before the server had users'
+      : `User "${name}" has set that, and was removed or has lost a permission`
+  return `${cause}. Set deadLetter again, as a user with read on ${source} and write on ${target}`
 }
 
 function hasLetters({ jobs, signal }: PartitionQueue): boolean {

@@ -1,9 +1,10 @@
-import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, match, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Identity } from '../../../protocol/access/identity.ts'
 import { Code } from '../../../protocol/kafka/errors.ts'
 import { securedServer } from '../../../test-support/harness/secured-server.ts'
 import { loginsWith } from '../../../test-support/harness/users.ts'
+import { readAll } from '../../../test-support/harness/values.ts'
 import { configureGroup, setShareOffsets, ShareConsumer } from '../../../test-support/kafka/share-consumer.ts'
 import { withBroker } from '../../../test-support/kafka/sim-broker.ts'
 import { simulate } from '../../../testing/sim/simulate.ts'
@@ -12,6 +13,7 @@ const NAME = { scope: 'default', queue: 'work' }
 const SOURCE = { ...NAME, stream: 'jobs' }
 const TO_EVE = { 'errors.deadletterqueue.topic.name': 'eve' }
 const deadLetter = 'default/eve'
+const FULL = 'prn::*,READ_UPDATE'
 
 test('queue policy: a later stream gets a dead-letter stream only from a user who may read it', async () => {
   await simulate(1, async (world) => {
@@ -29,6 +31,64 @@ test('queue policy: a later stream gets a dead-letter stream only from a user wh
     await jobs.queue('granted').create()
     secured.grant('eve', undefined)
     await rejects(jobs.queue('removed').create(), denied)
+    await secured.close()
+  })
+})
+
+const EVE = 'prn::/scope:default/reader-group:*,READ;prn::/scope:default/stream:eve,READ_UPDATE'
+const JOBS = 'prn::/scope:default/stream:jobs,READ'
+
+for (const [change, before, after, cause] of [
+  ['has lost read', `${EVE};${JOBS}`, EVE, /User "eve" has set that/],
+  ['has lost write', `${EVE};${JOBS}`, JOBS, /User "eve" has set that/],
+  ['was removed', `${EVE};${JOBS}`, undefined, /User "eve" has set that/],
+  ['needed no login then', undefined, EVE, /set before the server had users/],
+] as const)
+  test(`queue policy: dead letters stop when their user ${change}, until a permitted worker sets them again`, async () => {
+    await simulate(1, async (world) => {
+      const secured = await securedServer(world, before === undefined ? {} : { admin: FULL, eve: before })
+      const admin = secured.connect('admin')
+      const [jobs, letters] = [admin.stream('default/jobs'), admin.stream(deadLetter)]
+      for (const stream of [jobs, letters]) await stream.create({ metadata: true })
+      await secured.controllerFor('eve').putQueue({ ...SOURCE, policy: { deadLetter } })
+      const queue = jobs.queue('work')
+      const settled = async (): Promise<unknown> => {
+        await world.sleep(60_000)
+        return [await readAll(letters), (await queue.info()).failed]
+      }
+      const fail = async (value: string): Promise<void> => {
+        await jobs.write(value)
+        await (await queue.receive())[0]!.reject()
+      }
+      await fail('early')
+      deepStrictEqual(await settled(), [['early'], 0])
+      secured.grant('admin', FULL)
+      secured.grant('eve', after)
+      await fail('late')
+      deepStrictEqual(await settled(), [['early'], 1])
+      const { problem = '' } = (await secured.controllerFor('admin').describeQueue(NAME)).partitions[0]!
+      match(problem, cause)
+      match(problem, /Set deadLetter again, as a user with read on default\/jobs and write on default\/eve/)
+
+      secured.grant('worker', `prn::/scope:default/reader-group:*,READ;${JOBS}`)
+      await secured.connect('worker').stream('default/jobs').queue('work', { deadLetter }).create()
+      deepStrictEqual(await settled(), [['early'], 1])
+      await jobs.queue('work', { deadLetter }).create()
+      deepStrictEqual(await settled(), [['early', 'late'], 0])
+      await secured.close()
+    })
+  })
+
+test('queue policy: dead letters that a local process has set continue when the server gets users', async () => {
+  await simulate(1, async (world) => {
+    const secured = await securedServer(world, {})
+    const admin = secured.connect('admin')
+    await admin.stream('default/jobs').write('job')
+    await secured.server.connectController().putQueue({ ...SOURCE, policy: { deadLetter } })
+    secured.grant('admin', FULL)
+    await (await admin.stream('default/jobs').queue('work').receive())[0]!.reject()
+    await world.sleep(60_000)
+    deepStrictEqual(await readAll(admin.stream(deadLetter)), ['job'])
     await secured.close()
   })
 })

@@ -1,12 +1,12 @@
 /**
- * Creates and changes queues for the callers of all protocols. Leaders copy events to a dead-letter stream without a check of
- * rights. So the user who chooses that stream must be able to read every stream of the queue, also one that is added later.
+ * Creates and changes queues for the callers of all protocols. Leaders copy events to a dead-letter stream on behalf of the user who has
+ * last set it. So that user must be able to read every stream of the queue, also one that is added later.
  */
 import { isDeepStrictEqual } from '../../../base/equal.ts'
 import { isMillraceError } from '../../../client/errors.ts'
 import { parseSpelledName } from '../../../client/metadata/stream-name.ts'
 import { contextOf } from '../../../client/store.ts'
-import type { UserReference } from '../../../protocol/access/user-reference.ts'
+import { ANONYMOUS_USER, type UserReference } from '../../../protocol/access/user-reference.ts'
 import { DEAD_LETTER_RIGHTS, STREAM_OWNER_RIGHTS } from '../../../protocol/access/kafka-rights.ts'
 import {
   type CatalogChange,
@@ -63,21 +63,36 @@ export async function changeQueue(
       await broker.queueOrder.confirmStart({ scope, queue, stream: stream! }, before === undefined)
     return { ...result, isUpdate }
   }
+  const user = referenceTo(client)
   if (!needsApproval) {
     const target = deadLetter === null ? undefined : await broker.deadLetters.find(deadLetter)
     // The worker must start even so. The queue keeps its failed jobs, and says why.
     if (target?.forDeadLetters === 'limited' && !target.alias) await adopt(client, target).catch(() => false)
-    return put()
+    // A worker that repeats the option takes it over if it may, so dead letters continue when its credentials are replaced.
+    const isOther = isNamed && user !== ANONYMOUS_USER && !isSameUser(user, deadLetterSetBy)
+    if (target === undefined || !isOther) return put()
+    const sources = [...(await broker.topics.describe(scope, known)).values()]
+    const mayTakeOver = broker.deadLetters.mayCopy(user, sources, target)
+    return put(mayTakeOver ? { deadLetter: deadLetter!, streams: known, setBy: user } : undefined)
   }
 
-  const { identity } = client.caller
-  const setBy = isNamed ? identity && { name: identity.name, oidc: identity.oidc } : deadLetterSetBy
+  const setBy = isNamed ? user : deadLetterSetBy
   if (!isNamed && setBy !== undefined) await requireSetterReads(broker, client, change, { deadLetter, setBy })
   const approval = { deadLetter, streams: isAdded ? [...known, stream] : known, setBy }
   // A refused queue must not leave a dead-letter stream behind.
   await broker.env.topics('putQueue', { ...change, isDryRun: true })
   await prepareDeadLetters(broker, client, change, approval)
   return put(approval)
+}
+
+/** Undefined for the operator, whose rights never end. */
+function referenceTo({ backend, caller: { identity } }: Client): UserReference | undefined {
+  if (identity === undefined) return backend.isLocal === true ? undefined : ANONYMOUS_USER
+  return { name: identity.name, oidc: identity.oidc }
+}
+
+function isSameUser(one: UserReference | undefined, other: UserReference | undefined): boolean {
+  return one?.name === other?.name && isDeepStrictEqual(one?.oidc, other?.oidc)
 }
 
 /** Resolves with `CatalogChange.orderedFor`. */
@@ -111,14 +126,8 @@ async function requireSetterReads(
   { scope, queue, stream }: QueueChange,
   { deadLetter, setBy }: { readonly deadLetter: string; readonly setBy: UserReference },
 ): Promise<void> {
-  const { backend } = client
-  const caller = { ...client.caller, identity: backend.findUser(setBy) }
-  if (
-    readRights(broker, { backend, caller }, scope).mayOnStream(
-      stream!,
-      await broker.topics.resolveStored(scope, stream!),
-    )
-  )
+  const found = await broker.topics.resolveStored(scope, stream!)
+  if (broker.deadLetters.mayCopy(setBy, [{ scope, stream: stream!, ...found, name: found?.name ?? stream! }]))
     return
   readRights(broker, client, scope).audit('group', queue, 'failed')
   const cause = new ControllerError(

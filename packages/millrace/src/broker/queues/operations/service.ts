@@ -181,11 +181,13 @@ export function queueOperations(
 
     describeJob: ({ job: id, ...source }, call) =>
       translating(async () => {
-        const { topic, mayRead } = await inspecting('describeJob', source)
+        const { topic, mayRead: mayReadAtFirst } = await inspecting('describeJob', source)
         const place = await placeOf(topic, source.queue, id)
         const { tenants, host } = broker.env
         const { delayMs = 0 } = tenants.throttleRead(topic.scope) ?? {}
-        if (mayRead && delayMs > 0) await sleep(host.clock, Math.ceil(delayMs), call?.signal)
+        const waits = mayReadAtFirst && delayMs > 0
+        if (waits) await sleep(host.clock, Math.ceil(delayMs), call?.signal)
+        const mayRead = waits ? (await inspecting('describeJob', source)).mayRead : mayReadAtFirst
         const { job, event } =
           place.partition < topic.partitions.length
             ? await queues.call(

@@ -1,7 +1,6 @@
 /** The routes of a queue's workers. They keep no state, so any node serves any request. */
 import type { FastifyRequest } from 'fastify'
 import { anyOf } from '../../../base/concurrency/waiting.ts'
-import { rightOnName, rightsOfRoute } from '../../../protocol/access/route-rights.ts'
 import {
   idOfJob,
   JOB_OUTCOMES,
@@ -17,11 +16,8 @@ import { type RouteContext, signalOf, transportOf } from '../context.ts'
 import { DECODE_QUERY, DECODED, Decoder } from '../decoding.ts'
 import { ENCODING, RECORD, recordMembers } from '../event-bodies.ts'
 import { arrayOf, BOOLEAN, object, TEXT } from '../openapi.ts'
-import { requireRights } from '../rights.ts'
 import { type AddRoute, asJson, COUNT, ok, optional, type Params } from '../routes/resources.ts'
 import { IN_STREAM, type InStream, integer, JOB_ID } from './schemas.ts'
-
-const RECEIVE_ROUTE = 'POST /api/queues/:scope/:queue/receive'
 
 interface ReceiveQuery extends InStream {
   readonly encoding?: 'base64'
@@ -130,10 +126,11 @@ export function addWorkerRoutes(route: AddRoute, context: RouteContext): void {
   const { backend, closing } = context
 
   route<{ limit: number; waitMs: number; worker?: string }, ReceiveQuery>(
-    RECEIVE_ROUTE,
+    'POST /api/queues/:scope/:queue/receive',
     RECEIVE,
     async (request, reply) => {
       const { caller, memory } = request
+      const atStart = { ...caller }
       const host = caller.remoteAddress?.host ?? ''
       const { worker: id = `http-${host}`, ...demand } = request.body
       const signal = anyOf(signalOf(reply), closing)
@@ -141,16 +138,7 @@ export function addWorkerRoutes(route: AddRoute, context: RouteContext): void {
       // A request that waits must hold nothing that writers need.
       memory.holdBody(0, 0)
       const admitReply = <T>(take: () => Promise<T>): Promise<T> =>
-        memory.runPart(source.scope, QUEUE_LIMITS.batchBytes, async () => {
-          // The caller may have lost a right during the wait.
-          const identity = await backend.identify(caller.authorization, caller.remoteAddress, caller.peer)
-          request.caller = { ...caller, identity }
-          await requireRights(backend, request, [
-            ...rightsOfRoute(RECEIVE_ROUTE, request.params),
-            rightOnName('read', source, 'heads'),
-          ])
-          return take()
-        })
+        memory.runPart(source.scope, QUEUE_LIMITS.batchBytes, take)
       const received = await service.receiveJobs(
         { ...source, ...demand, worker: { id, host }, isIdle: true, catchUp: true },
         { signal, admitReply, hold: (bytes) => memory.holdResponse(bytes) },
@@ -159,7 +147,8 @@ export function addWorkerRoutes(route: AddRoute, context: RouteContext): void {
       try {
         return asJson(reply, await show(request, received, signal))
       } catch (error) {
-        await service.settleJobs({
+        // With the rights that have leased the jobs, because a revocation must not use up their attempt.
+        await (await context.queues(atStart)).settleJobs({
           ...source,
           jobs: received.jobs.map(({ receipt }) => ({ receipt, outcome: 'release' })),
         })

@@ -11,7 +11,7 @@ import type { GroupHandle } from '../../../client/group/group.ts'
 import type { RawEvent } from '../../../client/records.ts'
 import type { GroupReader } from '../../../client/read/reader.ts'
 import type { Gap } from '../../../client/read/stream-source.ts'
-import { accountOf } from '../../../protocol/access/identity.ts'
+import { principalOf } from '../../../protocol/access/identity.ts'
 import type { Backend } from '../../backend.ts'
 import type { Session } from '../../sessions.ts'
 import { HttpError } from '../problems.ts'
@@ -104,7 +104,7 @@ export class PolledReader {
       resume: () => undefined,
       evict: ({ message }) => void this.close(new HttpError(503, message, 'unavailable')),
     })
-    let refusal = this.#flow.assign(accountOf(caller.identity) ?? EVERYONE)?.message
+    let refusal = this.#flow.assign(principalOf(caller.identity) ?? EVERYONE)?.message
     if (!this.#flow.hasCapacity('session'))
       refusal ??= 'No memory is left for another reader. Close some, or raise --memory'
     if (refusal === undefined) this.#flow.charge('session', READER_BYTES + AHEAD_BYTES)

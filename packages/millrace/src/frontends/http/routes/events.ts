@@ -7,7 +7,7 @@ import { parseSpelledName } from '../../../client/metadata/stream-name.ts'
 import { rightOnName } from '../../../protocol/access/route-rights.ts'
 import { type EventPointer, parseEventPointer } from '../../../protocol/event-pointer.ts'
 import { scopedName, type SpelledName, storedName, streamOfSegment } from '../../../protocol/names.ts'
-import { DISCONNECTED, type RouteContext, signalOf } from '../context.ts'
+import { DISCONNECTED, type RouteContext, signalOf, transportOf } from '../context.ts'
 import { DECODE_QUERY, DECODED, Decoder } from '../decoding.ts'
 import {
   acceptEvents,
@@ -394,16 +394,34 @@ export function eventRoutes(app: Router, context: RouteContext): void {
         const name = parseSpelledName(stream)
         const validity: unknown = validate(query)
         if (validity !== true) throw (validity as { error: Error }).error
-        await requireRights(context.backend, request, [rightOnName('read', name, 'heads')])
-        const range = rangeOf(request, query, { name, format: 'sse' })
-        const text = await memory.runPart(
-          name.scope,
-          range.last === undefined ? undefined : SEARCH_BYTES,
-          () => EventText.openChecked(session.store, range, signal),
-        )
-        begin()
-        // A signal for each read, because Node warns about many listeners on one.
-        await sendEvents(request, { text, sender }, AbortSignal.any([signal]))
+        // A revocation ends only the reads that need the right.
+        const running = context.backend.requests.track(request.caller, 'POST /api/follow')
+        await running.run(async () => {
+          await sender.takeTurn()
+          const { routeOptions } = request
+          await requireRights(context.backend, { caller: running.caller, routeOptions }, [
+            rightOnName('read', name, 'heads'),
+          ])
+          // A signal for each read, because Node warns about many listeners on one.
+          const own = anyOf(signal, running.signal)
+          const range = rangeOf(request, query, { name, format: 'sse' })
+          const text = await memory.runPart(
+            name.scope,
+            range.last === undefined ? undefined : SEARCH_BYTES,
+            () => {
+              // Otherwise each new read would evict a page, whose reads would then be opened again.
+              if (!transportOf(request).flow.hasCapacity('session'))
+                throw new HttpError(
+                  429,
+                  'No memory is left for another read. Close some, or raise --memory',
+                  'unavailable',
+                )
+              return EventText.openChecked(session.store, range, own)
+            },
+          )
+          begin()
+          await sendEvents(request, { text, sender }, own)
+        })
         sender.write(END)
       } catch (error) {
         const send = (): void => sender.write(`event: failed\ndata: ${describe(error)}\n\n`)
@@ -441,7 +459,7 @@ export function eventRoutes(app: Router, context: RouteContext): void {
     }
   }
 
-  /** Sends heartbeats. Rejects when the caller's credentials stop being valid, which a shared feed would not notice. */
+  /** Sends heartbeats. Rejects when the caller's credentials expire, which a shared feed would not notice. */
   async function keepAlive({ caller }: FastifyRequest, sender: Sender, signal: AbortSignal): Promise<void> {
     const { host, identify } = context.backend
     for (;;) {
@@ -449,7 +467,8 @@ export function eventRoutes(app: Router, context: RouteContext): void {
       await pause(host.clock, Math.min(HEARTBEAT_MS, Math.max(leftMs, 100)), signal)
       if (signal.aborted) return
       sender.write(':\n\n')
-      await identify(caller.authorization, caller.remoteAddress, caller.peer)
+      if (host.clock.now() >= (caller.identity?.untilMs ?? Infinity))
+        await identify(caller.authorization, caller.remoteAddress, caller.peer)
     }
   }
 

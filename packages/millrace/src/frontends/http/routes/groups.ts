@@ -276,7 +276,8 @@ function addReading(route: AddRoute, { backend, readers }: GroupContext): void {
   const readable = async (request: GroupRequest): Promise<ReaderName & { firstStream: string }> => {
     const config = await existing(request)
     const stream = streamNameOf(config)
-    await requireRights(backend, request, [rightOnName('read', stream, 'heads')])
+    const rights = config.startingStreamCuts.map(({ streamInfo }) => rightOnName('read', streamInfo, 'heads'))
+    await requireRights(backend, request, rights)
     const { group, reader: id } = request.params
     return {
       ...stream,

@@ -10,7 +10,7 @@ test("POST /api/tokens: issues a token within the caller's rights, which cannot 
   const { call } = await serveHttp(t, { users })
   const { token } = (await (await call('/api/tokens', { as: 'shop', json })).json()) as { token: string }
   const again = call('/api/tokens', { json, headers: { authorization: `Bearer ${token}` } })
-  match((await refusal(again, 403)).detail, /a stream token cannot issue tokens/)
+  match((await refusal(again, 403)).detail, /a stream token can only read or write events/)
   await refusal(call('/api/tokens', { json }), 401)
   await refusal(call('/api/tokens', { as: 'shop', json: { ...json, permission: 'write' } }), 403)
   const long = call('/api/tokens', { as: 'shop', json: { ...json, ttlMs: 86_400_001 } })
@@ -20,11 +20,12 @@ test("POST /api/tokens: issues a token within the caller's rights, which cannot 
 test('access_token: takes only a stream token, and never reports it to the log', async (t) => {
   const { store, call, events } = await serveHttp(t, { users })
   const token = await store.token(json)
-  match((await refusal(call(`/metrics?access_token=${token}`), 403)).detail, /allows only read shop\/orders/)
+  const other = `/api/streams/shop/other/events?access_token=${token}`
+  match((await refusal(call(other), 403)).detail, /allows only read shop\/orders/)
   await refusal(call(`/metrics?access_token=${token}`, { as: 'shop' }), 400)
   await refusal(call(`/metrics?access_token=${token}&access_token=${token}`), 400)
-  for (const other of ['', `millrace_${'a'.repeat(43)}`, 'a.b.c', btoa('shop:shop')])
-    match((await refusal(call(`/metrics?access_token=${other}`), 401)).detail, /Authorization header/)
+  for (const wrong of ['', `millrace_${'a'.repeat(43)}`, 'a.b.c', btoa('shop:shop')])
+    match((await refusal(call(`/metrics?access_token=${wrong}`), 401)).detail, /Authorization header/)
   strictEqual((await call(`/readyz?access_token=${token}`)).status, 200)
   ok(events.some(({ kind }) => kind === 'audit'))
   doesNotMatch(inspect(events, { depth: null }), /millrace_stream_/)

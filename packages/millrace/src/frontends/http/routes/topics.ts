@@ -1,4 +1,5 @@
 /** `/api/topics`: partitions, offsets and Kafka's transactions, which `/api/streams` lacks. `/api/kafka-groups`: Kafka's groups. */
+import { orAborted } from '../../../base/concurrency/waiting.ts'
 import type { KafkaRecord } from '../../../protocol/kafka/batch.ts'
 import type { From } from '../../../protocol/kafka/service.ts'
 import { type RouteContext, signalOf, transportOf } from '../context.ts'
@@ -230,9 +231,9 @@ export function topicRoutes(app: Router, context: RouteContext): void {
         query.decode === true
           ? new Decoder(backend, request, filter?.searchesValues === true ? {} : query)
           : undefined
-      for (let [from, identity] = [fromOf(query.from), caller.identity]; ; ) {
+      const service = await topics(caller)
+      for (let from = fromOf(query.from); ; ) {
         const bytesMax = flow.hasCapacity('session') ? READ_BYTES.max : READ_BYTES.short
-        const service = await topics({ ...caller, identity })
         const { records, next, stable } = await service.read({ ...name, from, bytesMax, waitMs: 0 })
         let startMs = clock.monotonicMs()
         const { taken, after = next() } = takeRecords(
@@ -257,9 +258,8 @@ export function topicRoutes(app: Router, context: RouteContext): void {
         from = rest
         const waitMs = Math.min(untilMs - clock.monotonicMs(), WAIT_STEP_MS)
         request.memory.unreserve()
-        await service.read({ ...name, from, bytesMax: 0, waitMs })
+        await orAborted(service.read({ ...name, from, bytesMax: 0, waitMs }), signal)
         await request.memory.reserve()
-        identity = await backend.identify(caller.authorization, caller.remoteAddress, caller.peer)
       }
     },
   )

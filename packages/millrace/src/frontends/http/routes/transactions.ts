@@ -102,7 +102,6 @@ export function transactionRoutes(app: Router, { backend, topics }: RouteContext
           .name.transaction
       const id = await begin().catch((error: unknown) => {
         if (!isMillraceError(error) || error.code !== 'stream-not-found') throw error
-        if (request.caller?.identity?.isStreamToken === true) throw error
         return stream.create().then(begin)
       })
       reply.code(201)

@@ -1,5 +1,6 @@
 /** What the handler of an API gets besides its request, and how it turns failures into Kafka's codes. */
 import type { Caller } from '../../../access/caller.ts'
+import type { RunningRequest } from '../../../access/running-requests.ts'
 import type { Flow } from '../../../admission/flow.ts'
 import type { Direction } from '../../../admission/tenants.ts'
 import type { Address } from '../../../base/host.ts'
@@ -7,7 +8,9 @@ import { mapInParallel } from '../../../base/concurrency/queues.ts'
 import { nextLoopIteration, orAborted } from '../../../base/concurrency/waiting.ts'
 import { SegmentError } from '../../../client/wire/segment-calls.ts'
 import type { Backend } from '../../backend.ts'
+import { withoutRights } from '../../../protocol/access/identity.ts'
 import { API_RIGHTS } from '../../../protocol/access/kafka-rights.ts'
+import { ONLY_EVENTS, STREAM_TOKEN_APIS } from '../../../protocol/access/stream-token-rights.ts'
 import { parseRejection } from '../../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../../protocol/controller/service.ts'
 import type { ApiName, Draft, RequestHeader, RequestOf, ResponseOf } from '../../../protocol/kafka/codec.ts'
@@ -79,18 +82,33 @@ export class Call extends Rights {
   readonly version: number
   readonly clientId: string
   readonly charges: Charges
+  /** Undefined without authentication. */
+  readonly running: RunningRequest | undefined
   /** The items that `mapAll` has begun since it last yielded. */
   #begun = 0
   #iteration: Promise<void> | undefined
 
   constructor(session: Session, { name, version, clientId }: RequestHeader, charges: Charges) {
-    super(session.broker.topics, session, `kafka ${name}`, API_RIGHTS[name])
+    const { backend, caller } = session
+    const running = caller.identity && backend.requests.track(caller, `kafka ${name}`)
+    const isClosed = caller.identity?.isStreamToken === true && !STREAM_TOKEN_APIS.has(name)
+    // Without rights, each handler answers with the refusal that its clients expect.
+    const client = isClosed
+      ? { ...session, caller: { ...caller, identity: withoutRights(caller.identity!, ONLY_EVENTS) } }
+      : session
+    super(session.broker.topics, client, `kafka ${name}`, API_RIGHTS[name], running)
+    this.running = running
     this.charges = charges
     this.session = session
     this.broker = session.broker
     this.api = name
     this.version = version
     this.clientId = clientId
+  }
+
+  /** Whether the caller has lost a right that this request has required. `running.signal` has then aborted. */
+  get isRevoked(): boolean {
+    return this.running?.refusal !== undefined
   }
 
   /** Records the outcome of an administrative change in the audit log. Check the right first. */

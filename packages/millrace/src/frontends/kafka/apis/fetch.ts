@@ -76,7 +76,7 @@ export const FETCH_APIS: Handlers = {
 
     const askedBytes = Math.min(request.maxBytes, tenants.throttleRead(scope)?.bytesMax ?? Infinity)
     let bytes = 0
-    for (let isDone = false; !isDone; ) {
+    for (let isDone = false; !isDone && !call.isRevoked; ) {
       const ready = fetches.filter((fetch) => hasNews(fetch, isCommitted))
       for (let next = 0; next < ready.length; ) {
         // Partitions are read together as long as the response has space for all that they may return.
@@ -110,6 +110,7 @@ export const FETCH_APIS: Handlers = {
       if (!isDone && !fetches.some((fetch) => hasNews(fetch, isCommitted)))
         await untilChanged(call, fetches, waitMs)
     }
+    if (call.isRevoked) for (const fetch of fetches) checkAgain(call, fetch)
     tenants.chargeRead(scope, bytes)
     return {
       throttleTimeMs: bytes === 0 ? 0 : call.throttle('read'),
@@ -254,7 +255,22 @@ async function readEarlier(
   return bytes
 }
 
-async function untilChanged({ broker, session }: Call, fetches: readonly Fetch[], ms: number): Promise<void> {
+/** After a revocation the response has no records. The client fetches those that it may still read with its next request. */
+function checkAgain(call: Call, fetch: Fetch): void {
+  fetch.batches.length = 0
+  fetch.aborted.clear()
+  try {
+    if (fetch.view !== undefined) call.requireOnStream(fetch.topic, fetch.view.partition.log.topic)
+  } catch (error) {
+    fetch.error = error
+  }
+}
+
+async function untilChanged(
+  { broker, session, running }: Call,
+  fetches: readonly Fetch[],
+  ms: number,
+): Promise<void> {
   const ends: (() => void)[] = []
   await untilAborted<void>(
     (resolve) => {
@@ -262,8 +278,10 @@ async function untilChanged({ broker, session }: Call, fetches: readonly Fetch[]
       ends.push(() => timer.cancel())
       for (const { view } of fetches) ends.push(view!.partition.log.changes.once(resolve))
     },
-    [session.signal],
-  ).finally(() => ends.forEach((end) => end()))
+    [session.signal, running?.signal],
+  )
+    .catch(() => session.signal.throwIfAborted())
+    .finally(() => ends.forEach((end) => end()))
 }
 
 function replyOf(call: Call, fetch: Fetch, isCommitted: boolean): PartitionReply {

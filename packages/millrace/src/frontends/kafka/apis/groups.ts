@@ -1,4 +1,5 @@
 /** The APIs by which members take part in a group, and those by which tools list, describe and delete groups. */
+import { anyOf } from '../../../base/concurrency/waiting.ts'
 import { API_RIGHTS } from '../../../protocol/access/kafka-rights.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
 import { topicNameProblem } from '../../../protocol/kafka/topics.ts'
@@ -33,13 +34,15 @@ export const GROUP_APIS: Handlers = {
       version: call.version,
     }
     return orFailure(call, { memberId }, () =>
-      coordinatorOf(call, groupId).join(groupId, join, call.session.signal),
+      waitIn(call, groupId, (coordinator, signal) => coordinator.join(groupId, join, signal)),
     )
   },
 
   SyncGroup: ({ groupId, generationId: generation, groupInstanceId: instanceId, ...sync }, call) =>
     orFailure(call, {}, () =>
-      coordinatorOf(call, groupId).sync(groupId, { ...sync, generation, instanceId }, call.session.signal),
+      waitIn(call, groupId, (coordinator, signal) =>
+        coordinator.sync(groupId, { ...sync, generation, instanceId }, signal),
+      ),
     ),
 
   Heartbeat: async ({ groupId, generationId: generation, memberId, groupInstanceId: instanceId }, call) => ({
@@ -252,4 +255,18 @@ function passes(filter: readonly string[], value: string): boolean {
 /** With this code, clients try the API of the other protocol. */
 function otherProtocol(group: Membership): KafkaError {
   return new KafkaError(Code.GROUP_ID_NOT_FOUND, `The group uses the ${group.summary().type} protocol`)
+}
+
+/** Waits for the other members, until the connection closes or the caller loses the right on the group. */
+async function waitIn<T>(
+  call: Call,
+  groupId: string,
+  wait: (coordinator: GroupCoordinator, signal: AbortSignal) => Promise<T>,
+): Promise<T> {
+  try {
+    return await wait(coordinatorOf(call, groupId), anyOf(call.session.signal, call.running?.signal))
+  } catch (error) {
+    if (!call.isRevoked) throw error
+    throw new KafkaError(Code.GROUP_AUTHORIZATION_FAILED, call.running!.refusal!.message)
+  }
 }

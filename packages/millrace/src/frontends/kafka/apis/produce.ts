@@ -86,7 +86,7 @@ async function append(
   let partition: Partition | undefined
   try {
     if (acks < -1 || acks > 1) throw new KafkaError(Code.INVALID_REQUIRED_ACKS, 'acks must be 0, 1 or all')
-    const name = { scope, topic, partition: index }
+    const name = { scope, topic, partition: index, ifFixed: session.caller.identity?.isStreamToken === true }
     if (broker.partitions.find(name) === undefined) await orAborted(call.requireOnTopic(topic), signal)
     return await broker.aliases.following(name, signal, async (view) => {
       const { log } = view.partition

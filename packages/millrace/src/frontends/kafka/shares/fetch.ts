@@ -113,8 +113,20 @@ class Exchange {
     else session.dropUnused()
     if (wantsRecords) await this.#fetch(fetched, request)
     await Promise.all(parts.filter((part) => isSettling(part) || part.acquired.length > 0).map(makeDurable))
+    // Records that were leased before the revocation are delivered. Otherwise they would use up an attempt.
+    if (call.isRevoked && this.#records === 0) this.#checkAgain(fetched)
     call.broker.env.tenants.chargeRead(call.scope, this.#bytes)
     return this.#reply(parts, isFetch)
+  }
+
+  #checkAgain(parts: readonly Part[]): void {
+    requireOnGroup(this.#call, this.#session.name.group)
+    for (const part of parts)
+      try {
+        if (part.queue !== undefined) this.#call.requireOnStream(part.partition.topic!, part.queue.log.topic)
+      } catch (error) {
+        part.error = error
+      }
   }
 
   #partOf(partition: SharePartition, acknowledgements?: Part['acknowledgements']): Part {
@@ -210,7 +222,7 @@ class Exchange {
       .take(demand, { lease, bytesMax, isolated, isAlone: isolated && !session.hasJobs() })
       .finally(() => flow.charge('reply', -bytesMax))
     if (taken.length === 0) return
-    if (signal.aborted || session.signal.aborted)
+    if (signal.aborted || session.signal.aborted || this.#call.isRevoked)
       return void queue.settle(
         taken.map(({ record }) => record.offset),
         lease,
@@ -246,7 +258,7 @@ class Exchange {
 
   /** Resolves with whether a queue may have something now. */
   async #wait(parts: readonly Part[], demand: Demand, ms: number): Promise<boolean> {
-    const { broker, session } = this.#call
+    const { broker, session, running } = this.#call
     const stops: (() => void)[] = []
     const isWoken = await untilAborted<boolean>(
       (resolve) => {
@@ -254,7 +266,7 @@ class Exchange {
         stops.push(() => timer.cancel())
         for (const { queue } of parts) stops.push(queue!.wait(demand, () => resolve(true)))
       },
-      [session.signal, this.#session.signal],
+      [session.signal, this.#session.signal, running?.signal],
     ).catch(() => false)
     for (const stop of stops) stop()
     return isWoken

@@ -1,0 +1,84 @@
+/**
+ * All that the holder of a stream token can reach, on every port: events, and the look-up of schemas. The holder is an untrusted
+ * visitor, so anything that is not listed here is refused, even if the token's permission would suffice. What is listed still needs its right.
+ */
+import { ControllerError, type RpcName } from '../controller/service.ts'
+import type { ApiName } from '../kafka/codec.ts'
+import type { CommandKind } from '../wire/commands.ts'
+import type { Route } from './route-rights.ts'
+
+/** The hint in a refusal. */
+export const ONLY_EVENTS = 'a stream token can only read or write events, and look up schemas'
+
+export function streamTokenRefusal(): ControllerError {
+  return new ControllerError('permission-denied', `Permission denied: ${ONLY_EVENTS}`)
+}
+
+export const STREAM_TOKEN_ROUTES: ReadonlySet<Route> = new Set<Route>([
+  'POST /api/streams/:scope/:stream/events',
+  'GET /api/streams/:scope/:stream/events',
+  'GET /api/streams/:scope/:stream/event',
+  'POST /api/follow',
+  // `millrace/web` finds the streams of a prefix.
+  'GET /api/streams',
+  'GET /registry/:scope/schemas/ids/:id',
+  'GET /registry/:scope/schemas/ids/:id/schema',
+  'GET /registry/:scope/schemas/guids/:guid',
+  'GET /registry/:scope/subjects/:subject/versions',
+  'GET /registry/:scope/subjects/:subject/versions/:version',
+  'GET /registry/:scope/subjects/:subject/versions/:version/schema',
+  'POST /registry/:scope/subjects/:subject',
+  // Serializers register their schema by default. Here that only finds a version, because `registerSchema` is not listed.
+  'POST /registry/:scope/subjects/:subject/versions',
+])
+
+/** What readers and writers call, also on behalf of those routes. */
+export const STREAM_TOKEN_CALLS: ReadonlySet<RpcName> = new Set<RpcName>([
+  'getDelegationToken',
+  'getURI',
+  'describeName',
+  'checkStreamExists',
+  'getStreamConfiguration',
+  'getCurrentSegments',
+  'getEpochSegments',
+  'getEpochSpan',
+  'getSegments',
+  'getSegmentsBetween',
+  'getSegmentsImmediatlyFollowing',
+  'getSegmentsImmediatelyFollowing',
+  'isSegmentValid',
+  'isStreamCutValid',
+  // A write with an idempotency key is a transaction.
+  'createTransaction',
+  'pingTransaction',
+  'commitTransaction',
+  'abortTransaction',
+  'checkTransactionState',
+  'listStreamsInScope',
+  'getSchema',
+  'findSchema',
+  'listSchemas',
+  'getStreamSchemas',
+])
+
+/** The requests to the segment store that need a delegation token. */
+export const STREAM_TOKEN_COMMANDS: ReadonlySet<CommandKind> = new Set<CommandKind>([
+  'read-segment',
+  'read-records',
+  'get-stream-segment-info',
+  'get-segment-attribute',
+  'setup-append',
+])
+
+export const STREAM_TOKEN_APIS: ReadonlySet<ApiName> = new Set<ApiName>([
+  'ApiVersions',
+  'SaslHandshake',
+  'SaslAuthenticate',
+  'Metadata',
+  'Produce',
+  'InitProducerId',
+  'Fetch',
+  'ListOffsets',
+  // It returns only an address. Without it, a consumer with a group id would retry forever instead of reporting the group's refusal.
+  'FindCoordinator',
+])

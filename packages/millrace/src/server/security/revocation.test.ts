@@ -1,0 +1,213 @@
+import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
+import { request as httpRequest } from 'node:http'
+import { test, type TestContext } from 'node:test'
+import { nodeHost } from '../../base/node/host.ts'
+import { withCredentials } from '../../client/wire/credentials.ts'
+import { connectLocalController } from '../../client/wire/local-controller.ts'
+import { QUEUE_LIMITS } from '../../protocol/admin/queues.ts'
+import { Code } from '../../protocol/kafka/errors.ts'
+import { answer, refusal, serveHttp, until } from '../../test-support/harness/http.ts'
+import { KafkaClient, succeeded } from '../../test-support/kafka/client.ts'
+import { configureGroup, ShareConsumer } from '../../test-support/kafka/share-consumer.ts'
+
+const ALL = 'prn::*,READ_UPDATE'
+const QUEUE = { scope: 'default', stream: 'jobs', queue: 'work' }
+const DEMAND = {
+  ...QUEUE,
+  worker: { id: 'w', host: 'h' },
+  limit: 1,
+  waitMs: QUEUE_LIMITS.waitMs,
+  isIdle: true,
+}
+const without = (resource: string): string => `prn::/scope:default/${resource},NONE;${ALL}`
+
+/** `eve` begins with all rights. The topics `jobs` and `other` are empty. */
+async function serve(t: TestContext, options: { isOpen?: boolean } = {}) {
+  const served = await serveHttp(t, {
+    kafka: {},
+    ...(options.isOpen !== true && { users: { admin: ALL, eve: ALL } }),
+  })
+  const { server, store, setUsers } = served
+  for (const name of ['jobs', 'other']) await store.stream(`default/${name}`).create({ partitions: 1 })
+  const kafka = async (user: string): Promise<KafkaClient> => {
+    const client = await KafkaClient.connect(nodeHost(), server.kafkaAddress!)
+    await client.request('SaslHandshake', 1, { mechanism: 'PLAIN' })
+    succeeded(await client.request('SaslAuthenticate', 2, { authBytes: Buffer.from(`\0${user}\0${user}`) }))
+    return client
+  }
+  const controller = withCredentials(connectLocalController(nodeHost(), server.controllerAddress!), {
+    user: 'eve',
+    password: 'eve',
+  })
+  t.after(() => controller.close())
+  const grant = (eve: string | undefined): Promise<void> => setUsers({ admin: ALL, ...(eve && { eve }) })
+  const local = server.connectController()
+  t.after(() => local.close())
+  const untilWorkerWaits = (): Promise<void> =>
+    until(async () => (await local.describeQueue(QUEUE)).partitions[0]!.workers.length > 0)
+  return { ...served, kafka, controller, local, grant, untilWorkerWaits }
+}
+
+test('revocation: a waiting Fetch survives a grant, and a revocation fails only the partitions that it covers', async (t) => {
+  const { kafka, grant, store, server } = await serve(t)
+  const eve = await kafka('eve')
+  const fetch = async (fetchOffset: number, meanwhile: () => Promise<unknown>): Promise<unknown[]> => {
+    const partitions = [{ partition: 0, fetchOffset, partitionMaxBytes: 1000 }]
+    const before = server.admission.stats().session
+    const fetching = eve.request('Fetch', 12, {
+      maxWaitMs: 60_000,
+      minBytes: 1,
+      maxBytes: 1000,
+      topics: ['jobs', 'other'].map((topic) => ({ topic, partitions })),
+    })
+    await until(() => server.admission.stats().session > before)
+    await meanwhile()
+    return (await fetching).responses.map(({ partitions: [one] }) => [
+      one!.errorCode,
+      one!.records!.length > 0,
+    ])
+  }
+  for (const topic of ['jobs', 'other']) succeeded(await eve.fetch(topic, 0))
+  const afterGrant = await fetch(0, () =>
+    grant(without('stream:unrelated')).then(() => store.stream('default/jobs').write(1)),
+  )
+  deepStrictEqual(afterGrant, [
+    [Code.NONE, true],
+    [Code.NONE, false],
+  ])
+  await store.stream('default/other').write(1)
+  const afterRevocation = await fetch(1, () =>
+    grant(without('stream:jobs')).then(() => store.stream('default/jobs').write(2)),
+  )
+  deepStrictEqual(afterRevocation, [
+    [Code.TOPIC_AUTHORIZATION_FAILED, false],
+    [Code.NONE, false],
+  ])
+  strictEqual(succeeded(await eve.fetch('other', 0)).records.length, 1)
+})
+
+test('revocation: a waiting JoinGroup ends with the right on its group', async (t) => {
+  const { kafka, grant } = await serve(t)
+  const [admin, eve] = [await kafka('admin'), await kafka('eve')]
+  const join = (client: KafkaClient) =>
+    client.request('JoinGroup', 3, {
+      groupId: 'team',
+      sessionTimeoutMs: 60_000,
+      rebalanceTimeoutMs: 60_000,
+      protocolType: 'consumer',
+      protocols: [{ name: 'range', metadata: Buffer.alloc(0) }],
+    })
+  succeeded(await join(admin))
+  const joining = join(eve)
+  await until(
+    async () =>
+      (await admin.request('DescribeGroups', 5, { groups: ['team'] })).groups[0]!.members.length === 2,
+  )
+  await grant(without('reader-group:team'))
+  strictEqual((await joining).errorCode, Code.GROUP_AUTHORIZATION_FAILED)
+  succeeded(await eve.fetch('jobs', 0))
+})
+
+for (const [resource, code] of [
+  ['stream:jobs', Code.TOPIC_AUTHORIZATION_FAILED],
+  ['reader-group:work', Code.GROUP_AUTHORIZATION_FAILED],
+] as const)
+  test(`revocation: a waiting ShareFetch ends with the right on ${resource}, and costs no attempt`, async (t) => {
+    const { kafka, grant, store, untilWorkerWaits } = await serve(t)
+    const admin = await kafka('admin')
+    await configureGroup(admin, {})
+    const eve = await new ShareConsumer(await kafka('eve'), 'eve').heartbeat()
+    const refused = rejects(eve.fetch({ maxWaitMs: 60_000 }), { code })
+    await untilWorkerWaits()
+    await grant(without(resource))
+    await store.stream('default/jobs').write(1)
+    await refused
+    deepStrictEqual(
+      await (await new ShareConsumer(admin, 'admin').heartbeat()).fetch({ maxWaitMs: 60_000 }),
+      ['1#1'],
+    )
+  })
+
+for (const [change, access, code] of [
+  ['the right on the stream', without('stream:jobs'), 'permission-denied'],
+  ['the right on the queue', without('reader-group:work'), 'permission-denied'],
+  ['the user', undefined, 'unauthenticated'],
+] as const)
+  test(`revocation: a waiting receive ends with ${change}, and costs no attempt`, async (t) => {
+    const { controller, grant, store, local, untilWorkerWaits } = await serve(t)
+    await controller.putQueue(QUEUE)
+    let hasEnded = false
+    const refused = rejects(
+      controller.receiveJobs(DEMAND).finally(() => (hasEnded = true)),
+      { code },
+    )
+    await untilWorkerWaits()
+    await grant(without('stream:other'))
+    await controller.describeQueue(QUEUE)
+    ok(!hasEnded)
+    await grant(access)
+    await store.stream('default/jobs').write(1)
+    await refused
+    strictEqual((await local.receiveJobs(DEMAND)).jobs[0]?.attempt, 1)
+  })
+
+test('revocation: a waiting request without a login ends when the server gets users', async (t) => {
+  const { call, grant, store, untilWorkerWaits } = await serve(t, { isOpen: true })
+  await store.stream('default/jobs').queue('work').create()
+  const receiving = call('/api/queues/default/work/receive', { json: {} })
+  await untilWorkerWaits()
+  await grant(ALL)
+  await store.stream('default/jobs').write(1)
+  await refusal(receiving, 401)
+})
+
+test('revocation: a request whose body arrives after it is refused', async (t) => {
+  const { url, grant, call } = await serve(t)
+  const records = '/api/topics/default/jobs/partitions/0/records'
+  const headers = {
+    authorization: `Basic ${btoa('eve:eve')}`,
+    'content-type': 'application/json',
+    expect: '100-continue',
+  }
+  const status = await new Promise((resolve) => {
+    const sent = httpRequest(url + records, { method: 'POST', headers, agent: false }, (got) =>
+      resolve(got.resume().statusCode),
+    )
+    sent.on('continue', () => void grant(without('stream:jobs')).then(() => sent.end('1')))
+  })
+  strictEqual(status, 403)
+  deepStrictEqual((await answer<{ records: [] }>(call(records, { as: 'admin' }))).records, [])
+})
+
+test('revocation: /api/follow ends only the read that has lost its right, and all reads with the password', async (t) => {
+  const { call, grant, store, server, setUsersFile } = await serve(t)
+  const reads = [{ stream: 'default/jobs' }, { stream: 'default/other' }]
+  const response = await call('/api/follow', { json: { reads }, as: 'eve' })
+  let text = ''
+  const ended = (async () => {
+    for await (const piece of response.body!) text += Buffer.from(piece).toString()
+  })()
+  await until(() => server.stats().reads >= 2)
+  await grant(without('stream:jobs'))
+  await store.stream('default/jobs').write('secret')
+  await store.stream('default/other').write('public')
+  await until(() => text.includes('public') && text.includes('event: failed'))
+  match(text, /event: failed\ndata: .*"status":403.*needs `read` on default\/jobs/)
+  await setUsersFile('')
+  await ended
+  match(text, /event: error\ndata: .*"status":401/)
+  ok(!text.includes('secret'))
+})
+
+test("revocation: a poll of a group's reader ends with the right on its group", async (t) => {
+  const { call, grant, store } = await serve(t)
+  const group = store.stream('default/jobs').group('team')
+  await group.create()
+  const polling = call('/api/groups/default/team/readers/one/poll', { json: { waitMs: 60_000 }, as: 'eve' })
+  const assignment = '/api/groups/default/team/assignment'
+  await until(
+    async () => (await answer<{ readers: unknown[] }>(call(assignment, { as: 'admin' }))).readers.length > 0,
+  )
+  await grant(without('reader-group:team'))
+  match((await refusal(polling, 403)).detail, /needs `read` on default\/group:team/)
+})
