@@ -1,17 +1,11 @@
 /** Opens what a node needs before it can join: its scratch directory, the archive, the back end, and a store without containers. */
 import { crc32 } from 'node:zlib'
-import { Histogram } from '../base/collections/histogram.ts'
 import type { Host } from '../base/host.ts'
 import { isDatabaseUrl, type ObjectStore } from '../base/object-store.ts'
 import type { Tasks } from '../base/concurrency/tasks.ts'
 import { FormatGate } from '../protocol/store-format.ts'
 import { Archive } from '../segment-store/archive/archive.ts'
-import {
-  FIRST_GRACE_MS,
-  Objects,
-  type ObjectsOptions,
-  type OperationCounts,
-} from '../segment-store/archive/objects.ts'
+import { FIRST_GRACE_MS, Objects, type ObjectsOptions } from '../segment-store/archive/objects.ts'
 import {
   type Claim,
   markArchive,
@@ -30,16 +24,13 @@ import {
 import { LogError } from '../segment-store/log/durable-log.ts'
 import { type SegmentStoreOptions, sharedByContainers } from '../segment-store/open-store.ts'
 import { SegmentStore } from '../segment-store/segment-store.ts'
-import type {
-  BookKeeperOptions,
-  ClusterBackend,
-  DependencyRequest,
-} from '../segment-store/shared-log/backend.ts'
+import type { BookKeeperOptions, ClusterBackend } from '../segment-store/shared-log/backend.ts'
 import { bucketBackend } from '../segment-store/shared-log/bucket.ts'
 import { Checkpoints } from '../segment-store/shared-log/checkpoints.ts'
 import { REPAIR_FIRST } from '../segment-store/shared-log/names.ts'
 import { FILE_COST_MAX, SharedLog } from '../segment-store/shared-log/shared-log.ts'
 import { absentContainer, type NewContainer } from './containers.ts'
+import { type Dependency, RequestCounts } from './liveness/dependencies.ts'
 import { type OriginalParts, refuseCopy } from './copies/original.ts'
 import { RunObject } from './copies/run-objects.ts'
 import { NodeDatabase, type Restarts } from './database/node-database.ts'
@@ -67,8 +58,6 @@ const SCRATCH_BYTES_MAX = 8 * 1024 ** 3
 const DATABASE_FILES = 4
 /** Writers wait for the journal, so it must notice the end of an outage soon. */
 const RETRY_MS_MAX = 1000
-/** A dependency has recovered if none of its requests of a kind has failed for this long. */
-const RECOVERED_MS = 10_000
 
 export interface NodeOptions extends SegmentStoreOptions {
   readonly cluster: ClusterOptions
@@ -93,14 +82,6 @@ export interface NodeOptions extends SegmentStoreOptions {
       }
     | undefined
   readonly onEvent: (event: ClusterEvent) => void
-}
-
-export interface Dependency extends OperationCounts {
-  /** `bucket` or `database` for the store of the checkpoints, `bookies` or `zookeeper`. */
-  readonly dependency: string
-  readonly operation: string
-  /** See `Objects.hedgesOf`. */
-  readonly hedges?: number | undefined
 }
 
 export interface OpenedNode {
@@ -151,7 +132,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
     )
   const lock = await host.disk.lock(directory, options.holder ?? 'a Millrace node')
   const closing = new AbortController()
-  const requests = new RequestCounts(host, onEvent)
+  const requests = new RequestCounts(host.clock, onEvent)
   let bucket: ObjectStore | undefined
   let database: NodeDatabase | undefined
   let runObject: RunObject | undefined
@@ -456,39 +437,5 @@ function claimOf({ clock }: Host, objects: Objects, rosters: Rosters, overdueOf:
     untilPresent: () => untilPresent(objects, rosters.current.store),
     confirm: async () => true,
     update: async () => undefined,
-  }
-}
-
-/** Counts the requests to BookKeeper and ZooKeeper, and reports when they begin to fail and when they recover. */
-class RequestCounts {
-  readonly all = new Map<string, Dependency>()
-  readonly #failedMs = new Map<string, number>()
-  readonly #host: Host
-  readonly #onEvent: (event: ClusterEvent) => void
-
-  constructor(host: Host, onEvent: (event: ClusterEvent) => void) {
-    this.#host = host
-    this.#onEvent = onEvent
-  }
-
-  readonly count = ({ dependency, operation, ms, bytes, error }: DependencyRequest): void => {
-    const key = `${dependency} ${operation}`
-    let counts = this.all.get(key)
-    if (counts === undefined)
-      this.all.set(
-        key,
-        (counts = { dependency, operation, durations: new Histogram(), errors: 0, bytes: undefined }),
-      )
-    counts.durations.record(ms)
-    if (bytes !== undefined) counts.bytes = (counts.bytes ?? 0) + bytes
-    const failedMs = this.#failedMs.get(key)
-    if (error !== undefined) {
-      counts.errors++
-      if (failedMs === undefined) this.#onEvent({ kind: 'dependency', dependency, operation, error })
-      this.#failedMs.set(key, this.#host.clock.monotonicMs())
-    } else if (failedMs !== undefined && this.#host.clock.monotonicMs() - failedMs > RECOVERED_MS) {
-      this.#failedMs.delete(key)
-      this.#onEvent({ kind: 'dependency', dependency, operation })
-    }
   }
 }

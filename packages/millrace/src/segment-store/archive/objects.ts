@@ -94,6 +94,8 @@ export class Objects {
   )
   readonly #options: ObjectsOptions
   readonly #failures = new Map<ObjectOperation, ObjectStoreError>()
+  /** By operation, how many requests are waiting for their next attempt, or are making it. */
+  readonly #retrying = new Map<ObjectOperation, number>()
   readonly #told = new Map<ObjectOperation, { readonly message: string; readonly atMs: number }>()
   readonly #hedging = new Map<ObjectOperation, Hedging>()
   #combined: { readonly given: AbortSignal; readonly signal: AbortSignal } | undefined
@@ -222,6 +224,15 @@ export class Objects {
     return isCreated
   }
 
+  /** An outage has also ended for an operation whose requests were given up, because that may not be needed again for hours. */
+  #noteSuccess(succeeded: ObjectOperation): void {
+    for (const [operation, { code }] of this.#failures) {
+      if (operation !== succeeded && (code !== 'unavailable' || this.#retrying.get(operation)! > 0)) continue
+      this.#failures.delete(operation)
+      this.#options.onEvent?.({ kind: 'recovered', operation })
+    }
+  }
+
   /** A database that comes back may fail for another reason, with another remedy. */
   #noteFailure(operation: ObjectOperation, error: ObjectStoreError): void {
     const nowMs = this.#options.host.clock.monotonicMs()
@@ -241,31 +252,38 @@ export class Objects {
     attempt: () => Promise<T>,
     refusalsMax: number = Infinity,
   ): Promise<T> {
-    const { host, closing, failsFast = false, delayMsMax = PAUSES.delayMsMax, onEvent } = this.#options
+    const { host, closing, failsFast = false, delayMsMax = PAUSES.delayMsMax } = this.#options
     const backoff = new Backoff(host, { ...PAUSES, delayMsMax })
     const counts = this.counts.get(operation)!
     const graceEndMs = host.clock.monotonicMs() + (this.#options.graceMs ?? 0)
-    for (let attempts = 1; ; attempts++) {
-      closing.throwIfAborted()
-      const startMs = host.clock.monotonicMs()
-      try {
-        const result = await attempt().finally(() =>
-          counts.durations.record(host.clock.monotonicMs() - startMs),
-        )
-        if (this.#failures.delete(operation)) onEvent?.({ kind: 'recovered', operation })
-        return result
-      } catch (error) {
+    let isRetrying = false
+    try {
+      for (let attempts = 1; ; attempts++) {
         closing.throwIfAborted()
-        if (!(error instanceof ObjectStoreError)) throw error
-        counts.errors++
-        const isTransient = error.code === 'unavailable'
-        const hasGrace = error.mayPass && host.clock.monotonicMs() < graceEndMs
-        if (failsFast && !hasGrace && (!isTransient || attempts >= FAST_ATTEMPTS_MAX)) throw error
-        // A single reset connection is normal.
-        if (!isTransient || attempts > 1) this.#noteFailure(operation, error)
-        if (!isTransient && attempts >= refusalsMax) throw error
-        await pause(host.clock, backoff.nextDelayMs(), closing, { weak: !failsFast })
+        const startMs = host.clock.monotonicMs()
+        try {
+          const result = await attempt().finally(() =>
+            counts.durations.record(host.clock.monotonicMs() - startMs),
+          )
+          this.#noteSuccess(operation)
+          return result
+        } catch (error) {
+          closing.throwIfAborted()
+          if (!(error instanceof ObjectStoreError)) throw error
+          counts.errors++
+          const isTransient = error.code === 'unavailable'
+          const hasGrace = error.mayPass && host.clock.monotonicMs() < graceEndMs
+          if (failsFast && !hasGrace && (!isTransient || attempts >= FAST_ATTEMPTS_MAX)) throw error
+          // A single reset connection is normal.
+          if (!isTransient || attempts > 1) this.#noteFailure(operation, error)
+          if (!isTransient && attempts >= refusalsMax) throw error
+          if (!isRetrying) this.#retrying.set(operation, (this.#retrying.get(operation) ?? 0) + 1)
+          isRetrying = true
+          await pause(host.clock, backoff.nextDelayMs(), closing, { weak: !failsFast })
+        }
       }
+    } finally {
+      if (isRetrying) this.#retrying.set(operation, this.#retrying.get(operation)! - 1)
     }
   }
 }
