@@ -212,6 +212,23 @@ test(
 )
 
 test(
+  'kafka transactions: a producer may abort a transaction that was refused, but not one that it has committed',
+  withBroker(async (broker) => {
+    await broker.createTopic('t')
+    const producer = await begin(broker, 1)
+    strictEqual(await producer.end('abort'), Code.NONE)
+    for (const value of ['a', 'b']) {
+      await producer.send(value)
+      await producer.end('commit')
+      strictEqual(await producer.end('abort'), Code.INVALID_TXN_STATE)
+      strictEqual(await producer.send('lost', { partition: 1 }), Code.UNKNOWN_TOPIC_OR_PARTITION)
+      strictEqual(await producer.end('abort'), Code.NONE)
+    }
+    await checkCommitted(broker, ['a', 'b'])
+  }),
+)
+
+test(
   'kafka transactions: a producer gets a new id when its epochs run out',
   withBroker(async (broker) => {
     await broker.createTopic('t')

@@ -96,6 +96,8 @@ export class TransactionCoordinator {
   readonly #records = new Map<string, TransactionRecord>()
   readonly #ongoing = new Set<string>()
   readonly #completing = new Map<string, Promise<void>>()
+  /** The records whose producer has since failed to begin a transaction. */
+  readonly #refused = new WeakSet<TransactionRecord>()
   #expiredMs = -Infinity
 
   constructor(shard: Shard, parts: TransactionParts) {
@@ -199,6 +201,15 @@ export class TransactionCoordinator {
     return number
   }
 
+  /**
+   * Call when a producer's partitions are refused before `join`. librdkafka then aborts a transaction that may never have begun,
+   * and an error would be fatal to it. Without such a refusal, an abort after a commit must fail, because it may mean that commit.
+   */
+  noteRefusal(id: string, producer: ProducerId): void {
+    const record = this.#records.get(id)
+    if (isSame(producer, record)) this.#refused.add(record!)
+  }
+
   /** Resolves when every participant has its marker. With `raisesEpoch`, each transaction has its own epoch (KIP-890). */
   end(
     name: Transactional & ProducerId,
@@ -215,6 +226,7 @@ export class TransactionCoordinator {
         return raisesEpoch ? this.#withNextEpoch(decided) : decided
       }
       if (record.state === outcome && !raisesEpoch) return record
+      if (!commits && (record.state === 'Empty' || this.#refused.has(record))) return record
       throw new KafkaError(Code.INVALID_TXN_STATE, `The transaction is in the state ${record.state}`)
     })
   }

@@ -158,6 +158,26 @@ scenario('a miss is retriable, and removes no topic and no offset', async (scene
   succeeded((await metadata('new'))[0]!)
 })
 
+scenario('a transaction with a topic and an alias is retried, not aborted', async (scene, world) => {
+  const { client, store, idsOn } = scene
+  await store.alias(`${scope}/alias`).point(`${scope}/t`)
+  const transactionalId = idsOn('b', 'transactions')[0]!
+  const id = await client.request('InitProducerId', 4, { transactionalId, transactionTimeoutMs: 60_000 })
+  const add = async (): Promise<number[]> => {
+    const { resultsByTopicV3AndBelow: results } = await client.request('AddPartitionsToTxn', 3, {
+      v3AndBelowTransactionalId: transactionalId,
+      v3AndBelowProducerId: id.producerId,
+      v3AndBelowProducerEpoch: id.producerEpoch,
+      v3AndBelowTopics: ['t', 'alias'].map((name) => ({ name, partitions: [0] })),
+    })
+    return results.map(({ resultsByPartition }) => resultsByPartition[0]!.partitionErrorCode)
+  }
+  scene.pause()
+  deepStrictEqual(await add(), [Code.COORDINATOR_NOT_AVAILABLE, Code.COORDINATOR_NOT_AVAILABLE])
+  await world.sleep(10_000)
+  deepStrictEqual(await add(), [Code.NONE, Code.NONE])
+})
+
 scenario('an alias never leads to its former stream', async (scene, world) => {
   const { client, store, where } = scene
   await scene.create('next')

@@ -59,9 +59,13 @@ export const TRANSACTION_APIS: Handlers = {
         return codeOf(call, error, 2)
       }
     })
-    const shared = codes.some((code) => code !== Code.NONE)
-      ? Code.OPERATION_NOT_ATTEMPTED
-      : await add(call, request.v3AndBelowTransactionalId, { producerId, producerEpoch }, participants)
+    const id = request.v3AndBelowTransactionalId
+    const producer = { producerId, producerEpoch }
+    const errors = new Set(codes.filter((code) => code !== Code.NONE))
+    const shared =
+      errors.size === 0
+        ? await add(call, id, producer, participants)
+        : await refuse(call, id, producer, errors)
     let nth = 0
     return {
       resultsByTopicV3AndBelow: topics.map(({ name, partitions }) => ({
@@ -158,6 +162,20 @@ export function add(
     () => Code.NONE,
     (error: unknown) => codeOf(call, error, 2),
   )
+}
+
+/** Resolves with the code for the other partitions of an AddPartitionsToTxn in which some have these errors. */
+async function refuse(
+  call: Call,
+  id: string,
+  producer: ProducerId,
+  errors: ReadonlySet<Code>,
+): Promise<Code> {
+  if (call.may('transactionalId') && call.requesterOf(id, 'WRITE') !== undefined)
+    await coordinate(call, id, async (own) => own.noteRefusal(id, producer)).catch(() => undefined)
+  // After OPERATION_NOT_ATTEMPTED a client aborts, also if it would have retried the other error.
+  const willPass = errors.size === 1 && errors.has(Code.COORDINATOR_NOT_AVAILABLE)
+  return willPass ? Code.COORDINATOR_NOT_AVAILABLE : Code.OPERATION_NOT_ATTEMPTED
 }
 
 function coordinate<T>(
