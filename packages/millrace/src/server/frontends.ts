@@ -13,7 +13,7 @@ import type { SegmentServer } from '../segment-store/wire/segment-server.ts'
 import type { AccessControl } from './security/access-control.ts'
 import { userAdminOf } from './security/users.ts'
 
-export { startHttpServer } from '../frontends/http/http-server.ts'
+export { loadRoutes, startHttpServer } from '../frontends/http/http-server.ts'
 
 /** Where the clients of front ends reach the segment store. */
 const FRONTEND_ADDRESS: Address = { host: 'frontend.millrace', port: 1 }

@@ -45,6 +45,9 @@ async function start(options: ServerOptions, restarts?: Restarts): Promise<Serve
     const backend = await backendOf(context, served, plane)
     // Before the node joins, so that the others know the port as soon as it has containers.
     if (backend !== undefined) await openKafka(context, plane, backend)
+    // Otherwise the first probe would stall a node whose clients are just arriving.
+    if (served.node !== undefined && options.listen?.http !== undefined)
+      await context.modules.frontends!.loadRoutes()
     await served.node?.join()
     const server = serverOf(context, served, plane)
     context.running.resolve(server)

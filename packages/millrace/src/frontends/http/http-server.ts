@@ -33,14 +33,18 @@ export interface HttpServer {
   close(): Promise<void>
 }
 
+/** Blocks the event loop for a while. Without this call, that happens at the first request. */
+export async function loadRoutes(): Promise<void> {
+  await import('./app.ts').catch((error: unknown) => {
+    throw loadFailed('The HTTP API', error)
+  })
+}
+
 /** Rejects with `NetworkError` `in-use` if a port is taken. */
 export async function startHttpServer(options: HttpOptions): Promise<HttpServer> {
   const { backend, address, otherPorts = [], tls } = options
   // A bundle that cannot load fastify must fail now, and not at each request.
-  if (builtConsole() === undefined)
-    await import('./app.ts').catch((error: unknown) => {
-      throw loadFailed('The HTTP API', error)
-    })
+  if (builtConsole() === undefined) await loadRoutes()
   const connections = new Map<Duplex, Connection>()
   const readForwarded = trustProxies(options.trustProxy ?? [])
   let app: App | undefined
