@@ -27,6 +27,11 @@ export interface RevocableRequest {
   run<T>(work: () => T | Promise<T>): Promise<T>
 }
 
+/** A Kafka client whose requests one node relays to another. That node verifies the credentials again. */
+export interface RelayedCaller extends Omit<Caller, 'identity'> {
+  readonly scope: string
+}
+
 /** The part of a server that authorizes and audits the requests of a `Caller`. */
 export interface CallerBackend {
   /** Authorizes and audits each call by the `identity` of its context. */

@@ -1,6 +1,7 @@
 /** What a broker needs from its server, and the helpers that all its parts share. */
+import type { RelayedCaller } from '../access/caller.ts'
 import type { Tenants } from '../admission/tenants.ts'
-import type { Address, Clock, Host } from '../base/host.ts'
+import type { Address, Clock, Connection, Host } from '../base/host.ts'
 import { untilAborted, withDeadline } from '../base/concurrency/waiting.ts'
 import type { Tasks } from '../base/concurrency/tasks.ts'
 import type { Store } from '../client/store.ts'
@@ -63,11 +64,15 @@ export interface BrokerAddress extends Address {
 
 export interface Cluster {
   /** The nodes that have this listener, with its address. See `Session.listener`. */
-  brokers(listener: number): BrokerAddress[]
+  brokers(listener: number, options?: { readonly onlyActive: boolean }): BrokerAddress[]
   /** Undefined while the container has no owner with this listener. */
   ownerOf(container: number, listener: number): BrokerAddress | undefined
   /** Equal for the containers of one node. */
   nodeOf(container: number): number
+  /** This node, as `nodeOf` names it. Undefined while it joins or drains. */
+  activeSelf(): number | undefined
+  /** Opens a connection that the node serves like one to its Kafka port. Rejects with `NetworkError`. */
+  relayTo(node: number, caller: RelayedCaller, signal: AbortSignal): Promise<Connection>
   /** See `ClusterController.isFailing`. */
   isControllerFailing(): boolean
   /** Calls `Broker.serve` on the container's owner. Rejects with `ControllerError` `unavailable` if the outcome is unknown. */

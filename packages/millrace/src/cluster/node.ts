@@ -3,6 +3,7 @@
  * If its journal is fenced or stays silent, it drops its containers and joins as a new member. Its ports stay open meanwhile.
  * It does the same if a partition isolates it, but turns clients away until it has joined.
  */
+import type { RelayedCaller } from '../access/caller.ts'
 import {
   type Address,
   type Connection,
@@ -75,6 +76,7 @@ export interface NodeServices extends ControllerHost {
   /** Known before `join`. */
   readonly kafkaAddress: () => KafkaAddress | undefined
   takeFrontend(connection: Connection): void
+  takeKafka(connection: Connection, caller: RelayedCaller): void
   serveBroker(request: object, signal: AbortSignal | undefined): Promise<object>
   serveReader(request: object, signal: AbortSignal): Promise<object>
   locateReaders(name: { scope: string; group: string }): { reader: string; host: string }[]
@@ -766,6 +768,7 @@ export class ClusterNode {
     if (purpose.kind === 'calls')
       serveLocalCalls({ service: this.#calls }, connection, () => this.peers.onCallerLost())
     else if (purpose.kind === 'inside') controller.take(connection, purpose.term)
+    else if (purpose.kind === 'kafka') services.takeKafka(connection, purpose.caller)
     else services.takeFrontend(connection)
   }
 

@@ -3,6 +3,7 @@
  * connection is for and what it carries, and the reply accepts it. A node reaches itself in the same way, without a socket.
  * Both messages name a run object, which the other side must find in its own bucket (rule C1).
  */
+import type { RelayedCaller } from '../access/caller.ts'
 import {
   type Address,
   type Clock,
@@ -30,6 +31,8 @@ export type Purpose =
   | { readonly kind: 'inside'; readonly term?: number }
   /** Segment requests of a front end's client, which need tokens. */
   | { readonly kind: 'frontend' }
+  /** The relayed requests of one Kafka client. */
+  | { readonly kind: 'kafka'; readonly caller: RelayedCaller }
 
 export interface Destination {
   readonly peer: Address

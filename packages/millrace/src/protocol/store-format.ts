@@ -27,6 +27,7 @@ const ADDITIONS = {
   queueCopies: [10, 'Copying queues between sites'],
   queueGates: [10, 'Pausing a queue or limiting its rate'],
   hiddenEnvelopes: [10, "Refusing Pravega's readers on a stream with metadata"],
+  relays: [10, "Relaying Kafka's requests between nodes"],
   cancelledKeys: [10, 'Cancelling jobs by key'],
 } as const
 

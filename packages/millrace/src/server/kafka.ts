@@ -36,12 +36,17 @@ function addressOf(broker: Member['broker'], listener: number): BrokerAddress | 
 /** Brokers and leaders come from one roster, so every leader is in the list of brokers. */
 function clusterOf(node: ClusterNode): Cluster {
   return {
-    brokers: (listener) => node.roster.members.flatMap(({ broker }) => addressOf(broker, listener) ?? []),
+    brokers: (listener, options) =>
+      node.roster.members
+        .filter(({ state }) => options?.onlyActive !== true || state === 'active')
+        .flatMap(({ broker }) => addressOf(broker, listener) ?? []),
     ownerOf(container, listener) {
       const { members, owners } = node.roster
       return addressOf(members.find(({ id }) => id === owners[container]!.member)?.broker, listener)
     },
     nodeOf: (container) => node.roster.owners[container]!.member,
+    activeSelf: () => (node.self?.state === 'active' ? node.self.id : undefined),
+    relayTo: (to, caller, signal) => node.peers.connect(to, { kind: 'kafka', caller }, signal),
     isControllerFailing: () => node.controller.isFailing,
     forward: async (container, request, signal) =>
       (

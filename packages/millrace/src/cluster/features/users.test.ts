@@ -5,12 +5,15 @@ import { digestOfToken } from '../../access/tokens.ts'
 import { createStore } from '../../client/store.ts'
 import { withCredentials } from '../../client/wire/credentials.ts'
 import { AccessOperation } from '../../protocol/controller/messages.ts'
+import { Code } from '../../protocol/kafka/errors.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
 import { FAILOVERS, type ThreeNodes, withThreeNodes } from '../../test-support/cluster/failovers.ts'
 import type { SimNodeSettings } from '../../test-support/cluster/sim-cluster.ts'
 import { failsWith } from '../../test-support/harness/client.ts'
 import { range, readAll } from '../../test-support/harness/values.ts'
 import { WireClient } from '../../test-support/harness/wire-client.ts'
+import { KafkaClient, succeeded } from '../../test-support/kafka/client.ts'
+import { KAFKA_PORT as port } from '../../test-support/kafka/router.ts'
 import type { World } from '../../testing/sim/world.ts'
 
 /** API tokens, because simulated time runs on while a password is hashed. */
@@ -280,4 +283,32 @@ test('cluster: no token is refused while a partition isolates a node for longer 
       },
       new UsersFiles([ALICE_LINES]).settingsOf,
     )
+})
+
+test("cluster: a relayed request has its client's scope and rights, until those are revoked", async () => {
+  const files = new UsersFiles([ALICE_LINES, BOB_LINES])
+  const settingsOf = async (host: string, world: World): Promise<SimNodeSettings> => ({
+    listen: { ...(await files.settingsOf(host, world)).listen, kafka: { address: { host, port } } },
+  })
+  await withThreeNodes(async ({ world, connect }) => {
+    await connect(ALICE).stream('shop/t').create({ partitions: 12 })
+    const logIn = async ({ token }: typeof BOB): Promise<KafkaClient> => {
+      const client = await KafkaClient.connect(world.node('client').host, { host: 'a', port })
+      await client.request('SaslHandshake', 1, { mechanism: 'PLAIN' })
+      succeeded(await client.request('SaslAuthenticate', 1, { authBytes: Buffer.from(`\0shop:x\0${token}`) }))
+      return Object.assign(client, { isKafkaJs: true })
+    }
+    const [alice, bob] = [await logIn(ALICE), await logIn(BOB)]
+    const partitions = range(0, 12).map((partition) => ({ topic: 't', partition }))
+    for (const where of partitions) {
+      succeeded(await alice.produce(where, ['x']))
+      strictEqual((await bob.produce(where, ['y'])).errorCode, Code.TOPIC_AUTHORIZATION_FAILED)
+      deepStrictEqual(await bob.values(where), ['x'])
+    }
+    files.lines = [ALICE_LINES, userOf('bob', 'prn::/scope:other,READ')[1]]
+    for (const name of 'abc') await files.copyTo(name, world)
+    await world.sleep(3000)
+    for (const where of partitions)
+      strictEqual((await bob.fetch(where, 0)).errorCode, Code.TOPIC_AUTHORIZATION_FAILED)
+  }, settingsOf)
 })

@@ -4,9 +4,11 @@
  *
  * A request is taken from the input only when it can run. Its memory and that of its response are charged here, for every API.
  */
-import { EVERYONE } from '../../admission/flow.ts'
+import type { RelayedCaller } from '../../access/caller.ts'
+import { EVERYONE, type FlowHandler } from '../../admission/flow.ts'
 import type { Connection } from '../../base/host.ts'
 import { pause } from '../../base/concurrency/waiting.ts'
+import { Changes } from '../../broker/env.ts'
 import { API_RIGHTS } from '../../protocol/access/kafka-rights.ts'
 import { ONLY_EVENTS, STREAM_TOKEN_APIS } from '../../protocol/access/stream-token-rights.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
@@ -26,6 +28,7 @@ import { Call, type Handler, Pipelined, type Reply, type Session } from './apis/
 import { Charges } from './apis/charges.ts'
 import { FailedBatches } from './apis/failed-batches.ts'
 import { Login } from './login.ts'
+import { mustRelay, Relay } from './relay/relay.ts'
 
 /** Before login, the longest request is one with an OIDC token. */
 export const REQUEST_BYTES: Readonly<Record<'min' | 'max' | 'anonymous', number>> = {
@@ -41,6 +44,8 @@ const PARKED: ReadonlySet<ApiName> = new Set(['JoinGroup', 'SyncGroup'])
 
 export interface ConnectionParts
   extends Pick<Session, 'broker' | 'backend' | 'settings' | 'wideRequests' | 'listener' | 'address'> {
+  /** Set for a connection from another node's relay. */
+  readonly relayed?: RelayedCaller | undefined
   /** `reason` is undefined if the client has closed it. */
   onClosed(connection: KafkaConnection, reason: Error | undefined): void
 }
@@ -65,17 +70,21 @@ export class KafkaConnection {
   #isBroken = false
   #isCongested = false
   #isPaused = false
-  #isCheckingCertificate = false
+  #isLoggingIn = false
   /** Set while the scope is over a rate limit. */
   #isMuted = false
+  #relay: Relay | undefined
 
   constructor(socket: Connection, parts: ConnectionParts) {
-    const { broker, backend, settings } = parts
-    const flow = backend.admission.open({
+    const { broker, backend, settings, relayed } = parts
+    const handler: FlowHandler = {
       resume: () => this.#proceed(),
       evict: (reason) => this.close(reason),
       isWaitingForServer: () => this.#isWaiting,
-    })
+    }
+    // The relay has charged its client. A second charge could block the request that would release the first.
+    const flow =
+      relayed === undefined ? backend.admission.open(handler) : backend.admission.openSystem(handler)
     this.#socket = socket
     this.session = {
       broker,
@@ -88,13 +97,15 @@ export class KafkaConnection {
       address: parts.address,
       sasl: () => this.login,
       mute: (ms) => this.#mute(ms),
-      scope: settings.scope,
+      scope: relayed?.scope ?? settings.scope,
       caller: {
         identity: undefined,
         authorization: undefined,
-        peer: socket.peer,
-        remoteAddress: socket.remote,
+        peer: (relayed ?? socket).peer,
+        remoteAddress: relayed?.remoteAddress ?? socket.remote,
       },
+      namesSoftware: false,
+      relayed: relayed && { hasNextRequest: () => this.#input.length > 0, nextRequest: new Changes() },
       failedBatches: new FailedBatches(),
     }
     this.login = new Login(this.session, (reason) => this.close(reason))
@@ -109,7 +120,8 @@ export class KafkaConnection {
         parts.onClosed(this, reason)
       },
     })
-    if (socket.peer !== undefined) void this.#checkCertificate()
+    if (relayed !== undefined) void this.#logIn(this.login.useRelayed(relayed))
+    else if (socket.peer !== undefined) void this.#logIn(this.login.useCertificate())
   }
 
   close(reason?: Error): void {
@@ -119,10 +131,10 @@ export class KafkaConnection {
   }
 
   /** Begins no request meanwhile, because the first one may be larger than an anonymous client's. */
-  async #checkCertificate(): Promise<void> {
-    this.#isCheckingCertificate = true
-    await this.login.useCertificate().catch((error: unknown) => this.#fail(error))
-    this.#isCheckingCertificate = false
+  async #logIn(loggingIn: Promise<void>): Promise<void> {
+    this.#isLoggingIn = true
+    await loggingIn.catch((error: unknown) => this.#fail(error))
+    this.#isLoggingIn = false
     this.#proceed()
   }
 
@@ -154,10 +166,11 @@ export class KafkaConnection {
     this.#input = isBorrowed ? chunk : Buffer.concat([this.#input, chunk])
     this.#proceed()
     if (isBorrowed && this.#input.length > 0) this.#input = Buffer.from(this.#input)
+    if (this.#input.length > 0) this.session.relayed?.nextRequest.notify()
   }
 
   get #isWaiting(): boolean {
-    return this.#isBusy || this.#isMuted || this.#isCheckingCertificate
+    return this.#isBusy || this.#isMuted || this.#isLoggingIn
   }
 
   /** Begins the next request if it can, and decides whether the socket reads on. */
@@ -251,10 +264,12 @@ export class KafkaConnection {
     if (PARKED.has(header.name)) charges.park()
     mergeRepeats(header.name, request)
     const call = new Call(session, header, charges)
-    const reply = await (call.running?.run(() => handler(request as never, call)) ??
-      handler(request as never, call))
+    const handle = mustRelay(call) ? (this.#relay ??= new Relay(session)).handle : handler
+    const reply = await (call.running?.run(() => handle(request as never, call)) ??
+      handle(request as never, call))
     const encode = (response: Reply<ApiName> | undefined): Buffer[] => {
-      session.broker.traffic.answered(header.name, response, clock.monotonicMs() - startMs)
+      if (session.relayed === undefined)
+        session.broker.traffic.answered(header.name, response, clock.monotonicMs() - startMs)
       return response === undefined || session.signal.aborted
         ? []
         : charged(encodeResponse(header, response), charges)

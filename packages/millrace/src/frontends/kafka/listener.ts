@@ -1,4 +1,5 @@
 /** The Kafka ports. They differ only in the addresses that their clients are given. */
+import type { RelayedCaller } from '../../access/caller.ts'
 import {
   type Address,
   type Connection,
@@ -28,6 +29,8 @@ export interface KafkaListener {
   readonly address: Address
   /** Closes all ports, or opens them again. Open connections stay. Calls must not overlap each other or `close`. */
   setListening(isWanted: boolean): Promise<void>
+  /** Serves the requests that another node relays for one of its clients. */
+  takeRelayed(connection: Connection, caller: RelayedCaller): void
   close(): Promise<void>
 }
 
@@ -92,7 +95,9 @@ export async function listenForKafka(
     await Promise.all(ports.map(async ({ open }) => open?.close()))
     for (const one of ports) one.open = undefined
   }
+  let isClosed = false
   const close = async (): Promise<void> => {
+    isClosed = true
     const closing = closePorts()
     for (const connection of connections) connection.close()
     await closing
@@ -104,6 +109,20 @@ export async function listenForKafka(
   return {
     address: ports[0]!.open!.address,
     setListening: (isWanted) => (isWanted ? openPorts() : closePorts()),
+    takeRelayed(socket, relayed) {
+      const onClosed = (connection: KafkaConnection): void => void connections.delete(connection)
+      if (isClosed) socket.destroy()
+      else
+        connections.add(
+          new KafkaConnection(socket, {
+            ...shared,
+            listener: 0,
+            address: options.address,
+            relayed,
+            onClosed,
+          }),
+        )
+    },
     close,
   }
 }

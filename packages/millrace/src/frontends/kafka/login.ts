@@ -2,6 +2,7 @@
  * Identifies the client of one connection, by its certificate or by SASL. When its user changes, the connection takes the new rights.
  * It closes only when its credentials expire, or are removed or replaced.
  */
+import type { RelayedCaller } from '../../access/caller.ts'
 import { EVERYONE } from '../../admission/flow.ts'
 import type { Timer } from '../../base/host.ts'
 import { type Identity, isConcerned, principalOf, withoutRights } from '../../protocol/access/identity.ts'
@@ -42,6 +43,11 @@ export class Login implements Sasl {
     const identity = await this.#identify(undefined)
     this.#certified = identity?.name
     if (identity !== undefined) this.#adopt(identity, undefined)
+  }
+
+  /** Call before the first request that another node relays. */
+  async useRelayed({ authorization }: RelayedCaller): Promise<void> {
+    this.#use(await this.#identify(authorization), authorization)
   }
 
   /** A later handshake begins a re-authentication (KIP-368). */

@@ -82,7 +82,7 @@ export function encodeResponse<N extends ApiName>(
   return writer.finish()
 }
 
-/** The client's half, for tests. */
+/** The client's half, for relays and tests. */
 export function encodeRequest<N extends ApiName>(
   { name, version, correlationId, clientId }: RequestHeader & { readonly name: N },
   request: Draft<RequestOf<N>>,
@@ -98,7 +98,7 @@ export function encodeRequest<N extends ApiName>(
   return writer.finish()
 }
 
-/** The client's half, for tests. `frame` follows the length. */
+/** The client's half, for relays and tests. `frame` follows the length. */
 export function decodeResponse<N extends ApiName>(name: N, version: number, frame: Buffer): ResponseOf<N> {
   return decoding(frame.subarray(4), (reader) => {
     if (hasResponseTags(name, version)) reader.tags()

@@ -247,6 +247,10 @@ function attachNode(
     kafkaAddress: () => kafkaAddress(context),
     takeInside: segmentServer.takeInside,
     takeFrontend: (connection) => (access ?? segmentServer).take(connection, { isFrontend: true }),
+    takeKafka(connection, caller) {
+      if (context.late.kafka === undefined) connection.destroy()
+      else context.late.kafka.takeRelayed(connection, caller)
+    },
     onUnloaded: () => readers.forgetGroups((log) => store.containerOf(log).failure?.code === 'moved'),
     disconnectClients: (reason) => admission.disconnectClients(reason),
     serveBroker: async (request, signal) => (await loadBroker()).serve(request, signal),

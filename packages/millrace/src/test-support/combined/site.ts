@@ -70,7 +70,9 @@ export class Site extends SimSite {
     super(world, name, { ...settings, listen, ...((hasArchive || hasBucket) && { archive }) }, isCluster)
     this.isCluster = isCluster
     this.#usersOf = usersOf
-    this.kafka = new Kafka(world.node(`${name}-client`).host, this.machines)
+    this.kafka = new Kafka(world.node(`${name}-client`).host, this.machines, {
+      isKafkaJs: Number(world.seed) % 3 === 1,
+    })
   }
 
   /** The text that each running node has given its logins. */

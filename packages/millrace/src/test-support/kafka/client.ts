@@ -32,7 +32,18 @@ export interface FetchOptions {
   readonly maxBytes?: number
 }
 
+/** The newest versions that KafkaJS has of the APIs that a cluster relays for it. */
+const KAFKAJS_VERSIONS: Partial<Record<ApiName, number>> = {
+  Metadata: 6,
+  Produce: 7,
+  Fetch: 11,
+  ListOffsets: 3,
+  DeleteRecords: 1,
+}
+
 export class KafkaClient {
+  /** Makes `request` use no newer versions than KafkaJS. */
+  isKafkaJs = false
   /** Resolves when the connection has closed. */
   readonly closed: Promise<void>
   readonly socket: Connection
@@ -67,9 +78,10 @@ export class KafkaClient {
   /** Sends at once, also behind other requests. Rejects with `NetworkError` if the connection closes first. */
   async request<N extends ApiName>(
     name: N,
-    version: number,
+    wanted: number,
     draft: Draft<RequestOf<N>>,
   ): Promise<ResponseOf<N>> {
+    const version = this.isKafkaJs ? Math.min(wanted, KAFKAJS_VERSIONS[name] ?? wanted) : wanted
     if (this.#failure !== undefined) throw this.#failure
     const frame = deferred<Buffer>()
     this.#waiting.set(this.send(name, version, draft), frame)

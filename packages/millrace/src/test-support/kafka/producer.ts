@@ -32,7 +32,7 @@ export class Producer {
     this.#world = parts.world
     this.#router = parts.router
     this.#history = parts.history
-    this.#options = options
+    this.#options = { ...options, isVersion2: options.isVersion2 && !parts.router.isKafkaJs }
     this.#coordinator = { key: options.transactionalId ?? '', keyType: 1 }
   }
 

@@ -32,13 +32,16 @@ export type Target = TopicPartition | { readonly key: string; readonly keyType: 
 export class Router {
   /** The last reason for a retry, for the message about a client that is stuck. */
   obstacle = 'none'
+  /** See `KafkaClient.isKafkaJs`. */
+  readonly isKafkaJs: boolean
   readonly #host: Host
   readonly #bootstrap: readonly string[]
   readonly #clients = new Map<string, Promise<KafkaClient>>()
   /** A client keeps using a broker until a request fails there. */
   readonly #brokers = new Map<string, string>()
 
-  constructor(host: Host, bootstrap: readonly string[]) {
+  constructor(host: Host, bootstrap: readonly string[], { isKafkaJs = false }: { isKafkaJs?: boolean } = {}) {
+    this.isKafkaJs = isKafkaJs
     this.#host = host
     this.#bootstrap = bootstrap
   }
@@ -99,6 +102,7 @@ export class Router {
     const timer = this.#host.clock.setTimer(REQUEST_MS, () => client?.close())
     try {
       client = await connecting
+      client.isKafkaJs = this.isKafkaJs
       return await use(client)
     } finally {
       timer.cancel()

@@ -537,7 +537,7 @@ class Scenario {
             client.fetch(where, from, { isCommitted, maxWaitMs: 5000 }),
           )
           for (const record of succeeded(fetched).records) consumer.add(record)
-          ;[next, end] = [fetched.next, fetched.highWatermark]
+          ;[next, end] = [fetched.next, Math.max(end, fetched.highWatermark)]
           router.obstacle = `a transaction is open in partition ${partition} at ${fetched.lastStableOffset}`
         }
         return consumer.view
@@ -585,7 +585,7 @@ class Scenario {
   }
 
   async #using<T>(name: string, use: (router: Router) => Promise<T>): Promise<T> {
-    const router = new Router(this.#anyHost(), this.#brokers)
+    const router = new Router(this.#anyHost(), this.#brokers, { isKafkaJs: this.#routers.size % 3 === 1 })
     this.#routers.set(router, name)
     try {
       return await use(router)

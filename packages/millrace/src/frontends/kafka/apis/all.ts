@@ -21,7 +21,10 @@ import { SCRAM_APIS } from './users/scram.ts'
 const FEATURES = Object.entries({ 'transaction.version': 2, 'share.version': 1 })
 
 export const HANDLERS: Handlers = {
-  ApiVersions: async () => apiVersions(),
+  async ApiVersions(_, { session, version }) {
+    session.namesSoftware ||= version >= 3
+    return apiVersions()
+  },
   SaslHandshake: async ({ mechanism }, { session, version }) => session.sasl().handshake(mechanism, version),
   SaslAuthenticate: ({ authBytes }, { session }) => session.sasl().authenticate(authBytes),
   ...METADATA_APIS,

@@ -19,7 +19,7 @@ import { LogError } from '../../../segment-store/log/durable-log.ts'
 import type { Broker } from '../../../broker/broker.ts'
 import { TruncatedError } from '../../../broker/partition/entries.ts'
 import type { View } from '../../../broker/partition/view.ts'
-import type { BrokerAddress, KafkaSettings } from '../../../broker/env.ts'
+import type { BrokerAddress, Changes, KafkaSettings } from '../../../broker/env.ts'
 import { Rights } from '../../../broker/rights.ts'
 import type { Charges, WideRequests } from './charges.ts'
 import type { FailedBatches } from './failed-batches.ts'
@@ -55,6 +55,10 @@ export interface Session {
   mute(ms: number): void
   scope: string
   caller: Caller
+  /** Whether the client has sent ApiVersions 3 or newer (KIP-511). KafkaJS never does. */
+  namesSoftware: boolean
+  /** Set only if another node relays this connection's requests. A Fetch then stops waiting when the next request arrives. */
+  readonly relayed: { hasNextRequest(): boolean; readonly nextRequest: Changes } | undefined
   readonly failedBatches: FailedBatches
 }
 

@@ -8,7 +8,6 @@
  */
 import { LruCache } from '../../../base/collections/lru.ts'
 import { BATCH_HEADER_BYTES, type BatchHeader, headerOf } from '../../../protocol/kafka/batch.ts'
-import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
 import { type PartitionState, SEQUENCES } from '../../../broker/partition/state.ts'
 
 const PARTITIONS_MAX = 1000
@@ -38,19 +37,19 @@ export class FailedBatches {
     this.#failures.set(key, { producerId, producerEpoch, lowest, latest })
   }
 
-  /** Throws NOT_LEADER_OR_FOLLOWER if the batch must wait for the retry of an earlier one. */
-  requireNoGap(key: string, batch: Buffer, state: PartitionState): void {
-    if (batch.length < BATCH_HEADER_BYTES) return
+  /** Whether the batch must wait for the retry of an earlier one. If not, that failure is forgotten. A relay has no `state`. */
+  hasGap(key: string, batch: Buffer, state?: PartitionState): boolean {
+    if (batch.length < BATCH_HEADER_BYTES) return false
     const header = headerOf(batch)
     const failure = this.#find(key, header)
-    if (failure === undefined) return
+    if (failure === undefined) return false
     const { producerId, baseSequence } = header
     // Retries begin with the producer's oldest batch. If that leaves a gap too, nothing will fill it, and the producer must learn so.
-    const mustWait = state.producers.has(producerId)
+    const mustWait = state?.producers.has(producerId)
       ? isAfter(baseSequence, failure.latest) && isAfter(baseSequence, state.nextSequence(header))
       : isAfter(baseSequence, failure.lowest)
-    if (mustWait) throw new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, 'An earlier batch has failed')
-    this.#failures.delete(key)
+    if (!mustWait) this.#failures.delete(key)
+    return mustWait
   }
 
   #find(key: string, { producerId, producerEpoch }: BatchHeader): Failure | undefined {

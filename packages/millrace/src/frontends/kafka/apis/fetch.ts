@@ -106,6 +106,7 @@ export const FETCH_APIS: Handlers = {
       isDone ||=
         bytes >= request.minBytes ||
         waitMs <= 0 ||
+        session.relayed?.hasNextRequest() === true ||
         fetches.some((fetch) => 'error' in fetch || isSwitchedAway(fetch.view!, fetch.topic))
       if (!isDone && !fetches.some((fetch) => hasNews(fetch, isCommitted)))
         await untilChanged(call, fetches, waitMs)
@@ -276,6 +277,7 @@ async function untilChanged(
     (resolve) => {
       const timer = broker.env.host.clock.setTimer(ms, () => resolve())
       ends.push(() => timer.cancel())
+      if (session.relayed !== undefined) ends.push(session.relayed.nextRequest.once(resolve))
       for (const { view } of fetches) ends.push(view!.partition.log.changes.once(resolve))
     },
     [session.signal, running?.signal],

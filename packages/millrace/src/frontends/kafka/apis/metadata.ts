@@ -9,8 +9,9 @@ import {
   type Topic,
   topicNameProblem,
 } from '../../../protocol/kafka/topics.ts'
-import { collision, isMoving, unknownTopic } from '../../../broker/env.ts'
+import { type BrokerAddress, collision, isMoving, unknownTopic } from '../../../broker/env.ts'
 import { noController } from '../../../broker/topics.ts'
+import { soleLeaderOf } from '../relay/relay.ts'
 import { clusterOperations, topicOperations } from './users/operations.ts'
 import type { Call, Handlers, Reply } from './call.ts'
 
@@ -57,8 +58,9 @@ export const METADATA_APIS: Handlers = {
       })
       return created ?? (await broker.topics.find(scope, name)) ?? Promise.reject(collision(name))
     }
+    const soleLeader = soleLeaderOf(call)
     const reply = (topic: Topic): TopicReply => ({
-      ...replyOf(call, topic),
+      ...replyOf(call, topic, soleLeader),
       topicAuthorizedOperations: request.includeTopicAuthorizedOperations
         ? topicOperations(call, topic.name)
         : undefined,
@@ -174,9 +176,11 @@ function clusterOf(
 }
 
 /** The store decides how many copies there are, so each partition has one replica. */
-function replyOf(call: Call, topic: Topic): TopicReply {
+function replyOf(call: Call, topic: Topic, soleLeader: BrokerAddress | undefined): TopicReply {
   const partitions = topic.partitions.map((_, partitionIndex) => {
-    const leaderId = call.ownerOf(call.broker.partitions.containerOf(topic, partitionIndex).id)?.id
+    const leaderId = (
+      soleLeader ?? call.ownerOf(call.broker.partitions.containerOf(topic, partitionIndex).id)
+    )?.id
     if (leaderId === undefined) return { partitionIndex, leaderId: -1, errorCode: Code.LEADER_NOT_AVAILABLE }
     return { partitionIndex, leaderId, replicaNodes: [leaderId], isrNodes: [leaderId] }
   })

@@ -92,8 +92,11 @@ async function append(
       const { log } = view.partition
       call.requireOnStream(topic, log.topic)
       partition = view.partition
-      if (session.failedBatches.size > 0)
-        session.failedBatches.requireNoGap(`${topic}/${index}`, batch, log.state)
+      if (
+        session.failedBatches.size > 0 &&
+        session.failedBatches.hasGap(`${topic}/${index}`, batch, log.state)
+      )
+        throw new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, 'An earlier batch has failed')
       const join = async ({ producerId, producerEpoch }: BatchHeader): Promise<number> => {
         const id = transactionalId!
         const producer = { scope, id, ...call.requireOnId(id, 'WRITE'), producerId, producerEpoch }

@@ -1,0 +1,173 @@
+import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { Code } from '../../../protocol/kafka/errors.ts'
+import { SimCluster } from '../../../test-support/cluster/sim-cluster.ts'
+import { range } from '../../../test-support/harness/values.ts'
+import { batchOf, recordsOf } from '../../../test-support/kafka/batches.ts'
+import { KafkaClient, succeeded } from '../../../test-support/kafka/client.ts'
+import { KAFKA_PORT as port } from '../../../test-support/kafka/router.ts'
+import { simulate } from '../../../testing/sim/simulate.ts'
+import type { World } from '../../../testing/sim/world.ts'
+
+const NODES = ['a', 'b', 'c']
+const PARTITIONS = range(0, 12)
+
+async function prepare(world: World, settings: ConstructorParameters<typeof SimCluster>[1] = {}) {
+  const cluster = new SimCluster(world, { containers: 6, ...settings })
+  for (const host of NODES) await cluster.start(host, { listen: { kafka: { address: { host, port } } } })
+  await world.sleep(5000)
+  const store = cluster.client('admin')
+  await store.stream('default/t').create({ partitions: PARTITIONS.length })
+  const connect = async (host: string, isKafkaJs = true): Promise<KafkaClient> =>
+    Object.assign(await KafkaClient.connect(world.node('client').host, { host, port }), { isKafkaJs })
+  const leadersAt = async (client: KafkaClient): Promise<string[]> => {
+    const { brokers, topics } = await client.request('Metadata', 12, { topics: [{ name: 't' }] })
+    return topics[0]!.partitions.map(
+      ({ leaderId }) => brokers.find(({ nodeId }) => nodeId === leaderId)!.host,
+    )
+  }
+  const [sole] = await leadersAt(await connect('a'))
+  const leaders = await leadersAt(await connect('a', false))
+  /** A partition of another node than the one that relays. */
+  const far = { topic: 't', partition: leaders.findIndex((leader) => leader !== sole) }
+  return { cluster, connect, leadersAt, leaders, far, sole: sole!, client: await connect(sole!) }
+}
+
+function scenario(
+  name: string,
+  play: (scene: Awaited<ReturnType<typeof prepare>>, world: World) => Promise<void>,
+): void {
+  test(`kafka relay: ${name}`, async () => {
+    await simulate(1, async (world) => play(await prepare(world), world))
+  })
+}
+
+function produceAll(value: string, acks = -1) {
+  const partitionData = PARTITIONS.map((index) => ({ index, records: batchOf([value]) }))
+  return { acks, timeoutMs: 30_000, topicData: [{ name: 't', partitionData }] }
+}
+
+/** The values of all partitions from the offset on. */
+async function fetchAll(client: KafkaClient, fetchOffset: number, maxWaitMs = 0): Promise<unknown[]> {
+  const partitions = PARTITIONS.map((partition) => ({ partition, fetchOffset, partitionMaxBytes: 1 << 20 }))
+  const { responses } = await client.request('Fetch', 11, {
+    maxWaitMs,
+    minBytes: 1,
+    topics: [{ topic: 't', partitions }],
+  })
+  strictEqual(responses[0]!.partitions.length, PARTITIONS.length)
+  return responses[0]!.partitions.flatMap((one) =>
+    recordsOf(succeeded(one), fetchOffset).records.map(({ value }) => value),
+  )
+}
+
+scenario('all nodes give KafkaJS one leader, and other clients the real ones', async (scene) => {
+  const { connect, leadersAt, leaders, sole, far } = scene
+  for (const host of NODES) deepStrictEqual(new Set(await leadersAt(await connect(host))), new Set([sole]))
+  deepStrictEqual(new Set(leaders), new Set(NODES))
+  const named = await connect(sole)
+  await named.request('ApiVersions', 3, {})
+  deepStrictEqual(await leadersAt(named), leaders)
+  strictEqual((await named.produce(far, ['x'])).errorCode, Code.NOT_LEADER_OR_FOLLOWER)
+})
+
+scenario(
+  'that node writes, reads and trims every partition, and keeps pipelined batches in order',
+  async ({ client, far }) => {
+    const values = range(0, 20).map(String)
+    const responses = await Promise.all(
+      values.map((value) => client.request('Produce', 7, produceAll(value))),
+    )
+    for (const [
+      nth,
+      {
+        responses: [topic],
+      },
+    ] of responses.entries())
+      deepStrictEqual(
+        topic!.partitionResponses.map(({ baseOffset }) => baseOffset),
+        PARTITIONS.map(() => nth),
+      )
+    for (const partition of PARTITIONS)
+      deepStrictEqual(await client.values({ topic: 't', partition }), values)
+    const partitions = [{ partitionIndex: far.partition, offset: 5 }]
+    await client.request('DeleteRecords', 1, { topics: [{ name: 't', partitions }], timeoutMs: 10_000 })
+    strictEqual(await client.offsetAt(far, -2), 5)
+    strictEqual(
+      (await client.produce({ topic: 't', partition: 99 }, ['x'])).errorCode,
+      Code.UNKNOWN_TOPIC_OR_PARTITION,
+    )
+  },
+)
+
+scenario('a Fetch waits until any leader has a record', async ({ client, connect, sole, far }, world) => {
+  const startMs = world.nowMs
+  deepStrictEqual(await fetchAll(client, 0, 2000), [])
+  ok(world.nowMs - startMs >= 2000)
+  const fetching = fetchAll(client, 0, 30_000)
+  await world.sleep(1000)
+  succeeded(await (await connect(sole)).produce(far, ['x']))
+  deepStrictEqual(await fetching, ['x'])
+  ok(world.nowMs - startMs < 5000)
+})
+
+scenario('a consumer gets no error while a leader dies', async ({ cluster, client, leaders, far }, world) => {
+  succeeded(await client.produce(far, ['x']))
+  cluster.kill(leaders[far.partition]!)
+  let fetches = 1
+  const startMs = world.nowMs
+  while ((await fetchAll(client, 0, 500)).length === 0) fetches++
+  ok(fetches > 1 && fetches <= (world.nowMs - startMs) / 100 + 1, `${fetches} fetches`)
+})
+
+scenario('a batch does not overtake one that has failed at the previous leader', async (scene, world) => {
+  const { cluster, client, leaders, far } = scene
+  const send = async (baseSequence: number): Promise<number> =>
+    (
+      await client.produce(
+        far,
+        batchOf([`${baseSequence}`], { producerId: 7, producerEpoch: 0, baseSequence }),
+      )
+    ).errorCode
+  await client.offsetAt(far, -1)
+  world.node(leaders[far.partition]!).pause()
+  const first = send(0)
+  await world.sleep(15_000)
+  deepStrictEqual(await Promise.all([first, send(1)]), [
+    Code.NOT_LEADER_OR_FOLLOWER,
+    Code.NOT_LEADER_OR_FOLLOWER,
+  ])
+  deepStrictEqual([await send(0), await send(1)], [Code.NONE, Code.NONE])
+  deepStrictEqual(await client.values(far), ['0', '1'])
+  cluster.kill(leaders[far.partition]!)
+})
+
+scenario(
+  'batches without acks are stored although their connection closes behind them',
+  async (scene, world) => {
+    const { client, connect, sole, far } = scene
+    for (const value of ['x', 'y', 'z']) client.send('Produce', 7, produceAll(value, 0))
+    client.socket.end()
+    await world.sleep(3000)
+    deepStrictEqual(await (await connect(sole)).values(far), ['x', 'y', 'z'])
+  },
+)
+
+scenario('a draining node stores nothing, and names another leader', async (scene, world) => {
+  const { cluster, client, connect, leadersAt, sole, far } = scene
+  const stopping = cluster.stop(sole)
+  await world.sleep(500)
+  strictEqual((await client.produce(far, ['refused'])).errorCode, Code.NOT_LEADER_OR_FOLLOWER)
+  strictEqual((await client.fetch(far, 0)).errorCode, Code.NOT_LEADER_OR_FOLLOWER)
+  const [next] = await leadersAt(client)
+  ok(next !== sole)
+  await stopping
+  deepStrictEqual(await (await connect(next!)).values(far), [])
+})
+
+test('kafka relay: a cluster that may have nodes of the previous version names the real leaders', async () => {
+  await simulate(1, async (world) => {
+    const { leadersAt, leaders, client } = await prepare(world, { cluster: { formatMax: 9 } })
+    deepStrictEqual(await leadersAt(client), leaders)
+  })
+})

@@ -1,0 +1,280 @@
+/**
+ * Lets KafkaJS see a cluster as one broker that leads every partition.
+ *
+ * KafkaJS retries a `send` only at the brokers that have not answered it. If a partition has moved to one that has, it drops those
+ * records and reports success. So Metadata names one leader for all partitions, and that node relays each request to the real leaders.
+ */
+import { pause } from '../../../base/concurrency/waiting.ts'
+import type { BrokerAddress, Cluster } from '../../../broker/env.ts'
+import { routingKeyHash } from '../../../protocol/hash.ts'
+import type { ApiName } from '../../../protocol/kafka/codec.ts'
+import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
+import { APIS } from '../../../protocol/kafka/gen/messages.ts'
+import { type Call, Pipelined, type Reply, type Session } from '../apis/call.ts'
+import { RESPONSE_BYTES } from '../apis/fetch.ts'
+import { Upstream } from './upstream.ts'
+
+/** The newest version that KafkaJS has. The few other clients that send it are served correctly too. */
+const KAFKAJS_METADATA_VERSION = 6
+/** Keeps a consumer from polling at full speed while a partition moves. */
+const MOVING_PAUSE_MS = 100
+
+type Struct = Record<string, unknown>
+/** The fields of a message's topics, a topic's name, its partitions, and a partition's index. */
+type Layout = readonly [topics: string, name: string, partitions: string, index: string]
+
+const USUAL: Layout = ['topics', 'name', 'partitions', 'partitionIndex']
+/** The APIs that clients send to a partition's leader. */
+const LAYOUTS: { readonly [N in ApiName]?: { readonly request: Layout; readonly response: Layout } } = {
+  Produce: {
+    request: ['topicData', 'name', 'partitionData', 'index'],
+    response: ['responses', 'name', 'partitionResponses', 'index'],
+  },
+  Fetch: {
+    request: ['topics', 'topic', 'partitions', 'partition'],
+    response: ['responses', 'topic', 'partitions', 'partitionIndex'],
+  },
+  ListOffsets: { request: USUAL, response: USUAL },
+  DeleteRecords: { request: USUAL, response: USUAL },
+}
+const NOT_LEADER = {
+  errorCode: Code.NOT_LEADER_OR_FOLLOWER,
+  baseOffset: -1,
+  highWatermark: -1,
+  lowWatermark: -1,
+}
+
+/** One partition of a request or a response. */
+interface Item {
+  readonly topic: string
+  readonly index: number
+  /** `topic/index`. */
+  readonly key: string
+  readonly fields: Struct
+}
+
+/** A request's partitions by their leader's node. Those under undefined are refused. */
+type Parts = ReadonlyMap<number | undefined, readonly Item[]>
+
+interface Answer {
+  readonly items: readonly Item[]
+  readonly throttleTimeMs: number
+}
+
+/** For Metadata: the broker that leads all partitions for this client, or undefined if the client gets the real leaders. */
+export function soleLeaderOf(call: Call): BrokerAddress | undefined {
+  const { session, version, clientId } = call
+  const cluster = version === KAFKAJS_METADATA_VERSION ? relayingCluster(session) : undefined
+  // By rendezvous hashing all nodes choose the same broker, and a client changes it only if it must.
+  const weightOf = ({ id }: BrokerAddress): number =>
+    routingKeyHash(`${id} ${session.caller.remoteAddress?.host} ${clientId}`)
+  const brokers = cluster?.brokers(session.listener, { onlyActive: true })
+  return brokers?.toSorted((one, other) => weightOf(one) - weightOf(other))[0]
+}
+
+/** A client does not say on each connection which leaders it was given. So this holds for all clients that are as old as KafkaJS. */
+export function mustRelay({ session, api, version }: Call): boolean {
+  return api in LAYOUTS && version < APIS[api].flexibleFrom && relayingCluster(session) !== undefined
+}
+
+function relayingCluster({ broker: { env }, namesSoftware, relayed }: Session): Cluster | undefined {
+  const isDirect = namesSoftware || relayed !== undefined || !env.store.format.allows('relays')
+  return isDirect ? undefined : env.cluster
+}
+
+/** Relays the requests of one connection. It has its own connection to each leader, so its batches stay in order. */
+export class Relay {
+  readonly #session: Session
+  readonly #upstreams = new Map<number, Upstream>()
+  /** By partition, the last batch that has no answer yet. */
+  readonly #inFlight = new Map<string, { readonly upstream: Upstream; readonly answer: Promise<Answer> }>()
+
+  constructor(session: Session) {
+    this.#session = session
+    session.signal.addEventListener('abort', () => this.#closeIfUnused())
+  }
+
+  /** The handler for the requests of `mustRelay`. */
+  readonly handle = async (
+    request: Struct,
+    call: Call,
+  ): Promise<Reply<ApiName> | Pipelined<Reply<ApiName>>> => {
+    const items = itemsOf(request, LAYOUTS[call.api]!.request)
+    const self = call.broker.env.cluster!.activeSelf()
+    // A draining node sends its clients away before it closes their connections.
+    const leaders =
+      self === undefined ? [] : await call.mapAll(items, async (item) => (await leaderOf(item, call)) ?? self)
+    const parts = Map.groupBy(items, (_, nth) => leaders[nth])
+    return call.api === 'Produce' ? this.#produce(request, call, parts) : this.#ask(request, call, parts)
+  }
+
+  async #produce(request: Struct, call: Call, parts: Parts): Promise<Pipelined<Reply<ApiName>>> {
+    const { failedBatches } = this.#session
+    // A batch must not overtake one that is still on its way to the previous leader.
+    for (const [node, items] of parts)
+      for (const { key } of items) {
+        const earlier = this.#inFlight.get(key)
+        if (earlier !== undefined && !(earlier.upstream.node === node && earlier.upstream.isUsable))
+          await earlier.answer
+      }
+    const noteFailures = (items: readonly Item[], answer: Answer): Answer => {
+      const moved = new Set(answer.items.filter(hasMoved).map(({ key }) => key))
+      for (const item of items) if (moved.has(item.key)) failedBatches.add(item.key, batchOf(item))
+      return answer
+    }
+    const refuse = (items: readonly Item[]): Answer => noteFailures(items, refusalOf(items, call))
+    const send = (node: number, items: readonly Item[]): Promise<Answer> => {
+      const upstream = this.#upstreamTo(node)
+      // The leaders always respond, so that this node learns of a failure.
+      const asked = request['acks'] === 0 ? { ...request, acks: 1 } : request
+      const answer = exchange(upstream, asked, items, call).then((got) => {
+        for (const { key } of items) if (this.#inFlight.get(key) === sent) this.#inFlight.delete(key)
+        this.#closeIfUnused()
+        return noteFailures(items, got)
+      })
+      const sent = { upstream, answer }
+      for (const { key } of items) this.#inFlight.set(key, sent)
+      return answer
+    }
+    const answers = [...parts].flatMap(([node, items]) => {
+      if (node === undefined) return [Promise.resolve(refuse(items))]
+      const byGap = Map.groupBy(
+        items,
+        (item) => failedBatches.size > 0 && failedBatches.hasGap(item.key, batchOf(item)),
+      )
+      return Array.from(byGap, ([hasGap, some]) =>
+        hasGap ? Promise.resolve(refuse(some)) : send(node, some),
+      )
+    })
+    const respond = (got: readonly Answer[]): Reply<ApiName> | undefined => {
+      if (request['acks'] !== 0) return responseOf(got, call)
+      const failed = got.flatMap(({ items }) => items).find(({ fields }) => fields['errorCode'] !== Code.NONE)
+      if (failed === undefined) return undefined
+      // A closed connection is the only way to tell such a producer.
+      throw new KafkaError(failed.fields['errorCode'] as Code, `A write to ${failed.key} has failed`)
+    }
+    return new Pipelined(Promise.all(answers).then(respond))
+  }
+
+  async #ask(request: Struct, call: Call, parts: Parts): Promise<Reply<ApiName>> {
+    const { session, api } = call
+    session.signal.throwIfAborted()
+    call.charges.park()
+    const asked = api === 'Fetch' ? { ...request, maxBytes: shareOf(request, session, parts.size) } : request
+    const waiting = new Set<Upstream>()
+    const answers = await Promise.all(
+      Array.from(parts, async ([node, items]) => {
+        if (node === undefined) return refusalOf(items, call)
+        const upstream = this.#upstreamTo(node)
+        waiting.add(upstream)
+        const answer = await exchange(upstream, asked, items, call)
+        waiting.delete(upstream)
+        // A Fetch ends when its first leader has answered.
+        if (api === 'Fetch') for (const other of waiting) if (waiting.delete(other)) other.endWait()
+        return answer
+      }),
+    )
+    if (api === 'Fetch' && !parts.has(undefined)) await hideMoves(answers, session)
+    return responseOf(answers, call)
+  }
+
+  #upstreamTo(node: number): Upstream {
+    const known = this.#upstreams.get(node)
+    if (known?.isUsable === true) return known
+    for (const [other, upstream] of this.#upstreams)
+      if (!upstream.isUsable && this.#upstreams.delete(other)) upstream.closeWhenIdle()
+    const upstream = new Upstream(this.#session, node)
+    this.#upstreams.set(node, upstream)
+    return upstream
+  }
+
+  /** A producer without acks may close its connection behind its last batch. */
+  #closeIfUnused(): void {
+    if (!this.#session.signal.aborted || this.#inFlight.size > 0) return
+    for (const upstream of this.#upstreams.values()) upstream.close()
+    this.#upstreams.clear()
+  }
+}
+
+/** Undefined for an unknown partition. Any node can answer with the right error for that. */
+async function leaderOf({ topic, index }: Item, { broker, scope }: Call): Promise<number | undefined> {
+  const found = await broker.topics.findPromptly(scope, topic, index).catch(() => undefined)
+  if (found?.partitions[index] === undefined) return undefined
+  return broker.env.cluster!.nodeOf(broker.partitions.containerOf(found, index).id)
+}
+
+/** Never rejects. A lost connection is answered like a moved partition, so the client tries again. */
+async function exchange(
+  upstream: Upstream,
+  request: Struct,
+  items: readonly Item[],
+  call: Call,
+): Promise<Answer> {
+  const layouts = LAYOUTS[call.api]!
+  const response = await upstream
+    .request(call, { ...request, ...structOf(items, layouts.request) })
+    .catch(() => undefined)
+  if (response === undefined) return refusalOf(items, call)
+  return { items: itemsOf(response, layouts.response), throttleTimeMs: response['throttleTimeMs'] as number }
+}
+
+/** Each leader's share of the bytes of a Fetch. */
+function shareOf({ maxBytes }: Struct, { flow }: Session, leaders: number): number {
+  const allowed = flow.hasCapacity('reply') ? RESPONSE_BYTES.max : RESPONSE_BYTES.short
+  return Math.ceil(Math.min(maxBytes as number, allowed) / leaders)
+}
+
+function batchOf({ fields }: Item): Buffer {
+  return (fields['records'] as Buffer | null | undefined) ?? Buffer.alloc(0)
+}
+
+function hasMoved({ fields }: Item): boolean {
+  return fields['errorCode'] === Code.NOT_LEADER_OR_FOLLOWER
+}
+
+function responseOf(answers: readonly Answer[], { api }: Call): Reply<ApiName> {
+  const throttleTimeMs = Math.max(0, ...answers.map((answer) => answer.throttleTimeMs))
+  return {
+    throttleTimeMs,
+    ...structOf(
+      answers.flatMap(({ items }) => items),
+      LAYOUTS[api]!.response,
+    ),
+  }
+}
+
+/** The next Fetch finds the new leader anyway. After an error, KafkaJS would first rebalance its group. */
+async function hideMoves(answers: readonly Answer[], { broker, signal }: Session): Promise<void> {
+  const all = answers.flatMap(({ items }) => items)
+  const moved = all.filter(hasMoved)
+  for (const { fields } of moved) fields['errorCode'] = Code.NONE
+  if (moved.length > 0 && all.every((item) => batchOf(item).length === 0))
+    await pause(broker.env.host.clock, MOVING_PAUSE_MS, signal)
+}
+
+function refusalOf(items: readonly Item[], { api }: Call): Answer {
+  const [, , , index] = LAYOUTS[api]!.response
+  return {
+    throttleTimeMs: 0,
+    items: items.map((item) => ({ ...item, fields: { ...NOT_LEADER, [index]: item.index } })),
+  }
+}
+
+function itemsOf(message: Struct, layout: Layout): Item[] {
+  return (message[layout[0]] as Struct[]).flatMap((one) =>
+    (one[layout[2]] as Struct[]).map((fields) => {
+      const [topic, index] = [one[layout[1]] as string, fields[layout[3]] as number]
+      return { topic, index, key: `${topic}/${index}`, fields }
+    }),
+  )
+}
+
+function structOf(items: readonly Item[], [topics, name, partitions]: Layout): Struct {
+  const byTopic = Map.groupBy(items, ({ topic }) => topic)
+  return {
+    [topics]: Array.from(byTopic, ([topic, own]) => ({
+      [name]: topic,
+      [partitions]: own.map(({ fields }) => fields),
+    })),
+  }
+}
