@@ -26,7 +26,7 @@ export interface ChildEvent {
 }
 
 const LINES_KEPT = 60
-const STOP_MS_MAX = 30_000
+const STOP_MS_MAX = 60_000
 const running = new Set<ChildProcess>()
 
 process.once('exit', () => {

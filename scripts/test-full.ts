@@ -101,6 +101,15 @@ const PARTS: Readonly<Record<string, Part>> = {
       ['interop/cluster/run-pauses.ts', 'bookkeeper'],
     ],
   },
+  routine: {
+    about:
+      'grants, certificates, backups and restarts on three nodes, under five clients with their defaults',
+    peers: ['pravega-java', 'pravega-server', 'kafka-java', 'kafka-python', 'minio', 'postgresql'],
+    steps: [
+      ['interop/routine/run.ts', 'postgres-minio'],
+      ['interop/routine/run.ts', 'bookkeeper'],
+    ],
+  },
   recovery: {
     about:
       'backups of a server and a cluster under load and kill -9, restores on new storage, and verify after damage',

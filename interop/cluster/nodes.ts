@@ -6,6 +6,7 @@ import { connectController } from '../../packages/millrace/src/client/wire/contr
 import { containerOf } from '../../packages/millrace/src/protocol/hash.ts'
 import { segmentNameOfId } from '../../packages/millrace/src/protocol/names.ts'
 import type { BookKeeperServers } from '../bookkeeper/servers.ts'
+import type { S3Server } from '../object-stores/servers.ts'
 import { Postgres } from '../postgres/server.ts'
 import { freePorts, ServerProcess } from '../server.ts'
 
@@ -207,6 +208,7 @@ export interface Storage extends AsyncDisposable {
   readonly bookies: readonly { kill(): Promise<void>; restart(): Promise<void> }[]
   readonly bookKeeper: BookKeeperServers | undefined
   readonly database: Postgres | undefined
+  readonly minio: S3Server | undefined
   /** The settings of a new cluster. The directory must have a unique name. `archive` replaces the default one. */
   settingsFor(directory: string, archive?: string): Pick<ClusterOptions, 'args' | 'env'>
 }
@@ -225,6 +227,7 @@ export async function startStorage(kind: StorageKind, host = '127.0.0.1'): Promi
     : undefined
   return {
     database,
+    minio,
     bookies: servers?.bookies ?? [],
     bookKeeper: servers,
     settingsFor(directory, archive) {

@@ -153,6 +153,12 @@ export class Postgres implements AsyncDisposable {
     return (await this.run('psql', [this.url, '-XAtq', '-c', statements])).trim()
   }
 
+  /** A fast shutdown, as in `pg_ctl restart`. */
+  async stop(): Promise<void> {
+    this.#child?.signal('SIGINT')
+    await this.#child?.ended
+  }
+
   /** Kills all processes of the server with SIGKILL. */
   async crash(): Promise<void> {
     this.#signalAll('SIGKILL')

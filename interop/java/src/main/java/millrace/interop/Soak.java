@@ -1,5 +1,9 @@
 package millrace.interop;
 
+import static millrace.interop.Workloads.did;
+import static millrace.interop.Workloads.event;
+import static millrace.interop.Workloads.start;
+
 import io.pravega.client.ClientConfig;
 import io.pravega.client.EventStreamClientFactory;
 import io.pravega.client.admin.ReaderGroupManager;
@@ -13,7 +17,6 @@ import io.pravega.shared.security.auth.DefaultCredentials;
 import java.net.URI;
 import java.util.ArrayDeque;
 import java.util.concurrent.Future;
-import java.util.concurrent.locks.LockSupport;
 
 /** {@code Soak CONTROLLER CA USER PASSWORD}: Pravega's workloads in the soak. {@code soak/client.ts} describes the output. */
 public final class Soak {
@@ -64,32 +67,5 @@ public final class Soak {
                 }
             }
         }
-    }
-
-    private interface Workload {
-        /** The id differs for each start. */
-        void run(String name, String id) throws Exception;
-    }
-
-    private static void start(String name, Workload workload) {
-        new Thread(() -> {
-            while (true) {
-                try {
-                    workload.run(name, name + "-" + Long.toString(System.currentTimeMillis(), 36));
-                } catch (Exception e) {
-                    e.printStackTrace();
-                    System.out.println("failed " + name + " " + e.toString().replaceAll("\\s", " "));
-                }
-                LockSupport.parkNanos(5_000_000_000L);
-            }
-        }).start();
-    }
-
-    private static String event(String key, long number) {
-        return "\"" + key + " " + number + " " + System.currentTimeMillis() + " " + "x".repeat(300) + "\"";
-    }
-
-    private static void did(String name, String event) {
-        System.out.println("did " + name + " " + System.currentTimeMillis() + " " + event.replace("\"", ""));
     }
 }

@@ -1,5 +1,9 @@
 package millrace.interop;
 
+import static millrace.interop.Workloads.did;
+import static millrace.interop.Workloads.event;
+import static millrace.interop.Workloads.start;
+
 import java.time.Duration;
 import java.util.ArrayDeque;
 import java.util.Collection;
@@ -8,7 +12,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
-import java.util.concurrent.locks.LockSupport;
 import java.util.function.Supplier;
 import java.util.stream.IntStream;
 import org.apache.kafka.clients.admin.Admin;
@@ -193,32 +196,5 @@ public final class Soak {
         Map<String, Object> all = new HashMap<>(COMMON);
         all.putAll(settings);
         return all;
-    }
-
-    private interface Workload {
-        /** The id differs for each start. */
-        void run(String name, String id) throws Exception;
-    }
-
-    private static void start(String name, Workload workload) {
-        new Thread(() -> {
-            while (true) {
-                try {
-                    workload.run(name, name + "-" + Long.toString(System.currentTimeMillis(), 36));
-                } catch (Exception e) {
-                    e.printStackTrace();
-                    System.out.println("failed " + name + " " + e.toString().replaceAll("\\s", " "));
-                }
-                LockSupport.parkNanos(5_000_000_000L);
-            }
-        }).start();
-    }
-
-    private static String event(String key, long number) {
-        return "\"" + key + " " + number + " " + System.currentTimeMillis() + " " + "x".repeat(300) + "\"";
-    }
-
-    private static void did(String name, String event) {
-        System.out.println("did " + name + " " + System.currentTimeMillis() + " " + event.replace("\"", ""));
     }
 }
