@@ -290,6 +290,7 @@ const PARTS: Readonly<Record<string, Part>> = {
     steps: [
       ['interop/object-stores/s3.ts'],
       ['interop/object-stores/s3-setups.ts'],
+      ['interop/object-stores/proxied-requests.ts'],
       ['interop/object-stores/hdfs.ts'],
       ['interop/object-stores/postgres.ts'],
       ['interop/object-stores/rights.ts'],

@@ -1,9 +1,7 @@
 /** `node interop/object-stores/s3-setups.ts`: MinIO over TLS with KMS behind Tinyproxy, and SeaweedFS. */
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { randomBytes, randomUUID } from 'node:crypto'
-import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { createConnection } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
@@ -16,11 +14,11 @@ import {
   objectStoreSuite,
 } from '../../packages/millrace/src/test-support/acceptance/object-store-suite.ts'
 import { millrace } from '../../packages/millrace/src/test-support/harness/command-line.ts'
-import { Child, endOnSignals } from '../child.ts'
+import { endOnSignals } from '../child.ts'
 import { Cluster } from '../cluster/nodes.ts'
 import { freePorts, withDirectory } from '../server.ts'
 import { eventually } from '../suite.ts'
-import { mc, needTinyproxy, startMinio, startSeaweedFs } from './servers.ts'
+import { mc, startMinio, startSeaweedFs, startTinyproxy } from './servers.ts'
 
 type Env = Readonly<Record<string, string>>
 
@@ -38,7 +36,7 @@ const minio = await startMinio({
 })
 const seaweed = await startSeaweedFs()
 const [proxyPort] = await freePorts(1)
-let proxy = await startProxy()
+let proxy = await startTinyproxy(files, proxyPort!)
 after(async () => {
   await Promise.all([minio[Symbol.asyncDispose](), seaweed[Symbol.asyncDispose](), proxy.kill()])
   rmSync(files, { recursive: true })
@@ -70,19 +68,6 @@ async function issueCredentials(user: string): Promise<string> {
   await mc(minio, 'admin', 'user', 'add', 'minio', user, `${user}-secret`)
   await mc(minio, 'admin', 'policy', 'attach', 'minio', 'kms-only', '--user', user)
   return write('credentials', `[default]\naws_access_key_id=${user}\naws_secret_access_key=${user}-secret\n`)
-}
-
-async function startProxy(): Promise<Child> {
-  const config = write(
-    'proxy',
-    `Port ${proxyPort}\nListen 127.0.0.1\nMaxClients 500\nTimeout 600\nLogLevel Error\nBasicAuth ada secret\n`,
-  )
-  const child = new Child({ name: 'Tinyproxy', command: await needTinyproxy(), args: ['-d', '-c', config] })
-  await child.untilReady(
-    () => once(createConnection(proxyPort!, '127.0.0.1').end().resume(), 'close').then(Boolean, () => false),
-    60_000,
-  )
-  return child
 }
 
 async function withStore(env: Env, scenario: (store: ObjectStore) => Promise<unknown>): Promise<void> {
@@ -200,7 +185,7 @@ test('s3: a data directory remembers its encryption for later starts and command
 test('s3: a cluster loses nothing while its credentials rotate, and the proxy and MinIO restart', () =>
   checkCluster(COMPANY, KMS, [
     () => mc(minio, 'admin', 'user', 'remove', 'minio', 'first').then(() => issueCredentials('second')),
-    () => proxy.kill().then(async () => (proxy = await startProxy())),
+    () => proxy.kill().then(async () => (proxy = await startTinyproxy(files, proxyPort!))),
     () => minio.restart(),
   ]))
 

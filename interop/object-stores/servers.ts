@@ -1,7 +1,9 @@
 /** Installs and runs real S3 servers: MinIO, SeaweedFS, and rclone's, which ignores conditional writes. */
 import { execFile } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { createConnection } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
@@ -200,4 +202,21 @@ async function start(
     },
     [Symbol.asyncDispose]: dispose,
   }
+}
+
+/** Its login is `ada:secret`. `settings` are further lines of its configuration, which is written to `directory`. */
+export async function startTinyproxy(
+  directory: string,
+  port: number,
+  settings: readonly string[] = [],
+): Promise<Child> {
+  const config = join(directory, 'proxy')
+  const common = `Port ${port}\nListen 127.0.0.1\nMaxClients 500\nTimeout 600\nLogLevel Error\nBasicAuth ada secret`
+  writeFileSync(config, [common, ...settings, ''].join('\n'))
+  const child = new Child({ name: 'Tinyproxy', command: await needTinyproxy(), args: ['-d', '-c', config] })
+  await child.untilReady(
+    () => once(createConnection(port, '127.0.0.1').end().resume(), 'close').then(Boolean, () => false),
+    60_000,
+  )
+  return child
 }

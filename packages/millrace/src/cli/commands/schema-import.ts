@@ -2,6 +2,7 @@
 import { readFile } from 'node:fs/promises'
 import type { Command } from 'commander'
 import { mapInParallel } from '../../base/concurrency/queues.ts'
+import { JsonClient } from '../../base/node/fetch-json.ts'
 import type { SchemaVersion } from '../../protocol/admin/schemas.ts'
 import {
   type CompatibilityLevel,
@@ -48,7 +49,10 @@ export function addImportVerb(noun: Command, terminal: Terminal): void {
     .option('--login-file <file>', 'a file that contains USER:PASSWORD for that registry')
     .action(async (scope: string, url: string, options: VerbOptions & { readonly loginFile?: string }) => {
       const login = options.loginFile && (await readFile(options.loginFile, 'utf8')).trim()
-      const registry = await readRegistry(clientOf(url, login))
+      const client = await JsonClient.open().catch((cause: Error) => {
+        throw new CommandError(Exit.usage, cause.message, { cause })
+      })
+      const registry = await readRegistry(getterOf(client, url, login)).finally(() => client.close())
       const refused = await withController(options, (controller) => importInto(controller, scope, registry))
       const imported = registry.versions.length - refused.length
       const lines = [
@@ -64,7 +68,7 @@ export function addImportVerb(noun: Command, terminal: Terminal): void {
     })
 }
 
-function clientOf(base: string, login: string | undefined): Get {
+function getterOf(client: JsonClient, base: string, login: string | undefined): Get {
   if (!/^https?:\/\/[^@]+$/.test(base) || !URL.canParse(base))
     throw new CommandError(
       Exit.usage,
@@ -74,15 +78,10 @@ function clientOf(base: string, login: string | undefined): Get {
   return async <T>(path: string, ifAbsent?: T) => {
     const url = base.replace(/\/$/, '') + path
     try {
-      const response = await fetch(url, { headers, signal: AbortSignal.timeout(REQUEST_MS_MAX) })
-      const text = await response.text()
-      if (response.status === 404 && ifAbsent !== undefined) return ifAbsent
-      if (!response.ok) throw new Error(`the status is ${response.status}`)
-      return JSON.parse(text) as T
+      return (await client.get(url, { headers, ifAbsent, signal: AbortSignal.timeout(REQUEST_MS_MAX) })) as T
     } catch (error) {
-      const { message } = ((error as Error).cause ?? error) as Error
       const advice = 'Nothing was imported. Check the URL and --login-file'
-      throw new CommandError(Exit.failed, `Cannot read ${url}: ${message}. ${advice}`, { cause: error })
+      throw new CommandError(Exit.failed, `${(error as Error).message}. ${advice}`, { cause: error })
     }
   }
 }
