@@ -121,7 +121,7 @@ persistence:
   # A claim to use instead of a new one, such as that of a restored snapshot.
   existingClaim: ""
 
-# The server's --memory. The pod gets three times as much and 256 MiB more, unless `resources` has another amount.
+# The server's --memory. The pod gets five times as much and 256 MiB more, unless `resources` has another amount.
 memory: 256MiB
 # A server uses one core.
 resources:

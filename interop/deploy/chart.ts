@@ -114,7 +114,7 @@ export const CHART_CASES: Readonly<Record<string, () => Promise<void>>> = {
   },
   'chart: a pod gets the memory that its server needs, and may use an existing claim': async () => {
     const { objects, pod } = await render('memory=2GiB,persistence.existingClaim=restored')
-    const memory = '6400Mi'
+    const memory = '10496Mi'
     deepStrictEqual(pod.containers[0]!.resources, { requests: { cpu: 1, memory }, limits: { memory } })
     deepStrictEqual(pod.volumes?.[0], { name: 'data', persistentVolumeClaim: { claimName: 'restored' } })
     ok(!('volumeClaimTemplates' in objects['StatefulSet/millrace']!.spec))

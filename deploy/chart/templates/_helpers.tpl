@@ -104,7 +104,7 @@ $token${{ b64enc $digest | replace "+" "-" | replace "/" "_" | trimSuffix "=" }}
 {{/* The values' resources, with a request and a limit for memory where they have none. */}}
 {{- define "millrace.resources" -}}
 {{- $given := .Values.resources | default dict | deepCopy -}}
-{{- $needed := printf "%dMi" (include "millrace.memoryMiB" . | mul 3 | add 256) -}}
+{{- $needed := printf "%dMi" (include "millrace.memoryMiB" . | mul 5 | add 256) -}}
 {{- $memory := coalesce ($given.limits).memory ($given.requests).memory $needed -}}
 {{ merge $given (dict "requests" (dict "memory" $memory) "limits" (dict "memory" $memory)) | toJson }}
 {{- end -}}

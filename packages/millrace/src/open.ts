@@ -33,7 +33,7 @@ export interface OpenOptions {
   /** With an archive, the most bytes that the local log should take: at least 64 MiB. Default: half of the available space. */
   readonly localBytesMax?: number | undefined
   /**
-   * Memory budget in bytes for the cache, in-flight appends and responses. The default is 64 MiB. It applies only while
+   * Memory budget in bytes that sizes the caches and buffers, also those of queues. The default is 64 MiB. It applies only while
    * this process owns the directory, and does not cover stream metadata, which can take up to half of the JavaScript
    * heap.
    */

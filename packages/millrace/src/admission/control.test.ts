@@ -1,10 +1,12 @@
 /** The promises of the threat model in SECURITY.md, for any listener. */
 import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import type { Clock } from '../base/host.ts'
 import { nodeClock } from '../base/node/clock.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import type { World } from '../testing/sim/world.ts'
+import { BATCH_BYTES_MAX } from '../broker/partition/limits.ts'
 import { type Budget, budgetOf, POOLS, totalBytesOf } from './budget.ts'
 import { AdmissionControl, AUTHENTICATION_MS } from './control.ts'
 import { ANONYMOUS, EVERYONE, type Flow } from './flow.ts'
@@ -73,8 +75,34 @@ test('budget: every limit follows from the memory setting', () => {
     [128, 64, 64, 32, 256],
   )
   strictEqual(budget.connections, 8192)
-  strictEqual(totalBytesOf(budget) / MIB, 832)
+  strictEqual(totalBytesOf(budget) / MIB, 832 + 288 + 64 + 32)
   deepStrictEqual([budgetOf(1).session / MIB, budgetOf(1).inFlight / MIB], [64, 4])
+})
+
+test("budget: the broker's limits shrink to one batch, and those on the heap stop growing", () => {
+  const limitsAt = (mib: number): number[] => {
+    const { broker, validator, site } = budgetOf(mib * MIB)
+    return [...Object.values({ ...broker }), validator, site]
+  }
+  deepStrictEqual(new Set(limitsAt(16)), new Set([BATCH_BYTES_MAX]))
+  deepStrictEqual(
+    limitsAt(1024),
+    limitsAt(256).map((bytes) => 4 * bytes),
+  )
+  const { broker, validator } = budgetOf(64 * 1024 * MIB)
+  ok(broker.markers + broker.topics + broker.subscriptions + broker.jobs + validator < 1024 * MIB)
+})
+
+test("budget: the guide's formula for RAM covers the total, and the chart uses that formula", () => {
+  const read = (path: string): string => readFileSync(new URL(`../../../../${path}`, import.meta.url), 'utf8')
+  const [, times, plus] = /^RAM = (\d+) × --memory .* (\d+) MiB$/m.exec(read('docs/guide/sizing.md'))!
+  for (const mib of [16, 32, 64, 256, 1024, 65_536]) {
+    const budget = budgetOf(mib * MIB)
+    const totalMib = (totalBytesOf(budget) + budget.compaction) / MIB
+    const formulaMib = Number(times) * mib + Number(plus)
+    ok(totalMib <= formulaMib && totalMib > formulaMib / 2, `${totalMib} MiB at ${mib} MiB`)
+  }
+  ok(read('deploy/chart/templates/_helpers.tpl').includes(`| mul ${times} | add ${plus})`))
 })
 
 test('connections: an anonymous one is closed at the deadline, and an authenticated one stays', () =>

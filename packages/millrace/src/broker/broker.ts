@@ -45,7 +45,6 @@ import {
 
 export { groupResource } from './groups/names.ts'
 
-const MARKERS_BYTES_MAX = 32 * 1024 * 1024
 const TICK_MS = 1000
 /** Kafka's `log.cleaner.backoff.ms`. */
 const CLEAN_MS = 15_000
@@ -154,9 +153,9 @@ export class Broker {
     this.topics = this.partitions.topics
     const parts = { host, time: store.time, topics: this.topics, era: () => store.storedEra }
     this.groups = new Shards(env, 'groups', (shard) => new GroupCoordinator(shard, parts))
-    this.subscriptions = new Subscriptions(this.topics, host.clock)
+    this.subscriptions = new Subscriptions(this.topics, host.clock, env.budget.subscriptions)
     const send = this.#sendMarker.bind(this)
-    const markers = new ByteBudget({ bytesMax: MARKERS_BYTES_MAX })
+    const markers = new ByteBudget({ bytesMax: env.budget.markers })
     this.transactions = new Shards(
       env,
       'transactions',

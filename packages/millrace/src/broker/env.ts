@@ -1,5 +1,6 @@
 /** What a broker needs from its server, and the helpers that all its parts share. */
 import type { RelayedCaller } from '../access/caller.ts'
+import type { BrokerBudget } from '../admission/budget.ts'
 import type { Tenants } from '../admission/tenants.ts'
 import type { Address, Clock, Connection, Host } from '../base/host.ts'
 import { untilAborted, withDeadline } from '../base/concurrency/waiting.ts'
@@ -37,6 +38,7 @@ export interface BrokerEnv {
   readonly cluster: Cluster | undefined
   /** Kafka's `transaction.max.timeout.ms`. */
   readonly transactionMsMax: number
+  readonly budget: BrokerBudget
   /** The memory for the keys of a compaction. One partition is compacted at a time. */
   readonly compactionBytes: number
   /** Whether Kafka's clients can reach this server. */

@@ -14,7 +14,6 @@ import { isGone, isMoving, type BrokerEnv } from './env.ts'
 
 /** A change that was made through another node or protocol takes effect within this time. */
 export const FRESH_MS = 1000
-const CACHE_BYTES = 32 * 1024 * 1024
 /** Bounds how old the cache is when the controller fails. */
 export const REFRESH_MS = 5000
 /** Twice the clients' `metadata.max.age.ms`. */
@@ -42,7 +41,7 @@ interface Creator {
 export class Topics {
   readonly #env: BrokerEnv
   readonly #onLearned: (topic: Topic) => void
-  readonly #byName = new HeapCache<Cached>(CACHE_BYTES)
+  readonly #byName: HeapCache<Cached>
   /** By scope: the call to the controller that is about to begin. */
   readonly #describing = new Map<string, { names: Set<string>; found: Promise<Map<string, Topic>> }>()
   /** The calls of `current` that have not ended, with their scopes. */
@@ -51,6 +50,7 @@ export class Topics {
 
   constructor(env: BrokerEnv, onLearned: (topic: Topic) => void) {
     this.#env = env
+    this.#byName = new HeapCache(env.budget.topics)
     this.#onLearned = onLearned
   }
 

@@ -189,7 +189,13 @@ test("controller: a mirror's cancelled call does not cancel the opening of a par
     committedOffsets: async () => [],
   }
   const { service, topics } = openController(fake, fake.connect(), {
-    sites: { storeId: 'eu', era: () => 0, transport: 'local', topics: async () => broker as MirroredTopics },
+    sites: {
+      storeId: 'eu',
+      era: () => 0,
+      transport: 'local',
+      siteBytes: 1,
+      topics: async () => broker as MirroredTopics,
+    },
   })
   await service.createScope({ scope: 'shop' })
   await service.createStream(streamConfig('shop/orders'))

@@ -22,6 +22,7 @@ import {
 } from '../protocol/controller/service.ts'
 import type { RetentionPolicy } from '../protocol/controller/messages.ts'
 import type { HeldRange, TopicCall, TopicLeaders } from '../protocol/kafka/topics.ts'
+import { EVENT_BYTES_MAX } from '../protocol/limits.ts'
 import type { StreamName } from '../protocol/names.ts'
 import type { MirrorStatus } from '../protocol/admin/mirrors.ts'
 import type { ScopeUsage } from '../protocol/admin/tenants.ts'
@@ -743,6 +744,7 @@ function assemble(
       storeId: '',
       era: () => 0,
       transport: 'grpc',
+      siteBytes: EVENT_BYTES_MAX,
       topics: () => Promise.reject(new Error('There is no broker')),
     }),
     ...shared,

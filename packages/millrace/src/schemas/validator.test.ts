@@ -24,7 +24,7 @@ function withValidator(scenario: (validator: Validator) => Promise<void>): () =>
   const getStreamSchemas = async () => ({ tag: '1', versions: [VERSION] })
   return async () =>
     void (await simulate(1, (world) =>
-      scenario(createValidator(world.node('server').host, { getStreamSchemas })),
+      scenario(createValidator(world.node('server').host, { getStreamSchemas }, 64 * 2 ** 20)),
     ))
 }
 

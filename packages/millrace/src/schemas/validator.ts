@@ -30,7 +30,6 @@ const HEAD_BYTES = EVENT_HEADER_BYTES + 17
 /** Older versions are still used, while they are loaded again in the background. */
 const FRESH_MS = 2000
 const USABLE_MS = 6000
-const CACHE_BYTES = 64 * 1024 * 1024
 const ID_HEADER = Buffer.from(SCHEMA_ID_HEADER)
 const REASON_LENGTH_MAX = 1000
 
@@ -82,9 +81,10 @@ function endsProperly(header: Buffer, { schemaType }: UsableVersion): boolean {
 export function createValidator(
   host: Pick<Host, 'clock' | 'processes'>,
   registry: Pick<RegistryService, 'getStreamSchemas'>,
+  cacheBytes: number,
 ): Validator {
   const { clock } = host
-  const cache = new LruCache<string, Versions>(CACHE_BYTES)
+  const cache = new LruCache<string, Versions>(cacheBytes, { keepsLarge: true })
   const loading = new Map<string, { readonly runs: CoalescedRuns<Versions>; callers: number }>()
 
   /** The result includes every change that was made before this call. */
@@ -96,7 +96,7 @@ export function createValidator(
       const versions = known?.tag === found.tag ? known : new Versions(found)
       versions.loadedMs = clock.monotonicMs()
       const bytes = 1024 + heapBytesOf(found)
-      if (versions !== known) cache.set(stream, versions, Math.min(bytes, CACHE_BYTES / 2))
+      if (versions !== known) cache.set(stream, versions, bytes)
       return versions
     }
     const entry = loading.get(stream) ?? { runs: new CoalescedRuns(work), callers: 0 }

@@ -85,6 +85,7 @@ export function startController(parts: {
   env: ControllerEnv
   onEvent: (event: ServerEvent) => void
   topics: NonNullable<ControllerOptions['sites']>['topics']
+  siteBytes: number
   leaders: ControllerOptions['leaders']
   onExpired: NonNullable<ControllerOptions['onExpired']>
 }): Controller {
@@ -107,6 +108,7 @@ export function startController(parts: {
       era: () => store.era,
       isRescue: settings.rescue,
       topics: parts.topics,
+      siteBytes: parts.siteBytes,
       recordedLosses: store.archive?.recordedLosses,
     },
     leaders: parts.leaders,

@@ -33,6 +33,15 @@ test('lru: skips a value above half the capacity, and drops the stale value of i
   deepStrictEqual([...cache.keys()], ['a'])
 })
 
+test('lru: with keepsLarge, a value above the capacity stays until the next one', () => {
+  const cache = new LruCache<string, number>(100, { keepsLarge: true })
+  cache.set('a', 1, 10)
+  cache.set('b', 1, 150)
+  deepStrictEqual([...cache.keys()], ['b'])
+  cache.set('c', 1, 10)
+  deepStrictEqual([...cache.keys()], ['c'])
+})
+
 test('lru: a heap cache weighs keys, wide characters and small elements', () => {
   const cache = new HeapCache<unknown>(10_000)
   cache.set('narrow', 'a'.repeat(3000))

@@ -12,11 +12,14 @@ const CALL_BYTES = 2000
  */
 export class LruCache<K, V> {
   readonly #capacity: number
+  readonly #keepsLarge: boolean
   /** Least recently used first. */
   readonly #entries = new Map<K, { readonly value: V; readonly weight: number }>()
   #weight = 0
 
-  constructor(capacity: number) {
+  /** With `keepsLarge`, a value of any weight is cached, if necessary alone. Use it where a miss would cost each use of that value dearly. */
+  constructor(capacity: number, { keepsLarge = false }: { readonly keepsLarge?: boolean } = {}) {
+    this.#keepsLarge = keepsLarge
     this.#capacity = capacity
   }
 
@@ -38,13 +41,14 @@ export class LruCache<K, V> {
     return this.#entries.get(key)?.value
   }
 
-  /** A value that weighs more than half the capacity is not cached, because it would evict most other entries. */
+  /** By default, a value that weighs more than half the capacity is not cached, because it would evict most other entries. */
   set(key: K, value: V, weight = 1): void {
     this.delete(key)
-    if (weight > this.#capacity / 2) return
+    if (weight > this.#capacity / 2 && !this.#keepsLarge) return
     this.#entries.set(key, { value, weight })
     this.#weight += weight
-    while (this.#weight > this.#capacity) this.delete(this.#entries.keys().next().value!)
+    while (this.#weight > this.#capacity && this.#entries.size > 1)
+      this.delete(this.#entries.keys().next().value!)
   }
 
   delete(key: K): void {

@@ -10,8 +10,6 @@ const REGEX_LENGTH_MAX = 10_000
 const NAMES_MAX = 10_000
 /** See `programSizeOf`. */
 const PROGRAM_SIZE_MAX = 20_000
-const MATCHES_BYTES = 8 * 1024 * 1024
-const LISTINGS_BYTES = 32 * 1024 * 1024
 
 interface Listing {
   readonly topics: ReadonlyMap<string, SubscribedTopic>
@@ -25,16 +23,19 @@ export class Subscriptions {
   readonly #topics: Topics
   readonly #clock: Clock
   /** The names that a pattern matches in a listing. No compiled pattern is kept, because matching adds megabytes to it. */
-  readonly #matches = new HeapCache<readonly string[]>(MATCHES_BYTES)
+  readonly #matches: HeapCache<readonly string[]>
   /** By scope. All members with a regular expression share one listing. */
-  readonly #listings = new RecentCalls({ bytesMax: LISTINGS_BYTES, freshMs: FRESH_MS })
+  readonly #listings: RecentCalls
   /** By scope, the names of its last listing. */
-  readonly #versions = new HeapCache<{ readonly names: string; readonly version: number }>(MATCHES_BYTES)
+  readonly #versions: HeapCache<{ readonly names: string; readonly version: number }>
   #lastVersion = 0
 
-  constructor(topics: Topics, clock: Clock) {
+  constructor(topics: Topics, clock: Clock, bytesMax: number) {
     this.#topics = topics
     this.#clock = clock
+    this.#listings = new RecentCalls({ bytesMax: (bytesMax * 2) / 3, freshMs: FRESH_MS })
+    this.#matches = new HeapCache(bytesMax / 6)
+    this.#versions = new HeapCache(bytesMax / 6)
   }
 
   /**

@@ -1,9 +1,8 @@
 /** The memory that the partitions of a broker take for batches before a connection can be charged for them. */
+import type { BrokerBudget } from '../../admission/budget.ts'
 import { Fifo } from '../../base/concurrency/queues.ts'
 import type { Clock } from '../../base/host.ts'
 import { Changes } from '../env.ts'
-
-const BYTES_MAX = 32 * 1024 * 1024
 
 /** The limits are separate, so that writers never wait for readers, and a slow archive delays only its own readers. */
 export interface BatchMemory {
@@ -15,12 +14,12 @@ export interface BatchMemory {
   readonly commitReads: Reads
 }
 
-export function batchMemory(clock: Clock): BatchMemory {
+export function batchMemory(clock: Clock, budget: BrokerBudget): BatchMemory {
   return {
-    decompressed: new Decompressed(),
-    localReads: new Reads(clock),
-    remoteReads: new Reads(clock),
-    commitReads: new Reads(clock),
+    decompressed: new Decompressed(budget.decompressed),
+    localReads: new Reads(clock, budget.localReads),
+    remoteReads: new Reads(clock, budget.remoteReads),
+    commitReads: new Reads(clock, budget.commitReads),
   }
 }
 
@@ -30,11 +29,16 @@ export function batchMemory(clock: Clock): BatchMemory {
  */
 class Decompressed {
   readonly #released = new Changes()
+  readonly #bytesMax: number
   #bytes = 0
+
+  constructor(bytesMax: number) {
+    this.#bytesMax = bytesMax
+  }
 
   /** Undefined if there is room for another batch. */
   obstacle(signal: AbortSignal): Promise<void> | undefined {
-    return this.#bytes < BYTES_MAX ? undefined : this.#released.next(signal)
+    return this.#bytes < this.#bytesMax ? undefined : this.#released.next(signal)
   }
 
   hold(bytes: number, until: Promise<unknown>): void {
@@ -62,13 +66,15 @@ interface Read {
  */
 export class Reads {
   readonly #clock: Clock
+  readonly #bytesMax: number
   /** Oldest first. */
   readonly #running = new Set<Read>()
   readonly #waiting = new Fifo<Read>()
   #isWakeDue = false
   #bytes = 0
 
-  constructor(clock: Clock) {
+  constructor(clock: Clock, bytesMax: number) {
+    this.#bytesMax = bytesMax
     this.#clock = clock
   }
 
@@ -90,7 +96,8 @@ export class Reads {
       read.bytes += bytes
       this.#bytes += bytes
     }
-    if (bytes === 0 || this.#bytes < BYTES_MAX || read === this.#running.values().next().value) return take()
+    if (bytes === 0 || this.#bytes < this.#bytesMax || read === this.#running.values().next().value)
+      return take()
     this.#waiting.push(read)
     return new Promise((resolve) => (read.grant = () => resolve(take())))
   }
@@ -102,7 +109,7 @@ export class Reads {
     this.#clock.defer(() => {
       this.#isWakeDue = false
       this.#running.values().next().value?.grant?.()
-      while (this.#waiting.length > 0 && this.#bytes < BYTES_MAX) this.#waiting.shift()!.grant?.()
+      while (this.#waiting.length > 0 && this.#bytes < this.#bytesMax) this.#waiting.shift()!.grant?.()
     })
   }
 }

@@ -55,7 +55,7 @@ export class Partitions {
   constructor(env: BrokerEnv, closing: AbortSignal, onOpened: (partition: Partition) => void) {
     this.#onOpened = onOpened
     this.#env = env
-    this.#memory = batchMemory(env.host.clock)
+    this.#memory = batchMemory(env.host.clock, env.budget)
     this.decoder = new Decoder(env, this.#memory)
     this.#closing = closing
     this.topics = new Topics(env, (topic) => {

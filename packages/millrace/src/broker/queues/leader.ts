@@ -38,8 +38,6 @@ import { QueueTable } from './table.ts'
 const CATCH_UP_MS = 1000
 /** A truncation waits this long for its events to get offsets. */
 const NUMBERING_MS = 2000
-/** Of the records whose leases are not durable yet. */
-const TAKING_BYTES_MAX = 16 * 1024 * 1024
 const RELEASED_LEASES_MAX = 10_000
 
 export interface QueuePartition extends PartitionName {
@@ -94,8 +92,9 @@ interface Loaded {
 export class QueueLeader {
   readonly #parts: Parts
   readonly #loaded = new WeakMap<Partition, Loaded>()
-  readonly #cache = new RecordCache()
-  readonly #taking = new ByteBudget({ bytesMax: TAKING_BYTES_MAX })
+  /** Both are created on first use, because the broker has no `env` yet when it creates this. */
+  #cache: RecordCache | undefined
+  #taking: ByteBudget | undefined
   readonly #released = new LruCache<string, true>(RELEASED_LEASES_MAX)
 
   constructor(parts: Parts) {
@@ -195,9 +194,10 @@ export class QueueLeader {
     request: Parameters<QueueCalls['takeJobs']>[0],
   ): Promise<LeasedRecord[]> {
     let heldBytes = 0
+    const taking = (this.#taking ??= new ByteBudget({ bytesMax: this.#parts.env.budget.leases }))
     try {
       const taken = await queue.take(request, request, async (bytes) => {
-        await this.#taking.acquire(bytes, { signal: queue.signal })
+        await taking.acquire(bytes, { signal: queue.signal })
         heldBytes = bytes
         if (this.#released.peek(request.lease))
           throw new KafkaError(Code.REQUEST_TIMED_OUT, 'The worker has cancelled this receive')
@@ -205,7 +205,7 @@ export class QueueLeader {
       if (taken.length > 0) await queue.durable()
       return taken
     } finally {
-      this.#taking.release(heldBytes)
+      taking.release(heldBytes)
     }
   }
 
@@ -307,7 +307,7 @@ export class QueueLeader {
         const parts = {
           partition,
           table,
-          cache: this.#cache,
+          cache: (this.#cache ??= new RecordCache(this.#parts.env.budget.jobs)),
           deadLetters: this.#parts.deadLetters,
           survey: this.#parts.queueOrder.survey,
         }

@@ -10,10 +10,9 @@ import { type Read, readBatches } from '../partition/reader.ts'
 import { type JobRecord, Origins } from './delivery/job-ids.ts'
 import type { Job } from './jobs.ts'
 
-const CACHE_BYTES = 32 * 1024 * 1024
 /** The heap of a decoded record, and of each of its headers, besides their bytes. */
 const RECORD_BYTES = 300
-/** Of one read, unless its first batch is larger. Elements are records and headers. Such a read fits into `RecordCache`. */
+/** Of one read, unless its first batch is larger. Elements are records and headers. */
 const DECODED_MAX = { bytes: 8 * 1024 * 1024, elements: 12_000 }
 /** A smaller read without compression does not wait for `BatchMemory.decompressed`. */
 const SMALL_READ_BYTES = 128 * 1024
@@ -143,9 +142,14 @@ type Holder = Pick<Job, 'cachedIn'>
 
 /** Shared by all queues of a node. The records of one read share their buffers, so they are evicted together. */
 export class RecordCache {
-  readonly #reads = new LruCache<number, { readonly read: CommittedRecords; holders: number }>(CACHE_BYTES)
+  readonly #reads: LruCache<number, { readonly read: CommittedRecords; holders: number }>
   readonly #ids = new WeakMap<CommittedRecords, number>()
   #lastId = 0
+
+  constructor(bytesMax: number) {
+    // A large batch would otherwise be read and decoded again for each of its jobs.
+    this.#reads = new LruCache(bytesMax, { keepsLarge: true })
+  }
 
   /** A read can be added again, with further holders. */
   add(read: CommittedRecords, holders: readonly Holder[]): void {

@@ -32,6 +32,8 @@ export interface SiteOptions {
   readonly isRescue?: boolean | undefined
   /** The protocol on the controller ports of other sites. Simulations use `local`. */
   readonly transport: 'grpc' | 'local'
+  /** Limits the reads in flight from each site. */
+  readonly siteBytes: number
   /** Loads this node's Kafka broker. */
   readonly topics: () => Promise<MirroredTopics>
   /** Where the stream may have accepted losses. Undefined without an archive. */

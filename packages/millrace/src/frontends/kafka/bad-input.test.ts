@@ -381,7 +381,7 @@ test(
 
 test('kafka memory: reads that grow stay near their limit, and all finish', () =>
   simulate(1, async (world) => {
-    const reads = new Reads(world.node('server').host.clock)
+    const reads = new Reads(world.node('server').host.clock, 32 * MIB)
     let [held, peak] = [0, 0]
     const read = async (reserve: Reserve): Promise<void> => {
       for (const mib of [1, 8]) {

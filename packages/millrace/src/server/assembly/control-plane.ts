@@ -59,6 +59,7 @@ export function createControlPlane(context: Context, served: ServedStore): Contr
       env,
       onEvent,
       topics,
+      siteBytes: admission.budget.site,
       leaders: async () => (await lazy.loadBroker()).leaders,
       tasks: context.tasks,
       onExpired: (name) => {
@@ -162,6 +163,7 @@ function lazyBroker(
           findUser: (user: UserReference) => access?.findUser(user),
         },
         transactionMsMax,
+        budget: admission.budget.broker,
         compactionBytes: admission.budget.compaction,
         isRescue: options.rescue,
         hasPort: options.listen?.kafka !== undefined,

@@ -107,7 +107,7 @@ export async function serveStore(
     segments: () => segments,
     era: () => store.storedEra,
   })
-  const validator = validatorOf(host, () => plane().forLocal)
+  const validator = validatorOf(host, () => plane().forLocal, admission.budget.validator)
   const segmentServer = await startSegmentServer({
     validator,
     host,

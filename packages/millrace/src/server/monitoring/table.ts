@@ -280,7 +280,7 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
     gauge('reply_bytes_max', SERVER, 'Above this limit, replies to reads are shorter', (s) => s.server.admission.budget.reply),
     gauge('session_bytes', SERVER, 'Memory of writers, parked reads, other replies and buffered input', (s) => s.pools.session),
     gauge('session_bytes_max', SERVER, 'Above this limit, the largest connections are evicted', (s) => s.server.admission.budget.session),
-    gauge('traffic_bytes_max', SERVER, 'Memory of the cache, all pools and all connections at their limits', (s) => totalBytesOf(s.server.admission.budget)),
+    gauge('traffic_bytes_max', SERVER, 'Memory of all caches, buffers, pools and connections at their limits', (s) => totalBytesOf(s.server.admission.budget)),
     gauge('controller_calls', SERVER, 'Controller calls in flight, including background work', (s) => s.held.calls),
     gauge('controller_changes', SERVER, 'Scopes, streams, groups and transactions that are being changed', (s) => s.held.changes),
   ],

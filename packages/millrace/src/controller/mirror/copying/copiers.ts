@@ -31,8 +31,6 @@ interface Parts extends MirrorParts {
   sourceOf(connection: SiteConnection, name: StreamName): MirrorSource
 }
 
-/** Reads in flight from one site. */
-const SITE_BYTES_MAX = 32 * 1024 * 1024
 const CALL_MS_MAX = 10_000
 /** A read may queue behind all others of its site. */
 const READ_MS_MAX = 60_000
@@ -310,10 +308,10 @@ export class Copiers {
   }
 
   async #connect(site: string, name: StreamName): ReturnType<CopierParts['connect']> {
-    const { sites, host } = this.#parts
+    const { sites, host, siteBytes } = this.#parts
     const connection = await sites.connect(site)
     const source = this.#parts.sourceOf(connection, name)
-    const budget = this.#budgets.get(site) ?? new ByteBudget({ bytesMax: SITE_BYTES_MAX })
+    const budget = this.#budgets.get(site) ?? new ByteBudget({ bytesMax: siteBytes })
     this.#budgets.set(site, budget)
     const timed = <T>(ms: number, wait: Wait | undefined, call: (wait: Wait) => Promise<T>): Promise<T> => {
       const error = (): Error => new Error(`Site ${site} has not answered within ${ms / 1000} s`)
