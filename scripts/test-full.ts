@@ -253,7 +253,8 @@ const PARTS: Readonly<Record<string, Part>> = {
     steps: [['interop/gateway/run.ts']],
   },
   web: {
-    about: 'millrace/web and EventSource in Chromium, through crashes and expiring tokens',
+    about:
+      'millrace/web and EventSource in Chromium, through crashes and expiring tokens, and HTTP/2 with curl',
     peers: ['chromium'],
     steps: [['interop/web/run.ts']],
   },

@@ -14,6 +14,8 @@ export interface Browser {
     deviceScaleFactor?: number
     httpCredentials?: { username: string; password: string }
   }): Promise<Page>
+  /** Its pages share their connections, as the tabs of a window do. */
+  newContext(): Promise<{ newPage(): Promise<Page>; close(): Promise<void> }>
   startTracing(page: Page, options: { categories: string[] }): Promise<void>
   stopTracing(): Promise<Buffer>
   close(): Promise<void>

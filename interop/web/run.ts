@@ -20,6 +20,7 @@ import { certify, freePorts, ServerProcess, withDirectory } from '../server.ts'
 import { casesOf, runSuite } from '../suite.ts'
 import { checkChat } from './chat.ts'
 import { type Browser, launchChromium, type Page } from './chromium.ts'
+import { checkTabs } from './tabs.ts'
 
 const STEP_MS_MAX = 180_000
 const EVENTS = 3000
@@ -194,6 +195,11 @@ const CASES: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
 
   'the chat example has each message once, through a lost response, reloads and kill -9': ({ open }) =>
     withDirectory(async (directory) => checkChat(directory, await open(), await open())),
+
+  'with TLS, eight tabs and curl use HTTP/2, and tabs that stop reading stall no other': async ({ open }) => {
+    const { origin } = new URL((await open()).url())
+    await withDirectory((directory) => checkTabs(browser, origin, directory))
+  },
 
   'a foreign page reaches a server without users neither by DNS rebinding nor through gRPC': ({ open }) =>
     withDirectory(async (directory) => {

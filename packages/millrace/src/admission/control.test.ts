@@ -402,3 +402,64 @@ test('time: light use never blocks a flow, and rarely costs a scheduling round',
   }
   strictEqual(rounds, 50)
 })
+
+/** A stream of the client's connection. The caller closes it. */
+function streamOf({ flow }: Client, principal?: string): { flow: Flow; isEvicted: boolean } {
+  const handler = { resume: () => undefined, evict: () => void (stream.isEvicted = true) }
+  const stream = { flow: flow.openStream(handler), isEvicted: false }
+  if (principal !== undefined) strictEqual(stream.flow.assign(principal), undefined)
+  return stream
+}
+
+test('streams: each is blocked and evicted alone, and a connection of two principals waits for neither', () =>
+  withControl(
+    async ({ connect, control }) => {
+      const connection = connect()
+      const ada = streamOf(connection, 'ada')
+      ada.flow.spend(50)
+      ok(connection.flow.isBlocked)
+      const bob = streamOf(connection, 'bob')
+      ada.flow.spend(50)
+      deepStrictEqual(
+        [ada, bob].map(({ flow }) => flow.isBlocked),
+        [true, false],
+      )
+      let hasRun = false
+      await new Promise<void>((resolve) => (connection.onResume = resolve))
+      ada.flow.spend(100)
+      connection.flow.run(() => !(hasRun = true))
+      ok(hasRun)
+      connection.flow.charge('session', 1)
+      ada.flow.charge('session', 2 * MIB)
+      deepStrictEqual([ada.isEvicted, bob.isEvicted, connection.evicted], [true, false, undefined])
+      strictEqual(control.stats().connections, 1)
+      bob.flow.close()
+    },
+    { session: MIB },
+  ))
+
+test('streams: they take no connection slots, but their first one needs a slot for its connection', () =>
+  withControl(
+    async ({ connect, connectMany }) => {
+      const connection = connect()
+      const streams = Array.from({ length: 100 }, () => streamOf(connection, 'ada'))
+      ok(connectMany(16, 'ada').some(({ evicted }) => evicted !== undefined))
+      const refused = streamOf(connect())
+      ok(refused.flow.assign('ada') instanceof Error)
+      for (const { flow } of [...streams, refused]) flow.close()
+    },
+    { connections: 16 },
+  ))
+
+test('streams: the anonymous ones of a connection have the limits of one flow together', () =>
+  withControl(async ({ connect }) => {
+    const [honest, greedy] = [connect(), connect()]
+    honest.flow.charge('session', 1000)
+    const streams = Array.from({ length: 100 }, () => streamOf(greedy))
+    for (const { flow } of streams.slice(0, 4)) flow.charge('inFlight', MIB / 4)
+    deepStrictEqual([streams[4]!.flow.isBlocked, honest.flow.isBlocked], [true, false])
+    for (const { flow } of streams.slice(0, 4)) flow.charge('inFlight', -MIB / 4)
+    for (const { flow } of streams) flow.charge('session', MIB / 4)
+    deepStrictEqual([streams.some(({ isEvicted }) => isEvicted), honest.evicted], [true, undefined])
+    for (const { flow } of streams) flow.close()
+  }))

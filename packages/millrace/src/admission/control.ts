@@ -9,7 +9,7 @@
  */
 import type { Clock, Timer } from '../base/host.ts'
 import { type Budget, budgetOf, type Pool, POOLS } from './budget.ts'
-import { DeadlineError, type Flow, type FlowHandler } from './flow.ts'
+import { ANONYMOUS, DeadlineError, type Flow, type FlowHandler, MULTIPLEXED } from './flow.ts'
 import { addTo, type Holder, noUsage, Pools, type Principal, type Usage } from './pools.ts'
 import { Scheduler, type Task, TIME_SLICE_MS } from './scheduler.ts'
 import { type Capacity, Tenants } from './tenants.ts'
@@ -46,11 +46,12 @@ export class AdmissionControl {
   open(handler: FlowHandler): Flow {
     const { pools } = this.#shared
     if (pools.connections >= pools.budget.connections) {
-      const [oldest] = pools.anonymous.flows
-      oldest?.evict(
-        `The server is at its limit of ${pools.budget.connections} connections (--max-connections), ` +
-          'and this is the oldest unauthenticated one',
-      )
+      pools
+        .oldestAnonymous()
+        ?.evict(
+          `The server is at its limit of ${pools.budget.connections} connections (--max-connections), ` +
+            'and this is the oldest unauthenticated one',
+        )
     }
     return new OpenFlow(this.#shared, handler, pools.anonymous)
   }
@@ -140,11 +141,14 @@ class Shared {
 
 class OpenFlow implements Flow, Holder, Task {
   readonly bytes = noUsage()
+  readonly anonymousBytes: Usage
   backlog: Flow['backlog']
   readonly #shared: Shared
   readonly #pools: Pools
   readonly #handler: FlowHandler
   readonly #deadline: Timer | undefined
+  /** Set for a stream. */
+  readonly #connection: OpenFlow | undefined
   #principal: Principal
   /** The length of the large request that is arriving, or 0. */
   #expected = 0
@@ -154,12 +158,13 @@ class OpenFlow implements Flow, Holder, Task {
   #isShared = false
   #isClosed = false
 
-  constructor(shared: Shared, handler: FlowHandler, principal: Principal) {
+  constructor(shared: Shared, handler: FlowHandler, principal: Principal, connection?: OpenFlow) {
     this.#shared = shared
     this.#pools = shared.pools
     this.#handler = handler
-    this.#principal = principal
-    principal.flows.add(this)
+    this.#connection = connection
+    this.anonymousBytes = connection?.anonymousBytes ?? noUsage()
+    this.#principal = shared.pools.enter(principal, this)
     if (!this.isAnonymous) return
     const expire = (): void => {
       this.close()
@@ -170,6 +175,10 @@ class OpenFlow implements Flow, Holder, Task {
 
   get isAnonymous(): boolean {
     return this.#principal === this.#pools.anonymous
+  }
+
+  get isConnection(): boolean {
+    return this.#connection === undefined
   }
 
   get isBlocked(): boolean {
@@ -188,34 +197,56 @@ class OpenFlow implements Flow, Holder, Task {
   }
 
   assign(name: string): Error | undefined {
-    const [pools, previous] = [this.#pools, this.#principal]
-    if (this.#isClosed || name === previous.name || !(this.isAnonymous || this.#isShared)) return undefined
-    const principal = pools.join(name, this)
-    if (principal instanceof Error) {
-      if (!this.#wasRefused) this.#shared.evictions++
+    if (this.#isClosed || name === this.#principal.name || !(this.isAnonymous || this.#isShared))
+      return undefined
+    const connection = name === ANONYMOUS ? undefined : this.#connection
+    if (connection?.isAnonymous === true) {
+      const tooMany = connection.assign(name)
+      if (tooMany !== undefined) return tooMany
+    } else if (connection !== undefined && connection.#principal.name !== name) connection.#move(MULTIPLEXED)
+    const tooMany = this.#move(name)
+    if (tooMany !== undefined && !this.#wasRefused) {
+      this.#shared.evictions++
       this.#wasRefused = true
-      return principal
     }
+    return tooMany
+  }
+
+  /** The flow stays where it is if the principal has too many connections. */
+  #move(name: string): Error | undefined {
+    const [pools, previous] = [this.#pools, this.#principal]
+    if (this.#isClosed || name === previous.name) return undefined
+    const principal = pools.join(name, this)
+    if (principal instanceof Error) return principal
     this.#deadline?.cancel()
     for (const pool of POOLS) {
       pools.add(previous, pool, -this.bytes[pool])
       pools.add(principal, pool, this.bytes[pool])
+      if (previous === pools.anonymous) this.anonymousBytes[pool] -= this.bytes[pool]
+      if (principal === pools.anonymous) this.anonymousBytes[pool] += this.bytes[pool]
     }
     pools.leave(previous, this)
     this.#principal = principal
     if (previous.time.queue.delete(this)) this.#yield()
     this.#shared.wakeSoon()
+    this.#handler.onAssigned?.()
     return undefined
   }
 
   share(): void {
     this.#isShared = true
     this.#deadline?.cancel()
+    if (this.#connection !== undefined) this.#connection.#move(MULTIPLEXED)
+  }
+
+  openStream(handler: FlowHandler): Flow {
+    return new OpenFlow(this.#shared, handler, this.#pools.anonymous, this)
   }
 
   charge(pool: Pool, bytes: number): void {
     if (bytes === 0 || (this.#isClosed && pool === 'session')) return
     addTo(this.bytes, pool, bytes)
+    if (this.#principal === this.#pools.anonymous) addTo(this.anonymousBytes, pool, bytes)
     this.#pools.add(this.#principal, pool, bytes)
     if (pool === 'session') {
       if (bytes > 0) this.#pools.shed()

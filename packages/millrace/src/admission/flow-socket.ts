@@ -123,8 +123,8 @@ export interface FlowListenerOptions {
   readonly address: Address
   /** See `Network.listen`. A client without a valid certificate is accepted, so that the protocol can tell it why it is refused. */
   readonly tls?: (() => ServerTls) | undefined
-  /** The ALPN name of the protocol. */
-  readonly protocol: string
+  /** The ALPN names of the protocols, the preferred one first. */
+  readonly protocols: readonly string[]
 }
 
 export interface FlowListener {
@@ -166,13 +166,13 @@ export async function listenForFlows(
 }
 
 async function createSocketServer(
-  { admission, tls, protocol }: FlowListenerOptions,
+  { admission, tls, protocols }: FlowListenerOptions,
   accept: (socket: Socket) => void,
 ): Promise<Server> {
   // A paused socket keeps reading up to its high-water mark, even in chunks of one byte.
   const options = { noDelay: true, highWaterMark: 1 }
   if (tls === undefined) return createServer(options, accept)
   const { createTlsServer } = await import('../base/node/tls.ts')
-  const secure = { ...options, ALPNProtocols: [protocol], rejectUnauthorized: false }
+  const secure = { ...options, ALPNProtocols: [...protocols], rejectUnauthorized: false }
   return createTlsServer(tls, admission.guard, secure).on('secureConnection', accept)
 }

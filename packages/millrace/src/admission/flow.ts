@@ -1,10 +1,12 @@
-/** The interface between a listener and admission control: one flow per connection. */
+/** The interface between a listener and admission control: one flow per connection, and per stream of the HTTP port. */
 import type { Pool } from './budget.ts'
 
 /** Every flow starts as this principal. No user name begins with a control character. */
 export const ANONYMOUS = '\0anonymous'
 /** All clients of a server without authentication. They may use each pool in full. */
 export const EVERYONE = '\0everyone'
+/** Connections of HTTP/2 whose streams serve several principals. None of those pays for the connection, or can delay it. */
+export const MULTIPLEXED = '\0multiplexed'
 /** Clients inside the process, such as the controller. Other principals never block or evict them. */
 export const SYSTEM = '\0system'
 
@@ -19,6 +21,8 @@ export interface FlowHandler {
   evict(reason: Error): void
   /** Whether the listener has stopped reading for a reason that is not the client's fault, such as a slow disk. */
   isWaitingForServer?(): boolean
+  /** The flow has moved to another principal. */
+  onAssigned?(): void
 }
 
 /** The writes that wait for their turn: those to one segment with a guarantee, or to all other segments of a scope. */
@@ -44,6 +48,11 @@ export interface Flow {
    * authentication deadline, and every `assign` moves it, also back to `ANONYMOUS`.
    */
   share(): void
+  /**
+   * Opens an anonymous flow for one of the connection's concurrent requests. It takes no connection slot, and the listener closes it.
+   * The connection moves to the first principal of its streams. It moves on to `MULTIPLEXED` with a second one, or if a stream is shared.
+   */
+  openStream(handler: FlowHandler): Flow
   /**
    * A negative number releases. The listener releases `inFlight` and `reply` itself, also after `close`, because
    * work and writes can outlast the connection.

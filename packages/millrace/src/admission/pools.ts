@@ -41,6 +41,10 @@ export function addTo(usage: Usage, pool: Pool, bytes: number): void {
 /** A flow, as the pools see it. */
 export interface Holder extends Pick<Flow, 'backlog'> {
   readonly bytes: Usage
+  /** False for a stream. */
+  readonly isConnection: boolean
+  /** What the connection and its streams hold while they are anonymous. They share this object, and one anonymous flow's limits. */
+  readonly anonymousBytes: Usage
   evict(reason: string): void
   /** Like `evict`, but not for lack of resources. */
   disconnect(reason: Error): void
@@ -51,6 +55,8 @@ export class Principal {
   readonly bytes: Usage = noUsage()
   /** Open flows, oldest first. */
   readonly flows: Set<Holder> = new Set()
+  /** The flows that are not streams. */
+  connections = 0
   readonly time: TimeAccount
 
   constructor(name: string) {
@@ -67,7 +73,7 @@ export class Pools {
   readonly used: Usage = noUsage()
   /** Principals other than these two that hold a connection or memory. */
   readonly #authenticated = new Map<string, Principal>()
-  #authenticatedFlows = 0
+  #authenticatedConnections = 0
 
   constructor(budget: Budget) {
     this.budget = budget
@@ -79,7 +85,13 @@ export class Pools {
   }
 
   get connections(): number {
-    return this.#authenticatedFlows + this.anonymous.flows.size
+    return this.#authenticatedConnections + this.anonymous.connections
+  }
+
+  /** Closing a stream would free no connection slot. */
+  oldestAnonymous(): Holder | undefined {
+    for (const flow of this.anonymous.flows) if (flow.isConnection) return flow
+    return undefined
   }
 
   find(name: string): Principal | undefined {
@@ -88,28 +100,33 @@ export class Pools {
 
   /** Adds a flow to a principal. Returns an error if the principal has its share of the connections. */
   join(name: string, flow: Holder): Principal | Error {
-    if (name === ANONYMOUS) {
-      this.anonymous.flows.add(flow)
-      return this.anonymous
-    }
+    if (name === ANONYMOUS) return this.enter(this.anonymous, flow)
     const principal = this.#authenticated.get(name) ?? new Principal(name)
     const limit = Math.floor(this.budget.connections * (1 - ANONYMOUS_CONNECTIONS))
-    if (!isWithinShare(principal, principal.flows.size, limit - this.#authenticatedFlows)) {
+    if (
+      flow.isConnection &&
+      !isWithinShare(principal, principal.connections, limit - this.#authenticatedConnections)
+    ) {
       const holder = name === EVERYONE ? 'clients have' : `user "${name}" has`
       return new Error(
-        `Too many connections: ${holder} ${principal.flows.size}, and the rest of the server's limit of ` +
+        `Too many connections: ${holder} ${principal.connections}, and the rest of the server's limit of ` +
           `${this.budget.connections} is in use or reserved. Close some, or raise --max-connections`,
       )
     }
     this.#authenticated.set(name, principal)
-    this.#authenticatedFlows++
+    return this.enter(principal, flow)
+  }
+
+  /** Like `join`, without a limit. */
+  enter(principal: Principal, flow: Holder): Principal {
     principal.flows.add(flow)
+    if (flow.isConnection) this.#count(principal, 1)
     return principal
   }
 
   leave(principal: Principal, flow: Holder): void {
     principal.flows.delete(flow)
-    if (principal !== this.anonymous && principal !== this.system) this.#authenticatedFlows--
+    if (flow.isConnection) this.#count(principal, -1)
     this.#forgetIfIdle(principal)
   }
 
@@ -126,7 +143,7 @@ export class Pools {
 
   /** Whether a flow may start another request. */
   admits(principal: Principal, flow: Holder): boolean {
-    const held = flow.bytes.inFlight
+    const held = (principal === this.anonymous ? flow.anonymousBytes : flow.bytes).inFlight
     if (held >= (principal === this.anonymous ? ANONYMOUS_FLOW_BYTES : FLOW_IN_FLIGHT_BYTES_MAX)) return false
     if (principal === this.system) return true
     if (principal === this.anonymous && principal.bytes.inFlight >= ANONYMOUS_IN_FLIGHT_BYTES_MAX)
@@ -151,7 +168,8 @@ export class Pools {
     const { anonymous, budget } = this
     if (anonymous.bytes.session > ANONYMOUS_SESSION_BYTES_MAX) {
       // Honest clients hold little and authenticate within moments, so large flows go first, and then the oldest.
-      const excessOf = ({ bytes }: Holder): number => Math.max(0, bytes.session - ANONYMOUS_FLOW_BYTES)
+      const excessOf = ({ anonymousBytes }: Holder): number =>
+        Math.max(0, anonymousBytes.session - ANONYMOUS_FLOW_BYTES)
       const ranked = [...anonymous.flows].toSorted((a, b) => excessOf(b) - excessOf(a))
       evict(anonymous, ranked, ANONYMOUS_SESSION_BYTES_MAX)
     }
@@ -161,6 +179,12 @@ export class Pools {
       if (principal.bytes.session > largest.bytes.session) largest = principal
     const flows = [...largest.flows].toSorted((a, b) => b.bytes.session - a.bytes.session)
     evict(largest, flows, budget.session)
+  }
+
+  #count(principal: Principal, connections: number): void {
+    principal.connections += connections
+    if (principal !== this.anonymous && principal !== this.system)
+      this.#authenticatedConnections += connections
   }
 
   /** Work in flight keeps the principal, so that reconnecting does not reset its share. */

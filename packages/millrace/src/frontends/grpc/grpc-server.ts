@@ -36,7 +36,7 @@ export async function startGrpcServer(options: GrpcServerOptions): Promise<GrpcS
   const { tls, graceMs = 3000 } = options
   const peerOf = tls === undefined ? undefined : (await import('../../base/node/tls.ts')).peerOf
   const connections = new Set<GrpcConnection>()
-  const listener = await listenForFlows({ ...options, protocol: 'h2' }, (transport) => {
+  const listener = await listenForFlows({ ...options, protocols: ['h2'] }, (transport) => {
     const secure = transport.socket as TLSSocket
     const lacksCertificate = tls?.().clientCa !== undefined && !secure.authorized
     const connection = new GrpcConnection(options, transport, { peer: peerOf?.(secure), lacksCertificate })

@@ -11,6 +11,7 @@ import { whenUnblocked } from './bodies.ts'
 import { type HttpOptions, transportOf } from './context.ts'
 import { HttpError } from './problems.ts'
 import { forwardedOf } from './transport/forwarded.ts'
+import { identifyInTurn } from './transport/logins.ts'
 
 const PREFLIGHT = {
   'access-control-allow-methods': 'GET, HEAD, POST, PUT, PATCH, DELETE',
@@ -138,7 +139,7 @@ export async function authenticate(
   const peer = forwarded === undefined ? peers.get(socket) : undefined
   const identify = (): ReturnType<typeof backend.identify> =>
     backend.identify(authorization, remoteAddress, peer)
-  let identity = await identify().catch((error: unknown) => {
+  let identity = await identifyInTurn(transport, identify).catch((error: unknown) => {
     flow.assign(ANONYMOUS)
     throw error
   })

@@ -12,7 +12,7 @@ import { storeClosed } from '../../client/errors.ts'
 import { Sessions } from '../sessions.ts'
 import { addAccessHooks, cookieNameOf } from './access.ts'
 import { readJson } from './bodies.ts'
-import { DISCONNECTED, type HttpOptions } from './context.ts'
+import { DISCONNECTED, type HttpOptions, transportOf } from './context.ts'
 import { addMemoryHooks } from './memory.ts'
 import { addOpenApi, EXPECTED } from './openapi.ts'
 import { pravegaRoutes, withoutTrailingSlash } from './pravega/routes.ts'
@@ -129,7 +129,7 @@ export async function createApp(options: HttpOptions): Promise<App> {
     const { expect, 'content-length': length = 0 } = request.headers
     if (
       expect !== undefined &&
-      request.raw.httpVersion === '1.1' &&
+      request.raw.httpVersion !== '1.0' &&
       Number(length) <= request.routeOptions.bodyLimit
     )
       reply.raw.writeContinue()
@@ -142,8 +142,13 @@ export async function createApp(options: HttpOptions): Promise<App> {
   addRightsHooks(app, backend)
   wrapHandlers(app, sessions)
   // Otherwise a client would keep its connection to a draining node, and lose a request when the port closes.
-  app.addHook('onSend', (_request, reply, payload, done) => {
-    if (options.monitoring.unreadiness() !== undefined) reply.header('connection', 'close')
+  app.addHook('onSend', (request, reply, payload, done) => {
+    const [transport, isDraining] = [transportOf(request), options.monitoring.unreadiness() !== undefined]
+    if (transport.goAway !== undefined) {
+      // A refused body sets this header. HTTP/2 forbids it, and ends only that stream.
+      reply.removeHeader('connection')
+      if (isDraining) transport.goAway()
+    } else if (isDraining) reply.header('connection', 'close')
     done(null, payload)
   })
   const readers = new PolledReaders({ ...options, sessions, closing: closing.signal })

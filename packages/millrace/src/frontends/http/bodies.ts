@@ -2,12 +2,12 @@
 import { isUtf8 } from 'node:buffer'
 import { gunzipSync, type Zlib } from 'node:zlib'
 import type { FastifyRequest } from 'fastify'
-import type { FlowSocket } from '../../admission/flow-socket.ts'
 import { scanJson, SHORT_JSON_BYTES } from '../../base/parsing/json-scan.ts'
 import { afterByteOrderMark } from '../../base/parsing/text.ts'
 import { DISCONNECTED, transportOf } from './context.ts'
 import { VALUES_MAX } from './memory.ts'
 import { HttpError } from './problems.ts'
+import type { Transport } from './transport/transport.ts'
 
 /** How long a sender may stay silent in the middle of a body. */
 const SILENT_MS_MAX = 30_000
@@ -20,7 +20,7 @@ const JSON_COPIES = 8
 type Parse<T = unknown> = (text: string) => T
 
 /** Rejects if the connection closes first. */
-export function whenUnblocked(transport: FlowSocket): Promise<void> {
+export function whenUnblocked(transport: Transport): Promise<void> {
   return new Promise((resolve, reject) => {
     const check = (): void => {
       if (!transport.destroyed && transport.flow.isBlocked) return
@@ -108,6 +108,8 @@ function receive(request: FastifyRequest): Promise<Buffer> {
     )
   return new Promise((resolve, reject) => {
     if ((declared ?? 0) > bodyLimit) throw tooLarge()
+    // undici 7 never ends the HTTP/2 stream of an empty body.
+    if (declared === 0) return resolve(Buffer.alloc(0))
     // Not a list of the pieces, each of which may have one byte and take hundreds.
     let body: Buffer = Buffer.alloc(0)
     let length = 0

@@ -2,10 +2,10 @@
 import { readFileSync } from 'node:fs'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { extname, join } from 'node:path'
-import type { FlowSocket } from '../../admission/flow-socket.ts'
 import { ANONYMOUS } from '../../admission/flow.ts'
 import type { HttpOptions } from './context.ts'
 import { acceptsEncoding } from './transport/accept-encoding.ts'
+import { transportOfRaw } from './transport/transport.ts'
 
 /** It cannot match a path outside the directory. */
 const FILE = /^\/((?:assets\/)?[\w-][\w.-]*\.\w+)?(?:\?|$)/
@@ -58,7 +58,7 @@ export function serveConsole(
   if (file === undefined && name !== 'index.html') return false
   const { body, encoding } = file ?? { body: NOT_BUILT }
   const status = file === undefined ? 404 : 200
-  const { flow } = request.socket as unknown as FlowSocket
+  const { flow } = transportOfRaw(request)
   flow.assign(ANONYMOUS)
   flow.charge('session', body.length)
   response.once('close', () => flow.charge('session', -body.length))

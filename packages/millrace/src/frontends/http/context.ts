@@ -1,7 +1,6 @@
 /** What the routes get from the server, and what the hooks add to each request. */
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { Caller } from '../../access/caller.ts'
-import type { FlowSocket } from '../../admission/flow-socket.ts'
 import type { Address, ServerTls } from '../../base/host.ts'
 import type { TaskName } from '../../base/concurrency/task-names.ts'
 import type { Route } from '../../protocol/access/route-rights.ts'
@@ -11,9 +10,7 @@ import type { QueueService } from '../../protocol/controller/queues.ts'
 import type { TopicService } from '../../protocol/kafka/service.ts'
 import type { Backend } from '../backend.ts'
 import type { Session } from '../sessions.ts'
-
-/** Longer than the 60 s for which common load balancers keep an idle connection. */
-export const IDLE_MS = 75_000
+import { type Transport, transportOfRaw } from './transport/transport.ts'
 
 export interface HttpOptions {
   readonly backend: Backend
@@ -92,8 +89,8 @@ declare module 'fastify' {
   }
 }
 
-export function transportOf(request: FastifyRequest): FlowSocket {
-  return request.raw.socket as unknown as FlowSocket
+export function transportOf(request: FastifyRequest): Transport {
+  return transportOfRaw(request.raw)
 }
 
 /** Shared, because it ends every request that waits. */

@@ -1,7 +1,6 @@
 /** Reads a stream as NDJSON or as server-sent events, and sends that text under admission control. */
 import type { ServerResponse } from 'node:http'
 import type { FastifyReply } from 'fastify'
-import type { FlowSocket } from '../../admission/flow-socket.ts'
 import { dateOf } from '../../base/date.ts'
 import { nodeClock } from '../../base/node/clock.ts'
 import { nextLoopIteration, orAborted, untilAborted } from '../../base/concurrency/waiting.ts'
@@ -31,6 +30,7 @@ import { eraAt } from '../../protocol/era.ts'
 import type { Filter } from './filter.ts'
 import { checkStart } from './positions.ts'
 import { GzipEncoder } from './transport/compression.ts'
+import type { Transport } from './transport/transport.ts'
 
 /** What one read holds of events that are not sent yet. It can be small, because the segment store is close. */
 const READ_AHEAD_BYTES = 512 * 1024
@@ -323,7 +323,7 @@ export interface Sink {
 /** A response that is sent piece by piece. */
 export class Sender implements Sink {
   readonly #response: ServerResponse
-  readonly #transport: FlowSocket
+  readonly #transport: Transport
   readonly #reply: FastifyReply
   #isUnframed = false
   #label = ''
@@ -357,10 +357,11 @@ export class Sender implements Sink {
   }
 
   /**
-   * Begins a response that ends with the connection. Without chunked encoding, `write` is twice as fast. It is never
+   * Begins a response that, with HTTP/1, ends with the connection. Without chunked encoding, `write` is twice as fast. It is never
    * compressed, because followers share their text.
    */
   beginUnframed(headers: Readonly<Record<string, string>>): void {
+    if (this.#reply.request.raw.httpVersionMajor === 2) return this.#writeHead(headers)
     this.#response.removeHeader('transfer-encoding')
     this.#writeHead({ ...headers, connection: 'close' })
     this.#response.flushHeaders()

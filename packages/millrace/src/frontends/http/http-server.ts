@@ -1,26 +1,20 @@
-/** The HTTP ports. The routes, and fastify with them, are loaded at the first request. */
+/** The HTTP ports. With TLS, they also speak HTTP/2. The routes, and fastify with them, are loaded at the first request. */
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
+import type { TLSSocket } from 'node:tls'
 import { type FlowListener, type FlowSocket, listenForFlows } from '../../admission/flow-socket.ts'
 import type { Address } from '../../base/host.ts'
 import type { App } from './app.ts'
 import { loadFailed } from '../../client/millrace-error.ts'
 import { builtConsole, serveConsole } from './console-files.ts'
-import { type HttpOptions, IDLE_MS } from './context.ts'
+import type { HttpOptions } from './context.ts'
 import { rawProblem } from './problems.ts'
 import { trustProxies } from './transport/forwarded.ts'
+import { GRACE_MS, HEADER_BYTES_MAX, IDLE_MS, requestBytesOf } from './transport/transport.ts'
 
 // An import would also load the module's WebSocket client.
 const { createServer } = process.getBuiltinModule('node:http')
 
-/** Holds a position in a thousand segments, or an OIDC token with hundreds of groups. */
-const HEADER_BYTES_MAX = 32 * 1024
-/** The memory of a request and its response. Charging it bounds the requests that a client can pipeline. */
-const REQUEST_BYTES = 16 * 1024
-/** Such a body arrives without a reservation, so it is charged with its request. */
-const SMALL_BODY_BYTES = 64 * 1024
-/** How long the responses in flight may take after the routes have closed. */
-const GRACE_MS = 1000
 /** Loading the routes blocks the event loop. A browser gets this long to fetch the console's files first. */
 const LOAD_DELAY_MS = 50
 
@@ -45,7 +39,9 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   const { backend, address, otherPorts = [], tls } = options
   // A bundle that cannot load fastify must fail now, and not at each request.
   if (builtConsole() === undefined) await loadRoutes()
+  const http2 = tls && (await import('./transport/http2.ts'))
   const connections = new Map<Duplex, Connection>()
+  const multiplexed = new Set<{ close(): void }>()
   const readForwarded = trustProxies(options.trustProxy ?? [])
   let app: App | undefined
   let loading: Promise<App> | undefined
@@ -89,6 +85,13 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
     else socket.end(rawProblem(400, `The request is not valid HTTP/1.1. ${error.message}`))
   })
   const accept = (transport: FlowSocket): void => {
+    if (http2 !== undefined && (transport.socket as TLSSocket).alpnProtocol === 'h2') {
+      const connection = new http2.Http2Connection(transport, start)
+      multiplexed.add(connection)
+      transport.once('close', () => multiplexed.delete(connection))
+      if (isClosing) connection.close()
+      return
+    }
     connections.set(transport, new Connection(transport))
     transport.once('close', () => connections.delete(transport))
     http.emit('connection', transport)
@@ -96,6 +99,7 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   const listeners: FlowListener[] = []
   const close = async (): Promise<void> => {
     isClosing = true
+    for (const connection of multiplexed) connection.close()
     await (await loading?.catch(() => undefined))?.close()
     for (const connection of connections.values()) connection.close()
     await Promise.all(listeners.map((listener) => listener.close(GRACE_MS)))
@@ -103,7 +107,7 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   try {
     for (const port of [address.port, ...otherPorts]) {
       const own = { admission: backend.admission, address: { ...address, port }, tls }
-      listeners.push(await listenForFlows({ ...own, protocol: 'http/1.1' }, accept))
+      listeners.push(await listenForFlows({ ...own, protocols: ['h2', 'http/1.1'] }, accept))
     }
   } catch (error) {
     await close()
@@ -120,7 +124,7 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   }
 }
 
-/** Closes a connection that has had no request in progress for a while, also if its headers arrive too slowly. */
+/** Closes a connection of HTTP/1 that has had no request in progress for a while, also if its headers arrive too slowly. */
 class Connection {
   readonly #transport: FlowSocket
   readonly #timer: NodeJS.Timeout
@@ -137,10 +141,8 @@ class Connection {
     return this.#requests === 0
   }
 
-  track({ headers }: IncomingMessage, response: ServerResponse): void {
-    const length =
-      headers['transfer-encoding'] === undefined ? Number(headers['content-length'] ?? 0) : SMALL_BODY_BYTES
-    const bytes = REQUEST_BYTES + (length <= SMALL_BODY_BYTES ? length : 0)
+  track(request: IncomingMessage, response: ServerResponse): void {
+    const bytes = requestBytesOf(request)
     this.#requests++
     this.#transport.flow.charge('session', bytes)
     response.on('close', () => this.#onResponded(bytes))

@@ -1,5 +1,5 @@
 /**
- * Charges what a request takes in memory to its connection, before that memory is allocated:
+ * Charges what a request takes in memory to its flow, before that memory is allocated:
  *
  * 1. A body is parsed only once its principal has room in `inFlight` for the values that it may hold.
  * 2. A handler starts only once its principal has room in `reply` to build the response.
@@ -7,13 +7,13 @@
  */
 import type { ServerResponse } from 'node:http'
 import type { FastifyInstance, FastifyRequest } from 'fastify'
-import type { FlowSocket } from '../../admission/flow-socket.ts'
 import type { Tenants } from '../../admission/tenants.ts'
 import { principalOf } from '../../protocol/access/identity.ts'
 import type { Route } from '../../protocol/access/route-rights.ts'
 import type { Backend } from '../backend.ts'
 import { DISCONNECTED, transportOf } from './context.ts'
 import { HttpError } from './problems.ts'
+import type { Transport } from './transport/transport.ts'
 
 const MIB = 1024 * 1024
 /** The most JSON values that a body is parsed into. Events that are only checked may have more. */
@@ -88,7 +88,7 @@ export function addMemoryHooks(app: FastifyInstance, { admission }: Backend): vo
 
 export class RequestMemory {
   readonly #request: FastifyRequest
-  readonly #transport: FlowSocket
+  readonly #transport: Transport
   readonly #shared: Shared
   #bodyBytes = 0
   #responseBytes = 0

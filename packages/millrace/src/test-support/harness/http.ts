@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { Dispatcher } from 'undici'
 import { openLogins } from '../../access/logins.ts'
 import type { ServerTls } from '../../base/host.ts'
 import { nodeHost } from '../../base/node/host.ts'
@@ -32,6 +33,7 @@ export interface HttpTestOptions
   readonly origins?: readonly string[]
   readonly trustProxy?: readonly string[]
   readonly consoleDirectory?: string
+  /** `call` then speaks HTTP/2. */
   readonly tls?: () => ServerTls
 }
 
@@ -102,9 +104,11 @@ export async function serveHttp(t: TestContext, options: HttpTestOptions = {}): 
     },
   })
   const store = createStore({ host: server.host, controller: server.connectController() })
+  const dispatcher = tls && (await http2Agent())
   const stopWatching = watchResponses()
   t.after(async () => {
     const mismatches = stopWatching()
+    await dispatcher?.destroy()
     await store.close()
     await server.close()
     await rm(data, { recursive: true })
@@ -112,7 +116,7 @@ export async function serveHttp(t: TestContext, options: HttpTestOptions = {}): 
     deepStrictEqual(mismatches, [], `Responses differ from their schemas:\n${mismatches.join('\n')}`)
   })
   const { port } = server.httpAddress!
-  const url = `http://127.0.0.1:${port}`
+  const url = `${tls ? 'https' : 'http'}://127.0.0.1:${port}`
   return {
     server,
     store,
@@ -121,6 +125,7 @@ export async function serveHttp(t: TestContext, options: HttpTestOptions = {}): 
     events,
     call: (path, { as, json, lines, headers, ...init } = {}) =>
       fetch(`${url}${path}`, {
+        ...(dispatcher && { dispatcher: dispatcher as never }),
         ...(json === undefined ? {} : { method: 'POST', body: JSON.stringify(json) }),
         ...(lines && { method: 'POST', body: lines.map((line) => JSON.stringify(line)).join('\n') }),
         ...init,
@@ -134,6 +139,13 @@ export async function serveHttp(t: TestContext, options: HttpTestOptions = {}): 
     setUsersFile: (text) => writeText(text).then(() => logins!.refresh()),
     setUsers: (all) => writeUsers(all).then(() => logins!.refresh()),
   }
+}
+
+async function http2Agent(): Promise<Dispatcher> {
+  // See `JsonClient.open`.
+  void new Headers()
+  const [{ Agent }, { AUTHORITY }] = await Promise.all([import('undici'), import('./certificates.ts')])
+  return new Agent({ allowH2: true, connect: { ca: AUTHORITY.cert } })
 }
 
 /** Checks the status of the response, and returns its JSON. */

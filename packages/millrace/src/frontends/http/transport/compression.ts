@@ -4,12 +4,12 @@
  */
 import { constants, crc32, deflateRawSync } from 'node:zlib'
 import type { FastifyInstance, FastifyReply } from 'fastify'
-import type { FlowSocket } from '../../../admission/flow-socket.ts'
 import { nextLoopIteration } from '../../../base/concurrency/waiting.ts'
 import { nodeClock } from '../../../base/node/clock.ts'
 import { whenUnblocked } from '../bodies.ts'
 import { transportOf } from '../context.ts'
 import { acceptsEncoding } from './accept-encoding.ts'
+import type { Transport } from './transport.ts'
 
 /** A shorter response fits into one packet anyway. */
 const COMPRESSED_BYTES_MIN = 1024
@@ -26,7 +26,7 @@ const DEFLATE = { level: constants.Z_BEST_SPEED, finishFlush: constants.Z_SYNC_F
  * response that waits holds none of zlib's 256 KiB of state.
  */
 export class GzipEncoder {
-  readonly #transport: FlowSocket
+  readonly #transport: Transport
   #header = [HEADER]
   #crc = 0
   #length = 0
@@ -39,7 +39,7 @@ export class GzipEncoder {
     return new GzipEncoder(transportOf(request))
   }
 
-  private constructor(transport: FlowSocket) {
+  private constructor(transport: Transport) {
     this.#transport = transport
   }
 

@@ -4,9 +4,9 @@
  */
 import type { IncomingMessage } from 'node:http'
 import { isIP } from 'node:net'
-import type { FlowSocket } from '../../../admission/flow-socket.ts'
 import type { Address } from '../../../base/host.ts'
 import { subnetMatcher } from '../../../base/node/subnets.ts'
+import { transportOfRaw } from './transport.ts'
 
 export interface Forwarded {
   /** The port is that of the proxy's connection, because password checks tell connections apart by it. */
@@ -30,7 +30,7 @@ export function forwardedOf(request: IncomingMessage): Forwarded | undefined {
 export function trustProxies(subnets: readonly string[]): (request: IncomingMessage) => void {
   const isTrusted = subnetMatcher(subnets)
   return (request) => {
-    const { remote, flow } = request.socket as unknown as FlowSocket
+    const { remote, flow } = transportOfRaw(request)
     const {
       'x-forwarded-for': hops,
       'x-forwarded-host': hosts,

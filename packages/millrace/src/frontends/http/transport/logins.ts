@@ -1,0 +1,50 @@
+/**
+ * A connection may wait for only one password hash at a time, and another password is refused as `unavailable` meanwhile. With
+ * HTTP/2, such a request waits for its turn instead, as a pipelined one of HTTP/1.1 does.
+ */
+import { ControllerError } from '../../../protocol/controller/service.ts'
+import { DISCONNECTED } from '../context.ts'
+import type { Transport } from './transport.ts'
+
+interface Checks {
+  running: number
+  /** Oldest first. Each starts the check of its request again. */
+  readonly waiting: Set<() => void>
+}
+
+const bySocket = new WeakMap<object, Checks>()
+
+export function identifyInTurn<T>(transport: Transport, identify: () => Promise<T>): Promise<T> {
+  return transport.goAway === undefined ? identify() : repeatWhileBusy(transport, identify)
+}
+
+async function repeatWhileBusy<T>(transport: Transport, identify: () => Promise<T>): Promise<T> {
+  const checks = bySocket.get(transport.socket) ?? { running: 0, waiting: new Set() }
+  bySocket.set(transport.socket, checks)
+  do {
+    checks.running++
+    try {
+      return await identify()
+    } catch (error) {
+      const isBusy = error instanceof ControllerError && error.code === 'unavailable'
+      if (!isBusy || checks.running === 1 || transport.destroyed) throw error
+    } finally {
+      if (--checks.running === 0) checks.waiting.values().next().value?.()
+    }
+  } while (await nextTurn(transport, checks))
+  throw DISCONNECTED
+}
+
+/** Resolves with false if the stream closes first. */
+function nextTurn(transport: Transport, { waiting }: Checks): Promise<boolean> {
+  return new Promise((resolve) => {
+    const end = (isTurn: boolean): void => {
+      waiting.delete(start)
+      transport.off('close', onClose)
+      resolve(isTurn)
+    }
+    const [start, onClose] = [(): void => end(true), (): void => end(false)]
+    waiting.add(start)
+    transport.on('close', onClose)
+  })
+}
