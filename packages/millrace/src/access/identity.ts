@@ -12,7 +12,7 @@ export interface Logins {
   readonly isAuthEnabled: boolean
   /**
    * Authenticates a call by its `authorization` header, such as `Basic YWxpY2U6c2VjcmV0`, or, without a header, by the
-   * name in the client certificate. Resolves with undefined for an anonymous client.
+   * subject of the client certificate. Resolves with undefined for an anonymous client.
    *
    * Rejects with a `ControllerError`: `unauthenticated` for invalid credentials, without revealing whether the user
    * exists, or `unavailable` if the client should retry (the hash queue is full, or the OIDC provider is down).
@@ -34,7 +34,7 @@ export interface OpenLogins extends Logins {
   /** The users of the users file, without API tokens and OIDC groups. */
   users(): readonly Identity[]
   /** Absent if these users cannot be managed. */
-  openAdmin?(options: Pick<UserAdminOptions, 'identify' | 'onAudit'>): UserAdmin
+  openAdmin?(options: Pick<UserAdminOptions, 'identify' | 'onAudit' | 'format'>): UserAdmin
   /** Reports a failed login, and throws the error for the client. */
   refuse(refusal: Omit<Refusal, 'kind'>): never
   close(): void

@@ -4,7 +4,6 @@ import { following } from '../protocol/access/identity.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import type { IdentityProvider, Identity, Login, OidcUser, OpenLogins, Refusal } from './identity.ts'
 import { type BasicCredentials, hashOf, PasswordChecks } from './password-checks.ts'
-import { NO_PASSWORD } from './password-hash.ts'
 import { SCRAM_MECHANISMS, type ScramKeys, scramKeysOf, type ScramMechanism } from './scram.ts'
 import { digestOfToken, showTokenKey } from './tokens.ts'
 import {
@@ -18,7 +17,6 @@ import {
   ownerOf,
   parseUsers,
   passwordOf,
-  type User,
 } from './users.ts'
 import { UserAdmin, type UserAdminOptions } from './users/admin.ts'
 import { FileUserStorage } from './users/file-storage.ts'
@@ -114,7 +112,7 @@ class StoredLogins implements OpenLogins {
     for (const { storage } of this.#sources) await storage.refresh()
   }
 
-  openAdmin(options: Pick<UserAdminOptions, 'identify' | 'onAudit'>): UserAdmin {
+  openAdmin(options: Pick<UserAdminOptions, 'identify' | 'onAudit' | 'format'>): UserAdmin {
     const [{ storage }] = this.#sources
     return new UserAdmin({ ...options, host: this.#options.host, storage, users: () => this.#users })
   }
@@ -126,9 +124,8 @@ class StoredLogins implements OpenLogins {
     signal?: AbortSignal,
   ): Promise<Identity | undefined> {
     if (!this.#isAuthEnabled) return undefined
-    // mTLS authenticates only users without a password: the CA could issue a password user's name to another client.
     if (authorization === undefined)
-      return this.#followUser(peer ?? '', ({ password }) => password === NO_PASSWORD)
+      return peer === undefined ? undefined : following(() => this.#users.certifiedAs(peer))
     const token = BEARER.exec(authorization)?.[1]
     if (token !== undefined) return this.#identifyToken(token, from)
     const { provider } = this.#options
@@ -143,7 +140,10 @@ class StoredLogins implements OpenLogins {
     if (typeof user === 'object') {
       const { scram } = claim!
       const verified = hashOf(user, scram).text
-      return this.#followUser(user.name, (now) => hashOf(now, scram).text === verified)
+      return following(() => {
+        const now = this.#users.byName.get(user.name)
+        return now !== undefined && hashOf(now, scram).text === verified ? identityOf(now) : undefined
+      })
     }
     // Any other name may be a password or a token in the wrong field.
     const isKnown = [this.#users.byName, this.#users.tokensByName].some((names) =>
@@ -155,7 +155,8 @@ class StoredLogins implements OpenLogins {
   find(name: string): Login | undefined {
     const { byName } = this.#users
     const user = byName.get(name)
-    if (user !== undefined) return { identity: identityOf(user), credential: passwordOf(user).text }
+    if (user !== undefined)
+      return { identity: this.#users.identityOf(user), credential: passwordOf(user).text }
     const token = this.#users.tokensByName.get(name)
     const owner = byName.get(ownerOf(name) ?? '')
     if (token === undefined || owner === undefined) return undefined
@@ -173,13 +174,6 @@ class StoredLogins implements OpenLogins {
 
   users(): readonly Identity[] {
     return [...this.#users.byName.values()].map(identityOf)
-  }
-
-  #followUser(name: string, isSameLogin: (user: User) => boolean): Identity | undefined {
-    return following(() => {
-      const user = this.#users.byName.get(name)
-      return user !== undefined && isSameLogin(user) ? identityOf(user) : undefined
-    })
   }
 
   /** API tokens are too long to guess, so they need only a fast digest and no throttling. */

@@ -1,7 +1,7 @@
 /**
  * The users file, in the format of Pravega's password file. Empty lines and lines that start with `#` are ignored.
  *
- *     NAME:HASH:ACCESS LIST         a user
+ *     NAME:HASH:ACCESS LIST         a user. NAME can be the subject of a client certificate.
  *     OWNER/NAME:KEY:ACCESS LIST    an API token
  *     @GROUP:$group:ACCESS LIST     an OIDC group
  *
@@ -9,6 +9,7 @@
  * a user's SCRAM verifier as the entry `prn::scram=VERIFIER`, and each Kafka ACL as `prn::acl=ACL`.
  */
 import { hash } from 'node:crypto'
+import { commonNameOf, isSubject } from '../base/parsing/subject.ts'
 import {
   type AccessList,
   deniesIn,
@@ -24,9 +25,9 @@ import {
   patternsOfAcls,
   rightsOfUser,
 } from '../protocol/access/kafka-acls.ts'
-import { intersection, scopeResource, union } from '../protocol/access/resources.ts'
+import { includes, intersection, scopeResource, union } from '../protocol/access/resources.ts'
 import type { Identity, OidcUser } from '../protocol/access/identity.ts'
-import { NO_LOGIN, type PasswordHash, parsePasswordHash } from './password-hash.ts'
+import { NO_LOGIN, NO_PASSWORD, type PasswordHash, parsePasswordHash } from './password-hash.ts'
 import { parseScramVerifier, scramPasswordHash, type ScramVerifier } from './scram.ts'
 import { parseTokenKey, showTokenKey, type TokenKey } from './tokens.ts'
 
@@ -214,6 +215,10 @@ export function identityOfToken({ name, key, access }: Token, owner: User): Iden
     patterns: () => [...patternsOf(access), ...ofOwner.patterns!()],
     permissionOn: (resource, spelling) =>
       intersection(permissionOn(access, resource), ofOwner.permissionOn(resource, spelling)),
+    operationsOn: (resource, spelling) =>
+      (ofOwner.operationsOn?.(resource, spelling) ?? []).filter((operation) =>
+        includes(permissionOn(access, resource), operation === 'DESCRIBE_CONFIGS' ? 'describe' : 'update'),
+      ),
     mayCreate:
       mayCreate &&
       ((resource, spelling) => grantsCreation(access, resource) && mayCreate(resource, spelling)),
@@ -256,9 +261,20 @@ export function identityOfOidcUser({ name, subject, groups, untilMs }: OidcUser,
 /** Prefix of the names of OIDC users. It cannot collide with local users, whose names have no colon. */
 const OIDC_PREFIX = 'oidc'
 
-/** The principals whose entries differ. Group members are unknown, so a changed group affects all OIDC users. */
+/**
+ * The principals whose entries differ. Group members are unknown, so a changed group affects all OIDC users. The user of a subject
+ * has the rights of the user with its common name, and takes over some of that one's clients when it is added.
+ */
 export function changedBetween(before: Users, after: Users): readonly string[] {
-  return changedEntries(before, after).map((name) => (name.startsWith('@') ? OIDC_PREFIX : name))
+  const entries = new Set(changedEntries(before, after))
+  const affected = new Set(entries)
+  for (const subject of [...after.byName.keys()].filter(isSubject)) {
+    const common = commonNameOf(subject) ?? ''
+    if (![before, after].some(({ byName }) => byName.get(common)?.password === NO_PASSWORD)) continue
+    if (entries.has(common)) affected.add(subject)
+    if (!before.byName.has(subject)) affected.add(common)
+  }
+  return Array.from(affected, (name) => (name.startsWith('@') ? OIDC_PREFIX : name))
 }
 
 /** The names of the users, tokens and groups that were added, changed or removed. */

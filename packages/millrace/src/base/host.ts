@@ -267,7 +267,7 @@ export interface ConnectionHandler {
 export interface Connection {
   readonly local: Address
   readonly remote: Address
-  /** The common name in the certificate of the client, with mTLS. */
+  /** The subject in the certificate of the client, with mTLS, such as `CN=app,O=Corp`. */
   readonly peer?: string | undefined
   /** Size of the writes of which some bytes have not left this process yet. */
   readonly unsentBytes: number

@@ -1,5 +1,6 @@
 import { deepStrictEqual, doesNotMatch, equal, ok, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
+import { identityOf, parseUsers } from '../access/users.ts'
 import type { Identity } from '../protocol/access/identity.ts'
 import type { Permission } from '../protocol/access/resources.ts'
 import type { ApiName, Draft, RequestOf } from '../protocol/kafka/codec.ts'
@@ -88,7 +89,7 @@ const ROWS: { readonly [N in ApiName]?: Row<N> } = {
     { groups: [{ groupId, topics: [{ name, partitionIndexes: [0] }] }] },
   ],
   OffsetDelete: [
-    { group: 'read', topic: 'read' },
+    { group: 'update', topic: 'read' },
     { groupId, topics: partitions },
   ],
   DescribeGroups: [{ group: 'describe' }, { groups: [groupId] }],
@@ -136,7 +137,7 @@ function isRefusal(response: unknown): boolean {
 
 type LogIn = (
   user: string,
-  permissionOn: Identity['permissionOn'],
+  rights: Identity['permissionOn'] | Identity,
   more?: Partial<Identity>,
 ) => Promise<KafkaClient>
 
@@ -147,8 +148,11 @@ function withUsers(
   let next: Identity | undefined
   const users: Identity[] = []
   const play = async (broker: SimBroker): Promise<void> => {
-    const logIn: LogIn = async (user, permissionOn, more) => {
-      next = { name: user, account: user.split('/')[0]!, permissionOn, ...more }
+    const logIn: LogIn = async (user, rights, more) => {
+      next =
+        typeof rights === 'object'
+          ? rights
+          : { name: user, account: user.split('/')[0]!, permissionOn: rights, ...more }
       users.push(next)
       const client = await broker.connect()
       await client.request('SaslHandshake', 1, { mechanism: 'PLAIN' })
@@ -254,6 +258,111 @@ test(
         (call) => `alice ${call} done`,
       ),
     )
+  }),
+)
+
+/** The ACLs that each API needs in Kafka, from "Operations and Resources on Protocols" in its documentation. */
+const ACLS_IN_KAFKA: { readonly [N in ApiName]?: readonly string[] } = {
+  Metadata: ['DESCRIBE/TOPIC'],
+  Produce: ['WRITE/TOPIC'],
+  Fetch: ['READ/TOPIC'],
+  ListOffsets: ['DESCRIBE/TOPIC'],
+  DescribeConfigs: ['DESCRIBE_CONFIGS/TOPIC'],
+  AlterConfigs: ['ALTER_CONFIGS/TOPIC'],
+  IncrementalAlterConfigs: ['ALTER_CONFIGS/TOPIC'],
+  CreateTopics: ['CREATE/TOPIC'],
+  CreatePartitions: ['ALTER/TOPIC'],
+  DeleteRecords: ['DELETE/TOPIC'],
+  DescribeProducers: ['READ/TOPIC'],
+  CreateAcls: ['ALTER/CLUSTER'],
+  DeleteAcls: ['ALTER/CLUSTER'],
+  DescribeUserScramCredentials: ['DESCRIBE/CLUSTER'],
+  AlterUserScramCredentials: ['ALTER/CLUSTER'],
+  InitProducerId: ['WRITE/TRANSACTIONAL_ID'],
+  AddPartitionsToTxn: ['WRITE/TRANSACTIONAL_ID', 'WRITE/TOPIC'],
+  AddOffsetsToTxn: ['WRITE/TRANSACTIONAL_ID', 'READ/GROUP'],
+  TxnOffsetCommit: ['WRITE/TRANSACTIONAL_ID', 'READ/GROUP', 'READ/TOPIC'],
+  EndTxn: ['WRITE/TRANSACTIONAL_ID'],
+  DescribeTransactions: ['DESCRIBE/TRANSACTIONAL_ID'],
+  JoinGroup: ['READ/GROUP'],
+  SyncGroup: ['READ/GROUP'],
+  Heartbeat: ['READ/GROUP'],
+  LeaveGroup: ['READ/GROUP'],
+  // Kafka asks for DESCRIBE on the topics of these two heartbeats, but a member that cannot read them is of no use.
+  ConsumerGroupHeartbeat: ['READ/GROUP', 'READ/TOPIC'],
+  ShareGroupHeartbeat: ['READ/GROUP', 'READ/TOPIC'],
+  OffsetCommit: ['READ/GROUP', 'READ/TOPIC'],
+  OffsetFetch: ['DESCRIBE/GROUP', 'DESCRIBE/TOPIC'],
+  OffsetDelete: ['DELETE/GROUP', 'READ/TOPIC'],
+  DescribeGroups: ['DESCRIBE/GROUP'],
+  ConsumerGroupDescribe: ['DESCRIBE/GROUP'],
+  ShareFetch: ['READ/GROUP'],
+  ShareAcknowledge: ['READ/GROUP'],
+  ShareGroupDescribe: ['DESCRIBE/GROUP'],
+  DescribeShareGroupOffsets: ['DESCRIBE/GROUP', 'DESCRIBE/TOPIC'],
+  AlterShareGroupOffsets: ['READ/GROUP'],
+  DeleteShareGroupOffsets: ['DELETE/GROUP'],
+  DeleteGroups: ['DELETE/GROUP'],
+  DeleteTopics: ['DELETE/TOPIC'],
+}
+
+/** What `kafka-acls.sh` accepts for these resources. */
+const EVERY_ACL = Object.entries({
+  TOPIC: 'READ WRITE CREATE DELETE ALTER DESCRIBE DESCRIBE_CONFIGS ALTER_CONFIGS ALL',
+  GROUP: 'READ DELETE DESCRIBE DESCRIBE_CONFIGS ALTER_CONFIGS ALL',
+  CLUSTER: 'CREATE ALTER DESCRIBE CLUSTER_ACTION DESCRIBE_CONFIGS ALTER_CONFIGS IDEMPOTENT_WRITE ALL',
+  TRANSACTIONAL_ID: 'WRITE DESCRIBE ALL',
+}).flatMap(([resource, operations]) => operations.split(' ').map((operation) => `${operation}/${resource}`))
+
+function impliesInKafka(acl: string, needed: string): boolean {
+  if (needed === 'CREATE/TOPIC' && impliesInKafka(acl, 'CREATE/CLUSTER')) return true
+  const [[has = '', resource], [operation = '', neededResource]] = [acl.split('/'), needed.split('/')]
+  const implying: Record<string, string[]> = {
+    DESCRIBE: ['READ', 'WRITE', 'DELETE', 'ALTER'],
+    DESCRIBE_CONFIGS: ['ALTER_CONFIGS'],
+  }
+  return resource === neededResource && ['ALL', operation, ...(implying[operation] ?? [])].includes(has)
+}
+
+/** There are two differences: no ACL manages users, and a user who may describe a topic or a group also sees its configs. */
+function impliesHere(acl: string, needed: string): boolean {
+  if (needed.endsWith('/CLUSTER')) return false
+  return impliesInKafka(acl, needed) || impliesInKafka(acl, needed.replace('DESCRIBE_CONFIGS', 'DESCRIBE'))
+}
+
+function holderOf(acls: readonly string[], scope = 'default'): Identity {
+  const entries = acls.map(
+    (acl) => `prn::acl=${scope}/ALLOW/${acl}/LITERAL/${acl.endsWith('CLUSTER') ? 'kafka-cluster' : '*'}`,
+  )
+  return identityOf(parseUsers(`alice:$none:${entries.join(';')}`, 'users').byName.get('alice')!)
+}
+
+test(
+  'kafka rights: each ACL allows exactly the APIs that it allows in Kafka, and none in another scope',
+  withUsers(async (_broker, logIn) => {
+    const onGroup = { resources: [{ resourceType: 32, resourceName: 'workers' }] }
+    const checks = [
+      ...rows().flatMap(([api, needs, ask]) =>
+        typeof needs === 'string' ? [] : { api, ask, needed: ACLS_IN_KAFKA[api]! },
+      ),
+      ...(['DescribeConfigs', 'AlterConfigs', 'IncrementalAlterConfigs'] as const).map((api) => ({
+        api,
+        ask: (client: KafkaClient) => client.request(api, APIS[api].versions[1], onGroup),
+        needed: ACLS_IN_KAFKA[api]!.map((acl) => acl.replace('TOPIC', 'GROUP')),
+      })),
+    ]
+    for (const { api, ask, needed } of checks) {
+      const passes = async (identity: Identity): Promise<boolean> => {
+        const client = await logIn('alice', identity)
+        return !isRefusal(await ask(client).finally(() => client.close()))
+      }
+      equal(await passes(holderOf(EVERY_ACL, 'other')), false, `${api} with the ACLs of another scope`)
+      for (const missing of needed)
+        for (const acl of EVERY_ACL) {
+          const acls = needed.map((one) => (one === missing ? acl : one))
+          equal(await passes(holderOf(acls)), impliesHere(acl, missing), `${api} with ${acls.join(' and ')}`)
+        }
+    }
   }),
 )
 

@@ -5,13 +5,7 @@ import { creation } from '../protocol/access/call-rights.ts'
 import { accountOf, isAllowed } from '../protocol/access/identity.ts'
 import type { IdOperation } from '../protocol/access/kafka-acls.ts'
 import type { KafkaPermissions, KafkaRights } from '../protocol/access/kafka-rights.ts'
-import {
-  EVERYTHING,
-  type Permission,
-  type Right,
-  scopeResource,
-  streamResource,
-} from '../protocol/access/resources.ts'
+import { EVERYTHING, type Right, scopeResource, streamResource } from '../protocol/access/resources.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import { Code, KafkaError } from '../protocol/kafka/errors.ts'
 import { streamOfTopic, topicNameProblem } from '../protocol/kafka/topics.ts'
@@ -21,6 +15,7 @@ import type { ResolvedStream, Topics } from './topics.ts'
 import type { Requester } from './transactions.ts'
 
 type Kind = keyof KafkaPermissions
+type Need = Pick<Right, 'permission' | 'orAcl'>
 
 const CODES: Readonly<Record<Kind, Code>> = {
   topic: Code.TOPIC_AUTHORIZATION_FAILED,
@@ -30,6 +25,9 @@ const CODES: Readonly<Record<Kind, Code>> = {
   scope: Code.CLUSTER_AUTHORIZATION_FAILED,
   otherUsers: Code.CLUSTER_AUTHORIZATION_FAILED,
 }
+
+const NOT_BY_ACL =
+  '. Only an administrator manages users and ACLs. No ACL on the cluster allows that, not even ALTER or ALL'
 
 interface Client {
   readonly backend: Pick<CallerBackend, 'authorize' | 'audit' | 'requiresLogin'>
@@ -99,17 +97,17 @@ export class Rights {
    */
   requireOnStream(name: string, found: ResolvedStream | undefined): void {
     if (this.#isOpen) return
-    const permission = this.#needed('topic')
-    const right = this.#rightOnStream(name, found, permission)
+    const need = this.#needed('topic')
+    const right = this.#rightOnStream(name, found, need)
     if (this.#has(right)) return this.#request?.relyOn(right)
     // Without the permission on the name itself, an alias looks like any other name.
     this.#authorize(
       'topic',
-      streamOfTopic(name) === found?.stream ? right : this.#rightOnStream(name, undefined, permission),
+      streamOfTopic(name) === found?.stream ? right : this.#rightOnStream(name, undefined, need),
     )
     const { backend, caller } = this.#client
     backend.audit(caller, { call: this.#call, resource: right.resource, outcome: 'refused' })
-    const needs = `${permission === 'describe' ? 'read or write' : permission} on the streams of the alias ${this.scope}/${name}`
+    const needs = `${need.permission === 'describe' ? 'read or write' : need.permission} on the streams of the alias ${this.scope}/${name}`
     const cause = new ControllerError(
       'permission-denied',
       `Permission denied: user "${caller.identity?.name}" needs ${needs}`,
@@ -122,7 +120,7 @@ export class Rights {
     return this.#isOpen || this.#has(this.#rightOnStream(name, found, this.#needed('topic')))
   }
 
-  /** Whether the caller has the ACL `Describe` on the cluster. */
+  /** Whether the caller has an ACL that allows or implies `Describe` on the cluster. */
   mayListAll(): boolean {
     return this.#client.caller.identity?.mayListAll?.(this.scope) === true
   }
@@ -148,15 +146,16 @@ export class Rights {
 
   /** See `KafkaRights.fixesPartitions`. An alias must have been resolved. */
   mayFixPartitions(topic: string): boolean {
-    const isVisitor = this.#client.caller.identity?.isStreamToken === true
-    return this.#entry.fixesPartitions === true && !isVisitor && this.mayReadOrWrite(topic)
+    const { fixesPartitions, orAcl } = this.#entry
+    if (fixesPartitions !== true || this.#client.caller.identity?.isStreamToken === true) return false
+    return this.mayReadOrWrite(topic) || (orAcl?.topic !== undefined && this.may('topic', topic))
   }
 
   mayReadOrWrite(topic: string): boolean {
     return (
       this.#isOpen ||
-      this.#has(this.#rightOn('topic', topic, 'read')) ||
-      this.#has(this.#rightOn('topic', topic, 'write'))
+      this.#has(this.#rightOn('topic', topic, { permission: 'read' })) ||
+      this.#has(this.#rightOn('topic', topic, { permission: 'write' }))
     )
   }
 
@@ -168,31 +167,36 @@ export class Rights {
     call: string = this.#call,
   ): void {
     const { backend, caller } = this.#client
-    backend.audit(caller, { call, resource: this.#rightOn(kind, name, 'update').resource, outcome })
+    backend.audit(caller, {
+      call,
+      resource: this.#rightOn(kind, name, { permission: 'update' }).resource,
+      outcome,
+    })
   }
 
   get #isOpen(): boolean {
     return !this.#client.backend.requiresLogin()
   }
 
-  #needed(kind: Kind, entry = this.#entry): Permission {
+  #needed(kind: Kind, entry = this.#entry): Need {
     const permission = entry[kind]
     assert(permission !== undefined, 'a request uses only what its entry in the table of rights declares')
-    return permission
+    return { permission, orAcl: kind === 'topic' || kind === 'group' ? entry.orAcl?.[kind] : undefined }
   }
 
   /** The resource is empty for a name that nothing can have. */
-  #rightOn(kind: Kind, name: string, permission: Permission): Right {
+  #rightOn(kind: Kind, name: string, { permission, orAcl }: Need): Right {
     const { scope } = this
-    if (kind === 'group') return { permission, resource: groupResource(scope, name) ?? '', spelling: name }
+    if (kind === 'group')
+      return { permission, orAcl, resource: groupResource(scope, name) ?? '', spelling: name }
     if (kind === 'newTopic') return creation({ scope, stream: streamOfTopic(name) }, name)
     if (kind !== 'topic')
       return { permission, resource: kind === 'otherUsers' ? EVERYTHING : (scopeResource(scope) ?? '') }
     if (topicNameProblem(name) !== undefined) return { permission, resource: '' }
-    return this.#rightOnStream(name, this.#topics.behind(scope, name), permission)
+    return this.#rightOnStream(name, this.#topics.behind(scope, name), { permission, orAcl })
   }
 
-  #rightOnStream(name: string, found: ResolvedStream | undefined, permission: Permission): Right {
+  #rightOnStream(name: string, found: ResolvedStream | undefined, { permission, orAcl }: Need): Right {
     const stream = found?.stream ?? streamOfTopic(name)
     const { identity } = this.#client.caller
     if (name !== stream && identity?.hasDenial !== undefined) {
@@ -200,7 +204,7 @@ export class Rights {
       if (identity.hasDenial(resource)) return { permission, resource, spelling: name }
     }
     const spelling = found === undefined ? name : (found.alias?.topic ?? found.name)
-    return { permission, resource: streamResource(this.scope, stream) ?? '', spelling }
+    return { permission, orAcl, resource: streamResource(this.scope, stream) ?? '', spelling }
   }
 
   #has(right: Right): boolean {
@@ -213,7 +217,8 @@ export class Rights {
     try {
       backend.authorize(caller, this.#call, right)
     } catch (cause) {
-      throw new DeniedError(CODES[kind], (cause as Error).message, { cause })
+      const advice = kind === 'otherUsers' ? NOT_BY_ACL : ''
+      throw new DeniedError(CODES[kind], (cause as Error).message + advice, { cause })
     }
   }
 }

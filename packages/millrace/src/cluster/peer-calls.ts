@@ -1,6 +1,7 @@
 /** The calls between nodes. Two releases run side by side, so a field may be added but never changed. */
 import type { DatabaseServer } from '../base/object-store.ts'
 import type { ByteRange } from '../base/object-store.ts'
+import type { ForwardedPeer } from '../base/parsing/subject.ts'
 import type { TokenFeed } from '../access/delegation-tokens.ts'
 import type { ArchivedChunk } from '../protocol/segment/archived-chunk.ts'
 import type { NodeHealth } from '../protocol/admin/cluster-status.ts'
@@ -90,7 +91,7 @@ export interface PeerCalls extends CutCalls {
   }): Promise<{ containers: number[]; bytes: Map<number, Map<string, StoredBytes>> }>
 }
 
-export type Caller = Pick<CallContext, 'authorization' | 'peer' | 'remoteAddress' | 'hasCredentials'>
+export type Caller = Pick<CallContext, 'authorization' | 'remoteAddress' | 'hasCredentials'> & ForwardedPeer
 
 /** The node does not have the controller or the container, and has done nothing. */
 export interface Elsewhere {

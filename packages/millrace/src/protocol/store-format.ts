@@ -28,6 +28,8 @@ const ADDITIONS = {
   queueGates: [10, 'Pausing a queue or limiting its rate'],
   hiddenEnvelopes: [10, "Refusing Pravega's readers on a stream with metadata"],
   relays: [10, "Relaying Kafka's requests between nodes"],
+  aclOperations: [10, 'An ACL with this operation'],
+  subjectUsers: [10, "A user that is named by a certificate's subject"],
   cancelledKeys: [10, 'Cancelling jobs by key'],
 } as const
 

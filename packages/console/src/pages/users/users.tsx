@@ -27,6 +27,9 @@ const GRANTS_SHOWN = 3
 
 const showGrant = ({ permission, resource }: Grant) => `${permission} ${resource}`
 
+/** Such a user is a certificate's subject, like `CN=app`, and can have neither a password nor tokens. */
+const isSubject = ({ login, name }: UserInfo) => login === 'certificate' && name.includes('=')
+
 function summaryOf(texts: readonly string[]): string {
   const more = texts.length - GRANTS_SHOWN
   return texts.slice(0, GRANTS_SHOWN).join(', ') + (more > 0 ? ` and ${more} more` : '') || '–'
@@ -105,7 +108,7 @@ function User({ name }: { name: string }) {
   const mayEdit = isAdministrator && user?.static === false
   const actions = user?.static === false && (
     <>
-      {(mayEdit ? user.login !== 'oidc' : user.login === 'password') && (
+      {(mayEdit ? user.login !== 'oidc' && !isSubject(user) : user.login === 'password') && (
         <Opener label="Set password">
           {(close) => (
             <SetPassword user={user} needsOld={isSelf && user.login === 'password'} onClose={close} />
@@ -135,7 +138,7 @@ function User({ name }: { name: string }) {
             )}
             <Grants user={loaded} mayEdit={mayEdit} />
             {loaded.acls.length > 0 && (
-              <Card title="Kafka ACLs" note="They apply to all protocols. Change them with Kafka's tools.">
+              <Card title="Kafka ACLs" note="Change them with Kafka's tools.">
                 <PagedTable
                   label="Kafka ACLs"
                   columns={[{ label: 'ACL', cell: String }]}
@@ -144,7 +147,7 @@ function User({ name }: { name: string }) {
                 />
               </Card>
             )}
-            {loaded.login !== 'oidc' && <Tokens user={loaded} mayEdit={mayEdit} />}
+            {loaded.login !== 'oidc' && !isSubject(loaded) && <Tokens user={loaded} mayEdit={mayEdit} />}
           </>
         )}
       </Loaded>

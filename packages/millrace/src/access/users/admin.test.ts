@@ -53,6 +53,41 @@ async function scene(stored: string, statics = '') {
   return { file, staticFile, logins, admin, audit, changed, caller, as, [Symbol.dispose]: close }
 }
 
+test('user admin: a subject adds to the certificate user of its common name, whose clients lose nothing', async () => {
+  const [subject, shop] = ['CN=app,O=Corp', 'prn::/scope:shop/stream:']
+  using s = await scene(`${ROOT}app:$certificate:${shop}cards,NONE;${shop}carts,READ_UPDATE\n`)
+  const rightsOf = async (peer: string) => {
+    const identity = (await s.logins.identify(undefined, undefined, peer))!
+    return [
+      identity.account ?? identity.name,
+      ...['cards', 'carts', 'orders'].map((one) => identity.permissionOn(shop + one)),
+    ]
+  }
+  await s.as('root', {
+    kind: 'addUser',
+    name: subject,
+    certificate: true,
+    grants: [{ permission: 'read', resource: 'shop' }],
+  })
+  deepEqual(await rightsOf(subject), ['app', undefined, 'update', 'read'])
+  deepEqual(await rightsOf('CN=app,O=Other'), ['app', undefined, 'update', undefined])
+  deepEqual(s.changed.splice(0), [subject, 'app'])
+  await s.as('root', { kind: 'removeUser', name: 'app' })
+  deepEqual(s.changed, ['app', subject])
+  deepEqual(await rightsOf(subject), [subject, 'read', 'read', 'read'])
+})
+
+test('user admin: the last administrator cannot lock out their own certificate by its subject', async () => {
+  using s = await scene(`root:$certificate:${ALL}\n`)
+  const add = (...grants: Grant[]) =>
+    s.as('root', { kind: 'addUser', name: 'CN=root', certificate: true, grants })
+  await rejects(add({ permission: 'none', resource: 'prn::/scope:hr' }), LAST)
+  await add()
+  await rejects(s.as('CN=root', { kind: 'addToken', name: 'CN=root/backup' }), /cannot have tokens/)
+  await rejects(s.as('CN=root', { kind: 'removeUser', name: 'root' }), LAST)
+  await s.as('CN=root', { kind: 'removeUser', name: 'CN=root' })
+})
+
 test('user admin: only a caller with every right manages users', async () => {
   const partial = {
     reader: 'prn::*,READ',

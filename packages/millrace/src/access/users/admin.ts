@@ -2,11 +2,13 @@
 import { Mutex } from '../../base/concurrency/mutex.ts'
 import { dateOf, msOfDate } from '../../base/date.ts'
 import type { Host } from '../../base/host.ts'
-import { type Identity, parentOf } from '../../protocol/access/identity.ts'
+import { isSubject } from '../../base/parsing/subject.ts'
+import { accountOf, type Identity, parentOf } from '../../protocol/access/identity.ts'
 import { MissingRightError } from '../../protocol/access/refusal.ts'
 import { EVERYTHING } from '../../protocol/access/resources.ts'
 import type { UserChange, UserChangeResult } from '../../protocol/admin/users.ts'
 import { type CallContext, ControllerError, type Identify } from '../../protocol/controller/service.ts'
+import type { FormatGate } from '../../protocol/store-format.ts'
 import type { AuditEvent } from '../guarded-calls.ts'
 import {
   changedEntries,
@@ -27,6 +29,8 @@ export interface UserAdminOptions {
   readonly storage: Pick<UserStorage, 'name' | 'update'>
   readonly users: () => UsersView
   readonly identify: Identify
+  /** The gate of the server's store. */
+  readonly format?: () => FormatGate | undefined
   readonly onAudit: (event: AuditEvent) => void
 }
 
@@ -120,7 +124,7 @@ export class UserAdmin {
 
   /** The checks run inside the atomic update, so two administrators cannot remove each other. */
   #store(identity: Identity, edit: UsersEdit, mayBeHidden = false): Promise<Edited> {
-    const { storage, users } = this.#options
+    const { storage, users, format } = this.#options
     const authorized: UsersEdit = (text, before) => {
       requireAdministrator(identityIn(before, identity))
       return edit(text, before)
@@ -134,7 +138,12 @@ export class UserAdmin {
           "The change would remove the last administrator who is known to be able to log in. First grant `update '*'` to another user with a password",
         )
     }
-    return editUsers(storage, authorized, { stored: users().stored, statics: users().statics, check })
+    return editUsers(storage, authorized, {
+      stored: users().stored,
+      statics: users().statics,
+      format: format?.(),
+      check,
+    })
   }
 
   async #audited<T>(
@@ -196,18 +205,24 @@ function identityIn(users: UsersView, { name, oidc, untilMs = Infinity }: Identi
   const token = users.tokensByName.get(name)
   const user = users.byName.get(token === undefined ? name : parentOf(name))
   if (user === undefined) return { name, permissionOn: () => undefined }
-  return token === undefined ? identityOf(user) : identityOfToken(token, user)
+  return token === undefined ? users.identityOf(user) : identityOfToken(token, user)
 }
 
 /** A certificate may never have been issued, and a group may be empty. So they count only for the caller, who has logged in. */
 function hasAdministrator(users: UsersView, caller: Identity): boolean {
   if (caller.oidc !== undefined && isAdministrator(identityIn(users, caller))) return true
-  return [...users.byName.values()].some((user) => {
-    const login = loginOf(user)
-    const canLogIn =
-      login === 'password' || (login === 'certificate' && user.name === (caller.account ?? caller.name))
-    return canLogIn && isAdministrator(identityOf(user))
-  })
+  const all = [...users.byName.values()]
+  if (all.some((user) => loginOf(user) === 'password' && isAdministrator(identityOf(user)))) return true
+  const certified = all
+    .filter((user) => loginOf(user) === 'certificate')
+    .map((user) => users.identityOf(user))
+  const own = certified.find(({ name }) => name === caller.name && isSubject(name))
+  // Otherwise the caller's subject is unknown, so any user with its common name may be the one that it logs in as next.
+  const possible = own === undefined ? certified.filter((one) => accountOf(one) === accountOf(caller)) : [own]
+  return (
+    possible.some(({ name }) => name === caller.name || name === caller.account) &&
+    possible.every(isAdministrator)
+  )
 }
 
 /** A token expires no later than the API token that creates it. */

@@ -1,8 +1,9 @@
 /** Every change of users, grants and tokens, as an edit of their text. Servers and the command line share it. */
 import { msOfDate } from '../../base/date.ts'
 import type { Host } from '../../base/host.ts'
+import { isSubject } from '../../base/parsing/subject.ts'
 import { type AccessList, FULL_ACCESS } from '../../protocol/access/access-list.ts'
-import { isRevokedBy } from '../../protocol/access/kafka-acls.ts'
+import { isRevokedBy, needsFormat10 } from '../../protocol/access/kafka-acls.ts'
 import type {
   Grant,
   NewPassword,
@@ -12,6 +13,7 @@ import type {
 } from '../../protocol/admin/users.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { ProtocolError } from '../../protocol/protocol-error.ts'
+import type { FormatGate } from '../../protocol/store-format.ts'
 import { entriesFor, grant, grantsOf, revoke, shadowedEntries } from '../grants.ts'
 import { hashPassword, NO_PASSWORD, parsePasswordHash } from '../password-hash.ts'
 import { newScramVerifier } from '../scram.ts'
@@ -57,11 +59,14 @@ export async function editUsers(
   {
     stored,
     statics,
+    format,
     check,
   }: {
     /** A recent version of the stored users. It only saves parsing. */
     readonly stored?: ParsedUsers
     readonly statics?: Users | undefined
+    /** Of the store whose users these are. */
+    readonly format?: FormatGate | undefined
     readonly check?: (edited: Edited) => void
   } = {},
 ): Promise<Edited> {
@@ -76,10 +81,21 @@ export async function editUsers(
       )
     // Parsed before it is stored, so that a bug in an edit cannot prevent the server's next start.
     edited = { before, after: new UsersView(parseUsers(changed, storage.name, before.stored), statics) }
+    if (format !== undefined)
+      for (const user of edited.after.stored.byName.values())
+        requireFormat(format, user, before.stored.byName.get(user.name))
     check?.(edited)
     return changed
   })
   return edited!
+}
+
+/** Refuses a change that the previous release could not read. What an edit by hand has added must not block a revocation. */
+function requireFormat(format: FormatGate, user: User, before: User | undefined): void {
+  if (user === before) return
+  if (user.password === NO_PASSWORD && before?.password !== NO_PASSWORD && isSubject(user.name))
+    format.require('subjectUsers')
+  if (user.acls?.some(needsFormat10) && !before?.acls?.some(needsFormat10)) format.require('aclOperations')
 }
 
 /**
@@ -120,8 +136,11 @@ async function editOf(
       return addUser(host, change)
     case 'setPassword': {
       const hashesIn = await hashesOf(host, name, change)
-      return (text, users) =>
-        withEntry(text, { ...(users.byName.get(name) ?? notFound(name)), ...hashesIn(users) })
+      return (text, users) => {
+        const user = users.byName.get(name) ?? notFound(name)
+        if (user.password === NO_PASSWORD) refusePasswordOfSubject(name)
+        return withEntry(text, { ...user, ...hashesIn(users) })
+      }
     }
     case 'removeUser':
       return (text, { byName, groups }) =>
@@ -152,13 +171,23 @@ export function checkUserName(name: string): void {
     invalid(
       `${name} is an OIDC group, which does not need to be added. Grant it a permission instead: millrace user grant ${name} read shop/orders`,
     )
-  if (/(^|,) *CN=/i.test(name))
+  // The users file ends a name at a colon.
+  if (isSubject(name) && /^[^:\p{C}]{1,1000}$/u.test(name)) return
+  if (name.includes('='))
     invalid(
-      `Invalid user name '${name}'. A client certificate logs in by its common name alone, so use the value of CN as the name. Then run: millrace user add NAME --certificate`,
+      `Invalid subject '${name}'. Write it as Kafka does, such as CN=app,OU=Sales,O=Corp: without spaces around ',' and '=', and with attributes other than CN, OU, O, L, ST, C, STREET, DC and UID as OID=#HEX. For a subject with ':', use the user of its common name`,
     )
   // No URL can have '.' or '..' as a part of its path.
   if (!/^(?!\.\.?$)[\w.@-]{1,100}$/.test(name))
     invalid(`Invalid user name '${name}'. Use up to 100 letters, digits and ._@-`)
+}
+
+/** The rights of a subject must reach only the holder of its certificate. */
+export function refusePasswordOfSubject(name: string): void {
+  if (isSubject(name))
+    invalid(
+      `${name} is the subject of a client certificate, so it cannot have a password. Use another user name`,
+    )
 }
 
 async function addUser(
@@ -168,6 +197,7 @@ async function addUser(
   checkUserName(name)
   if (certificate === (password !== undefined)) invalid('A new user needs either `password` or `certificate`')
   if (certificate && scram) invalid('`scram` needs a password, so it cannot be used with `certificate`')
+  if (!certificate) refusePasswordOfSubject(name)
   const access = newAccess(name, grants)
   const hashesIn = password === undefined ? undefined : await hashesOf(host, name, { password, scram })
   return (text, users) => {
@@ -209,6 +239,8 @@ function addToken(
   secret: string,
 ): UsersEdit {
   const owner = ownerOf(name)
+  if (isSubject(owner ?? ''))
+    invalid(`${owner} is the subject of a client certificate, so it cannot have tokens`)
   if (owner === undefined || !/^[\w.@/-]{1,300}$/.test(name) || /\/\.\.?$/.test(name))
     invalid(`Invalid token name '${name}'. Use USER/NAME, such as alice/billing`)
   const untilMs = until === undefined ? undefined : msOfDate(until)

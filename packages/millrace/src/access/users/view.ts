@@ -6,7 +6,8 @@ import { EVERYTHING } from '../../protocol/access/resources.ts'
 import type { Permissions, TokenInfo, UserInfo } from '../../protocol/admin/users.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { dateOf } from '../../base/date.ts'
-import { grantsOf } from '../grants.ts'
+import { commonNameOf, isSubject } from '../../base/parsing/subject.ts'
+import { grant, grantsOf } from '../grants.ts'
 import { NO_LOGIN, NO_PASSWORD } from '../password-hash.ts'
 import {
   type Entry,
@@ -27,6 +28,7 @@ export class UsersView implements Users {
   readonly tokensByName: ReadonlyMap<string, Token>
   readonly stored: ParsedUsers
   readonly statics: Users
+  readonly #merged = new Map<User, Identity>()
   #tokensByOwner: ReadonlyMap<string, Token[]> | undefined
 
   constructor(stored: ParsedUsers, statics: Users = NO_USERS) {
@@ -45,6 +47,31 @@ export class UsersView implements Users {
 
   entry(name: string): Entry | undefined {
     return this.byName.get(name) ?? this.groups.get(name) ?? this.tokensByName.get(name)
+  }
+
+  /**
+   * Who a client certificate logs in as: the user with its whole subject, or else the user with its common name. Neither may have a
+   * password, because the CA could issue a password user's name to another client.
+   */
+  certifiedAs(subject: string): Identity | undefined {
+    const own = this.byName.get(subject)
+    const user = own?.password === NO_PASSWORD ? own : commonUserOf(this, subject)
+    return user && this.identityOf(user)
+  }
+
+  /**
+   * The user of a subject also has the rights and the account of the certificate user with its common name. So the first ACL for
+   * `User:CN=app` takes nothing from a client that has logged in as `app`, and escapes none of its denials.
+   */
+  identityOf(user: User): Identity {
+    const common = user.password === NO_PASSWORD ? commonUserOf(this, user.name) : undefined
+    if (common === undefined) return identityOf(user)
+    if (!this.#merged.has(user)) {
+      const acls = [...(common.acls ?? []), ...(user.acls ?? [])]
+      const merged = identityOf({ ...user, access: grant(common.access, user.access), acls })
+      this.#merged.set(user, { ...merged, account: common.name })
+    }
+    return this.#merged.get(user)!
   }
 
   /** True for a static user or group, and for any token of a static user. */
@@ -90,6 +117,12 @@ export class UsersView implements Users {
       tokens: tokens.map(tokenInfoOf),
     }
   }
+}
+
+/** The certificate user with the common name of a subject. A common name that imitates a subject must not get that one's rights. */
+function commonUserOf({ byName }: Users, subject: string): User | undefined {
+  const user = byName.get(commonNameOf(subject) ?? '')
+  return user?.password === NO_PASSWORD && !isSubject(user.name) ? user : undefined
 }
 
 export function loginOf({ password, scram }: User): UserInfo['login'] {

@@ -91,7 +91,7 @@ test('tls: a server with an authority for clients knows their names, and takes n
     tls: { ...CLIENT, ...clientCertificate('reports') },
   })
   const far = await accepted
-  strictEqual(far.peer, 'reports')
+  strictEqual(far.peer, 'CN=reports')
   near.destroy()
 })
 
@@ -125,7 +125,7 @@ test('tls: a server that gets its first authority for clients while it runs take
   const late = await connect(clientCertificate('reports'))
   while (peers.length < 2) await setImmediate()
   late.destroy()
-  deepStrictEqual(peers, [undefined, 'reports'])
+  deepStrictEqual(peers, [undefined, 'CN=reports'])
 })
 
 test('tls: a client is disconnected when its certificate expires, and not before', async (t) => {
@@ -134,7 +134,7 @@ test('tls: a client is disconnected when its certificate expires, and not before
   const toMs = Math.ceil(Date.now() / 1000) * 1000 + 2000
   await closed(await connect(clientCertificate('reports', AUTHORITY, { ...days(-1, 0), toMs })))
   ok(Date.now() > toMs)
-  deepStrictEqual(peers, ['reports'])
+  deepStrictEqual(peers, ['CN=reports'])
 })
 
 test('tls: a client cannot skip its certificate by resuming a session', async (t) => {

@@ -14,6 +14,7 @@ import {
   type TlsErrorCode,
 } from '../host.ts'
 import { untilAborted } from '../concurrency/waiting.ts'
+import { subjectOf } from '../parsing/subject.ts'
 import { nodeClock } from './clock.ts'
 
 /** AES-128 is as secure in practice as AES-256, and takes a tenth less CPU. */
@@ -161,11 +162,9 @@ function carrierOf(socket: net.Socket): net.Socket {
   return (socket as { readonly _parent?: net.Socket })._parent ?? socket
 }
 
-/** The common name in the certificate of a client. */
+/** The subject in the certificate of a client. */
 export function peerOf(socket: tls.TLSSocket): string | undefined {
-  if (!socket.authorized) return undefined
-  const name: string | readonly string[] | undefined = socket.getPeerCertificate().subject?.CN
-  return typeof name === 'string' ? name : name?.[0]
+  return socket.authorized ? subjectOf(socket.getPeerCertificate().raw) : undefined
 }
 
 /** Does the handshake on a socket that is connected. Rejects with `TlsError`, `NetworkError` or the reason of the signal. */

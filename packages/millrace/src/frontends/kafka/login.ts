@@ -27,7 +27,7 @@ export class Login implements Sasl {
   #exchange: Exchange | undefined
   /** The mechanism of the exchange, and that of the last login. */
   #mechanism: { next?: string; used?: string } = {}
-  #certified: string | undefined
+  #certified: Identity | undefined
   #timer: Timer | undefined
   /** Set during `whileChangingUsers`. */
   #changing: { ended?: KafkaError } | undefined
@@ -41,7 +41,7 @@ export class Login implements Sasl {
   /** Call before the first request of a client that has a certificate. */
   async useCertificate(): Promise<void> {
     const identity = await this.#identify(undefined)
-    this.#certified = identity?.name
+    this.#certified = identity
     if (identity !== undefined) this.#adopt(identity, undefined)
   }
 

@@ -6,6 +6,7 @@ import { openProof, type ScramMechanism } from '../../access/scram.ts'
 import { digestOfToken } from '../../access/tokens.ts'
 import type { Backend } from '../backend.ts'
 import { parseStreamToken } from '../../protocol/access/stream-token.ts'
+import type { Identity } from '../../protocol/access/identity.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 
 /** Not verified yet. */
@@ -20,7 +21,7 @@ export interface Claim {
 interface Context {
   readonly backend: Pick<Backend, 'host' | 'scramKeys'>
   /** The user whom the client's certificate has identified. */
-  readonly certified: string | undefined
+  readonly certified: Pick<Identity, 'name' | 'account'> | undefined
 }
 
 export type Exchange = Generator<string, Claim, string>
@@ -39,7 +40,9 @@ function* plain({ certified }: Context): Exchange {
   const { scope, name } = userOf(user, authzid)
   if (digestOfToken(password) !== undefined || parseStreamToken(password) !== undefined)
     return { scope, authorization: `Bearer ${password}` }
-  return { scope, authorization: name === certified ? undefined : header('Basic', name, password) }
+  // A client keeps its user name when its subject gets a user of its own. See `UsersView.identityOf`.
+  const isCertified = [certified?.name, certified?.account].includes(name)
+  return { scope, authorization: isCertified ? undefined : header('Basic', name, password) }
 }
 
 /** RFC 7628, with the extensions of KIP-342. */

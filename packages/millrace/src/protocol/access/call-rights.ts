@@ -119,6 +119,13 @@ export function newStream({ streamInfo, spelling, expireAfterMs }: StreamConfig)
   ]
 }
 
+/** DeleteTopics makes this call for its client. An internal name has the resource of something else, which the ACL must not reach. */
+export function deletion({ scope, stream: name }: StreamInfo): readonly Right[] {
+  return [
+    { ...right('update', streamResource(scope, name)), ...(!name.includes('_') && { orAcl: 'DELETE' }) },
+  ]
+}
+
 /** An internal name has the resource of something else, so only the scope's right covers it. */
 export function creation({ scope, stream: name }: StreamName, spelling?: string): Right {
   const creates = name.includes('_') ? undefined : streamResource(scope, name)

@@ -1,5 +1,5 @@
 import type { Acl, IdOperation } from './kafka-acls.ts'
-import { includes, parseResource, type Permission, type Right } from './resources.ts'
+import { type AclOperation, includes, parseResource, type Permission, type Right } from './resources.ts'
 import type { UserReference } from './user-reference.ts'
 
 /** An authenticated caller and its permissions. */
@@ -39,6 +39,8 @@ export interface Identity {
    * Kafka group. Only ACLs and stream tokens depend on it. Without it, an ACL on either spelling of a topic counts.
    */
   permissionOn(resource: string, spelling?: string): Permission | undefined
+  /** What ACLs allow on a stream or a group besides `permissionOn`. See `Right.orAcl`. */
+  readonly operationsOn?: ((resource: string, spelling?: string) => readonly AclOperation[]) | undefined
   /** Whether the caller may create this stream. If absent, that needs `update` on the scope. */
   readonly mayCreate?: ((resource: string, spelling?: string) => boolean) | undefined
   /** Whether a DENY ACL covers the resource. Unlike a permission, that also counts for the name of an alias or a set. */
@@ -55,8 +57,25 @@ export interface Identity {
 
 /** What the caller has on a stream however its name is spelled. */
 export function permissionOnAnySpelling(identity: Identity, resource: string): Permission | undefined {
-  // No ACL on a topic has a '?'.
-  return identity.permissionOn(resource, parseResource(resource)?.name?.replaceAll('.', '?'))
+  return identity.permissionOn(resource, unknownSpelling(resource))
+}
+
+/** Only an ACL that covers every spelling covers this one, because no ACL on a topic has a '?'. */
+export function unknownSpelling(resource: string): string | undefined {
+  return parseResource(resource)?.name?.replaceAll('.', '?')
+}
+
+/** Whether the caller's rights on a stream differ between two spellings. */
+export function dependsOnSpelling(
+  identity: Identity,
+  resource: string,
+  ...spellings: [string | undefined, string | undefined]
+): boolean {
+  const [one, other] = spellings.map(
+    (spelling) =>
+      `${identity.permissionOn(resource, spelling)} ${identity.operationsOn?.(resource, spelling)}`,
+  )
+  return one !== other
 }
 
 export interface OidcUser {
@@ -123,9 +142,10 @@ export function withoutRights({ name, account, untilMs, isStreamToken }: Identit
 
 export function isAllowed(
   identity: Identity,
-  { resource, or, permission, creates, spelling }: Right,
+  { resource, or, orAcl, permission, creates, spelling }: Right,
 ): boolean {
   if (creates && identity.mayCreate) return identity.mayCreate(creates, spelling)
   const has = (one: string): boolean => includes(identity.permissionOn(one, spelling), permission)
-  return has(resource) || (or !== undefined && has(or))
+  if (has(resource) || (or !== undefined && has(or))) return true
+  return orAcl !== undefined && identity.operationsOn?.(resource, spelling).includes(orAcl) === true
 }

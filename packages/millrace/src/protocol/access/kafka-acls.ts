@@ -1,12 +1,19 @@
 /**
- * The ACLs that Kafka's tools give to a user. They are stored as they were sent, add to the user's grants, and apply to every protocol.
+ * The ACLs that Kafka's tools give to a user. They are stored as they were sent, and add to the user's grants. The permissions that they give apply to every protocol.
  *
  * Kafka tells `pay_x` from `pay.x`, but both names have one resource. So a check that guards data also passes the spelling.
  */
 import { streamOfTopic, topicNameProblem } from '../kafka/topics.ts'
 import { userNameProblem } from '../names.ts'
 import { type AccessList, deniesIn, isDenied, permissionOn } from './access-list.ts'
-import { includes, parseResource, type Permission, scopeResource, union } from './resources.ts'
+import {
+  type AclOperation,
+  includes,
+  parseResource,
+  type Permission,
+  scopeResource,
+  union,
+} from './resources.ts'
 
 export interface Acl {
   /** The scope of the connection that created it. */
@@ -26,19 +33,67 @@ export const CLUSTER_NAME = 'kafka-cluster'
 export const KIND_OF: Readonly<Record<string, string>> = { TOPIC: 'stream', GROUP: 'reader-group' }
 const NAME_LENGTH_MAX = 1000
 
-/** The operations that an ACL can allow, with their permissions. Those with null are rights of their own, or need no ACL. */
-const ALLOWED: Readonly<Record<string, Readonly<Record<string, Permission | null>>>> = {
+interface Effect {
+  readonly permission?: Permission
+  /** See `Identity.operationsOn`. */
+  readonly operations?: readonly AclOperation[]
+  /** It allows creating topics: those that it names, or all of the scope. */
+  readonly creates?: true
+  /** See `Identity.mayListAll`. */
+  readonly listsAll?: true
+  /** A release with format 9 refuses a users file that has this ACL. */
+  readonly needsFormat10?: true
+}
+
+const NEW = { needsFormat10: true } as const
+const DELETE: Effect = { ...NEW, permission: 'describe', operations: ['DELETE'] }
+const ALTER_CONFIGS: Effect = { ...NEW, operations: ['ALTER_CONFIGS', 'DESCRIBE_CONFIGS'] }
+
+/**
+ * The operations that an ACL can allow, with those that they imply in Kafka. An ACL on the cluster has no permission and no
+ * operations: Kafka's cluster corresponds to one scope, whereas users, ACLs and brokers belong to the whole server.
+ */
+const ALLOWED: Readonly<Record<string, Readonly<Record<string, Effect>>>> = {
   TOPIC: {
-    READ: 'read',
-    WRITE: 'write',
-    DESCRIBE: 'describe',
-    DESCRIBE_CONFIGS: 'describe',
-    CREATE: null,
-    ALL: 'update',
+    READ: { permission: 'read' },
+    WRITE: { permission: 'write' },
+    CREATE: { creates: true },
+    DELETE,
+    ALTER: { ...NEW, permission: 'describe', operations: ['ALTER'] },
+    DESCRIBE: { permission: 'describe' },
+    DESCRIBE_CONFIGS: { operations: ['DESCRIBE_CONFIGS'] },
+    ALTER_CONFIGS,
+    ALL: { permission: 'update', creates: true },
   },
-  GROUP: { READ: 'read', DESCRIBE: 'describe', ALL: 'update' },
-  CLUSTER: { CREATE: null, DESCRIBE: null, DESCRIBE_CONFIGS: null, IDEMPOTENT_WRITE: null },
-  TRANSACTIONAL_ID: { WRITE: null, DESCRIBE: null, ALL: null },
+  GROUP: {
+    READ: { permission: 'read' },
+    DELETE,
+    DESCRIBE: { permission: 'describe' },
+    DESCRIBE_CONFIGS: { ...NEW, operations: ['DESCRIBE_CONFIGS'] },
+    ALTER_CONFIGS,
+    ALL: { permission: 'update' },
+  },
+  CLUSTER: {
+    CREATE: { creates: true },
+    ALTER: { ...NEW, listsAll: true },
+    DESCRIBE: { listsAll: true },
+    CLUSTER_ACTION: NEW,
+    DESCRIBE_CONFIGS: {},
+    ALTER_CONFIGS: NEW,
+    IDEMPOTENT_WRITE: {},
+    ALL: { ...NEW, creates: true, listsAll: true },
+  },
+  // `accessToId` decides these.
+  TRANSACTIONAL_ID: { WRITE: {}, DESCRIBE: {}, ALL: {} },
+}
+
+/** For a valid ACL. A denial has the entry of ALL. */
+function effectOf({ resource, operation }: Acl): Effect {
+  return ALLOWED[resource]![operation]!
+}
+
+export function needsFormat10(acl: Acl): boolean {
+  return effectOf(acl).needsFormat10 === true
 }
 
 /** Says why the ACL cannot be enforced exactly, and what to use instead. Undefined if it can. */
@@ -52,11 +107,8 @@ export function aclProblem({ permission, operation, resource, pattern, name }: A
   if (permission === 'DENY' && (operation !== 'ALL' || (resource !== 'TOPIC' && resource !== 'GROUP')))
     return `Cannot enforce DENY ${operation} on a ${resource}. Deny ALL on a topic or group, or allow only what the user needs`
   const operations = Object.keys(ALLOWED[resource]!)
-  if (!operations.includes(operation)) {
-    const advice =
-      resource === 'CLUSTER' ? `. To make an administrator, run: millrace user grant NAME update '*'` : ''
-    return `Cannot allow exactly ${operation} on a ${resource}. Use one of ${operations.join(', ')}${advice}`
-  }
+  if (!operations.includes(operation))
+    return `No request needs ${operation} on a ${resource}. Use one of ${operations.join(', ')}`
   if (resource === 'CLUSTER' && (name !== CLUSTER_NAME || pattern !== 'LITERAL'))
     return `The cluster has the literal name ${CLUSTER_NAME}`
   if (resource !== 'TOPIC' || isWildcard({ pattern, name })) return undefined
@@ -79,8 +131,8 @@ function isWildcard({ pattern, name }: Pick<Acl, 'pattern' | 'name'>): boolean {
   return pattern === 'LITERAL' && name === '*'
 }
 
-export function allowsCreation({ permission, operation, resource }: Acl): boolean {
-  return permission === 'ALLOW' && (operation === 'CREATE' || (operation === 'ALL' && resource === 'TOPIC'))
+export function allowsCreation(acl: Acl): boolean {
+  return acl.permission === 'ALLOW' && effectOf(acl).creates === true
 }
 
 /** What a user may do. A denial of either kind wins over the ACLs, and a DENY also over the grants. */
@@ -89,6 +141,7 @@ export function rightsOfUser(
   acls: readonly Acl[],
 ): {
   permissionOn: (resource: string, spelling?: string) => Permission | undefined
+  operationsOn: (resource: string, spelling?: string) => readonly AclOperation[]
   mayCreate: (resource: string, spelling?: string) => boolean
   hasDenial: (resource: string) => boolean
   hasDenialIn: (scope: string, prefix: string) => boolean
@@ -109,7 +162,7 @@ export function rightsOfUser(
       ),
     mayListAll: (scope) =>
       !isDenied(access, scopeResource(scope) ?? '') &&
-      acls.some((acl) => acl.resource === 'CLUSTER' && acl.operation === 'DESCRIBE' && acl.scope === scope),
+      acls.some((acl) => acl.scope === scope && effectOf(acl).listsAll),
     accessToId(scope, id, operation) {
       const matching = acls.filter(
         (acl) => acl.resource === 'TRANSACTIONAL_ID' && acl.scope === scope && covers(acl, id),
@@ -129,9 +182,14 @@ export function rightsOfUser(
         )
       for (const acl of aclsOn(acls, resource, spelling)) {
         if (acl.permission === 'DENY') return undefined
-        has = union(has, ALLOWED[acl.resource]![acl.operation] ?? undefined)
+        has = union(has, effectOf(acl).permission)
       }
       return has
+    },
+    operationsOn(resource, spelling) {
+      const matching = aclsOn(acls, resource, spelling)
+      if (matching.some(({ permission }) => permission === 'DENY') || isDenied(access, resource)) return []
+      return [...new Set(matching.flatMap((acl) => effectOf(acl).operations ?? []))].toSorted()
     },
     mayCreate(resource, spelling) {
       const matching = aclsOn(acls, resource, spelling)
@@ -146,7 +204,7 @@ export function rightsOfUser(
 /** See `Identity.patterns`. A prefix appears as the first name that it covers. */
 export function patternsOfAcls(acls: readonly Acl[]): string[] {
   return acls
-    .filter(({ resource, operation }) => ALLOWED[resource]![operation] !== null)
+    .filter((acl) => effectOf(acl).permission !== undefined)
     .map(({ scope, resource, name }) => `${scopeResource(scope)}/${KIND_OF[resource]}:${streamOfTopic(name)}`)
 }
 
@@ -191,7 +249,7 @@ function indexOf(acls: readonly Acl[]): Map<string | undefined, Acl[]> {
 /** Whether revoking a resource such as `shop/orders`, `shop/pay.*` or `shop/group:app` removes the ACL. It never removes a denial. */
 export function isRevokedBy(acl: Acl, resource: string, permission: string | undefined): boolean {
   if (acl.permission === 'DENY' || KIND_OF[acl.resource] === undefined) return false
-  if (permission !== undefined && ALLOWED[acl.resource]![acl.operation] !== permission) return false
+  if (permission !== undefined && effectOf(acl).permission !== permission) return false
   const name = acl.pattern === 'PREFIXED' ? `${acl.name}*` : acl.name
   return resource === `${acl.scope}/${acl.resource === 'GROUP' ? 'group:' : ''}${name}`
 }

@@ -2,7 +2,7 @@
 import type { QueueService } from '../controller/queues.ts'
 import type { ApiName } from '../kafka/codec.ts'
 import type { TopicService } from '../kafka/service.ts'
-import type { Permission } from './resources.ts'
+import type { AclOperation, Permission } from './resources.ts'
 
 /** The permission for each kind of thing that a request uses. A handler cannot check a kind that its entry lacks. */
 export interface KafkaPermissions {
@@ -20,6 +20,8 @@ export interface KafkaPermissions {
 }
 
 export interface KafkaRights extends KafkaPermissions {
+  /** The operation that an ACL can allow in place of the permission on the topic or the group. */
+  readonly orAcl?: Readonly<Partial<Record<'topic' | 'group', AclOperation>>>
   /** Any other request of a client that has not logged in closes its connection. */
   readonly beforeLogin?: true
   /**
@@ -30,6 +32,11 @@ export interface KafkaRights extends KafkaPermissions {
 }
 
 const ANY_USER: KafkaRights = {}
+const ALTER_CONFIGS: KafkaRights = {
+  topic: 'update',
+  group: 'update',
+  orAcl: { topic: 'ALTER_CONFIGS', group: 'ALTER_CONFIGS' },
+}
 
 export const API_RIGHTS: Readonly<Record<ApiName, KafkaRights>> = {
   ApiVersions: { beforeLogin: true },
@@ -45,12 +52,16 @@ export const API_RIGHTS: Readonly<Record<ApiName, KafkaRights>> = {
   ListOffsets: { topic: 'describe', fixesPartitions: true },
 
   CreateTopics: { newTopic: 'update' },
-  CreatePartitions: { topic: 'update', fixesPartitions: true },
-  DeleteTopics: { topic: 'update' },
-  DeleteRecords: { topic: 'update', fixesPartitions: true },
-  DescribeConfigs: { topic: 'describe', group: 'describe' },
-  AlterConfigs: { topic: 'update', group: 'update' },
-  IncrementalAlterConfigs: { topic: 'update', group: 'update' },
+  CreatePartitions: { topic: 'update', orAcl: { topic: 'ALTER' }, fixesPartitions: true },
+  DeleteTopics: { topic: 'update', orAcl: { topic: 'DELETE' } },
+  DeleteRecords: { topic: 'update', orAcl: { topic: 'DELETE' }, fixesPartitions: true },
+  DescribeConfigs: {
+    topic: 'describe',
+    group: 'describe',
+    orAcl: { topic: 'DESCRIBE_CONFIGS', group: 'DESCRIBE_CONFIGS' },
+  },
+  AlterConfigs: ALTER_CONFIGS,
+  IncrementalAlterConfigs: ALTER_CONFIGS,
   DescribeProducers: { topic: 'read' },
   DescribeLogDirs: { topic: 'describe' },
   DescribeAcls: { otherUsers: 'update' },
@@ -69,11 +80,11 @@ export const API_RIGHTS: Readonly<Record<ApiName, KafkaRights>> = {
   ConsumerGroupHeartbeat: { group: 'read', topic: 'read' },
   OffsetCommit: { group: 'read', topic: 'read' },
   OffsetFetch: { group: 'describe', topic: 'describe' },
-  OffsetDelete: { group: 'read', topic: 'read' },
+  OffsetDelete: { group: 'update', topic: 'read', orAcl: { group: 'DELETE' } },
   ListGroups: { group: 'describe' },
   DescribeGroups: { group: 'describe' },
   ConsumerGroupDescribe: { group: 'describe', topic: 'describe' },
-  DeleteGroups: { group: 'update' },
+  DeleteGroups: { group: 'update', orAcl: { group: 'DELETE' } },
 
   ShareGroupHeartbeat: { group: 'read', topic: 'read', fixesPartitions: true },
   ShareFetch: { group: 'read', topic: 'read' },
@@ -81,7 +92,7 @@ export const API_RIGHTS: Readonly<Record<ApiName, KafkaRights>> = {
   ShareGroupDescribe: { group: 'describe', topic: 'describe' },
   DescribeShareGroupOffsets: { group: 'describe', topic: 'describe' },
   AlterShareGroupOffsets: { group: 'read', topic: 'read', fixesPartitions: true },
-  DeleteShareGroupOffsets: { group: 'update', topic: 'read' },
+  DeleteShareGroupOffsets: { group: 'update', topic: 'read', orAcl: { group: 'DELETE' } },
 
   InitProducerId: { transactionalId: 'describe' },
   AddPartitionsToTxn: { transactionalId: 'describe', topic: 'write', fixesPartitions: true },

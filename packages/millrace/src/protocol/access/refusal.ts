@@ -9,10 +9,10 @@ export class MissingRightError extends ControllerError {
   readonly right: Right
 
   constructor(identity: Identity, right: Right) {
-    super(
-      'permission-denied',
-      messageOf(identity, showRight({ ...right, resource: right.or ?? right.resource })),
-    )
+    const needed = showRight({ ...right, resource: right.or ?? right.resource })
+    const orAcl =
+      right.orAcl !== undefined && identity.hasAcls ? `, or a Kafka ACL that allows ${right.orAcl}` : ''
+    super('permission-denied', messageOf(identity, needed + orAcl))
     this.#identity = identity
     this.right = right
   }

@@ -10,11 +10,16 @@ export type Grantable = 'read' | 'write' | 'update'
  */
 export type Permission = Grantable | 'describe' | 'read-write'
 
+/** Kafka's operations that only a part of a permission corresponds to. An ACL gives one without that permission. */
+export type AclOperation = 'DELETE' | 'ALTER' | 'ALTER_CONFIGS' | 'DESCRIBE_CONFIGS'
+
 export interface Right {
   readonly resource: string
   readonly permission: Permission
   /** An alternative resource on which the same permission also suffices. */
   readonly or?: string | undefined
+  /** An ACL that allows this operation on `resource` also suffices. */
+  readonly orAcl?: AclOperation | undefined
   /** The stream that the request creates in the scope `resource`. `Identity.mayCreate` then decides, if the caller has it. */
   readonly creates?: string | undefined
   /** Of `creates`, or else of `resource`. See `Identity.permissionOn`. */

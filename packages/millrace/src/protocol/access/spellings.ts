@@ -1,5 +1,5 @@
 /** Pravega's protocol has only stored names, so the controller looks up the spellings on which a caller's Kafka ACLs depend. */
-import { type Identity, permissionOnAnySpelling } from './identity.ts'
+import { dependsOnSpelling, type Identity, unknownSpelling } from './identity.ts'
 import { parseResource } from './resources.ts'
 import type { StreamName } from '../names.ts'
 
@@ -19,21 +19,22 @@ export async function withSpellings(
   { forToken = false }: { readonly forToken?: boolean } = {},
 ): Promise<Identity> {
   if (identity.hasAcls !== true) return identity
-  const exact = new Map<string, ReturnType<Identity['permissionOn']>>()
+  const exact = new Map<string, string | undefined>()
   for (const resource of new Set(resources)) {
     if (resource?.includes('.') !== true) continue
     const { scope = '', kind, name: stream = '' } = parseResource(resource) ?? {}
     if (kind !== 'stream') continue
-    const certain = permissionOnAnySpelling(identity, resource)
-    if (certain === identity.permissionOn(resource)) continue
+    const unknown = unknownSpelling(resource)
+    if (!dependsOnSpelling(identity, resource, unknown, undefined)) continue
     const found = await find({ scope, stream })
-    if (found !== undefined) exact.set(resource, identity.permissionOn(resource, found.spelling ?? stream))
-    else if (forToken) exact.set(resource, certain)
+    if (found !== undefined) exact.set(resource, found.spelling ?? stream)
+    else if (forToken) exact.set(resource, unknown)
   }
   if (exact.size === 0) return identity
   return {
     ...identity,
-    permissionOn: (resource, spelling) =>
-      exact.has(resource) ? exact.get(resource) : identity.permissionOn(resource, spelling),
+    permissionOn: (resource, spelling) => identity.permissionOn(resource, exact.get(resource) ?? spelling),
+    operationsOn: (resource, spelling) =>
+      identity.operationsOn?.(resource, exact.get(resource) ?? spelling) ?? [],
   }
 }

@@ -6,6 +6,7 @@ import {
   administration,
   aliasChange,
   authenticated,
+  deletion,
   emptyScope,
   everyStream,
   group,
@@ -128,7 +129,7 @@ const PRAVEGA: { readonly [N in keyof PravegaService]: Entry<N> } = {
   updateStream: { ...CHANGE, rights: inStream('update'), streamPath: ['streamInfo'] },
   truncateStream: { ...CHANGE, rights: inStream('update'), streamPath: ['streamInfo'] },
   sealStream: { ...CHANGE, rights: stream('update'), streamPath: [] },
-  deleteStream: { ...CHANGE, rights: stream('update'), streamPath: [] },
+  deleteStream: { ...CHANGE, rights: deletion, streamPath: [] },
   getCurrentSegments: { ...ROUTINE, rights: stream('describe'), streamPath: [], large: 'response' },
   getEpochSegments: {
     ...ROUTINE,

@@ -107,7 +107,7 @@ export const OR_FIRST_KNOWN = 'millrace-or-first-known'
 /** Metadata key for `Basic` or `Bearer` credentials. The transport authenticates them and does not pass them on. */
 export const AUTHORIZATION = 'authorization'
 
-/** `peer` is the common name of the client certificate, with mTLS. `signal` aborts when the caller disconnects. */
+/** `peer` is the subject of the client certificate, with mTLS. `signal` aborts when the caller disconnects. */
 export type Identify = (
   authorization: string | undefined,
   from: Address | undefined,

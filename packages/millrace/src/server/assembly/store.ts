@@ -12,6 +12,7 @@ import { GroupReplicas } from '../../controller/group/replicas.ts'
 import { tokenSecret } from '../../controller/token-secret.ts'
 import type { Validator } from '../../protocol/admin/schemas.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
+import type { FormatGate } from '../../protocol/store-format.ts'
 import { openSegmentStore, type SegmentStoreOptions } from '../../segment-store/open-store.ts'
 import type { SegmentStore } from '../../segment-store/segment-store.ts'
 import type { Leaders } from '../../segment-store/wire/leaders.ts'
@@ -52,12 +53,14 @@ export interface ServedStore extends OpenStore {
 export async function openStore(context: Context, restarts?: Restarts): Promise<OpenStore> {
   const { options, host, shutdown, tasks, onEvent } = context
   let ports: Ports = {}
+  let format: FormatGate | undefined
   const storeOptions = (users?: NodeUsers): SegmentStoreOptions =>
     storeOptionsOf({ ...options, host, onEvent }, async () => {
-      ports = await openPorts(context, users)
+      ports = await openPorts(context, users, () => format)
     })
   if (options.cluster === undefined) {
     const store = await openSegmentStore({ ...storeOptions(), tasks })
+    format = store.format
     shutdown.add('parts', () => store.close())
     for (const { id, failure } of store.containers)
       if (failure !== undefined) onEvent({ kind: 'container-quarantined', container: id, error: failure })
@@ -78,6 +81,7 @@ export async function openStore(context: Context, restarts?: Restarts): Promise<
     hasAuthentication: () => ports.access?.requiresLogin() ?? false,
     onEvent: (event) => onEvent({ kind: 'cluster', event }),
   })
+  format = node.store.format
   shutdown.add('hand-over', () => node.hasOthers && node.drain())
   shutdown.add('drain', () => node.drain())
   shutdown.add('parts', () => node.store.close())
@@ -135,7 +139,11 @@ export async function serveStore(
   return { ...opened, segmentServer, insideHost, segments, validator, groupReplicas, readers }
 }
 
-async function openPorts(context: Context, clusterUsers: NodeUsers | undefined): Promise<Ports> {
+async function openPorts(
+  context: Context,
+  clusterUsers: NodeUsers | undefined,
+  format: () => FormatGate | undefined,
+): Promise<Ports> {
   const { options, host, admission, streamTokens, shutdown, onEvent, onBroken, onFailure } = context
   const { listen, data } = options
   const ports: Ports = {}
@@ -149,6 +157,7 @@ async function openPorts(context: Context, clusterUsers: NodeUsers | undefined):
       logins: listen.logins,
       clusterUsers,
       streamTokens,
+      format,
       onAudit: (event) => onEvent({ kind: 'audit', event }),
       listeners: () => ports.listeners,
     })

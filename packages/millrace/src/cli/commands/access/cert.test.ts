@@ -136,7 +136,7 @@ test('cert: a user that a Kafka ACL has created gets a certificate login, and ke
     await root('user grant app read shop/carts')
     strictEqual((await app('read shop/orders')).status, 1)
 
-    match((await root('user add CN=app,O=Corp --certificate')).stderr, /use the value of CN/)
+    match((await root('user add cn=app --certificate')).stderr, /Write it as Kafka does/)
     match((await root('user add app --certificate')).stderr, /keeps .*read shop\/carts, ALLOW READ/)
     strictEqual((await app('read shop/orders')).stdout, 'one\n')
     strictEqual((await app('write shop/orders', 'two\n')).status, 1)

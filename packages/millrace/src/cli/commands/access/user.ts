@@ -78,7 +78,7 @@ export function userCommand(terminal: Terminal): Command {
   )
     .option(
       '--certificate',
-      'authenticate by a client certificate with this name (mTLS) instead of a password',
+      'authenticate by a client certificate with this common name or subject (mTLS) instead of a password',
     )
     .action(actionOf(terminal, add))
   addUsersVerb(command, 'list', [], 'list users and their permissions').action(actionOf(terminal, list))

@@ -3,6 +3,7 @@
  * other nodes forward its calls. A reader moves by joining its group on another node, which replaces the one with the same name.
  */
 import type { Caller } from '../../../access/caller.ts'
+import { type ForwardedPeer, forwardedPeer, forwardPeer } from '../../../base/parsing/subject.ts'
 import { readerReplaced } from '../../../client/errors.ts'
 import type { GroupHandle } from '../../../client/group/group.ts'
 import { rawStream, recordOf } from '../../../client/records.ts'
@@ -43,7 +44,7 @@ type Call = { [K in keyof Calls]: { readonly kind: K } & Parameters<Calls[K]>[0]
 interface Forwarded {
   readonly name: ReaderName
   readonly call: Call
-  readonly credentials: Omit<Caller, 'identity'>
+  readonly credentials: Omit<Caller, 'identity' | 'peer'> & ForwardedPeer
 }
 
 interface Reply {
@@ -83,7 +84,11 @@ export class PolledReaders {
     if (node === undefined || node === nodes!.self())
       return (await this.#serve(name, call, caller, signal)) as Result
     const { authorization, peer, remoteAddress } = caller
-    const request: Forwarded = { name, call, credentials: { authorization, peer, remoteAddress } }
+    const request: Forwarded = {
+      name,
+      call,
+      credentials: { authorization, ...forwardPeer(peer), remoteAddress },
+    }
     const { result, problem }: Reply = await nodes!.forward(node, request, signal).catch(() => {
       signal.throwIfAborted()
       throw new HttpError(503, 'The node that has this reader did not answer. Repeat the call', 'unavailable')
@@ -96,9 +101,12 @@ export class PolledReaders {
     const { backend } = this.#parts
     const { name, call, credentials } = request as Forwarded
     try {
-      const { authorization, remoteAddress, peer } = credentials
+      const { authorization, remoteAddress } = credentials
+      const peer = forwardedPeer(credentials)
       const identity = await backend.identify(authorization, remoteAddress, peer, signal)
-      return { result: await this.#serve(name, call, { ...credentials, identity }, signal) }
+      return {
+        result: await this.#serve(name, call, { authorization, peer, remoteAddress, identity }, signal),
+      }
     } catch (error) {
       const problem = problemOf(error)
       if (problem.code === 'internal' && !signal.aborted) backend.onFailure({ rpc: 'HTTP reader', error })

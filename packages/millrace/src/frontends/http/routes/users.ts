@@ -104,7 +104,10 @@ export function userRoutes(app: Router, { backend }: RouteContext): void {
         'Send either `password` or `certificate`. A user whose `login` is `none` keeps their permissions. For any other existing user, the status is 409.',
       body: optional({
         password: TEXT,
-        certificate: { ...BOOLEAN, description: 'The user logs in with a client certificate of this name' },
+        certificate: {
+          ...BOOLEAN,
+          description: 'The user logs in with a client certificate of this common name or subject',
+        },
         scram: SCRAM,
         grants: GRANTS,
       }),

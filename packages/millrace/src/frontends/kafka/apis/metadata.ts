@@ -1,4 +1,5 @@
 /** The APIs by which clients find brokers, leaders and coordinators. */
+import { dependsOnSpelling } from '../../../protocol/access/identity.ts'
 import { streamResource } from '../../../protocol/access/resources.ts'
 import { ControllerError } from '../../../protocol/controller/service.ts'
 import { NO_UUID, type RequestOf } from '../../../protocol/kafka/codec.ts'
@@ -187,10 +188,8 @@ function replyOf(call: Call, topic: Topic, soleLeader: BrokerAddress | undefined
   return { name: topic.name, topicId: topic.id, partitions }
 }
 
-/** Whether some user's ACLs would give another permission on the topic if it had this spelling. */
+/** Whether some user's ACLs would give other rights on the topic if it had this spelling. */
 function changesRights({ session }: Call, { scope, stream, name }: Topic, spelling: string): boolean {
   const resource = streamResource(scope, stream)!
-  return session.backend
-    .users()
-    .some((user) => user.permissionOn(resource, name) !== user.permissionOn(resource, spelling))
+  return session.backend.users().some((user) => dependsOnSpelling(user, resource, name, spelling))
 }

@@ -66,13 +66,17 @@ export const TOPIC_APIS: Handlers = {
         if (one.name === null && id !== one.topicId)
           throw new KafkaError(Code.UNKNOWN_TOPIC_ID, `No topic has the id ${one.topicId}`)
         const { controller } = session.backend
-        const caller = await controller.sealStream({ scope, stream }, withoutSeal(session.caller)).then(
-          () => session.caller,
-          (error: unknown) => {
-            if (!mayDeleteWithoutSeal(error)) throw error
-            return withoutSeal(session.caller)
-          },
-        )
+        // The ACL DELETE gives no right to seal, because a seal alone would stop the producers of a topic that stays.
+        const isSealed =
+          call.may('topic', name, { topic: 'update' }) &&
+          (await controller.sealStream({ scope, stream }, withoutSeal(session.caller)).then(
+            () => true,
+            (error: unknown) => {
+              if (!mayDeleteWithoutSeal(error)) throw error
+              return false
+            },
+          ))
+        const caller = isSealed ? session.caller : withoutSeal(session.caller)
         const { status } = await controller.deleteStream({ scope, stream }, caller)
         broker.topics.forget(scope, name)
         if (status === DeleteStreamStatus.FAILURE)

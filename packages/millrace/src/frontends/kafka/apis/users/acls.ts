@@ -1,5 +1,7 @@
 /** The APIs that list, create and delete the ACLs of the connection's scope. */
+import { NO_PASSWORD } from '../../../../access/password-hash.ts'
 import { identityOf } from '../../../../access/users.ts'
+import { isSubject } from '../../../../base/parsing/subject.ts'
 import {
   type Acl,
   aclProblem,
@@ -7,6 +9,7 @@ import {
   covers,
   coversStored,
   encodeAcl,
+  needsFormat10,
   showAcl,
 } from '../../../../protocol/access/kafka-acls.ts'
 import type { RequestOf } from '../../../../protocol/kafka/codec.ts'
@@ -43,7 +46,7 @@ export const ACL_APIS: Handlers = {
       const topics = [...(await broker.topics.describe(scope, undefined, { withSets: true })).values()]
       const byStored = new Map(topics.map((topic) => [streamOfTopic(topic.name), topic]))
       const checked = creations.map((one) =>
-        attempt(call, () => ({ binding: checkedBinding(scope, one, byStored) })),
+        attempt(call, () => ({ binding: checkedBinding(call, one, byStored) })),
       )
       // The right to create topics does not include their scope, which Kafka's clients take for granted.
       if (topics.length === 0 && checked.some(({ binding }) => binding && allowsCreation(binding.acl)))
@@ -71,21 +74,27 @@ export const ACL_APIS: Handlers = {
 
 /** Throws unless the ACL can be enforced exactly. `topics` are the scope's, by stored name. */
 function checkedBinding(
-  scope: string,
+  { scope, broker }: Call,
   creation: RequestOf<'CreateAcls'>['creations'][number],
   topics: ReadonlyMap<string, Topic>,
 ): Binding {
   const acl = aclOf(scope, creation)
   const problem = principalProblem(creation) ?? aclProblem(acl) ?? conflictOf(acl, topics)
   if (problem !== undefined) throw new KafkaError(Code.INVALID_REQUEST, problem)
-  return { user: creation.principal.slice(USER_PREFIX.length), acl }
+  const user = creation.principal.slice(USER_PREFIX.length)
+  // `editUsers` checks this too, but would refuse the whole request.
+  const { format } = broker.env.store
+  if (needsFormat10(acl)) format.require('aclOperations')
+  if (isSubject(user)) format.require('subjectUsers')
+  return { user, acl }
 }
 
 function principalProblem({ principal, host }: { principal: string; host: string }): string | undefined {
   if (host !== '*')
     return "An ACL cannot be limited to a host. Use the host '*', and restrict addresses with a firewall"
   if (principal === `${USER_PREFIX}*`) return 'An ACL cannot apply to User:*. Create it for each user'
-  if (/^User:[^:]{1,300}$/.test(principal)) return undefined
+  // `checkUserName` has the advice for a subject.
+  if (/^User:([^:]{1,300}|[^:=]{1,100}=.{1,900})$/.test(principal)) return undefined
   return "The principal must be User:NAME, without a scope. For an OIDC group, use 'millrace user grant @GROUP'"
 }
 
@@ -109,6 +118,11 @@ function conflictOf(acl: Acl, topics: ReadonlyMap<string, Topic>): string | unde
 function createAcls(call: Call, draft: Draft, bindings: readonly Binding[]): Map<string, Outcome> {
   const add = (name: string, own: readonly Binding[]): void => {
     const user = draft.get(name)
+    if (isSubject(name) && user.password !== NO_PASSWORD)
+      throw new KafkaError(
+        Code.POLICY_VIOLATION,
+        `The ACL is for a client certificate, but the user ${name} logs in with a password. Remove that user first`,
+      )
     const known = new Set(user.acls?.map(encodeAcl))
     const added = distinct(own).flatMap(({ acl }) => (known.has(encodeAcl(acl)) ? [] : [acl]))
     if (added.length > 0) draft.set({ ...user, acls: [...(user.acls ?? []), ...added] }, added.map(showAcl))

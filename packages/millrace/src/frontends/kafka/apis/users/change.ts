@@ -1,8 +1,9 @@
 /** Makes one request one atomic change of the users, in which each item succeeds or fails alone. */
-import { NO_LOGIN } from '../../../../access/password-hash.ts'
+import { NO_LOGIN, NO_PASSWORD } from '../../../../access/password-hash.ts'
 import { ownerOf, type User, withUsers } from '../../../../access/users.ts'
 import { checkUserName } from '../../../../access/users/changes.ts'
 import type { UsersView } from '../../../../access/users/view.ts'
+import { isSubject } from '../../../../base/parsing/subject.ts'
 import { ControllerError } from '../../../../protocol/controller/service.ts'
 import { Code, KafkaError } from '../../../../protocol/kafka/errors.ts'
 import { ITEMS_MAX, type Outcome } from '../admin/outcome.ts'
@@ -62,12 +63,12 @@ export class Draft {
     this.before = before
   }
 
-  /** As in Kafka, a user needs no creation. Throws for a static user, or an invalid name. */
+  /** As in Kafka, a user needs no creation, and a subject can log in at once. Throws for a static user, or an invalid name. */
   get(name: string): User {
     this.before.refuseStatic(name)
     const user = this.#changed.get(name) ?? this.before.byName.get(name)
     if (user === undefined) checkUserName(name)
-    return user ?? { name, password: NO_LOGIN, access: [] }
+    return user ?? { name, password: blankPassword(name), access: [] }
   }
 
   set(user: User, notes: readonly string[]): void {
@@ -81,7 +82,8 @@ export class Draft {
     const lines = new Map<string, User | undefined>()
     for (const [name, user] of this.#changed) {
       const { password, scram, access, acls = [] } = user
-      const isEmpty = password === NO_LOGIN && scram === undefined && access.length + acls.length === 0
+      const isEmpty =
+        password === blankPassword(name) && scram === undefined && access.length + acls.length === 0
       lines.set(name, isEmpty && !tokens.has(name) ? undefined : user)
       // An edit by hand may have left the tokens of an earlier user of this name.
       if (!this.before.byName.has(name))
@@ -89,6 +91,10 @@ export class Draft {
     }
     return withUsers(text, lines)
   }
+}
+
+function blankPassword(name: string): User['password'] {
+  return isSubject(name) ? NO_PASSWORD : NO_LOGIN
 }
 
 /** `edit` may run more than once. Resolves with its last result, once the change is in effect. */

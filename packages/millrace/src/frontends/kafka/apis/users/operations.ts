@@ -5,16 +5,19 @@ import type { Call } from '../call.ts'
 import { OPERATIONS } from './bindings.ts'
 
 /** The operations on a topic, by an API that does them. */
-const TOPIC_OPERATIONS: readonly (readonly [ApiName, ...string[]])[] = [
-  ['Metadata', 'DESCRIBE', 'DESCRIBE_CONFIGS'],
+const TOPIC_OPERATIONS: readonly (readonly [ApiName, string])[] = [
+  ['Metadata', 'DESCRIBE'],
+  ['DescribeConfigs', 'DESCRIBE_CONFIGS'],
   ['Fetch', 'READ'],
   ['Produce', 'WRITE'],
-  ['DeleteTopics', 'DELETE', 'ALTER', 'ALTER_CONFIGS'],
+  ['DeleteTopics', 'DELETE'],
+  ['CreatePartitions', 'ALTER'],
+  ['AlterConfigs', 'ALTER_CONFIGS'],
 ]
 
 export function topicOperations(call: Call, name: string): number {
-  const allowed = TOPIC_OPERATIONS.flatMap(([api, ...some]) =>
-    call.may('topic', name, API_RIGHTS[api]) ? some : [],
+  const allowed = TOPIC_OPERATIONS.flatMap(([api, operation]) =>
+    call.may('topic', name, API_RIGHTS[api]) ? operation : [],
   )
   return bitsOf([...allowed, ...creation(call, name)])
 }

@@ -1,5 +1,6 @@
 /** The APIs by which Kafka's tools set passwords (KIP-554). Users belong to no scope. */
 import { NO_LOGIN } from '../../../../access/password-hash.ts'
+import { refusePasswordOfSubject } from '../../../../access/users/changes.ts'
 import {
   saltedPasswordProblem,
   SCRAM_MECHANISMS,
@@ -67,6 +68,7 @@ function alter(draft: Draft, name: string, alterations: readonly Alteration[]): 
     scram = withoutMechanism(name, scram, mechanism)
   }
   for (const upsertion of alterations.filter(isUpsertion)) {
+    refusePasswordOfSubject(name)
     const problem = saltedPasswordProblem(upsertion)
     if (problem !== undefined) throw new KafkaError(Code.UNACCEPTABLE_CREDENTIAL, problem)
     scram = withSaltedPassword(scram, mechanismOf(upsertion), upsertion)

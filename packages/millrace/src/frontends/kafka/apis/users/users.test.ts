@@ -1,13 +1,16 @@
 import { deepStrictEqual, equal, match, ok, rejects } from 'node:assert/strict'
 import { pbkdf2Sync } from 'node:crypto'
-import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
+import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import type { OpenLogins } from '../../../../access/identity.ts'
 import { openLogins } from '../../../../access/logins.ts'
 import { nodeHost } from '../../../../base/node/host.ts'
+import { connectLocalController } from '../../../../client/wire/local-controller.ts'
+import { AUTHORIZATION, withoutSeal } from '../../../../protocol/controller/service.ts'
 import { Code } from '../../../../protocol/kafka/errors.ts'
+import { openIdentity, writeIdentity } from '../../../../segment-store/identity.ts'
 import { startServer } from '../../../../server/server.ts'
 import { basic, userLine } from '../../../../test-support/harness/users.ts'
 import { batchOf } from '../../../../test-support/kafka/batches.ts'
@@ -56,7 +59,7 @@ function restCreation(streamName: string): [request: string, body: object] {
 }
 
 /** A real server, because password hashes run outside the simulator. `alice` has no rights, `bob` has the scope, and `fixed` is static. */
-async function serve(t: TestContext) {
+async function serve(t: TestContext, { format }: { format?: number } = {}) {
   const data = await mkdtemp(join(tmpdir(), 'millrace-acls-'))
   const [host, file, staticFile] = [nodeHost(), join(data, 'users'), join(data, 'static')]
   const address = { host: '127.0.0.1', port: 0 }
@@ -70,6 +73,12 @@ async function serve(t: TestContext) {
     Object.entries(users).map(([name, access]) => userLine(name, 'secret', access)),
   )
   await writeFile(staticFile, userLine('fixed', 'secret', ''))
+  if (format !== undefined) {
+    const directory = join(data, 'store')
+    await mkdir(directory)
+    const identity = await openIdentity(host, { directory, containers: 1 })
+    await writeIdentity({ disk: host.disk, directory }, { ...identity, version: format })
+  }
   let logins: OpenLogins | undefined
   const audit: string[] = []
   const server = await startServer({
@@ -89,6 +98,8 @@ async function serve(t: TestContext) {
       },
     },
   })
+  const controller = connectLocalController(host, server.controllerAddress!)
+  t.after(() => controller.close())
   t.after(() => server.close().then(() => rm(data, { recursive: true })))
   const logIn = async (user: string, password = 'secret', scope = 'shop'): Promise<KafkaClient> => {
     const client = await KafkaClient.connect(host, server.kafkaAddress!)
@@ -112,6 +123,7 @@ async function serve(t: TestContext) {
   return {
     admin: await logIn('admin'),
     logIn,
+    controller,
     http,
     audit,
     logins: logins!,
@@ -135,7 +147,7 @@ test('kafka acls: tools read back what they wrote, in their own scope, and delet
     Code.POLICY_VIOLATION,
   ])
   ok(audit.includes('kafka CreateAcls user:new ALLOW WRITE on TOPIC shop/page_views'))
-  equal(await logins.identify(undefined, undefined, 'new'), undefined)
+  equal(await logins.identify(undefined, undefined, 'CN=new'), undefined)
   const listed = async (client: KafkaClient, filter = {}) =>
     (
       await client.request('DescribeAcls', 3, { ...ANY, principalFilter: 'User:new', ...filter })
@@ -170,13 +182,16 @@ test('kafka acls: an ACL that cannot be enforced exactly is refused', async (t) 
       (rest) => `alice ALLOW READ TOPIC ${rest}`,
     ),
     ...['*', 'shop:alice', '@staff', 'a\nb', 'alice/token'].map((user) => `${user} ALLOW READ TOPIC a`),
-    'alice ALLOW DELETE TOPIC a',
+    ...['cn=a', 'CN=a,', 'EMAILADDRESS=a@b', 'CN=a:b', 'shop:CN=a'].map(
+      (user) => `${user} ALLOW READ TOPIC a`,
+    ),
+    'alice ALLOW WRITE GROUP a',
     'alice ALLOW ANY TOPIC a',
     'alice DENY WRITE TOPIC a',
     'alice DENY ALL TOPIC current',
     'alice ALLOW WRITE TOPIC shared',
     'alice DENY ALL TRANSACTIONAL_ID a',
-    'alice ALLOW ALTER CLUSTER kafka-cluster',
+    'alice ALLOW DELETE CLUSTER kafka-cluster',
     'alice ALLOW DESCRIBE USER bob',
   ])
     deepStrictEqual(await createAcls(admin, acl), [Code.INVALID_REQUEST], acl)
@@ -459,6 +474,190 @@ test('kafka acls: revoking removes ACLs but no denial, and a filter for all user
     filterResults[0]!.matchingAcls.map((one) => `${one.resourceName} ${one.errorCode}`),
     ['orders 0', 'cards 0'],
   )
+})
+
+test('kafka acls: DELETE, ALTER and ALTER_CONFIGS take effect, and give no other protocol or token more', async (t) => {
+  const { admin, logIn, http, controller } = await serve(t)
+  const asAdmin = basic('admin', 'secret')
+  const operations = { DELETE: 'doomed', ALTER: 'grown', ALTER_CONFIGS: 'tuned' }
+  const names = Object.values(operations)
+  // Nothing has fixed the partitions of these streams.
+  for (const name of [...names, 'other']) await http(`PUT streams/shop/${name}`, {}, asAdmin)
+  await createAcls(
+    admin,
+    ...Object.entries(operations).map(([one, name]) => `alice ALLOW ${one} TOPIC ${name}`),
+  )
+  const tokenOf = async (name: string, body: object): Promise<string> =>
+    (
+      JSON.parse((await http(`POST users/alice/tokens`, { name, ...body }, asAdmin)).text) as {
+        secret: string
+      }
+    ).secret
+  const full = await tokenOf('full', {})
+  const partial = await tokenOf('partial', {
+    grants: ['read', 'write'].map((permission) => ({ permission, resource: 'shop' })),
+  })
+
+  for (const authorization of [basic('alice', 'secret'), `Bearer ${full}`])
+    for (const stream of names) {
+      for (const [request, body] of [
+        [`GET streams/shop/${stream}/events`],
+        [`POST streams/shop/${stream}/events`, [1]],
+        [`PATCH streams/shop/${stream}`, { tags: { a: 'b' } }],
+        [`DELETE streams/shop/${stream}`],
+        [`PUT aliases/shop/mine`, { target: stream }],
+        [`PUT sets/shop/mine`, { members: [stream] }],
+        ...['read', 'write'].map((permission) => [
+          'POST tokens',
+          { stream: `shop/${stream}`, permission, ttlMs: 1000 },
+        ]),
+      ] as [string, object?][])
+        equal((await http(request, body, authorization)).status, 403, request)
+      const [info, call] = [
+        { scope: 'shop', stream },
+        withoutSeal({ metadata: { [AUTHORIZATION]: authorization } }),
+      ]
+      const refusal = { code: 'permission-denied' }
+      await rejects(controller.sealStream(info, call), refusal)
+      await rejects(controller.getDelegationToken({ ...info, accessOperation: 4 }, call), refusal)
+      await rejects(controller.deleteStream({ ...info, stream: `_MARK${stream}` }, call), refusal)
+      if (stream !== 'doomed') await rejects(controller.deleteStream(info, call), refusal)
+    }
+
+  const change = async (client: KafkaClient, [doomed, grown, tuned] = names): Promise<number[]> => {
+    const configs = [{ name: 'retention.ms', value: '1000000' }]
+    const resources = [{ resourceType: 2, resourceName: tuned!, configs }]
+    const partitions = [{ offset: -1 }]
+    return codesOf([
+      ...(await client.request('IncrementalAlterConfigs', 1, { resources })).responses,
+      ...(
+        await client.request('CreatePartitions', 3, {
+          topics: [{ name: grown!, count: 3, assignments: null }],
+        })
+      ).results,
+      ...(await client.request('DeleteRecords', 2, { topics: [{ name: doomed!, partitions }] })).topics[0]!
+        .partitions,
+      ...(await client.request('DeleteTopics', 6, { topics: [{ name: doomed! }] })).responses,
+    ])
+  }
+  const refused = [DENIED, DENIED, DENIED, DENIED]
+  deepStrictEqual(await change(await logIn('any', partial)), refused)
+  await createAcls(admin, ...Object.keys(operations).map((one) => `alice ALLOW ${one} TOPIC own PREFIXED`))
+  await http('PUT aliases/shop/own-alias', { target: 'other' }, asAdmin)
+  await http('PUT sets/shop/own-set', { members: ['other'], writesTo: 'other' }, asAdmin)
+  await createTopics(admin, 'own-denied')
+  await createAcls(admin, 'alice DENY ALL TOPIC own-denied')
+  for (const name of ['own-alias', 'own-set', 'own-denied'])
+    deepStrictEqual(await change(await logIn('alice'), [name, name, name]), refused, name)
+
+  deepStrictEqual(await change(await logIn('any', full)), [0, 0, 0, 0])
+  const { topics } = await admin.request('Metadata', 12, { topics: null })
+  equal(topics.find(({ name }) => name === 'grown')!.partitions.length, 3)
+  equal((await http('GET streams/shop/doomed', undefined, asAdmin)).status, 404)
+  match((await http('GET streams/shop/tuned', undefined, asAdmin)).text, /"ageMs":1000000/)
+})
+
+test('kafka acls: DELETE reaches no topic of the other spelling, and no client changes that by a spelling', async (t) => {
+  const { admin, logIn, http, controller } = await serve(t)
+  await createAcls(admin, 'alice ALLOW READ TOPIC pay PREFIXED', 'alice ALLOW DELETE TOPIC pay_ PREFIXED')
+  await createTopics(admin, 'pay.x', 'pay_y')
+  await http(...restCreation('pay.z'), basic('admin', 'secret'))
+  const alice = await logIn('alice')
+  await alice.request('Metadata', 12, { topics: [{ name: 'pay_z' }] })
+  const topicNames = ['pay.x', 'pay_x', 'pay_y', 'pay_z']
+  const unknown = Code.UNKNOWN_TOPIC_OR_PARTITION
+  deepStrictEqual(codesOf((await alice.request('DeleteTopics', 5, { topicNames })).responses), [
+    DENIED,
+    unknown,
+    0,
+    unknown,
+  ])
+  const call = withoutSeal({ metadata: { [AUTHORIZATION]: basic('alice', 'secret') } })
+  await rejects(controller.deleteStream({ scope: 'shop', stream: 'pay.x' }, call), {
+    code: 'permission-denied',
+  })
+})
+
+test('kafka acls: ALL on the cluster creates topics and lists ACLs, but manages no users', async (t) => {
+  const { admin, logIn, http, stored } = await serve(t)
+  await createAcls(
+    admin,
+    ...['CLUSTER kafka-cluster', 'TOPIC *', 'GROUP *'].map((on) => `alice ALLOW ALL ${on}`),
+  )
+  const [alice, before] = [await logIn('alice'), await stored()]
+  deepStrictEqual(await alice.request('DescribeAcls', 3, ANY), await admin.request('DescribeAcls', 3, ANY))
+  for (const { errorCode, errorMessage } of [
+    ...(await alice.request('CreateAcls', 3, { creations: [creationOf('bob DENY ALL TOPIC a')] })).results,
+    ...(await alice.request('DeleteAcls', 3, { filters: [ANY] })).filterResults,
+    ...(await alice.request('AlterUserScramCredentials', 0, { upsertions: [upsertionOf('admin', 'mine')] }))
+      .results,
+  ]) {
+    equal(errorCode, Code.CLUSTER_AUTHORIZATION_FAILED)
+    match(errorMessage!, /No ACL on the cluster allows that/)
+  }
+  for (const [request, body] of [
+    ['GET users'],
+    ['PUT users/eve', { password: 'eve' }],
+    ['PUT streams/other/a', {}],
+    ['DELETE scopes/shop'],
+  ] as const)
+    equal((await http(request, body)).status, 403, request)
+  deepStrictEqual(await createTopics(await logIn('alice', 'secret', 'other'), 'a'), [DENIED])
+  equal(await stored(), before)
+})
+
+test('kafka acls: an ACL for a subject reaches exactly the certificates with that subject', async (t) => {
+  const { admin, http, logins, stored } = await serve(t)
+  const before = await stored()
+  const subjects = ['CN=alice', String.raw`CN=app,OU=a\,b,O=Corp`, 'O=Corp']
+  const acls = subjects.map((subject) => `${subject} ALLOW READ TOPIC orders`)
+  deepStrictEqual(await createAcls(admin, ...acls), [0, 0, 0])
+  for (const subject of subjects) {
+    const { resources } = await admin.request('DescribeAcls', 3, {
+      ...ANY,
+      principalFilter: `User:${subject}`,
+    })
+    deepStrictEqual(
+      resources.flatMap((one) => one.acls.map(({ principal }) => principal)),
+      [`User:${subject}`],
+    )
+    equal(
+      (await logins.identify(undefined, undefined, subject))?.permissionOn('prn::/scope:shop/stream:orders'),
+      'read',
+    )
+  }
+  for (const other of ['CN=alice,O=Corp', 'CN=app', 'CN=app,O=Corp', String.raw`CN=CN\=alice`, 'CN=Alice'])
+    equal(await logins.identify(undefined, undefined, other), undefined, other)
+  await createTopics(admin, 'orders')
+  equal((await http('GET streams/shop/orders/events')).status, 403, 'the password user alice')
+
+  const asAdmin = basic('admin', 'secret')
+  equal((await http('PUT users/CN=alice/password', { password: 'a' }, asAdmin)).status, 400)
+  equal((await http('PUT users/CN=new', { password: 'a' }, asAdmin)).status, 400)
+  const { results } = await admin.request('AlterUserScramCredentials', 0, {
+    upsertions: [upsertionOf('CN=alice', 'a')],
+  })
+  match(results[0]!.errorMessage!, /cannot have a password/)
+  await admin.request('DeleteAcls', 3, { filters: [ANY] })
+  equal(await stored(), before)
+})
+
+test('kafka acls: those that the previous release cannot read wait for the end of the upgrade', async (t) => {
+  const { admin, http, stored } = await serve(t, { format: 9 })
+  const acls = [
+    'alice ALLOW DELETE TOPIC a',
+    'alice ALLOW ALL CLUSTER kafka-cluster',
+    'CN=app ALLOW READ TOPIC a',
+  ]
+  const creations = [...acls, 'alice ALLOW READ TOPIC a'].map(creationOf)
+  const { results } = await admin.request('CreateAcls', 3, { creations })
+  deepStrictEqual(codesOf(results), [...acls.map(() => Code.POLICY_VIOLATION), 0])
+  match(results[0]!.errorMessage!, /upgrade --finish/)
+  match(
+    (await http('PUT users/CN=app', { certificate: true }, basic('admin', 'secret'))).text,
+    /upgrade --finish/,
+  )
+  deepStrictEqual((await stored()).match(/CN=|prn::acl=.*/g), ['prn::acl=shop/ALLOW/READ/TOPIC/LITERAL/a'])
 })
 
 test('kafka users: a SCRAM credential replaces the password, and each mechanism has its own', async (t) => {
