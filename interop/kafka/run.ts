@@ -6,6 +6,7 @@
  * - `--list`: only prints the names.
  */
 import { aliasCases } from './aliases.ts'
+import { applicationCases } from './applications.ts'
 import { clientCases } from './client-cases.ts'
 import { combinedCases } from './combined.ts'
 import { faultCases } from './faults.ts'
@@ -33,6 +34,7 @@ await runKafkaCases([
   ...listenerCases,
   ...topicIdCases,
   ...userCases,
+  ...applicationCases,
   ...faultCases,
   ...aliasCases,
   ...mirrorCases,

@@ -123,11 +123,11 @@ async function compatibility({ brokers, server }: Scene): Promise<void> {
 }
 
 /** Runs a program of Kafka until the action has ended, and then kills it. */
-async function whileRunning(
+export async function whileRunning(
   main: string,
   args: readonly string[],
   action: (child: Child) => Promise<unknown>,
-  project = JAVA_PROJECT,
+  project: string = JAVA_PROJECT,
 ): Promise<void> {
   await needJava(project)
   const child = startJava(main, args, { project })

@@ -1,21 +1,25 @@
 package millrace.interop;
 
+import java.io.IOException;
 import java.util.Map;
+import java.util.Properties;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.Serdes;
+import org.apache.kafka.common.utils.Utils;
 import org.apache.kafka.streams.KafkaStreams;
 import org.apache.kafka.streams.StreamsBuilder;
 import org.apache.kafka.streams.StreamsConfig;
 import org.apache.kafka.streams.kstream.Materialized;
 import org.apache.kafka.streams.processor.StateRestoreListener;
 
-/** {@code WordCount BROKERS STATE_DIRECTORY}: Kafka Streams counts the values of the topic words into the topic counts, exactly once. */
+/** {@code WordCount BROKERS STATE_DIRECTORY [PROPERTIES]}: Kafka Streams counts the values of the topic words into the topic counts, exactly once. */
 public final class WordCount {
-    public static void main(String[] args) {
+    public static void main(String[] args) throws IOException {
         StreamsBuilder builder = new StreamsBuilder();
         builder.<String, String>stream("words").groupBy((key, word) -> word).count(Materialized.as("totals"))
                 .toStream().mapValues(count -> count.toString()).to("counts");
-        KafkaStreams streams = new KafkaStreams(builder.build(), new StreamsConfig(Map.of(
+        Properties settings = args.length > 2 ? Utils.loadProps(args[2]) : new Properties();
+        settings.putAll(Map.of(
                 "bootstrap.servers", args[0],
                 "state.dir", args[1],
                 "application.id", "count",
@@ -25,7 +29,8 @@ public final class WordCount {
                 // Without a cache, every update is in the output and in the changelog.
                 "statestore.cache.max.bytes", 0,
                 "consumer.session.timeout.ms", 10_000,
-                "topic.segment.ms", 1000)));
+                "topic.segment.ms", 1000));
+        KafkaStreams streams = new KafkaStreams(builder.build(), new StreamsConfig(settings));
         streams.setGlobalStateRestoreListener(new StateRestoreListener() {
             @Override
             public void onRestoreStart(TopicPartition partition, String store, long from, long to) {
