@@ -346,6 +346,7 @@ async function writeUsers(world: World, eu: Site): Promise<void> {
     `ada:${hash}:prn::/scope:shop,READ;prn::scram=${scram.text}`,
     `ada/app:${showTokenKey({ digest: digestOfToken(token)!, untilMs: Date.UTC(2100, 0) })}:prn::*,READ`,
     'bob:$certificate:prn::/scope:shop=WRITE;prn::acl=shop/ALLOW/READ/TOPIC/PREFIXED/orders.',
+    'CN=app,O=Corp:$certificate:prn::/scope:shop,READ;prn::acl=shop/ALLOW/DELETE/TOPIC/PREFIXED/app-',
     '@billing:$group:prn::/scope:shop,READ_UPDATE',
   ]
   await eu.server.node!.users.update(() => `${lines.join('\n')}\n`)
@@ -468,7 +469,8 @@ async function useUsers(world: World, eu: Site): Promise<object> {
     permissions: [...byName.values(), ...groups.values()].map(({ access }) =>
       permissionOn(access, 'prn::/scope:shop'),
     ),
-    acls: byName.get('bob')!.acls,
+    // Format 9 has no subject.
+    acls: ['bob', 'CN=app,O=Corp'].flatMap((name) => byName.get(name)?.acls ?? []),
   }
 }
 
