@@ -61,7 +61,7 @@ interface Payload {
 }
 
 /** What a node needs to look up the present rights of a token's principal. */
-interface TokenLogin extends Pick<UserReference, 'oidc'> {
+interface TokenLogin extends Pick<UserReference, 'oidc'>, Pick<Identity, 'subject'> {
   /** A keyed digest of the stored password or API token. */
   readonly credential: string
   /** By resource, the spellings on which the principal's ACLs depend. */
@@ -69,7 +69,9 @@ interface TokenLogin extends Pick<UserReference, 'oidc'> {
 }
 
 /** Undefined if the user was removed. An OIDC user has no credential. */
-export type FindLogin = (user: UserReference) => { identity: Identity; credential?: string } | undefined
+export type FindLogin = (
+  user: UserReference & Pick<Identity, 'subject'>,
+) => { identity: Identity; credential?: string } | undefined
 
 interface Key {
   readonly secret: Buffer
@@ -262,7 +264,7 @@ export class DelegationTokens implements TokenCheck {
     const found = identity.current?.() && this.#findLogin(identity)
     if (found === undefined) return undefined
     const { oidc } = withGroupsOn(identity, resources, (user) => this.#findLogin(user)?.identity)
-    return { oidc, credential: digestOf(key, found.credential), spellings }
+    return { oidc, subject: identity.subject, credential: digestOf(key, found.credential), spellings }
   }
 
   #keyAt(nowMs: number): Key {
@@ -367,7 +369,7 @@ export class DelegationTokens implements TokenCheck {
     const resources = resourcesOf(token)
     const generation = this.#generation
     const findHolder = (): Identity | undefined => {
-      const found = login && this.#findLogin({ name, oidc: login.oidc })
+      const found = login && this.#findLogin({ name, oidc: login.oidc, subject: login.subject })
       return found && digestOf(key, found.credential) === login!.credential ? found.identity : undefined
     }
     let known: number | undefined

@@ -25,8 +25,8 @@ export interface OpenLogins extends Logins {
   readonly digest: string
   /** Resolves when all earlier changes to the users file are in effect. */
   refresh(): Promise<void>
-  /** The user or API token of this name, as the users file has it now. */
-  find(name: string): Login | undefined
+  /** The user or API token of this name, as the users file has it now. With `subject`, the user that this certificate logs in as. */
+  find(name: string, subject?: string): Login | undefined
   /** With the rights that the user's groups have now. Undefined, or absent, without an OIDC provider. */
   findOidcUser?(user: OidcUser): Identity | undefined
   /** Does not reveal whether the user exists. Absent if no user can have a SCRAM verifier. */

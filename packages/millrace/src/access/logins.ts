@@ -152,9 +152,9 @@ class StoredLogins implements OpenLogins {
     return this.refuse({ user: isKnown ? claim?.name : undefined, from, reason: user })
   }
 
-  find(name: string): Login | undefined {
+  find(name: string, subject?: string): Login | undefined {
     const { byName } = this.#users
-    const user = byName.get(name)
+    const user = byName.get(subject === undefined ? name : (this.#users.certifiedAs(subject)?.name ?? ''))
     if (user !== undefined)
       return { identity: this.#users.identityOf(user), credential: passwordOf(user).text }
     const token = this.#users.tokensByName.get(name)

@@ -263,7 +263,7 @@ const OIDC_PREFIX = 'oidc'
 
 /**
  * The principals whose entries differ. Group members are unknown, so a changed group affects all OIDC users. The user of a subject
- * has the rights of the user with its common name, and takes over some of that one's clients when it is added.
+ * has the rights of the user with its common name, and governs some of the clients that have logged in as that one.
  */
 export function changedBetween(before: Users, after: Users): readonly string[] {
   const entries = new Set(changedEntries(before, after))
@@ -272,7 +272,7 @@ export function changedBetween(before: Users, after: Users): readonly string[] {
     const common = commonNameOf(subject) ?? ''
     if (![before, after].some(({ byName }) => byName.get(common)?.password === NO_PASSWORD)) continue
     if (entries.has(common)) affected.add(subject)
-    if (!before.byName.has(subject)) affected.add(common)
+    if (entries.has(subject)) affected.add(common)
   }
   return Array.from(affected, (name) => (name.startsWith('@') ? OIDC_PREFIX : name))
 }

@@ -4,11 +4,13 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { DiskError, type Host } from '../../base/host.ts'
+import type { Claim } from '../../protocol/access/claims.ts'
 import type { Grant, UserChange } from '../../protocol/admin/users.ts'
 import { basic, userLine } from '../../test-support/harness/users.ts'
 import { World } from '../../testing/sim/world.ts'
 import { sized } from '../../test-support/size.ts'
 import { nodeHost } from '../../base/node/host.ts'
+import { DelegationTokens } from '../delegation-tokens.ts'
 import type { AuditEvent } from '../guarded-calls.ts'
 import type { Identity } from '../identity.ts'
 import { openLogins } from '../logins.ts'
@@ -313,4 +315,28 @@ test('user admin: a change parses only the lines that differ', async () => {
   const last = users.admin.read(root, 'list')
   for (const { byName } of [before, after, last]) equal(byName.get('root'), first.byName.get('root'))
   deepEqual([...last.byName.keys()], ['root', 'bea'])
+})
+
+test("user admin: a denial for a subject reaches the certificate's login and its delegation tokens", async () => {
+  const [subject, resource] = ['CN=app,O=Corp', 'prn::/scope:shop/stream:cards']
+  using s = await scene(`${ROOT}app:$certificate:${resource},READ\n`)
+  const tokens = new DelegationTokens(
+    nodeHost(),
+    () => true,
+    (user) => s.logins.find(user.name, user.subject),
+  )
+  const identity = (await s.logins.identify(undefined, undefined, subject))!
+  const token = tokens.issue(
+    { resource, permission: 'read' },
+    { name: identity.name, holder: '', caller: { identity, spellings: undefined } },
+  )
+  const claim = tokens.check(token) as Claim
+  const after = async (change: Parameters<typeof s.as>[1]): Promise<unknown[]> => {
+    await s.as('root', change)
+    for (const name of s.changed.splice(0)) tokens.revokeForPrincipal(name)
+    return [identity.current!()?.permissionOn(resource), claim.isGood() && claim.permissionNow!(resource)]
+  }
+  deepEqual(await after({ kind: 'addUser', name: subject, certificate: true }), ['read', 'read'])
+  const denial = { kind: 'importUsers', text: `${subject}:$certificate:${resource},NONE\n` } as const
+  deepEqual(await after(denial), [undefined, undefined])
 })

@@ -56,7 +56,7 @@ export class UsersView implements Users {
   certifiedAs(subject: string): Identity | undefined {
     const own = this.byName.get(subject)
     const user = own?.password === NO_PASSWORD ? own : commonUserOf(this, subject)
-    return user && this.identityOf(user)
+    return user && { ...this.identityOf(user), subject }
   }
 
   /**

@@ -24,6 +24,8 @@ export interface Identity {
    * token was replaced. If absent, any change of the user ends the login.
    */
   readonly current?: (() => Identity | undefined) | undefined
+  /** Of the certificate by which the caller has logged in. The user of that subject may be added or removed later. */
+  readonly subject?: string | undefined
   /** What an OIDC provider has said about the caller, or about the issuer of a stream token. */
   readonly oidc?: Omit<OidcUser, 'untilMs'> | undefined
   /** Explains, for error messages, why the caller has few or no permissions. */

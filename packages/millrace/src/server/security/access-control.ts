@@ -329,9 +329,9 @@ export class AccessControl {
     return this.#options.host.clock.now() < (identity?.untilMs ?? Infinity) ? identity : undefined
   }
 
-  readonly #findLogin: FindLogin = ({ name, oidc }) => {
+  readonly #findLogin: FindLogin = ({ name, oidc, subject }) => {
     const logins = this.#loaded?.logins
-    if (oidc === undefined) return logins?.find(name)
+    if (oidc === undefined) return logins?.find(name, subject)
     const identity = logins?.findOidcUser?.({ ...oidc, untilMs: Infinity })
     return identity && { identity }
   }
