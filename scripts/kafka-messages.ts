@@ -10,7 +10,7 @@ const TARGET = join(import.meta.dirname, '../packages/millrace/src/protocol/kafk
 /** The versions that Millrace serves. Old clients turn features off unless the lowest ones are offered too. */
 const SERVED: Readonly<Record<string, readonly [min: number, max: number]>> = {
   Produce: [3, 12],
-  Fetch: [4, 12],
+  Fetch: [4, 13],
   ListOffsets: [1, 7],
   Metadata: [0, 12],
   OffsetCommit: [2, 9],

@@ -114,14 +114,14 @@ function python(name: string): Client['prepare'] {
   }
 }
 
-function node(name: string): Client['prepare'] {
+function node(name: string, ...more: readonly string[]): Client['prepare'] {
   return async () => {
     await needKafkaNode()
     return (args, options) =>
       new Child({
         name,
         command: process.execPath,
-        args: [join(NODE_PROJECT, `${name}.js`), ...args],
+        args: [join(NODE_PROJECT, `${name}.js`), ...args, ...more],
         ...options,
       })
   }
@@ -152,6 +152,12 @@ export const PLATFORMATIC: Client = {
   sendsOffsets: false,
   prepare: node('platformatic'),
 }
+/** A release that is about a year old. The last release of kafkajs is older than that. */
+const PLATFORMATIC_1: Client = {
+  ...PLATFORMATIC,
+  name: 'platformatic-1',
+  prepare: node('platformatic', 'platformatic-1'),
+}
 /** Its program takes no settings. */
 export const FRANZ_GO: Client = {
   ...COMPLETE,
@@ -162,7 +168,15 @@ export const FRANZ_GO: Client = {
     return (args, options) => new Child({ name: 'franz-go', command, args, ...options })
   },
 }
-export const CLIENTS: readonly Client[] = [JAVA, CONFLUENT, KAFKA_PYTHON, KAFKAJS, PLATFORMATIC, FRANZ_GO]
+export const CLIENTS: readonly Client[] = [
+  JAVA,
+  CONFLUENT,
+  KAFKA_PYTHON,
+  KAFKAJS,
+  PLATFORMATIC,
+  PLATFORMATIC_1,
+  FRANZ_GO,
+]
 
 export interface Consumer {
   /** What it has read so far. Throws if it has failed. */

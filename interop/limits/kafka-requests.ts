@@ -25,7 +25,7 @@ interface Change {
   /** The array that gets `count` elements. */
   readonly array?: FieldSchema | undefined
   readonly count?: number | undefined
-  /** Whether those get different names and partitions. */
+  /** Whether those get different names, ids and partitions. */
   readonly isDistinct?: boolean
   readonly field?: FieldSchema
   readonly value?: unknown
@@ -123,6 +123,7 @@ function build(api: ApiName, values: Values, change: Change): object {
 /** Undefined is the field's default. */
 function leafOf({ name, type, isArray }: FieldSchema, given: unknown, nth: number): unknown {
   if (/^(index|partition(s|Index|Indexes)?)$/.test(name)) return nth
+  if (type === 'uuid' && nth > 0) return Buffer.from(String(nth).padStart(16)).toString('base64url')
   const value = given ?? (isArray ? (type === 'string' ? '' : nth) : undefined)
   return type === 'string' && typeof value === 'string' && nth > 0
     ? `${nth}-${value}`.slice(0, STRING_BYTES_MAX)

@@ -111,6 +111,7 @@ async function checkRefusals(target: Target, api: ApiName, values: Values): Prom
   const errors = errorsOf(response)
   if (errors.length > 0 && errors.every((one) => one.endsWith('AUTHORIZATION_FAILED'))) return 'refused'
   assert.doesNotMatch(JSON.stringify(response), SECRET)
+  if (errors.join() === 'UNKNOWN_TOPIC_ID') return 'an unknown id'
   if (!needsPermission(api)) return 'open to every user'
   assert.match(JSON.stringify([await ask('admin'), await ask('owner')]), SECRET)
   return 'an empty listing'
@@ -144,20 +145,23 @@ function errorsOf(response: unknown): string[] {
 async function populate(client: KafkaClient, api: ApiName): Promise<Values> {
   const { topic, group, transactionalId } = API_RIGHTS[api]
   if ((topic ?? group ?? transactionalId) === undefined) return []
-  await addTopic(client)
+  const topicId = await addTopic(client)
+  if (api === 'Fetch') return [[/\.topicId$/, topicId]]
   if (api.includes('Share')) return addShareGroup(client, api)
   return [...(await addTransaction(client)), ...(group === undefined ? [] : await addGroups(client))]
 }
 
-async function addTopic(client: KafkaClient): Promise<void> {
+/** Resolves with its id. */
+async function addTopic(client: KafkaClient): Promise<string> {
   const topics = [{ name: TOPIC, numPartitions: SIZE.partitions, replicationFactor: 1 }]
-  assert.deepEqual(errorsOf(await client.request('CreateTopics', 7, { topics })), [])
+  const { topicId } = succeeded((await client.request('CreateTopics', 7, { topics })).topics[0]!)
   const full = batchOf([{ value: Buffer.alloc(1_000_000), timestamp: Date.now() }])
   for (let nth = 0; nth < SIZE.megabytes; nth++) succeeded(await client.produce(TOPIC, full))
   const batches = times(SIZE.producers, (nth) =>
     batchOf(['one'], { producerId: nth + 1, producerEpoch: 0, baseSequence: 0 }),
   )
   await Promise.all(batches.map((batch) => client.produce(TOPIC, batch).then(succeeded)))
+  return topicId
 }
 
 async function addTransaction(client: KafkaClient): Promise<Values> {

@@ -1,7 +1,9 @@
-/** `@platformatic/kafka`, driven by the commands in clients.ts. */
-import { Admin, ConfigResourceTypes, Consumer, Producer, stringSerializers } from '@platformatic/kafka'
+/** `@platformatic/kafka`, driven by the commands in clients.ts. A third argument names the package of another release. */
 import { brokers, explain, report, reportRecord, serve, settings } from './serve.js'
 
+const { Admin, ConfigResourceTypes, Consumer, Producer, stringSerializers } = await import(
+  process.argv[4] ?? '@platformatic/kafka'
+)
 const common = { clientId: 'platformatic', bootstrapBrokers: brokers, ...settings }
 const admin = new Admin(common)
 const producers = {}

@@ -11,7 +11,7 @@ import type { PartitionName, Partitions } from './partition/partitions.ts'
 import { readBatches } from './partition/reader.ts'
 import type { Inheritance } from './partition/state.ts'
 import { type LeaderCall, View, type ViewName } from './partition/view.ts'
-import { type BrokerEnv, unknownTopic, withTimeout, unlessMoving } from './env.ts'
+import { type BrokerEnv, unknownTopic, unknownTopicId, withTimeout, unlessMoving } from './env.ts'
 import type { Topics } from './topics.ts'
 
 const READY = { ms: 10_000, code: Code.NOT_LEADER_OR_FOLLOWER }
@@ -56,15 +56,20 @@ export class Aliases {
   }
 
   /** The fast path of `open`, for a topic's own name. */
-  find(name: PartitionName): View | undefined {
+  find(name: ViewName): View | undefined {
     const partition = this.#parts.partitions.find(name)
-    return partition && new View(partition)
+    if (partition === undefined || (name.id !== undefined && name.id !== partition.log.topic.id))
+      return undefined
+    return new View(partition)
   }
 
-  /** Rejects like `Partitions.open`. A set opens only for a write, because reading one member would hide the others. */
+  /**
+   * Rejects like `Partitions.open`, or with UNKNOWN_TOPIC_ID. A set opens only for a write, because reading one member would hide
+   * the others.
+   */
   async open(name: ViewName, signal: AbortSignal, use: 'read' | 'write' = 'read'): Promise<View> {
     const { partitions, topics } = this.#parts
-    const { scope, left } = name
+    const { scope, id, left } = name
     if (left !== undefined) {
       const partition = await partitions.open(name, signal)
       if (partition.log.topic.id !== left.id) throw unknownTopic(name.topic)
@@ -73,10 +78,13 @@ export class Aliases {
     const found = this.find(name)
     if (found !== undefined) return found
     for (let topic = await orAborted(topics.find(scope, name.topic, name.partition), signal); ; ) {
+      if (id !== undefined && topic?.id !== id) throw unknownTopicId(id)
       if (topic === undefined) throw unknownTopic(`${name.topic}-${name.partition}`)
       const { alias } = topic
       if (alias?.isSet && use === 'read') throw unreadableSet(name.topic)
       const partition = await partitions.open({ ...name, topic: alias?.topic ?? name.topic }, signal)
+      // The cached topic may have been deleted and created again.
+      if (id !== undefined && partition.log.topic.id !== (alias ?? topic).id) throw unknownTopicId(id)
       if (alias === undefined || partition.follower.continuedIn === undefined)
         return this.#viewOf(partition, alias?.switches ?? 0, signal)
       topic = await orAborted(topics.current(scope, name.topic), signal)

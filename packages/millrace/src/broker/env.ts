@@ -130,6 +130,10 @@ export function unknownTopic(name: string): KafkaError {
   return new KafkaError(Code.UNKNOWN_TOPIC_OR_PARTITION, `There is no such topic or partition: ${name}`)
 }
 
+export function unknownTopicId(id: string): KafkaError {
+  return new KafkaError(Code.UNKNOWN_TOPIC_ID, `No topic has the id ${id}`)
+}
+
 export function collision(name: string): KafkaError {
   return new KafkaError(
     Code.INVALID_TOPIC_EXCEPTION,

@@ -475,3 +475,28 @@ test(
     deepStrictEqual(await (await new ShareConsumer(scene.us, 'two').heartbeat('t')).fetch(), ['running#1'])
   }),
 )
+
+test(
+  'kafka mirrors: a topic and its alias have one id at both sites, through promotions and a rejoin',
+  withSites(async (scene) => {
+    const { sites } = scene
+    await sites.at('eu').store.alias('default/current').point(STREAM)
+    succeeded(await scene.eu.produce('t', ['one']))
+    const { topics } = await scene.eu.request('Metadata', 12, {
+      topics: [{ name: 't' }, { name: 'current' }],
+    })
+    const expectReadable = async (): Promise<void> => {
+      await sites.world.sleep(15_000)
+      for (const client of [scene.us, scene.eu])
+        for (const { topicId } of topics)
+          strictEqual(succeeded(await client.fetch('', 0, { topicId })).records[0]!.value, 'one')
+    }
+    await expectReadable()
+    await scene.promote('us')
+    await expectReadable()
+    await scene.promote('eu', true)
+    await sites.world.sleep(60_000)
+    await sites.at('us').store.mirror(STREAM).rejoin()
+    await expectReadable()
+  }),
+)

@@ -192,7 +192,9 @@ function auditOf({ events }: SimBroker): string[] {
 function rows(): [ApiName, Row<ApiName>[0], (client: KafkaClient) => Promise<unknown>][] {
   return Object.entries(ROWS).map(([key, [needs, request]]) => {
     const api = key as ApiName
-    return [api, needs, (client) => client.request(api, APIS[api].versions[1], request as never)]
+    // The row of Fetch has a name. A test below has the rights on ids.
+    const version = api === 'Fetch' ? 12 : APIS[api].versions[1]
+    return [api, needs, (client) => client.request(api, version, request as never)]
   })
 }
 
@@ -578,5 +580,30 @@ test(
     await rejects(watcher.offsetAt(name, -1), { code: Code.OFFSET_NOT_AVAILABLE })
     equal(await (await logIn('consumer', only({ topic: 'read' }))).offsetAt(name, -1), 0)
     deepStrictEqual([await isFixed(), await watcher.offsetAt(name, -1)], [true, 0])
+  }),
+)
+
+test(
+  'kafka rights: a Fetch by id needs `read`, and neither reveals a hidden topic nor reaches another scope',
+  withUsers(async (broker, logIn, admin) => {
+    const idOf = async (topic: string): Promise<string> =>
+      (await admin.request('Metadata', 12, { topics: [{ name: topic }] })).topics[0]!.topicId
+    const [orders, carts] = [await idOf(name), await idOf('carts')]
+    const { env, topics } = await broker.server.broker()
+    await broker.server.connectController().createScope({ scope: 'other' })
+    const foreign = (await env.topics('create', { scope: 'other', name, partitions: 1, configs: {} })).topic!
+    topics.learn(foreign)
+    const fetch = (client: KafkaClient, topicId: string) => client.fetch('', 0, { topicId })
+    for (const id of [orders, carts]) equal((await fetch(admin, id)).records[0]!.value, 'old')
+    const unknown = await fetch(admin, 'A'.repeat(21) + 'Q')
+    equal(unknown.errorCode, Code.UNKNOWN_TOPIC_ID)
+    deepStrictEqual(await fetch(admin, foreign.id), unknown)
+
+    const reader = await logIn('reader', only({ topic: 'read' }))
+    equal((await fetch(reader, orders)).records[0]!.value, 'old')
+    deepStrictEqual(await fetch(reader, carts), unknown)
+    const writer = await logIn('writer', only({ topic: 'write' }))
+    equal((await fetch(writer, orders)).errorCode, Code.TOPIC_AUTHORIZATION_FAILED)
+    deepStrictEqual(auditOf(broker), ['reader kafka Fetch refused', 'writer kafka Fetch refused'])
   }),
 )

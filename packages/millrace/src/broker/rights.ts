@@ -159,11 +159,11 @@ export class Rights {
     )
   }
 
-  /** Records the outcome of an administrative change in the audit log. */
+  /** Records the outcome of an administrative change, or a refusal that `require` has not made, in the audit log. */
   audit(
     kind: 'topic' | 'group',
     name: string,
-    outcome: 'done' | 'failed' | 'unknown',
+    outcome: 'done' | 'failed' | 'unknown' | 'refused',
     call: string = this.#call,
   ): void {
     const { backend, caller } = this.#client

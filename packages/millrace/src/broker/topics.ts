@@ -6,7 +6,8 @@
  * Code that deletes data or opens a partition must use `describe` or `current`.
  */
 import type { Caller, CallerBackend } from '../access/caller.ts'
-import { HeapCache } from '../base/collections/lru.ts'
+import { HeapCache, RecentCalls } from '../base/collections/lru.ts'
+import { KeyedQueue } from '../base/concurrency/queues.ts'
 import { within } from '../base/concurrency/waiting.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import { streamOfTopic, type Topic, topicNameProblem } from '../protocol/kafka/topics.ts'
@@ -16,6 +17,8 @@ import { isGone, isMoving, type BrokerEnv } from './env.ts'
 export const FRESH_MS = 1000
 /** Bounds how old the cache is when the controller fails. */
 export const REFRESH_MS = 5000
+/** For the ids that clients use, and for those that they have just asked for in vain. */
+const ID_BYTES = { known: 4 * 1024 * 1024, lookedUp: 1024 * 1024 }
 /** Twice the clients' `metadata.max.age.ms`. */
 const UNUSED_MS = 10 * 60_000
 /** How long a request waits for the controller, and for how long later requests then do not. */
@@ -44,8 +47,14 @@ export class Topics {
   readonly #byName: HeapCache<Cached>
   /** By scope: the call to the controller that is about to begin. */
   readonly #describing = new Map<string, { names: Set<string>; found: Promise<Map<string, Topic>> }>()
-  /** The calls of `current` that have not ended, with their scopes. */
+  /** The calls of `current` and `lookUpId` that have not ended, with their scopes. */
   readonly #lookups = new Map<Promise<unknown>, string>()
+  /** By `scope/id`, the names of topics that clients have asked for by id. A listing does not fill it, so it evicts none of them. */
+  readonly #namesById = new HeapCache<string>(ID_BYTES.known)
+  readonly #idLookups = new RecentCalls({ bytesMax: ID_BYTES.lookedUp, freshMs: FRESH_MS })
+  /** A scope has one scan for ids in flight. All lookups that arrive meanwhile share the next one. */
+  readonly #scans = new KeyedQueue()
+  readonly #nextScan = new Map<string, { ids: Set<string>; names: Promise<Map<string, string>> }>()
   #skipsUntilMs = -Infinity
 
   constructor(env: BrokerEnv, onLearned: (topic: Topic) => void) {
@@ -101,6 +110,37 @@ export class Topics {
     const names = new Map<string, string>()
     for (const { topic } of this.#byName.values()) if (topic.scope === scope) names.set(topic.id, topic.name)
     return names
+  }
+
+  /** The name that a topic with this id had, if `rememberId` was told. The name may belong to another topic by now. */
+  nameOfId(scope: string, id: string): string | undefined {
+    return this.#namesById.get(`${scope}/${id}`)
+  }
+
+  rememberId(scope: string, id: string, name: string): void {
+    this.#namesById.set(`${scope}/${id}`, name)
+  }
+
+  /**
+   * Asks the controller, which scans the scope. That begins after the first call for the id, so it finds a topic that another
+   * node has just created. Calls for the same id share the answer for `FRESH_MS`.
+   */
+  lookUpId(scope: string, id: string): Promise<string | undefined> {
+    return this.#idLookups.run(this.#env.host.clock, `${scope}/${id}`, async () => {
+      if (!this.#nextScan.has(scope)) {
+        const ids = new Set<string>()
+        const names = this.#scans.run(scope, async () => {
+          this.#nextScan.delete(scope)
+          const { topics } = await this.#env.topics('describe', { scope, ids: [...ids] })
+          return new Map(topics.map((topic) => [topic.id, this.learn(topic).name]))
+        })
+        this.#nextScan.set(scope, { ids, names })
+        this.#track(scope, names)
+      }
+      const { ids, names } = this.#nextScan.get(scope)!
+      ids.add(id)
+      return (await names).get(id)
+    })
   }
 
   /**
@@ -162,9 +202,7 @@ export class Topics {
         return this.describe(scope, [...names])
       })
       this.#describing.set(scope, { names, found })
-      const forget = (): boolean => this.#lookups.delete(found)
-      this.#lookups.set(found, scope)
-      found.then(forget, forget)
+      this.#track(scope, found)
     }
     const { names, found } = this.#describing.get(scope)!
     names.add(name)
@@ -225,12 +263,21 @@ export class Topics {
   learn(topic: Topic): Topic {
     const atMs = this.#env.host.clock.monotonicMs()
     this.#byName.set(`${topic.scope}/${topic.name}`, { topic, atMs, usedMs: atMs })
+    // `spell` changes a topic's name, but not its id.
+    if (this.#namesById.peek(`${topic.scope}/${topic.id}`) !== undefined)
+      this.rememberId(topic.scope, topic.id, topic.name)
     this.#onLearned(topic)
     return topic
   }
 
   forget(scope: string, name: string): void {
     this.#byName.delete(`${scope}/${name}`)
+  }
+
+  #track(scope: string, lookup: Promise<unknown>): void {
+    const forget = (): boolean => this.#lookups.delete(lookup)
+    this.#lookups.set(lookup, scope)
+    lookup.then(forget, forget)
   }
 
   #use(scope: string, name: string): Cached | undefined {

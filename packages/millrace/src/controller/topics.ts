@@ -130,21 +130,25 @@ export function topicCalls(parts: TopicParts): Omit<TopicCalls, keyof QueueCatal
     return { topic: await ask(key, (record) => topicOf(key, record)) }
   }
 
-  async function allNames(open: ScopeTable): Promise<string[]> {
+  async function allNames(open: ScopeTable, ids: ReadonlySet<string> | undefined): Promise<string[]> {
     const names: string[] = []
-    for await (const page of streams.everyRecord(open, { withoutInternal: true }))
-      if (names.push(...page.map(({ stream }) => stream)) > TOPICS_LISTED_MAX)
+    for await (const page of streams.everyRecord(open, { withoutInternal: true })) {
+      for (const { stream, record } of page)
+        if (ids?.has(idOf({ scope: open.scope, stream }, record)) ?? true) names.push(stream)
+      if (names.length > TOPICS_LISTED_MAX)
         throw new ControllerError(
           'out-of-range',
           `Cannot list all topics: scope ${open.scope} has more than ${TOPICS_LISTED_MAX} streams. Name the topics, or keep them in another scope`,
         )
+    }
     return names
   }
 
-  const describe: TopicCalls['describe'] = async ({ scope, streams: named, withSets }) => {
+  const describe: TopicCalls['describe'] = async ({ scope, streams: named, ids, withSets }) => {
     const open = scope === SYSTEM_SCOPE ? undefined : await scopes.open(scope)
     if (open === undefined) return { topics: [] }
-    const names = named ?? (await allNames(open))
+    const wanted = ids && new Set(ids)
+    const names = named ?? (await allNames(open, wanted))
     const usable = names.filter((name) => !isInternalName(name) && topicNameProblem(name) === undefined)
     const ofStream = async (stream: string): Promise<Topic[]> => {
       const record = await streams.read(open, stream)
@@ -191,7 +195,8 @@ export function topicCalls(parts: TopicParts): Omit<TopicCalls, keyof QueueCatal
       CALL_CONCURRENCY,
       ofSet,
     )
-    return { topics: [...found.flat(), ...(await ofAliases()), ...sets.flat()] }
+    const all = [...found.flat(), ...(await ofAliases()), ...sets.flat()]
+    return { topics: wanted === undefined ? all : all.filter(({ id }) => wanted.has(id)) }
   }
 
   return {

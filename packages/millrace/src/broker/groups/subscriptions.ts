@@ -13,8 +13,6 @@ const PROGRAM_SIZE_MAX = 20_000
 
 interface Listing {
   readonly topics: ReadonlyMap<string, SubscribedTopic>
-  /** By topic id. */
-  readonly names: ReadonlyMap<string, string>
   /** Listings with the same version have the same names. */
   readonly version: number
 }
@@ -58,11 +56,6 @@ export class Subscriptions {
     return topics.filter(({ name }) => mayRead(name))
   }
 
-  /** Up to `FRESH_MS` old. The controller finds topics only by name, so this takes a listing. */
-  async nameOf(scope: string, topicId: string): Promise<string | undefined> {
-    return (await this.#list(scope)).names.get(topicId)
-  }
-
   async #find(scope: string, { names, regex }: Subscription): Promise<SubscribedTopic[]> {
     const found = new Map<string, SubscribedTopic | undefined>()
     if (regex !== '') {
@@ -88,7 +81,6 @@ export class Subscriptions {
       this.#versions.set(scope, { names, version })
       return {
         topics: new Map(Array.from(all, ([name, topic]) => [name, subscribed(topic)])),
-        names: new Map(Array.from(all, ([name, { id }]) => [id, name])),
         version,
       }
     })

@@ -7,6 +7,8 @@ import type { Partition } from './partition.ts'
 import type { PartitionName } from './partitions.ts'
 
 export interface ViewName extends PartitionName {
+  /** Set if the name counts only while its topic or alias has this id. */
+  readonly id?: string | undefined
   /** Set to name a topic that an alias has left: its id, and the number of switches that had led to it. */
   readonly left?: { readonly id: string; readonly switches: number } | undefined
 }

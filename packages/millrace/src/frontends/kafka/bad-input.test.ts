@@ -51,6 +51,7 @@ test(
       TLS: '1603010200010001fc0303',
       'unknown key': '0000000a03e7000000000007ffff',
       'unknown version': '0000000a0003006300000007ffff',
+      'Fetch v14': '0000000b0001000e00000007ffff00',
       'Produce v0': '0000000a0000000000000007ffff',
       '2^31 topics': '0000000e0003000100000007ffff7fffffff',
       'long name': '000000110003000100000007ffff000000017fff61',

@@ -156,10 +156,12 @@ export interface TopicCalls extends QueueCatalog {
   /**
    * Leaves out the streams that do not exist. Without `streams`, it describes all that are not internal, and all aliases.
    * `withSets` adds the sets that take writes. An older broker never asks for them, and would serve them to consumers.
+   * `ids` limits a listing to those topics, so it works in a scope of any size. An older controller ignores it.
    */
   describe(request: {
     scope: string
     streams?: readonly string[] | undefined
+    ids?: readonly string[] | undefined
     withSets?: boolean
   }): Promise<{ topics: Topic[] }>
   /** Creates a stream with one fixed segment for each partition. `topic` is undefined if the stream exists. */

@@ -123,9 +123,7 @@ export class Kafka extends Router {
     let next = from < 0 ? await this.#offsetAt(where, EARLIEST) : from
     do {
       const at = next
-      const fetched = await this.call(where, (client) =>
-        client.fetch(where, at, { isCommitted: true, maxWaitMs: at < end ? 500 : 0 }),
-      )
+      const fetched = await this.fetch(where, at, { isCommitted: true, maxWaitMs: at < end ? 500 : 0 })
       next =
         fetched.errorCode === Code.OFFSET_OUT_OF_RANGE
           ? await this.#offsetAt(where, EARLIEST)

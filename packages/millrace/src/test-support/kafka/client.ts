@@ -24,6 +24,8 @@ export type Produced = ResponseOf<'Produce'>['responses'][number]['partitionResp
 export type Fetched = Omit<FetchedPartition, 'records'> & { records: TextRecord[]; next: number }
 
 export interface FetchOptions {
+  /** With it, a Fetch has version 13, which sends no name. */
+  readonly topicId?: string | undefined
   /** `read_committed`. Default: false. */
   readonly isCommitted?: boolean
   /** Default: 0. */
@@ -125,12 +127,13 @@ export class KafkaClient {
   async fetch(where: Where, fetchOffset: number, options: FetchOptions = {}): Promise<Fetched> {
     const { isCommitted = false, maxWaitMs = 0, minBytes = 1, maxBytes = 1024 * 1024 } = options
     const { topic, partition } = partitionOf(where)
-    const { responses } = await this.request('Fetch', 12, {
+    const { topicId } = options
+    const { responses } = await this.request('Fetch', topicId === undefined ? 12 : 13, {
       maxWaitMs,
       minBytes,
       maxBytes,
       isolationLevel: isCommitted ? 1 : 0,
-      topics: [{ topic, partitions: [{ partition, fetchOffset, partitionMaxBytes: maxBytes }] }],
+      topics: [{ topic, topicId, partitions: [{ partition, fetchOffset, partitionMaxBytes: maxBytes }] }],
     })
     const fetched = responses[0]!.partitions[0]!
     return { ...fetched, ...recordsOf(fetched, fetchOffset) }

@@ -2,7 +2,7 @@
 import { type Host, NetworkError } from '../../base/host.ts'
 import { sleep } from '../../base/concurrency/waiting.ts'
 import { Code } from '../../protocol/kafka/errors.ts'
-import { KafkaClient } from './client.ts'
+import { type Fetched, type FetchOptions, KafkaClient } from './client.ts'
 
 export const KAFKA_PORT = 9092
 /** Shorter than some waits of a broker, so that requests also arrive after their retries. */
@@ -20,6 +20,7 @@ const RETRIABLE: ReadonlySet<number> = new Set([
   Code.OFFSET_NOT_AVAILABLE,
   Code.UNSTABLE_OFFSET_COMMIT,
   Code.UNKNOWN_TOPIC_OR_PARTITION,
+  Code.UNKNOWN_TOPIC_ID,
 ])
 
 export interface TopicPartition {
@@ -39,6 +40,8 @@ export class Router {
   readonly #clients = new Map<string, Promise<KafkaClient>>()
   /** A client keeps using a broker until a request fails there. */
   readonly #brokers = new Map<string, string>()
+  /** By topic, from the last Metadata. */
+  readonly #ids = new Map<string, string>()
 
   constructor(host: Host, bootstrap: readonly string[], { isKafkaJs = false }: { isKafkaJs?: boolean } = {}) {
     this.isKafkaJs = isKafkaJs
@@ -71,6 +74,13 @@ export class Router {
     }
   }
 
+  /** One Fetch by the topic's id, as current clients send it. */
+  fetch(where: TopicPartition, from: number, options: FetchOptions): Promise<Fetched> {
+    return this.call(where, (client) =>
+      client.fetch(where, from, { ...options, topicId: this.#ids.get(where.topic) }),
+    )
+  }
+
   async partitionsOf(name: string): Promise<number> {
     const { partitions } = await this.call('any', async (client) => {
       const request = { topics: [{ name }], allowAutoTopicCreation: false }
@@ -90,6 +100,7 @@ export class Router {
       if ('key' in target) return (await client.request('FindCoordinator', 3, target)).host || undefined
       const request = { topics: [{ name: target.topic }], allowAutoTopicCreation: false }
       const { brokers, topics } = await client.request('Metadata', 12, request)
+      if (topics[0]!.errorCode === Code.NONE) this.#ids.set(target.topic, topics[0]!.topicId)
       return brokers.find(({ nodeId }) => nodeId === topics[0]!.partitions[target.partition]?.leaderId)?.host
     })
   }

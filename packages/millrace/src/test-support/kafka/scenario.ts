@@ -410,7 +410,7 @@ class Scenario {
         ok(next <= history.deletedTo(where), `lost: ${topic}-${where.partition} begins at ${next}`)
         for (; !this.#isOver && random.chance(topic === 'states' ? 0.8 : 0.98); await this.#pause(20)) {
           const from = next
-          const fetched = await router.call(where, (client) => client.fetch(where, from, options))
+          const fetched = await router.fetch(where, from, options)
           if (fetched.errorCode === Code.OFFSET_OUT_OF_RANGE && from < history.deletedTo(where)) break
           for (const record of succeeded(fetched).records) consumer.add(record)
           next = fetched.next

@@ -19,7 +19,7 @@ import { LogError } from '../../../segment-store/log/durable-log.ts'
 import type { Broker } from '../../../broker/broker.ts'
 import { TruncatedError } from '../../../broker/partition/entries.ts'
 import type { View } from '../../../broker/partition/view.ts'
-import type { BrokerAddress, Changes, KafkaSettings } from '../../../broker/env.ts'
+import { type BrokerAddress, type Changes, type KafkaSettings, unknownTopicId } from '../../../broker/env.ts'
 import { Rights } from '../../../broker/rights.ts'
 import type { Charges, WideRequests } from './charges.ts'
 import type { FailedBatches } from './failed-batches.ts'
@@ -91,6 +91,7 @@ export class Call extends Rights {
   /** The items that `mapAll` has begun since it last yielded. */
   #begun = 0
   #iteration: Promise<void> | undefined
+  #cachedNames: ReadonlyMap<string, string> | undefined
 
   constructor(session: Session, { name, version, clientId }: RequestHeader, charges: Charges) {
     const { backend, caller } = session
@@ -158,10 +159,38 @@ export class Call extends Rights {
     }))
   }
 
-  /** Opens a partition of a topic or an alias, if the caller has the permission. Rejects like `Partitions.open`. */
-  async open(topic: string, partition: number, signal: AbortSignal): Promise<View> {
+  /** The fast path of `nameOf`, which needs no controller. */
+  knownNameOf(id: string): string | undefined {
+    const { scope, broker } = this
+    const remembered = broker.topics.nameOfId(scope, id)
+    const name = remembered ?? (this.#cachedNames ??= broker.topics.cachedNames(scope)).get(id)
+    if (name === undefined || !this.may('topic', name, API_RIGHTS.Metadata)) return undefined
+    if (remembered === undefined) broker.topics.rememberId(scope, id, name)
+    return name
+  }
+
+  /**
+   * The name that the topic or alias with this id has or had, so compare the id with what the name opens. Rejects with
+   * UNKNOWN_TOPIC_ID. An id that the caller may not see takes the same path as one that does not exist.
+   */
+  async nameOf(id: string): Promise<string> {
+    const { scope, broker } = this
+    const known = this.knownNameOf(id)
+    if (known !== undefined) return known
+    const name = await broker.topics.lookUpId(scope, id)
+    if (name === undefined) throw unknownTopicId(id)
+    if (!this.may('topic', name, API_RIGHTS.Metadata)) {
+      this.audit('topic', name, 'refused')
+      throw unknownTopicId(id)
+    }
+    broker.topics.rememberId(scope, id, name)
+    return name
+  }
+
+  /** Opens a partition of a topic or an alias, if the caller has the permission. Rejects like `Aliases.open`. */
+  async open(topic: string, partition: number, signal: AbortSignal, id?: string): Promise<View> {
     await orAborted(this.requireOnTopic(topic), signal)
-    const name = { scope: this.scope, topic, partition, ifFixed: !this.mayFixPartitions(topic) }
+    const name = { scope: this.scope, topic, id, partition, ifFixed: !this.mayFixPartitions(topic) }
     const view = await this.broker.aliases.open(name, signal)
     this.requireOnStream(topic, view.partition.log.topic)
     return view

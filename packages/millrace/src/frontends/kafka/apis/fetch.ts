@@ -17,6 +17,8 @@ export const RESPONSE_BYTES: Readonly<Record<'max' | 'short', number>> = {
   max: 16 * 1024 * 1024,
   short: 64 * 1024,
 }
+/** The first version that names topics by their ids (KIP-516). */
+const IDS_FROM = 13
 const READS_AT_ONCE = 256
 export const WAIT_MS_MAX = 60_000
 /** How long a request waits for a partition that is moving or catching up. */
@@ -26,7 +28,10 @@ type PartitionReply = NonNullable<NonNullable<Reply<'Fetch'>['responses']>[numbe
 
 /** One partition of a request. */
 interface Fetch {
-  readonly topic: string
+  /** Empty until the `id` is resolved. */
+  topic: string
+  /** Undefined if the request has names. */
+  readonly id: string | undefined
   readonly index: number
   next: number
   bytesLeft: number
@@ -46,27 +51,32 @@ export const FETCH_APIS: Handlers = {
     const { clock } = host
     const untilMs = clock.monotonicMs() + Math.min(request.maxWaitMs, WAIT_MS_MAX)
     const isCommitted = request.isolationLevel === READ_COMMITTED
-    const byTopic = request.topics.map(({ topic, partitions }) =>
-      partitions.map(({ partition: index, fetchOffset: next, partitionMaxBytes: bytesLeft }): Fetch => {
-        const fetch: Fetch = { topic, index, next, bytesLeft, batches: [], aborted: new Map() }
-        try {
-          const view = broker.aliases.find({ scope, topic, partition: index })
-          if (view === undefined) return fetch
-          call.requireOnStream(topic, view.partition.log.topic)
-          return { ...fetch, view }
-        } catch (error) {
-          return { ...fetch, error }
-        }
-      }),
-    )
+    const byTopic = request.topics.map(({ topic: named, topicId, partitions }) => {
+      const id = call.version >= IDS_FROM ? topicId : undefined
+      const topic = id === undefined ? named : (call.knownNameOf(id) ?? '')
+      return partitions.map(
+        ({ partition: index, fetchOffset: next, partitionMaxBytes: bytesLeft }): Fetch => {
+          const fetch: Fetch = { topic, id, index, next, bytesLeft, batches: [], aborted: new Map() }
+          try {
+            const view = broker.aliases.find({ scope, topic, id, partition: index })
+            if (view === undefined) return fetch
+            call.requireOnStream(topic, view.partition.log.topic)
+            return { ...fetch, view }
+          } catch (error) {
+            return { ...fetch, error }
+          }
+        },
+      )
+    })
     const fetches = byTopic.flat()
     const unopened = fetches.filter((fetch) => fetch.view === undefined && !('error' in fetch))
     call.charges.park(unopened.length)
     await Promise.all(
       unopened.map((fetch) =>
-        withTimeout(clock, { ms: OPEN_MS, code: Code.NOT_LEADER_OR_FOLLOWER }, (signal) =>
-          call.open(fetch.topic, fetch.index, signal),
-        ).then(
+        withTimeout(clock, { ms: OPEN_MS, code: Code.NOT_LEADER_OR_FOLLOWER }, async (signal) => {
+          if (fetch.id !== undefined) fetch.topic ||= await call.nameOf(fetch.id)
+          return call.open(fetch.topic, fetch.index, signal, fetch.id)
+        }).then(
           (view) => (fetch.view = view),
           (error: unknown) => (fetch.error = error),
         ),
@@ -115,8 +125,9 @@ export const FETCH_APIS: Handlers = {
     tenants.chargeRead(scope, bytes)
     return {
       throttleTimeMs: bytes === 0 ? 0 : call.throttle('read'),
-      responses: request.topics.map(({ topic }, nth) => ({
+      responses: request.topics.map(({ topic, topicId }, nth) => ({
         topic,
+        topicId,
         partitions: byTopic[nth]!.map((fetch) => replyOf(call, fetch, isCommitted)),
       })),
     }

@@ -10,7 +10,7 @@ import {
   type Topic,
   topicNameProblem,
 } from '../../../protocol/kafka/topics.ts'
-import { type BrokerAddress, collision, isMoving, unknownTopic } from '../../../broker/env.ts'
+import { type BrokerAddress, collision, isMoving, unknownTopic, unknownTopicId } from '../../../broker/env.ts'
 import { noController } from '../../../broker/topics.ts'
 import { soleLeaderOf } from '../relay/relay.ts'
 import { clusterOperations, topicOperations } from './users/operations.ts'
@@ -72,8 +72,7 @@ export const METADATA_APIS: Handlers = {
       const name = nameIn(one)
       try {
         const topic = name === null ? byId.get(one.topicId) : await describe(name)
-        if (topic === undefined)
-          throw isFresh ? new KafkaError(Code.UNKNOWN_TOPIC_ID, 'No topic has the id') : noController()
+        if (topic === undefined) throw isFresh ? unknownTopicId(one.topicId) : noController()
         if (answered.has(topic.id)) return []
         answered.add(topic.id)
         return [reply(topic)]
@@ -113,7 +112,7 @@ function nameIn({ name, topicId }: AskedTopic): string | null {
   return topicId === NO_UUID ? name : null
 }
 
-/** Undefined if an id is not cached. The controller finds topics only by name, so that takes a listing. */
+/** Undefined if an id is not cached. That takes a listing. */
 function namesOf({ broker, scope }: Call, asked: readonly AskedTopic[]): string[] | undefined {
   let cached: Map<string, string> | undefined
   const names = asked.map(

@@ -1,6 +1,5 @@
 /** ShareFetch and ShareAcknowledge. A response leaves when its acknowledgements and its new leases are durable. */
 import { untilAborted } from '../../../base/concurrency/waiting.ts'
-import { API_RIGHTS } from '../../../protocol/access/kafka-rights.ts'
 import { DEFAULT_QUEUE_POLICY, DRAIN_MS } from '../../../protocol/admin/queues.ts'
 import { encodeBatch } from '../../../protocol/kafka/batch.ts'
 import type { RequestOf } from '../../../protocol/kafka/codec.ts'
@@ -8,7 +7,7 @@ import { Code, isKafkaError, KafkaError } from '../../../protocol/kafka/errors.t
 import type { Call, Handlers, Reply } from '../apis/call.ts'
 import { RESPONSE_BYTES, WAIT_MS_MAX } from '../apis/fetch.ts'
 import { requireOnGroup } from '../apis/groups.ts'
-import { withTimeout } from '../../../broker/env.ts'
+import { unknownTopicId, withTimeout } from '../../../broker/env.ts'
 import { checkMemberId } from '../../../broker/groups/membership.ts'
 import type { Demand, LeasedRecord, PartitionQueue } from '../../../broker/queues/partition-queue.ts'
 import { type AcknowledgementBatch, acknowledge } from './acknowledgements.ts'
@@ -75,7 +74,6 @@ class Exchange {
   readonly #call: Call
   readonly #session: ShareSession
   readonly #parts = new Map<SharePartition, Part>()
-  #cachedNames: ReadonlyMap<string, string> | undefined
   #records = 0
   #bytes = 0
 
@@ -142,10 +140,7 @@ class Exchange {
     const { topicId, index } = partition
     const known = partition.queue
     const open = async (signal?: AbortSignal): Promise<PartitionQueue> => {
-      const topic = (partition.topic ??=
-        (this.#cachedNames ??= broker.topics.cachedNames(scope)).get(topicId) ??
-        (await broker.subscriptions.nameOf(scope, topicId)))
-      if (topic === undefined || !call.may('topic', topic, API_RIGHTS.Metadata)) throw unknownId()
+      const topic = (partition.topic = call.knownNameOf(topicId) ?? (await call.nameOf(topicId)))
       call.requireOnStream(topic, broker.topics.behind(scope, topic))
       return broker.queueLeader.open(
         { scope, topic, partition: index, queue: this.#session.name.group },
@@ -159,7 +154,7 @@ class Exchange {
     const queue = await (isOpen
       ? open()
       : withTimeout(broker.env.host.clock, { ms: OPEN_MS, code: Code.NOT_LEADER_OR_FOLLOWER }, open))
-    if (queue.log.topic.id !== topicId) throw unknownId()
+    if (queue.log.topic.id !== topicId) throw unknownTopicId(topicId)
     part.queue = partition.queue = queue
   }
 
@@ -329,8 +324,4 @@ async function makeDurable(part: Part): Promise<void> {
 function fail(part: Part, error: unknown): void {
   part.error = error
   if (part.acknowledgements?.[0] !== undefined) part.acknowledgeError = error
-}
-
-function unknownId(): KafkaError {
-  return new KafkaError(Code.UNKNOWN_TOPIC_ID, 'No topic has the id')
 }

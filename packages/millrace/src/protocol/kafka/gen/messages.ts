@@ -54,6 +54,7 @@ export type FetchRequest = {
   readonly sessionEpoch: number
   readonly topics: readonly {
     readonly topic: string
+    readonly topicId: string
     readonly partitions: readonly {
       readonly partition: number
       readonly currentLeaderEpoch: number
@@ -65,6 +66,7 @@ export type FetchRequest = {
   }[]
   readonly forgottenTopicsData: readonly {
     readonly topic: string
+    readonly topicId: string
     readonly partitions: readonly number[]
   }[]
   readonly rackId: string
@@ -76,6 +78,7 @@ export type FetchResponse = {
   readonly sessionId: number
   readonly responses: readonly {
     readonly topic: string
+    readonly topicId: string
     readonly partitions: readonly {
       readonly partitionIndex: number
       readonly errorCode: number
@@ -1432,61 +1435,64 @@ Produce: { key: 0, versions: [3,12], flexibleFrom: 9, request: [
     { name: "rack", versions: [10,12], nullable: [10,12], default: null, type: "string" },
   ] },
 ] },
-Fetch: { key: 1, versions: [4,12], flexibleFrom: 12, request: [
-  { name: "clusterId", versions: [12,12], nullable: [12,12], default: null, tag: 0, type: "string" },
-  { name: "replicaId", versions: [4,12], default: -1, type: "int32" },
-  { name: "maxWaitMs", versions: [4,12], type: "int32" },
-  { name: "minBytes", versions: [4,12], type: "int32" },
-  { name: "maxBytes", versions: [4,12], default: 2147483647, type: "int32" },
-  { name: "isolationLevel", versions: [4,12], default: 0, type: "int8" },
-  { name: "sessionId", versions: [7,12], default: 0, type: "int32" },
-  { name: "sessionEpoch", versions: [7,12], default: -1, type: "int32" },
-  { name: "topics", versions: [4,12], isArray: true, type: [
+Fetch: { key: 1, versions: [4,13], flexibleFrom: 12, request: [
+  { name: "clusterId", versions: [12,13], nullable: [12,13], default: null, tag: 0, type: "string" },
+  { name: "replicaId", versions: [4,13], default: -1, type: "int32" },
+  { name: "maxWaitMs", versions: [4,13], type: "int32" },
+  { name: "minBytes", versions: [4,13], type: "int32" },
+  { name: "maxBytes", versions: [4,13], default: 2147483647, type: "int32" },
+  { name: "isolationLevel", versions: [4,13], default: 0, type: "int8" },
+  { name: "sessionId", versions: [7,13], default: 0, type: "int32" },
+  { name: "sessionEpoch", versions: [7,13], default: -1, type: "int32" },
+  { name: "topics", versions: [4,13], isArray: true, type: [
     { name: "topic", versions: [4,12], type: "string" },
-    { name: "partitions", versions: [4,12], isArray: true, type: [
-      { name: "partition", versions: [4,12], type: "int32" },
-      { name: "currentLeaderEpoch", versions: [9,12], default: -1, type: "int32" },
-      { name: "fetchOffset", versions: [4,12], type: "int64" },
-      { name: "lastFetchedEpoch", versions: [12,12], default: -1, type: "int32" },
-      { name: "logStartOffset", versions: [5,12], default: -1, type: "int64" },
-      { name: "partitionMaxBytes", versions: [4,12], type: "int32" },
+    { name: "topicId", versions: [13,13], type: "uuid" },
+    { name: "partitions", versions: [4,13], isArray: true, type: [
+      { name: "partition", versions: [4,13], type: "int32" },
+      { name: "currentLeaderEpoch", versions: [9,13], default: -1, type: "int32" },
+      { name: "fetchOffset", versions: [4,13], type: "int64" },
+      { name: "lastFetchedEpoch", versions: [12,13], default: -1, type: "int32" },
+      { name: "logStartOffset", versions: [5,13], default: -1, type: "int64" },
+      { name: "partitionMaxBytes", versions: [4,13], type: "int32" },
     ] },
   ] },
-  { name: "forgottenTopicsData", versions: [7,12], isArray: true, type: [
+  { name: "forgottenTopicsData", versions: [7,13], isArray: true, type: [
     { name: "topic", versions: [7,12], type: "string" },
-    { name: "partitions", versions: [7,12], isArray: true, type: "int32" },
+    { name: "topicId", versions: [13,13], type: "uuid" },
+    { name: "partitions", versions: [7,13], isArray: true, type: "int32" },
   ] },
-  { name: "rackId", versions: [11,12], type: "string" },
+  { name: "rackId", versions: [11,13], type: "string" },
 ], response: [
-  { name: "throttleTimeMs", versions: [4,12], type: "int32" },
-  { name: "errorCode", versions: [7,12], type: "int16" },
-  { name: "sessionId", versions: [7,12], default: 0, type: "int32" },
-  { name: "responses", versions: [4,12], isArray: true, type: [
+  { name: "throttleTimeMs", versions: [4,13], type: "int32" },
+  { name: "errorCode", versions: [7,13], type: "int16" },
+  { name: "sessionId", versions: [7,13], default: 0, type: "int32" },
+  { name: "responses", versions: [4,13], isArray: true, type: [
     { name: "topic", versions: [4,12], type: "string" },
-    { name: "partitions", versions: [4,12], isArray: true, type: [
-      { name: "partitionIndex", versions: [4,12], type: "int32" },
-      { name: "errorCode", versions: [4,12], type: "int16" },
-      { name: "highWatermark", versions: [4,12], type: "int64" },
-      { name: "lastStableOffset", versions: [4,12], default: -1, type: "int64" },
-      { name: "logStartOffset", versions: [5,12], default: -1, type: "int64" },
-      { name: "divergingEpoch", versions: [12,12], tag: 0, type: [
-        { name: "epoch", versions: [12,12], default: -1, type: "int32" },
-        { name: "endOffset", versions: [12,12], default: -1, type: "int64" },
+    { name: "topicId", versions: [13,13], type: "uuid" },
+    { name: "partitions", versions: [4,13], isArray: true, type: [
+      { name: "partitionIndex", versions: [4,13], type: "int32" },
+      { name: "errorCode", versions: [4,13], type: "int16" },
+      { name: "highWatermark", versions: [4,13], type: "int64" },
+      { name: "lastStableOffset", versions: [4,13], default: -1, type: "int64" },
+      { name: "logStartOffset", versions: [5,13], default: -1, type: "int64" },
+      { name: "divergingEpoch", versions: [12,13], tag: 0, type: [
+        { name: "epoch", versions: [12,13], default: -1, type: "int32" },
+        { name: "endOffset", versions: [12,13], default: -1, type: "int64" },
       ] },
-      { name: "currentLeader", versions: [12,12], tag: 1, type: [
-        { name: "leaderId", versions: [12,12], default: -1, type: "int32" },
-        { name: "leaderEpoch", versions: [12,12], default: -1, type: "int32" },
+      { name: "currentLeader", versions: [12,13], tag: 1, type: [
+        { name: "leaderId", versions: [12,13], default: -1, type: "int32" },
+        { name: "leaderEpoch", versions: [12,13], default: -1, type: "int32" },
       ] },
-      { name: "snapshotId", versions: [12,12], tag: 2, type: [
-        { name: "endOffset", versions: [4,12], default: -1, type: "int64" },
-        { name: "epoch", versions: [4,12], default: -1, type: "int32" },
+      { name: "snapshotId", versions: [12,13], tag: 2, type: [
+        { name: "endOffset", versions: [4,13], default: -1, type: "int64" },
+        { name: "epoch", versions: [4,13], default: -1, type: "int32" },
       ] },
-      { name: "abortedTransactions", versions: [4,12], isArray: true, nullable: [4,12], type: [
-        { name: "producerId", versions: [4,12], type: "int64" },
-        { name: "firstOffset", versions: [4,12], type: "int64" },
+      { name: "abortedTransactions", versions: [4,13], isArray: true, nullable: [4,13], type: [
+        { name: "producerId", versions: [4,13], type: "int64" },
+        { name: "firstOffset", versions: [4,13], type: "int64" },
       ] },
-      { name: "preferredReadReplica", versions: [11,12], default: -1, type: "int32" },
-      { name: "records", versions: [4,12], nullable: [4,12], type: "records" },
+      { name: "preferredReadReplica", versions: [11,13], default: -1, type: "int32" },
+      { name: "records", versions: [4,13], nullable: [4,13], type: "records" },
     ] },
   ] },
 ] },

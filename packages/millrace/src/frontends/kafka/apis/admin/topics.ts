@@ -7,7 +7,7 @@ import { NO_UUID, type RequestOf } from '../../../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../../../protocol/kafka/errors.ts'
 import { mirrorProblem, topicNameProblem } from '../../../../protocol/kafka/topics.ts'
 import { SEGMENTS_MAX } from '../../../../protocol/limits.ts'
-import { collision, unknownTopic } from '../../../../broker/env.ts'
+import { collision, unknownTopic, unknownTopicId } from '../../../../broker/env.ts'
 import type { Call, Handlers } from '../call.ts'
 import { createTopic } from '../metadata.ts'
 import { checkedConfigs } from './config-table.ts'
@@ -53,7 +53,7 @@ export const TOPIC_APIS: Handlers = {
         .then((all) => new Map(Array.from(all.values(), ({ id, name }) => [id, name])))
       const name = (await namesById).get(topicId)
       if (name !== undefined && call.may('topic', name, API_RIGHTS.Metadata)) return name
-      throw new KafkaError(Code.UNKNOWN_TOPIC_ID, `No topic has the id ${topicId}`)
+      throw unknownTopicId(topicId)
     }
     const responses = await outcomesOf(
       call,
@@ -63,8 +63,7 @@ export const TOPIC_APIS: Handlers = {
         if ((one.name === null) === (one.topicId === NO_UUID))
           throw new KafkaError(Code.INVALID_REQUEST, 'Give either the name of a topic or its id')
         const { name, stream, id } = await topicToChange(call, one.name ?? (await nameOfId(one.topicId)))
-        if (one.name === null && id !== one.topicId)
-          throw new KafkaError(Code.UNKNOWN_TOPIC_ID, `No topic has the id ${one.topicId}`)
+        if (one.name === null && id !== one.topicId) throw unknownTopicId(one.topicId)
         const { controller } = session.backend
         // The ACL DELETE gives no right to seal, because a seal alone would stop the producers of a topic that stays.
         const isSealed =
