@@ -11,7 +11,7 @@ const TARGET = join(import.meta.dirname, '../packages/millrace/src/protocol/kafk
 const SERVED: Readonly<Record<string, readonly [min: number, max: number]>> = {
   Produce: [3, 12],
   Fetch: [4, 13],
-  ListOffsets: [1, 7],
+  ListOffsets: [1, 8],
   Metadata: [0, 12],
   OffsetCommit: [2, 9],
   OffsetFetch: [1, 9],

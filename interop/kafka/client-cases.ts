@@ -46,6 +46,8 @@ export const clientCases: readonly KafkaCase[] = [
         (program, scene) => shares(program, scene, protocol),
       ),
     ),
+  ]),
+  ...CLIENTS.filter(({ isBasic }) => !isBasic).flatMap((client) => [
     caseOf(client, 'transactions commit, abort and fence', 2, transactions),
     caseOf(client, 'administration', 1, administration),
   ]),
@@ -71,13 +73,14 @@ function caseOf(
   return { name: `${client.name}: ${name}`, run: () => onServer({ [topic]: partitions }, run) }
 }
 
-async function records(program: Program, scene: Scene, { codecs }: Client): Promise<void> {
+async function records(program: Program, scene: Scene, { codecs, isBasic }: Client): Promise<void> {
+  const none = isBasic ? '' : null
   const next = numberedRecords(1)
   const written: KafkaRecord[] = []
   for (const codec of codecs) {
     const batch = next(100)
-    batch[10] = { ...batch[10]!, key: null }
-    batch[11] = { ...batch[11]!, value: null }
+    batch[10] = { ...batch[10]!, key: none }
+    batch[11] = { ...batch[11]!, value: none }
     await program.call('producer', { name: codec, codec })
     await program.write(codec, topic, batch.slice(0, 50))
     await program.write(codec, topic, batch.slice(50))

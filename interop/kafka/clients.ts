@@ -84,6 +84,8 @@ export interface Client {
   readonly protocols: readonly ('classic' | 'consumer')[]
   /** Whether its program has the command `offset`. */
   readonly sendsOffsets: boolean
+  /** Set if it has no transactions, cannot grow or configure a topic, and sends a null key or value as an empty one. */
+  readonly isBasic?: true
   /** Installs the client if necessary. Resolves with a function that starts its program. */
   prepare(): Promise<
     (args: readonly string[], options: Pick<ChildOptions, 'onLine' | 'env' | 'hidesStdout'>) => Child
@@ -156,6 +158,7 @@ export const PLATFORMATIC: Client = {
 const PLATFORMATIC_1: Client = {
   ...PLATFORMATIC,
   name: 'platformatic-1',
+  isBasic: true,
   prepare: node('platformatic', 'platformatic-1'),
 }
 /** Its program takes no settings. */

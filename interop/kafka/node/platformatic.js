@@ -59,6 +59,11 @@ await serve({
   },
 
   async time({ topic, timestamp }) {
+    if (admin.listOffsets === undefined) {
+      const consumer = new Consumer({ ...common, groupId: 'time' })
+      const offsets = await consumer.listOffsets({ topics: [topic], timestamp: BigInt(timestamp) })
+      return Number(offsets.get(topic)[0])
+    }
     const partitions = [{ partitionIndex: 0, timestamp: BigInt(timestamp) }]
     const [found] = await admin.listOffsets({ topics: [{ name: topic, partitions }] })
     return Number(found.partitions[0].offset)

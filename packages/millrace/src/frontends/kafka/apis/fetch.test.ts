@@ -157,3 +157,18 @@ test(
     deepStrictEqual(await read(await connect(), topicId), ['one'])
   }),
 )
+
+test(
+  'list offsets: from version 8 on, the earliest local offset is the earliest',
+  withBroker(async (broker) => {
+    const { client } = broker
+    await broker.createTopic('orders')
+    await client.produce('orders', ['one', 'two'])
+    await client.request('DeleteRecords', 2, { topics: [{ name: 'orders', partitions: [{ offset: 1 }] }] })
+    const topics = [{ name: 'orders', partitions: [{ timestamp: -4 }] }]
+    const ask = async (version: number) =>
+      (await client.request('ListOffsets', version, { topics })).topics[0]!.partitions[0]!
+    equal(succeeded(await ask(8)).offset, 1)
+    equal((await ask(7)).errorCode, Code.UNSUPPORTED_VERSION)
+  }),
+)

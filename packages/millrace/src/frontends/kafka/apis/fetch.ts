@@ -19,6 +19,8 @@ export const RESPONSE_BYTES: Readonly<Record<'max' | 'short', number>> = {
 }
 /** The first version that names topics by their ids (KIP-516). */
 const IDS_FROM = 13
+/** KIP-405. Clients see no tiers, so every record counts as local. */
+const EARLIEST_LOCAL = { timestamp: -4, from: 8 }
 const READS_AT_ONCE = 256
 export const WAIT_MS_MAX = 60_000
 /** How long a request waits for a partition that is moving or catching up. */
@@ -140,7 +142,9 @@ export const FETCH_APIS: Handlers = {
       topic: string,
       asked: RequestOf<'ListOffsets'>['topics'][number]['partitions'][number],
     ) => {
-      const { partitionIndex, timestamp } = asked
+      const { partitionIndex } = asked
+      const isLocal = asked.timestamp === EARLIEST_LOCAL.timestamp && call.version >= EARLIEST_LOCAL.from
+      const timestamp = isLocal ? TIMESTAMP.earliest : asked.timestamp
       try {
         const found = await withTimeout(
           broker.env.host.clock,

@@ -1496,27 +1496,27 @@ Fetch: { key: 1, versions: [4,13], flexibleFrom: 12, request: [
     ] },
   ] },
 ] },
-ListOffsets: { key: 2, versions: [1,7], flexibleFrom: 6, request: [
-  { name: "replicaId", versions: [1,7], type: "int32" },
-  { name: "isolationLevel", versions: [2,7], type: "int8" },
-  { name: "topics", versions: [1,7], isArray: true, type: [
-    { name: "name", versions: [1,7], type: "string" },
-    { name: "partitions", versions: [1,7], isArray: true, type: [
-      { name: "partitionIndex", versions: [1,7], type: "int32" },
-      { name: "currentLeaderEpoch", versions: [4,7], default: -1, type: "int32" },
-      { name: "timestamp", versions: [1,7], type: "int64" },
+ListOffsets: { key: 2, versions: [1,8], flexibleFrom: 6, request: [
+  { name: "replicaId", versions: [1,8], type: "int32" },
+  { name: "isolationLevel", versions: [2,8], type: "int8" },
+  { name: "topics", versions: [1,8], isArray: true, type: [
+    { name: "name", versions: [1,8], type: "string" },
+    { name: "partitions", versions: [1,8], isArray: true, type: [
+      { name: "partitionIndex", versions: [1,8], type: "int32" },
+      { name: "currentLeaderEpoch", versions: [4,8], default: -1, type: "int32" },
+      { name: "timestamp", versions: [1,8], type: "int64" },
     ] },
   ] },
 ], response: [
-  { name: "throttleTimeMs", versions: [2,7], type: "int32" },
-  { name: "topics", versions: [1,7], isArray: true, type: [
-    { name: "name", versions: [1,7], type: "string" },
-    { name: "partitions", versions: [1,7], isArray: true, type: [
-      { name: "partitionIndex", versions: [1,7], type: "int32" },
-      { name: "errorCode", versions: [1,7], type: "int16" },
-      { name: "timestamp", versions: [1,7], default: -1, type: "int64" },
-      { name: "offset", versions: [1,7], default: -1, type: "int64" },
-      { name: "leaderEpoch", versions: [4,7], default: -1, type: "int32" },
+  { name: "throttleTimeMs", versions: [2,8], type: "int32" },
+  { name: "topics", versions: [1,8], isArray: true, type: [
+    { name: "name", versions: [1,8], type: "string" },
+    { name: "partitions", versions: [1,8], isArray: true, type: [
+      { name: "partitionIndex", versions: [1,8], type: "int32" },
+      { name: "errorCode", versions: [1,8], type: "int16" },
+      { name: "timestamp", versions: [1,8], default: -1, type: "int64" },
+      { name: "offset", versions: [1,8], default: -1, type: "int64" },
+      { name: "leaderEpoch", versions: [4,8], default: -1, type: "int32" },
     ] },
   ] },
 ] },
