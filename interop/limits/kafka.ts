@@ -12,12 +12,17 @@ import { APIS } from '../../packages/millrace/src/protocol/kafka/gen/messages.ts
 import { batchOf } from '../../packages/millrace/src/test-support/kafka/batches.ts'
 import { type KafkaClient, succeeded } from '../../packages/millrace/src/test-support/kafka/client.ts'
 import {
+  largeRequests,
+  plainRequest,
+  type Values,
+  type Variant,
+} from '../../packages/millrace/src/test-support/kafka/requests.ts'
+import {
   ACK,
   setShareOffsets,
   ShareConsumer,
 } from '../../packages/millrace/src/test-support/kafka/share-consumer.ts'
 import type { Case } from '../suite.ts'
-import { largeRequests, plainRequest, type Values, type Variant } from './kafka-requests.ts'
 import { type Target, type User, withTarget } from './target.ts'
 
 /** Each sends every large request on a connection of its own. Undefined does not log in. */

@@ -96,15 +96,15 @@ export function untilDurable(container: Container, code: Code): Promise<void> {
   )
 }
 
-/** Rejects with `code` after the time. The signal that `work` gets aborts then. */
+/** Rejects with `code` after the time, or earlier if `signal` aborts. The signal that `work` gets aborts then. */
 export function withTimeout<T>(
   clock: Clock,
-  { ms, code }: { readonly ms: number; readonly code: Code },
+  { ms, code, signal }: { readonly ms: number; readonly code: Code; readonly signal?: AbortSignal },
   work: (signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
   return withDeadline(
     clock,
-    { ms, error: () => new KafkaError(code, `Not done after ${ms} ms. Retry`) },
+    { ms, signal, error: () => new KafkaError(code, `Not done after ${ms} ms. Retry`) },
     work,
   )
 }

@@ -177,9 +177,13 @@ test(
   'kafka tenants: batches that wait for the write rate delay no other request, and meet the quota afterwards',
   withBroker(async (broker) => {
     const { client, server, store, world } = broker
-    await broker.createTopic('t')
+    await broker.createTopic('t', 100)
     await store.scope('default').update({ quota: { writeBytesPerSecond: 30_000, bytes: 50_000, graceMs: 0 } })
-    const partitionData = Array.from({ length: 2600 }, () => ({ records: batchOf(['x'.repeat(100)]) }))
+    // Only the last 100 partitions exist. The others make the request a wide one.
+    const partitionData = Array.from({ length: 2600 }, (_, nth) => ({
+      index: 2599 - nth,
+      records: batchOf(['x'.repeat(nth < 2500 ? 1 : 4000)]),
+    }))
     const producing = client.request('Produce', 12, {
       acks: -1,
       timeoutMs: 30_000,

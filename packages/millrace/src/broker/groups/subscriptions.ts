@@ -45,18 +45,23 @@ export class Subscriptions {
     subscription: Subscription,
     mayRead: (name: string) => boolean,
     member?: Pick<ConsumerMember, 'names' | 'regex' | 'topics'>,
+    signal?: AbortSignal,
   ): Promise<SubscribedTopic[]> {
     const { names, regex } = subscription
     if (names.length > NAMES_MAX)
       throw new KafkaError(Code.INVALID_REQUEST, `A member subscribes to at most ${NAMES_MAX} topics`)
-    const find = (): Promise<readonly SubscribedTopic[]> => this.#find(scope, subscription)
+    const find = (): Promise<readonly SubscribedTopic[]> => this.#find(scope, subscription, signal)
     const isSame = member?.regex === regex && member.names.join() === names.join()
     const isCached = regex === '' && names.every((name) => this.#topics.cached(scope, name) !== undefined)
     const topics = await (isCached ? find() : this.#topics.promptly(find, isSame ? member.topics : undefined))
     return topics.filter(({ name }) => mayRead(name))
   }
 
-  async #find(scope: string, { names, regex }: Subscription): Promise<SubscribedTopic[]> {
+  async #find(
+    scope: string,
+    { names, regex }: Subscription,
+    signal: AbortSignal | undefined,
+  ): Promise<SubscribedTopic[]> {
     const found = new Map<string, SubscribedTopic | undefined>()
     if (regex !== '') {
       const { topics, version } = await this.#list(scope)
@@ -66,6 +71,7 @@ export class Subscriptions {
       for (const name of matches) found.set(name, topics.get(name))
     }
     for (const name of names) {
+      signal?.throwIfAborted()
       const topic = await this.#topics.find(scope, name)
       found.set(name, topic && subscribed(topic))
     }

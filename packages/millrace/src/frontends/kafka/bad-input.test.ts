@@ -129,9 +129,9 @@ test(
   'kafka bad input: a small request that decompresses to much is stored a part at a time',
   withBroker(async (broker) => {
     const { client, server, world } = broker
-    await broker.store.stream('orders').create({ scaling: { segments: 1 } })
+    await broker.store.stream('orders').create({ scaling: { segments: 16 } })
     const records = compressed(batchOf([{ value: Buffer.alloc(4 * MIB) }]), ZSTD)
-    const partitionData = Array.from({ length: 16 }, () => ({ index: 0, records }))
+    const partitionData = Array.from({ length: 16 }, (_, index) => ({ index, records }))
     let [peak, isDone] = [0, false]
     const producing = client
       .request('Produce', 9, { acks: -1, timeoutMs: 30_000, topicData: [{ name: 'orders', partitionData }] })
@@ -146,21 +146,22 @@ test(
   'kafka bad input: a topic decompresses a small request a part at a time, and keeps only the batches',
   withBroker(async (broker) => {
     const { client, server, world } = broker
-    await broker.createTopic('orders')
-    const { log } = await (await server.broker()).partitions.open({
-      scope: 'default',
-      topic: 'orders',
-      partition: 0,
-    })
+    await broker.createTopic('orders', 16)
+    const { partitions } = await server.broker()
+    const opened = await Promise.all(
+      Array.from({ length: 16 }, (_, partition) =>
+        partitions.open({ scope: 'default', topic: 'orders', partition }),
+      ),
+    )
     const records = compressed(batchOf([{ value: Buffer.alloc(4 * MIB) }]), ZSTD)
-    const partitionData = Array.from({ length: 16 }, () => ({ index: 0, records }))
+    const partitionData = Array.from({ length: 16 }, (_, index) => ({ index, records }))
     let [bytes, batches, isDone] = [0, 0, false]
     const producing = client
       .request('Produce', 9, { acks: -1, timeoutMs: 30_000, topicData: [{ name: 'orders', partitionData }] })
       .finally(() => (isDone = true))
     for (; !isDone; await world.sleep(0.1)) {
       bytes = Math.max(bytes, server.store.inFlightBytes)
-      batches = Math.max(batches, log.state.end - log.visible.stable)
+      batches = Math.max(batches, opened.filter(({ log }) => log.state.end > log.visible.stable).length)
     }
     ok(batches > 0 && batches <= 8 && bytes < MIB, `${batches} batches and ${bytes} bytes were in flight`)
     ok((await producing).responses[0]!.partitionResponses.every(({ errorCode }) => errorCode === Code.NONE))

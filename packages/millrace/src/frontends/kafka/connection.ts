@@ -262,7 +262,7 @@ export class KafkaConnection {
     const turn = charges.decoded(elements, textBytes)
     if (turn !== undefined) await turn
     if (PARKED.has(header.name)) charges.park()
-    mergeRepeats(header.name, request)
+    const withRepeats = mergeRepeats(header.name, request)
     const call = new Call(session, header, charges)
     const handle = mustRelay(call) ? (this.#relay ??= new Relay(session)).handle : handler
     const reply = await (call.running?.run(() => handle(request as never, call)) ??
@@ -272,7 +272,7 @@ export class KafkaConnection {
         session.broker.traffic.answered(header.name, response, clock.monotonicMs() - startMs)
       return response === undefined || session.signal.aborted
         ? []
-        : charged(encodeResponse(header, response), charges)
+        : charged(encodeResponse(header, withRepeats?.(response) ?? response), charges)
     }
     return reply instanceof Pipelined ? new Pipelined(reply.response.then(encode)) : encode(reply)
   }

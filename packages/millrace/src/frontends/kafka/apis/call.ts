@@ -19,7 +19,13 @@ import { LogError } from '../../../segment-store/log/durable-log.ts'
 import type { Broker } from '../../../broker/broker.ts'
 import { TruncatedError } from '../../../broker/partition/entries.ts'
 import type { View } from '../../../broker/partition/view.ts'
-import { type BrokerAddress, type Changes, type KafkaSettings, unknownTopicId } from '../../../broker/env.ts'
+import {
+  type BrokerAddress,
+  type Changes,
+  type KafkaSettings,
+  unknownTopicId,
+  withTimeout,
+} from '../../../broker/env.ts'
 import { Rights } from '../../../broker/rights.ts'
 import type { Charges, WideRequests } from './charges.ts'
 import type { FailedBatches } from './failed-batches.ts'
@@ -27,7 +33,7 @@ import type { FailedBatches } from './failed-batches.ts'
 /** The id of a server that is not a node of a cluster. */
 const SINGLE_BROKER_ID = 1
 /** See `Call.map`. */
-const ITEMS_AT_ONCE = 128
+export const ITEMS_AT_ONCE = 128
 
 /** See `Login`. */
 export interface Sasl {
@@ -90,6 +96,8 @@ export class Call extends Rights {
   readonly running: RunningRequest | undefined
   /** The items that `mapAll` has begun since it last yielded. */
   #begun = 0
+  /** The items that all loops have begun. */
+  #items = 0
   #iteration: Promise<void> | undefined
   #cachedNames: ReadonlyMap<string, string> | undefined
 
@@ -133,11 +141,18 @@ export class Call extends Rights {
   /**
    * Works on the items of a request concurrently, so that they share durable writes and lookups. At most `ITEMS_AT_ONCE` are in
    * flight, or begin in one iteration of the event loop. The results have the order of the items.
+   *
+   * Once the connection has closed, it rejects instead of beginning an item. A request's first `ITEMS_AT_ONCE` are exempt, because
+   * a client may commit or leave its group, and close without waiting for the response.
    */
   map<T, R>(items: readonly T[], work: (item: T) => Promise<R>): Promise<R[]> {
     let begun = 0
+    const begin = (item: T): Promise<R> => {
+      this.#countItem()
+      return work(item)
+    }
     return mapInParallel(items, ITEMS_AT_ONCE, (item) =>
-      ++begun <= ITEMS_AT_ONCE ? work(item) : this.#nextIteration().then(() => work(item)),
+      ++begun <= ITEMS_AT_ONCE ? begin(item) : this.#nextIteration().then(() => begin(item)),
     )
   }
 
@@ -147,9 +162,32 @@ export class Call extends Rights {
     for (const item of items) {
       while (this.#begun >= ITEMS_AT_ONCE) await this.#nextIteration()
       this.#begun++
+      this.#countItem()
       results.push(work(item))
     }
     return Promise.all(results)
+  }
+
+  /** Works on one item after the other. Once the connection has closed, it rejects instead of beginning the next. */
+  async mapInTurn<T, R>(items: readonly T[], work: (item: T) => Promise<R>): Promise<R[]> {
+    const results = []
+    for (const item of items) {
+      if (results.length > 0) this.session.signal.throwIfAborted()
+      results.push(await work(item))
+    }
+    return results
+  }
+
+  /** For an item that waits for its partition. It also rejects, and aborts the signal of `work`, when the connection closes. */
+  withTimeout<T>(
+    { ms, code }: { readonly ms: number; readonly code: Code },
+    work: (signal: AbortSignal) => Promise<T>,
+  ): Promise<T> {
+    return withTimeout(this.broker.env.host.clock, { ms, code, signal: this.session.signal }, work)
+  }
+
+  #countItem(): void {
+    if (++this.#items > ITEMS_AT_ONCE) this.session.signal.throwIfAborted()
   }
 
   #nextIteration(): Promise<void> {

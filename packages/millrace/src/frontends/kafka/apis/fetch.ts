@@ -2,13 +2,13 @@
 import { untilAborted, within } from '../../../base/concurrency/waiting.ts'
 import type { RequestOf } from '../../../protocol/kafka/codec.ts'
 import { Code, isKafkaError, KafkaError } from '../../../protocol/kafka/errors.ts'
+import { isRepeated } from '../../../protocol/kafka/repeats.ts'
 import { isSwitchedAway } from '../../../broker/aliases.ts'
 import { TruncatedError } from '../../../broker/partition/entries.ts'
 import { readBatches } from '../../../broker/partition/reader.ts'
 import { offsetAt, readStable, TIMESTAMP } from '../../../broker/partition/records.ts'
 import type { Base } from '../../../broker/partition/state.ts'
 import type { View } from '../../../broker/partition/view.ts'
-import { withTimeout } from '../../../broker/env.ts'
 import type { Call, Handlers, Reply } from './call.ts'
 
 const READ_COMMITTED = 1
@@ -73,16 +73,16 @@ export const FETCH_APIS: Handlers = {
     const fetches = byTopic.flat()
     const unopened = fetches.filter((fetch) => fetch.view === undefined && !('error' in fetch))
     call.charges.park(unopened.length)
-    await Promise.all(
-      unopened.map((fetch) =>
-        withTimeout(clock, { ms: OPEN_MS, code: Code.NOT_LEADER_OR_FOLLOWER }, async (signal) => {
+    await call.mapAll(unopened, (fetch) =>
+      call
+        .withTimeout({ ms: OPEN_MS, code: Code.NOT_LEADER_OR_FOLLOWER }, async (signal) => {
           if (fetch.id !== undefined) fetch.topic ||= await call.nameOf(fetch.id)
           return call.open(fetch.topic, fetch.index, signal, fetch.id)
-        }).then(
+        })
+        .then(
           (view) => (fetch.view = view),
           (error: unknown) => (fetch.error = error),
         ),
-      ),
     )
     call.charges.park()
 
@@ -143,24 +143,21 @@ export const FETCH_APIS: Handlers = {
       asked: RequestOf<'ListOffsets'>['topics'][number]['partitions'][number],
     ) => {
       const { partitionIndex } = asked
+      if (isRepeated(asked)) return { partitionIndex, errorCode: Code.INVALID_REQUEST }
       const isLocal = asked.timestamp === EARLIEST_LOCAL.timestamp && call.version >= EARLIEST_LOCAL.from
       const timestamp = isLocal ? TIMESTAMP.earliest : asked.timestamp
       try {
-        const found = await withTimeout(
-          broker.env.host.clock,
-          { ms: OPEN_MS, code: notYet },
-          async (signal) => {
-            const view = await call.open(topic, partitionIndex, signal)
-            const { log, follower } = view.partition
-            // A consumer that overtakes the numbering of old events takes the high watermark for the end, as `kcat -e` does.
-            if (timestamp === TIMESTAMP.earliest && !log.isTopic)
-              await within(broker.env.host.clock, OPEN_MS / 2, (over) => follower.catchUp('all', over))
-            return offsetAt(broker, view, timestamp, {
-              isCommitted: isolationLevel === READ_COMMITTED,
-              signal,
-            })
-          },
-        )
+        const found = await call.withTimeout({ ms: OPEN_MS, code: notYet }, async (signal) => {
+          const view = await call.open(topic, partitionIndex, signal)
+          const { log, follower } = view.partition
+          // A consumer that overtakes the numbering of old events takes the high watermark for the end, as `kcat -e` does.
+          if (timestamp === TIMESTAMP.earliest && !log.isTopic)
+            await within(broker.env.host.clock, OPEN_MS / 2, (over) => follower.catchUp('all', over))
+          return offsetAt(broker, view, timestamp, {
+            isCommitted: isolationLevel === READ_COMMITTED,
+            signal,
+          })
+        })
         return { partitionIndex, ...found }
       } catch (error) {
         if (isKafkaError(error, Code.OFFSET_NOT_AVAILABLE)) return { partitionIndex, errorCode: notYet }

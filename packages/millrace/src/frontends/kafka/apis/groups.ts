@@ -57,7 +57,7 @@ export const GROUP_APIS: Handlers = {
       const leave = (memberId: string, instanceId: string | null): Promise<Code> =>
         codeOf(call, () => coordinator.leave(groupId, { memberId, instanceId }))
       if (call.version < 3) return { errorCode: await leave(only, null) }
-      const codes = await Promise.all(asked.map((one) => leave(one.memberId, one.groupInstanceId)))
+      const codes = await call.mapAll(asked, (one) => leave(one.memberId, one.groupInstanceId))
       if (codes.includes(Code.NOT_COORDINATOR)) return { errorCode: Code.NOT_COORDINATOR }
       return { members: asked.map((one, nth) => ({ ...one, errorCode: codes[nth] })) }
     }),
@@ -70,7 +70,7 @@ export const GROUP_APIS: Handlers = {
       if (epoch === EPOCH.join && named === undefined && request.subscribedTopicRegex === null)
         throw new KafkaError(Code.INVALID_REQUEST, 'A joining member must send its subscription')
       const isLeaving = epoch < EPOCH.join
-      if (!isLeaving) await Promise.all((named ?? []).map((name) => call.requireOnTopic(name)))
+      if (!isLeaving) await call.map(named ?? [], (name) => call.requireOnTopic(name))
       const known = epoch === EPOCH.join ? undefined : coordinator.subscriptionOf(groupId, memberId)
       const subscription = {
         names: named ?? known?.names ?? [],
@@ -84,6 +84,7 @@ export const GROUP_APIS: Handlers = {
             subscription,
             (name) => call.may('topic', name),
             known,
+            call.session.signal,
           )
       return coordinator.consumerHeartbeat(groupId, {
         ...clientOf(call),
@@ -171,15 +172,13 @@ export const GROUP_APIS: Handlers = {
   }),
 
   DeleteGroups: async ({ groupsNames }, call) => ({
-    results: await Promise.all(
-      groupsNames.map(async (groupId) => ({
-        groupId,
-        errorCode: await codeOf(call, () => {
-          const coordinator = coordinatorOf(call, groupId)
-          return call.audited('group', groupId, () => deleteGroup(call, coordinator, groupId))
-        }),
-      })),
-    ),
+    results: await call.map(groupsNames, async (groupId) => ({
+      groupId,
+      errorCode: await codeOf(call, () => {
+        const coordinator = coordinatorOf(call, groupId)
+        return call.audited('group', groupId, () => deleteGroup(call, coordinator, groupId))
+      }),
+    })),
   }),
 }
 
@@ -223,13 +222,11 @@ function describe<T>(
   withOperations: boolean,
   read: (group: Membership) => T,
 ) {
-  return Promise.all(
-    ids.map(async (groupId) => {
-      const operations = operationsOn(call, groupId)
-      const described = await orFailure(call, {}, () => coordinatorOf(call, groupId).inspect(groupId, read))
-      return { groupId, authorizedOperations: withOperations ? operations : undefined, ...described }
-    }),
-  )
+  return call.map(ids, async (groupId) => {
+    const operations = operationsOn(call, groupId)
+    const described = await orFailure(call, {}, () => coordinatorOf(call, groupId).inspect(groupId, read))
+    return { groupId, authorizedOperations: withOperations ? operations : undefined, ...described }
+  })
 }
 
 export function operationsOn(call: Call, groupId: string): number {

@@ -3,12 +3,13 @@ import { orAborted } from '../../../base/concurrency/waiting.ts'
 import type { BatchHeader } from '../../../protocol/kafka/batch.ts'
 import type { RequestOf } from '../../../protocol/kafka/codec.ts'
 import { Code, InvalidRecordsError, KafkaError } from '../../../protocol/kafka/errors.ts'
+import { isRepeated } from '../../../protocol/kafka/repeats.ts'
 import { topicNameProblem } from '../../../protocol/kafka/topics.ts'
 import { NO_BYTES } from '../../../broker/partition/entries.ts'
 import { StalePartitionsError } from '../../../broker/partition/key-order.ts'
 import type { Appended, Partition } from '../../../broker/partition/partition.ts'
 import type { View } from '../../../broker/partition/view.ts'
-import { type Call, type Handlers, Pipelined, type Reply } from './call.ts'
+import { type Call, type Handlers, ITEMS_AT_ONCE, Pipelined, type Reply } from './call.ts'
 import { refusalOfStale } from './stale-producers.ts'
 
 const WAIT_MS = { min: 1000, max: 30_000 }
@@ -46,14 +47,26 @@ export const PRODUCE_APIS: Handlers = {
     )
     const batches = topicData.reduce((sum, { partitionData }) => sum + partitionData.length, 0)
     const namedMax = Math.ceil(NAMED_RECORDS_MAX / batches)
-    const outcomes = await Promise.all(
+    const appending = Promise.all(
       topicData.flatMap(({ name, partitionData }) =>
-        partitionData.map(({ index, records }) =>
-          append(call, request, { name, index, batch: records ?? NO_BYTES, namedMax }, over.signal),
-        ),
+        partitionData.map((data) => {
+          // Kafka keeps only the last batch of a repeated partition, and acknowledges it. Without a batch, the partition is refused.
+          const batch = isRepeated(data) ? NO_BYTES : (data.records ?? NO_BYTES)
+          return append(call, request, { name, index: data.index, batch, namedMax }, over.signal)
+        }),
       ),
     )
-    timer.cancel()
+    // A wide request ends with its connection, as in `Call.map`. Without acks, a producer may close it as soon as it has sent.
+    const isWide = batches > ITEMS_AT_ONCE && acks !== 0
+    let outcomes: Outcome[]
+    try {
+      outcomes = await (isWide ? orAborted(appending, call.session.signal) : appending)
+    } catch (reason) {
+      over.abort(reason)
+      throw reason
+    } finally {
+      timer.cancel()
+    }
     const throttleTimeMs = call.throttle('write')
 
     const respond = async (): Promise<Reply<'Produce'> | undefined> => {

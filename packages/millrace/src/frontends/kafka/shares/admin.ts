@@ -1,9 +1,10 @@
 /** The APIs by which tools describe share groups, and read, set and delete their offsets. */
+import { inParallel } from '../../../base/concurrency/queues.ts'
 import type { RequestOf } from '../../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
 import type { Topic } from '../../../protocol/kafka/topics.ts'
 import { currentTopic } from '../apis/admin/outcome.ts'
-import type { Call, Handlers } from '../apis/call.ts'
+import { type Call, type Handlers, ITEMS_AT_ONCE } from '../apis/call.ts'
 import { coordinatorOf, operationsOn, orFailure } from '../apis/groups.ts'
 import { isMoving, unknownTopic } from '../../../broker/env.ts'
 import { assignmentOf } from '../../../broker/groups/share.ts'
@@ -32,14 +33,12 @@ export const SHARE_ADMIN_APIS: Handlers = {
   AlterShareGroupOffsets: ({ groupId, topics }, call) =>
     orFailure(call, {}, async () => {
       requireEmpty(groupId, coordinatorOf(call, groupId).shareGroup(groupId))
-      const responses = []
-      for (const asked of topics)
-        responses.push(
-          await alter(call, groupId, asked).catch((error: unknown) => {
-            const failure = refusalOf(call, error)
-            return { ...asked, partitions: asked.partitions.map((one) => ({ ...one, ...failure })) }
-          }),
-        )
+      const responses = await call.mapInTurn(topics, (asked) =>
+        alter(call, groupId, asked).catch((error: unknown) => {
+          const failure = refusalOf(call, error)
+          return { ...asked, partitions: asked.partitions.map((one) => ({ ...one, ...failure })) }
+        }),
+      )
       return { responses }
     }),
 
@@ -62,12 +61,10 @@ export const SHARE_ADMIN_APIS: Handlers = {
         await call.audited('group', queue, () => call.broker.queues.delete({ scope, queue, stream }))
         return { topicId }
       }
-      const responses = []
-      for (const { topicName } of topics)
-        responses.push({
-          topicName,
-          ...(await unsubscribe(topicName).catch((error: unknown) => refusalOf(call, error))),
-        })
+      const responses = await call.mapInTurn(topics, async ({ topicName }) => ({
+        topicName,
+        ...(await unsubscribe(topicName).catch((error: unknown) => refusalOf(call, error))),
+      }))
       return { responses }
     }),
 }
@@ -108,14 +105,13 @@ async function offsetsOf(call: Call, { groupId: queue, topics: asked }: Asked) {
     )
     return { startOffset: start, lag: waiting + delayed + active }
   }
-  const replies = []
-  for (const { topicName, partitions } of asked ?? all) {
+  return call.mapInTurn(asked ?? all, async ({ topicName, partitions }) => {
     const refusal = await call.requireOnTopic(topicName).then(
       () => undefined,
       (error: unknown) => refusalOf(call, error),
     )
     const topic = refusal === undefined ? subscribed.get(topicName) : undefined
-    replies.push({
+    return {
       topicName,
       topicId: topic?.id,
       partitions: await call.map(partitions, async (partitionIndex) => ({
@@ -125,9 +121,8 @@ async function offsetsOf(call: Call, { groupId: queue, topics: asked }: Asked) {
         ...refusal,
         ...(await report(topic, partitionIndex)),
       })),
-    })
-  }
-  return replies
+    }
+  })
 }
 
 async function alter(call: Call, queue: string, { topicName, partitions }: Altered) {
@@ -145,7 +140,12 @@ async function alter(call: Call, queue: string, { topicName, partitions }: Alter
   }
   const { queues, queueOrder } = call.broker
   const reset = (): Promise<unknown> =>
-    call.map([...offsets], ([partition, to]) => queues.call('resetQueue', topic, { queue, partition, to }))
+    // It does not end with the connection, because the partitions of an ordered queue must be reset together.
+    inParallel(
+      [...offsets],
+      ITEMS_AT_ONCE,
+      async ([partition, to]) => void (await queues.call('resetQueue', topic, { queue, partition, to })),
+    )
   await call.audited('group', queue, () =>
     atLeaders(queueOrder.resetting(topic, queue, (partition) => offsets.get(partition), reset)),
   )

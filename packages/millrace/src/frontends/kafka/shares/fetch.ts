@@ -7,7 +7,7 @@ import { Code, isKafkaError, KafkaError } from '../../../protocol/kafka/errors.t
 import type { Call, Handlers, Reply } from '../apis/call.ts'
 import { RESPONSE_BYTES, WAIT_MS_MAX } from '../apis/fetch.ts'
 import { requireOnGroup } from '../apis/groups.ts'
-import { unknownTopicId, withTimeout } from '../../../broker/env.ts'
+import { unknownTopicId } from '../../../broker/env.ts'
 import { checkMemberId } from '../../../broker/groups/membership.ts'
 import type { Demand, LeasedRecord, PartitionQueue } from '../../../broker/queues/partition-queue.ts'
 import { type AcknowledgementBatch, acknowledge } from './acknowledgements.ts'
@@ -153,7 +153,7 @@ class Exchange {
     if (known?.signal.aborted === true) partition.queue = undefined
     const queue = await (isOpen
       ? open()
-      : withTimeout(broker.env.host.clock, { ms: OPEN_MS, code: Code.NOT_LEADER_OR_FOLLOWER }, open))
+      : call.withTimeout({ ms: OPEN_MS, code: Code.NOT_LEADER_OR_FOLLOWER }, open))
     if (queue.log.topic.id !== topicId) throw unknownTopicId(topicId)
     part.queue = partition.queue = queue
   }

@@ -32,12 +32,14 @@ export const SHARE_HEARTBEAT_API: Handlers = {
         { names, regex: '' },
         () => true,
         known && { ...known, regex: '' },
+        call.session.signal,
       )
       for (const { id, name } of topics) {
         const isAssigned = known?.topics.some((one) => one.id === id) === true
         const cached = broker.topics.cached(scope, name)
         // Members go on while the controller does not answer.
         if (isAssigned && (cached === undefined || hasQueue(cached, groupId))) continue
+        call.session.signal.throwIfAborted()
         const current = () => broker.topics.current(scope, name)
         const topic = await broker.topics.promptly(current, hasQueue(cached, groupId) ? cached : undefined)
         if (topic?.id !== id)

@@ -1,7 +1,6 @@
 /** The administrative APIs that a partition's leader answers. */
 import { orAborted } from '../../../../base/concurrency/waiting.ts'
 import { Code, isKafkaError, KafkaError } from '../../../../protocol/kafka/errors.ts'
-import { withTimeout } from '../../../../broker/env.ts'
 import type { Handlers } from '../call.ts'
 import { aliasRefusal } from './outcome.ts'
 
@@ -12,7 +11,6 @@ const LOG_DIR = '/millrace'
 
 export const PARTITION_APIS: Handlers = {
   async DeleteRecords({ topics, timeoutMs }, call) {
-    const { broker } = call
     const timeout = {
       ms: Math.min(Math.max(timeoutMs, WAIT_MS.min), WAIT_MS.max),
       code: Code.REQUEST_TIMED_OUT,
@@ -24,6 +22,7 @@ export const PARTITION_APIS: Handlers = {
         throw new KafkaError(Code.POLICY_VIOLATION, `The cleanup.policy of ${topic} does not include delete`)
       await follower.catchUp('all', signal)
       await log.durable()
+      signal.throwIfAborted()
       const offset = asked === HIGH_WATERMARK ? log.visible.end : asked
       if (offset < 0 || offset > log.visible.end)
         throw new KafkaError(Code.OFFSET_OUT_OF_RANGE, `${log.name} ends at offset ${log.visible.end}`)
@@ -36,12 +35,12 @@ export const PARTITION_APIS: Handlers = {
     const replies = await call.map(topics, async ({ name, partitions }) => {
       const trimmed = await call.mapAll(partitions, async ({ partitionIndex, offset }) => ({
         partitionIndex,
-        ...(await withTimeout(broker.env.host.clock, timeout, (signal) =>
-          trim(name, partitionIndex, offset, signal),
-        ).catch((error: unknown) => ({
-          lowWatermark: -1,
-          ...call.failure(error, Code.NOT_LEADER_OR_FOLLOWER),
-        }))),
+        ...(await call
+          .withTimeout(timeout, (signal) => trim(name, partitionIndex, offset, signal))
+          .catch((error: unknown) => ({
+            lowWatermark: -1,
+            ...call.failure(error, Code.NOT_LEADER_OR_FOLLOWER),
+          }))),
       }))
       return { name, partitions: trimmed }
     })
@@ -96,9 +95,9 @@ export const PARTITION_APIS: Handlers = {
     const replies = await call.map(topics, async ({ name, partitionIndexes }) => {
       const described = await call.mapAll(partitionIndexes, async (partitionIndex) => ({
         partitionIndex,
-        ...(await withTimeout(broker.env.host.clock, timeout, (signal) =>
-          describe(name, partitionIndex, signal),
-        ).catch((error: unknown) => call.failure(error, Code.NOT_LEADER_OR_FOLLOWER))),
+        ...(await call
+          .withTimeout(timeout, (signal) => describe(name, partitionIndex, signal))
+          .catch((error: unknown) => call.failure(error, Code.NOT_LEADER_OR_FOLLOWER))),
       }))
       return { name, partitions: described }
     })

@@ -1,15 +1,15 @@
 /** Makes requests of any Kafka API from its schema: a plain one, and the largest ones that the listener accepts. */
-import { REQUEST_BYTES } from '../../packages/millrace/src/frontends/kafka/connection.ts'
+import { REQUEST_BYTES } from '../../frontends/kafka/connection.ts'
 import {
   type ApiName,
   ELEMENTS_MAX,
   includesVersion,
   STRING_BYTES_MAX,
   TEXT_BYTES_MAX,
-} from '../../packages/millrace/src/protocol/kafka/codec.ts'
-import { APIS } from '../../packages/millrace/src/protocol/kafka/gen/messages.ts'
-import type { FieldSchema } from '../../packages/millrace/src/protocol/kafka/schema.ts'
-import { batchOf } from '../../packages/millrace/src/test-support/kafka/batches.ts'
+} from '../../protocol/kafka/codec.ts'
+import { APIS } from '../../protocol/kafka/gen/messages.ts'
+import type { FieldSchema } from '../../protocol/kafka/schema.ts'
+import { batchOf } from './batches.ts'
 
 /** The first pattern that matches `Api.path.of.field` gives a field its value. An array gets it as its element, unless it is null or an array. */
 export type Values = readonly (readonly [path: RegExp, value: unknown])[]
@@ -45,13 +45,13 @@ export function plainRequest(api: ApiName, values: Values): object {
   return build(api, values, {})
 }
 
-/** Enlarges each array, string and field of bytes in turn, in the newest version that has it. */
-export function* largeRequests(api: ApiName): Generator<Variant> {
+/** Enlarges each array, string and field of bytes in turn, in the newest version that has it. An array gets at most `countMax` elements. */
+export function* largeRequests(api: ApiName, countMax: number = ELEMENTS_MAX): Generator<Variant> {
   const [oldest, newest] = APIS[api].versions
   for (const path of pathsOf(APIS[api].request)) {
     const version = Math.min(newest, ...path.map(({ versions }) => versions[1]))
     if (version < oldest || !path.every(({ versions }) => includesVersion(versions, version))) continue
-    for (const [how, change] of changesOf(path))
+    for (const [how, change] of changesOf(path, countMax))
       yield {
         name: `${path.map(({ name }) => name).join('.')} ${how}`,
         version,
@@ -60,14 +60,20 @@ export function* largeRequests(api: ApiName): Generator<Variant> {
   }
 }
 
-function* changesOf(path: readonly FieldSchema[]): Generator<[how: string, change: Change]> {
+function* changesOf(
+  path: readonly FieldSchema[],
+  countMax: number,
+): Generator<[how: string, change: Change]> {
   const field = path.at(-1)!
   const array = path.findLast(({ isArray }) => isArray)
-  const most = array === undefined ? 1 : Math.floor((ELEMENTS_MAX - RESERVED.elements) / elementsOf(array))
+  const most =
+    array === undefined
+      ? 1
+      : Math.min(countMax, Math.floor((ELEMENTS_MAX - RESERVED.elements) / elementsOf(array)))
   const filled = (value: string | Buffer, what = `${value.length} bytes`): [string, Change] => {
     const space = typeof value === 'string' ? TEXT_MAX : BYTES_MAX
     const count = Math.min(most, Math.floor(space / (value.length + RESERVED.elementBytes)))
-    return [`${count} x ${what}`, { array, count, field, value, isDistinct: typeof value === 'string' }]
+    return [`${count} x ${what}`, { array, count, field, value, isDistinct: field.type !== 'bytes' }]
   }
   if (field.isArray) {
     yield [`${most} x the same`, { array, count: most }]
