@@ -4,6 +4,14 @@ import { orderCases } from './order.ts'
 import { outageCases } from './outage.ts'
 import { shareToolCases } from './tools.ts'
 import { totalCases } from './totals.ts'
+import { turnCases } from './turns.ts'
 import { workerCases } from './workers.ts'
 
-await runKafkaCases([...shareToolCases, ...orderCases, ...workerCases, ...outageCases, ...totalCases])
+await runKafkaCases([
+  ...shareToolCases,
+  ...orderCases,
+  ...workerCases,
+  ...turnCases,
+  ...outageCases,
+  ...totalCases,
+])

@@ -99,9 +99,10 @@ export class PartitionQueue {
   readonly #gate: Gate
   readonly #reading = new Mutex()
   readonly #closing = new AbortController()
-  /** The longest waiting first. */
-  readonly #waiters = new Set<{ readonly demand: Demand; wake(): void }>()
-  readonly #workers = new LruCache<string, Omit<WorkerReport, 'active'>>(WORKERS.max)
+  readonly #waiters = new Set<{ readonly demand: Demand; readonly turn: number; wake(): void }>()
+  /** `turn` is the number of the worker's last delivery, or 0. */
+  readonly #workers = new LruCache<string, Omit<WorkerReport, 'active'> & { turn: number }>(WORKERS.max)
+  #deliveries = 0
   #timer: { readonly dueMs: number; readonly handle: Timer } | undefined
   #stopWatching: () => void = () => undefined
   readonly #unwatchClock: (() => void) | undefined
@@ -204,9 +205,17 @@ export class PartitionQueue {
     return { ready: this.#ready(demand).length, hasIsolated, isFinished: this.#isFinished(demand) }
   }
 
+  /** The part of the backlog that one worker takes if each waiting worker is to get as much. Infinite if none waits. */
+  get fairShare(): number {
+    if (this.#waiters.size === 0) return Infinity
+    const { ready, cursor } = this.jobs
+    const backlog = ready.size + Math.max(0, this.log.visible.stable - cursor.next)
+    return Math.max(1, Math.ceil(backlog / (this.#waiters.size + 1)))
+  }
+
   /** Calls `wake` once, when `offer` may have something, or the queue is closed. Returns a function that cancels that. */
   wait(demand: Demand, wake: () => void): () => void {
-    const waiter = { demand, wake }
+    const waiter = { demand, turn: this.#workers.peek(demand.worker.id)?.turn ?? 0, wake }
     if (this.signal.aborted) wake()
     else this.#waiters.add(waiter)
     this.changed()
@@ -621,13 +630,17 @@ export class PartitionQueue {
     this.#chargedBytes = bytes
   }
 
-  /** Wakes one worker at a time. Its `take` wakes the next, so one job does not cost a call from every worker. */
+  /**
+   * Wakes one worker at a time. Its `take` wakes the next, so one job does not cost a call from every worker. The worker whose last
+   * delivery is oldest comes first. The age of the waits cannot decide: workers renew them, so jobs in the same rhythm would all
+   * find the same one first.
+   */
   #wake(): void {
     const nowMs = this.#now
     const isWanted = this.#waiters.size > 0 && this.jobs.ready.size + this.jobs.isolated.size > 0
     this.#opensMs = isWanted ? this.#gate.opensMs(nowMs) : Infinity
     if (nowMs >= this.#wakeAgainMs || this.jobs.ready.size === 0) this.#wakeAgainMs = Infinity
-    for (const waiter of this.#waiters) {
+    for (const waiter of [...this.#waiters].sort((a, b) => a.turn - b.turn)) {
       const demand = { ...waiter.demand, limit: 1 }
       const isNext =
         this.#wakeAgainMs === Infinity &&
@@ -692,6 +705,7 @@ export class PartitionQueue {
       ...worker,
       offset,
       job,
+      turn: last === undefined ? (known?.turn ?? 0) : ++this.#deliveries,
       seenMs: Math.floor(this.log.container.time.wallNow()),
     })
   }
@@ -699,7 +713,9 @@ export class PartitionQueue {
   /** Those that have asked lately, and those that hold a lease. */
   #workerReports(): WorkerReport[] {
     const sinceMs = this.log.container.time.wallNow() - WORKERS.forgetMs
-    const reports = new Map(Array.from(this.#workers.values(), (one) => [one.id, { ...one, active: 0 }]))
+    const reports = new Map(
+      Array.from(this.#workers.values(), ({ turn: _, ...one }) => [one.id, { ...one, active: 0 }]),
+    )
     const { byStatus, policy } = this.jobs
     const shiftMs = policy.leaseMs + Math.round(this.log.container.time.dateOffsetMs)
     for (const {

@@ -239,3 +239,48 @@ test('share groups in a cluster: only the leader delivers, and its successor hon
     await member.acknowledge([1, 2, ACK.accept])
   })
 })
+
+test(
+  'share groups: waiting members get equal parts of a burst',
+  withBroker(async (broker) => {
+    await broker.createTopic('jobs')
+    const members = [await join(broker, 'one'), await join(broker, 'two'), await join(broker, 'three')]
+    const fetches = members.map((member) => member.fetch(WAIT))
+    await broker.world.sleep(100)
+    await broker.client.produce('jobs', Array.from('abcdefghi'))
+    deepStrictEqual(
+      (await Promise.all(fetches)).map(({ length }) => length),
+      [3, 3, 3],
+    )
+  }),
+)
+
+for (const kind of ['members', 'other workers'])
+  test(
+    `share groups: waiting ${kind} take turns, whichever has begun its wait first`,
+    withBroker(async (broker) => {
+      await broker.createTopic('jobs')
+      const members = { one: await join(broker, 'one'), two: await join(broker, 'two') }
+      const service = broker.server.connectController()
+      const receive = async (id: keyof typeof members): Promise<number> => {
+        const request = { ...QUEUE, worker: { id, host: 'h' }, limit: 1, waitMs: 1000, isIdle: true }
+        if (kind !== 'members') return (await service.receiveJobs(request)).jobs.length
+        const [first] = (await members[id].request([], WAIT)).responses.flatMap(
+          ({ partitions }) => partitions,
+        )
+        const offset = first?.acquiredRecords[0]?.firstOffset
+        if (offset !== undefined) await members[id].acknowledge([offset, offset, ACK.accept])
+        return Number(offset !== undefined)
+      }
+      const counts = []
+      for (let round = 0; round < 4; round++) {
+        const one = receive('one')
+        await broker.world.sleep(100)
+        const two = receive('two')
+        await broker.world.sleep(100)
+        await broker.client.produce('jobs', ['job'])
+        counts.push(`${await one}${await two}`)
+      }
+      deepStrictEqual(counts, ['10', '01', '10', '01'])
+    }),
+  )

@@ -197,7 +197,12 @@ class Exchange {
       const isFirst = this.#records === 0
       if (limit === 0 || this.#session.isPaused || (!isFirst && this.#bytes >= bytesMax)) return
       if (part.error !== undefined) continue
-      const own = { ...demand, limit, isIdle: demand.isIdle && isFirst }
+      // A member asks for hundreds of records, however few it can work on at once.
+      const own = {
+        ...demand,
+        limit: Math.min(limit, part.queue!.fairShare),
+        isIdle: demand.isIdle && isFirst,
+      }
       await this.#take(part, own, Math.max(0, bytesMax - this.#bytes)).catch(
         (error: unknown) => (part.error = error),
       )
