@@ -1,6 +1,7 @@
 /** Every writer against every reader: keys, headers, times and values are the same through all protocols. */
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { isDeepStrictEqual } from 'node:util'
 import { connect as connectWeb } from 'millrace/web'
 import { runMillrace } from '../server.ts'
 import { until } from '../suite.ts'
@@ -28,6 +29,10 @@ export const recordCases: readonly KafkaCase[] = [
         (scene) => run(scene, { isTopic: false }),
         HTTP,
       ),
+  },
+  {
+    name: 'records: every reader gets the large keys and headers of a topic',
+    run: () => onServer({ [topic]: 1 }, largeHeaders, HTTP),
   },
 ]
 
@@ -107,6 +112,30 @@ async function run(scene: Scene, { isTopic }: { isTopic: boolean }): Promise<voi
   if (!isTopic) return
   const places = (await readTopic(scene.brokers, topic)).map(({ key, partition }) => `${key} ${partition}`)
   assert.equal(new Set(places).size, KEYS, 'each key is in one partition')
+}
+
+async function largeHeaders(scene: Scene): Promise<void> {
+  await using java = await Program.start(JAVA, scene.brokers)
+  await java.call('producer', { name: 'plain' })
+  await java.call('producer', { name: 'atomic', transactionalId: 'atomic', codec: 'gzip' })
+  const { kafka, kafkaTransaction } = writersOf(scene, java)
+  const many = Object.fromEntries(Array.from({ length: 1000 }, (_, nth) => [`h${nth}`, 'v'.repeat(100)]))
+  const events = [
+    { key: 'stack', headers: { stack: 'x'.repeat(200_000) } },
+    { key: 'k'.repeat(70_000), headers: { kind: 'key' } },
+    { key: 'many', headers: many },
+  ].map((event, value) => ({ ...event, value, time: new Date(START_MS) }))
+  await kafka(events)
+  await kafkaTransaction(events)
+  for (const [reader, read] of Object.entries(readersOf(scene, java, 2 * events.length))) {
+    const got = (await read()).map(({ key, headers, time, value }) => ({
+      key,
+      headers: { ...headers },
+      value,
+      time: new Date(time!),
+    }))
+    assert(isDeepStrictEqual(got, [...events, ...events]), `${reader} has read other events`)
+  }
 }
 
 function writersOf(scene: Scene, java: Program) {

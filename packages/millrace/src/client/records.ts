@@ -61,6 +61,12 @@ export function recordStream(
   })
 }
 
+/** For writing dead letters, and for sending them back. It never creates the stream. */
+export function deadLetterStream(store: Store, name: string): StreamHandle<Uint8Array> {
+  const options = { codec: codecs.bytes, create: false } as const
+  return new StreamHandle(contextOf(store), parseSpelledName(name), options, { writesDeadLetters: true })
+}
+
 /** Whether writes go to a plain stream. Only the server knows the kind of a missing one, so `creates` creates it as a write would. */
 export async function isPlain(
   stream: StreamHandle<NewRecord>,

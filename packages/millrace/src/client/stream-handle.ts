@@ -113,7 +113,7 @@ interface Creation {
   readonly isForQueue?: boolean
 }
 
-interface Hooks<T> extends Pick<EventForm<T>, 'optionsOf' | 'onMalformed'> {
+interface Hooks<T> extends Pick<EventForm<T>, 'optionsOf' | 'onMalformed' | 'writesDeadLetters'> {
   /** The `create` policy is not the user's, so an existing stream need not have its kind. */
   readonly acceptsAnyKind?: boolean
 }
@@ -175,6 +175,7 @@ export class StreamHandle<T> implements Stream<T> {
       keyOf: options.key,
       optionsOf: hooks.optionsOf,
       onMalformed: hooks.onMalformed,
+      writesDeadLetters: hooks.writesDeadLetters,
       timeOf: options.time === undefined ? undefined : eventTimeOf(options.time, this.name),
     }
     this.#pusher = this.#newPusher((ms) => this.#sharedTime().advance(ms))
@@ -492,7 +493,12 @@ export class StreamHandle<T> implements Stream<T> {
       keeps,
       orCreate: (call) => this.#orCreateIfAsked(call),
       openOther: (other, create) =>
-        new StreamHandle(this.#context, other, { codec: codecs.bytes, create }, { acceptsAnyKind: true }),
+        new StreamHandle(
+          this.#context,
+          other,
+          { codec: codecs.bytes, create },
+          { acceptsAnyKind: true, writesDeadLetters: true },
+        ),
     })
   }
 

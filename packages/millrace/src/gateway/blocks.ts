@@ -3,13 +3,7 @@ import { LruCache } from '../base/collections/lru.ts'
 import { EVENT_HEADER_BYTES } from '../protocol/limits.ts'
 import { FileError } from './errors.ts'
 import type { Source } from './source.ts'
-import {
-  ENVELOPE_BYTES,
-  isEnvelope,
-  isTombstone,
-  METADATA_BYTES_MAX,
-  valueStartOf,
-} from '../protocol/segment/envelope.ts'
+import { ENVELOPE_BYTES, isEnvelope, isTombstone, statedValueStartOf } from '../protocol/segment/envelope.ts'
 
 export const BLOCK_BYTES: number = 1024 * 1024
 /** How long a block is served. Only reading it again shows whether its client has lost the right to. */
@@ -18,9 +12,9 @@ const BLOCKS_MAX = 64
 const BLOCKS_AHEAD = 4
 /** With so many blocks in flight, reading ahead would evict blocks before they are used. */
 const LOADING_MAX = 16
-/** An event's value begins at most so far after its header does. */
-const BEFORE_VALUE_BYTES_MAX = EVENT_HEADER_BYTES + ENVELOPE_BYTES + METADATA_BYTES_MAX
-const TOMBSTONE = 'null'
+/** The first bytes of an event, which say where its value begins and ends. */
+const HEAD_BYTES = EVENT_HEADER_BYTES + ENVELOPE_BYTES
+const TOMBSTONE = Buffer.from('null')
 const LINE_END = Buffer.from('       \n')
 const [LINE_FEED, CARRIAGE_RETURN, SPACE] = [0x0a, 0x0d, 0x20]
 
@@ -35,10 +29,15 @@ export interface Content {
   readonly hasEnvelopes: boolean
 }
 
+interface EventHead {
+  readonly offset: number
+  readonly head: Buffer
+}
+
 interface Block {
   readonly data: Buffer
-  /** For lines: the first event boundary in the bytes that the next block reads. */
-  readonly next?: number
+  /** For lines: the last event that begins before the next block. */
+  readonly last?: EventHead | undefined
 }
 
 export class Blocks {
@@ -101,40 +100,55 @@ async function readLines(
   previous: Promise<Block> | undefined,
 ): Promise<Block> {
   const { segment, hasEnvelopes } = content
-  // The key and headers of an event may cross either end of the block.
-  const margin = hasEnvelopes ? BEFORE_VALUE_BYTES_MAX : 0
-  const start = Math.max(content.from, from - margin)
-  const firstBoundary = async (): Promise<number | undefined> =>
-    (await previous?.catch(() => undefined))?.next ?? source.boundary(segment, content.from, start)
-  const [raw, first] = await Promise.all([
-    source.read(segment, start, Math.min(until + EVENT_HEADER_BYTES + margin, content.until)),
-    firstBoundary(),
-  ])
   const noEvent = (offset: number): FileError =>
     new FileError('io', `${segment} has no valid event at offset ${offset}. Check it with millrace verify`)
-  if (first === undefined) throw noEvent(from)
-  const data = Buffer.alloc(until - start)
+  const firstEvent = async (): Promise<EventHead | undefined> => {
+    const known = (await previous?.catch(() => undefined))?.last
+    if (known !== undefined) return known
+    const offset = await source.boundary(segment, content.from, from, { looksBack: true })
+    if (offset === undefined) throw noEvent(from)
+    if (offset === from) return undefined
+    return { offset, head: await source.read(segment, offset, Math.min(offset + HEAD_BYTES, content.until)) }
+  }
+  const [raw, first] = await Promise.all([
+    source.read(segment, from, Math.min(until + HEAD_BYTES, content.until)),
+    firstEvent(),
+  ])
+  const data = Buffer.alloc(until - from)
   raw.subarray(EVENT_HEADER_BYTES).copy(data)
   for (const byte of [LINE_FEED, CARRIAGE_RETURN])
     for (let at = data.indexOf(byte); at >= 0; at = data.indexOf(byte, at + 1)) data[at] = SPACE
-  let next: number | undefined
-  for (let at = first - start; ; at += EVENT_HEADER_BYTES + raw.readUInt32BE(at + 4)) {
-    if (start + at > content.until) throw noEvent(from)
-    // A typed array ignores the bytes that belong to a neighbouring block.
-    for (let nth = 0; nth < LINE_END.length; nth++) data[at - LINE_END.length + nth] = LINE_END[nth]!
-    if (at >= data.length - margin) next ??= start + at
-    if (at >= data.length) return { data: data.subarray(from - start), next: next! }
-    if (at + EVENT_HEADER_BYTES > raw.length || raw.readInt32BE(at) !== 0) throw noEvent(start + at)
-    if (hasEnvelopes) blankMetadata(raw, at, data)
+  /** The event has its head at `headAt` of `bytes`, and begins at `at` of the block. Returns where it ends. */
+  const convert = (bytes: Buffer, headAt: number, at: number): number => {
+    const start = headAt + EVENT_HEADER_BYTES
+    if (start > bytes.length || bytes.readInt32BE(headAt) !== 0) throw noEvent(from + at)
+    const length = bytes.readUInt32BE(headAt + 4)
+    const end = at + EVENT_HEADER_BYTES + length
+    if (from + end > content.until) throw noEvent(from + at)
+    put(LINE_END, data, at + length)
+    // Spaces take the place of all but the value, so the line keeps its size. An envelope whose lengths do not fit stays as it is.
+    const isPacked = hasEnvelopes && isEnvelope(bytes, start, start + length)
+    const valueStart = isPacked ? statedValueStartOf(bytes, start, start + length) : -1
+    if (valueStart < 0) return end
+    data.fill(SPACE, Math.max(0, at), Math.max(0, Math.min(at + valueStart - start, data.length)))
+    if (isTombstone(bytes, start)) put(TOMBSTONE, data, at)
+    return end
+  }
+  let lastAt = -1
+  for (
+    let at = first ? convert(first.head, 0, first.offset - from) : 0;
+    at < data.length;
+    at = convert(raw, at, at)
+  )
+    lastAt = at
+  if (lastAt < 0) return { data, last: first }
+  return {
+    data,
+    last: { offset: from + lastAt, head: Buffer.from(raw.subarray(lastAt, lastAt + HEAD_BYTES)) },
   }
 }
 
-/** Spaces take the place of all but the value, so the line keeps its size. A malformed envelope stays as it is. */
-function blankMetadata(raw: Buffer, at: number, lines: Buffer): void {
-  const start = at + EVENT_HEADER_BYTES
-  const end = Math.min(start + raw.readUInt32BE(at + 4), at + BEFORE_VALUE_BYTES_MAX, raw.length)
-  const valueStart = isEnvelope(raw, start, end) ? valueStartOf(raw, start, end) : -1
-  if (valueStart < 0) return
-  lines.fill(SPACE, at, Math.min(valueStart - EVENT_HEADER_BYTES, lines.length))
-  if (isTombstone(raw, start)) lines.write(TOMBSTONE, at)
+/** A typed array ignores the bytes that belong to a neighbouring block. */
+function put(bytes: Buffer, block: Buffer, at: number): void {
+  for (let nth = 0; nth < bytes.length; nth++) block[at + nth] = bytes[nth]!
 }

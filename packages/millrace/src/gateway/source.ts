@@ -150,11 +150,16 @@ export class Source {
   }
 
   /** See `boundaryAt`. */
-  boundary(segment: string, from: number, target: number): Promise<number | undefined> {
+  boundary(
+    segment: string,
+    from: number,
+    target: number,
+    { looksBack }: { readonly looksBack?: boolean } = {},
+  ): Promise<number | undefined> {
     const { host, locations, segments } = this.#context
     const parts = { host, locations, segments, pool: this.#pool }
     return this.#call(segment, (wait) =>
-      this.#searching.run(() => boundaryAt(parts, { segment, from, target }, wait)),
+      this.#searching.run(() => boundaryAt(parts, { segment, from, target, looksBack }, wait)),
     )
   }
 

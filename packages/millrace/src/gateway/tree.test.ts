@@ -1,5 +1,6 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { deadLetterStream } from '../client/records.ts'
 import { codecs } from '../client/codecs.ts'
 import type { Store } from '../client/store.ts'
 import type { Stream } from '../client/stream.ts'
@@ -236,6 +237,24 @@ test(
     ok(whole.replaceAll(' ', '') === `${texts.join('\n')}\nnull\n`)
     for (const offset of [BLOCK_BYTES, 2 * BLOCK_BYTES])
       ok((await from(offset)) === whole.slice(offset), `from ${offset}`)
+  }),
+)
+
+test(
+  'gateway: a line has only the value of a dead letter whose headers span several blocks',
+  withOrders(async ({ store, orders }) => {
+    await orders.create({ metadata: true })
+    const letters = deadLetterStream(store, orders.name)
+    await orders.write('one')
+    await letters.write(Buffer.from('two'), { headers: { stack: 'h\n'.repeat(1.25 * BLOCK_BYTES) } })
+    await orders.write('three')
+    const from = async (offset: number): Promise<string> => {
+      const tree = new Tree(store, new Caches())
+      return (await textOf(tree, (await filesIn(tree, LINES))[0]!, offset)).replaceAll(' ', '')
+    }
+    ok((await from(0)) === 'one\ntwo\nthree\n')
+    for (const offset of [BLOCK_BYTES, 2 * BLOCK_BYTES])
+      ok((await from(offset)) === 'two\nthree\n', `from ${offset}`)
   }),
 )
 

@@ -30,6 +30,7 @@ const ADDITIONS = {
   relays: [10, "Relaying Kafka's requests between nodes"],
   aclOperations: [10, 'An ACL with this operation'],
   subjectUsers: [10, "A user that is named by a certificate's subject"],
+  largeHeaders: [10, "A topic's record with more than 64 KiB of key and headers"],
   cancelledKeys: [10, 'Cancelling jobs by key'],
 } as const
 

@@ -1,9 +1,9 @@
 /** Which native events a topic takes. A transaction's events are checked when they are written, because its commit must not fail. */
 import type { InvalidEvent } from '../../protocol/admin/schemas.ts'
-import { VALUE_BYTES_MAX } from '../../protocol/kafka/batch.ts'
+import { hasTooManyElements, VALUE_BYTES_MAX } from '../../protocol/kafka/batch.ts'
+import { largeHeadersProblem } from '../../protocol/kafka/batch-events.ts'
 import { Events } from '../../protocol/kafka/envelopes.ts'
 import { partitionOfKey } from '../../protocol/kafka/partitioner.ts'
-import { METADATA_BYTES_MAX } from '../../protocol/segment/envelope.ts'
 import type { OrderLog } from '../partition/order-log.ts'
 
 /** The batches of one append share a frame, and can have twice its size. No client sends more. */
@@ -30,8 +30,12 @@ export function firstInvalid(
   const problem = (): string | undefined => {
     const { metadataBytes, valueLength } = events
     if (events.isMalformed) return 'has a malformed envelope'
-    if (metadataBytes > METADATA_BYTES_MAX)
-      return `has ${metadataBytes} bytes of key and headers, but the limit is ${METADATA_BYTES_MAX}`
+    const tooLarge = largeHeadersProblem(metadataBytes, env.store.format)
+    if (tooLarge !== undefined) return tooLarge
+    // A header takes 6 bytes more in an envelope than in a batch.
+    const { headerCount } = events
+    if (hasTooManyElements(headerCount, metadataBytes - 6 * headerCount + valueLength))
+      return `has ${headerCount} headers, which is too many for its size`
     if (valueLength > VALUE_BYTES_MAX)
       return `has ${valueLength} bytes, but the limit of a topic is ${VALUE_BYTES_MAX}`
     if (metadataBytes + valueLength > bytesMax)

@@ -195,7 +195,10 @@ test(
       [appendOf([good, good.subarray(0, 20)]), /Event 2 of 2 has a malformed envelope/],
       [appendOf([envelope({ timestamp: 2 ** 60 })]), /malformed envelope/],
       [appendOf([envelope({ timestamp: 2 ** 50 })]), /message.timestamp.after.max.ms/],
-      [appendOf([envelope({ key: Buffer.alloc(65_537) })]), /65537 bytes of key and headers/],
+      [
+        appendOf([envelope({ headers: Array(600_000).fill({ key: Buffer.of(), value: null }) })]),
+        /600000 headers/,
+      ],
       [appendOf([Buffer.alloc(8 * 1024 * 1024 + 1)]), /the limit of a topic/],
       [appendOf([Buffer.alloc(12 * 1024 * 1024)]), /an append of more than/],
       [appendOf([Buffer.from('bare')]), /has no key/],
@@ -344,7 +347,7 @@ test(
     await createSegmentCalls({ host, locate: broker.server.segmentStoreAddress! }).createSegment(segment)
     const java = await connect(broker)
     await java.call({ ...SET_UP, segment }, 'append-setup')
-    await java.call(appendOf([envelope({ key: Buffer.alloc(65_537) })]), 'data-appended')
+    await java.call(appendOf([envelope({ timestamp: 2 ** 60 })]), 'data-appended')
     const { log, native } = await (await broker.server.broker()).partitions.open(PARTITION)
     await native.commit([segment])
     await log.durable()

@@ -7,7 +7,12 @@ import type { Flow } from '../../admission/flow.ts'
 import type { Turn } from '../../admission/tenants.ts'
 import { CoalescedRuns } from '../../base/concurrency/queues.ts'
 import { orAborted, sleep } from '../../base/concurrency/waiting.ts'
-import { type Growth, measureBatch, type MeasuredBatch } from '../../protocol/kafka/batch-events.ts'
+import {
+  type Growth,
+  growthOfBatch,
+  measureBatch,
+  type MeasuredBatch,
+} from '../../protocol/kafka/batch-events.ts'
 import {
   type BatchHeader,
   checkBatch,
@@ -368,7 +373,9 @@ export class Partition {
     const appendTime = limits.usesAppendTime ? Math.floor(nowMs) : -1
     setBaseOffset(batch, state.end)
     if (limits.usesAppendTime) setAppendTime(batch, appendTime)
-    const split = this.#eventsOf(batch)
+    const split: MeasuredBatch | SplitBatch = log.isTopic
+      ? measureBatch(batch, env.store.format)
+      : this.#split(batch)
     const { maxTimestamp: timestamp } = split
     const { skeleton, events } = 'events' in split ? split : { skeleton: undefined, events: NO_BYTES }
     checkRecordLimits(limits, batch, split, { nowMs, namedMax })
@@ -390,9 +397,9 @@ export class Partition {
     return { offset: this.#appendWithEvents(stored, batch, split), appendTime }
   }
 
-  /** Checks the records. A topic needs only the size of their events. */
-  #eventsOf(batch: Buffer): MeasuredBatch | SplitBatch {
-    return this.log.isTopic ? measureBatch(batch) : this.#split(batch)
+  /** For a stored batch. A topic needs only the size of its events. */
+  #eventsOf(batch: Buffer): Growth | SplitBatch {
+    return this.log.isTopic ? growthOfBatch(batch) : this.#split(batch)
   }
 
   #split(batch: Buffer): SplitBatch {

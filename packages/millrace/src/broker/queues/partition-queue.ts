@@ -713,9 +713,8 @@ export class PartitionQueue {
   /** Those that have asked lately, and those that hold a lease. */
   #workerReports(): WorkerReport[] {
     const sinceMs = this.log.container.time.wallNow() - WORKERS.forgetMs
-    const reports = new Map(
-      Array.from(this.#workers.values(), ({ turn: _, ...one }) => [one.id, { ...one, active: 0 }]),
-    )
+    const reports = new Map<string, WorkerReport>()
+    for (const { turn: _, ...one } of this.#workers.values()) reports.set(one.id, { ...one, active: 0 })
     const { byStatus, policy } = this.jobs
     const shiftMs = policy.leaseMs + Math.round(this.log.container.time.dateOffsetMs)
     for (const {

@@ -25,6 +25,8 @@ interface Search {
   readonly from: number
   /** Ascending. */
   readonly targets: number[]
+  /** Finds the last boundary at or before its only target instead. */
+  readonly looksBack?: boolean | undefined
 }
 
 /**
@@ -47,11 +49,11 @@ export async function findBoundaries(
 
 /**
  * Resolves with the first event boundary at or after `target`, which lies between the boundary `from` and the segment's
- * end. Undefined if corruption or truncation stopped the search.
+ * end. With `looksBack`, it is the last one at or before it. Undefined if corruption or truncation stopped the search.
  */
 export async function boundaryAt(
   { segments, ...connections }: ConnectionParts & { readonly segments: Pick<SegmentCalls, 'ask'> },
-  { segment, from, target }: { readonly segment: string; readonly from: number; readonly target: number },
+  { segment, from, target, looksBack }: Omit<Search, 'targets'> & { readonly target: number },
   wait: Wait,
 ): Promise<number | undefined> {
   if (from >= target) return from
@@ -59,7 +61,7 @@ export async function boundaryAt(
   const found: number[] = []
   await follow(
     connections,
-    new Map([[{ segment, from: Math.max(from, indexed), targets: [target] }, found]]),
+    new Map([[{ segment, from: Math.max(from, indexed), targets: [target], looksBack }, found]]),
     wait,
   )
   return found[0]
@@ -120,7 +122,7 @@ async function follow(
       const { id, chunk } = next
       const search = searches[Number(id)]!
       if (chunk.kind === 'failed' && !isCorruption(chunk.error)) throw chunk.error
-      if (chunk.kind === 'events') addBoundaries(search.targets, chunk, found.get(search)!)
+      if (chunk.kind === 'events') addBoundaries(search, chunk, found.get(search)!)
       else if (chunk.kind !== 'compacted') readers.remove(id)
     }
   } finally {
@@ -128,12 +130,12 @@ async function follow(
   }
 }
 
-function addBoundaries(targets: readonly number[], events: StoredEvents, found: number[]): void {
+function addBoundaries({ targets, looksBack }: Search, events: StoredEvents, found: number[]): void {
   let next = targets.findIndex((target) => target > (found.at(-1) ?? 0))
   for (const walker = new EventWalker(events); next >= 0 && walker.next(); ) {
     const boundary = walker.endOffset
     if (boundary < targets[next]!) continue
-    found.push(boundary)
+    found.push(looksBack && boundary > targets[next]! ? walker.offset : boundary)
     next = targets.findIndex((target) => target > boundary)
   }
 }

@@ -94,6 +94,8 @@ export interface EventForm<T> {
   readonly keyOf: ((value: T) => string) | null | undefined
   /** Gives each value its own options, in place of those of the call. With `deleted`, the value is not encoded. */
   readonly optionsOf?: ((value: T) => EventOptions & { readonly deleted?: boolean | undefined }) | undefined
+  /** The events are copies of stored ones, so their keys and headers may be larger than those of a new event. */
+  readonly writesDeadLetters?: boolean | undefined
   /** For values whose metadata is already encoded. */
   readonly metadataOf?: (value: T) => EventMetadata
   /** Turns a malformed envelope into a value, in place of its `decode` error. */

@@ -46,7 +46,12 @@ export interface FullMetadata {
   readonly isTombstone: boolean
   /** The application asked for something that a plain stream cannot store. */
   readonly isRequired: boolean
+  /** The limit for the key and the headers together. Default: `METADATA_BYTES_MAX`. */
+  readonly bytesMax?: number
 }
+
+/** A dead letter keeps all that a topic's record can have. With its value, that must fit into one append to a topic. */
+export const DEAD_LETTER_BYTES_MAX: number = 10 * 1024 * 1024
 
 /** Most events have only a text key or nothing, and need no object. */
 export type EventMetadata = FullMetadata | string | undefined
@@ -77,9 +82,10 @@ export function refusalOf(
   if (!hasEnvelopes) return needsEnvelope(metadata) ? metadataUnsupported(stream) : undefined
   if (envelopeBytesMax(metadata) <= METADATA_BYTES_MAX) return undefined
   const bytes = Buffer.byteLength(keyIn(metadata) ?? '') + headersBytesIn(metadata)
-  if (bytes <= METADATA_BYTES_MAX) return undefined
-  const problem = `Key and headers too large for ${stream}: ${bytes} bytes, and the limit is ${METADATA_BYTES_MAX}`
-  return new MillraceError('event-too-large', problem, { stream, bytesMax: METADATA_BYTES_MAX })
+  const bytesMax = (typeof metadata === 'object' ? metadata.bytesMax : undefined) ?? METADATA_BYTES_MAX
+  if (bytes <= bytesMax) return undefined
+  const problem = `Key and headers too large for ${stream}: ${bytes} bytes, and the limit is ${bytesMax}`
+  return new MillraceError('event-too-large', problem, { stream, bytesMax })
 }
 
 export function metadataUnsupported(stream: string): MillraceError {

@@ -13,6 +13,7 @@ import type { Encoded } from '../values.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import { checkedTime } from '../time/writer-time.ts'
 import {
+  DEAD_LETTER_BYTES_MAX,
   encodeHeaders,
   type EventOptions,
   type EventMetadata,
@@ -205,18 +206,19 @@ export class EventPusher<T> {
       options?.delayMs === undefined
     const metadata =
       metadataOf?.(checked) ??
-      (isOnlyKey ? key : this.#metadata({ key, timeMs, isTombstone: false }, options))
+      (isOnlyKey ? key : this.#metadata({ key, timeMs, isTombstone: false }, encoded.length, options))
     return { encoded, hash: this.#hashOf(keyIn(metadata)), metadata, timeMs }
   }
 
   #tombstone(options: EventOptions | undefined): Pushed {
     const key = givenKey(options?.key, this.#form.stream)
-    const metadata = this.#metadata({ key, timeMs: undefined, isTombstone: true }, options)
+    const metadata = this.#metadata({ key, timeMs: undefined, isTombstone: true }, 0, options)
     return { encoded: '', hash: this.#hashOf(key), metadata, timeMs: undefined }
   }
 
   #metadata(
     { key, timeMs, isTombstone }: Pick<FullMetadata, 'key' | 'timeMs' | 'isTombstone'>,
+    valueBytes: number,
     { headers: own, time, notBefore, delayMs }: EventOptions = {},
   ): FullMetadata {
     if (delayMs !== undefined) checkDelay(delayMs, notBefore)
@@ -231,6 +233,7 @@ export class EventPusher<T> {
       timeMs: time === undefined ? timeMs : checkedTime(time, 'The `time` of a write'),
       isTombstone,
       isRequired: isTombstone || headers !== undefined || time !== undefined,
+      ...(this.#form.writesDeadLetters && { bytesMax: DEAD_LETTER_BYTES_MAX - valueBytes }),
     }
     const refusal = metadata.isRequired ? refusalOf(this.#form.stream, true, metadata) : undefined
     if (refusal !== undefined) throw refusal

@@ -169,30 +169,6 @@ test(
 )
 
 test(
-  'kafka bad input: a topic takes only keys and headers that our client can write again',
-  withBroker(async (broker) => {
-    const { client } = broker
-    await broker.createTopic('orders')
-    const largest = { key: 'k', value: 'v', headers: { a: 'x'.repeat(65_536 - 19), b: '' } }
-    for (const record of [
-      { ...largest, key: 'kk' },
-      { key: 'k'.repeat(65_537), value: 'v' },
-    ])
-      for (const gzip of [false, true])
-        equal(
-          (await client.produce('orders', batchOf(['good', record], { gzip }))).errorCode,
-          Code.INVALID_RECORD,
-        )
-    equal((await client.produce('orders', [largest, largest])).baseOffset, 0)
-    await broker.store
-      .stream('orders', { codec: codecs.text })
-      .group('g')
-      .consume(() => Promise.reject(new Error('No')), { attempts: 1, deadLetter: 'dead', until: 'tail' })
-    equal((await client.values('dead')).length, 2)
-  }),
-)
-
-test(
   'kafka bad input: repeating a name does not multiply the response',
   withBroker(async (broker) => {
     const { client } = broker

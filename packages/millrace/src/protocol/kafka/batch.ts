@@ -13,6 +13,8 @@ export const BATCH_HEADER_BYTES = 61
 export const VALUE_BYTES_MAX: number = 8 * 1024 * 1024
 /** A record or a header can take a few bits when compressed, and hundreds of bytes when decoded. */
 const ELEMENTS_MAX = 250_000
+/** A topic's record of up to this size may have any number of headers. It is above the default `max.message.bytes`, by a dead letter's headers. */
+const ANY_HEADERS_BYTES = 1024 * 1024 + 16 * 1024
 
 const AT = {
   length: 8,
@@ -31,6 +33,7 @@ const AT = {
 const BIT = { codec: 0x07, appendTime: 0x08, transactional: 0x10, control: 0x20 } as const
 const GZIP = 1
 const NO_HEADERS: KafkaRecord['headers'] = []
+const EMPTY = Buffer.alloc(0)
 
 let crc32c: IHasher
 /** Await it before the first call that makes or checks a batch. The CommonJS build cannot have a top-level await. */
@@ -73,6 +76,11 @@ export function headerOf(batch: Buffer): BatchHeader {
     producerEpoch: batch.readInt16BE(AT.producerEpoch),
     baseSequence: batch.readInt32BE(AT.baseSequence),
   }
+}
+
+/** `recordBytes` is the size of the batch's only record. Its headers are then mostly empty, and those decode to little. */
+export function hasTooManyElements(recordsAndHeaders: number, recordBytes: number): boolean {
+  return recordsAndHeaders > ELEMENTS_MAX && recordBytes > ANY_HEADERS_BYTES
 }
 
 /** Checks the header and the CRC of what a producer has sent for one partition. */
@@ -409,13 +417,13 @@ export class Records {
   }
 
   /** Checks the current record, which is the `nth` that a producer has sent. */
-  check(nth: number): void {
+  check(nth: number, isForTopic = false): void {
     const { timestamp } = this
     if (this.offsetDelta !== nth)
       throw badRecords([[nth, 'has a wrong offset. The offsets of a batch must count its records from 0']])
     if (this.valueLength > VALUE_BYTES_MAX)
       throw new KafkaError(Code.MESSAGE_TOO_LARGE, `A value has more than ${VALUE_BYTES_MAX} bytes`)
-    if (this.elements > ELEMENTS_MAX)
+    if (hasTooManyElements(this.elements, isForTopic && this.count === 1 ? this.recordBytes : Infinity))
       throw new KafkaError(
         Code.MESSAGE_TOO_LARGE,
         `A batch has more than ${ELEMENTS_MAX} records and headers`,
@@ -427,7 +435,8 @@ export class Records {
   }
 
   #slice(at: number, length: number): Buffer | null {
-    return length < 0 ? null : this.input.subarray(at, at + length)
+    if (length <= 0) return length < 0 ? null : EMPTY
+    return this.input.subarray(at, at + length)
   }
 
   #length(): number {

@@ -50,6 +50,13 @@ export class Events {
     return this.valueAt - this.keyAt
   }
 
+  get headerCount(): number {
+    let count = 0
+    for (let at = this.keyAt + Math.max(0, this.keyLength); at < this.valueAt; at = headerEnd(this.#data, at))
+      count++
+    return count
+  }
+
   /** False at the end of the data, and before bytes that are no whole event. */
   next(): boolean {
     const data = this.#data

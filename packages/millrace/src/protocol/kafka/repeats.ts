@@ -43,7 +43,10 @@ export function mergeRepeats(
 ): (<R extends object>(response: R) => R) | undefined {
   const struct = request as Struct
   if (REFUSING.has(api)) return undefined
-  if (POSITIONAL[api] === undefined) return void mergeIn(struct)
+  if (POSITIONAL[api] === undefined) {
+    mergeIn(struct)
+    return undefined
+  }
   const { asked, answered } = POSITIONAL[api]
   const elements = struct[asked] as Struct[]
   const subjects = elements.map((one) => JSON.stringify(one))

@@ -7,10 +7,11 @@ const MAGIC = { first: 0xff4d5245, last: 0xfe01 }
 const AT = { flags: 6, time: 7, keyBytes: 15, headersBytes: 19 }
 const TOMBSTONE = 1
 const ABSENT = -1
+const EMPTY = Buffer.alloc(0)
 
 /** The size of an envelope without its key, headers and value. */
 export const ENVELOPE_BYTES = 23
-/** The limit for the key and the encoded headers of one event together. */
+/** The limit for the key and the encoded headers of a new event together. A Kafka record in a topic can have more, and so can its copies. */
 export const METADATA_BYTES_MAX: number = 64 * 1024
 
 export interface Header {
@@ -37,19 +38,27 @@ export function isEnvelope(data: Buffer, start: number, end: number): boolean {
   )
 }
 
-/** Checks the whole envelope without allocating. Returns where its value begins, or -1 if it is malformed. */
-export function valueStartOf(data: Buffer, start: number, end: number): number {
+/** Like `valueStartOf`, but it does not check the headers. So `data` needs only the first `ENVELOPE_BYTES`. */
+export function statedValueStartOf(data: Buffer, start: number, end: number): number {
   if (end - start < ENVELOPE_BYTES || data[start + AT.flags]! > TOMBSTONE) return -1
   const keyBytes = keyBytesOf(data, start)
-  let at = start + ENVELOPE_BYTES + Math.max(0, keyBytes)
-  const valueStart = at + data.readUInt32BE(start + AT.headersBytes)
+  const valueStart =
+    start + ENVELOPE_BYTES + Math.max(0, keyBytes) + data.readUInt32BE(start + AT.headersBytes)
   if (keyBytes < ABSENT || valueStart > end || !Number.isInteger(timestampOf(data, start))) return -1
+  return isTombstone(data, start) && valueStart < end ? -1 : valueStart
+}
+
+/** Checks the whole envelope without allocating. Returns where its value begins, or -1 if it is malformed. */
+export function valueStartOf(data: Buffer, start: number, end: number): number {
+  const valueStart = statedValueStartOf(data, start, end)
+  if (valueStart < 0) return -1
+  let at = start + ENVELOPE_BYTES + Math.max(0, keyBytesOf(data, start))
   while (at + 8 <= valueStart) {
     const valueBytes = data.readInt32BE(at + 4)
     if (valueBytes < ABSENT) return -1
     at += 8 + data.readUInt32BE(at) + Math.max(0, valueBytes)
   }
-  return at !== valueStart || (isTombstone(data, start) && at < end) ? -1 : at
+  return at === valueStart ? at : -1
 }
 
 export function isTombstone(data: Buffer, start: number): boolean {
@@ -73,7 +82,8 @@ export function unpack(data: Buffer, start = 0, end: number = data.length): Enve
   if (valueStart < 0)
     throw new ProtocolError('malformed', 'The envelope with its key and headers is malformed')
   let at = start + ENVELOPE_BYTES
-  const take = (bytes: number): Buffer | null => (bytes === ABSENT ? null : data.subarray(at, (at += bytes)))
+  const take = (bytes: number): Buffer | null =>
+    bytes === ABSENT ? null : bytes === 0 ? EMPTY : data.subarray(at, (at += bytes))
   const key = take(keyBytesOf(data, start))
   const headers: Header[] = []
   while (at < valueStart) {

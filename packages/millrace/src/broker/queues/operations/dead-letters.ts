@@ -6,9 +6,9 @@
 import { KeyedQueue } from '../../../base/concurrency/queues.ts'
 import type { Task } from '../../../base/concurrency/tasks.ts'
 import { dateOf } from '../../../base/date.ts'
-import { codecs } from '../../../client/codecs.ts'
 import { isMillraceError } from '../../../client/errors.ts'
 import { parseSpelledName } from '../../../client/metadata/stream-name.ts'
+import { deadLetterStream } from '../../../client/records.ts'
 import type { Store } from '../../../client/store.ts'
 import { DEAD_LETTER_RIGHTS } from '../../../protocol/access/kafka-rights.ts'
 import { ANONYMOUS_USER, type UserReference } from '../../../protocol/access/user-reference.ts'
@@ -136,10 +136,7 @@ export class DeadLetters {
 
   /** Writes the events in this order, and returns a promise for each. */
   write(target: Topic, events: readonly { record: Envelope; facts: DeadLetterFacts }[]): Promise<void>[] {
-    const stream = this.store.stream(`${target.scope}/${shownName(target.stream, target.name)}`, {
-      codec: codecs.bytes,
-      create: false,
-    })
+    const stream = deadLetterStream(this.store, `${target.scope}/${shownName(target.stream, target.name)}`)
     return events.map(({ record: { key, value, headers, timestamp }, facts }) => {
       const own = headers.map((header) => ({ name: header.key.toString(), value: header.value }))
       const time = dateOf(timestamp)

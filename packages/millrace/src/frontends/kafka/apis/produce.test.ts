@@ -17,12 +17,10 @@ test(
       { ...good, timestamp: 1 },
       { ...good, timestamp: Math.floor(machine.host.clock.now()) + 7_200_000 },
     ]
-    const large = { ...good, key: 'k'.repeat(70_000) }
     const cases: [NewRecord, NewRecord, Code, RegExp][] = [
       ['no key', 'no key', Code.INVALID_RECORD, /no key.*no key/],
       [old, ahead, Code.INVALID_TIMESTAMP, /before\.max\.ms.*after\.max\.ms/],
       ['no key', old, Code.INVALID_TIMESTAMP, /no key.*before\.max\.ms/],
-      [large, large, Code.INVALID_RECORD, /70000 bytes of key/],
     ]
     const producer = { producerId: 7, producerEpoch: 0, baseSequence: 0 }
     await client.produce('t', [good])
