@@ -31,6 +31,7 @@ const ADDITIONS = {
   aclOperations: [10, 'An ACL with this operation'],
   subjectUsers: [10, "A user that is named by a certificate's subject"],
   largeHeaders: [10, "A topic's record with more than 64 KiB of key and headers"],
+  kafkaVersions: [10, "Offering Kafka's Fetch 13 and ListOffsets 8"],
   cancelledKeys: [10, 'Cancelling jobs by key'],
 } as const
 

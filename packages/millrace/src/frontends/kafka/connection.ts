@@ -253,7 +253,10 @@ export class KafkaConnection {
     ) {
       const header = { name: 'ApiVersions', version: 0, correlationId: frame.readInt32BE(4) } as const
       return charged(
-        encodeResponse(header, { ...apiVersions(), errorCode: Code.UNSUPPORTED_VERSION }),
+        encodeResponse(header, {
+          ...apiVersions(session.broker.env.store.format),
+          errorCode: Code.UNSUPPORTED_VERSION,
+        }),
         charges,
       )
     }
