@@ -117,3 +117,17 @@ test('kafka batch: a corrupt batch with a right CRC is refused, or reads back as
     RUNS,
   )
 })
+
+test('kafka batch: a decoded record does not keep many headers in memory', () => {
+  const headers = Array.from({ length: 10_000 }, (_, nth) => ({ key: Buffer.from(`${nth}`), value: null }))
+  const records = [0, 1].map((offset) => ({
+    offset,
+    timestamp: 1,
+    key: null,
+    value: null,
+    headers: headers.slice(offset),
+  }))
+  const decoded = decodeRecords(encodeBatch(records, { baseOffset: 0, count: 2 }))
+  deepStrictEqual(decoded, records)
+  ok(decoded[0]!.headers !== decoded[0]!.headers)
+})

@@ -15,6 +15,8 @@ export const VALUE_BYTES_MAX: number = 8 * 1024 * 1024
 const ELEMENTS_MAX = 250_000
 /** A topic's record of up to this size may have any number of headers. It is above the default `max.message.bytes`, by a dead letter's headers. */
 const ANY_HEADERS_BYTES = 1024 * 1024 + 16 * 1024
+/** More headers are decoded each time that they are read. Otherwise every request that waits with such a record would keep 60 MB. */
+const KEPT_HEADERS_MAX = 8192
 
 const AT = {
   length: 8,
@@ -401,19 +403,30 @@ export class Records {
 
   /** The current record, with the `headers` that `next` has filled. Its buffers are views of `input`. */
   decode(baseOffset: number, headers: readonly number[]): KafkaRecord {
-    return {
+    const { headerCount } = this
+    const record = {
       offset: baseOffset + this.offsetDelta,
       timestamp: this.timestamp,
       key: this.#slice(this.keyAt, this.keyLength),
       value: this.#slice(this.valueAt, this.valueLength),
       headers:
-        this.headerCount === 0
+        headerCount === 0 || headerCount > KEPT_HEADERS_MAX
           ? NO_HEADERS
-          : Array.from({ length: this.headerCount }, (_, nth) => ({
-              key: this.#slice(headers[4 * nth]!, headers[4 * nth + 1]!)!,
-              value: this.#slice(headers[4 * nth + 2]!, headers[4 * nth + 3]!),
-            })),
+          : this.#headersAt(headers, headerCount),
     }
+    return headerCount > KEPT_HEADERS_MAX ? this.#withLazyHeaders(record, Int32Array.from(headers)) : record
+  }
+
+  #withLazyHeaders(record: KafkaRecord, places: Int32Array): KafkaRecord {
+    const { headerCount } = this
+    return Object.defineProperty(record, 'headers', { get: () => this.#headersAt(places, headerCount) })
+  }
+
+  #headersAt(places: ArrayLike<number>, length: number): KafkaRecord['headers'] {
+    return Array.from({ length }, (_, nth) => ({
+      key: this.#slice(places[4 * nth]!, places[4 * nth + 1]!)!,
+      value: this.#slice(places[4 * nth + 2]!, places[4 * nth + 3]!),
+    }))
   }
 
   /** Checks the current record, which is the `nth` that a producer has sent. */
