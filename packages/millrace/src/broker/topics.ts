@@ -17,8 +17,8 @@ import { isGone, isMoving, type BrokerEnv } from './env.ts'
 export const FRESH_MS = 1000
 /** Bounds how old the cache is when the controller fails. */
 export const REFRESH_MS = 5000
-/** For the ids that clients use, and for those that they have just asked for in vain. */
-const ID_BYTES = { known: 4 * 1024 * 1024, lookedUp: 1024 * 1024 }
+/** The parts of `BrokerBudget.topics`: for descriptions, for the ids that clients use, and for those that they have just looked up. */
+const SHARES = { byName: 27 / 32, ids: 4 / 32, idLookups: 1 / 32 }
 /** Twice the clients' `metadata.max.age.ms`. */
 const UNUSED_MS = 10 * 60_000
 /** How long a request waits for the controller, and for how long later requests then do not. */
@@ -50,8 +50,8 @@ export class Topics {
   /** The calls of `current` and `lookUpId` that have not ended, with their scopes. */
   readonly #lookups = new Map<Promise<unknown>, string>()
   /** By `scope/id`, the names of topics that clients have asked for by id. A listing does not fill it, so it evicts none of them. */
-  readonly #namesById = new HeapCache<string>(ID_BYTES.known)
-  readonly #idLookups = new RecentCalls({ bytesMax: ID_BYTES.lookedUp, freshMs: FRESH_MS })
+  readonly #namesById: HeapCache<string>
+  readonly #idLookups: RecentCalls
   /** A scope has one scan for ids in flight. All lookups that arrive meanwhile share the next one. */
   readonly #scans = new KeyedQueue()
   readonly #nextScan = new Map<string, { ids: Set<string>; names: Promise<Map<string, string>> }>()
@@ -59,7 +59,9 @@ export class Topics {
 
   constructor(env: BrokerEnv, onLearned: (topic: Topic) => void) {
     this.#env = env
-    this.#byName = new HeapCache(env.budget.topics)
+    this.#byName = new HeapCache(SHARES.byName * env.budget.topics)
+    this.#namesById = new HeapCache(SHARES.ids * env.budget.topics)
+    this.#idLookups = new RecentCalls({ bytesMax: SHARES.idLookups * env.budget.topics, freshMs: FRESH_MS })
     this.#onLearned = onLearned
   }
 
