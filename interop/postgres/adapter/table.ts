@@ -98,6 +98,28 @@ export const TABLE: Cases = {
     ok(tableBytes > liveBytes, 'the zeros are not compressed')
   },
 
+  "table: concurrent reads of a journal's records share statements": async ({ server, store }) => {
+    const nameOf = (index: number): string => `cluster/journals/1/${index}`
+    const bodies = [0, 32 * 1024, 32 * 1024 + 1, 2 * MIB + 1, ...Array.from({ length: 500 }, () => 100)].map(
+      (length) => randomBytes(length),
+    )
+    for (const [index, body] of bodies.entries()) await store.create(nameOf(index), [body])
+    const commits = async (): Promise<number> => {
+      store.close()
+      await until('the backends have reported', async () => (await backends(server)) === 0)
+      return Number(
+        await server.sql('SELECT xact_commit FROM pg_stat_database WHERE datname = current_database()'),
+      )
+    }
+    const before = await commits()
+    deepStrictEqual(await times(bodies.length + 1, (index) => store.read(nameOf(index))), [
+      ...bodies,
+      undefined,
+    ])
+    const statements = (await commits()) - before
+    ok(statements < 100, `${statements} statements`)
+  },
+
   'table: a listing reads each row once and no body, and removals share commits': async ({
     server,
     store,

@@ -27,6 +27,9 @@ const PACE = { intervalMs: 0, recordCost: 16 * 1024 }
 const READ_BYTES = 1024 * 1024
 /** PostgreSQL's limit for a value. */
 const OBJECT_BYTES_MAX = 2 ** 30
+const WHOLE: ByteRange = { from: 0, to: OBJECT_BYTES_MAX }
+/** A larger record is read by itself. */
+const BATCHED_BYTES_MAX = 32 * 1024
 const PAGE_NAMES = 1000
 const JOURNALS = 'cluster/journals/'
 const ROSTERS = 'cluster/rosters/'
@@ -53,7 +56,7 @@ type Attempt = <T>(action: string, wait: Wait | undefined, body: (call: Call) =>
 function storeOn(shared: Shared, run: string | undefined): ObjectStore {
   const { settings, table, ObjectStoreError, withTimeout } = shared
   const { url } = settings
-  const remove = remover(table, run)
+  const [remove, readRecord] = [remover(table, run), recordReader(table, run)]
   const attempt: Attempt = (action, wait, body) =>
     withTimeout(url, wait?.signal, (signal) =>
       body({ signal, run }).catch((cause: unknown) => {
@@ -79,9 +82,11 @@ function storeOn(shared: Shared, run: string | undefined): ObjectStore {
         return rows.length > 0 ? 'created' : 'exists'
       }),
 
-    read: (name, range = { from: 0, to: OBJECT_BYTES_MAX }, wait = {}) =>
+    read: (name, range, wait = {}) =>
       attempt(`read ${name}`, wait, (call) =>
-        read(table, name, range, { ...call, isUrgent: name.startsWith(ROSTERS) }),
+        range === undefined && name.startsWith(JOURNALS)
+          ? readRecord(name, call.signal)
+          : read(table, name, range ?? WHOLE, { ...call, isUrgent: name.startsWith(ROSTERS) }),
       ),
 
     async *list(prefix, options) {
@@ -100,7 +105,8 @@ function storeOn(shared: Shared, run: string | undefined): ObjectStore {
       }
     },
 
-    remove: (name, wait) => attempt(`remove ${name}`, wait, ({ signal }) => remove(name, signal)),
+    remove: (name, wait) =>
+      attempt(`remove ${name}`, wait, async ({ signal }) => void (await remove(name, signal))),
     close: () => table.close(),
   }
 }
@@ -164,39 +170,68 @@ async function read(table: Table, name: string, range: ByteRange, call: Call): P
   }
 }
 
-interface Batch {
-  readonly removals: { name: string; signal: AbortSignal | undefined }[]
-  readonly done: Promise<void>
+/** A journal's file is thousands of small rows, and a node reads it before it can serve the containers that it has taken over. */
+function recordReader(
+  table: Table,
+  run: string | undefined,
+): (name: string, signal: AbortSignal | undefined) => Promise<Buffer | undefined> {
+  const text = `SELECT name, CASE WHEN octet_length(body) <= ${BATCHED_BYTES_MAX} THEN encode(body, 'hex') END
+    FROM ${table.name} WHERE name = ANY (string_to_array($1, E'\\n'))`
+  const select = batched({ isSerial: false }, async (names, signal) => {
+    const rows = await table.select([text, names], { run, signal })
+    return new Map(rows.map(([name, hex]) => [name, hex]))
+  })
+  return async (name, signal) => {
+    const hex = (await select(name, signal)).get(name)
+    if (hex === null) return read(table, name, WHOLE, { run, signal })
+    return hex === undefined ? undefined : Buffer.from(hex, 'hex')
+  }
 }
 
-/** Concurrent calls share a statement, and so a commit. One statement runs at a time. */
+/** Concurrent calls share a commit. One statement runs at a time. */
 function remover(
   table: Table,
   run: string | undefined,
-): (name: string, signal: AbortSignal | undefined) => Promise<void> {
+): (name: string, signal: AbortSignal | undefined) => Promise<unknown> {
   const text = `DELETE FROM ${table.name} WHERE name = ANY (string_to_array($1, E'\\n'))`
-  let open: Batch | undefined
+  return batched({ isSerial: true }, (names, signal) => table.select([text, names], { run, signal }))
+}
+
+interface Batch<T> {
+  readonly calls: { name: string; signal: AbortSignal | undefined }[]
+  readonly done: Promise<T>
+}
+
+/** Lets concurrent calls share a statement. `execute` gets their names as lines, and a signal that aborts when all have given up. */
+function batched<T>(
+  { isSerial }: { readonly isSerial: boolean },
+  execute: (names: string, signal: AbortSignal) => Promise<T>,
+): (name: string, signal: AbortSignal | undefined) => Promise<T> {
+  let open: Batch<T> | undefined
   let previous: Promise<unknown> = Promise.resolve()
-  const send = async (removals: Batch['removals']): Promise<void> => {
+  const send = async (calls: Batch<T>['calls']): Promise<T> => {
     await previous
     await setImmediate()
-    if (open?.removals === removals) open = undefined
-    const wanted = removals.filter(({ signal }) => signal?.aborted !== true)
-    if (wanted.length === 0) return
+    if (open?.calls === calls) open = undefined
+    const wanted = calls.filter(({ signal }) => signal?.aborted !== true)
+    if (wanted.length === 0) throw calls[0]!.signal!.reason
     const all = new AbortController()
     let left = wanted.length
     for (const { signal } of wanted) signal?.addEventListener('abort', () => --left === 0 && all.abort())
-    await table.select([text, wanted.map(({ name }) => name).join('\n')], { run, signal: all.signal })
+    return execute(wanted.map(({ name }) => name).join('\n'), all.signal)
   }
-  return (name, signal) => {
-    if (open === undefined || open.removals.length === PAGE_NAMES) {
-      const removals: Batch['removals'] = []
-      open = { removals, done: send(removals) }
+  return async (name, signal) => {
+    if (open === undefined || open.calls.length === PAGE_NAMES) {
+      const calls: Batch<T>['calls'] = []
+      open = { calls, done: send(calls) }
       // Its callers get the error.
-      previous = open.done.catch(() => undefined)
+      if (isSerial) previous = open.done.catch(() => undefined)
     }
-    open.removals.push({ name, signal })
-    return open.done
+    open.calls.push({ name, signal })
+    const result = await open.done
+    // The statement may have left the name out.
+    signal?.throwIfAborted()
+    return result
   }
 }
 
