@@ -61,7 +61,7 @@ interface Payload {
 }
 
 /** What a node needs to look up the present rights of a token's principal. */
-interface TokenLogin extends Pick<UserReference, 'oidc'>, Pick<Identity, 'subject'> {
+interface TokenLogin extends Pick<UserReference, 'oidc' | 'subject'> {
   /** A keyed digest of the stored password or API token. */
   readonly credential: string
   /** By resource, the spellings on which the principal's ACLs depend. */
@@ -69,9 +69,7 @@ interface TokenLogin extends Pick<UserReference, 'oidc'>, Pick<Identity, 'subjec
 }
 
 /** Undefined if the user was removed. An OIDC user has no credential. */
-export type FindLogin = (
-  user: UserReference & Pick<Identity, 'subject'>,
-) => { identity: Identity; credential?: string } | undefined
+export type FindLogin = (user: UserReference) => { identity: Identity; credential?: string } | undefined
 
 interface Key {
   readonly secret: Buffer

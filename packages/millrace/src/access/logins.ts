@@ -156,7 +156,10 @@ class StoredLogins implements OpenLogins {
     const { byName } = this.#users
     const user = byName.get(subject === undefined ? name : (this.#users.certifiedAs(subject)?.name ?? ''))
     if (user !== undefined)
-      return { identity: this.#users.identityOf(user), credential: passwordOf(user).text }
+      return {
+        identity: { ...this.#users.identityOf(user), ...(subject !== undefined && { subject }) },
+        credential: passwordOf(user).text,
+      }
     const token = this.#users.tokensByName.get(name)
     const owner = byName.get(ownerOf(name) ?? '')
     if (token === undefined || owner === undefined) return undefined

@@ -69,7 +69,7 @@ test('user admin: a subject adds to the certificate user of its common name, who
     kind: 'addUser',
     name: subject,
     certificate: true,
-    grants: [{ permission: 'read', resource: 'shop' }],
+    grants: ['shop/cards', 'shop'].map((resource) => ({ permission: 'read', resource })),
   })
   deepEqual(await rightsOf(subject), ['app', undefined, 'update', 'read'])
   deepEqual(await rightsOf('CN=app,O=Other'), ['app', undefined, 'update', undefined])

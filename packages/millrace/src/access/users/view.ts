@@ -7,6 +7,7 @@ import type { Permissions, TokenInfo, UserInfo } from '../../protocol/admin/user
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { dateOf } from '../../base/date.ts'
 import { commonNameOf, isSubject } from '../../base/parsing/subject.ts'
+import type { AccessEntry } from '../../protocol/access/access-list.ts'
 import { grant, grantsOf } from '../grants.ts'
 import { NO_LOGIN, NO_PASSWORD } from '../password-hash.ts'
 import {
@@ -68,7 +69,14 @@ export class UsersView implements Users {
     if (common === undefined) return identityOf(user)
     if (!this.#merged.has(user)) {
       const acls = [...(common.acls ?? []), ...(user.acls ?? [])]
-      const merged = identityOf({ ...user, access: grant(common.access, user.access), acls })
+      // A grant replaces a denial with the same pattern.
+      const isDenied = ({ pattern }: AccessEntry): boolean =>
+        common.access.some((entry) => entry.pattern === pattern && entry.permission === undefined)
+      const access = grant(
+        common.access,
+        user.access.filter((entry) => entry.permission === undefined || !isDenied(entry)),
+      )
+      const merged = identityOf({ ...user, access, acls })
       this.#merged.set(user, { ...merged, account: common.name })
     }
     return this.#merged.get(user)!

@@ -286,14 +286,16 @@ test('cluster: no token is refused while a partition isolates a node for longer 
 })
 
 test("cluster: a relayed request has its client's scope and rights, until those are revoked", async () => {
-  const files = new UsersFiles([ALICE_LINES, BOB_LINES])
+  const reading = { token: `millrace_${'reading'.padEnd(43, '-')}` }
+  const readingLine = `alice/reading:$token$${digestOfToken(reading.token)}:prn::*,READ`
+  const files = new UsersFiles([ALICE_LINES, readingLine, BOB_LINES])
   const settingsOf = async (host: string, world: World): Promise<SimNodeSettings> => ({
     listen: { ...(await files.settingsOf(host, world)).listen, kafka: { address: { host, port } } },
   })
   await withThreeNodes(async ({ world, connect }) => {
     await connect(ALICE).stream('shop/t').create({ partitions: 12 })
-    const logIn = async ({ token }: typeof BOB): Promise<KafkaClient> => {
-      const client = await KafkaClient.connect(world.node('client').host, { host: 'a', port })
+    const logIn = async ({ token }: typeof BOB, again?: KafkaClient): Promise<KafkaClient> => {
+      const client = again ?? (await KafkaClient.connect(world.node('client').host, { host: 'a', port }))
       await client.request('SaslHandshake', 1, { mechanism: 'PLAIN' })
       succeeded(await client.request('SaslAuthenticate', 1, { authBytes: Buffer.from(`\0shop:x\0${token}`) }))
       return Object.assign(client, { isKafkaJs: true })
@@ -305,6 +307,9 @@ test("cluster: a relayed request has its client's scope and rights, until those 
       strictEqual((await bob.produce(where, ['y'])).errorCode, Code.TOPIC_AUTHORIZATION_FAILED)
       deepStrictEqual(await bob.values(where), ['x'])
     }
+    await logIn(reading, alice)
+    for (const where of partitions)
+      strictEqual((await alice.produce(where, ['y'])).errorCode, Code.TOPIC_AUTHORIZATION_FAILED)
     files.lines = [ALICE_LINES, userOf('bob', 'prn::/scope:other,READ')[1]]
     for (const name of 'abc') await files.copyTo(name, world)
     await world.sleep(3000)

@@ -5,7 +5,7 @@
  * A request is taken from the input only when it can run. Its memory and that of its response are charged here, for every API.
  */
 import type { RelayedCaller } from '../../access/caller.ts'
-import { EVERYONE, type FlowHandler } from '../../admission/flow.ts'
+import { EVERYONE, type Flow, type FlowHandler } from '../../admission/flow.ts'
 import type { Connection } from '../../base/host.ts'
 import { pause } from '../../base/concurrency/waiting.ts'
 import { Changes } from '../../broker/env.ts'
@@ -74,6 +74,8 @@ export class KafkaConnection {
   /** Set while the scope is over a rate limit. */
   #isMuted = false
   #relay: Relay | undefined
+  /** For a relayed client: a flow of its principal, which pays for the connection and the event-loop time, but holds no memory. */
+  readonly #timeFlow: Flow | undefined
 
   constructor(socket: Connection, parts: ConnectionParts) {
     const { broker, backend, settings, relayed } = parts
@@ -82,9 +84,10 @@ export class KafkaConnection {
       evict: (reason) => this.close(reason),
       isWaitingForServer: () => this.#isWaiting,
     }
-    // The relay has charged its client. A second charge could block the request that would release the first.
+    // The relay has charged its client's memory. A second charge could block the request that would release the first.
     const flow =
       relayed === undefined ? backend.admission.open(handler) : backend.admission.openSystem(handler)
+    this.#timeFlow = relayed && backend.admission.open(handler)
     this.#socket = socket
     this.session = {
       broker,
@@ -120,7 +123,7 @@ export class KafkaConnection {
         parts.onClosed(this, reason)
       },
     })
-    if (relayed !== undefined) void this.#logIn(this.login.useRelayed(relayed))
+    if (relayed !== undefined) void this.#logIn(this.login.useRelayed(relayed, this.#timeFlow!))
     else if (socket.peer !== undefined) void this.#logIn(this.login.useCertificate())
   }
 
@@ -159,6 +162,7 @@ export class KafkaConnection {
     this.#input = NO_INPUT
     this.#arriving = this.#length
     this.session.flow.close()
+    this.#timeFlow?.close()
   }
 
   #onData(chunk: Buffer): void {
@@ -242,6 +246,7 @@ export class KafkaConnection {
     const { session } = this
     const { clock } = session.broker.env.host
     const startMs = clock.monotonicMs()
+    if (this.#timeFlow !== undefined) await this.#timeFlow.takeTurn()
     if (this.login.refusal !== undefined) throw this.login.refusal
     if (this.login.expectsBareMessage) return charged(await this.#authenticateBare(frame), charges)
     const { key, versions } = APIS.ApiVersions

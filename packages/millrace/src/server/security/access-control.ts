@@ -180,14 +180,14 @@ export class AccessControl {
     const identity = this.admit('createStreamToken', caller)
     if (identity === undefined || this.#loaded === undefined) return undefined
     const { logins, checkRight } = this.#loaded
-    const { name, account, untilMs } = identity
+    const { name, account, untilMs, subject } = identity
     checkRight(identity, right, { from: caller.remoteAddress, call: 'token', onAudit: this.#options.onAudit })
     if (isOidcUser(identity)) {
       const { oidc } = withGroupsOn(identity, [right.resource], (user) => this.findUser(user))
       return { name, account, untilMs, oidc }
     }
     // If the user was removed during the call, no login will ever match the token.
-    return { name, account, untilMs, credential: logins.find(name)?.credential ?? '' }
+    return { name, account, untilMs, subject, credential: logins.find(name)?.credential ?? '' }
   }
 
   /** See `Backend.openSession`. */

@@ -1,12 +1,19 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { request as httpRequest } from 'node:http'
+import { request as httpsRequest } from 'node:https'
+import { text } from 'node:stream/consumers'
 import { test, type TestContext } from 'node:test'
 import { nodeHost } from '../../base/node/host.ts'
 import { withCredentials } from '../../client/wire/credentials.ts'
 import { connectLocalController } from '../../client/wire/local-controller.ts'
 import { QUEUE_LIMITS } from '../../protocol/admin/queues.ts'
 import { Code } from '../../protocol/kafka/errors.ts'
+import { requestIdOf } from '../../protocol/wire/request-id.ts'
+import { AUTHORITY, clientCertificate, serverCertificate } from '../../test-support/harness/certificates.ts'
 import { answer, refusal, serveHttp, until } from '../../test-support/harness/http.ts'
+import { userLine } from '../../test-support/harness/users.ts'
+import { readAll } from '../../test-support/harness/values.ts'
+import { WireClient } from '../../test-support/harness/wire-client.ts'
 import { KafkaClient, succeeded } from '../../test-support/kafka/client.ts'
 import { configureGroup, ShareConsumer } from '../../test-support/kafka/share-consumer.ts'
 
@@ -210,4 +217,67 @@ test("revocation: a poll of a group's reader ends with the right on its group", 
   )
   await grant(without('reader-group:team'))
   match((await refusal(polling, 403)).detail, /needs `read` on default\/group:team/)
+})
+
+test('revocation: a new password ends the delegation tokens of the old one', async (t) => {
+  const { server, controller, setUsersFile } = await serve(t)
+  const { delegationToken } = await controller.getDelegationToken({ scope: 'default', stream: 'jobs' })
+  const replyKind = async (): Promise<string> => {
+    const client = await WireClient.connect(nodeHost().network, server.segmentStoreAddress!)
+    const segment = 'default/jobs/0.#epoch.0'
+    client.send({ kind: 'get-stream-segment-info', requestId: requestIdOf(1), segment, delegationToken })
+    await until(() => client.pending.length > 0)
+    return client.pending[0]!.kind
+  }
+  strictEqual(await replyKind(), 'stream-segment-info')
+  await setUsersFile(userLine('eve', 'another', ALL))
+  strictEqual(await replyKind(), 'auth-token-check-failed')
+})
+
+test("revocation: a denial for a certificate's subject ends its stream tokens and its dead letters", async (t) => {
+  const tls = { ...serverCertificate(), clientCa: AUTHORITY.cert }
+  const { server, store, url, events, setUsersFile } = await serveHttp(t, {
+    users: { admin: ALL },
+    tls: () => tls,
+  })
+  const local = server.connectController()
+  t.after(() => local.close())
+  const app = `app:$certificate:${ALL}\n`
+  await setUsersFile(app)
+  const call = (method: string, path: string, { json, token }: { json?: object; token?: string }) =>
+    new Promise<{ status: number | undefined; body: string }>((resolve, reject) => {
+      const headers = {
+        ...(json && { 'content-type': 'application/json' }),
+        ...(token && { authorization: `Bearer ${token}` }),
+      }
+      const options = { method, headers, agent: false, ca: AUTHORITY.cert, ...clientCertificate('app') }
+      httpsRequest(url + path, options, (response) =>
+        resolve(text(response).then((body) => ({ status: response.statusCode, body }))),
+      )
+        .on('error', reject)
+        .end(JSON.stringify(json))
+    })
+  const cards = store.stream<number>('default/cards')
+  await cards.write(1)
+  await call('PUT', '/api/queues/default/work', { json: { stream: 'cards', deadLetter: 'default/dead' } })
+  const issued = await call('POST', '/api/tokens', {
+    json: { stream: 'default/cards', permission: 'read', ttlMs: 60_000 },
+  })
+  const { token } = JSON.parse(issued.body) as { token: string }
+  const read = async (): Promise<unknown> =>
+    (await call('GET', '/api/streams/default/cards/events', { token })).status
+  strictEqual(await read(), 200)
+
+  await setUsersFile(`${app}CN=app:$certificate:prn::acl=default/DENY/ALL/TOPIC/LITERAL/cards\n`)
+  strictEqual(await read(), 401)
+  await (await cards.queue('work').receive())[0]!.reject()
+  await until(async () =>
+    JSON.stringify(await local.describeQueue({ scope: 'default', queue: 'work' })).includes(
+      'lost a permission',
+    ),
+  )
+  deepStrictEqual(await readAll(store.stream('default/dead')), [])
+  // The leader reports a failure with each attempt.
+  await cards.queue('work').delete()
+  events.length = 0
 })

@@ -17,6 +17,7 @@ import {
   type SignedToken,
   termsProblem,
 } from '../../protocol/access/stream-token.ts'
+import { referenceOf, type UserReference } from '../../protocol/access/user-reference.ts'
 import { rightsOf } from '../../protocol/controller/calls.ts'
 import {
   type CallContext,
@@ -28,7 +29,7 @@ import type { FormatGate } from '../../protocol/store-format.ts'
 import { isSpelledAs, startsAs, userNameProblem } from '../../protocol/names.ts'
 
 /** A principal that may issue a token. `credential` is absent if the users file does not have the principal. */
-export type Issuer = Pick<Identity, 'name' | 'account' | 'untilMs' | 'oidc'> &
+export type Issuer = Pick<Identity, 'name' | 'account' | 'untilMs' | 'oidc' | 'subject'> &
   Partial<Pick<Login, 'credential'>>
 
 /** A process with access to the data directory. No user can have this name, because it has a colon. */
@@ -43,10 +44,11 @@ interface Claims extends Right {
   readonly login?: string | undefined
   /** Of an OIDC issuer, with the groups that grant the right. The token ends when they lose it. */
   readonly oidc?: Identity['oidc']
+  readonly subject?: Identity['subject']
 }
 
 /** A session has the current rights of its user or API token, so it has none in its claims. */
-interface SessionClaims extends Pick<Identity, 'name' | 'oidc'>, Pick<Claims, 'untilMs' | 'login'> {}
+interface SessionClaims extends UserReference, Pick<Claims, 'untilMs' | 'login'> {}
 
 const SESSION_MS = 12 * 3_600_000
 
@@ -142,7 +144,7 @@ export class StreamTokens {
     const secret = await (await this.#secret).findOrCreate()
     const untilMs = Math.min(this.#clock.now() + SESSION_MS, identity.untilMs ?? Infinity)
     const login = credential && fingerprintOf(secret, credential)
-    const claims: SessionClaims = { name: identity.name, oidc: identity.oidc, login, untilMs }
+    const claims: SessionClaims = { ...referenceOf(identity), login, untilMs }
     const payload = Buffer.from(JSON.stringify(claims)).toString('base64url')
     const token = showSessionToken({ payload, signature: signSession(secret, payload) })
     if (parseSessionToken(token) !== undefined) return { token, untilMs }
@@ -160,6 +162,7 @@ export class StreamTokens {
       name: issuer?.name,
       account: issuer?.account,
       oidc: issuer?.oidc,
+      subject: issuer?.subject,
       login: issuer?.credential === undefined ? undefined : fingerprintOf(secret, issuer.credential),
     }
     const payload = Buffer.from(JSON.stringify(claims)).toString('base64url')
@@ -176,10 +179,16 @@ export class StreamTokens {
 function issuerIn(
   logins: OpenLogins,
   secret: string,
-  { name = '', oidc, login, untilMs }: Pick<Claims, 'name' | 'oidc' | 'login' | 'untilMs'>,
+  {
+    name = '',
+    subject,
+    oidc,
+    login,
+    untilMs,
+  }: Pick<Claims, 'name' | 'subject' | 'oidc' | 'login' | 'untilMs'>,
 ): Identity | undefined {
   if (oidc !== undefined) return logins.findOidcUser?.({ ...oidc, untilMs })
-  const known = logins.find(name)
+  const known = logins.find(name, subject)
   return known !== undefined && fingerprintOf(secret, known.credential) === login ? known.identity : undefined
 }
 
@@ -200,6 +209,7 @@ function holderOf(claims: Claims, issuer: Identity | undefined): Identity | unde
     // With the login, so that a new token does not share a session with revoked ones.
     variant: [permission, resource, own, login ?? issuer?.variant].join(' '),
     oidc,
+    subject: claims.subject,
     isShared: true,
     isStreamToken: true,
     hasDenial: issuer?.hasDenial,

@@ -537,7 +537,10 @@ class Scenario {
             client.fetch(where, from, { isCommitted, maxWaitMs: 5000 }),
           )
           for (const record of succeeded(fetched).records) consumer.add(record)
-          ;[next, end] = [fetched.next, Math.max(end, fetched.highWatermark)]
+          ;[next, end] = [
+            fetched.next,
+            router.isKafkaJs && fetched.highWatermark < 0 ? end : fetched.highWatermark,
+          ]
           router.obstacle = `a transaction is open in partition ${partition} at ${fetched.lastStableOffset}`
         }
         return consumer.view

@@ -1,7 +1,8 @@
-import { deepStrictEqual, match, rejects, strictEqual } from 'node:assert/strict'
-import { test } from 'node:test'
+import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
+import { mock, test } from 'node:test'
 import type { Identity } from '../../../protocol/access/identity.ts'
 import { Code } from '../../../protocol/kafka/errors.ts'
+import { isServerFault } from '../../../test-support/harness/events.ts'
 import { securedServer } from '../../../test-support/harness/secured-server.ts'
 import { loginsWith } from '../../../test-support/harness/users.ts'
 import { readAll } from '../../../test-support/harness/values.ts'
@@ -172,3 +173,28 @@ for (const use of ['putQueue', 'receiveJobs'] as const)
       deepStrictEqual(seen, [false, true, false, false, true])
     }),
   )
+
+test(
+  'queue policy: a leader copies no dead letter to a stream that the stored definition no longer names',
+  withBroker(async (broker) => {
+    const { env } = await broker.server.broker()
+    const jobs = broker.store.stream<number>('default/jobs')
+    const queue = jobs.queue('work', { deadLetter })
+    await jobs.write(1)
+    const [job] = await queue.receive()
+    const { topics } = env
+    const changed = mock.method(env, 'topics', (async (name, request) => {
+      const response = await topics(name, request)
+      return name === 'listQueues'
+        ? JSON.parse(JSON.stringify(response).replace(deadLetter, 'default/next'))
+        : response
+    }) as typeof topics)
+    await job!.reject()
+    await broker.world.sleep(5000)
+    deepStrictEqual(await readAll(broker.store.stream(deadLetter)), [])
+    changed.mock.restore()
+    await broker.world.sleep(60_000)
+    deepStrictEqual(await readAll(broker.store.stream(deadLetter)), [1])
+    ok(broker.events.splice(0).some(isServerFault))
+  }),
+)

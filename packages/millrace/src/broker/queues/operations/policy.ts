@@ -6,7 +6,7 @@ import { isDeepStrictEqual } from '../../../base/equal.ts'
 import { isMillraceError } from '../../../client/errors.ts'
 import { parseSpelledName } from '../../../client/metadata/stream-name.ts'
 import { contextOf } from '../../../client/store.ts'
-import { ANONYMOUS_USER, type UserReference } from '../../../protocol/access/user-reference.ts'
+import { ANONYMOUS_USER, referenceOf, type UserReference } from '../../../protocol/access/user-reference.ts'
 import { DEAD_LETTER_RIGHTS, STREAM_OWNER_RIGHTS } from '../../../protocol/access/kafka-rights.ts'
 import {
   type CatalogChange,
@@ -88,11 +88,13 @@ export async function changeQueue(
 /** Undefined for the operator, whose rights never end. */
 function referenceTo({ backend, caller: { identity } }: Client): UserReference | undefined {
   if (identity === undefined) return backend.isLocal === true ? undefined : ANONYMOUS_USER
-  return { name: identity.name, oidc: identity.oidc }
+  return referenceOf(identity)
 }
 
 function isSameUser(one: UserReference | undefined, other: UserReference | undefined): boolean {
-  return one?.name === other?.name && isDeepStrictEqual(one?.oidc, other?.oidc)
+  return (
+    one?.name === other?.name && one?.subject === other?.subject && isDeepStrictEqual(one?.oidc, other?.oidc)
+  )
 }
 
 /** Resolves with `CatalogChange.orderedFor`. */

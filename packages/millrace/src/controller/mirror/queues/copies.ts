@@ -3,6 +3,7 @@
  * A planned promotion or a restore adds the jobs once. Every stored state in between can repeat jobs, but skips none.
  */
 import { mapInParallel } from '../../../base/concurrency/queues.ts'
+import { referenceOf } from '../../../protocol/access/user-reference.ts'
 import { orAborted } from '../../../base/concurrency/waiting.ts'
 import { isDeepStrictEqual } from '../../../base/equal.ts'
 import { parseSpelledName } from '../../../client/metadata/stream-name.ts'
@@ -203,7 +204,7 @@ export class QueueCopies implements CopierHooks {
   /** A promotion can finish without its caller, who must still answer for the dead-letter streams. */
   async noteCaller(replica: Replica, call: CallContext | undefined): Promise<void> {
     if (call?.identity === undefined || !this.#parts.streams.format.allows('queueCopies')) return
-    await replica.update({ promotedBy: { name: call.identity.name, oidc: call.identity.oidc } })
+    await replica.update({ promotedBy: referenceOf(call.identity) })
   }
 
   /** The checks that need no source, and so apply to a forced promotion. */

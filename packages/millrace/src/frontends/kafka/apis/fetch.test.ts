@@ -192,3 +192,18 @@ test(
     { format: 9 },
   ),
 )
+
+test(
+  "fetch by id: a node that still has the old topic's description does not serve the new topic",
+  withBroker(async (broker) => {
+    const { topics } = await broker.server.broker()
+    const old = await broker.createTopic('orders')
+    deepStrictEqual(await read(broker.client, old.id), [])
+    await broker.store.stream('orders').seal()
+    await broker.store.stream('orders').delete()
+    await broker.createTopic('orders')
+    succeeded(await broker.client.produce('orders', ['new']))
+    topics.learn(old)
+    equal(await read(broker.client, old.id), Code.UNKNOWN_TOPIC_ID)
+  }),
+)

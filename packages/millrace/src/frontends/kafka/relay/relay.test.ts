@@ -1,5 +1,5 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
-import { test } from 'node:test'
+import { mock, test } from 'node:test'
 import { Code } from '../../../protocol/kafka/errors.ts'
 import { SimCluster } from '../../../test-support/cluster/sim-cluster.ts'
 import { range } from '../../../test-support/harness/values.ts'
@@ -20,8 +20,8 @@ async function prepare(world: World, settings: ConstructorParameters<typeof SimC
   await store.stream('default/t').create({ partitions: PARTITIONS.length })
   const connect = async (host: string, isKafkaJs = true): Promise<KafkaClient> =>
     Object.assign(await KafkaClient.connect(world.node('client').host, { host, port }), { isKafkaJs })
-  const leadersAt = async (client: KafkaClient): Promise<string[]> => {
-    const { brokers, topics } = await client.request('Metadata', 12, { topics: [{ name: 't' }] })
+  const leadersAt = async (client: KafkaClient, name = 't'): Promise<string[]> => {
+    const { brokers, topics } = await client.request('Metadata', 12, { topics: [{ name }] })
     return topics[0]!.partitions.map(
       ({ leaderId }) => brokers.find(({ nodeId }) => nodeId === leaderId)!.host,
     )
@@ -30,7 +30,7 @@ async function prepare(world: World, settings: ConstructorParameters<typeof SimC
   const leaders = await leadersAt(await connect('a', false))
   /** A partition of another node than the one that relays. */
   const far = { topic: 't', partition: leaders.findIndex((leader) => leader !== sole) }
-  return { cluster, connect, leadersAt, leaders, far, sole: sole!, client: await connect(sole!) }
+  return { cluster, store, connect, leadersAt, leaders, far, sole: sole!, client: await connect(sole!) }
 }
 
 function scenario(
@@ -163,6 +163,53 @@ scenario('a draining node stores nothing, and names another leader', async (scen
   ok(next !== sole)
   await stopping
   deepStrictEqual(await (await connect(next!)).values(far), [])
+})
+
+scenario('a batch does not overtake one that is on its way to the previous leader', async (scene, world) => {
+  const { store, connect, leadersAt, leaders } = scene
+  await store.stream('default/next').create({ partitions: PARTITIONS.length })
+  const next = await leadersAt(await connect('a', false), 'next')
+  const partition = PARTITIONS.find((one) => leaders[one] !== 'a' && leaders[one] !== next[one])!
+  const client = await connect('a')
+  const send = (baseSequence: number) =>
+    client.produce(
+      { topic: 'alias', partition },
+      batchOf(['x'], { producerId: 7, producerEpoch: 0, baseSequence }),
+    )
+  await store.alias('default/alias').point('default/t')
+  world.node(leaders[partition]!).pause()
+  const first = send(0)
+  await world.sleep(500)
+  await store.alias('default/alias').point('default/next')
+  await world.sleep(1500)
+  const second = send(1)
+  await world.sleep(1000)
+  deepStrictEqual(await (await connect(next[partition]!, false)).values({ topic: 'next', partition }), [])
+  await Promise.all([first, second])
+})
+
+scenario('a repeated partition is refused, as by its leader', async ({ client, far }) => {
+  const partitionData = ['x', 'y'].map((value) => ({ index: far.partition, records: batchOf([value]) }))
+  const { responses } = await client.request('Produce', 7, {
+    acks: -1,
+    topicData: [{ name: 't', partitionData }],
+  })
+  deepStrictEqual(
+    responses[0]!.partitionResponses.map(({ errorCode }) => errorCode),
+    [Code.INVALID_RECORD],
+  )
+  deepStrictEqual(await client.values(far), [])
+})
+
+scenario("a leader charges the time of each request to the client's principal", async (scene) => {
+  const { cluster, client, leaders, far } = scene
+  const { admission } = cluster.servers.get(leaders[far.partition]!)!
+  const open = mock.method(admission, 'open')
+  succeeded(await client.produce(far, ['x']))
+  const flow = open.mock.calls.map(({ result }) => result!).find(({ isAnonymous }) => !isAnonymous)!
+  const takeTurn = mock.method(flow, 'takeTurn')
+  succeeded(await client.produce(far, ['y']))
+  strictEqual(takeTurn.mock.callCount(), 1)
 })
 
 test('kafka relay: a cluster that may have nodes of the previous version names the real leaders', async () => {

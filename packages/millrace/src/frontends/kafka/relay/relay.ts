@@ -10,6 +10,7 @@ import { routingKeyHash } from '../../../protocol/hash.ts'
 import type { ApiName } from '../../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
 import { APIS } from '../../../protocol/kafka/gen/messages.ts'
+import { isRepeated } from '../../../protocol/kafka/repeats.ts'
 import { type Call, Pipelined, type Reply, type Session } from '../apis/call.ts'
 import { RESPONSE_BYTES } from '../apis/fetch.ts'
 import { Upstream } from './upstream.ts'
@@ -211,8 +212,10 @@ async function exchange(
   call: Call,
 ): Promise<Answer> {
   const layouts = LAYOUTS[call.api]!
+  // The leader must see a repeat to refuse it.
+  const asked = items.flatMap((item) => (isRepeated(item.fields) ? [item, item] : item))
   const response = await upstream
-    .request(call, { ...request, ...structOf(items, layouts.request) })
+    .request(call, { ...request, ...structOf(asked, layouts.request) })
     .catch(() => undefined)
   if (response === undefined) return refusalOf(items, call)
   return { items: itemsOf(response, layouts.response), throttleTimeMs: response['throttleTimeMs'] as number }
