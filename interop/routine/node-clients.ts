@@ -40,6 +40,19 @@ async function withKafkaJs(): Promise<Workloads> {
         return producer.send({ topic: 'visits', messages })
       })
     },
+    // Records without keys have no order, so each is a key of its own in the history. A retry would move them to other partitions.
+    async 'kafkajs-idempotent'(name) {
+      const producer = kafka.producer({ idempotent: true })
+      await producer.connect()
+      for (let round = 0; ; round++, await sleep(200)) {
+        const events = range(0, 7).map((nth) => `${name}-${round}-${nth} 1 ${Date.now()}`)
+        await producer.send({
+          topic: 'pings',
+          messages: events.map((one) => ({ value: JSON.stringify(one) })),
+        })
+        for (const event of events) did(name, event)
+      }
+    },
     async 'kafkajs-consumer'(name) {
       const consumer = kafka.consumer({ groupId: name })
       await consumer.subscribe({ topic: 'visits', fromBeginning: true })
@@ -71,6 +84,7 @@ async function withMillrace(): Promise<Workloads> {
     'job-writer': (name) => write(name, (events) => stream('jobs').writeAll(events)),
     reader: follow('orders'),
     'topic-reader': follow('clicks'),
+    'ping-reader': follow('pings'),
     'alias-reader': follow('audit-v1'),
     group: (name) =>
       stream('orders')

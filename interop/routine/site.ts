@@ -94,7 +94,7 @@ export async function startSite(directory: string, storage: Storage): Promise<Si
 async function prepare(uri: string): Promise<string> {
   await using store = await connect(uri, { credentials: ADMIN })
   const { controller } = contextOf(store)
-  for (const topic of ['clicks', 'visits', 'audit-v1', 'jobs'])
+  for (const topic of ['clicks', 'visits', 'pings', 'audit-v1', 'jobs'])
     await store.stream(`default/${topic}`).create({ partitions: 6 })
   await store.alias('default/audit').point('default/audit-v1')
   await store.stream('default/orders').create({ metadata: false, scaling: { segments: 6 } })

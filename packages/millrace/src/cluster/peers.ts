@@ -4,6 +4,7 @@
  */
 import { LocalCalls } from '../client/wire/local-controller.ts'
 import { type Host, NetworkError, type Timer } from '../base/host.ts'
+import { ByteBudget } from '../base/concurrency/byte-budget.ts'
 import { CoalescedRuns } from '../base/concurrency/queues.ts'
 import { anyOf, sleep } from '../base/concurrency/waiting.ts'
 import type { Tasks } from '../base/concurrency/tasks.ts'
@@ -22,6 +23,7 @@ import { evicted, type Member, memberOf, type Roster } from './roster.ts'
 import type { Rosters } from './rosters.ts'
 
 const HEARTBEAT_MS = 500
+const HANDSHAKES_MAX = 4
 /** The storage is asked about a silent member early, because its answer may take seconds. */
 const SILENT_MS = { ask: 1000, evict: 6000, partitioned: 15_000 }
 /** A member whose journal has been silent this long is cut off from the storage, if this node's journal works. */
@@ -62,6 +64,8 @@ export class Peer {
   isAlive = false
   /** The other members whose connections it has refused since its last heartbeat. */
   readonly refused: Set<MemberId> = new Set()
+  /** Limits the TLS handshakes for relayed clients, which come in hundreds. */
+  readonly handshakes: ByteBudget = new ByteBudget({ bytesMax: HANDSHAKES_MAX })
   isBeating = false
   judging: Promise<void> | undefined
 
@@ -162,7 +166,9 @@ export class Peers {
     const [self, peer] = [this.#parts.self(), this.#peers.get(id)]
     if (id === self?.id) return this.#parts.port.connect(self, purpose, signal)
     if (peer === undefined) throw new NetworkError('refused', 'The node has left the cluster')
-    return this.#connect(peer, purpose, signal)
+    if (purpose.kind !== 'kafka') return this.#connect(peer, purpose, signal)
+    await peer.handshakes.acquire(1, { signal: anyOf(signal, peer.left.signal) })
+    return this.#connect(peer, purpose, signal).finally(() => peer.handshakes.release(1))
   }
 
   /**

@@ -69,6 +69,25 @@ test(
   }),
 )
 
+for (const metadata of [true, false])
+  test(
+    `kafka partition: other records with a used sequence are refused, ${metadata ? 'in a topic' : 'in a stream'}`,
+    withBroker(async (broker) => {
+      await (metadata ? broker.createTopic('t') : streamOf(broker).create({ metadata }))
+      const producer = { producerId: 7, producerEpoch: 0, baseSequence: 0 }
+      const codeOf = async (record: { key: string | null; value: string; timestamp: number }) =>
+        (await broker.client.produce('t', batchOf([record], producer))).errorCode
+      for (const _ of ['before', 'after']) {
+        strictEqual(await codeOf({ key: 'k', value: 'a', timestamp: 1 }), Code.NONE)
+        strictEqual(await codeOf({ key: 'k', value: 'a', timestamp: 2 }), Code.NONE)
+        strictEqual(await codeOf({ key: 'k', value: 'b', timestamp: 1 }), Code.OUT_OF_ORDER_SEQUENCE_NUMBER)
+        strictEqual(await codeOf({ key: null, value: 'a', timestamp: 1 }), Code.OUT_OF_ORDER_SEQUENCE_NUMBER)
+        await broker.restart()
+      }
+      deepStrictEqual(await readAll(streamOf(broker)), ['a'])
+    }),
+  )
+
 test(
   'kafka partition: a sequence wraps to 0, also inside a batch',
   withBroker(async (broker) => {

@@ -16,6 +16,7 @@ import {
 import {
   type BatchHeader,
   checkBatch,
+  decodeRecords,
   encodeMarker,
   headerOf,
   setAppendTime,
@@ -24,7 +25,7 @@ import {
   type SplitBatch,
 } from '../../protocol/kafka/batch.ts'
 import { splitIntoEnvelopes } from '../../protocol/kafka/envelopes.ts'
-import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { PartitionCut } from '../../protocol/kafka/mirrors.ts'
 import { EMPTY_WRITE, HELD_BYTES } from '../../protocol/segment/segment-attributes.ts'
 import { APPEND_BYTES_MAX } from '../../segment-store/limits.ts'
@@ -145,8 +146,8 @@ export class Partition {
             'The request has no transactional id',
           )
         const open = log.state.open.get(producerId)
-        const isSame = log.state.producers.get(producerId)?.epoch === producerEpoch
-        const hasJoined = isSame && open !== undefined && open.firstOffset >= log.state.promoted.offset
+        const isSameEpoch = log.state.producers.get(producerId)?.epoch === producerEpoch
+        const hasJoined = isSameEpoch && open !== undefined && open.firstOffset >= log.state.promoted.offset
         number = hasJoined ? open.number : await orAborted(join(header), signal)
       }
       // An earlier event of the same key can be in any segment of the partition.
@@ -162,6 +163,7 @@ export class Partition {
       const duplicate = log.state.checkSequence(header)
       if (duplicate !== undefined) {
         if (this.follower.home !== undefined) restartExpiry(log.container, this.follower.home.segment)
+        await orAborted(this.#requireSameRecords(batch, duplicate.offset), signal)
         return { offset: duplicate.offset, appendTime: log.limits.usesAppendTime ? duplicate.timestamp : -1 }
       }
       // The transaction's coordinator knows why it has ended.
@@ -287,6 +289,36 @@ export class Partition {
       throw new KafkaError(
         Code.POLICY_VIOLATION,
         `${name} and ${used} are the same stream, and an idempotent producer can use only one of its names. Use a second producer`,
+      )
+  }
+
+  /** KafkaJS uses the sequences of a failed request for other records. Taken for duplicates, those would be lost. */
+  async #requireSameRecords(batch: Buffer, from: number): Promise<void> {
+    const { log } = this
+    const { producerId, baseSequence, count } = headerOf(batch)
+    await log.durable()
+    const read = await readBatches(log, {
+      from,
+      until: from + count,
+      bytesMax: 0,
+      atLeastOne: true,
+      isUncommitted: true,
+    }).catch((error: unknown) => {
+      if (!isKafkaError(error, Code.OFFSET_OUT_OF_RANGE)) throw error
+    })
+    const stored = read?.batches[0]
+    // The batch may be truncated, compacted, or in an earlier stream of an alias.
+    if (stored === undefined || read!.isTruncated) return
+    const header = headerOf(stored)
+    if (header.producerId !== producerId || header.baseSequence !== baseSequence) return
+    // Clients may set new timestamps for a retry.
+    const [before, now] = [stored, batch].map((one) =>
+      decodeRecords(one).flatMap(({ key, value }) => [key, value]),
+    )
+    if (before!.length === now!.length && before!.some((bytes, nth) => !isSame(bytes, now![nth]!)))
+      throw new KafkaError(
+        Code.OUT_OF_ORDER_SEQUENCE_NUMBER,
+        `Sequence ${baseSequence} of ${log.name} was used for other records. Create a new producer`,
       )
   }
 
@@ -475,4 +507,8 @@ export class Partition {
       await log.durable()
     }
   }
+}
+
+function isSame(one: Buffer | null, other: Buffer | null): boolean {
+  return one === null || other === null ? one === other : one.equals(other)
 }

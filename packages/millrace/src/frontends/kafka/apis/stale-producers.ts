@@ -29,5 +29,7 @@ export function refusalOfStale(
   const sinceMs = own.get(key) ?? nowMs
   own.set(key, sinceMs)
   refusals.set(session, own)
-  return nowMs - sinceMs < RETRIABLE_MS ? new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, error.message) : error
+  // After NOT_LEADER_OR_FOLLOWER, a relay would send the same batch again instead of telling its client.
+  const code = session.relayed === undefined ? Code.NOT_LEADER_OR_FOLLOWER : Code.LEADER_NOT_AVAILABLE
+  return nowMs - sinceMs < RETRIABLE_MS ? new KafkaError(code, error.message) : error
 }

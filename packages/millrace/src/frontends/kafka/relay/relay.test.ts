@@ -1,6 +1,8 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { mock, test } from 'node:test'
+import { PeerPort } from '../../../cluster/peer-port.ts'
 import { Code } from '../../../protocol/kafka/errors.ts'
+import { partitionOfKey } from '../../../protocol/kafka/partitioner.ts'
 import { SimCluster } from '../../../test-support/cluster/sim-cluster.ts'
 import { range } from '../../../test-support/harness/values.ts'
 import { batchOf, recordsOf } from '../../../test-support/kafka/batches.ts'
@@ -122,13 +124,12 @@ scenario('a consumer gets no error while a leader dies', async ({ cluster, clien
 
 scenario('a batch does not overtake one that has failed at the previous leader', async (scene, world) => {
   const { cluster, client, leaders, far } = scene
-  const send = async (baseSequence: number): Promise<number> =>
-    (
-      await client.produce(
-        far,
-        batchOf([`${baseSequence}`], { producerId: 7, producerEpoch: 0, baseSequence }),
-      )
-    ).errorCode
+  const send = async (baseSequence: number): Promise<number> => {
+    const records = batchOf([`${baseSequence}`], { producerId: 7, producerEpoch: 0, baseSequence })
+    const topicData = [{ name: 't', partitionData: [{ index: far.partition, records }] }]
+    const { responses } = await client.request('Produce', 7, { acks: -1, timeoutMs: 1000, topicData })
+    return responses[0]!.partitionResponses[0]!.errorCode
+  }
   await client.offsetAt(far, -1)
   world.node(leaders[far.partition]!).pause()
   const first = send(0)
@@ -140,6 +141,49 @@ scenario('a batch does not overtake one that has failed at the previous leader',
   deepStrictEqual([await send(0), await send(1)], [Code.NONE, Code.NONE])
   deepStrictEqual(await client.values(far), ['0', '1'])
   cluster.kill(leaders[far.partition]!)
+})
+
+scenario("an idempotent producer's request is stored whole while a leader dies", async (scene) => {
+  const { cluster, client, leaders, far } = scene
+  const records = batchOf(['x'], { producerId: 7, producerEpoch: 0, baseSequence: 0 })
+  const topicData = [{ name: 't', partitionData: PARTITIONS.map((index) => ({ index, records })) }]
+  await fetchAll(client, 0)
+  cluster.kill(leaders[far.partition]!)
+  const { responses } = await client.request('Produce', 7, { acks: -1, timeoutMs: 30_000, topicData })
+  deepStrictEqual(
+    responses[0]!.partitionResponses.map(({ errorCode }) => errorCode),
+    PARTITIONS.map(() => Code.NONE),
+  )
+  for (const partition of PARTITIONS) deepStrictEqual(await client.values({ topic: 't', partition }), ['x'])
+})
+
+scenario('a producer with an old number of partitions is told to refresh at once', async (scene) => {
+  const { store, client } = scene
+  await store.stream('default/t').queue('q', { ordered: true }).create()
+  await store.stream('default/t').update({ partitions: 24 })
+  const partitionOf = (key: string, count: number): number => partitionOfKey(Buffer.from(key), count)
+  const key = ['a', 'b', 'c'].find((one) => partitionOf(one, 12) !== partitionOf(one, 24))!
+  const batch = batchOf([{ key, value: 'x' }], { producerId: 7, producerEpoch: 0, baseSequence: 0 })
+  const { errorCode } = await client.produce({ topic: 't', partition: partitionOf(key, 12) }, batch)
+  strictEqual(errorCode, Code.LEADER_NOT_AVAILABLE)
+})
+
+scenario('many clients at once begin only a few handshakes with each leader', async (scene) => {
+  const { connect, sole, far } = scene
+  const clients = await Promise.all(range(0, 50).map(() => connect(sole)))
+  const original = PeerPort.prototype.connect
+  let [running, most] = [0, 0]
+  const counting = mock.method(
+    PeerPort.prototype,
+    'connect',
+    function (this: PeerPort, ...args: Parameters<typeof original>) {
+      most = Math.max(most, ++running)
+      return original.apply(this, args).finally(() => running--)
+    },
+  )
+  for (const response of await Promise.all(clients.map((one) => one.produce(far, ['x'])))) succeeded(response)
+  counting.mock.restore()
+  ok(most <= 4, `${most} handshakes`)
 })
 
 scenario(

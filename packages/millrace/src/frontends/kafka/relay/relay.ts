@@ -4,9 +4,10 @@
  * KafkaJS retries a `send` only at the brokers that have not answered it. If a partition has moved to one that has, it drops those
  * records and reports success. So Metadata names one leader for all partitions, and that node relays each request to the real leaders.
  */
-import { pause } from '../../../base/concurrency/waiting.ts'
+import { pause, sleep } from '../../../base/concurrency/waiting.ts'
 import type { BrokerAddress, Cluster } from '../../../broker/env.ts'
 import { routingKeyHash } from '../../../protocol/hash.ts'
+import { BATCH_HEADER_BYTES, headerOf } from '../../../protocol/kafka/batch.ts'
 import type { ApiName } from '../../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
 import { APIS } from '../../../protocol/kafka/gen/messages.ts'
@@ -17,8 +18,16 @@ import { Upstream } from './upstream.ts'
 
 /** The newest version that KafkaJS has. The few other clients that send it are served correctly too. */
 const KAFKAJS_METADATA_VERSION = 6
-/** Keeps a consumer from polling at full speed while a partition moves. */
+/** Keeps a consumer or a relay from polling at full speed while a partition moves. */
 const MOVING_PAUSE_MS = 100
+/** Ends before KafkaJS gives up on the request, which is after 30 s. */
+const RESENDING_MS_MAX = 20_000
+/** The errors of a Produce while a partition or a transaction's coordinator moves. */
+const RESENT: ReadonlySet<unknown> = new Set([
+  Code.NOT_LEADER_OR_FOLLOWER,
+  Code.NOT_ENOUGH_REPLICAS,
+  Code.REQUEST_TIMED_OUT,
+])
 
 type Struct = Record<string, unknown>
 /** The fields of a message's topics, a topic's name, its partitions, and a partition's index. */
@@ -103,13 +112,37 @@ export class Relay {
     const items = itemsOf(request, LAYOUTS[call.api]!.request)
     const self = call.broker.env.cluster!.activeSelf()
     // A draining node sends its clients away before it closes their connections.
-    const leaders =
-      self === undefined ? [] : await call.mapAll(items, async (item) => (await leaderOf(item, call)) ?? self)
-    const parts = Map.groupBy(items, (_, nth) => leaders[nth])
-    return call.api === 'Produce' ? this.#produce(request, call, parts) : this.#ask(request, call, parts)
+    const parts = self === undefined ? new Map([[undefined, items]]) : await partsOf(items, call, self)
+    if (call.api !== 'Produce') return this.#ask(request, call, parts)
+    if (self !== undefined && request['acks'] !== 0 && items.some(isIdempotent))
+      return responseOf(await this.#produceWhole(request, call, parts, self), call)
+    const answers = Promise.all(await this.#produce(request, call, parts))
+    return new Pipelined(
+      answers.then((got) => (request['acks'] === 0 ? requireStored(got) : responseOf(got, call))),
+    )
   }
 
-  async #produce(request: Struct, call: Call, parts: Parts): Promise<Pipelined<Reply<ApiName>>> {
+  /**
+   * Sends the batches that have failed to their new leaders. KafkaJS would retry the whole request, and choose other partitions for
+   * records without a key. Its sequences then cannot prevent duplicates. The connection's next request waits meanwhile.
+   */
+  async #produceWhole(request: Struct, call: Call, parts: Parts, self: number): Promise<Answer[]> {
+    const { clock } = call.broker.env.host
+    const untilMs = clock.monotonicMs() + Math.min(request['timeoutMs'] as number, RESENDING_MS_MAX)
+    const done: Answer[] = []
+    for (;;) {
+      const answers = await Promise.all(await this.#produce(request, call, parts))
+      const failed = new Set(answers.flatMap(({ items }) => items.filter(mustResend).map(({ key }) => key)))
+      if (failed.size === 0 || clock.monotonicMs() >= untilMs) return [...done, ...answers]
+      for (const one of answers) done.push({ ...one, items: one.items.filter((item) => !mustResend(item)) })
+      await sleep(clock, MOVING_PAUSE_MS, this.#session.signal)
+      const again = [...parts.values()].flat().filter(({ key }) => failed.has(key))
+      parts = await partsOf(again, call, self)
+    }
+  }
+
+  /** Resolves when the batches are on their way, in order. */
+  async #produce(request: Struct, call: Call, parts: Parts): Promise<Promise<Answer>[]> {
     const { failedBatches } = this.#session
     // A batch must not overtake one that is still on its way to the previous leader.
     for (const [node, items] of parts)
@@ -137,7 +170,7 @@ export class Relay {
       for (const { key } of items) this.#inFlight.set(key, sent)
       return answer
     }
-    const answers = [...parts].flatMap(([node, items]) => {
+    return [...parts].flatMap(([node, items]) => {
       if (node === undefined) return [Promise.resolve(refuse(items))]
       const byGap = Map.groupBy(
         items,
@@ -147,14 +180,6 @@ export class Relay {
         hasGap ? Promise.resolve(refuse(some)) : send(node, some),
       )
     })
-    const respond = (got: readonly Answer[]): Reply<ApiName> | undefined => {
-      if (request['acks'] !== 0) return responseOf(got, call)
-      const failed = got.flatMap(({ items }) => items).find(({ fields }) => fields['errorCode'] !== Code.NONE)
-      if (failed === undefined) return undefined
-      // A closed connection is the only way to tell such a producer.
-      throw new KafkaError(failed.fields['errorCode'] as Code, `A write to ${failed.key} has failed`)
-    }
-    return new Pipelined(Promise.all(answers).then(respond))
   }
 
   async #ask(request: Struct, call: Call, parts: Parts): Promise<Reply<ApiName>> {
@@ -197,7 +222,13 @@ export class Relay {
   }
 }
 
-/** Undefined for an unknown partition. Any node can answer with the right error for that. */
+/** Any node can answer with the right error for an unknown partition, so `self` gets those. */
+async function partsOf(items: readonly Item[], call: Call, self: number): Promise<Parts> {
+  const leaders = await call.mapAll(items, async (item) => (await leaderOf(item, call)) ?? self)
+  return Map.groupBy(items, (_, nth) => leaders[nth])
+}
+
+/** Undefined for an unknown partition. */
 async function leaderOf({ topic, index }: Item, { broker, scope }: Call): Promise<number | undefined> {
   const found = await broker.topics.findPromptly(scope, topic, index).catch(() => undefined)
   if (found?.partitions[index] === undefined) return undefined
@@ -229,6 +260,22 @@ function shareOf({ maxBytes }: Struct, { flow }: Session, leaders: number): numb
 
 function batchOf({ fields }: Item): Buffer {
   return (fields['records'] as Buffer | null | undefined) ?? Buffer.alloc(0)
+}
+
+function isIdempotent(item: Item): boolean {
+  const batch = batchOf(item)
+  return batch.length >= BATCH_HEADER_BYTES && headerOf(batch).producerId >= 0
+}
+
+function mustResend({ fields }: Item): boolean {
+  return RESENT.has(fields['errorCode'])
+}
+
+/** A closed connection is the only way to tell a producer without acks about a failure. */
+function requireStored(answers: readonly Answer[]): undefined {
+  const failed = answers.flatMap(({ items }) => items).find(({ fields }) => fields['errorCode'] !== Code.NONE)
+  if (failed !== undefined)
+    throw new KafkaError(failed.fields['errorCode'] as Code, `A write to ${failed.key} has failed`)
 }
 
 function hasMoved({ fields }: Item): boolean {
