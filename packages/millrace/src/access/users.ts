@@ -270,9 +270,9 @@ export function changedBetween(before: Users, after: Users): readonly string[] {
   const affected = new Set(entries)
   for (const subject of [...after.byName.keys()].filter(isSubject)) {
     const common = commonNameOf(subject) ?? ''
-    if (![before, after].some(({ byName }) => byName.get(common)?.password === NO_PASSWORD)) continue
+    const isCertified = [before, after].some(({ byName }) => byName.get(common)?.password === NO_PASSWORD)
     if (entries.has(common)) affected.add(subject)
-    if (entries.has(subject)) affected.add(common)
+    if (entries.has(subject) && isCertified) affected.add(common)
   }
   return Array.from(affected, (name) => (name.startsWith('@') ? OIDC_PREFIX : name))
 }

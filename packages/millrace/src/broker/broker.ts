@@ -164,6 +164,7 @@ export class Broker {
           host,
           time: store.time,
           era: parts.era,
+          format: store.format,
           timeoutMsMax: env.transactionMsMax,
           tasks,
           send,

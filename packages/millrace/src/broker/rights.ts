@@ -129,7 +129,9 @@ export class Rights {
   requesterOf(id: string, operation: IdOperation): Requester | undefined {
     const { identity } = this.#client.caller
     const access = identity?.accessToId?.(this.scope, id, operation)
-    return access === 'none' ? undefined : { account: accountOf(identity), hasAcl: access === 'acl' }
+    if (access === 'none') return undefined
+    const { subject, commonName } = identity ?? {}
+    return { account: accountOf(identity), subject, commonName, hasAcl: access === 'acl' }
   }
 
   requireOnId(id: string, operation: IdOperation): Requester {

@@ -12,6 +12,7 @@ import type { Tasks } from '../base/concurrency/tasks.ts'
 import type { Era } from '../protocol/era.ts'
 import { Code, KafkaError } from '../protocol/kafka/errors.ts'
 import type { OpenTransaction } from '../protocol/admin/resource-views.ts'
+import type { FormatGate } from '../protocol/store-format.ts'
 import type { StoreTime } from '../segment-store/store-time.ts'
 import type { Marker } from './partition/partition.ts'
 import type { Shard } from './shards.ts'
@@ -35,6 +36,10 @@ export interface ProducerId {
 /** Who calls. `account` is undefined without authentication. */
 export interface Requester {
   readonly account: string | undefined
+  /** See `Identity.subject`. */
+  readonly subject?: string | undefined
+  /** See `Identity.commonName`. */
+  readonly commonName?: string | undefined
   /** An ACL gives the account this id, even if another account has it. */
   readonly hasAcl?: boolean | undefined
   /** Whether a user no longer exists, so that their ids are free. */
@@ -52,6 +57,8 @@ export type Participant = { readonly topic: string; readonly partition: number }
 export interface TransactionRecord extends ProducerId {
   /** The user who last initialized the id. */
   readonly account: string | undefined
+  /** Of the certificate that last initialized the id. It keeps the id when it logs in as another user. Absent in format 9. */
+  readonly subject?: string | undefined
   /** Who began the current epoch. Other principals of the account need rights on the participants. */
   readonly principal?: string | undefined
   /** The participants of the last complete transaction that had any, one for each topic. */
@@ -78,6 +85,7 @@ export interface TransactionParts {
   readonly time: Pick<StoreTime, 'now' | 'ageOf'>
   /** See `SegmentStore.storedEra`. */
   readonly era: () => Era | undefined
+  readonly format: FormatGate
   readonly timeoutMsMax: number
   readonly tasks: Tasks
   /** Resolves when the participant has durably ended the transaction, or no longer exists. */
@@ -132,12 +140,13 @@ export class TransactionCoordinator {
     present: ProducerId,
     signal: AbortSignal,
   ): Promise<ProducerId> {
-    const { timeoutMsMax } = this.#parts
+    const { timeoutMsMax, format } = this.#parts
     if (timeoutMs <= 0 || timeoutMs > timeoutMsMax)
       throw new KafkaError(
         Code.INVALID_TRANSACTION_TIMEOUT,
         `A transaction's timeout is at most ${timeoutMsMax} ms`,
       )
+    const subject = format.allows('subjectUsers') ? name.subject : undefined
     return this.#change(name, signal, (record) => {
       if (record === undefined) {
         const empty = {
@@ -151,6 +160,7 @@ export class TransactionCoordinator {
           ...empty,
           ...newProducerId(this.#parts.host),
           account: name.account,
+          subject,
           principal: name.principal?.name,
           timeoutMs,
           atMs: this.#parts.time.now(),
@@ -165,7 +175,7 @@ export class TransactionCoordinator {
       return {
         ...next,
         timeoutMs,
-        account: name.account ?? record.account,
+        ...(name.account !== undefined && { account: name.account, subject }),
         principal: name.principal?.name,
         previous: isNew ? undefined : next.previous,
       }
@@ -416,10 +426,13 @@ function isSame(one: ProducerId, other: ProducerId | undefined): boolean {
   return one.producerId === other?.producerId && one.producerEpoch === other.producerEpoch
 }
 
-function isOwn(record: TransactionRecord, { account, principal, hasAcl, isRemoved }: Requester): boolean {
+function isOwn(record: TransactionRecord, requester: Requester): boolean {
+  const { account, subject, commonName, principal, hasAcl, isRemoved } = requester
+  if (subject !== undefined && subject === record.subject) return true
   const owner = record.account
-  if (owner !== undefined && account !== undefined && owner !== account && !hasAcl && !isRemoved?.(owner))
-    return false
+  // Without a stored subject, any certificate with that common name may have initialized the id.
+  const isOwner = owner === account || (record.subject === undefined && owner === commonName)
+  if (owner !== undefined && account !== undefined && !isOwner && !hasAcl && !isRemoved?.(owner)) return false
   // As in Kafka, the ACL is enough for the user. Their tokens may have fewer rights.
   if (hasAcl && principal?.name === account) return true
   if (principal === undefined || principal.name === record.principal) return true

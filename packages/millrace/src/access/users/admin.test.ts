@@ -71,7 +71,7 @@ test('user admin: a subject adds to the certificate user of its common name, who
     certificate: true,
     grants: ['shop/cards', 'shop'].map((resource) => ({ permission: 'read', resource })),
   })
-  deepEqual(await rightsOf(subject), ['app', undefined, 'update', 'read'])
+  deepEqual(await rightsOf(subject), [subject, undefined, 'update', 'read'])
   deepEqual(await rightsOf('CN=app,O=Other'), ['app', undefined, 'update', undefined])
   deepEqual(s.changed.splice(0), [subject, 'app'])
   await s.as('root', { kind: 'removeUser', name: 'app' })

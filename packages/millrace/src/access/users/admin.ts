@@ -218,10 +218,11 @@ function hasAdministrator(users: UsersView, caller: Identity): boolean {
     .map((user) => users.identityOf(user))
   const own = certified.find(({ name }) => name === caller.name && isSubject(name))
   // Otherwise the caller's subject is unknown, so any user with its common name may be the one that it logs in as next.
-  const possible = own === undefined ? certified.filter((one) => accountOf(one) === accountOf(caller)) : [own]
+  const common = caller.commonName ?? accountOf(caller)
+  const possible =
+    own === undefined ? certified.filter((one) => (one.commonName ?? one.name) === common) : [own]
   return (
-    possible.some(({ name }) => name === caller.name || name === caller.account) &&
-    possible.every(isAdministrator)
+    possible.some(({ name }) => name === caller.name || name === common) && possible.every(isAdministrator)
   )
 }
 

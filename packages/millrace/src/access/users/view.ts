@@ -61,12 +61,16 @@ export class UsersView implements Users {
   }
 
   /**
-   * The user of a subject also has the rights and the account of the certificate user with its common name. So the first ACL for
-   * `User:CN=app` takes nothing from a client that has logged in as `app`, and escapes none of its denials.
+   * The user of a subject also has the rights of the certificate user with its common name. So the first ACL for `User:CN=app` takes
+   * nothing from a client that has logged in as `app`, and escapes none of its denials. It has its own account, because the subjects
+   * with one common name may belong to different teams.
    */
   identityOf(user: User): Identity {
-    const common = user.password === NO_PASSWORD ? commonUserOf(this, user.name) : undefined
-    if (common === undefined) return identityOf(user)
+    const commonName = user.password === NO_PASSWORD ? commonNameOf(user.name) : undefined
+    if (commonName === undefined || isSubject(commonName)) return identityOf(user)
+    const common = this.byName.get(commonName)
+    if (common === undefined) return { ...identityOf(user), commonName }
+    if (common.password !== NO_PASSWORD) return identityOf(user)
     if (!this.#merged.has(user)) {
       const acls = [...(common.acls ?? []), ...(user.acls ?? [])]
       // A grant replaces a denial with the same pattern.
@@ -77,7 +81,7 @@ export class UsersView implements Users {
         user.access.filter((entry) => entry.permission === undefined || !isDenied(entry)),
       )
       const merged = identityOf({ ...user, access, acls })
-      this.#merged.set(user, { ...merged, account: common.name })
+      this.#merged.set(user, { ...merged, commonName })
     }
     return this.#merged.get(user)!
   }

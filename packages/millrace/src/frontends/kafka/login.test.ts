@@ -230,6 +230,16 @@ test('kafka login: a certificate identifies a user without a password, who can c
   await rejects(plain(await as('other'), 'shop:reports', 'any'), FAILED)
 })
 
+test('kafka login: the user of a subject chooses a scope by its common name, unless a password user has that', async (t) => {
+  const users = { ...USERS, app: `CN=app:$certificate:${SHOP}\n`, other: 'CN=alice:$certificate:\n' }
+  const { connect } = await serve(t, users, { ...serverCertificate(), clientCa: AUTHORITY.cert })
+  const as = (name: string): Promise<KafkaClient> =>
+    connect({ ...clientCertificate(name), ca: AUTHORITY.cert })
+  for (const name of ['shop:app', 'shop:CN=app']) await worksInShop(await plain(await as('app'), name, 'any'))
+  await worksInShop(await plain(await as('alice'), 'shop:alice'))
+  await rejects(plain(await as('alice'), 'shop:app', 'any'), FAILED)
+})
+
 test('kafka login: a connection takes the new rights of its user, and closes only when its login has ended', async (t) => {
   const { connect, setUsers } = await serve(t, USERS, { ...serverCertificate(), clientCa: AUTHORITY.cert })
   const as = (name = 'other'): Promise<KafkaClient> =>

@@ -21,7 +21,7 @@ export interface Claim {
 interface Context {
   readonly backend: Pick<Backend, 'host' | 'scramKeys'>
   /** The user whom the client's certificate has identified. */
-  readonly certified: Pick<Identity, 'name' | 'account'> | undefined
+  readonly certified: Pick<Identity, 'name' | 'commonName'> | undefined
 }
 
 export type Exchange = Generator<string, Claim, string>
@@ -40,8 +40,7 @@ function* plain({ certified }: Context): Exchange {
   const { scope, name } = userOf(user, authzid)
   if (digestOfToken(password) !== undefined || parseStreamToken(password) !== undefined)
     return { scope, authorization: `Bearer ${password}` }
-  // A client keeps its user name when its subject gets a user of its own. See `UsersView.identityOf`.
-  const isCertified = [certified?.name, certified?.account].includes(name)
+  const isCertified = [certified?.name, certified?.commonName].includes(name)
   return { scope, authorization: isCertified ? undefined : header('Basic', name, password) }
 }
 

@@ -26,6 +26,8 @@ export interface Identity {
   readonly current?: (() => Identity | undefined) | undefined
   /** Of the certificate by which the caller has logged in. The user of that subject may be added or removed later. */
   readonly subject?: string | undefined
+  /** Of a user that is named by a subject: its common name, unless that names a user who has no certificate. */
+  readonly commonName?: string | undefined
   /** What an OIDC provider has said about the caller, or about the issuer of a stream token. */
   readonly oidc?: Omit<OidcUser, 'untilMs'> | undefined
   /** Explains, for error messages, why the caller has few or no permissions. */
