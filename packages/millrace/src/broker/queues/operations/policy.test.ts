@@ -39,6 +39,32 @@ test('queue policy: a later stream gets a dead-letter stream only from a user wh
 const EVE = 'prn::/scope:default/reader-group:*,READ;prn::/scope:default/stream:eve,READ_UPDATE'
 const JOBS = 'prn::/scope:default/stream:jobs,READ'
 
+test('queue policy: a worker that adds a stream needs no right on the dead-letter stream that another user has set', async () => {
+  await simulate(1, async (world) => {
+    const worker = `prn::/scope:default/reader-group:*,READ;${JOBS}`
+    const secured = await securedServer(world, { admin: FULL, eve: EVE, worker })
+    const admin = secured.connect('admin')
+    const [jobs, letters] = [admin.stream('default/jobs'), admin.stream(deadLetter)]
+    for (const stream of [jobs, letters]) await stream.create({ metadata: true })
+    for (const queue of ['work', 'late'])
+      await secured.controllerFor('eve').putQueue({ ...NAME, queue, policy: { deadLetter } })
+    const own = secured.connect('worker').stream('default/jobs')
+    await rejects(own.queue('work').create(), { code: 'unauthorized', message: /"eve" has set that/ })
+    secured.grant('eve', JOBS)
+    const denied = { code: 'unauthorized', message: /default\/eve/ }
+    await rejects(own.queue('work').create(), denied)
+    secured.grant('eve', `${EVE};${JOBS}`)
+    await rejects(own.queue('work', { deadLetter }).create(), denied)
+    await jobs.write('job')
+    await (await own.queue('work').receive())[0]!.reject()
+    await world.sleep(60_000)
+    deepStrictEqual(await readAll(letters), ['job'])
+    await letters.delete()
+    await own.queue('late').create()
+    await secured.close()
+  })
+})
+
 for (const [change, before, after, cause] of [
   ['has lost read', `${EVE};${JOBS}`, EVE, /User "eve" has set that/],
   ['has lost write', `${EVE};${JOBS}`, JOBS, /User "eve" has set that/],

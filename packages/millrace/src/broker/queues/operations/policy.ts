@@ -81,7 +81,7 @@ export async function changeQueue(
   const approval = { deadLetter, streams: isAdded ? [...known, stream] : known, setBy }
   // A refused queue must not leave a dead-letter stream behind.
   await broker.env.topics('putQueue', { ...change, isDryRun: true })
-  await prepareDeadLetters(broker, client, change, approval)
+  await prepareDeadLetters(broker, client, change, { ...approval, isNamed })
   return put(approval)
 }
 
@@ -150,12 +150,15 @@ async function adopt({ backend, caller }: Client, { scope, stream }: Topic): Pro
   }
 }
 
-/** Checks the dead-letter stream and the caller's right to write to it, and creates it if it is missing. */
+/**
+ * Checks the dead-letter stream and the caller's right to write to it, and creates it if it is missing. A caller that only adds a
+ * stream to the queue needs no such right while the user who has set the dead-letter stream has it.
+ */
 async function prepareDeadLetters(
   broker: Broker,
   client: Client,
   change: QueueChange,
-  { deadLetter: name, streams: sources }: DeadLetterApproval,
+  { deadLetter: name, streams: sources, setBy, isNamed }: DeadLetterApproval & { readonly isNamed: boolean },
 ): Promise<void> {
   const { topics, deadLetters } = broker
   const refusal = (reason: string): string =>
@@ -170,13 +173,19 @@ async function prepareDeadLetters(
     )
     const writing = new Rights(topics, { ...client, scope }, 'putQueue', DEAD_LETTER_RIGHTS.write)
     const target = await deadLetters.find(name)
-    writing.requireOnStream(spelling, target && { stream, name: target.name })
+    const isApproved = !isNamed && deadLetters.mayCopy(setBy, [], target ?? { scope, stream, name: spelling })
+    if (!isApproved) writing.requireOnStream(spelling, target && { stream, name: target.name })
     const names = sources.map((source) => `${change.scope}/${source}`)
     for (const source of names)
       if ((await deadLetters.findStored(source)) === undefined)
         throw rejection('not-found', `There is no stream ${source}`)
     const reason = target && (await deadLetters.refusalOf(target, names))
     if (reason !== undefined) throw rejection('conflict', refusal(reason))
+    if (isApproved) {
+      // If the stream was deleted or has a limit, the queue keeps its failed jobs, and says why.
+      if (target?.forDeadLetters === 'limited') await adopt(client, target)
+      return
+    }
     if (target !== undefined) {
       const isTagged = target.forDeadLetters === 'tagged' || (await adopt(client, target))
       if (isTagged || target.forDeadLetters === undefined) return
