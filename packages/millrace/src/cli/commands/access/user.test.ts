@@ -61,6 +61,22 @@ test(
 )
 
 test(
+  'user: revoke and remove name the users through which a certificate keeps access',
+  inFolder(async (run) => {
+    for (const name of ['pay', 'CN=pay,O=Corp', 'CN=pay,O=A&B', 'CN=payroll']) {
+      await run(`user add ${name} --certificate`)
+      await run(`user grant ${name} read shop/orders`)
+    }
+    const remaining = async (command: string): Promise<string[]> =>
+      (await run(command)).stderr.match(/(?<=keeps access.*millrace user remove ).*/g) ?? []
+    deepEqual(await remaining('user revoke CN=pay,O=A&B shop/orders'), ['pay'])
+    for (const command of ['user revoke pay shop/orders', 'user remove pay'])
+      deepEqual(await remaining(command), ['CN=pay,O=Corp', "'CN=pay,O=A&B'"])
+    deepEqual(await remaining('user remove CN=pay,O=Corp'), [])
+  }),
+)
+
+test(
   'user: adds a user with a password from stdin, grants permissions, and removes the user',
   inFolder(async (run, file) => {
     match((await run('user list')).stderr, /users does not exist\. Pass the server's data directory/)

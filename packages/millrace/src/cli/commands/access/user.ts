@@ -4,6 +4,7 @@ import { grantOfEntry, showGrant } from '../../../access/grants.ts'
 import { parseUsers } from '../../../access/users.ts'
 import { checkUserName } from '../../../access/users/changes.ts'
 import { nodeRandom } from '../../../base/node/random.ts'
+import { commonNameOf } from '../../../base/parsing/subject.ts'
 import { parseAccessList } from '../../../protocol/access/access-list.ts'
 import type { Grant, Permissions, UserChange } from '../../../protocol/admin/users.ts'
 import { ControllerError } from '../../../protocol/controller/service.ts'
@@ -13,6 +14,7 @@ import { readSecret } from '../../secrets.ts'
 import { hasStore } from '../../session.ts'
 import { showCount, showTable } from '../../show.ts'
 import type { Terminal } from '../../terminal.ts'
+import { quoted } from '../recovery/storage.ts'
 import { credentialsFor, saveLogin } from './saved-logins.ts'
 import { readUsersFile } from './users-file.ts'
 import { addUsersVerb, type UsersOptions, type UsersTarget, withUsers } from './users-target.ts'
@@ -223,14 +225,38 @@ export function showPermissions({
   return [...grants.map(showGrant), ...acls].join(', ') || 'none'
 }
 
-async function remove({ terminal, options, target }: Run, name: string): Promise<void> {
-  const tokens = (await target.change({ kind: 'removeUser', name })).before!.tokens.length
+async function remove(run: Run, name: string): Promise<void> {
+  const { terminal, options, target } = run
+  const { before } = await target.change({ kind: 'removeUser', name })
+  const tokens = before!.tokens.length
   const withTokens = tokens === 0 ? '' : ` and ${showCount(tokens, 'token')}`
   await terminal.result(options, { user: name, removed: true, tokens }, `Removed ${name}${withTokens}`)
+  if (before!.login === 'certificate') await noteRemainingAccess(run, name)
   if (target.file !== undefined && (await target.list())?.length === 0)
     terminal.note(
       `No users are left, so the server refuses all clients. To turn authentication off, delete ${target.file} and restart it.`,
     )
+}
+
+/** A certificate has the rights of two users: that of its subject, and that of its common name. */
+async function noteRemainingAccess({ terminal, target }: Run, name: string): Promise<void> {
+  const users = await target.list().catch(() => {
+    // The caller may just have ended its own access.
+    terminal.note(
+      `The certificate of ${name} may keep access through another user. Check: millrace user list`,
+    )
+    return undefined
+  })
+  for (const other of users ?? []) {
+    const isRelated = commonNameOf(other.name) === name || commonNameOf(name) === other.name
+    if (other.login !== 'certificate' || !isRelated) continue
+    const remedy = other.static
+      ? 'remove it from the static users'
+      : `run: millrace user remove ${quoted(other.name)}`
+    terminal.note(
+      `Warning: a certificate of ${name} keeps access through the user ${other.name} (permissions: ${showPermissions(other)}). To end that, ${remedy}`,
+    )
+  }
 }
 
 async function grant(run: Run, name: string, right: string, resources: readonly string[]): Promise<void> {
@@ -246,9 +272,10 @@ function revoke(run: Run, name: string, resources: readonly string[]): Promise<v
 }
 
 async function changeGrants(
-  { terminal, options, target }: Run,
+  run: Run,
   change: Extract<UserChange, { kind: 'grant' | 'revoke' }>,
 ): Promise<void> {
+  const { terminal, options, target } = run
   const { name } = change
   const { after } = await target.change(change)
   const changed = after!.tokens.find((token) => token.name === name) ?? after!
@@ -257,6 +284,8 @@ async function changeGrants(
     { user: name, may: changed.grants.map(showGrant) },
     `Permissions of ${name}: ${showPermissions(changed)}`,
   )
+  if (change.kind === 'revoke' && changed === after && after.login === 'certificate')
+    await noteRemainingAccess(run, name)
 }
 
 async function importFile(
