@@ -86,7 +86,7 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   })
   const accept = (transport: FlowSocket): void => {
     if (http2 !== undefined && (transport.socket as TLSSocket).alpnProtocol === 'h2') {
-      const connection = new http2.Http2Connection(transport, start)
+      const connection = new http2.Http2Connection(transport, start, backend.admission.budget)
       multiplexed.add(connection)
       transport.once('close', () => multiplexed.delete(connection))
       if (isClosing) connection.close()

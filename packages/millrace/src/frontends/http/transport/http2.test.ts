@@ -177,6 +177,18 @@ test('http2: uploads wait while memory is full, and all are stored', async (t) =
   strictEqual(served.server.admission.stats().evictions, 0)
 })
 
+test('http2: the window of an upload follows --memory', async (t) => {
+  for (const [memoryBytes, windowBytes] of [
+    [16 * MIB, MIB / 4],
+    [256 * MIB, MIB / 2],
+  ] as const) {
+    const { client } = await serve(t, { memoryBytes })
+    await client.ask('/api/scopes')
+    await until(() => client.session.remoteSettings.maxConcurrentStreams === 256)
+    strictEqual(client.session.remoteSettings.initialWindowSize, windowBytes)
+  }
+})
+
 test('http2: an upload that is reset stores nothing, whatever the code', async (t) => {
   const served = await serve(t)
   const socket = rawClient(t, served)

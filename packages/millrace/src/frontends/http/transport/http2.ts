@@ -13,6 +13,7 @@ import {
   type ServerHttp2Stream,
 } from 'node:http2'
 import type { Socket } from 'node:net'
+import type { Budget } from '../../../admission/budget.ts'
 import type { FlowSocket } from '../../../admission/flow-socket.ts'
 import type { Flow } from '../../../admission/flow.ts'
 import { Fifo } from '../../../base/concurrency/queues.ts'
@@ -30,8 +31,9 @@ const SESSION_OPTIONS = {
   // In megabytes. Node's default would refuse requests while long responses are being sent.
   maxSessionMemory: 1000,
 }
-/** Browsers open at most 256 streams. At a round trip of 50 ms, the window lets each upload 5 MB/s. */
-const AUTHENTICATED_SETTINGS = { maxConcurrentStreams: 256, initialWindowSize: 256 * 1024 }
+/** Browsers open at most this many. */
+const STREAMS_MAX = 256
+const STREAM_WINDOW_BYTES_MIN = 256 * 1024
 /** It holds no memory: Node returns this window as soon as the bytes have reached their stream. */
 const CONNECTION_WINDOW_BYTES = 16 * 1024 * 1024
 /** The memory of a stream besides its request and response, and of one header or piece of a body besides its bytes. */
@@ -47,6 +49,7 @@ export class Http2Connection {
   readonly #transport: FlowSocket
   readonly #session: ServerHttp2Session
   readonly #serve: Serve
+  readonly #streamWindowBytes: number
   readonly #streams = new Set<ServerHttp2Stream>()
   #idleTimer: NodeJS.Timeout
   #stallTimer: NodeJS.Timeout | undefined
@@ -57,7 +60,8 @@ export class Http2Connection {
   #isAuthenticated = false
   #isClosing = false
 
-  constructor(transport: FlowSocket, serve: Serve) {
+  constructor(transport: FlowSocket, serve: Serve, budget: Budget) {
+    this.#streamWindowBytes = streamWindowOf(budget)
     this.#transport = transport
     this.#serve = serve
     this.#session = performServerHandshake(transport, SESSION_OPTIONS)
@@ -85,7 +89,7 @@ export class Http2Connection {
   onAuthenticated(): void {
     if (this.#isAuthenticated || this.#session.destroyed) return
     this.#isAuthenticated = true
-    this.#session.settings(AUTHENTICATED_SETTINGS)
+    this.#session.settings({ maxConcurrentStreams: STREAMS_MAX, initialWindowSize: this.#streamWindowBytes })
     this.#session.setLocalWindowSize(CONNECTION_WINDOW_BYTES)
   }
 
@@ -147,6 +151,15 @@ export class Http2Connection {
       String(sentHeaders?.['content-type']).startsWith('text/event-stream')
     if ([...this.#streams].some(follows)) this.#disconnect()
   }
+}
+
+/**
+ * A body that waits for memory fills its window, which is charged to `session`, and a full pool evicts it. So the windows of one
+ * connection take half of that pool. By default a window is 512 KiB, which lets each upload 10 MB/s at a round trip of 50 ms.
+ */
+function streamWindowOf({ session }: Budget): number {
+  const share = Math.floor(session / 2 / STREAMS_MAX)
+  return Math.min(Math.max(share, STREAM_WINDOW_BYTES_MIN), CONNECTION_WINDOW_BYTES)
 }
 
 /** What the parser of HTTP/1 would refuse. */
