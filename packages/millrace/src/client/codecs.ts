@@ -1,6 +1,6 @@
 /** The built-in codecs, for events that are not JSON. */
 import { utf8Of } from '../base/parsing/text.ts'
-import type { Codec } from './values.ts'
+import type { Codec } from './value-types.ts'
 
 const LONE_SURROGATE = /\p{Surrogate}/u
 

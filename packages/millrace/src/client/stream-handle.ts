@@ -796,7 +796,8 @@ export class StreamHandle<T> implements Stream<T> {
   /** A dedicated pool, so that bulk reads do not delay other calls. */
   #connections(meter?: Meter): ConnectionParts {
     const { host, locations, sharedReads } = this.#context
-    return { host, locations, pool: openPool(this.#context), meter, sharedReads: meter && sharedReads }
+    const sharing = meter && { sharedReads, sharesBytes: this.#form.values.sharesBytes }
+    return { host, locations, pool: openPool(this.#context), meter, ...sharing }
   }
 
   #seek(position: Position, options: SeekOptions): Promise<Cuts> {

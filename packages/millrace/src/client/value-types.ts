@@ -24,6 +24,11 @@ export interface Codec<T> {
   /** The bytes are never modified, so the value can keep a view of them. An exception becomes a `decode` error. */
   decode(bytes: Uint8Array): T
   /**
+   * Lets the readers at the tail of a stream share their bytes, instead of getting a copy each. Set it if neither the codec nor
+   * your application changes those bytes. Readers of JSON and `codecs.text` always share. Default: false.
+   */
+  readonly sharesBytes?: boolean | undefined
+  /**
    * A header in which other writers put the first bytes of the encoding, such as a schema's id. `decode` and
    * `prepareDecode` get its bytes followed by the value. Writes omit this header, because `encode` returns all bytes.
    * Tables and `millrace/web` do not support it.

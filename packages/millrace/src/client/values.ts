@@ -4,6 +4,7 @@ import { orAborted } from '../base/concurrency/waiting.ts'
 import { EventWalker, type StoredEvents } from './read/event-walker.ts'
 import type { KnownStore } from './wire/known-store.ts'
 import { isBytes } from './write/headers.ts'
+import { codecs } from './codecs.ts'
 import { encodeFailed, eventTooLarge, invalidArgument, isMillraceError, MillraceError } from './errors.ts'
 import { EVENT_BYTES_MAX } from '../protocol/limits.ts'
 import { withPrefix } from '../protocol/schema-ids.ts'
@@ -25,6 +26,8 @@ export interface ValueForm<T> {
   decode(data: Buffer, start: number, end: number): T
   /** See `Codec.prefixHeader`. The caller of `decode` applies it, as `decodeEvent` does. */
   readonly prefixHeader?: string | undefined
+  /** See `Codec.sharesBytes`. */
+  readonly sharesBytes?: boolean | undefined
   /** Must be done before the first `encode`. */
   readonly preparation?: Preparation | undefined
   /** Must resolve before an event of the batch is decoded. */
@@ -127,6 +130,8 @@ export function streamForm<T>(
   return {
     ...valueForm(stream, options),
     prefixHeader: codec?.prefixHeader,
+    // `codecs.text` lacks the field, because a codec that copies its fields may decode in another way.
+    sharesBytes: codec === undefined || (codec as unknown) === codecs.text || codec.sharesBytes,
     preparation: preparesWrites ? new Preparation(prepareWrites, known) : undefined,
     prepareBatch: codec?.prepareDecode === undefined ? undefined : prepareBatch,
   }

@@ -34,7 +34,7 @@ export interface Event<T> {
   readonly time: Date | undefined
   /** Whether the event is a tombstone. Only readers with `tombstones: true` get those. */
   readonly deleted: boolean
-  /** The stored key and headers without loss. A write accepts them as its options. The bytes are views of the event's batch. */
+  /** The stored key and headers without loss. A write accepts them as its options. The bytes are read-only views of the event's batch. */
   readonly raw: {
     /** Null if no key is stored. */
     readonly key: Uint8Array | null

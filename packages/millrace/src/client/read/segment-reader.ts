@@ -150,7 +150,7 @@ export class SegmentReader {
     this.segment = options.segment
     this.#parts = parts
     this.#options = options
-    this.#slot = new ReadSlot(this.#listener, parts.sharedReads)
+    this.#slot = new ReadSlot(this.#listener, parts)
     this.#credit = new Credit(options.budget)
     this.#offset = options.offset
     this.#eventOffset = options.offset

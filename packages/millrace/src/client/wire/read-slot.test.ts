@@ -2,6 +2,9 @@ import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { type ClientHarness, playClient, withClient } from '../../test-support/harness/client.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
+import { codecs } from '../codecs.ts'
+import type { Event } from '../read/events.ts'
+import { type Codec, streamForm } from '../values.ts'
 import { sized } from '../../test-support/size.ts'
 
 const SEGMENT = 'shop/numbers/0.#epoch.0'
@@ -52,6 +55,36 @@ test(
     await Promise.all(readers.map(({ close }) => close()))
   }),
 )
+
+test(
+  'shared reads: only readers whose codec allows it get the same bytes',
+  withClient(async ({ store, world }) => {
+    const sharing = { ...codecs.bytes, sharesBytes: true }
+    const streams = [codecs.bytes, sharing, codecs.bytes, sharing].map((one) =>
+      store.stream('shop/numbers', { key: null, codec: one, create: { scaling: { segments: 1 } } }),
+    )
+    await streams[0]!.write(Uint8Array.of(1))
+    const readers = streams.map((stream) => stream.read())
+    const iterators = readers.map((reader) => reader[Symbol.asyncIterator]())
+    const next = () =>
+      Promise.all(iterators.map(async (one) => ((await one.next()).value as Event<Uint8Array>).value))
+    await next()
+    const reading = next()
+    await world.sleep(1000)
+    await streams[0]!.write(Uint8Array.of(2))
+    const values = await reading
+    values[1]![0] = 3
+    deepStrictEqual(values.map(String), ['\x02', '\x03', '\x02', '\x03'])
+    await Promise.all(readers.map((reader) => reader.close()))
+  }),
+)
+
+test('shared reads: JSON and text share bytes, but a codec that is derived from text does not', () => {
+  const context = { closing: new AbortController().signal, known: { era: new AbortController().signal } }
+  const shares = (one?: Codec<string>) =>
+    streamForm('s', { codec: one, register: undefined }, context).sharesBytes
+  deepStrictEqual([shares(), shares(codecs.text), shares({ ...codecs.text })], [true, true, undefined])
+})
 
 test(
   'shared reads: a slow reader delays no other, and joins them again',

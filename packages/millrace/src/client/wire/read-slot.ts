@@ -12,6 +12,13 @@ import type { Listener, Reply, Request, StoreConnection } from './store-connecti
 /** The reads of one client that are in flight and can be joined, each with the slots that have joined it. */
 export type SharedReads = Map<string, Set<ReadSlot>>
 
+export interface Sharing {
+  /** Only for the application's readers. A front end's reads count towards quotas for each of its clients. */
+  readonly sharedReads?: SharedReads | undefined
+  /** See `Codec.sharesBytes`. */
+  readonly sharesBytes?: boolean | undefined
+}
+
 type ReadRequest = Extract<Request, { kind: 'read-segment' | 'read-records' }>
 
 interface Read {
@@ -25,15 +32,19 @@ interface Read {
   leave: (() => void) | undefined
 }
 
+const NO_SLOTS: ReadonlySet<ReadSlot> = new Set()
+
 export class ReadSlot implements Listener {
   readonly #listener: Listener
   readonly #shared: SharedReads | undefined
+  readonly #sharesBytes: boolean
   #read: Read | undefined
 
   /** The listener is called once for each read that is not cancelled. The slot is free again by then. */
-  constructor(listener: Listener, shared: SharedReads | undefined) {
+  constructor(listener: Listener, { sharedReads, sharesBytes }: Sharing) {
     this.#listener = listener
-    this.#shared = shared
+    this.#shared = sharedReads
+    this.#sharesBytes = sharesBytes === true
   }
 
   get isBusy(): boolean {
@@ -73,9 +84,12 @@ export class ReadSlot implements Listener {
       return this.#listener.reply(reply)
     }
     const joined = this.#end()
-    this.#listener.reply(reply)
-    // Each reader gets a copy, because a codec may decode in place.
-    for (const other of joined) other.reply({ ...reply, data: Buffer.from(reply.data) })
+    if (joined.size === 0) return this.#listener.reply(reply)
+    // A codec may decode in place, unless it says that it shares bytes.
+    const replyTo = (slot: ReadSlot): Reply =>
+      slot.#sharesBytes ? reply : { ...reply, data: Buffer.from(reply.data) }
+    this.#listener.reply(replyTo(this))
+    for (const other of joined) other.reply(replyTo(other))
   }
 
   closed(error: NetworkError): void {
@@ -89,14 +103,14 @@ export class ReadSlot implements Listener {
   }
 
   /** Frees the slot. Returns the slots that still wait for its read. */
-  #end(): Iterable<ReadSlot> {
-    if (this.#read === undefined) return []
+  #end(): ReadonlySet<ReadSlot> {
+    if (this.#read === undefined) return NO_SLOTS
     const { connection, id, key, leave } = this.#read
     this.#read = undefined
     leave?.()
     if (id !== undefined) connection.unlisten(id)
     connection.unref()
-    if (key === undefined) return []
+    if (key === undefined) return NO_SLOTS
     const joined = this.#shared!.get(key)!
     this.#shared!.delete(key)
     return joined

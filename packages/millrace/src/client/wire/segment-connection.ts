@@ -4,11 +4,11 @@ import { orAborted } from '../../base/concurrency/waiting.ts'
 import type { Meter } from '../stats.ts'
 import type { Location, Locations } from './locations.ts'
 import { ADVERTISE_ADVICE } from './reachability.ts'
-import type { SharedReads } from './read-slot.ts'
+import type { Sharing } from './read-slot.ts'
 import { type StoreConnection, type WhenMoved, WrongStoreError } from './store-connection.ts'
 import type { StorePool } from './store-pool.ts'
 
-export interface ConnectionParts {
+export interface ConnectionParts extends Sharing {
   readonly host: Host
   readonly locations: Locations
   readonly pool: StorePool
@@ -16,8 +16,6 @@ export interface ConnectionParts {
   readonly era?: AbortSignal | undefined
   /** Only for the application's readers. */
   readonly meter?: Meter | undefined
-  /** Only for the application's readers. A front end's reads count towards quotas for each of its clients. */
-  readonly sharedReads?: SharedReads | undefined
   readonly onHeld?: OnHeld | undefined
 }
 
