@@ -9,6 +9,9 @@ import { runInNewContext } from 'node:vm'
  * or 4 collections in the same time.
  */
 export function tuneCollector(): void {
+  // V8 marks the whole heap when buffers have grown by 64 MB, dead ones included. It frees young buffers when they reach a multiple
+  // of this size, which by default is too late for that.
+  setFlagsFromString('--scavenger-max-new-space-capacity-mb=8')
   setFlagsFromString('--heap-growing-percent=300')
   setFlagsFromString('--incremental-marking-soft-trigger=50')
   setFlagsFromString('--incremental-marking-hard-trigger=90')
