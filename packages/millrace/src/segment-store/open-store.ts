@@ -134,9 +134,7 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
         options.onFailure?.(error)
       },
       onDiskSpace: () => store?.diskSpaceChanged(),
-      ...(opened === undefined || localBytesMax === undefined
-        ? {}
-        : { fileBytesMax: fileBytesFor(localBytesMax) }),
+      ...(opened === undefined || localBytesMax === undefined ? {} : fileSizesFor(localBytesMax)),
       ...options.log,
     })
     for (const container of containers) container.open(log)
@@ -244,10 +242,11 @@ function hasChunks({ segments }: Container): boolean {
   return false
 }
 
-/** The log frees only whole files, so they must be much smaller than its limit. */
-function fileBytesFor(localBytesMax: number): number {
+/** The log frees only whole files, so they must be much smaller than its limit. A round of checkpoints waits for a quarter of it at most. */
+function fileSizesFor(localBytesMax: number): { fileBytesMax: number; largeFileBytes: number } {
   const mib = 1024 * 1024
-  return Math.min(Math.max(Math.floor(localBytesMax / 32 / mib), 4), 64) * mib
+  const mibs = Math.max(Math.floor(localBytesMax / 32 / mib), 1)
+  return { fileBytesMax: Math.min(Math.max(mibs, 4), 64) * mib, largeFileBytes: Math.min(mibs, 16) * mib }
 }
 
 function containerAt(containers: readonly Container[], id: number, directory: string): Container {

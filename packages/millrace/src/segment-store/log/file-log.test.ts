@@ -375,6 +375,8 @@ slowTest('log: with large files and ample space, checkpoints wait for 128 MiB or
       strictEqual(asked, 1)
       await container.checkpoint()
       await fillFile()
+      // The store calls this after each checkpoint and each eviction.
+      if (hasSpace) store.log.requestCheckpoints()
       strictEqual(asked, hasSpace ? 1 : 2)
       await world.sleep(3000)
       strictEqual(asked, 2)

@@ -300,7 +300,9 @@ class FileLog implements DurableLog {
     const { oldestNeeded } = this.#checkpoints
     // Containers are also due after recovery has rewritten their frames, but those checkpoints would free nothing.
     const isRead = (file: LogFile): boolean => file.sealed && !file.isEmpty && file.fileNumber >= oldestNeeded
-    const freesFiles = this.#files.all.some(isRead)
+    // Each checkpoint and each eviction leads here, and must not begin a round that `ROUND` has postponed.
+    const isPostponed = this.#roundTimer !== undefined && this.#checkpoints.hasAmpleSpace && !this.isDiskFull
+    const freesFiles = !isPostponed && this.#files.all.some(isRead)
     for (const [id, { source }] of this.#containers)
       if (this.#checkpoints.isOutdated(id) || (freesFiles && this.#checkpoints.isDue(id)))
         source.checkpointDue()
