@@ -1,5 +1,5 @@
 import type { ObjectStores } from './object-store.ts'
-import type { Zstd } from './zstd.ts'
+import type { Offload } from './offload.ts'
 
 /**
  * All access to clock, disk, network, random numbers and processes, so that a simulation can replace it. `node/host.ts` provides the real
@@ -13,8 +13,7 @@ export interface Host {
   readonly random: Random
   readonly processes: Processes
   readonly objectStores: ObjectStores
-  /** Runs off the event loop. */
-  readonly zstd: Zstd
+  readonly offload: Offload
   /** Only the simulator has it: its time stands still while a module is loaded, which takes real time. */
   readonly whileLoading?: <T>(loading: Promise<T>) => Promise<T>
 }

@@ -2,6 +2,8 @@
 
 interface Wait {
   readonly signal?: AbortSignal | undefined
+  /** The call is for a chunk. A store whose client is costly may make it in another thread. */
+  readonly isBulk?: boolean | undefined
 }
 
 /** Settings for buckets in S3. An absent one comes from its environment variable. */
@@ -51,7 +53,7 @@ export interface ObjectStore {
   readonly bucket?: ObjectStore | undefined
   /** Atomic, and durable when it resolves. Of concurrent calls for one name, at most one gets `created`. */
   create(name: string, pieces: readonly Buffer[], wait?: Wait): Promise<'created' | 'exists'>
-  /** Undefined if there is no such object. The result is shorter than the range only at the end of the object. */
+  /** Undefined if there is no such object. The caller owns the result, which is shorter than the range only at the end of the object. */
   read(name: string, range?: ByteRange, wait?: Wait): Promise<Buffer | undefined>
   /**
    * Objects at any depth below `prefix`, which is empty or ends with `/`, in ascending order of their bytes. SeaweedFS sorts

@@ -14,7 +14,7 @@ export function nodeHost({ s3 }: { readonly s3?: S3Settings | undefined } = {}):
     network: nodeNetwork,
     random: nodeRandom,
     processes: nodeProcesses,
-    zstd: async (batch) => (await import('./zstd.ts')).nodeZstd(batch),
+    offload: async (...job) => (await import('./offload.ts')).nodeOffload(...job),
     objectStores: {
       open: async (url, remembered, options) =>
         (await import('./objects/open.ts')).openObjectStore(url, s3, remembered, options),

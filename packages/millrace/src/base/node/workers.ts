@@ -8,6 +8,7 @@ import type { WorkerProgram } from '../host.ts'
 export const WORKER_ENTRIES = {
   schemas: 'schemas/node-worker',
   renewals: 'client/queue/node-renewal-thread',
+  chunks: 'segment-store/node-chunk-thread',
 } as const
 
 /** False only in a bundle of a checkout's sources, which has neither the files nor the strings. */

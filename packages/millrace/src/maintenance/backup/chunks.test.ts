@@ -1,6 +1,5 @@
 import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { blockingZstd } from '../../base/zstd.ts'
 import { play } from '../../test-support/stores/archived-store.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { ChunkFormat } from '../../segment-store/archive/chunk-format.ts'
@@ -12,14 +11,14 @@ const STORE = '0123456789abcdef'
 const prefix = 'streams/shop/orders/0000000000-0000000000-0000000000004097/'
 const FORMAT = new ChunkFormat(STORE, 1, { id: 1, prefix, hasEnvelopes: true })
 
-async function chunkOf(from: number, to: number): Promise<{ name: string; bytes: number; object: Buffer }> {
+function chunkOf(from: number, to: number): { name: string; bytes: number; object: Buffer } {
   const chunk = { from, to, term: 1, continues: false }
   const about = { eventsBefore: 1, firstMs: 2, lastMs: 3 }
-  const object = await FORMAT.encode(blockingZstd, chunk, about, (content) => content.fill(`${from}`))
+  const object = FORMAT.encode(chunk, about, Buffer.alloc(to - from, `${from}`))
   return { name: FORMAT.nameOf(chunk), bytes: object.length, object }
 }
 
-const [FIRST, SECOND] = [await chunkOf(0, 100_000), await chunkOf(100_000, 170_000)]
+const [FIRST, SECOND] = [chunkOf(0, 100_000), chunkOf(100_000, 170_000)]
 
 async function setUp(world: World) {
   const { host } = world.node('tool')
@@ -76,7 +75,7 @@ test('backup: an accepted loss is copied, until the chunk is put back', () =>
 test('backup: a chunk that was written again with later bytes is copied without them', () =>
   play(async (world) => {
     const { from, to, copy } = await setUp(world)
-    const longer = await chunkOf(100_000, 300_000)
+    const longer = chunkOf(100_000, 300_000)
     from.delete(SECOND.name)
     from.set(longer.name, longer.object)
     await copy()

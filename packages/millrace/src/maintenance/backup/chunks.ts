@@ -3,7 +3,6 @@ import { ByteBudget } from '../../base/concurrency/byte-budget.ts'
 import { inParallel } from '../../base/concurrency/queues.ts'
 import type { Host } from '../../base/host.ts'
 import type { OnProgress } from '../../base/progress.ts'
-import { blockingZstd } from '../../base/zstd.ts'
 import { CHUNK_BLOCK_BYTES, entriesOf, objectBytesMaxOf } from '../../segment-store/archive/chunk-blocks.ts'
 import {
   foldCase,
@@ -173,7 +172,7 @@ async function readSubstitute(from: Objects, store: string, name: string): Promi
   if (longer === undefined) return undefined
   const object = await from.read(format.nameOf(longer))
   if (faultOfChunk(store, format.nameOf(longer), object) !== undefined) return undefined
-  return ChunkFormat.ofObject(store, name, object).shorten(blockingZstd, object!, longer, named)
+  return ChunkFormat.ofObject(store, name, object).shorten(object!, longer, named)
 }
 
 function bytesOf(chunks: readonly NamedChunk[]): number {

@@ -1,8 +1,8 @@
 /** Tells what damaged chunks cost, and rebuilds them or accepts their loss. Servers notice it at their next failed read. */
 import type { Host } from '../../base/host.ts'
 import type { ByteRange } from '../../base/object-store.ts'
+import { inThisThread } from '../../base/offload.ts'
 import type { OnProgress } from '../../base/progress.ts'
-import { blockingZstd } from '../../base/zstd.ts'
 import { CutView } from '../verify/cluster/view.ts'
 import { type HeldCut, takeCut } from '../cluster/cut.ts'
 import { requireOriginal } from '../cluster/peers.ts'
@@ -52,7 +52,7 @@ export interface ChunkCost {
 
 /** A single server's store or a cluster's, at one instant. */
 export interface ChunkOwner {
-  readonly host: Pick<Host, 'clock'>
+  readonly host: Pick<Host, 'clock' | 'disk'>
   readonly objects: Objects
   /** The id in the archive's object `store`. */
   readonly store: string
@@ -194,7 +194,7 @@ export async function rebuildChunks(
       // Only a running container can convert its times, so these bounds are wide.
       const times = { firstMs: 0, lastMs: host.clock.now() }
       const about = { ...times, eventsBefore: eventsBefore(segment, chunk.from) }
-      const object = await format.encode(blockingZstd, chunk, about, (content) => content.set(bytes))
+      const object = format.encode(chunk, about, bytes)
       await objects.remove(name)
       await objects.create(name, [object])
       await objects.remove(lostName(name))
@@ -242,7 +242,7 @@ function readerOf(owner: ChunkOwner, stored: StoredSegment, format: ChunkFormat)
   const { segment } = stored
   const pieces = new Pieces({
     clock: host.clock,
-    zstd: blockingZstd,
+    offload: inThisThread(host.disk),
     objects,
     closing: objects.wait.signal,
     bytesMax: CACHE_BYTES,

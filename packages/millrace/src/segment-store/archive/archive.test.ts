@@ -3,6 +3,9 @@ import { test } from 'node:test'
 import { sleep } from '../../base/concurrency/waiting.ts'
 import type { Host } from '../../base/host.ts'
 import { ObjectStoreError } from '../../base/object-store.ts'
+import { MemoryLostError } from '../../base/offload.ts'
+import { createStore } from '../../client/store.ts'
+import { startServer } from '../../server/server.ts'
 import { onObjects } from '../../test-support/archive/archive-checks.ts'
 import { positionOfBlock } from '../../test-support/archive/direct-reader.ts'
 import { failsWith } from '../../test-support/harness/client.ts'
@@ -17,8 +20,10 @@ import {
   play,
   reasonOf,
   start,
+  URL,
 } from '../../test-support/stores/archived-store.ts'
 import type { ArchiveParts } from './archive.ts'
+import { waitingBytes } from './tails.ts'
 
 test('archive: serves more history than the log holds, also after a power cut and without the option', () =>
   play(async (world) => {
@@ -253,4 +258,51 @@ test('archive: a stream whose objects are denied holds up neither uploads nor re
     await world.sleep(HOUR + 60_000)
     deepStrictEqual(chunksIn(bucket), [])
     await running.close()
+  }))
+
+test('archive: jobs whose thread dies lose nothing, and fail no upload and no read', () =>
+  play(async (world) => {
+    const counts = new Map<string, number>()
+    const dying = (host: Host): Host => ({
+      ...host,
+      async offload(job, input, memories) {
+        counts.set(job.name, (counts.get(job.name) ?? 0) + 1)
+        if (counts.get(job.name)! % 7 !== 2) return host.offload(job, input, memories)
+        for (const memory of memories) memory.take()
+        throw new MemoryLostError('planted')
+      },
+    })
+    const running = await start(world, {}, { host: dying })
+    await running.write(0, 300)
+    ok(waitingBytes(running.segment()) < 256 * KIB)
+    deepStrictEqual(await running.read(), range(0, 300))
+    for (const name of ['read-blocks', 'compress', 'decode']) ok(counts.get(name)! > 2, name)
+    await running.close()
+  }))
+
+test('archive: a log that takes only three seconds of events from many segments keeps its size', () =>
+  play(async (world) => {
+    const localBytesMax = 8192 * KIB
+    const server = await startServer({
+      host: world.node('a').host,
+      data: 'data',
+      containers: 2,
+      log: { fileBytesFirst: 256 * KIB, fileBytesMax: 256 * KIB },
+      archive: { url: URL, chunkBytes: 1024 * KIB, localBytesMax },
+    })
+    const store = createStore({ host: server.host, controller: server.connectController() })
+    let [written, peakBytes] = [0, 0]
+    const key = (): string => String(written++)
+    const orders = store.stream<string>('shop/orders', { key, create: { scaling: { segments: 64 } } })
+    const writes = [orders.writeAll([eventOf(0)])]
+    await writes[0]
+    for (let step = 0; step < 350; step++) {
+      writes.push(orders.writeAll(range(0, 10).map(() => eventOf(step).slice(0, 5000))))
+      await world.sleep(20)
+      peakBytes = Math.max(peakBytes, server.store.stats().log.fileBytes)
+    }
+    await Promise.all(writes)
+    ok(peakBytes <= localBytesMax, `${peakBytes / localBytesMax} times the limit`)
+    await store.close()
+    await server.close()
   }))

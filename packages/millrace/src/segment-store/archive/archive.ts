@@ -157,7 +157,7 @@ export class Archive implements ContainerArchive {
 
   constructor(parts: ArchiveParts) {
     const { host, directory, store, containers, onEvent } = parts
-    const { clock, zstd } = host
+    const { clock, offload } = host
     const tasks = (this.#tasks = parts.tasks?.child() ?? new Tasks(clock))
     const closing = tasks.signal
     const objects = new Objects({ host, store, closing, onEvent })
@@ -167,7 +167,7 @@ export class Archive implements ContainerArchive {
     const { file } = parts
     const ownership =
       typeof file === 'function' ? file(objects) : new Ownership({ host, directory, objects }, file, onLost)
-    const shared = { clock, zstd, objects, ownership, closing, tasks }
+    const shared = { clock, offload, objects, ownership, closing, tasks }
     this.#parts = parts
     this.#mayTakeOver = parts.takeOver === true
     this.objects = objects
@@ -439,7 +439,7 @@ export class Archive implements ContainerArchive {
     const continues = named.continues && from === named.from && from > startOffset
     const chunk = { ...named, from, continues, term: this.#ownership.file.term }
     try {
-      const object = await fillChunk(this.#parts.host.zstd, container, segment, chunk, format)
+      const object = await fillChunk(this.#parts.host.offload, container, segment, chunk, format)
       const isSameName = format.nameOf(chunk) === format.nameOf(named)
       if (isSameName) await this.objects.remove(format.nameOf(chunk))
       await this.objects.create(format.nameOf(chunk), [object])

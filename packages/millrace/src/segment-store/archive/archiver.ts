@@ -7,7 +7,7 @@ import type { ByteRange } from '../../base/object-store.ts'
 import { visitInSlices } from '../../base/concurrency/slices.ts'
 import { nextLoopIteration, pause, sleep } from '../../base/concurrency/waiting.ts'
 import type { Tasks } from '../../base/concurrency/tasks.ts'
-import type { Zstd } from '../../base/zstd.ts'
+import type { Offload } from '../../base/offload.ts'
 import { owningStreamOf } from '../../protocol/kafka/topics.ts'
 import { KEEP_LOCAL } from '../../protocol/segment/segment-attributes.ts'
 import type { Container } from '../container/container.ts'
@@ -37,6 +37,8 @@ const MEMORY = { max: 4, toStart: 2, perUploadMin: 1 / 64 }
 /** Segments are visited this often, and less often if there are very many, unless the log needs space. */
 const VISIT_MS = 1000
 const VISITS_PER_MS = 10
+/** While events arrive, the size of the log is checked this often. A small log can fill up between two visits. */
+const CHECK_MS = 100
 /** A segment whose bytes could not be read, or whose chunk was refused, is tried again after this long. */
 const RETRY_MS = 60_000
 
@@ -57,13 +59,15 @@ const OVERHEAD = { max: 4, growth: 1.05 }
 const SMALL_TAILS = { chunks: 1 / 16, share: 1 / 16 }
 /** Above this fraction of the local size, uploads run at full speed, because a full log would refuse all writes. */
 const PACED_SHARE_MAX = 0.8
+/** A range of the sparse index is evicted only when all of it is before the cutoff. That can be a third of a small log. */
+const RANGE_MS = 1000
 const FLUSH_MS = Number.MAX_SAFE_INTEGER
 /** The log can overshoot its limit for a few seconds, and the volume must have space for that. */
 const AVAILABLE_SHARE_MAX = 0.75
 
 export interface ArchiverParts {
   readonly clock: Clock
-  readonly zstd: Zstd
+  readonly offload: Offload
   readonly time: StoreTime
   readonly log: Pick<DurableLog, 'stats' | 'freeBytes'>
   readonly objects: Objects
@@ -112,11 +116,14 @@ export class Archiver {
   #isShortOfSpace = false
   #isStarted = false
   #isVisiting = false
+  /** Between two visits: the size of the log at which the next one begins early. */
+  #pause: { readonly urgentBytes: number; readonly ended: AbortController; checkedMs: number } | undefined
 
   constructor(parts: ArchiverParts) {
     this.#parts = parts
     this.#buffers = new ChunkBuffers(parts)
     this.#slots = new UploadSlots(parts)
+    parts.closing.addEventListener('abort', () => this.#pause?.ended.abort(), { once: true })
   }
 
   /** The bytes that are not archived yet, and the longest `waitedMs`. Streams that are never archived do not count. */
@@ -143,6 +150,10 @@ export class Archiver {
       this.#resume()
     }
     this.#enqueueIfComplete(segment)
+    const nowMs = this.#parts.clock.monotonicMs()
+    if (this.#pause === undefined || nowMs - this.#pause.checkedMs < CHECK_MS) return
+    this.#pause.checkedMs = nowMs
+    if (this.#parts.log.stats.fileBytes > this.#pause.urgentBytes) this.#pause.ended.abort()
   }
 
   /** Call when the directory is the owner, and the archive has the chunks whose bytes are still in the log. */
@@ -203,10 +214,18 @@ export class Archiver {
       // Segments may have become due before this directory was the owner.
       this.#startUploads()
       await this.#evict(toEvict)
-      for (let left = pauses; left > 0 && !closing.aborted; left--) {
-        await pause(clock, VISIT_MS, closing, { weak: true })
-        if (log.stats.fileBytes > urgentBytes) break
+      const ended = new AbortController()
+      // A visit of very many segments is not repeated more often than once a second.
+      this.#pause = {
+        urgentBytes: pauses > 1 ? Infinity : urgentBytes,
+        ended,
+        checkedMs: clock.monotonicMs(),
       }
+      for (let left = pauses; left > 0 && !closing.aborted; left--) {
+        await pause(clock, VISIT_MS, ended.signal, { weak: true })
+        if (ended.signal.aborted || log.stats.fileBytes > urgentBytes) break
+      }
+      this.#pause = undefined
     }
   }
 
@@ -273,18 +292,18 @@ export class Archiver {
   }
 
   async #upload(container: Container, segment: Segment): Promise<void> {
-    const { objects, ownership, chunkBytes, zstd } = this.#parts
+    const { objects, ownership, chunkBytes, offload } = this.#parts
     // Direct readers would mix the chunks of a fenced copy with those of the owner.
     if (!(await ownership.confirm()) || waitingBytes(segment) === 0) return
     const format = this.#parts.formatOf(container, segment)
-    // The last failure may have been in the chunk that would be written again.
-    const mayRewrite = !this.#failedAtMs.delete(segment)
+    // The last failure may have been in the chunk that would be written again. A full log cannot wait for its download.
+    const mayRewrite = !this.#failedAtMs.delete(segment) && !this.#isShortOfSpace
     const refused = this.#refused.get(segment)
     this.#refused.delete(segment)
     const chunk = refused ?? nextChunk(segment, { term: ownership.file.term, chunkBytes, mayRewrite })
     const isTruncated = (): boolean => segment.deleted || segment.startOffset > chunk.from
-    const [memory, errorsBefore] = [this.#buffers.take(chunk), objects.errors]
-    const object = await fillChunk(zstd, container, segment, chunk, format, memory).catch(
+    const errorsBefore = objects.errors
+    const object = await fillChunk(offload, container, segment, chunk, format, this.#buffers).catch(
       (error: unknown) => {
         // The small chunk that it would replace is lost. The next attempt leaves that alone, and need not wait.
         if (error instanceof LogError && error.lost !== undefined) this.#failedAtMs.set(segment, -Infinity)
@@ -297,8 +316,6 @@ export class Archiver {
     const rate = this.#isShortOfSpace ? undefined : this.#parts.writeLimit?.()
     // Only this process uses this term for the segment, so an object that exists is from an attempt whose answer was lost.
     if (await this.#slots.run(object.length, rate, () => objects.tryCreate(name, object))) {
-      // An attempt that has timed out may still be reading the memory.
-      if (memory !== undefined && objects.errors === errorsBefore) this.#buffers.release(memory)
       const outcome = container.submit({
         kind: 'archived',
         segment,
@@ -306,6 +323,8 @@ export class Archiver {
       })
       this.uploaded.contentBytes += chunk.to - chunk.from
       this.uploaded.objectBytes += object.length
+      // An attempt that has timed out, or that has found the object, may still be reading the memory.
+      if (objects.errors === errorsBefore && refused === undefined) this.#buffers.release(object)
       this.uploading.delete(name)
       this.#parts.onUploaded(name, 'operation' in outcome)
     } else {
@@ -318,7 +337,7 @@ export class Archiver {
   #evictableTo(segment: Segment): number {
     const keepMs = segment.attributes.get(KEEP_LOCAL)
     const beforeMs = Math.max(
-      this.#cutoffMs,
+      this.#cutoffMs + (this.#isShortOfSpace ? RANGE_MS : 0),
       keepMs === undefined ? 0 : this.#parts.time.before(Number(keepMs)),
     )
     return Math.min(offsetAt(segment, beforeMs), archivedTo(segment))

@@ -1,7 +1,7 @@
 /** The index and the blocks of a chunk, which follow its header. See docs/formats/chunks.md. */
-import { crc32 } from 'node:zlib'
+import { constants, crc32, zstdCompressSync, zstdDecompressSync } from 'node:zlib'
 import type { ByteRange } from '../../base/object-store.ts'
-import type { Zstd } from '../../base/zstd.ts'
+import { free, type Job } from '../../base/offload.ts'
 
 export const HEADER_BYTES = 64
 export const CHUNK_BLOCK_BYTES: number = 64 * 1024
@@ -9,8 +9,11 @@ export const CHUNK_BLOCK_BYTES: number = 64 * 1024
 const ENTRY_BYTES = 16
 /** A smaller saving is not worth a decompression at every read. */
 const SAVING_MIN = 1 / 16
-/** Copying and checksumming this many blocks takes the event loop less than a millisecond. */
-const BATCH_BLOCKS = 16
+/** With this `chunkSize`, the result of a block takes one allocation. */
+const ZSTD = {
+  chunkSize: 65 * 1024,
+  params: { [constants.ZSTD_c_compressionLevel]: 1, [constants.ZSTD_c_checksumFlag]: 1 },
+}
 
 /** An entry of the index. `from` and `to` are positions in the object. */
 export interface BlockEntry extends ByteRange {
@@ -62,59 +65,86 @@ export function entriesOf(
 }
 
 /** `seed` is the checksum of the ids of the store and the segment. */
-export function crcOf(seed: number, offset: number, { stored, length }: StoredBlock): number {
+function crcOf(seed: number, offset: number, { stored, length }: StoredBlock): number {
   const place = Buffer.allocUnsafe(12)
   place.writeBigUInt64BE(BigInt(offset))
   place.writeUInt32BE(length, 8)
   return crc32(stored, crc32(place, seed))
 }
 
-/** Compresses the bytes after the index in place, and fills the index. Resolves with the part of `object` that is left. */
-export async function compressBlocks(
-  zstd: Zstd,
-  seed: number,
-  chunk: ByteRange,
-  object: Buffer,
-): Promise<Buffer> {
-  let [offset, position] = [chunk.from, indexEndOf(chunk)]
-  const inputs: Buffer[] = []
-  for (let at = position; at < object.length; at += CHUNK_BLOCK_BYTES)
-    inputs.push(object.subarray(at, at + CHUNK_BLOCK_BYTES))
-  while (inputs.length > 0) {
-    const blocks = inputs
-      .splice(0, BATCH_BLOCKS)
-      .map((input) => ({ input, outputBytesMax: Math.floor(input.length * (1 - SAVING_MIN)) }))
-    const outputs = await zstd({ action: 'compress', blocks })
-    for (const [nth, { input }] of blocks.entries()) {
-      const [stored, length] = [outputs[nth] ?? input, input.length]
-      let at = indexEndOf({ from: chunk.from, to: offset })
-      for (const field of [position, stored.length, length, crcOf(seed, offset, { stored, length })])
-        at = object.writeUInt32BE(field, at)
-      position += stored.copy(object, position)
-      offset += length
-    }
+interface Compression {
+  readonly seed: number
+  readonly chunk: ByteRange
+  readonly savingMin?: number
+}
+
+/** Compresses the bytes after the index in place, and fills the index. Returns the object's new length. */
+export function compressBlocks({ seed, chunk, savingMin = SAVING_MIN }: Compression, object: Buffer): number {
+  const start = indexEndOf(chunk)
+  const content = object.subarray(start, objectBytesMaxOf(chunk))
+  let [entry, position] = [HEADER_BYTES, start]
+  for (let at = 0; at < content.length; at += CHUNK_BLOCK_BYTES) {
+    const input = content.subarray(at, at + CHUNK_BLOCK_BYTES)
+    const { length } = input
+    const frame = zstdCompressSync(input, ZSTD)
+    const stored = frame.length <= length * (1 - savingMin) ? frame : input
+    for (const field of [position, stored.length, length, crcOf(seed, chunk.from + at, { stored, length })])
+      entry = object.writeUInt32BE(field, entry)
+    position += stored.copy(object, position)
+    freeResult(frame)
   }
-  return object.subarray(0, position)
+  return position
 }
 
-/** The segment's bytes in each block. Undefined for a block that is undefined, or does not decompress to its length. */
-export async function decompressBlocks(
-  zstd: Zstd,
-  blocks: readonly (StoredBlock | undefined)[],
-): Promise<(Buffer | undefined)[]> {
-  const compressed = blocks.filter((block) => block !== undefined).filter(isCompressed)
-  if (compressed.length === 0) return blocks.map((block) => block?.stored)
-  const outputs = await zstd({
-    action: 'decompress',
-    blocks: compressed.map(({ stored, length }) => ({ input: stored, outputBytesMax: length })),
-  })
-  return blocks.map((block) => {
-    // Without the copy, one such block would keep the whole download in memory.
-    const bytes = block && (isCompressed(block) ? outputs.shift() : Buffer.from(block.stored))
-    return bytes?.length === block?.length ? bytes : undefined
+export const COMPRESS: Job<Compression, number> = {
+  name: 'compress',
+  run: (input, [object]) => compressBlocks(input, object!),
+}
+
+/** Blocks in a download, which begins at `position` in its object. */
+export interface Download {
+  readonly seed: number
+  readonly entries: readonly (BlockEntry | undefined)[]
+  readonly position: number
+}
+
+/** A corrupt or missing block is undefined. The last intact one is short if a repair has put back an earlier version of the chunk. */
+export function checkedBlocks(
+  { seed, entries, position }: Download,
+  bytes: Buffer,
+): (StoredBlock | undefined)[] {
+  return entries.map((entry) => {
+    if (entry === undefined || entry.to > position + bytes.length) return undefined
+    const block = { stored: bytes.subarray(entry.from - position, entry.to - position), length: entry.length }
+    return crcOf(seed, entry.offset, block) === entry.crc ? block : undefined
   })
 }
 
-function isCompressed({ stored, length }: StoredBlock): boolean {
-  return stored.length < length
+/** The segment's bytes in a block. Undefined if it does not decompress to its length. */
+export function decompressBlock(block: StoredBlock | undefined): Buffer | undefined {
+  if (block === undefined || block.stored.length === block.length) return block?.stored
+  try {
+    const options = { chunkSize: ZSTD.chunkSize, maxOutputLength: block.length }
+    const bytes = zstdDecompressSync(block.stored, options)
+    return bytes.length === block.length ? bytes : undefined
+  } catch {
+    return undefined
+  }
+}
+
+/** Puts each block of the first memory at its multiple of `CHUNK_BLOCK_BYTES` in the second. Returns the length of each intact one. */
+export const DECODE: Job<Download, (number | undefined)[]> = {
+  name: 'decode',
+  run: (download, [bytes, content]) =>
+    checkedBlocks(download, bytes!).map((block, nth) => {
+      const result = decompressBlock(block)
+      const length = result?.copy(content!, nth * CHUNK_BLOCK_BYTES)
+      if (result !== block?.stored && result !== undefined) freeResult(result)
+      return length
+    }),
+}
+
+/** A result of another size may be a part of Node's pool. */
+function freeResult({ buffer }: Buffer): void {
+  if (buffer.byteLength === ZSTD.chunkSize) free(buffer)
 }

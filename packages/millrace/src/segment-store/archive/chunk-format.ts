@@ -1,6 +1,5 @@
 /** The names and the bytes of chunks. See docs/formats/chunks.md. */
 import { crc32 } from 'node:zlib'
-import type { Zstd } from '../../base/zstd.ts'
 import { parsePartitionSegment } from '../../protocol/kafka/topics.ts'
 import { parseSegmentName, type StreamName } from '../../protocol/names.ts'
 import type { Chunk } from '../state/chunks.ts'
@@ -8,9 +7,9 @@ import { formOf, type Segment } from '../state/segment.ts'
 import { Form } from '../../protocol/segment/segment-attributes.ts'
 import {
   type BlockEntry,
+  checkedBlocks,
   compressBlocks,
-  crcOf,
-  decompressBlocks,
+  decompressBlock,
   entriesOf,
   HEADER_BYTES,
   indexEndOf,
@@ -79,6 +78,13 @@ interface Directory {
   readonly hasEnvelopes: boolean
 }
 
+/** What a chunk's header tells about its events. */
+interface About {
+  readonly eventsBefore: number
+  readonly firstMs: number
+  readonly lastMs: number
+}
+
 /** The chunks of one segment. */
 export class ChunkFormat {
   /** The directory of its chunks. */
@@ -112,25 +118,25 @@ export class ChunkFormat {
     return `${this.prefix}${padded(from, 16)}-${padded(to, 16)}-${padded(term, 10)}${continues ? '-c' : ''}`
   }
 
-  /**
-   * Resolves with the chunk's object. `fill` must write all of the chunk's bytes into `content`.
-   * The object is built in `memory`, which needs `objectBytesMaxOf(chunk)` bytes.
-   */
-  async encode(
-    zstd: Zstd,
-    chunk: NamedChunk,
-    about: { eventsBefore: number; firstMs: number; lastMs: number },
-    fill: (content: Buffer) => unknown,
-    memory: Buffer = Buffer.allocUnsafeSlow(objectBytesMaxOf(chunk)),
-  ): Promise<Buffer> {
-    const object = memory.subarray(0, objectBytesMaxOf(chunk))
+  /** For the checksums of its blocks. */
+  get seed(): number {
+    return crc32(this.#identity)
+  }
+
+  /** Returns the chunk's object. It blocks the event loop, so it is for tools. A server uses `fillChunk`. */
+  encode(chunk: NamedChunk, about: About, content: Buffer): Buffer {
+    const object = Buffer.allocUnsafeSlow(objectBytesMaxOf(chunk))
+    this.writeHeader(object, chunk, about)
+    content.copy(object, indexEndOf(chunk))
+    return object.subarray(0, compressBlocks({ seed: this.seed, chunk }, object))
+  }
+
+  writeHeader(object: Buffer, chunk: NamedChunk, about: About): void {
     object.set(this.#headerStart(chunk))
     object.writeBigUInt64BE(BigInt(Math.round(about.eventsBefore)), 40)
     object.writeUIntBE(Math.floor(about.firstMs), 48, 6)
     object.writeUIntBE(Math.ceil(about.lastMs), 54, 6)
     object.writeUInt32BE(crc32(object.subarray(0, HEADER_BYTES - CRC_BYTES)), HEADER_BYTES - CRC_BYTES)
-    await fill(object.subarray(indexEndOf(chunk)))
-    return compressBlocks(zstd, crc32(this.#identity), chunk, object)
   }
 
   /** Whether the object begins with an intact header of this chunk. */
@@ -144,40 +150,20 @@ export class ChunkFormat {
   }
 
   /** Makes the object of `chunk` from that of a longer chunk with the same start. Undefined if that lacks a block of it. */
-  async shorten(
-    zstd: Zstd,
-    object: Buffer,
-    longer: NamedChunk,
-    chunk: NamedChunk,
-  ): Promise<Buffer | undefined> {
-    const blocks = await decompressBlocks(zstd, this.checkedBlocks(entriesOf(object, longer, chunk), object))
+  shorten(object: Buffer, longer: NamedChunk, chunk: NamedChunk): Buffer | undefined {
+    const blocks = this.checkedBlocks(entriesOf(object, longer, chunk), object).map(decompressBlock)
     if (!blocks.every((block) => block !== undefined)) return undefined
     const about = {
       eventsBefore: Number(object.readBigUInt64BE(40)),
       firstMs: object.readUIntBE(48, 6),
       lastMs: object.readUIntBE(54, 6),
     }
-    return this.encode(zstd, chunk, about, (content) => Buffer.concat(blocks).copy(content))
+    return this.encode(chunk, about, Buffer.concat(blocks))
   }
 
-  /**
-   * The blocks of these entries, given the bytes of the object from `position` on. A corrupt or missing block is undefined.
-   * The last intact block is short if a repair has put back an earlier version of the chunk.
-   */
-  checkedBlocks(
-    entries: readonly (BlockEntry | undefined)[],
-    bytes: Buffer,
-    position = 0,
-  ): (StoredBlock | undefined)[] {
-    const seed = crc32(this.#identity)
-    return entries.map((entry) => {
-      if (entry === undefined || entry.to > position + bytes.length) return undefined
-      const block = {
-        stored: bytes.subarray(entry.from - position, entry.to - position),
-        length: entry.length,
-      }
-      return crcOf(seed, entry.offset, block) === entry.crc ? block : undefined
-    })
+  /** See the function `checkedBlocks`. */
+  checkedBlocks(entries: readonly (BlockEntry | undefined)[], object: Buffer): (StoredBlock | undefined)[] {
+    return checkedBlocks({ seed: this.seed, entries, position: 0 }, object)
   }
 
   /** The fields of the header that the name and the segment determine. */

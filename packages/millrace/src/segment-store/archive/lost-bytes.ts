@@ -4,7 +4,7 @@
  */
 import type { Clock } from '../../base/host.ts'
 import type { ByteRange } from '../../base/object-store.ts'
-import type { Zstd } from '../../base/zstd.ts'
+import type { Offload } from '../../base/offload.ts'
 import type { Container } from '../container/container.ts'
 import { LogError } from '../log/durable-log.ts'
 import type { Segment } from '../state/segment.ts'
@@ -17,7 +17,7 @@ import { archivedTo, fillChunk, nextChunk, type PlannedChunk } from './upload.ts
 /** See `Archiver`. */
 interface Parts {
   readonly clock: Clock
-  readonly zstd: Zstd
+  readonly offload: Offload
   readonly objects: Objects
   readonly ownership: Claim
   readonly chunkBytes: number
@@ -36,7 +36,7 @@ export async function archiveAround(
   segment: Segment,
   holes: readonly ByteRange[],
 ): Promise<string[]> {
-  const { clock, zstd, objects, ownership, chunkBytes, uploading } = parts
+  const { clock, offload, objects, ownership, chunkBytes, uploading } = parts
   const format = parts.formatOf(container, segment)
   const lost: string[] = []
   const end = boundaryFrom(segment, holes.at(-1)!.to)
@@ -48,7 +48,7 @@ export async function archiveAround(
     const chunk = endingBy(segment, next, isInHole ? hole.to : (hole?.from ?? Infinity))
     const isTruncated = (): boolean => segment.deleted || segment.startOffset > chunk.from
     // This node may have bytes that the journal lacks, so it reads a hole too.
-    const object = await fillChunk(zstd, container, segment, chunk, format).catch((error: unknown) => {
+    const object = await fillChunk(offload, container, segment, chunk, format).catch((error: unknown) => {
       if (!(error instanceof LogError && (isTruncated() || (isInHole && error.code === 'damaged'))))
         throw error
     })

@@ -142,9 +142,13 @@ export class Objects {
     return outcome
   }
 
-  async read(name: string, range?: ByteRange): Promise<Buffer | undefined> {
+  async read(
+    name: string,
+    range?: ByteRange,
+    how?: { readonly isBulk: boolean },
+  ): Promise<Buffer | undefined> {
     const bytes = await this.#transfer('read', range && range.to - range.from, (wait) =>
-      this.store.read(name, range, wait),
+      this.store.read(name, range, { ...wait, ...how }),
     )
     this.counts.get('read')!.bytes! += bytes?.length ?? 0
     return bytes
@@ -219,7 +223,8 @@ export class Objects {
   async tryCreate(name: string, object: Buffer): Promise<boolean> {
     const pieces: Buffer[] = []
     for (let at = 0; at < object.length; at += PIECE_BYTES) pieces.push(object.subarray(at, at + PIECE_BYTES))
-    const isCreated = await this.unlessRefused('create', () => this.store.create(name, pieces, this.wait))
+    const wait = { ...this.wait, isBulk: true }
+    const isCreated = await this.unlessRefused('create', () => this.store.create(name, pieces, wait))
     if (isCreated) this.counts.get('create')!.bytes! += object.length
     return isCreated
   }

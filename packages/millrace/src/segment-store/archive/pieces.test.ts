@@ -1,6 +1,5 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Zstd } from '../../base/zstd.ts'
 import { decodeChunk, positionOfBlock } from '../../test-support/archive/direct-reader.ts'
 import { range } from '../../test-support/harness/values.ts'
 import type { World } from '../../testing/sim/world.ts'
@@ -9,7 +8,7 @@ import { loadChunk } from '../../maintenance/verify/server/check-chunks.ts'
 import type { LogError } from '../log/durable-log.ts'
 import { Chunks } from '../state/chunks.ts'
 import type { Segment } from '../state/segment.ts'
-import { CHUNK_BLOCK_BYTES as BLOCK } from './chunk-blocks.ts'
+import { CHUNK_BLOCK_BYTES as BLOCK, compressBlocks, indexEndOf } from './chunk-blocks.ts'
 import { ChunkFormat } from './chunk-format.ts'
 import { openObjects } from './objects.ts'
 import { isComplete, Pieces } from './pieces.ts'
@@ -25,13 +24,15 @@ async function setUp(world: World) {
   const { host } = world.node('a')
   const content = Buffer.alloc(CHUNK.to, '{"total":42}')
   content.set(host.random.bytes(BLOCK), 3 * BLOCK)
-  const upload = async (zstd: Zstd): Promise<Buffer> => {
+  const upload = (savingMin = 1 / 16): Buffer => {
     const about = { eventsBefore: 0, firstMs: 0, lastMs: 0 }
-    const object = await FORMAT.encode(zstd, CHUNK, about, (target) => target.set(content))
+    const whole = Buffer.concat([Buffer.alloc(indexEndOf(CHUNK)), content])
+    FORMAT.writeHeader(whole, CHUNK, about)
+    const object = whole.subarray(0, compressBlocks({ seed: FORMAT.seed, chunk: CHUNK, savingMin }, whole))
     world.bucket(URL).objects.set(NAME, object)
     return object
   }
-  const object = await upload(host.zstd)
+  const object = upload()
   const objects = await openObjects(host, URL, {})
   const segment = { chunks: new Chunks(), localFrom: CHUNK.to } as Segment
   segment.chunks!.add({ ...CHUNK, bytes: object.length })
@@ -53,7 +54,7 @@ async function setUp(world: World) {
           ({ code }: LogError) => code,
         )
   }
-  return { content, object, objects, upload, reader }
+  return { content, object, objects, upload, reader, segment, host }
 }
 
 test('chunks: only blocks that shrink are compressed', () =>
@@ -89,8 +90,28 @@ test('chunks: an object that a repair has rebuilt in another size is complete, a
     const { objects, upload, reader } = await setUp(world)
     const read = reader()
     strictEqual(await read(0), 'ok')
-    const rebuilt = await upload(async ({ blocks }) => blocks.map(() => undefined))
+    const rebuilt = upload(1)
     deepStrictEqual([await read(4), await isComplete(objects, NAME)], ['ok', true])
     bucket.objects.set(NAME, rebuilt.subarray(0, -1))
     strictEqual(await isComplete(objects, NAME), false)
+  }))
+
+test('chunks: the memory of a dropped piece is used again, but only after its readers have released it', () =>
+  play(async (world) => {
+    const { content, objects, segment, host } = await setUp(world)
+    const options = { objects, closing: objects.wait.signal, untilPresent: async () => undefined }
+    const pieces = new Pieces({ ...host, ...options, bytesMax: 2 * BLOCK })
+    const read = async (block: number) => {
+      const { slices, release } = await pieces.get(segment, block * BLOCK, () => FORMAT, {
+        readsAhead: false,
+      })
+      return { bytes: slices(block * BLOCK, BLOCK)[0]!, release }
+    }
+    const [held, released] = [await read(3), await read(0)]
+    released.release()
+    for (const block of [1, 2, 4]) (await read(block)).release()
+    strictEqual(released.bytes.length, 0)
+    ok(held.bytes.equals(content.subarray(3 * BLOCK, 4 * BLOCK)))
+    held.release()
+    strictEqual(held.bytes.length, 0)
   }))

@@ -2,22 +2,23 @@
  * Reads archived bytes in pieces of up to 4 MiB, with read-ahead. The pieces have their own cache, so that a reader of
  * history does not push the tail out of the block cache.
  */
+import { assert } from '../../base/assert.ts'
 import { LruCache } from '../../base/collections/lru.ts'
 import { ByteBudget } from '../../base/concurrency/byte-budget.ts'
 import type { Clock } from '../../base/host.ts'
 import type { ByteRange } from '../../base/object-store.ts'
-import type { Zstd } from '../../base/zstd.ts'
+import { Memory, type Offload, withNewMemory } from '../../base/offload.ts'
 import type { LostRange } from '../../protocol/wire/coded-message.ts'
 import type { ArchivedPiece } from '../container/reader.ts'
 import { LogError } from '../log/durable-log.ts'
 import type { Segment } from '../state/segment.ts'
 import {
+  type BlockEntry,
   CHUNK_BLOCK_BYTES,
-  decompressBlocks,
+  DECODE,
   entriesOf,
   indexEndOf,
   objectBytesMaxOf,
-  type StoredBlock,
 } from './chunk-blocks.ts'
 import { type ChunkFormat, historyOf, type NamedChunk, padded, parseChunkName } from './chunk-format.ts'
 import { lostRangeOf, readLoss } from './losses.ts'
@@ -31,15 +32,21 @@ const REQUESTS_MAX = 32
 const ACTIVE_MS = 5000
 /** The index of a full chunk has 4 KiB. */
 const INDEXES_MAX = 1024
+const BULK = { isBulk: true }
 
 interface Entry extends ByteRange {
   readonly segment: Segment
-  readonly piece: Promise<ArchivedPiece>
+  readonly slices: Promise<ArchivedPiece['slices']>
+  /** The calls of `get` that are not released yet. */
+  readers: number
+  isDropped: boolean
+  /** Holds the loaded bytes, until the entry is dropped and has no readers. */
+  memory: Memory | undefined
 }
 
 export interface PiecesOptions {
   readonly clock: Clock
-  readonly zstd: Zstd
+  readonly offload: Offload
   readonly objects: Objects
   readonly closing: AbortSignal
   /** For loaded pieces and for requests in flight, which get at most half. */
@@ -91,7 +98,15 @@ export class Pieces {
     const ahead = readsAhead && blocks > 0 ? PIECES_AHEAD : 0
     for (let { to } = entry, count = 0; count < ahead && to < segment.localFrom; count++)
       ({ to } = entryAt(to))
-    return entry.piece
+    entry.readers++
+    let isReleased = false
+    const release = (): void => {
+      assert(!isReleased, 'A piece is released once')
+      isReleased = true
+      entry.readers--
+      takeUnused(entry)?.free()
+    }
+    return entry.slices.then((slices) => ({ slices, release }))
   }
 
   /** Pieces shrink as more segments are read, so that the cache holds a few of each. */
@@ -115,38 +130,45 @@ export class Pieces {
     const chunk = segment.chunks!.find(offset)!
     const from = offset - ((offset - chunk.from) % CHUNK_BLOCK_BYTES)
     const range = { from, to: Math.min(from + blocks * CHUNK_BLOCK_BYTES, chunk.to) }
-    const load = async (): Promise<ArchivedPiece> => {
+    const load = async (): Entry['slices'] => {
       const charged = Math.max(range.to - from, Math.floor(this.#loading.bytesMax / REQUESTS_MAX))
       await this.#loading.acquire(charged, { signal: this.#options.closing })
       try {
-        this.#shrink()
-        return this.#keep(entry, await this.#load(segment, format, chunk, range))
+        const spare = this.#shrink(wholeBlocksOf(range))
+        const loaded = await withNewMemory(() => {
+          const memory = spare?.isLost === false ? spare : new Memory(wholeBlocksOf(range))
+          return this.#load({ segment, format, memory }, chunk, range)
+        })
+        return this.#keep(entry, loaded)
       } finally {
         this.#loading.release(charged)
       }
     }
-    const entry: Entry = { ...range, segment, piece: load() }
-    entry.piece.catch(() => this.#drop(entry))
+    const entry: Entry = {
+      ...range,
+      segment,
+      readers: 0,
+      isDropped: false,
+      memory: undefined,
+      slices: load(),
+    }
+    entry.slices.catch(() => this.#drop(entry))
     this.#bySegment.set(segment, [...(this.#bySegment.get(segment) ?? []), entry])
     return entry
   }
 
-  async #load(segment: Segment, format: ChunkFormat, named: NamedChunk, range: ByteRange): Promise<Loaded> {
-    const { objects, zstd, untilPresent, acceptsAll = false } = this.#options
+  async #load(target: Target, named: NamedChunk, range: ByteRange): Promise<Loaded> {
+    const { segment, format, memory } = target
+    const { objects, untilPresent, acceptsAll = false } = this.#options
     const path = format.nameOf(named)
     const isAccepted = async (): Promise<boolean> =>
       acceptsAll || (await readLoss(objects, path)) !== undefined
     for (let chunk: NamedChunk | undefined = named; chunk !== undefined; ) {
       const name = format.nameOf(chunk)
-      // The last block is longer in a chunk that has replaced the named one.
-      const end =
-        range.to + ((CHUNK_BLOCK_BYTES - ((range.to - range.from) % CHUNK_BLOCK_BYTES)) % CHUNK_BLOCK_BYTES)
-      const whole = { from: range.from, to: Math.min(end, chunk.to) }
-      const stored = await this.#download(format, chunk, whole)
-      if (stored !== undefined) {
-        const blocks = await decompressBlocks(zstd, stored)
-        return { name, blocks, isAccepted: !covers(blocks, whole) && (await isAccepted()) }
-      }
+      const whole = { from: range.from, to: Math.min(range.from + memory.length, chunk.to) }
+      const blocks = await this.#download(target, chunk, whole)
+      if (blocks !== undefined)
+        return { name, memory, blocks, isAccepted: !covers(blocks, whole) && (await isAccepted()) }
       await untilPresent()
       chunk = await findSubstitute(objects, format, named)
     }
@@ -156,46 +178,65 @@ export class Pieces {
 
   /** Undefined if the object is missing. */
   async #download(
-    format: ChunkFormat,
+    { format, memory }: Target,
     chunk: NamedChunk,
     range: ByteRange,
-  ): Promise<(StoredBlock | undefined)[] | undefined> {
-    const { objects } = this.#options
+  ): Promise<Blocks | undefined> {
+    const { objects, offload } = this.#options
     const name = format.nameOf(chunk)
-    if (range.from === chunk.from && range.to === chunk.to) {
-      const object = await objects.read(name, { from: 0, to: objectBytesMaxOf(chunk) })
-      return object && format.checkedBlocks(entriesOf(object, chunk), object)
+    const decode = async (
+      entries: (BlockEntry | undefined)[],
+      bytes: Buffer,
+      position: number,
+    ): Promise<Blocks> => {
+      const download = new Memory(bytes)
+      const lengths = await offload(DECODE, { seed: format.seed, entries, position }, [download, memory])
+      download.free()
+      return lengths.map((length, nth) => {
+        const at = nth * CHUNK_BLOCK_BYTES
+        return length === undefined ? undefined : memory.bytes.subarray(at, at + length)
+      })
     }
-    const readBlocks = async (
-      index: Buffer | undefined,
-    ): Promise<(StoredBlock | undefined)[] | undefined> => {
+    if (range.from === chunk.from && range.to === chunk.to) {
+      const object = await objects.read(name, { from: 0, to: objectBytesMaxOf(chunk) }, BULK)
+      return object && decode(entriesOf(object, chunk), object, 0)
+    }
+    const readBlocks = async (index: Buffer | undefined): Promise<Blocks | undefined> => {
       if (index === undefined) return undefined
       const entries = entriesOf(index, chunk, range)
       const from = Math.min(...entries.map((entry) => entry?.from ?? Infinity))
       const to = Math.max(...entries.map((entry) => entry?.to ?? 0))
-      const bytes = from < to ? await objects.read(name, { from, to }) : Buffer.alloc(0)
-      return bytes && format.checkedBlocks(entries, bytes, from)
+      const bytes = from < to ? await objects.read(name, { from, to }, BULK) : Buffer.alloc(0)
+      return bytes && decode(entries, bytes, from)
     }
     // A repair may have replaced the object, so only a fresh index proves damage.
     const cached = this.#indexes.get(name)
     const blocks = cached && (await cached.then(readBlocks, () => undefined))
     if (blocks !== undefined && covers(blocks, range)) return blocks
-    const index = objects.read(name, { from: 0, to: indexEndOf(chunk) })
+    const index = objects.read(name, { from: 0, to: indexEndOf(chunk) }, BULK)
     this.#indexes.set(name, index)
     return readBlocks(await index)
   }
 
-  #shrink(): void {
+  /** Returns the memory of a dropped piece, if one has this size. New memory would cause full collections. */
+  #shrink(bytes: number): Memory | undefined {
+    let spare: Memory | undefined
     for (const entries of [this.#read, this.#unread])
-      for (const old of entries)
-        if (this.bytes > this.#options.bytesMax) this.#drop(old)
-        else break
+      for (const old of entries) {
+        if (this.bytes <= this.#options.bytesMax) break
+        this.#drop(old)
+        const memory = takeUnused(old)
+        if (spare === undefined && memory?.length === bytes) spare = memory
+        else memory?.free()
+      }
+    return spare
   }
 
-  #keep(entry: Entry, { name, blocks, isAccepted }: Loaded): ArchivedPiece {
+  #keep(entry: Entry, { name, memory, blocks, isAccepted }: Loaded): ArchivedPiece['slices'] {
+    entry.memory = memory
     this.#unread.add(entry)
     this.#bytes += entry.to - entry.from
-    const slices = (offset: number, bytesMax: number): Buffer[] => {
+    return (offset, bytesMax) => {
       const end = Math.min(offset + bytesMax, entry.to)
       const found: Buffer[] = []
       let at = offset
@@ -218,10 +259,10 @@ export class Pieces {
       const lost = isAccepted ? lostRangeOf(entry.segment, { from, to }) : undefined
       throw chunkError(name, `in ${url} is corrupt at offset ${offset} of its segment`, lost)
     }
-    return { slices }
   }
 
   #drop(entry: Entry): void {
+    entry.isDropped = true
     if (this.#read.delete(entry) || this.#unread.delete(entry)) this.#bytes -= entry.to - entry.from
     const others = this.#bySegment.get(entry.segment)?.filter((other) => other !== entry) ?? []
     if (others.length > 0) this.#bySegment.set(entry.segment, others)
@@ -229,9 +270,32 @@ export class Pieces {
   }
 }
 
+function takeUnused(entry: Entry): Memory | undefined {
+  if (!entry.isDropped || entry.readers > 0) return undefined
+  const { memory } = entry
+  entry.memory = undefined
+  return memory
+}
+
+/** The last block is longer in a chunk that has replaced the named one. */
+function wholeBlocksOf({ from, to }: ByteRange): number {
+  return Math.ceil((to - from) / CHUNK_BLOCK_BYTES) * CHUNK_BLOCK_BYTES
+}
+
+/** Undefined for a corrupt block. */
+type Blocks = readonly (Buffer | undefined)[]
+
+interface Target {
+  readonly segment: Segment
+  readonly format: ChunkFormat
+  /** Gets the blocks. */
+  readonly memory: Memory
+}
+
 interface Loaded {
   readonly name: string
-  readonly blocks: readonly (Buffer | undefined)[]
+  readonly memory: Memory
+  readonly blocks: Blocks
   /** Whether the loss of its corrupt blocks is accepted. */
   readonly isAccepted: boolean
 }

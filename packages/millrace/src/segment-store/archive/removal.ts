@@ -195,7 +195,7 @@ export class Removal {
     await inParallel(names, CONCURRENCY, async (name) => {
       // Another copy may take over during an outage, so every attempt asks again.
       const isDone = await objects.unlessRefused('remove', async () => {
-        if (await ownership.confirm()) await objects.store.remove(name, objects.wait)
+        if (await ownership.confirm()) await objects.store.remove(name, { ...objects.wait, isBulk: true })
       })
       this.#dueMs.delete(name)
       if (!isDone) this.schedule(name)

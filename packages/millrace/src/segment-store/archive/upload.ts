@@ -1,11 +1,11 @@
 /** Cuts the next chunk of a segment, and fills it. */
 import type { Clock, Timer } from '../../base/host.ts'
-import type { Zstd } from '../../base/zstd.ts'
+import { Memory, type Offload, withNewMemory } from '../../base/offload.ts'
 import type { Container } from '../container/container.ts'
 import type { Chunk } from '../state/chunks.ts'
 import type { Segment } from '../state/segment.ts'
 import { eventsBefore } from '../state/segment-index.ts'
-import { objectBytesMaxOf } from './chunk-blocks.ts'
+import { COMPRESS, indexEndOf, objectBytesMaxOf } from './chunk-blocks.ts'
 import { type ChunkFormat, historyOf } from './chunk-format.ts'
 
 const REUSED = { chunksMin: 0.875, chunksMax: 1.25, idleMs: 60_000 }
@@ -52,14 +52,14 @@ export function nextChunk(
   return { from, to: boundary ?? start + chunkBytes, term, continues, isCut: boundary === undefined }
 }
 
-/** Returns the chunk's object. Rejects with `LogError` if its bytes are corrupt, or are truncated meanwhile. */
+/** Builds the chunk's object off the event loop. Rejects with `LogError` if its bytes are corrupt, or are truncated meanwhile. */
 export async function fillChunk(
-  zstd: Zstd,
+  offload: Offload,
   container: Container,
   segment: Segment,
   chunk: PlannedChunk,
   format: ChunkFormat,
-  memory?: Buffer,
+  buffers?: ChunkBuffers,
 ): Promise<Buffer> {
   const { sparseIndex, lastModifiedMs } = segment
   const { time } = container
@@ -68,42 +68,50 @@ export async function fillChunk(
     firstMs: time.toWall(sparseIndex.at(chunk.from)?.fromMs ?? 0),
     lastMs: time.toWall(sparseIndex.at(chunk.to - 1)?.untilMs ?? lastModifiedMs),
   }
-  const fill = (content: Buffer): Promise<void> =>
-    container.gather(segment, chunk, (bytes, offset) => content.set(bytes, offset - chunk.from))
-  return format.encode(zstd, chunk, about, fill, memory)
+  return withNewMemory(async () => {
+    const memory = buffers?.take(chunk) ?? new Memory(objectBytesMaxOf(chunk))
+    format.writeHeader(memory.bytes, chunk, about)
+    await container.gather(segment, chunk, { memory, at: indexEndOf(chunk) })
+    const length = await offload(COMPRESS, { seed: format.seed, chunk }, [memory])
+    return memory.bytes.subarray(0, length)
+  })
 }
 
 /** Reuses the memory of full chunks. New memory costs the event loop a page fault per page, and causes full garbage collections. */
 export class ChunkBuffers {
   readonly #clock: Clock
   readonly #chunkBytes: number
+  readonly #reusedBytes: number
   readonly #closing: AbortSignal
-  #free: Buffer[] = []
+  readonly #free: Memory[] = []
   #idle: Timer | undefined
 
   constructor({ clock, chunkBytes, closing }: { clock: Clock; chunkBytes: number; closing: AbortSignal }) {
     this.#clock = clock
     this.#chunkBytes = chunkBytes
+    this.#reusedBytes = Math.ceil(REUSED.chunksMax * chunkBytes)
     this.#closing = closing
     closing.addEventListener('abort', () => this.#clear(), { once: true })
   }
 
   /** Undefined for a chunk of an unusual size. */
-  take(chunk: PlannedChunk): Buffer | undefined {
+  take(chunk: PlannedChunk): Memory | undefined {
     const chunks = objectBytesMaxOf(chunk) / this.#chunkBytes
     if (chunks < REUSED.chunksMin || chunks > REUSED.chunksMax) return undefined
-    return this.#free.pop() ?? Buffer.allocUnsafeSlow(Math.ceil(REUSED.chunksMax * this.#chunkBytes))
+    return this.#free.pop() ?? new Memory(this.#reusedBytes)
   }
 
-  release(buffer: Buffer): void {
-    if (this.#closing.aborted) return
-    this.#free.push(buffer)
+  /** Takes an object of `fillChunk` that nothing reads any more. */
+  release(object: Buffer): void {
+    const memory = new Memory(Buffer.from(object.buffer))
+    if (this.#closing.aborted || memory.length !== this.#reusedBytes) return memory.free()
+    this.#free.push(memory)
     this.#idle?.cancel()
     this.#idle = this.#clock.setTimer(REUSED.idleMs, () => this.#clear(), { weak: true })
   }
 
   #clear(): void {
     this.#idle?.cancel()
-    this.#free = []
+    for (const memory of this.#free.splice(0)) memory.free()
   }
 }

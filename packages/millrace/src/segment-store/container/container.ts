@@ -198,7 +198,7 @@ export class Container implements FrameSource {
       extents: this.#extents,
       tailReads: this.#tailReads,
       readBlock: (address) => this.#blocks!.read(this.id, address),
-      sweep: (range, use) => this.#blocks!.sweep(this.id, range, use),
+      sweep: (range, sink) => this.#blocks!.sweep(this.id, range, sink),
       readArchived: (segment, offset, how) => this.archive!.read(this, segment, offset, how),
       decode: (read) => options.topics!()!.decode(read),
       failure: () => this.#failure,
@@ -448,10 +448,10 @@ export class Container implements FrameSource {
   async gather(
     segment: Segment,
     range: { from: number; to: number },
-    use: (bytes: Buffer, offset: number) => void,
+    sink: Parameters<ContainerReader['gather']>[2],
   ): Promise<void> {
     try {
-      await this.#reader.gather(segment, range, use)
+      await this.#reader.gather(segment, range, sink)
     } catch (error) {
       this.#reportRead(error, segment, range)
       throw error

@@ -19,6 +19,8 @@ import {
   type BlockRange,
   BLOCK_BYTES_MAX,
   LogError,
+  type Place,
+  type Sink,
 } from '../log/durable-log.ts'
 
 export interface ReadRequest extends TailRead, ComputedRead {
@@ -48,6 +50,8 @@ export type ReadAnswer = ReadResult | { readonly refused: Refusal }
 export interface ArchivedPiece {
   /** At least one byte from `offset` on. Throws `LogError` `damaged` if that byte is corrupt. */
   slices(offset: number, bytesMax: number): Buffer[]
+  /** Lets the memory of the slices be used again. Without this call, it is left to the garbage collector. */
+  readonly release: () => void
 }
 
 /** Limits how far a disk read may extend. */
@@ -68,7 +72,7 @@ interface ReaderParts {
   /** See `DurableLog.read`. */
   readBlock(address: BlockAddress): Promise<Block>
   /** See `DurableLog.sweep`. */
-  sweep(range: BlockRange, use: (bytes: Buffer) => void): Promise<void>
+  sweep(range: BlockRange, sink: Sink): Promise<void>
   /** The piece with an offset below `localFrom`. It waits while the archive is down. */
   readArchived(segment: Segment, offset: number, options: { readsAhead: boolean }): Promise<ArchivedPiece>
   readonly decode: TopicHooks['decode']
@@ -121,7 +125,7 @@ export class ContainerReader {
           continue
         }
         const bytesMax = request.capacity()
-        if (bytesMax > 0 && piece !== undefined) return resultOf(request, piece.slices(offset, bytesMax))
+        if (bytesMax > 0 && piece !== undefined) return archivedResultOf(request, piece, bytesMax)
         if (bytesMax > 0) return this.#takeCached(request, bytesMax) ?? this.#collect(request, bytesMax)
         await request.capacityGrown()
         continue
@@ -199,6 +203,7 @@ export class ContainerReader {
             if (refuseRead(segment, start) === undefined) throw error
           })
         piece?.slices(offset, to - offset).forEach(pass)
+        piece?.release()
       } else
         await this.#scanLocal(segment, { from: offset, to }, pass).catch((error: unknown) => {
           if (!(error instanceof LogError) || start >= segment.localFrom) throw error
@@ -206,13 +211,20 @@ export class ContainerReader {
     }
   }
 
-  /** Like `scan`, but passes the bytes in any order, each with its offset. That is much cheaper for small blocks. */
+  /**
+   * Like `scan`, but passes the bytes in any order, each with its offset. That is much cheaper for small blocks. A `Place` is
+   * filled off the event loop, and its memory may be lost.
+   */
   async gather(
     segment: Segment,
     { from, to }: { from: number; to: number },
-    use: (bytes: Buffer, offset: number) => void,
+    sink: Place | ((bytes: Buffer, offset: number) => void),
   ): Promise<void> {
-    const parts: { from: number; to: number; pass(bytes: Buffer): void }[] = []
+    const use =
+      typeof sink === 'function'
+        ? sink
+        : (bytes: Buffer, offset: number): void => sink.memory.bytes.set(bytes, sink.at + offset - from)
+    const parts: { from: number; to: number; pass: (bytes: Buffer) => void }[] = []
     const addPart = (length: number): (typeof parts)[number] => {
       const start = parts.at(-1)?.to ?? from
       const pass = (bytes: Buffer): void => {
@@ -223,6 +235,12 @@ export class ContainerReader {
       parts.push(part)
       return part
     }
+    const sweep = async (range: BlockRange, part: (typeof parts)[number]): Promise<void> => {
+      if (typeof sink === 'function') return this.#parts.sweep(range, part.pass)
+      const place = { memory: sink.memory, at: sink.at + part.from - from }
+      await this.#parts.sweep(range, place)
+      part.from = from + place.at - sink.at
+    }
     const archived = addPart(Math.min(Math.max(from, segment.localFrom), to) - from)
     const sweeps: Promise<void>[] = []
     for (const { extent, from: first, to: end } of rangesOf(segment, archived.to, to)) {
@@ -230,9 +248,9 @@ export class ContainerReader {
       for (let at = first; at < end; ) {
         const range = ranges?.at(ranges.indexAt(at))
         const until = Math.min(range?.to ?? end, end)
-        const { pass } = addPart(until - at)
+        const part = addPart(until - at)
         if (range !== undefined && range.from <= at)
-          sweeps.push(this.#parts.sweep({ file: range.file, extent, from: at, to: until }, pass))
+          sweeps.push(sweep({ file: range.file, extent, from: at, to: until }, part))
         at = until
       }
     }
@@ -347,7 +365,7 @@ export class ContainerReader {
         // The bytes were evicted during the read.
         if (error instanceof LogError && offset < segment.localFrom) {
           const piece = await this.#archived(request)
-          return resultOf(request, piece?.slices(offset, bytesMax) ?? [])
+          return piece === undefined ? resultOf(request, []) : archivedResultOf(request, piece, bytesMax)
         }
         if (!(error instanceof NoFileError)) throw error
         const message = `The bytes of ${segment.name} at ${offset} are lost: their log file is missing`
@@ -545,6 +563,10 @@ function resultOf({ segment, offset }: ReadRequest, slices: readonly Buffer[]): 
   const length = slices.reduce((sum, slice) => sum + slice.length, 0)
   const atTail = offset + length === segment.durableLength
   return { ...NO_BYTES, slices, length, atTail, endOfSegment: atTail && segment.durablySealed }
+}
+
+function archivedResultOf(request: ReadRequest, piece: ArchivedPiece, bytesMax: number): ReadResult {
+  return { ...resultOf(request, piece.slices(request.offset, bytesMax)), release: piece.release }
 }
 
 /** Resolves with undefined if the read is cancelled, or if the work has failed because its bytes were deleted. */

@@ -1,11 +1,12 @@
 /** Reads blocks from log files, with bounded LRU caches of open files, stored indexes and read-ahead data. */
 import { ByteBudget } from '../../base/concurrency/byte-budget.ts'
 import { type Disk, DiskError, type File } from '../../base/host.ts'
+import type { Offload } from '../../base/offload.ts'
 import { tolerantRead } from '../tolerant-read.ts'
 import { blockCrc } from './format/block-crc.ts'
 import { type BlockKey, INDEX_BYTES_MAX, type IndexEntry, StoredIndex } from './format/block-index.ts'
 import { asLogError, isFull, noBytesIfUnreadable } from './files/disk-failure.ts'
-import { type Block, type BlockRange, BLOCK_BYTES_MAX, LogError } from './durable-log.ts'
+import { type Block, type BlockRange, BLOCK_BYTES_MAX, LogError, type Sink } from './durable-log.ts'
 import { scanIndex } from './recovery/scan-index.ts'
 import type { LogFile } from './files/log-file.ts'
 import { indexName } from './format/names.ts'
@@ -27,6 +28,8 @@ export interface BlockReaderOptions {
   /** Called when a corrupt index is rebuilt. */
   readonly onCorruption: (error: LogError) => void
   readonly blockBuffer: () => Buffer
+  /** Only sweeps to a `Place` need it. */
+  readonly offload?: Offload
   /** Called when an index could not be written. */
   readonly onFailure: (error: unknown) => void
 }
@@ -51,6 +54,7 @@ export class BlockReader {
   readonly #sweep = new BlockSweep<LogFile>({
     indexOf: async (file, key) => file.index ?? this.#cachedIndex(file) ?? this.#loadOnce(file, key),
     read: (file, target, position) => this.#withFile(file, (opened) => opened.read(target, position)),
+    offload: (file, run) => run(file.path, this.#options.offload!),
     closing: this.#closing.signal,
   })
   #reads = 0
@@ -74,15 +78,10 @@ export class BlockReader {
   }
 
   /** See `DurableLog.sweep`. */
-  async sweep(
-    file: LogFile,
-    container: number,
-    range: BlockRange,
-    use: (bytes: Buffer) => void,
-  ): Promise<void> {
+  async sweep(file: LogFile, container: number, range: BlockRange, sink: Sink): Promise<void> {
     this.#reads++
     try {
-      await this.#sweep.add(file, container, range, use)
+      await this.#sweep.add(file, container, range, sink)
     } finally {
       if (--this.#reads === 0) this.#onIdle?.()
     }

@@ -7,6 +7,7 @@
  * queued frames of all containers and writes them together (group commit). Batches grow with the load, and no write
  * waits for a timer.
  */
+import type { Memory } from '../../base/offload.ts'
 import type { Histogram } from '../../base/collections/histogram.ts'
 import type { LostRange } from '../../protocol/wire/coded-message.ts'
 
@@ -62,6 +63,15 @@ export interface BlockRange {
   readonly from: number
   readonly to: number
 }
+
+/** Where a sweep puts bytes. It advances `at`. */
+export interface Place {
+  readonly memory: Memory
+  at: number
+}
+
+/** A function gets bytes that are valid only during that call. A `Place` is filled off the event loop. */
+export type Sink = Place | ((bytes: Buffer) => void)
 
 export interface FrameSource {
   /** The next frame, if anything is queued. Must not throw. */
@@ -206,10 +216,10 @@ export interface DurableLog {
    */
   read(container: number, address: BlockAddress): Promise<Block>
   /**
-   * For bulk reads: concurrent calls share one pass over each file. Passes verified bytes to `use`, in order, which are
-   * valid only during that call. It stops early at any obstacle. `read` then returns the rest, or the reason.
+   * For bulk reads: concurrent calls share one pass over each file. Passes verified bytes to the sink, in order.
+   * It stops early at any obstacle. `read` then returns the rest, or the reason.
    */
-  sweep(container: number, range: BlockRange, use: (bytes: Buffer) => void): Promise<void>
+  sweep(container: number, range: BlockRange, sink: Sink): Promise<void>
   /**
    * Keeps the files that recovery would need now, until released. Writes nothing. Names are relative to the log
    * directory.

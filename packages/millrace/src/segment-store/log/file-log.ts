@@ -29,6 +29,7 @@ import {
   LogError,
   type LogStats,
   type RecoverySummary,
+  type Sink,
 } from './durable-log.ts'
 import { FilePreparer } from './files/file-preparer.ts'
 import { freeBytesOf, sizeOf } from './files/files.ts'
@@ -161,14 +162,14 @@ class FileLog implements DurableLog {
   constructor(settings: Settings, start: StartedLog) {
     const { run, file, containers } = start
     this.#run = run
-    const { clock } = settings.host
+    const { clock, offload } = settings.host
     this.#clock = clock
     this.#largeFileBytes = settings.largeFileBytes
     const { onCorruption, blockBuffer } = settings
     this.#recovered = new Map(containers.map((one) => [one.container, one]))
     this.#unknown = start.unknown
     const onFailure = (error: unknown): void => this.#writer.fail(error)
-    this.#reader = new BlockReader({ ...run, onCorruption, onFailure, blockBuffer })
+    this.#reader = new BlockReader({ ...run, onCorruption, onFailure, blockBuffer, offload })
     this.#preparer = new FilePreparer({
       ...settings,
       run,
@@ -337,8 +338,8 @@ class FileLog implements DurableLog {
     return this.#files.read(container, address)
   }
 
-  async sweep(container: number, range: BlockRange, use: (bytes: Buffer) => void): Promise<void> {
-    if (this.#closed === undefined) await this.#files.sweep(container, range, use)
+  async sweep(container: number, range: BlockRange, sink: Sink): Promise<void> {
+    if (this.#closed === undefined) await this.#files.sweep(container, range, sink)
   }
 
   async holdFiles(): Promise<HeldLog> {

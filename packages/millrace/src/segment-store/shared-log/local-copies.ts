@@ -12,6 +12,7 @@ import {
   type BlockRange,
   type FileNumber,
   LogError,
+  type Sink,
 } from '../log/durable-log.ts'
 import { asLogError } from '../log/files/disk-failure.ts'
 import { blockCrc } from '../log/format/block-crc.ts'
@@ -28,7 +29,7 @@ const RETRY_MS = 10_000
 const NO_STORE_ID = Buffer.alloc(16)
 
 export interface LocalCopiesParts {
-  readonly host: Pick<Host, 'clock' | 'disk'>
+  readonly host: Pick<Host, 'clock' | 'disk' | 'offload'>
   /** Must exist and be empty. */
   readonly directory: string
   readonly bytesMax: number
@@ -86,6 +87,7 @@ export class LocalCopies {
     this.#sweep = new BlockSweep({
       indexOf: (copy) => this.#indexOf(copy),
       read: (copy, target, position) => this.#read(copy, target, position),
+      offload: (copy, run) => this.#whenWritten(copy, () => run(copy.path, parts.host.offload)),
       closing: parts.closing,
     })
   }
@@ -148,11 +150,11 @@ export class LocalCopies {
   }
 
   /** See `DurableLog.sweep`. */
-  async sweep(container: number, range: BlockRange, use: (bytes: Buffer) => void): Promise<void> {
+  async sweep(container: number, range: BlockRange, sink: Sink): Promise<void> {
     const copy = this.#copyOf(range.file)
     // Otherwise the sweeps of all other files would wait for the download.
     await copy.downloaded
-    await this.#sweep.add(copy, container, range, use)
+    await this.#sweep.add(copy, container, range, sink)
   }
 
   async #readBlock(copy: Copy, key: BlockKey): Promise<Block> {
@@ -179,10 +181,15 @@ export class LocalCopies {
   }
 
   async #read(copy: Copy, target: Buffer, position: number): Promise<void> {
+    await this.#whenWritten(copy, async () => (await copy.file).read(target, position))
+  }
+
+  /** The file is not removed before `body` has ended. */
+  async #whenWritten<T>(copy: Copy, body: () => Promise<T>): Promise<T> {
     if (copy.isDropped) throw new LogError('not-found', `${copy.path} was removed`)
-    const read = copy.written.then(async () => (await copy.file).read(target, position))
+    const read = copy.written.then(body)
     copy.reads.add(read)
-    await read.finally(() => copy.reads.delete(read))
+    return read.finally(() => copy.reads.delete(read))
   }
 
   async #indexOf(copy: Copy): Promise<MemoryIndex | StoredIndex> {

@@ -20,6 +20,7 @@ import {
   type HeldLog,
   LogError,
   type LogStats,
+  type Sink,
 } from '../log/durable-log.ts'
 import { type Journals, type MemberId, memberOfFile, type Position } from './backend.ts'
 import type { Checkpoints } from './checkpoints.ts'
@@ -36,7 +37,7 @@ const SAVES_MAX = 16
 const ADOPTION = { attempts: 5, pauseMs: 200 }
 
 export interface SharedLogParts {
-  readonly host: Pick<Host, 'clock' | 'disk'>
+  readonly host: Pick<Host, 'clock' | 'disk' | 'offload'>
   readonly journals: Journals
   readonly checkpoints: Checkpoints
   /** An empty directory for local copies, and the most bytes that they may take. */
@@ -379,8 +380,8 @@ export class SharedLog implements DurableLog {
     return this.#copies.read(file, { container, extent, offset }, () => this.#isPinned(container, file))
   }
 
-  async sweep(container: number, range: BlockRange, use: (bytes: Buffer) => void): Promise<void> {
-    if (this.#isPinned(container, range.file)) await this.#copies.sweep(container, range, use)
+  async sweep(container: number, range: BlockRange, sink: Sink): Promise<void> {
+    if (this.#isPinned(container, range.file)) await this.#copies.sweep(container, range, sink)
   }
 
   #isPinned(container: number, file: FileNumber): boolean {

@@ -2,7 +2,7 @@ import { assert } from '../../base/assert.ts'
 import { withoutPassword } from '../../base/object-store.ts'
 import type { ClockWait, Host } from '../../base/host.ts'
 import { nextLoopIteration } from '../../base/concurrency/waiting.ts'
-import { blockingZstd, type ZstdBatch } from '../../base/zstd.ts'
+import { inThisThread, type Offload } from '../../base/offload.ts'
 import { SimProcess, SimClock, START_MS, Timeline } from './sim-clock.ts'
 import { SimDisk } from './sim-disk.ts'
 import { SimNetwork } from './sim-network.ts'
@@ -207,14 +207,16 @@ export class SimNode {
     const process = new SimProcess(this.name, this.#options.machine?.name)
     onStart(process)
     const clock = new SimClock(timeline, process, { bootMs: processRandom.integer(1_000_000), startMs })
+    const disk = this.disk.attach(process)
+    const offload: Offload = (...job) => nextLoopIteration(clock).then(() => inThisThread(disk)(...job))
     const host = {
       clock,
-      disk: this.disk.attach(process),
+      disk,
       network: network.attach(process),
       random: processRandom.fork('host'),
       processes: processTable.attach(process, () => timeline.nowUs / 1000),
       whileLoading: <T>(loading: Promise<T>) => timeline.holdFor(process, loading),
-      zstd: (batch: ZstdBatch) => nextLoopIteration(clock).then(() => blockingZstd(batch)),
+      offload,
       objectStores: simObjectStores(this.#options.bucket, clock),
     }
     return { process, clock, host }

@@ -7,6 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
+import type { Worker } from 'node:worker_threads'
 import { namesOf } from '../../../test-support/acceptance/object-store-suite.ts'
 import type { ObjectStore, S3Settings } from '../../object-store.ts'
 import { openObjectStore } from './open.ts'
@@ -205,4 +206,58 @@ test('s3: a proxy gets its login, and errors name the proxy without it', async (
   const store = await scene.open({ ...KEYS, http_proxy: `http://ada:p%40ss@127.0.0.1:${scene.port}` })
   await rejects(store.read('a'), /407, through the proxy http:\/\/127.0.0.1:\d+; check the user/)
   match(seen, /^ada:p@ss http:\/\/localhost:\d+\/events\/a/)
+})
+
+test('s3: calls for chunks run in a thread, with the same results, errors and aborts', async (t) => {
+  const scene = await sceneOf(t)
+  const store = await scene.open()
+  const threads = once(process, 'worker')
+  const bulk = { isBulk: true }
+  const seen: string[] = []
+  scene.answer = (response, { method }, body) => {
+    seen.push(`${method} ${body}`)
+    response.end(method === 'GET' ? 'stored' : '')
+  }
+  const pieces = [Buffer.from('con'), Buffer.from('tent')]
+  strictEqual(await store.create('a', pieces, bulk), 'created')
+  await threads
+  strictEqual(String(await store.read('a', undefined, bulk)), 'stored')
+  await store.remove('a', bulk)
+  deepStrictEqual([seen, pieces.join('')], [['PUT content', 'GET ', 'DELETE '], 'content'])
+  scene.answer = (response) => refuse(response, 404, 'NoSuchKey')
+  strictEqual(await store.read('a', undefined, bulk), undefined)
+  scene.answer = (response) => refuse(response, 403, 'AccessDenied')
+  await rejects(store.create('a', pieces, bulk), {
+    name: 'ObjectStoreError',
+    code: 'denied',
+    message: /s3:PutObject/,
+  })
+
+  const stopped = new AbortController()
+  const closed = new Promise((resolve) => {
+    scene.answer = (response) => {
+      response.on('close', resolve)
+      stopped.abort(new Error('stopped'))
+    }
+  })
+  await rejects(store.read('a', undefined, { ...bulk, signal: stopped.signal }), /stopped/)
+  await closed
+})
+
+test('s3: a thread that dies is reported, its call can be retried, and later ones work without it', async (t) => {
+  const warnings = t.mock.method(process, 'emitWarning', () => undefined)
+  const scene = await sceneOf(t)
+  const store = await scene.open()
+  const threads = once(process, 'worker') as Promise<[Worker]>
+  scene.answer = async () => (await threads)[0].terminate()
+  await rejects(store.create('a', CONTENT, { isBulk: true }), {
+    code: 'unavailable',
+    message: /worker thread/,
+  })
+  scene.answer = (response) => response.end()
+  strictEqual(await store.create('a', CONTENT, { isBulk: true }), 'created')
+  strictEqual(
+    warnings.mock.calls.filter(({ arguments: [text] }) => /worker thread/.test(String(text))).length,
+    1,
+  )
 })

@@ -142,7 +142,10 @@ slowTest('cluster backup: copies archived events once, and after 1% more events 
       await scene.cluster.stop(name)
       const { host } = scene.world.node(name)
       await scene.cluster.start(name, {
-        host: { ...host, zstd: async ({ blocks }) => blocks.map(() => undefined) },
+        host: {
+          ...host,
+          offload: (job, input, memories) => host.offload(job, { ...input, savingMin: 1 }, memories),
+        },
       })
     }
     await scene.writes.write(394)

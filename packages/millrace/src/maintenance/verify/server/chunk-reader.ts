@@ -1,9 +1,8 @@
 /** Reads and checks the chunks that a snapshot names. It sends only reads and listings. */
 import type { Host } from '../../../base/host.ts'
 import type { ByteRange } from '../../../base/object-store.ts'
-import { blockingZstd } from '../../../base/zstd.ts'
 import { type ArchiveFile, readArchiveFile } from '../../../segment-store/archive/archive-file.ts'
-import { CHUNK_BLOCK_BYTES, decompressBlocks } from '../../../segment-store/archive/chunk-blocks.ts'
+import { CHUNK_BLOCK_BYTES, decompressBlock } from '../../../segment-store/archive/chunk-blocks.ts'
 import { ChunkFormat, type NamedChunk, parseChunkName } from '../../../segment-store/archive/chunk-format.ts'
 import { type Objects, openObjects } from '../../../segment-store/archive/objects.ts'
 import { checkIdentity } from '../../../segment-store/archive/ownership.ts'
@@ -99,7 +98,7 @@ export class ChunkReader {
       const name = new ChunkFormat(store, stored.container, stored.segment).nameOf(chunk)
       const loaded = await loadChunk({ objects: this.#objects, store }, name)
       const [blocks, problem] = [
-        await decompressBlocks(blockingZstd, loaded.blocks()),
+        loaded.blocks().map(decompressBlock),
         loaded.fault && (await this.#problemOf(stored, loaded.fault)),
       ]
       for (const to = Math.min(chunk.to, localFrom); at < to; ) {

@@ -4,7 +4,14 @@
  */
 import type { Clock } from '../../../base/host.ts'
 import type { BlockReader } from '../block-reader.ts'
-import { type Block, type BlockAddress, type BlockRange, type FileNumber, LogError } from '../durable-log.ts'
+import {
+  type Block,
+  type BlockAddress,
+  type BlockRange,
+  type FileNumber,
+  LogError,
+  type Sink,
+} from '../durable-log.ts'
 import { isFull } from './disk-failure.ts'
 import type { FilePreparer } from './file-preparer.ts'
 import { indexName, logName } from '../format/names.ts'
@@ -86,12 +93,12 @@ export class FileSet {
     }
   }
 
-  async sweep(container: number, range: BlockRange, use: (bytes: Buffer) => void): Promise<void> {
+  async sweep(container: number, range: BlockRange, sink: Sink): Promise<void> {
     const file = this.#files.get(range.file)
     if (file === undefined || !file.pins.has(container)) return
     file.users++
     try {
-      await this.#options.reader.sweep(file, container, range, use)
+      await this.#options.reader.sweep(file, container, range, sink)
     } finally {
       file.users--
       this.#freeIfUnneeded(file)

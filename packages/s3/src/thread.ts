@@ -1,0 +1,96 @@
+/** The entry point of the worker thread of index.ts. */
+import { getPriority, setPriority } from 'node:os'
+import tls from 'node:tls'
+import { isDeepStrictEqual } from 'node:util'
+import { parentPort, workerData } from 'node:worker_threads'
+import type { Code } from './errors.ts'
+import { openStore, type S3Options } from './store.ts'
+
+export interface ThreadData {
+  readonly settings: Omit<S3Options, 'ObjectStoreError' | 'withTimeout'>
+  /** The application may have changed the CAs of its own thread. */
+  readonly trusted: readonly string[]
+}
+
+export type Call =
+  | { readonly kind: 'create' | 'remove'; readonly name: string }
+  | { readonly kind: 'read'; readonly name: string; readonly range: { from: number; to: number } | undefined }
+
+/** The pieces of a `create` come before it. A call brings `env`, because the application may have changed the credentials there. */
+export type Command = { readonly id: number } & (
+  | (Call & { readonly env: NodeJS.ProcessEnv })
+  | { readonly kind: 'piece'; readonly buffer: ArrayBuffer }
+  | { readonly kind: 'abort' }
+)
+
+export interface Reply {
+  readonly id: number
+  readonly result?: 'created' | 'exists' | ArrayBuffer | undefined
+  readonly error?: { readonly code: Code; readonly message: string; readonly mayPass: boolean }
+}
+
+/** On a busy core the event loop goes first, but this thread still gets a quarter of the time. */
+const NICENESS = 5
+
+class ObjectStoreError extends Error {
+  readonly code: Code
+  readonly mayPass: boolean
+
+  constructor(code: Code, message: string, options?: { mayPass?: boolean }) {
+    super(message)
+    this.code = code
+    this.mayPass = options?.mayPass ?? code === 'unavailable'
+  }
+}
+
+const { settings, trusted } = workerData as ThreadData
+if (!isDeepStrictEqual(trusted, tls.getCACertificates())) tls.setDefaultCACertificates(trusted)
+// The main thread has the timeouts, and aborts the call.
+const store = await openStore({
+  ...settings,
+  ObjectStoreError,
+  withTimeout: (_, signal, body) => body(signal!),
+})
+const calls = new Map<number, { readonly pieces: Buffer[]; readonly aborted: AbortController }>()
+// Only on Linux does a priority belong to the thread. Elsewhere it would slow the whole process.
+if (process.platform === 'linux')
+  try {
+    setPriority(Math.min(19, getPriority() + NICENESS))
+  } catch {
+    // A sandbox may forbid it.
+  }
+
+async function resultOf(
+  call: Call,
+  pieces: readonly Buffer[],
+  signal: AbortSignal,
+): Promise<Reply['result']> {
+  if (call.kind === 'create') return store.create(call.name, pieces, { signal })
+  if (call.kind !== 'read') return store.remove(call.name, { signal }).then(() => undefined)
+  const bytes = await store.read(call.name, call.range, { signal })
+  // A small buffer is a part of Node's pool.
+  return (
+    bytes &&
+    ((bytes.length === bytes.buffer.byteLength ? bytes : new Uint8Array(bytes)).buffer as ArrayBuffer)
+  )
+}
+
+async function handle(command: Command): Promise<void> {
+  const { id } = command
+  const call = calls.get(id) ?? { pieces: [], aborted: new AbortController() }
+  calls.set(id, call)
+  if (command.kind === 'piece') return void call.pieces.push(Buffer.from(command.buffer))
+  try {
+    if (command.kind === 'abort') return call.aborted.abort()
+    process.env = command.env
+    const result = await resultOf(command, call.pieces, call.aborted.signal)
+    parentPort!.postMessage({ id, result } satisfies Reply, result instanceof ArrayBuffer ? [result] : [])
+  } catch (error) {
+    const { code, message, mayPass } = error as ObjectStoreError
+    parentPort!.postMessage({ id, error: { code, message, mayPass } } satisfies Reply, [])
+  } finally {
+    calls.delete(id)
+  }
+}
+
+parentPort!.on('message', (command: Command) => void handle(command))
