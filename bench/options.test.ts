@@ -6,7 +6,7 @@ import { readArguments, readRunSpec, type RunSpec, toArguments, WORKLOADS } from
 test('by default all parts are measured, three times, for 15 seconds each', () => {
   const options = readOptions([])
   deepEqual([options.parts[0], options.parts.at(-1)], ['P1', 'crash'])
-  deepEqual(options.targets, ['millrace', 'tls', 'locked', 'guessed', 'pravega', 'kafka', 'nats', 'sink'])
+  deepEqual(options.targets, ['millrace', 'tls', 'pravega', 'kafka', 'nats', 'sink'])
   deepEqual([options.pairs, options.warmupMs, options.measureMs], [3, 5000, 10_000])
 })
 
@@ -39,12 +39,12 @@ test('only our own client and server can be compared with another commit', () =>
   deepEqual(
     [parts, targets, clients],
     [
-      ['P1', 'P2', 'P3', 'P4', 'P5', 'P6', 'P7', 'P8', 'P9', 'P10', 'small-writes', 'ports', 'open'],
+      ['P1', 'P2', 'P3', 'P4', 'P5', 'P6', 'P7', 'P8', 'P9', 'P10', 'small-writes', 'open'],
       ['millrace'],
       ['ts'],
     ],
   )
-  throws(() => readOptions(['P12', '--against', 'HEAD'], resolveCommit), /P12 cannot be compared/)
+  throws(() => readOptions(['P11', '--against', 'HEAD'], resolveCommit), /P11 cannot be compared/)
   throws(() => readOptions(['--client', 'java', '--against', 'HEAD'], resolveCommit), UsageError)
   throws(() => readOptions(['--against', 'nowhere'], resolveCommit), /Commit 'nowhere' is not in/)
 })
@@ -72,7 +72,7 @@ test('the page of results is written without a measurement', () => {
 })
 
 test('the specification of a run survives its way through arguments', () => {
-  for (const { ts, java } of Object.values(WORKLOADS).filter((clients) => clients.ts !== undefined))
+  for (const { ts, java } of Object.values(WORKLOADS))
     for (const workload of [ts, java ?? ts]) {
       const where = { checkout: '/millrace', uri: 'tcp://127.0.0.1:9090', scope: 'bench', stream: 's' }
       const spec: RunSpec = { ...workload, ...where, warmupMs: 5000, measureMs: 10_000 }

@@ -16,43 +16,27 @@ const PARTS = [
   'P10',
   'small-writes',
   'P11',
-  'P12',
-  'tables',
-  'transactions',
   'process',
-  'kills',
   'retention',
   'archive',
   'history',
-  'chunks',
   'cluster',
   'bucket',
   'recovery',
-  'users',
-  'watermarks',
-  'groups',
   'scale-out',
   'by-streams',
   'by-partitions',
   'by-groups',
-  'tenants',
   'guarantees',
-  'schemas',
   'mirrors',
   'queues',
   'delayed',
-  'promotion',
   'http',
   'kafka',
   'shares',
   'records',
-  'ports',
-  'connectors',
-  'console',
   'start',
   'open',
-  'verify',
-  'gateway',
   'idle',
   'memory',
   'million',
@@ -61,22 +45,13 @@ const PARTS = [
 export type Part = (typeof PARTS)[number]
 
 /** The parts that measure the same in any commit. */
-const COMPARABLE: readonly Part[] = [...PARTS.slice(0, PARTS.indexOf('P11')), 'ports', 'open']
+const COMPARABLE: readonly Part[] = [...PARTS.slice(0, PARTS.indexOf('P11')), 'open']
 /** The parts that Kafka's own load generator can run. */
 const WITH_KAFKA: readonly Part[] = ['P2', 'P4', 'P5']
 export const WITH_NATS: readonly Part[] = ['P1', 'P4', 'small-writes']
 
-export type TargetName = 'millrace' | 'tls' | 'locked' | 'guessed' | 'pravega' | 'kafka' | 'nats' | 'sink'
-const TARGETS: readonly TargetName[] = [
-  'millrace',
-  'tls',
-  'locked',
-  'guessed',
-  'pravega',
-  'kafka',
-  'nats',
-  'sink',
-]
+export type TargetName = 'millrace' | 'tls' | 'pravega' | 'kafka' | 'nats' | 'sink'
+const TARGETS: readonly TargetName[] = ['millrace', 'tls', 'pravega', 'kafka', 'nats', 'sink']
 
 export type ClientName = 'ts' | 'java'
 const CLIENTS: readonly ClientName[] = ['ts', 'java']
@@ -134,7 +109,7 @@ export const USAGE: string = `Usage: npm run bench -- [PART...] [--full] [--pair
        npm run bench -- --page
 
 Parts: ${PARTS.join(' ')}; default: all.
-  --full      longer: 30 s to warm up, 60 s to measure, 5 pairs, 10,000 segments at the restart
+  --full      longer: 30 s to warm up, 60 s to measure, 5 pairs
   --pairs     number of measurements of each side; default: 3
   --target    ${TARGETS.join(', ')}; default: all; can be repeated;
               kafka runs only ${WITH_KAFKA.join(', ')}, and nats only ${WITH_NATS.join(', ')}

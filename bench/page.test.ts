@@ -88,7 +88,7 @@ test('page: the figures of the other parts are in their columns', () => {
       figure('kafka', 'consuming a backlog, Kafka', 3),
       figure('kafka', 'consuming a backlog, Millrace', 4),
       figure('history', 'reading history', 5),
-      figure('gateway', 'plain download', 6),
+      figure('archive', 'plain download', 6),
     ],
   ])
   deepEqual(

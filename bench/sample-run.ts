@@ -13,7 +13,7 @@ export function run(
   return {
     record: 'run',
     durability: 'D2',
-    parameters: (WORKLOADS[what.workload].ts ?? WORKLOADS[what.workload].java)!,
+    parameters: WORKLOADS[what.workload].ts,
     load: 0,
     events: 1000,
     seconds: 1,

@@ -1,5 +1,5 @@
-/** The pipeline of the `process` parts. `billing.ts URI GROUP COUNT` runs it, and kills itself at that many orders. */
-import { connect, type Store, type Stream } from 'millrace'
+/** The pipeline of the part `process`. */
+import type { Store, Stream } from 'millrace'
 
 export const PARTITIONS = 4
 
@@ -16,34 +16,22 @@ export const ordersIn = (store: Store): Stream<Order> => store.stream<Order>('be
 /** Processes the orders up to the tail. Resolves with one customer's total. */
 export async function bill(
   store: Store,
-  group: string,
-  hooks: { onOrder(step: unknown): void; onEnd?(): void },
+  hooks: { onOrder(): void; onEnd(): void },
 ): Promise<number | undefined> {
   const bills = store.stream<Order & { total: number }>('bench/bills', OPTIONS)
   const audit = store.stream<Omit<Order, 'cents'>>('bench/audit', OPTIONS)
-  const table = store.table<number>(`bench/${group}-totals`)
+  const table = store.table<number>('bench/totals')
   await ordersIn(store)
-    .group(group)
+    .group('billing')
     .process(
       async ({ value: { id, customer, cents } }, step) => {
-        hooks.onOrder(step)
+        hooks.onOrder()
         const total = await step.update(customer, (sum = 0) => sum + cents)
         step.write(bills, { id, customer, cents, total })
         step.write(audit, { id, customer })
       },
       { table, until: 'tail', id: 'worker' },
     )
-  hooks.onEnd?.()
+  hooks.onEnd()
   return (await table.get('customer-0'))?.value
-}
-
-if (import.meta.main) {
-  const [uri, group, count] = process.argv.slice(2)
-  let left = Number(count)
-  await using store = await connect(uri!)
-  await bill(store, group!, {
-    onOrder() {
-      if (--left === 0) process.kill(process.pid, 'SIGKILL')
-    },
-  })
 }

@@ -17,7 +17,6 @@ await using store = await connectFrom({
   checkout: need('checkout'),
   uri: need('uri'),
   ca: args.get('ca'),
-  token: args.get('token'),
 })
 const checker = new EventChecker(eventBytes)
 const begin = performance.now()

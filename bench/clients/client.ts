@@ -54,13 +54,11 @@ export async function connectFrom({
   checkout,
   uri,
   ca,
-  token,
-}: Pick<RunSpec, 'checkout' | 'uri' | 'ca' | 'token'>): Promise<Store> {
+}: Pick<RunSpec, 'checkout' | 'uri' | 'ca'>): Promise<Store> {
   const path = join(checkout, 'packages/millrace/src/index.ts')
   const { connect } = (await import(pathToFileURL(path).href)) as typeof Millrace
   return connect(uri, {
     ...(ca === undefined ? {} : { tls: { ca: readFileSync(ca, 'utf8') } }),
-    ...(token === undefined ? {} : { credentials: { token } }),
   })
 }
 

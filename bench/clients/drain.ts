@@ -1,22 +1,18 @@
 /**
- * `node bench/clients/drain.ts checkout=... uri=... scope=... stream=... eventBytes=... backlog=... perSecond=... warmupMs=... measureMs=...`:
- * writes at a fixed rate to a stream that has `backlog` events of writer 0. After `measureMs` it also reads the stream, until it has all
+ * `node bench/clients/drain.ts checkout=... uri=... scope=... stream=... eventBytes=... backlog=... perSecond=... warmupMs=...`:
+ * writes at a fixed rate to a stream that has `backlog` events of writer 0. After `warmupMs` it also reads the stream, until it has all
  * events of the backlog. Reports `result`.
  */
-import { createHistogram } from 'node:perf_hooks'
+import { setTimeout } from 'node:timers/promises'
 import type { Stream } from 'millrace'
 import { tuneCollector } from '../../packages/millrace/src/cli/v8-settings.ts'
 import { connectFrom, report, streamOf } from './client.ts'
 import { EventSource, KEYS, writerOf } from './events.ts'
-import { type Latencies, latenciesOf } from './latencies.ts'
 import { push, Pusher } from './pace.ts'
 import { argument, readArguments } from './workload.ts'
 
 export interface DrainResult {
   readonly drainMs: number
-  /** Acknowledgements before the reader began, and while it read the backlog. */
-  readonly ackBeforeMs: Latencies
-  readonly ackMs: Latencies
   /** Number of events by the writer of this program. */
   readonly written: number
 }
@@ -41,27 +37,18 @@ await using store = await connectFrom({ checkout: need('checkout'), uri: need('u
 const stream = streamOf(store, { scope: need('scope'), stream: need('stream') }, 1, 2)
 const pusher = new Pusher(stream, new EventSource({ eventBytes: number('eventBytes'), writer: 1 }))
 await pusher.open(KEYS)
-const before = createHistogram()
-const during = createHistogram()
-const warmupEndMs = performance.now() + number('warmupMs')
-const drainAtMs = warmupEndMs + number('measureMs')
-let draining: Promise<void> | undefined
 let drainMs = 0
+const draining = setTimeout(number('warmupMs')).then(async () => {
+  drainMs = await drain(stream, number('backlog'))
+})
 await push([pusher], {
   perSecond: number('perSecond'),
-  times: (nowMs) => {
-    if (nowMs < warmupEndMs) return undefined
-    if (nowMs < drainAtMs) return before
-    draining ??= drain(stream, number('backlog')).then((tookMs) => void (drainMs = tookMs))
-    return during
-  },
+  times: () => undefined,
   over: () => drainMs > 0,
 })
 await draining
 await pusher.close()
 report('result', {
   drainMs,
-  ackBeforeMs: latenciesOf(before),
-  ackMs: latenciesOf(during),
   written: pusher.source.made,
 } satisfies DrainResult)

@@ -2,7 +2,7 @@
 import { EVENT_BYTES_MIN } from './events.ts'
 import type { Part } from '../options.ts'
 
-type StreamWorkloadName =
+export type WorkloadName =
   | 'P1'
   | 'P2'
   | 'P3'
@@ -14,8 +14,6 @@ type StreamWorkloadName =
   | 'P10'
   | 'P10x10'
   | 'small-writes'
-type TableWorkloadName = 'puts' | 'gets'
-export type WorkloadName = StreamWorkloadName | TableWorkloadName
 
 export interface Workload {
   readonly eventBytes: number
@@ -25,9 +23,8 @@ export interface Workload {
    * `single`: one event at a time. `max`: at full speed. A number: this many events per second, each due at a fixed time, even if earlier
    * ones are delayed. `transactions`: each writer has one transaction open, and begins the next when its events can be read.
    * `ticks`: each writer has its own stream, and calls `write()` twice every 10 ms.
-   * `puts` and `gets`: single entries of a key-value table, 100 in flight. An entry counts as an event, and a partition as a segment.
    */
-  readonly load: 'single' | 'max' | 'transactions' | 'ticks' | 'puts' | 'gets' | number
+  readonly load: 'single' | 'max' | 'transactions' | 'ticks' | number
   /** Whether the stream stores keys and times. Only for our client. */
   readonly metadata?: boolean
   /** Events per transaction. */
@@ -36,29 +33,25 @@ export interface Workload {
   readonly readers: number
 }
 
-/** Workloads without `java` run with our client only, and those without `ts` with Java's only. */
-export const WORKLOADS: Readonly<
-  Record<StreamWorkloadName, { readonly ts: Workload; readonly java?: Workload }> &
-    Record<TableWorkloadName, { readonly ts?: undefined; readonly java: Workload }>
-> = {
-  P1: both({ eventBytes: 100, segments: 1, writers: 1, load: 'single', readers: 0 }),
-  P2: both({ eventBytes: 100, segments: 1, writers: 1, load: 'max', readers: 0 }),
-  P3: {
-    ts: { eventBytes: 1024, segments: 16, writers: 1, load: 50_000, readers: 1 },
-    // At higher rates Pravega's latency is dominated by its queues.
-    java: { eventBytes: 1024, segments: 16, writers: 1, load: 10_000, readers: 1 },
-  },
-  P4: both({ eventBytes: 1024, segments: 16, writers: 4, load: 'max', readers: 0 }),
-  P5: { ts: { eventBytes: 10 * 1024, segments: 4, writers: 1, load: 'max', readers: 0 } },
-  'P5-1MiB': { ts: { eventBytes: 1024 * 1024, segments: 4, writers: 1, load: 'max', readers: 0 } },
-  P6: { ts: { eventBytes: 1024, segments: 1000, writers: 100, load: 20_000, readers: 0 } },
-  P8: { ts: { eventBytes: 1024, segments: 1, writers: 1, load: 10_000, readers: 50 } },
-  P10: both(transactions({ writers: 1 })),
-  P10x10: both(transactions({ writers: 10 })),
-  'small-writes': { ts: { eventBytes: 1024, segments: 10, writers: 100, load: 'ticks', readers: 0 } },
-  puts: { java: { eventBytes: 100, segments: 4, writers: 1, load: 'puts', readers: 0 } },
-  gets: { java: { eventBytes: 100, segments: 4, writers: 1, load: 'gets', readers: 0 } },
-}
+/** Workloads without `java` run with our client only. */
+export const WORKLOADS: Readonly<Record<WorkloadName, { readonly ts: Workload; readonly java?: Workload }>> =
+  {
+    P1: both({ eventBytes: 100, segments: 1, writers: 1, load: 'single', readers: 0 }),
+    P2: both({ eventBytes: 100, segments: 1, writers: 1, load: 'max', readers: 0 }),
+    P3: {
+      ts: { eventBytes: 1024, segments: 16, writers: 1, load: 50_000, readers: 1 },
+      // At higher rates Pravega's latency is dominated by its queues.
+      java: { eventBytes: 1024, segments: 16, writers: 1, load: 10_000, readers: 1 },
+    },
+    P4: both({ eventBytes: 1024, segments: 16, writers: 4, load: 'max', readers: 0 }),
+    P5: { ts: { eventBytes: 10 * 1024, segments: 4, writers: 1, load: 'max', readers: 0 } },
+    'P5-1MiB': { ts: { eventBytes: 1024 * 1024, segments: 4, writers: 1, load: 'max', readers: 0 } },
+    P6: { ts: { eventBytes: 1024, segments: 1000, writers: 100, load: 20_000, readers: 0 } },
+    P8: { ts: { eventBytes: 1024, segments: 1, writers: 1, load: 10_000, readers: 50 } },
+    P10: both(transactions({ writers: 1 })),
+    P10x10: both(transactions({ writers: 10 })),
+    'small-writes': { ts: { eventBytes: 1024, segments: 10, writers: 100, load: 'ticks', readers: 0 } },
+  }
 
 /** The workloads that show how fast a server can be. */
 export const AT_FULL_SPEED: readonly WorkloadName[] = ['P2', 'P4', 'P5', 'P5-1MiB']
@@ -74,7 +67,6 @@ export const WORKLOADS_OF: Readonly<Partial<Record<Part, readonly WorkloadName[]
   P8: ['P8'],
   P10: ['P10', 'P10x10'],
   'small-writes': ['small-writes'],
-  tables: ['puts', 'gets'],
 }
 
 function transactions({ writers }: { writers: number }): Workload {
@@ -99,7 +91,6 @@ export interface RunSpec extends Workload {
   readonly uri: string
   /** The CA file, with TLS. */
   readonly ca?: string | undefined
-  readonly token?: string | undefined
   readonly scope: string
   readonly stream: string
   readonly warmupMs: number
@@ -147,7 +138,6 @@ export function readRunSpec(args: ReadonlyMap<string, string>): RunSpec {
     checkout: text('checkout'),
     uri: text('uri'),
     ...(args.has('ca') ? { ca: text('ca') } : {}),
-    ...(args.has('token') ? { token: text('token') } : {}),
     scope: text('scope'),
     stream: text('stream'),
     eventBytes: number('eventBytes', EVENT_BYTES_MIN),

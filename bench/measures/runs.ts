@@ -35,6 +35,7 @@ const START_MS_MAX = 120_000
 /** Time for the last acknowledgements and, with a reader, the last events. */
 const END_MS_MAX = 120_000
 const CHECK_MS_MAX = 300_000
+const FILL_MS_MAX = 600_000
 const PROFILE_LINES = 15
 export const PROFILES: string = join(CACHE, 'profiles')
 
@@ -75,9 +76,7 @@ export async function runWorkloads(
   }
 }
 
-/** Loads that are also measured with authentication enabled. */
-const LOCKED: readonly WorkloadName[] = ['P2', 'P4', 'P10']
-const OURS: readonly TargetName[] = ['millrace', 'tls', 'locked', 'guessed']
+const OURS: readonly TargetName[] = ['millrace', 'tls']
 
 type PairOptions = Options & { readonly pair: number }
 
@@ -101,11 +100,6 @@ async function runOurs(
         await measure('millrace', () => MillraceServer.start({ checkout, profile }))
       if (options.targets.includes('tls') && workload === 'P4')
         await measure('tls', () => MillraceServer.start({ checkout, profile, tls: true }))
-      for (const target of ['locked', 'guessed'] as const)
-        if (options.targets.includes(target) && client === 'ts' && LOCKED.includes(workload))
-          await measure(target, () =>
-            MillraceServer.start({ checkout, profile, locked: true, guessed: target === 'guessed' }),
-          )
       if (options.targets.includes('sink') && AT_FULL_SPEED.includes(workload))
         await measure('sink', startSink)
     }
@@ -145,7 +139,7 @@ async function runKafka(
 ): Promise<void> {
   for (const workload of names.filter((name) => AT_FULL_SPEED.includes(name))) {
     // The load does not depend on the client, so it is also that of workloads that Pravega's client does not run.
-    const parameters = WORKLOADS[workload].ts!
+    const parameters = WORKLOADS[workload].ts
     const run = { workload, parameters, client: 'java', target: 'kafka', ...options } as const
     for (const synced of [true, false])
       await results.attempt(`${workload} kafka ${synced ? 'synced' : 'with its defaults'}`, () =>
@@ -165,7 +159,7 @@ async function runNats(
   for (const workload of names) {
     const run = {
       workload,
-      parameters: WORKLOADS[workload].ts!,
+      parameters: WORKLOADS[workload].ts,
       client: 'ts',
       target: 'nats',
       ...options,
@@ -200,13 +194,12 @@ interface Run extends PairOptions {
 export async function runOnce(server: Target, run: Run): Promise<RunRecord> {
   const { parameters, checkout, warmupMs, measureMs } = run
   const stream = `${run.workload}-${run.client}`.toLowerCase()
-  const { uri, ca, token } = server
+  const { uri, ca } = server
   const spec: RunSpec = {
     ...parameters,
     checkout,
     uri,
     ...(ca === undefined ? {} : { ca }),
-    ...(token === undefined ? {} : { token }),
     scope: SCOPE,
     stream,
     warmupMs,
@@ -233,9 +226,8 @@ export async function runOnce(server: Target, run: Run): Promise<RunRecord> {
   } = (await child.event('result', END_MS_MAX)) as unknown as ClientResult & { event: string; atMs: number }
   await child.finish(END_MS_MAX)
   if (run.profile) showProfiles(profileName)
-  const isTable = parameters.load === 'puts' || parameters.load === 'gets'
   const readBack =
-    OURS.includes(run.target) && parameters.readers === 0 && !isTable
+    OURS.includes(run.target) && parameters.readers === 0
       ? await check({ ...spec, stream: streamsOf(spec).join(',') }, acknowledged)
       : undefined
   const problem = result.problem ?? readBack?.problem
@@ -316,6 +308,16 @@ function difference(after: number | undefined, before: number | undefined): numb
   return after === undefined || before === undefined ? undefined : after - before
 }
 
+/** Writes `events` events to 16 segments with another process: by default 1 GiB. Resolves with their number. */
+export async function fill(
+  where: Pick<RunSpec, 'checkout' | 'uri' | 'scope' | 'stream' | 'eventBytes'>,
+  events: number = 1024 ** 3 / where.eventBytes,
+): Promise<number> {
+  await using child = ownProgram('clients/fill.ts', toArguments({ ...where, segments: 16, events }))
+  await child.finish(FILL_MS_MAX)
+  return events
+}
+
 interface Checked {
   readonly events: number
   readonly megabytesPerSecond: number
@@ -324,18 +326,15 @@ interface Checked {
 
 /** Reads a stream with another process, and checks that every acknowledged event is there. */
 export async function check(
-  where: Pick<RunSpec, 'uri' | 'scope' | 'stream' | 'eventBytes'> &
-    Partial<Pick<RunSpec, 'checkout' | 'ca' | 'token'>>,
+  where: Pick<RunSpec, 'uri' | 'scope' | 'stream' | 'eventBytes'> & Partial<Pick<RunSpec, 'checkout' | 'ca'>>,
   acknowledged: readonly number[],
 ): Promise<Checked> {
-  const { checkout = ROOT, uri, ca, token, scope, stream, eventBytes } = where
+  const { checkout = ROOT, uri, ca, scope, stream, eventBytes } = where
   const authority = ca === undefined ? {} : { ca }
-  const login = token === undefined ? {} : { token }
   const values = {
     checkout,
     uri,
     ...authority,
-    ...login,
     scope,
     stream,
     eventBytes,

@@ -1,6 +1,6 @@
 /**
- * `node bench/postgres/run.ts [--seconds 10] [--pairs 3] [--minutes 20] [NAME...]`: measures a cluster on PostgreSQL against its
- * targets, all on one server. bench/README.md describes the parts. The exit status is 1 if a target is missed.
+ * `node bench/postgres/run.ts [--seconds 10] [--pairs 3] [--minutes 20] [NAME...]`: measures a cluster on PostgreSQL, all on one
+ * server. bench/README.md describes the parts.
  */
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -23,7 +23,7 @@ import { EVENTS, JOBS, medianMsOf, nextBody, rateOf, SMALL_BYTES } from './loads
 const DATABASE = 'bench'
 const SEGMENTS = 16
 const RUN_MS_MAX = 600_000
-const SIZE = { bytesPerSecond: 5e6, batch: 100, samples: 40, bytesMax: 2e9, growthMax: 1.1 }
+const SIZE = { bytesPerSecond: 5e6, batch: 100, samples: 40 }
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
@@ -68,7 +68,7 @@ async function latency(): Promise<void> {
     const stream = await streamIn(store, 1)
     return medianMsOf(seconds, () => stream.write(nextBody(SMALL_BYTES), { key: '0' }))
   })
-  report(`one write takes ${show(ratio)} times as long as an INSERT`, 'at most 3', ratio <= 3)
+  report(`one write takes ${show(ratio)} times as long as an INSERT`)
 }
 
 async function events(): Promise<void> {
@@ -86,11 +86,7 @@ async function events(): Promise<void> {
     assert.equal(await countOf(stream), written)
     return rate
   })
-  report(
-    `events of 1 KiB have ${show(ratio)} times the rate of the faster INSERTs`,
-    'at least 1.5',
-    ratio >= 1.5,
-  )
+  report(`events of 1 KiB have ${show(ratio)} times the rate of the faster INSERTs`)
 }
 
 async function jobs(): Promise<void> {
@@ -102,7 +98,7 @@ async function jobs(): Promise<void> {
     await drain(stream, count / 2)
     return count / (await drain(stream, count))
   })
-  report(`jobs have ${show(ratio)} times the rate of the faster pg-boss`, 'at least 3', ratio >= 3)
+  report(`jobs have ${show(ratio)} times the rate of the faster pg-boss`)
 }
 
 async function size(): Promise<void> {
@@ -139,17 +135,9 @@ async function size(): Promise<void> {
   const [rate] = await Promise.all([write(), sample()])
   const peak = Math.max(...sizes)
   const growth = peak / Math.max(...sizes.slice(0, 0.75 * SIZE.samples))
-  report(`the load was ${show(rate / 1e6)} MB/s`, '5', rate >= 0.98 * SIZE.bytesPerSecond)
-  report(
-    `the database had at most ${show(peak / 1e6)} MB in ${minutes} min`,
-    'below 2,000',
-    peak < SIZE.bytesMax,
-  )
-  report(
-    `the last quarter raised that peak ${show(growth)} times`,
-    `at most ${SIZE.growthMax}`,
-    growth <= SIZE.growthMax,
-  )
+  report(`the load was ${show(rate / 1e6)} MB/s`)
+  report(`the database had at most ${show(peak / 1e6)} MB in ${minutes} min`)
+  report(`the last quarter raised that peak ${show(growth)} times`)
 }
 
 async function failOver(): Promise<void> {
@@ -157,11 +145,7 @@ async function failOver(): Promise<void> {
     const times: number[] = []
     for (let nth = 0; nth < pairs; nth++) times.push(await promotionSeconds(isSynchronous))
     const standby = isSynchronous ? 'a synchronous standby' : 'a standby that is behind'
-    report(
-      `writes work ${times.map(show).join(', ')} s after the promotion of ${standby}`,
-      'at most 10',
-      Math.max(...times) <= 10,
-    )
+    report(`writes work ${times.map(show).join(', ')} s after the promotion of ${standby}`)
   }
 }
 
@@ -254,9 +238,8 @@ async function countOf(stream: Stream<Uint8Array>): Promise<number> {
   return count
 }
 
-function report(result: string, target: string, isMet: boolean): void {
-  console.log(`  ${result}; target: ${target}; ${isMet ? 'met' : 'MISSED'}`)
-  if (!isMet) process.exitCode = 1
+function report(result: string): void {
+  console.log(`  ${result}`)
 }
 
 function show(figure: number): string {

@@ -1,23 +1,16 @@
 /** Runs Millrace's server for a benchmark, from the sources or from the built package. */
-import { existsSync, writeFileSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { type Child, within } from '../../interop/child.ts'
 import { certify, ServerProcess } from '../../interop/server.ts'
-import { hashPassword, parsePasswordHash } from '../../packages/millrace/src/access/password-hash.ts'
-import { digestOfToken, newToken } from '../../packages/millrace/src/access/tokens.ts'
-import { withEntry } from '../../packages/millrace/src/access/users.ts'
-import { nodeRandom } from '../../packages/millrace/src/base/node/random.ts'
-import { FULL_ACCESS } from '../../packages/millrace/src/protocol/access/access-list.ts'
 import { deferred } from '../../packages/millrace/src/base/concurrency/deferred.ts'
 import { ownProgram } from '../program.ts'
 import { makeDirectory, ROOT, removeDirectory } from './directories.ts'
-import { guessPasswords } from './guesses.ts'
 import { type Usage, usageOf } from './process-usage.ts'
 import { startProfile, type Profiling } from './profile.ts'
 import { type Counts, LOCAL, plainTarget, type Target } from './target.ts'
 
 const READY_MS_MAX = 120_000
-const USER = 'bench'
 
 export type Build = 'sources' | 'package'
 
@@ -40,10 +33,6 @@ export interface MillraceOptions {
   readonly profile?: boolean
   /** Whether to use TLS. The results then lack the values that come from the server's metrics. */
   readonly tls?: boolean
-  /** Whether the server requires authentication. */
-  readonly locked?: boolean
-  /** Whether another client guesses the user's password during the run. */
-  readonly guessed?: boolean
   /** Whether to serve metrics, which costs a few wake-ups per second. True if absent. */
   readonly metrics?: boolean
 }
@@ -52,7 +41,6 @@ export class MillraceServer implements Target {
   readonly uri: string
   readonly durability = 'D2'
   readonly ca: string | undefined
-  readonly token: string | undefined
   readonly segmentStore: string
   /** Time from the start of the process until it reported that it is ready. */
   readonly readyMs: number
@@ -62,7 +50,6 @@ export class MillraceServer implements Target {
   /** `HOST:PORT` */
   readonly kafka: string | undefined
   readonly #inspector: string | undefined
-  #endGuesses: (() => void) | undefined
 
   static async start(options: MillraceOptions = {}): Promise<MillraceServer> {
     const {
@@ -72,7 +59,6 @@ export class MillraceServer implements Target {
       segmentStorePort = 0,
       profile = false,
       tls = false,
-      locked = false,
       metrics = !tls,
     } = options
     const entry = join(checkout, ENTRIES[build])
@@ -80,7 +66,6 @@ export class MillraceServer implements Target {
     const own = options.directory === undefined ? makeDirectory('millrace') : undefined
     const directory = options.directory ?? own!
     const secret = tls ? certify(directory, LOCAL) : undefined
-    const login = locked ? await makeLogin(directory) : undefined
     const inspectorUrl = deferred<string>()
     const started = new ServerProcess({
       millrace: entry,
@@ -89,13 +74,7 @@ export class MillraceServer implements Target {
       segmentStorePort,
       httpPort: metrics ? 0 : undefined,
       nodeArgs: profile ? ['--inspect=127.0.0.1:0'] : [],
-      args: [
-        '--log-level',
-        'warn',
-        ...(secret?.args ?? []),
-        ...(login?.flags ?? []),
-        ...(options.flags ?? []),
-      ],
+      args: ['--log-level', 'warn', ...(secret?.args ?? []), ...(options.flags ?? [])],
       env: options.env,
       onLog: (line) => {
         const url = /ws:\/\/\S+/.exec(line)?.[0]
@@ -106,16 +85,13 @@ export class MillraceServer implements Target {
     const inspector = profile
       ? await within(READY_MS_MAX, 'the inspector listens', inspectorUrl.promise)
       : undefined
-    const server = new MillraceServer({
+    return new MillraceServer({
       child: started.child,
       ready: started.announced!,
       inspector,
       ca: secret?.ca,
-      token: login?.token,
       directory: own,
     })
-    if (options.guessed === true) server.#endGuesses = guessPasswords(server.uri, USER)
-    return server
   }
 
   private constructor(parts: {
@@ -123,14 +99,12 @@ export class MillraceServer implements Target {
     ready: Readonly<Record<string, unknown>> & { readonly atMs: number }
     inspector: string | undefined
     ca: string | undefined
-    token: string | undefined
     directory: string | undefined
   }) {
     const { child, ready } = parts
     this.child = child
     this.uri = String(ready['controller'])
     this.ca = parts.ca
-    this.token = parts.token
     this.segmentStore = String(ready['segmentStore'])
     this.readyMs = ready.atMs - child.startedAtMs
     this.http = typeof ready['http'] === 'string' ? ready['http'] : undefined
@@ -164,29 +138,13 @@ export class MillraceServer implements Target {
   }
 
   async stop(): Promise<void> {
-    try {
-      this.#endGuesses?.()
-    } finally {
-      await this.child.stop()
-      if (this.#directory !== undefined) removeDirectory(this.#directory)
-    }
+    await this.child.stop()
+    if (this.#directory !== undefined) removeDirectory(this.#directory)
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.stop()
   }
-}
-
-async function makeLogin(
-  directory: string,
-): Promise<{ readonly token: string; readonly flags: readonly string[] }> {
-  const file = join(directory, 'users')
-  const password = parsePasswordHash(await hashPassword('bench', nodeRandom))!
-  const token = newToken(nodeRandom)
-  const key = { digest: digestOfToken(token)!, untilMs: undefined }
-  const user = withEntry('', { name: USER, password, access: FULL_ACCESS })
-  writeFileSync(file, withEntry(user, { name: `${USER}/client`, key, access: FULL_ACCESS }), { mode: 0o600 })
-  return { token, flags: ['--users', file] }
 }
 
 /** Starts the server that acknowledges everything and stores nothing. */

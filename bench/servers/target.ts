@@ -21,8 +21,6 @@ export interface Target extends AsyncDisposable {
   readonly uri: string
   /** The CA file that clients must trust, with TLS. */
   readonly ca?: string | undefined
-  /** Credentials for clients, if the server requires authentication. */
-  readonly token?: string | undefined
   readonly durability: Durability
   usage(): Usage
   /** Undefined if the server has no such metrics. */

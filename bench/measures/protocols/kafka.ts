@@ -109,14 +109,6 @@ async function measure(
   }
 }
 
-/** In MB/s, with 1 KiB records over 16 partitions. */
-export async function producerRate({ checkout, warmupMs, measureMs }: Options): Promise<number> {
-  await buildJava(KAFKA_PROJECT)
-  await using server = await MillraceServer.start({ checkout, flags: ['--kafka-port', '0'] })
-  return (await produce({ uri: server.kafka!, stream: 'large', eventBytes: 1024, warmupMs, measureMs }, 16))
-    .rate
-}
-
 async function produce(
   spec: Omit<Parameters<typeof kafkaLoad>[0], 'writers'>,
   partitions: number,

@@ -7,16 +7,16 @@ import type { Results } from '../../results.ts'
 import { temporaryDirectory } from '../../servers/directories.ts'
 import { dropPageCache } from '../../servers/machine.ts'
 import { MillraceServer } from '../../servers/millrace.ts'
-import { EVENT_BYTES, fill } from './restart.ts'
-import { check } from '../runs.ts'
+import { check, fill } from '../runs.ts'
 
 const SCOPE = 'bench'
 const STREAM = 'backlog'
+const EVENT_BYTES = 1024
 const WRITTEN_BYTES_PER_SECOND = 50e6
 const MS_MAX = 300_000
 
 export async function measureBacklog(results: Results, options: Options): Promise<void> {
-  const { checkout, warmupMs, measureMs } = options
+  const { checkout, warmupMs } = options
   using temporary = temporaryDirectory('backlog')
   const directory = temporary.path
   await using before = await MillraceServer.start({ checkout, directory })
@@ -28,16 +28,12 @@ export async function measureBacklog(results: Results, options: Options): Promis
   const cold = dropPageCache()
   const { uri } = server
   const perSecond = WRITTEN_BYTES_PER_SECOND / EVENT_BYTES
-  const values = { ...where, uri, backlog, perSecond, warmupMs, measureMs }
+  const values = { ...where, uri, backlog, perSecond, warmupMs }
   await using client = ownProgram('clients/drain.ts', toArguments(values))
-  const result = (await client.event('result', MS_MAX + warmupMs + measureMs)) as unknown as DrainResult
+  const result = (await client.event('result', MS_MAX + warmupMs)) as unknown as DrainResult
   await client.finish(MS_MAX)
   const { problem } = await check({ ...where, uri }, [backlog, result.written])
   if (problem !== undefined) throw new Error(`The backlog failed verification: ${problem}`)
   const figure = results.figuresOf('P9')
-  const { drainMs, ackBeforeMs, ackMs } = result
-  figure('backlog read', 'MB/s', (backlog * EVENT_BYTES) / 1e3 / drainMs, { cold })
-  figure('acknowledged p99 before', 'ms', ackBeforeMs.p99, { ackBeforeMs })
-  figure('acknowledged p99 meanwhile', 'ms', ackMs.p99, { ackMs })
-  figure('acknowledged p99, meanwhile to before', '', ackMs.p99 / ackBeforeMs.p99)
+  figure('backlog read', 'MB/s', (backlog * EVENT_BYTES) / 1e3 / result.drainMs, { cold })
 }

@@ -1,4 +1,4 @@
-/** Tiered storage on MinIO: archiving under load, reading history, and the memory that history takes. */
+/** Tiered storage on MinIO: archiving under load, and reading history. */
 import { mkdirSync } from 'node:fs'
 import { get } from 'node:http'
 import { join } from 'node:path'
@@ -16,7 +16,7 @@ import { temporaryDirectory } from '../../servers/directories.ts'
 import { MillraceServer } from '../../servers/millrace.ts'
 import { usageOf } from '../../servers/process-usage.ts'
 import { diskBytesOf } from './retention.ts'
-import { check, PROFILES, showProfiles } from '../runs.ts'
+import { check, fill, PROFILES, showProfiles } from '../runs.ts'
 
 const MIB = 1024 ** 2
 const LOOK_MS = 250
@@ -28,7 +28,7 @@ const LOADS: readonly { workload: Workload; localMiB: number; warmupMs: number; 
   { workload: WORKLOADS.P6.ts, localMiB: 512, warmupMs: 5000, measureMs: 30_000 },
 ]
 const FULL = { localMiB: 1024, warmupMs: 30_000, measureMs: 120_000 }
-const HISTORY = { localMiB: 256, timesLocal: 5, eventBytes: 10 * 1024, segments: 16, reads: 3 }
+const HISTORY = { localMiB: 256, timesLocal: 5, eventBytes: 10 * 1024, reads: 3 }
 const DOWNLOADS_AT_ONCE = 8
 
 export async function measureArchive(results: Results, options: Options): Promise<void> {
@@ -37,16 +37,11 @@ export async function measureArchive(results: Results, options: Options): Promis
     await results.attempt('archiving', () =>
       measureArchiving(figure, { ...load, ...(options.full ? FULL : {}) }, options),
     )
-  for (const segments of [16, 1000]) {
-    await using program = ownProgram('servers/history-heap.ts', toArguments({ segments }))
-    const { bytes } = await program.event('measured', MS_MAX)
-    figure(`heap for 1 TiB in ${segments.toLocaleString('en')} segments`, 'MiB', Number(bytes) / MIB)
-  }
 }
 
 type Load = (typeof LOADS)[number]
 
-export async function measureArchiving(figure: Figure, load: Load, options: Options): Promise<void> {
+async function measureArchiving(figure: Figure, load: Load, options: Options): Promise<void> {
   const without = await write(load, undefined, options)
   await using minio = await startMinio()
   const archived = await write(load, minio, options)
@@ -106,7 +101,7 @@ async function write(
 
 export async function measureHistory(results: Results, { checkout, full, profile }: Options): Promise<void> {
   const figure = results.figuresOf('history')
-  const { eventBytes, segments, timesLocal } = HISTORY
+  const { eventBytes, timesLocal } = HISTORY
   const { localMiB } = full ? FULL : HISTORY
   const events = Math.ceil((timesLocal * localMiB * MIB) / eventBytes)
   await using minio = await startMinio()
@@ -114,8 +109,7 @@ export async function measureHistory(results: Results, { checkout, full, profile
   const settings = { checkout, directory: directory.path, profile, ...settingsFor(minio, localMiB) }
   await using server = await MillraceServer.start(settings)
   const where = { ...STREAM, checkout, uri: server.uri, eventBytes }
-  await using filler = ownProgram('clients/fill.ts', toArguments({ ...where, segments, events }))
-  await filler.finish(MS_MAX)
+  await fill(where, events)
   const signal = AbortSignal.timeout(MS_MAX)
   while (diskBytesOf(join(directory.path, 'store/log')) > localMiB * MIB)
     await setTimeout(LOOK_MS, undefined, { signal })

@@ -11,9 +11,9 @@ import type { Options } from '../../options.ts'
 import type { Results } from '../../results.ts'
 import { MillraceServer } from '../../servers/millrace.ts'
 import { LOCAL } from '../../servers/target.ts'
-import { EVENT_BYTES, fill } from '../server/restart.ts'
-import { check, runWorkloads } from '../runs.ts'
+import { check, fill } from '../runs.ts'
 
+const EVENT_BYTES = 1024
 const WHERE = { scope: 'bench', stream: 'mirrored', eventBytes: EVENT_BYTES }
 const NAME = `${WHERE.scope}/${WHERE.stream}`
 const SEGMENTS = 16
@@ -23,14 +23,7 @@ const MS_MAX = 120_000
 
 export async function measureMirrors(results: Results, options: Options): Promise<void> {
   const add = results.figuresOf('mirrors')
-  const rate = await catchUp(options)
-  await runWorkloads(results, ['P4'], { ...options, targets: ['millrace'], clients: ['ts'], pairs: 1 })
-  add('catching up', 'MB/s', rate)
-  add(
-    'rate of catching up to P4',
-    '',
-    rate / results.records.findLast((one) => one.record === 'run')!.megabytesPerSecond,
-  )
+  add('catching up', 'MB/s', await catchUp(options))
   await overLongLink(options, add)
 }
 

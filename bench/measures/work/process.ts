@@ -1,9 +1,7 @@
 /** `group.process()` on a backlog, against the same pipeline as a transactional kafkajs loop on Kafka. */
 import { strictEqual } from 'node:assert/strict'
-import { join } from 'node:path'
 import kafkajs from 'kafkajs'
 import { connect } from 'millrace'
-import { Child } from '../../../interop/child.ts'
 import { buildJava } from '../../../interop/java.ts'
 import { bill, type Order, ordersIn, PARTITIONS } from '../../clients/billing.ts'
 import type { Options } from '../../options.ts'
@@ -19,8 +17,6 @@ const CUSTOMERS = 1000
 const FILL_BATCH = 5000
 /** The time that kafkajs takes for a call grows with the square of its messages. */
 const SEND_BATCH = 1000
-
-const KILLS = { count: 10, orders: 600_000 }
 
 /** Fills the backlog and processes it. Calls `onOrder` for each order, and `onEnd` after the last commit. Resolves with one customer's total. */
 type Pipeline = (uri: string, hooks: { onOrder(): void; onEnd(): void }) => Promise<number | undefined>
@@ -50,45 +46,8 @@ export async function measureProcess(results: Results, { checkout }: Options): P
 }
 
 /** The rates count from the first order, so they include the search for an event that kills its worker. */
-export async function measureKills(results: Results, { checkout }: Options): Promise<void> {
-  const add = results.figuresOf('kills')
-  await using server = await MillraceServer.start({ checkout })
-  await using store = await connect(server.uri)
-  for (const batch of backlog(KILLS.orders)) await ordersIn(store).writeAll(batch)
-  const rateOf = async (group: string): Promise<number> => {
-    let [count, startMs, steps] = [0, 0, 0]
-    let lastStep: unknown
-    const total = await bill(store, group, {
-      onOrder(step) {
-        if (step !== lastStep) steps++
-        lastStep = step
-        if (count++ === 0) startMs = performance.now()
-      },
-    })
-    strictEqual(total, (100 * KILLS.orders) / CUSTOMERS)
-    add(`steps, ${group}`, '', steps)
-    return (1000 * count) / (performance.now() - startMs)
-  }
-  await rateOf('warm-up')
-  const before = await rateOf('spared')
-  for (let nth = 1; nth <= KILLS.count; nth++) {
-    const args = [
-      join(import.meta.dirname, '../../clients/billing.ts'),
-      server.uri,
-      'killed',
-      `${1000 * nth}`,
-    ]
-    const worker = new Child({ name: 'worker', command: process.execPath, args })
-    strictEqual(await worker.ended, 'SIGKILL', worker.lastOutput)
-  }
-  const after = await rateOf('killed')
-  add('rate before', '/s', before)
-  add('rate after ten kills', '/s', after)
-  add('rate after ten kills, to before', '', after / before)
-}
-
-function* backlog(orders = ORDERS): Generator<Order[]> {
-  for (let first = 0; first < orders; first += FILL_BATCH)
+function* backlog(): Generator<Order[]> {
+  for (let first = 0; first < ORDERS; first += FILL_BATCH)
     yield Array.from({ length: FILL_BATCH }, (_, at) => ({
       id: first + at,
       customer: `customer-${at % CUSTOMERS}`,
@@ -99,7 +58,7 @@ function* backlog(orders = ORDERS): Generator<Order[]> {
 const withProcess: Pipeline = async (uri, hooks) => {
   await using store = await connect(uri)
   for (const batch of backlog()) await ordersIn(store).writeAll(batch)
-  return await bill(store, 'billing', hooks)
+  return await bill(store, hooks)
 }
 
 /** One transaction for each fetched batch of 1 MiB. The totals are in memory, with a changelog as in Kafka Streams. */

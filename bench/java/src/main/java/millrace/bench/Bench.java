@@ -5,7 +5,6 @@ import io.pravega.client.EventStreamClientFactory;
 import io.pravega.client.admin.StreamManager;
 import io.pravega.client.stream.ScalingPolicy;
 import io.pravega.client.stream.StreamConfiguration;
-import io.pravega.client.tables.KeyValueTable;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Locale;
@@ -21,10 +20,8 @@ public final class Bench {
         ClientConfig config = ClientConfig.builder().controllerURI(spec.uri).trustStore(spec.ca).build();
         try (StreamManager manager = StreamManager.create(config)) {
             manager.createScope(spec.scope);
-            if (!spec.table()) {
-                manager.createStream(spec.scope, spec.stream,
-                        StreamConfiguration.builder().scalingPolicy(ScalingPolicy.fixed(spec.segments)).build());
-            }
+            manager.createStream(spec.scope, spec.stream,
+                    StreamConfiguration.builder().scalingPolicy(ScalingPolicy.fixed(spec.segments)).build());
         }
         try (EventStreamClientFactory factory = EventStreamClientFactory.withScope(spec.scope, config);
                 Factories factories = new Factories(spec, config)) {
@@ -37,16 +34,13 @@ public final class Bench {
     private static void run(Spec spec, ClientConfig config, EventStreamClientFactory factory, Factories factories) throws Exception {
         Events events = new Events(spec.eventBytes);
         TailReader reader = spec.reader ? new TailReader(spec, config, factory, events) : null;
-        KeyValueTable table = spec.table() ? TableLoad.fill(spec, config, events) : null;
         Phases phases = new Phases(spec);
         if (reader != null) {
             reader.start(phases);
         }
         List<Load> loads = new ArrayList<>();
         for (int writer = 0; writer < spec.writers; writer++) {
-            if (table != null) {
-                loads.add(new TableLoad(spec, table, events, phases, writer));
-            } else if (spec.transactionEvents > 0) {
+            if (spec.transactionEvents > 0) {
                 loads.add(new TransactionLoad(spec, factories, events, phases, writer));
             } else {
                 loads.add(new EventLoad(spec, factory, events, phases, writer));

@@ -48,15 +48,6 @@ final class Spec {
         return load.equals("single");
     }
 
-    /** Whether the load uses a key-value table, which {@code stream} then names. */
-    boolean table() {
-        return gets() || load.equals("puts");
-    }
-
-    boolean gets() {
-        return load.equals("gets");
-    }
-
     /** Events per second, or 0 for full speed. */
     double perSecond() {
         return load.equals("max") ? 0 : Double.parseDouble(load);
