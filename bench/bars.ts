@@ -1,13 +1,7 @@
 /** The performance targets ("bars"), and whether a session meets them. Ratios are computed within each pair. */
 import type { ClientName, Part, TargetName } from './options.ts'
-import {
-  type BarRecord,
-  type FigureRecord,
-  type LimitsRecord,
-  median,
-  type ResultRecord,
-  type RunRecord,
-} from './results.ts'
+import { latency, ratioOf, type Sample, summarize } from './activity.ts'
+import type { BarRecord, FigureRecord, LimitsRecord, ResultRecord, RunRecord } from './results.ts'
 import type { WorkloadName } from './clients/workload.ts'
 
 interface Bar {
@@ -17,7 +11,7 @@ interface Bar {
   readonly bar: number
   readonly better: 'more' | 'less'
   /** The value of one pair; undefined if a measurement is missing. */
-  value(pair: Pair): number | undefined
+  value(pair: Pair): Sample | number | undefined
 }
 
 /** The measurements of one pair. */
@@ -33,7 +27,7 @@ const WORKLOAD_BARS: readonly Bar[] = [
     unit: '',
     bar: 2.5,
     better: 'less',
-    value: (pair) => ratio(pair.run('P1', 'millrace', 'ts')?.ackMs.p50, pair.limits?.syncMs.p50),
+    value: (pair) => ratio(ackOf(pair.run('P1', 'millrace', 'ts'), 'p50'), pair.limits?.syncMs.p50),
   },
   {
     part: 'P2',
@@ -49,7 +43,7 @@ const WORKLOAD_BARS: readonly Bar[] = [
     unit: 'ms',
     bar: 10,
     better: 'less',
-    value: (pair) => atFullRate(pair.run('P3', 'millrace', 'ts'))?.endToEndMs?.p99,
+    value: (pair) => endToEndP99Of(atFullRate(pair.run('P3', 'millrace', 'ts'))),
   },
   {
     part: 'P4',
@@ -99,7 +93,7 @@ const WORKLOAD_BARS: readonly Bar[] = [
     unit: 'ms',
     bar: 20,
     better: 'less',
-    value: (pair) => pair.run('P6', 'millrace', 'ts')?.ackMs.p95,
+    value: (pair) => ackOf(pair.run('P6', 'millrace', 'ts'), 'p95'),
   },
   {
     part: 'P8',
@@ -107,7 +101,7 @@ const WORKLOAD_BARS: readonly Bar[] = [
     unit: 'ms',
     bar: 20,
     better: 'less',
-    value: (pair) => pair.run('P8', 'millrace', 'ts')?.endToEndMs?.p99,
+    value: (pair) => endToEndP99Of(pair.run('P8', 'millrace', 'ts')),
   },
   {
     part: 'P10',
@@ -123,8 +117,16 @@ const WORKLOAD_BARS: readonly Bar[] = [
   },
 ]
 
-function ratio(one: number | undefined, other: number | undefined): number | undefined {
-  return one === undefined || other === undefined ? undefined : one / other
+function ratio(one: Sample | number | undefined, other: number | undefined): Sample | undefined {
+  return one === undefined || other === undefined ? undefined : ratioOf(one, other)
+}
+
+export function ackOf(run: RunRecord | undefined, percentile: 'p50' | 'p95' | 'p99'): Sample | undefined {
+  return run && latency(run.ackMs[percentile], run.activity)
+}
+
+export function endToEndP99Of(run: RunRecord | undefined): Sample | undefined {
+  return run?.endToEndMs && latency(run.endToEndMs.p99, run.activity)
 }
 
 /** Leaves out a run that did not reach its rate, since its latency means nothing. */
@@ -176,7 +178,7 @@ export function judge(records: readonly ResultRecord[]): BarRecord[] {
       (record): record is FigureRecord =>
         record.record === 'figure' && record.part === bar.part && record.name === bar.name,
     )
-    return figure === undefined ? [] : [judged({ better: 'less', ...bar, unit: figure.unit }, [figure.value])]
+    return figure === undefined ? [] : [judged({ better: 'less', ...bar, unit: figure.unit }, [figure])]
   })
   return [...workloads, ...figures]
 }
@@ -198,9 +200,17 @@ function pairsOf(records: readonly ResultRecord[]): Pair[] {
   }))
 }
 
-function judged(bar: Omit<Bar, 'value'>, values: readonly number[]): BarRecord {
+function judged(bar: Omit<Bar, 'value'>, samples: readonly (Sample | number)[]): BarRecord {
   const { part, name, unit } = bar
-  const value = median(values)
-  const holds = bar.better === 'more' ? value >= bar.bar : value <= bar.bar
-  return { record: 'bar', part, name, unit, value, values, bar: bar.bar, holds }
+  const summary = summarize(samples)
+  const holds = bar.better === 'more' ? summary.value >= bar.bar : summary.value <= bar.bar
+  return {
+    record: 'bar',
+    part,
+    name,
+    unit,
+    ...summary,
+    bar: bar.bar,
+    ...(summary.void === undefined && { holds }),
+  }
 }

@@ -1,21 +1,16 @@
 /** Compares the two commits of a session with `--against`. Ratios are computed within each pair. */
-import {
-  type ComparisonRecord,
-  type FigureRecord,
-  median,
-  type ResultRecord,
-  type RunRecord,
-} from './results.ts'
+import { latency, median, ratioOf, type Sample, sampleOf, summarize } from './activity.ts'
+import type { ComparisonRecord, FigureRecord, ResultRecord, RunRecord } from './results.ts'
 
-type Figure = Pick<FigureRecord, 'name' | 'unit' | 'value'>
+type Figure = Pick<FigureRecord, 'name' | 'unit' | 'value' | 'void'>
 
 /** The values of one figure, by pair. */
 interface Sides {
   readonly what: string
   readonly name: string
   readonly unit: string
-  readonly old: Map<number, number>
-  readonly new: Map<number, number>
+  readonly old: Map<number, Sample>
+  readonly new: Map<number, Sample>
 }
 
 /** Compares every figure that was measured on both sides of a pair. Runs with a problem are left out. */
@@ -26,11 +21,11 @@ export function compare(records: readonly ResultRecord[]): ComparisonRecord[] {
     const { side, pair } = record
     if (side === undefined || pair === undefined) continue
     const what = record.record === 'run' ? record.workload : record.part
-    for (const { name, unit, value } of record.record === 'run' ? figuresOf(record) : [record]) {
+    for (const { name, unit, ...sample } of record.record === 'run' ? figuresOf(record) : [record]) {
       const key = `${what} ${name}`
       const sides = all.get(key) ?? { what, name, unit, old: new Map(), new: new Map() }
       all.set(key, sides)
-      sides[side].set(pair, value)
+      sides[side].set(pair, sample)
     }
   }
   return [...all.values()].flatMap((sides) => compared(sides) ?? [])
@@ -40,28 +35,33 @@ function compared(sides: Sides): ComparisonRecord | undefined {
   const { what, name, unit } = sides
   const pairs = [...sides.old.keys()].filter((pair) => sides.new.has(pair))
   if (pairs.length === 0) return undefined
-  const ratios = pairs.map((pair) => sides.new.get(pair)! / sides.old.get(pair)!)
+  const {
+    value: ratio,
+    values: ratios,
+    ...reason
+  } = summarize(pairs.map((pair) => ratioOf(sides.new.get(pair)!, sides.old.get(pair)!)))
   return {
     record: 'comparison',
     what,
     name,
     unit,
-    old: median(pairs.map((pair) => sides.old.get(pair)!)),
-    new: median(pairs.map((pair) => sides.new.get(pair)!)),
-    ratio: median(ratios),
+    old: median(pairs.map((pair) => sides.old.get(pair)!.value)),
+    new: median(pairs.map((pair) => sides.new.get(pair)!.value)),
+    ratio,
     ratios,
+    ...reason,
   }
 }
 
 function figuresOf(run: RunRecord): readonly Figure[] {
   if (run.problem !== undefined) return []
-  const { ackMs, endToEndMs } = run
-  const figures: readonly (readonly [name: string, unit: string, value: number | undefined])[] = [
+  const { ackMs, endToEndMs, activity } = run
+  const figures: readonly (readonly [name: string, unit: string, value: Sample | number | undefined])[] = [
     ['events', '/s', run.eventsPerSecond],
-    ['acknowledged p50', 'ms', ackMs.p50],
-    ['acknowledged p99', 'ms', ackMs.p99],
-    ['written to read p50', 'ms', endToEndMs?.p50],
-    ['written to read p99', 'ms', endToEndMs?.p99],
+    ['acknowledged p50', 'ms', latency(ackMs.p50, activity)],
+    ['acknowledged p99', 'ms', latency(ackMs.p99, activity)],
+    ['written to read p50', 'ms', endToEndMs && latency(endToEndMs.p50, activity)],
+    ['written to read p99', 'ms', endToEndMs && latency(endToEndMs.p99, activity)],
     ['read back', 'MB/s', run.readBack?.megabytesPerSecond],
     ['server, per million events', 's', run.serverCpuSecondsPerMillionEvents],
     ['client, per million events', 's', run.clientCpuSeconds / (run.events / 1e6)],
@@ -71,5 +71,7 @@ function figuresOf(run: RunRecord): readonly Figure[] {
     ['syncs, per million events', '', run.syncsPerEvent && run.syncsPerEvent * 1e6],
     ['bytes in the log per byte', '', run.writeAmplification],
   ]
-  return figures.flatMap(([name, unit, value]) => (value === undefined ? [] : [{ name, unit, value }]))
+  return figures.flatMap(([name, unit, value]) =>
+    value === undefined ? [] : [{ name, unit, ...sampleOf(value) }],
+  )
 }

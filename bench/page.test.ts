@@ -1,5 +1,6 @@
-import { deepEqual, doesNotMatch, equal, match } from 'node:assert/strict'
+import { deepEqual, doesNotMatch, equal, match, ok } from 'node:assert/strict'
 import { test } from 'node:test'
+import { judge } from './bars.ts'
 import type { Part } from './options.ts'
 import { makePage } from './page.ts'
 import type { ResultRecord, SessionRecord } from './results.ts'
@@ -142,4 +143,17 @@ test("page: requests are priced at S3's rates, and only rates of events are plot
   ])
   deepEqual(markdown.match(/\$\d+/g), ['$13', '$233'])
   equal(curves['curves/bucket.svg']!.match(/<circle/g)?.length, 2)
+})
+
+test('page: shows a void latency with its reason, and the collections of a run', () => {
+  const server = { cpuSeconds: 1, waitSeconds: 2, collections: { young: 30, incremental: 8, full: 4 } }
+  const busy = { ...OURS, activity: { busyShare: 0.9, server } }
+  const runs = [run({ ...busy, workload: 'P1' }), run({ ...busy, workload: 'P6' }), run(busy)]
+  const records = [session('2026-01-01'), ...runs, ...judge(runs)]
+  const cell = 'void: the machine used 90% of its cores'
+  equal(row([records], 'P1')[0], cell)
+  const { markdown } = makePage([records])
+  ok(markdown.includes(`| P6 | ack p95 | ${cell} | 20 ms | void |`))
+  ok(markdown.includes('| P4 | our client | 0.1 MB/s | 150 MB/s | **missed** |'))
+  ok(markdown.includes('| P4 | 90 % | 2 s | 30 | 4 | – | – | – |'))
 })

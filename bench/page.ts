@@ -1,7 +1,8 @@
 /** The page that compares Millrace with Pravega, Kafka and NATS: RESULTS.md and its plots, from the sessions in results/. */
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { atFullRate } from './bars.ts'
+import { type Activity, type Sample, summarize } from './activity.ts'
+import { ackOf, atFullRate, BARS, endToEndP99Of } from './bars.ts'
 import { AT_FULL_SPEED, type WorkloadName } from './clients/workload.ts'
 import { type Curve, CURVES, pointsOf } from './curves/curves.ts'
 import { linePlot } from './curves/line-plot.ts'
@@ -10,7 +11,6 @@ import { plot } from './plot.ts'
 import {
   type Durability,
   type FigureRecord,
-  median,
   QUIET_LOAD_MAX,
   type ResultRecord,
   type RunRecord,
@@ -37,7 +37,7 @@ interface Measure {
   readonly workload: WorkloadName
   readonly what: string
   readonly unit: string
-  value(run: RunRecord): number | undefined
+  value(run: RunRecord): Sample | number | undefined
   /** The client that runs against Millrace; ours if absent. */
   readonly client?: ClientName
 }
@@ -50,7 +50,7 @@ const MEASURES: readonly Measure[] = [
     workload: 'P1',
     what: 'one event of 100 B at a time: median time until it is acknowledged',
     unit: 'ms',
-    value: (run) => run.ackMs.p50,
+    value: (run) => ackOf(run, 'p50'),
   },
   {
     workload: 'P2',
@@ -62,7 +62,7 @@ const MEASURES: readonly Measure[] = [
     workload: 'P3',
     what: "events of 1 KiB at 10,000/s over 16 segments, Pravega's client: from written to read, 99th percentile",
     unit: 'ms',
-    value: (run) => atFullRate(run)?.endToEndMs?.p99,
+    value: (run) => endToEndP99Of(atFullRate(run)),
     client: 'java',
   },
   {
@@ -307,7 +307,11 @@ function sessionOf(records: Session): SessionRecord | undefined {
 }
 
 /** The median of each server. */
-function mediansOf(measure: Measure, records: Session, servers = SERVERS): Cells<number> {
+function mediansOf(
+  measure: Omit<Measure, 'what' | 'unit'>,
+  records: Session,
+  servers = SERVERS,
+): Cells<Sample> {
   return servers.map((server) => {
     const client =
       server.target === 'millrace' || server.target === 'nats' ? (measure.client ?? 'ts') : 'java'
@@ -322,7 +326,7 @@ function mediansOf(measure: Measure, records: Session, servers = SERVERS): Cells
         ? (measure.value(record) ?? [])
         : [],
     )
-    return values.length === 0 ? undefined : median(values)
+    return values.length === 0 ? undefined : summarize(values)
   })
 }
 
@@ -332,7 +336,46 @@ function figuresOf({ part, columns }: Section, names: readonly string[], records
   )
   return columns.map((_, column) => {
     const figure = figures.find(({ name }) => name === names[column])
-    return figure && show(figure.value, figure.unit)
+    return figure && cellOf(figure, figure.unit)
+  })
+}
+
+function cellOf(sample: Sample, unit: string): string {
+  return sample.void === undefined ? show(sample.value, unit) : `void: ${sample.void}`
+}
+
+/** The value, the target and the verdict. A session counts only if it has judged the present target. */
+function verdictOf({ part, name, bar }: (typeof BARS)[number], records: Session): Cells<string> {
+  const judged = records
+    .filter((record) => record.record === 'bar')
+    .find((record) => record.part === part && record.name === name && record.bar === bar)
+  if (judged === undefined) return [undefined, undefined, undefined]
+  const verdict = judged.holds === undefined ? 'void' : judged.holds ? 'met' : '**missed**'
+  return [cellOf(judged, judged.unit), show(bar, judged.unit), verdict]
+}
+
+const ACTIVITY_WORKLOADS: readonly WorkloadName[] = ['P1', 'P2', 'P3', 'P4', 'P5', 'P6', 'P8']
+const ACTIVITY_COLUMNS: readonly {
+  name: string
+  unit: string
+  of(activity: Activity): number | undefined
+}[] = [
+  { name: 'cores in use', unit: '%', of: ({ busyShare }) => 100 * busyShare },
+  ...(['server', 'client'] as const).flatMap((side) => [
+    { name: `${side}: waiting`, unit: 's', of: (activity: Activity) => activity[side]?.waitSeconds },
+    ...(['young', 'full'] as const).map((kind) => ({
+      name: `${side}: ${kind} collections`,
+      unit: '',
+      of: (activity: Activity) => activity[side]?.collections?.[kind],
+    })),
+  ]),
+]
+
+function activityOf(workload: WorkloadName, records: Session): Cells<string> {
+  return ACTIVITY_COLUMNS.map((column) => {
+    const value = ({ activity }: RunRecord): number | undefined => activity && column.of(activity)
+    const [ours] = mediansOf({ workload, value }, records)
+    return ours && cellOf(ours, column.unit)
   })
 }
 
@@ -340,7 +383,9 @@ function chartOf(newestFirst: readonly Session[]): string {
   const groups = MEASURES.filter(({ workload }) => AT_FULL_SPEED.includes(workload))
     .map((measure) => ({
       name: `${nameOf(measure)}: ${measure.what}`,
-      values: rowOf(newestFirst, (records) => mediansOf({ ...measure, value: megabytes }, records)).cells,
+      values: rowOf(newestFirst, (records) => mediansOf({ ...measure, value: megabytes }, records)).cells.map(
+        (cell) => cell?.value,
+      ),
     }))
     .filter(({ values }) => values.some((value) => value !== undefined))
   const bars = SERVERS.map(({ name, durability }) => ({ name, pale: durability !== 'D2' }))
@@ -390,9 +435,7 @@ export function makePage(sessions: readonly Session[]): Page {
   const workloads = (measures: readonly Measure[], servers: readonly Server[]): string => {
     const lines = measures.map((measure) =>
       line([nameOf(measure), measure.what], (records) =>
-        mediansOf(measure, records, servers).map((value) =>
-          value === undefined ? value : show(value, measure.unit),
-        ),
+        mediansOf(measure, records, servers).map((value) => value && cellOf(value, measure.unit)),
       ),
     )
     return table(
@@ -411,6 +454,8 @@ export function makePage(sessions: readonly Session[]): Page {
     )
     return `## ${section.title}\n\n${section.about}\n\n${table(['what is measured'], section.columns, lines)}`
   })
+  const targets = BARS.map((bar) => line([bar.part, bar.name], (records) => verdictOf(bar, records)))
+  const activities = ACTIVITY_WORKLOADS.map((name) => line([name], (records) => activityOf(name, records)))
   const markdown = `# Results
 
 ![MB/s written at full speed, by server](results.svg)
@@ -419,6 +464,7 @@ export function makePage(sessions: readonly Session[]): Page {
   loses it (D1). This is Kafka's default.
 - Values are medians over the pairs of a session, and each row comes from one session. The waits in a cluster are measured once.
 - A dash means that the value was not measured, or that the server did not reach the rate at which the latency is measured.
+- A latency is **void** if the machine used more than 75% of its cores. It neither meets nor misses a target.
 - [README.md](README.md) describes the method and its limits.
 
 ## One server
@@ -440,6 +486,20 @@ ${nats}
 [Sizing and cost](../docs/guide/sizing.md) explains how to choose machines. Each point is measured once.
 
 ${curves.map((curve) => curve.markdown).join('')}${sections.join('\n\n')}
+
+## Targets
+
+${table(['part', 'what is measured'], ['value', 'target', 'verdict'], targets)}
+
+## Collections and waiting for a core
+
+These are totals over the measured time of our client against Millrace. Waiting is summed over the threads of a process.
+
+${table(
+  ['load'],
+  ACTIVITY_COLUMNS.map(({ name }) => name),
+  activities,
+)}
 
 ## Sessions
 

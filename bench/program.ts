@@ -2,6 +2,7 @@
 import { join } from 'node:path'
 import { Child } from '../interop/child.ts'
 import { ROOT } from './servers/directories.ts'
+import { countCollections } from './servers/process-usage.ts'
 
 const BUILD_MS_MAX = 300_000
 
@@ -10,7 +11,7 @@ export function ownProgram(file: string, args: readonly string[], onLine?: (line
   return new Child({
     name: file,
     command: process.execPath,
-    args: [join(import.meta.dirname, file), ...args],
+    args: [countCollections(), join(import.meta.dirname, file), ...args],
     ...(onLine && { onLine }),
   })
 }

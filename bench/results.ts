@@ -1,6 +1,7 @@
 /** The records of a session. Each is written to a file as a line of JSON, and printed as text. */
 import { appendFileSync, mkdirSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { type Activity, describeActivity, type Sample, sampleOf, summarize } from './activity.ts'
 import type { ClientResult } from './clients/client.ts'
 import { ROOT } from './servers/directories.ts'
 import type { DiskLimits } from './measures/limits.ts'
@@ -52,6 +53,10 @@ export interface RunRecord extends Omit<ClientResult, 'acknowledged'>, Partial<M
   readonly parameters: Workload
   /** Load average of the minute before the run, mostly caused by the session itself. */
   readonly load: number
+  /** Absent in older sessions. */
+  readonly activity?: Activity | undefined
+  /** Why the latencies of this run are void. Its rates and costs still count. */
+  readonly void?: string | undefined
   readonly serverCpuSeconds: number
   readonly serverCpuSecondsPerMillionEvents: number
   readonly serverCpuSecondsPerGigabyte: number
@@ -68,12 +73,12 @@ export interface RunRecord extends Omit<ClientResult, 'acknowledged'>, Partial<M
 }
 
 /** A result of a part other than the workloads. */
-export interface FigureRecord extends Partial<Mark> {
+export interface FigureRecord extends Sample, Partial<Mark> {
   readonly record: 'figure'
   readonly part: Part
   readonly name: string
   readonly unit: string
-  readonly value: number
+  readonly activity?: Activity | undefined
   /** The measurements whose median is `value`. */
   readonly values?: readonly number[] | undefined
   readonly [detail: string]: unknown
@@ -87,7 +92,7 @@ export interface FailureRecord {
 }
 
 /** A performance target, and whether it was met. */
-export interface BarRecord {
+export interface BarRecord extends Sample {
   readonly record: 'bar'
   readonly part: Part
   readonly name: string
@@ -97,7 +102,8 @@ export interface BarRecord {
   /** One for each pair. */
   readonly values: readonly number[]
   readonly bar: number
-  readonly holds: boolean
+  /** Absent if the value is void. */
+  readonly holds?: boolean
 }
 
 /** A figure of two commits. */
@@ -113,6 +119,8 @@ export interface ComparisonRecord {
   readonly ratio: number
   /** One for each pair. */
   readonly ratios: readonly number[]
+  /** Why the ratio is void. */
+  readonly void?: string | undefined
 }
 
 export type ResultRecord =
@@ -125,7 +133,12 @@ export type ResultRecord =
   | ComparisonRecord
 
 /** Records a figure. Of several measurements, the median counts. */
-export type Figure = (name: string, unit: string, value: number | readonly number[], details?: object) => void
+export type Figure = (
+  name: string,
+  unit: string,
+  value: Sample | number | readonly (Sample | number)[],
+  details?: object,
+) => void
 
 export class Results {
   readonly path: string
@@ -147,7 +160,7 @@ export class Results {
 
   figuresOf(part: Part): Figure {
     return (name, unit, given, details) => {
-      const values = typeof given === 'number' ? { value: given } : { value: median(given), values: given }
+      const values = typeof given === 'number' || 'value' in given ? sampleOf(given) : summarize(given)
       this.add({ record: 'figure', part, name, unit, ...values, ...details })
     }
   }
@@ -175,7 +188,24 @@ function round(_name: string, value: unknown): unknown {
   return typeof value === 'number' && !Number.isInteger(value) ? Number(value.toPrecision(5)) : value
 }
 
-function describe(record: ResultRecord): string {
+export function describe(record: ResultRecord): string {
+  const reason = 'void' in record ? record.void : undefined
+  const what = record.record === 'run' ? 'latencies void' : 'void'
+  const activity = 'activity' in record ? record.activity : undefined
+  return [
+    describeValues(record),
+    reason === undefined ? '' : `  (${what}: ${reason})`,
+    activity === undefined ? '' : `\n         ${describeActivity(activity)}`,
+  ].join('')
+}
+
+/** Whether this is a measurement that failed or a target that was missed. */
+export function isWrong(record: ResultRecord): boolean {
+  if (record.record === 'run') return record.problem !== undefined
+  return record.record === 'failure' || (record.record === 'bar' && record.holds === false)
+}
+
+function describeValues(record: ResultRecord): string {
   switch (record.record) {
     case 'session':
       return `${record.processor}, ${record.cores} cores, ${record.memoryGiB} GiB, ${record.fileSystem}, Linux ${record.kernel}, Node ${record.node.slice(1)}, commit ${record.commit}, load ${record.load.toFixed(1)}`
@@ -188,7 +218,7 @@ function describe(record: ResultRecord): string {
     case 'failure':
       return `FAIL  ${record.what}: ${record.message}`
     case 'bar':
-      return `${record.holds ? 'ok  ' : 'MISS'}  ${record.part} ${record.name}: ${show(record.value, record.unit)}, must be ${show(record.bar, record.unit)} [${record.values.map((value) => show(value, '')).join(' ')}]`
+      return `${record.holds === undefined ? 'VOID' : record.holds ? 'ok  ' : 'MISS'}  ${record.part} ${record.name}: ${show(record.value, record.unit)}, must be ${show(record.bar, record.unit)} [${record.values.map((value) => show(value, '')).join(' ')}]`
     case 'comparison':
       return `${record.what.padEnd(7)} ${record.name.padEnd(28)} old ${show(record.old, record.unit).padEnd(14)} new ${show(record.new, record.unit).padEnd(14)} ratio ${record.ratio.toFixed(2)} [${record.ratios.map((ratio) => ratio.toFixed(2)).join(' ')}]`
   }
@@ -222,11 +252,4 @@ export function show(value: number, unit: string): string {
   const digits = Math.abs(value) >= 100 ? 0 : Math.abs(value) >= 10 ? 1 : 2
   const text = value.toLocaleString('en-US', { maximumFractionDigits: digits })
   return unit === '' ? text : `${text} ${unit}`
-}
-
-export function median(values: readonly number[]): number {
-  const sorted = values.toSorted((one, two) => one - two)
-  const middle = sorted.length >> 1
-  if (sorted.length === 0) return Number.NaN
-  return sorted.length % 2 === 1 ? sorted[middle]! : (sorted[middle - 1]! + sorted[middle]!) / 2
 }

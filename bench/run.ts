@@ -9,7 +9,7 @@ import { type Options, readOptions, USAGE, UsageError } from './options.ts'
 import { judge } from './bars.ts'
 import { compare } from './comparison.ts'
 import { writePage } from './page.ts'
-import { QUIET_LOAD_MAX, type ResultRecord, Results } from './results.ts'
+import { isWrong, QUIET_LOAD_MAX, Results } from './results.ts'
 
 /** Free disk space needed: a run at full speed keeps everything that it writes until it ends. */
 const GIGABYTES = 25
@@ -46,12 +46,6 @@ async function main(args: readonly string[]): Promise<number> {
   const minutes = ((performance.now() - began) / 60_000).toFixed(1)
   console.log(`\n${results.path}, ${minutes} minutes`)
   return results.records.some(isWrong) ? 1 : 0
-}
-
-/** Whether this is a measurement that failed or a target that was missed. */
-function isWrong(record: ResultRecord): boolean {
-  if (record.record === 'run') return record.problem !== undefined
-  return record.record === 'failure' || (record.record === 'bar' && !record.holds)
 }
 
 /** Why the session cannot start, or undefined. */

@@ -7,6 +7,7 @@ import { createHistogram, type RecordableHistogram } from 'node:perf_hooks'
 import { setImmediate, setTimeout } from 'node:timers/promises'
 import { connect, type Stream, type Writer } from 'millrace'
 import { tuneCollector } from '../../packages/millrace/src/cli/v8-settings.ts'
+import { type Activity, watchActivity } from '../activity.ts'
 import { BYTES, report } from './client.ts'
 import { EventChecker, EventSource, intendedMsOf, keysOf } from './events.ts'
 import { type Latencies, latenciesOf, recordMs } from './latencies.ts'
@@ -15,10 +16,10 @@ import { readArguments } from './workload.ts'
 
 export interface ElasticResult {
   readonly events: number
-  /** Time from when an event was due until it was read. */
-  readonly endToEndMs: Latencies
-  /** The same for each window of five seconds. */
+  /** Time from when an event was due until it was read, for each window of five seconds. */
   readonly windows: readonly Latencies[]
+  /** The activity of the machine in each window. */
+  readonly activities: readonly Activity[]
   /** Delay of the last event. If it is large, the client could not keep up with the planned rate. */
   readonly behindMs: number
   /** Changes of the number of segments, since the stream was created. */
@@ -77,7 +78,6 @@ class SegmentWatch {
 
 /** Reads all events during the load. */
 class RampReader {
-  readonly times: RecordableHistogram = createHistogram()
   readonly windows: RecordableHistogram[] = []
   readonly checker: EventChecker
   readonly #reader: ReturnType<Stream<Buffer>['read']>
@@ -109,7 +109,6 @@ class RampReader {
         const window = (this.windows[Math.floor(dueMs / WINDOW_MS)] ??= createHistogram())
         const tookMs = now - beginMs - dueMs
         recordMs(window, tookMs)
-        recordMs(this.times, tookMs)
       }
     }
   }
@@ -136,6 +135,16 @@ async function writeRamp(
   const behindMs = performance.now() - beginMs - endMs
   await writer.flush()
   return behindMs
+}
+
+async function watchWindows(beginMs: number, lengthMs: number): Promise<Activity[]> {
+  const activities: Activity[] = []
+  for (let fromMs = 0; fromMs < lengthMs; fromMs += WINDOW_MS) {
+    const watched = watchActivity()
+    await setTimeout(Math.max(0, beginMs + fromMs + WINDOW_MS - performance.now()))
+    activities.push(watched())
+  }
+  return activities
 }
 
 async function writeAfterwards(writer: Writer<Buffer>, source: EventSource): Promise<void> {
@@ -167,7 +176,10 @@ async function run(spec: ElasticSpec): Promise<ElasticResult> {
   const endMs = endMsOf(ramp)
   const watch = new SegmentWatch(stream, beginMs)
   const reader = new RampReader(stream, { eventBytes, beginMs, endMs })
-  const behindMs = await writeRamp(writer, source, { ramp, beginMs })
+  const [behindMs, activities] = await Promise.all([
+    writeRamp(writer, source, { ramp, beginMs }),
+    watchWindows(beginMs, endMs),
+  ])
   const events = source.made
   await reader.untilRead(events)
   const oneAtMs = await watch.untilOne(mergeMsMax)
@@ -177,8 +189,8 @@ async function run(spec: ElasticSpec): Promise<ElasticResult> {
   const acknowledged = [source.made]
   return {
     events,
-    endToEndMs: latenciesOf(reader.times),
     windows: reader.windows.map(latenciesOf),
+    activities,
     behindMs,
     seen: watch.seen,
     mergedMs: oneAtMs === undefined ? undefined : oneAtMs - endMs,

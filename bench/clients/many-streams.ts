@@ -1,19 +1,18 @@
 /**
  * `node bench/clients/many-streams.ts checkout=... uri=... streams=A,B,... eventBytes=... atOnce=... warmupMs=... measureMs=...`: creates the
- * streams, with one segment each, and then writes one event a second to each. Reports `result`.
+ * streams, with one segment each, and then writes one event a second to each. Reports `measuring`, `measured` and `result`.
  */
 import { createHistogram } from 'node:perf_hooks'
 import { inParallel } from '../../packages/millrace/src/base/concurrency/queues.ts'
 import { tuneCollector } from '../../packages/millrace/src/cli/v8-settings.ts'
 import { connectFrom, report, streamOf } from './client.ts'
 import { EventSource, KEYS } from './events.ts'
-import { type Latencies, latenciesOf, recordMs } from './latencies.ts'
+import { type Latencies, latenciesOf } from './latencies.ts'
 import { push, Pusher } from './pace.ts'
 import { argument, readArguments } from './workload.ts'
 
 export interface ManyStreamsResult {
   readonly createdPerSecond: number
-  readonly createMs: Latencies
   readonly ackMs: Latencies
   readonly acknowledged: readonly number[]
 }
@@ -29,12 +28,9 @@ const names = need('streams').split(',')
 const writers = names.length / KEYS
 const streams = names.map((stream) => streamOf(store, { scope: need('scope'), stream }, 1, writers))
 
-const create = createHistogram()
 const began = performance.now()
 await inParallel(streams, number('atOnce'), async (stream) => {
-  const before = performance.now()
   await stream.create({ scaling: { segments: 1 } })
-  recordMs(create, performance.now() - before)
 })
 const createdPerSecond = (streams.length / (performance.now() - began)) * 1000
 
@@ -47,15 +43,16 @@ await Promise.all(pushers.map((pusher) => pusher.open(1)))
 const ack = createHistogram()
 const warmupEndMs = performance.now() + number('warmupMs')
 const endMs = warmupEndMs + number('measureMs')
+setTimeout(() => report('measuring'), number('warmupMs'))
 await push(pushers, {
   perSecond: streams.length,
   times: (nowMs) => (nowMs < warmupEndMs ? undefined : ack),
   over: (nowMs) => nowMs >= endMs,
 })
+report('measured')
 await Promise.all(pushers.map((pusher) => pusher.close()))
 report('result', {
   createdPerSecond,
-  createMs: latenciesOf(create),
   ackMs: latenciesOf(ack),
   acknowledged: sources.map(({ made }) => made),
 } satisfies ManyStreamsResult)

@@ -2,6 +2,7 @@
 import { mkdirSync, readFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { Child } from '../../interop/child.ts'
+import { type Activity, voidReasonOf, watchActivity } from '../activity.ts'
 import { ownProgram } from '../program.ts'
 import type { ClientResult } from '../clients/client.ts'
 import { CACHE, ROOT } from '../servers/directories.ts'
@@ -215,7 +216,7 @@ export async function runOnce(server: Target, run: Run): Promise<RunRecord> {
   await child.event('measuring', START_MS_MAX + warmupMs)
   const profiling = run.profile ? await server.profile() : undefined
   const before = await snapshot(server, child)
-  await child.event('measured', measureMs + END_MS_MAX)
+  const activity = await untilMeasured(server, child, measureMs)
   const after = await snapshot(server, child)
   await profiling?.save(`${profileName}-server.cpuprofile`)
   const {
@@ -241,12 +242,21 @@ export async function runOnce(server: Target, run: Run): Promise<RunRecord> {
     parameters,
     load,
     ...result,
+    activity,
+    void: voidReasonOf(activity),
     ...costs(before, after, { events: result.events, eventBytes: parameters.eventBytes }),
     ...(readBack === undefined
       ? {}
       : { readBack: { events: readBack.events, megabytesPerSecond: readBack.megabytesPerSecond } }),
     ...(problem === undefined ? {} : { problem }),
   }
+}
+
+/** Waits until a client that is measuring reports the end of that. Resolves with the activity meanwhile. */
+export async function untilMeasured(server: Target, client: Child, measureMs: number): Promise<Activity> {
+  const watched = watchActivity({ server: () => server.usage(), client: () => usageOf([client.pid]) })
+  await client.event('measured', measureMs + END_MS_MAX)
+  return watched()
 }
 
 function startClient({ client, target }: Run, spec: RunSpec, profile: string | undefined): Child {

@@ -1,6 +1,6 @@
 /** The data and the loops that Millrace and its baselines share. Each loop first warms up for half of its time. */
 import { randomBytes } from 'node:crypto'
-import { median } from '../results.ts'
+import { median } from '../activity.ts'
 
 export const SMALL_BYTES = 100
 export const EVENTS = { bytes: 1024, writers: 4, batch: 1000 } as const

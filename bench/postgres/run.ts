@@ -16,7 +16,7 @@ import { tuneCollector } from '../../packages/millrace/src/cli/v8-settings.ts'
 import { codecs, connect, type Store, type Stream } from '../../packages/millrace/src/index.ts'
 import { drain } from '../measures/work/queues.ts'
 import { ownProgram } from '../program.ts'
-import { median } from '../results.ts'
+import { median } from '../activity.ts'
 import { makeDirectory, temporaryDirectory } from '../servers/directories.ts'
 import { EVENTS, JOBS, medianMsOf, nextBody, rateOf, SMALL_BYTES } from './loads.ts'
 

@@ -12,9 +12,9 @@ process.once('exit', () => {
 })
 
 /** Creates a directory, which is removed at the latest when this process ends. */
-export function makeDirectory(purpose: string): string {
-  mkdirSync(CACHE, { recursive: true })
-  const directory = mkdtempSync(join(CACHE, `${purpose}-`))
+export function makeDirectory(purpose: string, parent: string = CACHE): string {
+  mkdirSync(parent, { recursive: true })
+  const directory = mkdtempSync(join(parent, `${purpose}-`))
   made.add(directory)
   return directory
 }

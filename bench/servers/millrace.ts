@@ -6,7 +6,7 @@ import { certify, ServerProcess } from '../../interop/server.ts'
 import { deferred } from '../../packages/millrace/src/base/concurrency/deferred.ts'
 import { ownProgram } from '../program.ts'
 import { makeDirectory, ROOT, removeDirectory } from './directories.ts'
-import { type Usage, usageOf } from './process-usage.ts'
+import { countCollections, type Usage, usageOf } from './process-usage.ts'
 import { startProfile, type Profiling } from './profile.ts'
 import { type Counts, LOCAL, plainTarget, type Target } from './target.ts'
 
@@ -73,7 +73,7 @@ export class MillraceServer implements Target {
       controllerPort,
       segmentStorePort,
       httpPort: metrics ? 0 : undefined,
-      nodeArgs: profile ? ['--inspect=127.0.0.1:0'] : [],
+      nodeArgs: [countCollections(), ...(profile ? ['--inspect=127.0.0.1:0'] : [])],
       args: ['--log-level', 'warn', ...(secret?.args ?? []), ...(options.flags ?? [])],
       env: options.env,
       onLog: (line) => {

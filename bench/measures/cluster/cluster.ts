@@ -4,6 +4,7 @@ import { Child } from '../../../interop/child.ts'
 import { Cluster, startStorage } from '../../../interop/cluster/nodes.ts'
 import { buildJava } from '../../../interop/java.ts'
 import { putInParallel, type S3Server, startMinio } from '../../../interop/object-stores/servers.ts'
+import { latency, ratioOf, type Sample } from '../../activity.ts'
 import type { ClientResult } from '../../clients/client.ts'
 import { toArguments, WORKLOADS, type Workload } from '../../clients/workload.ts'
 import type { ClientName, Options, TargetName } from '../../options.ts'
@@ -113,8 +114,8 @@ async function measureBookKeeper(figure: Figure, options: Options): Promise<void
   for (let pair = 0; pair < options.pairs; pair++)
     for (const side of pair % 2 === 0 ? [theirs, ours] : [ours, theirs]) await side(pair)
   for (const [workload, what, unit, valueOf] of [
-    ['P1', 'acknowledged p50', 'ms', (run: RunRecord): number => run.ackMs.p50],
-    ['P4', 'rate', 'MB/s', (run: RunRecord): number => run.megabytesPerSecond],
+    ['P1', 'acknowledged p50', 'ms', (run: RunRecord): Sample => latency(run.ackMs.p50, run.activity)],
+    ['P4', 'rate', 'MB/s', (run: RunRecord): Sample => ({ value: run.megabytesPerSecond })],
   ] as const) {
     const of = (target: TargetName): RunRecord[] =>
       runs.filter((run) => run.workload === workload && run.target === target)
@@ -124,7 +125,7 @@ async function measureBookKeeper(figure: Figure, options: Options): Promise<void
     figure(
       `bookkeeper, ${workload} ${what} to Pravega's`,
       '',
-      millrace.map((value, pair) => value / pravega[pair]!),
+      millrace.map((value, pair) => ratioOf(value, pravega[pair]!)),
     )
   }
 }

@@ -18,6 +18,8 @@ const LINK = { bytesPerSecond: 2.5 * CAPACITY, delayMs: 20 }
 /** The most that a cluster promises. */
 const GUARANTEE = CAPACITY / 2
 const KEPT = 0.95 * GUARANTEE
+/** A writer that gets more without its guarantee shows nothing about it. */
+const WITHOUT_SHARE_MAX = 0.6
 const EVENT_BYTES = 10_000
 /** With equal weights, a fair share alone would be as much as the guarantee. */
 const GREEDY = { segments: 16, weight: 9 }
@@ -78,13 +80,17 @@ async function measureBeside(client: string, figure: Figure): Promise<void> {
     await writer.stop()
     await orders.update({ guarantee: null })
   }
-  figure('worst 10 s to the guarantee', '', Math.min(...periods.map(({ worst }) => worst)), { periods })
   figure('lowest greedy rate', 'MB/s', Math.min(...periods.map(({ greedyRate }) => greedyRate)) / 1e6)
 
   const { orders } = await streamAwayFromController(cluster, store, 'control')
   const writer = loads.steady((event) => orders.write(event), GUARANTEE, EVENT_BYTES)
   await loads.run(MS.warmUp)
-  figure('mean rate without the guarantee', '', writer.rate(...(await loads.run(MS.control))) / GUARANTEE)
+  const without = writer.rate(...(await loads.run(MS.control))) / GUARANTEE
+  figure('mean rate without the guarantee', '', without)
+  const value = Math.min(...periods.map(({ worst }) => worst))
+  const reason =
+    without > WITHOUT_SHARE_MAX ? 'the other tenant hardly slowed a writer without a guarantee' : undefined
+  figure('worst 10 s to the guarantee', '', { value, void: reason }, { periods })
   await flood.kill()
   await writer.stop()
 }

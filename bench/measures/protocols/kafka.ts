@@ -4,6 +4,7 @@ import { setTimeout } from 'node:timers/promises'
 import { Child } from '../../../interop/child.ts'
 import { buildJava } from '../../../interop/java.ts'
 import { needKcat } from '../../../interop/kafka/clients.ts'
+import { latency, ratioOf, type Sample, watchActivity } from '../../activity.ts'
 import type { Options } from '../../options.ts'
 import { buildPackage } from '../../program.ts'
 import { type Results } from '../../results.ts'
@@ -29,7 +30,7 @@ const UNITS = {
   'end-to-end p99': 'ms',
 } as const
 
-type Figures = Record<keyof typeof UNITS, number>
+type Figures = Record<keyof typeof UNITS, Sample | number>
 type ServerName = 'Millrace' | 'Kafka with fsync' | 'Kafka'
 
 export async function measureKafka(results: Results, options: Options): Promise<void> {
@@ -56,13 +57,13 @@ export async function measureKafka(results: Results, options: Options): Promise<
 
   const add = results.figuresOf('kafka')
   for (const [figure, unit] of Object.entries(UNITS) as [keyof Figures, string][]) {
-    const of = (name: ServerName): number[] => runs[name].map((run) => run[figure])
+    const of = (name: ServerName): (Sample | number)[] => runs[name].map((run) => run[figure])
     for (const name of names) add(`${figure}, ${name}`, unit, of(name))
     for (const name of names.slice(1))
       add(
         `${figure}, to ${name}`,
         '',
-        of('Millrace').map((ours, pair) => ours / of(name)[pair]!),
+        of('Millrace').map((ours, pair) => ratioOf(ours, of(name)[pair]!)),
       )
   }
 }
@@ -87,7 +88,8 @@ async function measure(
   // Its columns end with the MiB and the records per second, without the time to join the group.
   const [, mibPerSecond] = /, ([\d.]+), [\d.]+$/m.exec(consumed)!
   const small = await produce({ uri, stream: 'small', eventBytes: 100, warmupMs, measureMs }, 64)
-  const latency = await tool(
+  const watched = watchActivity()
+  const times = await tool(
     'EndToEndLatency',
     'first',
     '--num-records',
@@ -97,15 +99,16 @@ async function measure(
     '--record-size',
     '100',
   )
+  const activity = watched()
   return {
     'first record after a cold start': firstMs,
     'idle memory': idleBytes / MIB,
     '1 KiB over 16 partitions': large.rate,
     'keyed 100 B over 64 partitions': small.rate,
     'consuming a backlog': (Number(mibPerSecond) * MIB) / 1e6,
-    'end-to-end mean': Number(/Avg latency: ([\d.]+)/.exec(latency)![1]),
+    'end-to-end mean': latency(Number(/Avg latency: ([\d.]+)/.exec(times)![1]), activity),
     // The tool rounds down to milliseconds, and a ratio cannot use 0.
-    'end-to-end p99': Number(/ 99th = (\d+)/.exec(latency)![1]) + 0.5,
+    'end-to-end p99': latency(Number(/ 99th = (\d+)/.exec(times)![1]) + 0.5, activity),
   }
 }
 

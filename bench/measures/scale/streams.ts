@@ -1,4 +1,5 @@
 /** P7: creates thousands of streams, writes to all of them, and restarts the server. */
+import { latency } from '../../activity.ts'
 import type { ManyStreamsResult } from '../../clients/many-streams.ts'
 import { toArguments } from '../../clients/workload.ts'
 import type { Options } from '../../options.ts'
@@ -7,7 +8,7 @@ import type { Results } from '../../results.ts'
 import { temporaryDirectory } from '../../servers/directories.ts'
 import { dropPageCache } from '../../servers/machine.ts'
 import { MillraceServer } from '../../servers/millrace.ts'
-import { check } from '../runs.ts'
+import { check, untilMeasured } from '../runs.ts'
 
 const STREAMS = 2000
 const AT_ONCE = 16
@@ -30,7 +31,9 @@ export async function measureStreams(results: Results, options: Options): Promis
     atOnce: AT_ONCE,
   }
   await using client = ownProgram('clients/many-streams.ts', toArguments({ ...values, warmupMs, measureMs }))
-  const result = (await client.event('result', MS_MAX + warmupMs + measureMs)) as unknown as ManyStreamsResult
+  await client.event('measuring', MS_MAX + warmupMs)
+  const activity = await untilMeasured(before, client, measureMs)
+  const result = (await client.event('result', MS_MAX)) as unknown as ManyStreamsResult
   await client.finish(MS_MAX)
   await before.kill()
   const cold = dropPageCache()
@@ -41,9 +44,8 @@ export async function measureStreams(results: Results, options: Options): Promis
   )
   if (problem !== undefined) throw new Error(`Verification failed after the restart: ${problem}`)
   const figure = results.figuresOf('P7')
-  const { createdPerSecond, createMs, ackMs } = result
+  const { createdPerSecond, ackMs } = result
   figure('created', '/s', createdPerSecond)
-  figure('create p99', 'ms', createMs.p99, { createMs })
-  figure('acknowledged p99', 'ms', ackMs.p99, { ackMs })
+  figure('acknowledged p99', 'ms', latency(ackMs.p99, activity), { ackMs, activity })
   figure('ready with 2,000 streams', 'ms', server.readyMs, { cold })
 }

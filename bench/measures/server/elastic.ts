@@ -1,4 +1,5 @@
 /** P11: auto-scaling of a stream under a rising load, and after its end. */
+import { latency, summarize } from '../../activity.ts'
 import { ownProgram } from '../../program.ts'
 import type { ElasticResult } from '../../clients/elastic-client.ts'
 import { MillraceServer } from '../../servers/millrace.ts'
@@ -46,7 +47,7 @@ export async function measureElasticity(results: Results): Promise<void> {
   report(results, result)
 }
 
-function report(results: Results, { endToEndMs, windows, seen, mergedMs, events }: ElasticResult): void {
+function report(results: Results, { windows, activities, seen, mergedMs, events }: ElasticResult): void {
   const figure = results.figuresOf('P11')
   const crossings = crossingsOf(RAMP, TARGET, seen)
   const latestMs = Math.max(...crossings.map(({ lateMs }) => lateMs))
@@ -55,10 +56,9 @@ function report(results: Results, { endToEndMs, windows, seen, mergedMs, events 
     seen,
   })
   figure('segments at the most', '', Math.max(...seen.map(({ segments }) => segments)))
-  figure('written to read p99', 'ms', endToEndMs.p99, { events, endToEndMs })
-  const p99s = windows.map(({ p99 }) => p99)
-  figure('written to read p99 in the worst 5 s', 'ms', Math.max(...p99s), { windows: p99s })
-  figure('written to read at the most', 'ms', endToEndMs.max)
+  const p99s = windows.map(({ p99 }, nth) => latency(p99, activities[nth]))
+  const worst = summarize(p99s, (values) => Math.max(...values))
+  figure('written to read p99 in the worst 5 s', 'ms', worst, { events, windows: p99s })
   if (mergedMs === undefined)
     throw new Error(
       `${MERGE_MS_MAX / 1000} s after the load the stream had ${seen.at(-1)?.segments} segments`,

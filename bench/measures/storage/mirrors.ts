@@ -3,12 +3,13 @@ import { createHistogram } from 'node:perf_hooks'
 import { setTimeout } from 'node:timers/promises'
 import { connect, type Store, type Stream } from 'millrace'
 import { startProxy } from '../../../interop/proxy.ts'
+import { type Activity, latency, watchActivity } from '../../activity.ts'
 import { streamOf } from '../../clients/client.ts'
 import { EventSource, intendedMsOf, KEYS } from '../../clients/events.ts'
 import { latenciesOf, recordMs } from '../../clients/latencies.ts'
 import { push, Pusher } from '../../clients/pace.ts'
 import type { Options } from '../../options.ts'
-import type { Results } from '../../results.ts'
+import type { Figure, Results } from '../../results.ts'
 import { MillraceServer } from '../../servers/millrace.ts'
 import { LOCAL } from '../../servers/target.ts'
 import { check, fill } from '../runs.ts'
@@ -42,10 +43,7 @@ async function catchUp({ checkout, profile }: Options): Promise<number> {
 }
 
 /** The writer also uses the link, because the source advertises it. So the lag includes half a round trip more. */
-async function overLongLink(
-  { checkout, warmupMs, measureMs }: Options,
-  add: (name: string, unit: string, value: number) => void,
-): Promise<void> {
+async function overLongLink({ checkout, warmupMs, measureMs }: Options, add: Figure): Promise<void> {
   await using links = new AsyncDisposableStack()
   const link = async (): ReturnType<typeof startProxy> =>
     links.adopt(await startProxy({ roundTripMs: ROUND_TRIP_MS }), (proxy) => proxy.close())
@@ -89,10 +87,16 @@ async function overLongLink(
     }
     throw new Error(`Only ${seen} of ${pusher.source.made} events reached the mirror`)
   }
-  await Promise.all([write(), read()])
+  const watch = async (): Promise<Activity> => {
+    await setTimeout(warmupMs)
+    const watched = watchActivity()
+    await setTimeout(measureMs)
+    return watched()
+  }
+  const [activity] = await Promise.all([watch(), write(), read()])
   const { p50, p99 } = latenciesOf(lags)
-  add('lag p50 at 20 MB/s and 80 ms', 'ms', p50)
-  add('lag p99 at 20 MB/s and 80 ms', 'ms', p99)
+  add('lag p50 at 20 MB/s and 80 ms', 'ms', latency(p50, activity))
+  add('lag p99 at 20 MB/s and 80 ms', 'ms', latency(p99, activity), { activity })
 
   const startMs = performance.now()
   await us.mirror(NAME).promote()
