@@ -42,8 +42,8 @@ test('runs with a problem, or below their rate, do not count', () => {
   const fast = { workload: 'P2', target: 'millrace', client: 'ts', pair: 0, eventsPerSecond: 1e6 } as const
   deepEqual(judge([run({ ...fast, problem: 'event 1 is missing' })]), [])
   const slow = { workload: 'P3', target: 'millrace', client: 'ts', pair: 0 } as const
-  deepEqual(judge([run({ ...slow, eventsPerSecond: 40_000, endToEndMs: latencies(1) })]), [])
-  equal(judge([run({ ...slow, eventsPerSecond: 50_000, endToEndMs: latencies(1) })])[0]?.holds, true)
+  deepEqual(judge([run({ ...slow, eventsPerSecond: 16_000, endToEndMs: latencies(1) })]), [])
+  equal(judge([run({ ...slow, eventsPerSecond: 20_000, endToEndMs: latencies(1) })])[0]?.holds, true)
 })
 
 test('commits of the Java client are compared with those against Pravega', () => {

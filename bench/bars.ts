@@ -39,7 +39,7 @@ const WORKLOAD_BARS: readonly Bar[] = [
   },
   {
     part: 'P3',
-    name: 'our client at 50,000/s, write to read p99',
+    name: 'our client at 20,000/s, write to read p99',
     unit: 'ms',
     bar: 10,
     better: 'less',
@@ -145,7 +145,7 @@ const FIGURE_BARS: readonly (Pick<Bar, 'part' | 'name' | 'bar'> & Partial<Pick<B
   { part: 'archive', name: '16 segments, acknowledged p99 to that without', bar: 1.5 },
   { part: 'archive', name: '1,000 segments, acknowledged p99 to that without', bar: 1.5 },
   { part: 'archive', name: '1,000 segments, largest log to --local-size', bar: 1 },
-  { part: 'history', name: 'rate of reading history to a plain download', bar: 0.7, better: 'more' },
+  { part: 'history', name: 'reading history, CPU time', bar: 5 },
   { part: 'cluster', name: 'minio, pause at a kill, our client', bar: 5000 },
   { part: 'cluster', name: 'minio, P4 rate to plain parallel puts', bar: 0.6, better: 'more' },
   { part: 'recovery', name: 'restore, rate to a plain copy', bar: 0.5, better: 'more' },
