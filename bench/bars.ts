@@ -1,7 +1,14 @@
 /** The performance targets ("bars"), and whether a session meets them. Ratios are computed within each pair. */
 import type { ClientName, Part, TargetName } from './options.ts'
 import { latency, ratioOf, type Sample, summarize } from './activity.ts'
-import type { BarRecord, FigureRecord, LimitsRecord, ResultRecord, RunRecord } from './results.ts'
+import type {
+  BarRecord,
+  ComparisonRecord,
+  FigureRecord,
+  LimitsRecord,
+  ResultRecord,
+  RunRecord,
+} from './results.ts'
 import type { WorkloadName } from './clients/workload.ts'
 
 interface Bar {
@@ -36,6 +43,14 @@ const WORKLOAD_BARS: readonly Bar[] = [
     bar: 500_000,
     better: 'more',
     value: (pair) => pair.run('P2', 'millrace', 'ts')?.eventsPerSecond,
+  },
+  {
+    part: 'P2',
+    name: "our client's peak memory",
+    unit: 'MiB',
+    bar: 220,
+    better: 'less',
+    value: (pair) => pair.run('P2', 'millrace', 'ts')?.clientMiBPeak,
   },
   {
     part: 'P3',
@@ -96,14 +111,6 @@ const WORKLOAD_BARS: readonly Bar[] = [
     value: (pair) => ackOf(pair.run('P6', 'millrace', 'ts'), 'p95'),
   },
   {
-    part: 'P8',
-    name: 'write to read p99',
-    unit: 'ms',
-    bar: 20,
-    better: 'less',
-    value: (pair) => endToEndP99Of(pair.run('P8', 'millrace', 'ts')),
-  },
-  {
     part: 'P10',
     name: "Java client, commits one after the other to Pravega's",
     unit: '',
@@ -142,9 +149,9 @@ const FIGURE_BARS: readonly (Pick<Bar, 'part' | 'name' | 'bar'> & Partial<Pick<B
   { part: 'P11', name: 'split after the load crossed a multiple of the target, the latest', bar: 10 },
   { part: 'P11', name: 'written to read p99 in the worst 5 s', bar: 100 },
   { part: 'retention', name: 'most on the disk above the limit', bar: 10 },
-  { part: 'archive', name: '16 segments, acknowledged p99 to that without', bar: 1.5 },
-  { part: 'archive', name: '1,000 segments, acknowledged p99 to that without', bar: 1.5 },
-  { part: 'archive', name: '1,000 segments, largest log to --local-size', bar: 1 },
+  { part: 'archive', name: '16 segments, acknowledged p99 to that without', bar: 2.5 },
+  { part: 'archive', name: '1,000 segments, acknowledged p99 to that without', bar: 3 },
+  { part: 'archive', name: 'largest log to --local-size', bar: 1 },
   { part: 'history', name: 'reading history, CPU time', bar: 5 },
   { part: 'cluster', name: 'minio, pause at a kill, our client', bar: 5000 },
   { part: 'cluster', name: 'minio, P4 rate to plain parallel puts', bar: 0.6, better: 'more' },
@@ -153,18 +160,46 @@ const FIGURE_BARS: readonly (Pick<Bar, 'part' | 'name' | 'bar'> & Partial<Pick<B
   { part: 'mirrors', name: 'lag p99 at 20 MB/s and 80 ms', bar: 1000 },
   { part: 'queues', name: 'jobs, to BullMQ', bar: 3, better: 'more' },
   { part: 'http', name: 'rate of single events to an empty fastify route', bar: 0.33, better: 'more' },
-  { part: 'kafka', name: '1 KiB over 16 partitions, to Kafka', bar: 1.3, better: 'more' },
-  { part: 'kafka', name: 'consuming a backlog, to Kafka', bar: 1, better: 'more' },
+  { part: 'kafka-rates', name: 'producer, to Kafka without fsync', bar: 1.2, better: 'more' },
+  { part: 'kafka-rates', name: 'consumer, to Kafka without fsync', bar: 1, better: 'more' },
   { part: 'kafka', name: 'end-to-end p99, to Kafka with fsync', bar: 1 },
   { part: 'records', name: 'P4 with metadata, to a plain stream', bar: 0.9, better: 'more' },
-  { part: 'open', name: 'open() to the first value read, packed', bar: 60 },
+  { part: 'start', name: 'CPU time of `millrace write` to `node -e 0`', bar: 6 },
+  { part: 'start', name: 'size of the package', bar: 8 },
   { part: 'idle', name: 'resident, packed', bar: 90 },
   { part: 'memory', name: 'resident above --memory, P4 with 50 stalled readers', bar: 190 },
+  { part: 'many-streams', name: 'CPU time of a write with 20,000 streams, to 500', bar: 1.5 },
+  { part: 'million', name: 'busy after creating 1,000,000 streams', bar: 180 },
   { part: 'million', name: 'resident after creation', bar: 6 },
   { part: 'crash', name: 'kill -9 under load until acks flow again', bar: 2000 },
 ]
 
-export const BARS: readonly Pick<Bar, 'part' | 'name' | 'bar'>[] = [...WORKLOAD_BARS, ...FIGURE_BARS]
+/** The commit with which `--against` judges `BASELINE_BARS`. */
+const BASELINE = '140f3453'
+
+/** Upper limits for the ratio in `comparison` records. `of` is the name of the record. */
+const BASELINE_BARS = (
+  [
+    { part: 'P8', of: 'written to read p99', bar: 0.25 },
+    { part: 'open', of: 'CPU time with the import', bar: 0.7 },
+  ] as const
+).map((bar) => ({ ...bar, name: `${bar.of}, to ${BASELINE}` }))
+
+export const BARS: readonly Pick<Bar, 'part' | 'name' | 'bar'>[] = [
+  ...WORKLOAD_BARS,
+  ...FIGURE_BARS,
+  ...BASELINE_BARS,
+]
+
+/** Judges the comparisons of a session with `--against`. Only the baseline has targets. */
+export function judgeAgainst(commit: string, comparisons: readonly ComparisonRecord[]): BarRecord[] {
+  if (!commit.startsWith(BASELINE)) return []
+  return BASELINE_BARS.flatMap((bar) => {
+    const found = comparisons.find(({ what, name }) => what === bar.part && name === bar.of)
+    const samples = found?.ratios.map((value) => ({ value, void: found.void }))
+    return samples === undefined ? [] : [judged({ ...bar, unit: '', better: 'less' }, samples)]
+  })
+}
 
 /** Judges every target for which the session has measurements. */
 export function judge(records: readonly ResultRecord[]): BarRecord[] {

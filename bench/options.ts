@@ -33,12 +33,14 @@ const PARTS = [
   'delayed',
   'http',
   'kafka',
+  'kafka-rates',
   'shares',
   'records',
   'start',
   'open',
   'idle',
   'memory',
+  'many-streams',
   'million',
   'crash',
 ] as const
@@ -97,7 +99,7 @@ export interface Options {
   readonly measureMs: number
   /** The size of the events that the part `recovery` backs up. */
   readonly backupBytes: number
-  /** The number of streams that the part `million` creates. */
+  /** The number of streams that the part `million` creates, and the most for `many-streams`. */
   readonly streams: number
   readonly profile: boolean
   /** The file for the results. By default its name has the time and the commit. */
@@ -117,7 +119,7 @@ Parts: ${PARTS.join(' ')}; default: all.
   --against   measures this checkout and another commit alternately, each with its own client, and compares them;
               only ${COMPARABLE.join(', ')}
   --gigabytes of events that the part recovery backs up and restores; default: 5
-  --streams   that the part million creates; default: 1000000
+  --streams   that the part million creates, and the most for many-streams; default: 1000000
   --profile   prints the functions with the most CPU time, and keeps the profiles in bench/.cache/profiles
   --page      measures nothing, but writes bench/RESULTS.md and its plots from the sessions in bench/results`
 

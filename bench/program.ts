@@ -1,10 +1,12 @@
 /** Starts the other programs of the benchmarks. */
-import { join } from 'node:path'
+import { execFileSync } from 'node:child_process'
+import { existsSync } from 'node:fs'
+import { basename, join } from 'node:path'
 import { Child } from '../interop/child.ts'
 import { ROOT } from './servers/directories.ts'
 import { countCollections } from './servers/process-usage.ts'
 
-const BUILD_MS_MAX = 300_000
+const BUILD_MS_MAX = 600_000
 
 /** Runs a script of this directory in a child process. */
 export function ownProgram(file: string, args: readonly string[], onLine?: (line: string) => void): Child {
@@ -16,8 +18,27 @@ export function ownProgram(file: string, args: readonly string[], onLine?: (line
   })
 }
 
-/** Builds the npm package. Always rebuilds, since an existing build may not match the sources. */
-export async function buildPackage(): Promise<void> {
-  const args = [join(ROOT, 'scripts/build.ts')]
-  await new Child({ name: 'the build', command: process.execPath, args, cwd: ROOT }).finish(BUILD_MS_MAX)
+const builds = new Map<string, Promise<string>>()
+
+/** Builds the npm package of a checkout, once in a session. Resolves with its directory. */
+export function buildPackage(checkout: string = ROOT): Promise<string> {
+  if (!builds.has(checkout)) builds.set(checkout, build(checkout))
+  return builds.get(checkout)!
+}
+
+async function build(checkout: string): Promise<string> {
+  const built = join(checkout, 'dist/package')
+  const run = (command: string, ...args: string[]): Promise<void> =>
+    new Child({ name: 'the build', command, args, cwd: checkout }).finish(BUILD_MS_MAX)
+  // Another commit cannot change, but an existing build of this checkout may not match its sources.
+  if (checkout !== ROOT) {
+    if (existsSync(join(built, 'package.json'))) return built
+    // `checkOut` names the directory after the commit, and leaves out what only the build needs.
+    const archive = execFileSync('git', ['archive', basename(checkout)], { cwd: ROOT, maxBuffer: 1024 ** 3 })
+    execFileSync('tar', ['-x', '-C', checkout], { input: archive })
+    if (!existsSync(join(checkout, 'node_modules/.bin'))) await run('npm', 'ci', '--ignore-scripts')
+  }
+  console.log(`building the package of ${checkout}`)
+  await run(process.execPath, 'scripts/build.ts')
+  return built
 }

@@ -6,7 +6,7 @@ import { CACHE } from './servers/directories.ts'
 import { describeCommit, describeMachine, freeGigabytes, hasProcFs, loadNow } from './servers/machine.ts'
 import { measureAgainst, measureParts } from './measures/parts.ts'
 import { type Options, readOptions, USAGE, UsageError } from './options.ts'
-import { judge } from './bars.ts'
+import { judge, judgeAgainst } from './bars.ts'
 import { compare } from './comparison.ts'
 import { writePage } from './page.ts'
 import { isWrong, QUIET_LOAD_MAX, Results } from './results.ts'
@@ -42,7 +42,9 @@ async function main(args: readonly string[]): Promise<number> {
   if (against === undefined) await measureParts(results, options)
   else await measureAgainst(results, against, options)
   console.log('')
-  for (const conclusion of (against === undefined ? judge : compare)(results.records)) results.add(conclusion)
+  const comparisons = compare(results.records)
+  const bars = against === undefined ? judge(results.records) : judgeAgainst(against, comparisons)
+  for (const conclusion of [...comparisons, ...bars]) results.add(conclusion)
   const minutes = ((performance.now() - began) / 60_000).toFixed(1)
   console.log(`\n${results.path}, ${minutes} minutes`)
   return results.records.some(isWrong) ? 1 : 0

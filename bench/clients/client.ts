@@ -47,6 +47,8 @@ const NOTHING_WRITTEN = 'the client was too slow to write an event that was due 
 export const BYTES = {
   encode: (event: Buffer): Buffer => event,
   decode: (event: Uint8Array): Buffer => event as Buffer,
+  /** No reader changes an event, so all can get the same bytes. */
+  sharesBytes: true,
 }
 
 /** Connects with the client of a checkout, which may be that of another commit. */
@@ -280,12 +282,13 @@ async function runTransaction(stream: Stream<Buffer>, source: EventSource, event
 /** Reads all events during the load. */
 class TailReader {
   readonly times: RecordableHistogram = createHistogram()
-  readonly checker: EventChecker
+  readonly #checker: EventChecker | undefined
   readonly #reader: ReturnType<Stream<Buffer>['read']>
   readonly #done: Promise<void>
+  #seen = 0
 
-  constructor(stream: Stream<Buffer>, spec: RunSpec, phases: Phases) {
-    this.checker = new EventChecker(spec.eventBytes)
+  constructor(stream: Stream<Buffer>, phases: Phases, checker: EventChecker | undefined) {
+    this.#checker = checker
     this.#reader = stream.read({ from: 'head' })
     this.#done = this.#run(phases)
   }
@@ -294,19 +297,19 @@ class TailReader {
   async finish(acknowledged: readonly number[]): Promise<string | undefined> {
     const expected = acknowledged.reduce((sum, count) => sum + count, 0)
     const deadline = performance.now() + READ_LAST_MS_MAX
-    while (this.checker.seen < expected && performance.now() < deadline) await setTimeout(10)
+    while (this.#seen < expected && performance.now() < deadline) await setTimeout(10)
     await this.#reader.close()
     await this.#done
-    const { seen, problem } = this.checker
-    const late = `${READ_LAST_MS_MAX / 1000} s after the load a reader had ${seen} of ${expected} events`
-    return seen < expected ? (problem ?? late) : this.checker.finish(acknowledged)
+    const late = `${READ_LAST_MS_MAX / 1000} s after the load a reader had ${this.#seen} of ${expected} events`
+    return this.#seen === expected ? this.#checker?.finish(acknowledged) : (this.#checker?.problem ?? late)
   }
 
   async #run(phases: Phases): Promise<void> {
     for await (const batch of this.#reader.batches()) {
       const now = performance.now()
+      this.#seen += batch.length
       for (const { value } of batch) {
-        this.checker.see(value)
+        this.#checker?.see(value)
         const dueMs = intendedMsOf(value)
         if (dueMs >= phases.warmupEndMs && dueMs < phases.endMs) recordMs(this.times, now - dueMs)
       }
@@ -319,7 +322,11 @@ async function run(spec: RunSpec, profile: string | undefined): Promise<ClientRe
   const stream = streamOf(store, spec, spec.segments, spec.writers)
   await stream.create({ scaling: { segments: spec.segments }, metadata: spec.metadata === true })
   const phases = new Phases(spec, profile)
-  const readers = Array.from({ length: spec.readers }, () => new TailReader(stream, spec, phases))
+  // Checks in every reader would take a third of the client's CPU time, so the others only count.
+  const readers = Array.from(
+    { length: spec.readers },
+    (_, nth) => new TailReader(stream, phases, nth === 0 ? new EventChecker(spec.eventBytes) : undefined),
+  )
   const outcome = await (spec.load === 'ticks'
     ? runOnMany(store, spec, phases)
     : runLoad(stream, spec, phases))

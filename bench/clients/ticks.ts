@@ -1,4 +1,4 @@
-/** The load of `small-writes`, for any client: two separate writes to each stream every 10 ms. */
+/** Loads of separate writes every 10 ms, for any client. */
 import { createHistogram, type RecordableHistogram } from 'node:perf_hooks'
 import { setTimeout } from 'node:timers/promises'
 import { EventSource, setWriter } from './events.ts'
@@ -21,7 +21,7 @@ interface Phases {
   end(): Promise<void>
 }
 
-/** `ack` has the time from when a tick was due until all its events were acknowledged. */
+/** The load of `small-writes`: two writes to each stream. `ack` has the time from when a tick was due until all its events were acknowledged. */
 export async function runTicks(
   writes: readonly Write[],
   eventBytes: number,
@@ -61,4 +61,17 @@ export async function runTicks(
   await phases.end()
   const events = ack.count * WRITES_PER_TICK * writes.length
   return { events, seconds, ack, acknowledged: writes.map(() => source.made) }
+}
+
+const STEADY_WRITES_PER_TICK = 10
+
+/** The number of writes that `writeInTicks` makes in this time, if none is slow. */
+export function writesIn(ms: number): number {
+  return Math.ceil(ms / TICK_MS) * STEADY_WRITES_PER_TICK
+}
+
+/** A slow tick delays the next one. Otherwise a backlog would form batches, which make each event cheaper. */
+export async function writeInTicks(writes: number, write: () => Promise<unknown>): Promise<void> {
+  for (let left = writes; left > 0; left -= STEADY_WRITES_PER_TICK)
+    await Promise.all([setTimeout(TICK_MS), ...Array.from({ length: STEADY_WRITES_PER_TICK }, write)])
 }

@@ -40,7 +40,7 @@ export const WORKLOADS: Readonly<Record<WorkloadName, { readonly ts: Workload; r
     P2: both({ eventBytes: 100, segments: 1, writers: 1, load: 'max', readers: 0 }),
     P3: {
       // 50,000/s takes more than 75% of two cores.
-    ts: { eventBytes: 1024, segments: 16, writers: 1, load: 20_000, readers: 1 },
+      ts: { eventBytes: 1024, segments: 16, writers: 1, load: 20_000, readers: 1 },
       // At higher rates Pravega's latency is dominated by its queues.
       java: { eventBytes: 1024, segments: 16, writers: 1, load: 10_000, readers: 1 },
     },

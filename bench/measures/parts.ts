@@ -12,7 +12,7 @@ import { measureElasticity } from './server/elastic.ts'
 import { measureGuarantees } from './cluster/guarantees.ts'
 import { measureHttp } from './protocols/http.ts'
 import { measureIdle } from './server/idle.ts'
-import { measureKafka } from './protocols/kafka.ts'
+import { measureKafka, measureKafkaRates } from './protocols/kafka.ts'
 import { measureMemory } from './server/memory.ts'
 import { measureMillion } from './scale/million.ts'
 import { measureMirrors } from './storage/mirrors.ts'
@@ -28,7 +28,7 @@ import { measureScaleOut } from './cluster/scale-out.ts'
 import { measureGrowth } from './scale/growth.ts'
 import { measureShares } from './work/shares.ts'
 import { measureStart } from './server/start.ts'
-import { measureStreams } from './scale/streams.ts'
+import { measureManyStreams, measureStreams } from './scale/streams.ts'
 
 /** The measurements besides the workloads. */
 const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Options) => Promise<void>>>> = {
@@ -52,6 +52,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   delayed: measureDelayed,
   http: measureHttp,
   kafka: measureKafka,
+  'kafka-rates': measureKafkaRates,
   shares: measureShares,
   records: measureRecords,
   crash: measureCrash,
@@ -59,6 +60,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   open: measureOpening,
   idle: measureIdle,
   memory: measureMemory,
+  'many-streams': measureManyStreams,
   million: measureMillion,
 }
 

@@ -171,6 +171,21 @@ async function runNats(
   }
 }
 
+/** Measures two cases in each pair, in alternating order. Resolves with the results of each pair, in the order of the cases. */
+export async function inPairs<C, T>(
+  { pairs }: Options,
+  cases: readonly [C, C],
+  measure: (which: C, pair: number) => Promise<T>,
+): Promise<(readonly [T, T])[]> {
+  const results: (readonly [T, T])[] = []
+  for (let pair = 0; pair < pairs; pair++) {
+    const first = await measure(cases[pair % 2]!, pair)
+    const second = await measure(cases[1 - (pair % 2)]!, pair)
+    results.push(pair % 2 === 0 ? [first, second] : [second, first])
+  }
+  return results
+}
+
 export async function withTarget<T>(
   start: () => Promise<Target>,
   use: (target: Target) => Promise<T>,

@@ -4,7 +4,7 @@ import { setTimeout } from 'node:timers/promises'
 import { Child } from '../../../interop/child.ts'
 import { buildJava } from '../../../interop/java.ts'
 import { needKcat } from '../../../interop/kafka/clients.ts'
-import { latency, ratioOf, type Sample, watchActivity } from '../../activity.ts'
+import { type Activity, latency, ratioOf, type Sample, watchActivity } from '../../activity.ts'
 import type { Options } from '../../options.ts'
 import { buildPackage } from '../../program.ts'
 import { type Results } from '../../results.ts'
@@ -12,7 +12,7 @@ import { CACHE } from '../../servers/directories.ts'
 import { KAFKA_PROJECT, kafkaLoad, kafkaTool, startKafka } from '../../servers/kafka.ts'
 import { MillraceServer } from '../../servers/millrace.ts'
 import { type Target, writeLines } from '../../servers/target.ts'
-import { withTarget } from '../runs.ts'
+import { inPairs, withTarget } from '../runs.ts'
 
 const MIB = 1024 ** 2
 const IDLE_MS = 10_000
@@ -33,16 +33,34 @@ const UNITS = {
 type Figures = Record<keyof typeof UNITS, Sample | number>
 type ServerName = 'Millrace' | 'Kafka with fsync' | 'Kafka'
 
+const SERVERS: Record<ServerName, () => Promise<Target>> = {
+  Millrace: () => MillraceServer.start({ build: 'package', metrics: false, flags: ['--kafka-port', '0'] }),
+  'Kafka with fsync': () => startKafka({ partitions: 1, synced: true }),
+  Kafka: () => startKafka({ partitions: 1, synced: false }),
+}
+
+/** Only the producer and the consumer of 1 KiB records, against Kafka without fsync. */
+export async function measureKafkaRates(results: Results, options: Options): Promise<void> {
+  await buildJava(KAFKA_PROJECT)
+  await buildPackage()
+  const add = results.figuresOf('kafka-rates')
+  const pairs = await inPairs<ServerName, Rates>(options, ['Millrace', 'Kafka'], async (name) => {
+    const rates = await withTarget(SERVERS[name], (server) => measureRates(server, options))
+    add(`producer, ${name}`, 'MB/s', rates.produced, { activity: rates.producing })
+    add(`consumer, ${name}`, 'MB/s', rates.consumed, { activity: rates.consuming })
+    return rates
+  })
+  const ratiosOf = (rate: 'produced' | 'consumed'): number[] =>
+    pairs.map(([ours, kafka]) => ours[rate] / kafka[rate])
+  add('producer, to Kafka without fsync', '', ratiosOf('produced'))
+  add('consumer, to Kafka without fsync', '', ratiosOf('consumed'))
+}
+
 export async function measureKafka(results: Results, options: Options): Promise<void> {
   await buildJava(KAFKA_PROJECT)
   await buildPackage()
   const kcat = await needKcat()
-  const servers: Record<ServerName, () => Promise<Target>> = {
-    Millrace: () => MillraceServer.start({ build: 'package', metrics: false, flags: ['--kafka-port', '0'] }),
-    'Kafka with fsync': () => startKafka({ partitions: 1, synced: true }),
-    Kafka: () => startKafka({ partitions: 1, synced: false }),
-  }
-  const names = Object.keys(servers) as ServerName[]
+  const names = Object.keys(SERVERS) as ServerName[]
   const runs: Record<ServerName, Figures[]> = { Millrace: [], 'Kafka with fsync': [], Kafka: [] }
   for (let pair = 0; pair < options.pairs; pair++)
     for (const name of pair % 2 === 0 ? names : names.toReversed()) {
@@ -50,7 +68,7 @@ export async function measureKafka(results: Results, options: Options): Promise<
       let startedMs = 0
       const start = (): Promise<Target> => {
         startedMs = performance.now()
-        return servers[name]()
+        return SERVERS[name]()
       }
       runs[name].push(await withTarget(start, (server) => measure(server, { kcat, startedMs }, options)))
     }
@@ -73,25 +91,19 @@ async function measure(
   { kcat, startedMs }: { readonly kcat: string; readonly startedMs: number },
   { warmupMs, measureMs }: Options,
 ): Promise<Figures> {
-  const uri = server instanceof MillraceServer ? server.kafka! : server.uri
+  const uri = uriOf(server)
   const file = writeLines(join(CACHE, 'kafka-first'), ['first'])
   await output({ command: kcat, args: ['-b', uri, '-t', 'first', '-P', '-l', file] })
   const firstMs = performance.now() - startedMs
   await setTimeout(IDLE_MS)
   const idleBytes = server.usage().residentBytes
 
-  const tool = (name: string, topic: string, ...args: string[]): Promise<string> =>
-    output(kafkaTool(name, ['--bootstrap-server', uri, '--topic', topic, ...args]))
-  const large = await produce({ uri, stream: 'large', eventBytes: 1024, warmupMs, measureMs }, 16)
-  const records = Math.min(large.events, BACKLOG_RECORDS_MAX)
-  const consumed = await tool('ConsumerPerformance', 'large', '--num-records', `${records}`, '--hide-header')
-  // Its columns end with the MiB and the records per second, without the time to join the group.
-  const [, mibPerSecond] = /, ([\d.]+), [\d.]+$/m.exec(consumed)!
+  const rates = await measureRates(server, { warmupMs, measureMs })
   const small = await produce({ uri, stream: 'small', eventBytes: 100, warmupMs, measureMs }, 64)
   const watched = watchActivity()
   const times = await tool(
     'EndToEndLatency',
-    'first',
+    { uri, topic: 'first' },
     '--num-records',
     `${LATENCY_RECORDS}`,
     '--producer-acks',
@@ -103,21 +115,69 @@ async function measure(
   return {
     'first record after a cold start': firstMs,
     'idle memory': idleBytes / MIB,
-    '1 KiB over 16 partitions': large.rate,
+    '1 KiB over 16 partitions': rates.produced,
     'keyed 100 B over 64 partitions': small.rate,
-    'consuming a backlog': (Number(mibPerSecond) * MIB) / 1e6,
+    'consuming a backlog': rates.consumed,
     'end-to-end mean': latency(Number(/Avg latency: ([\d.]+)/.exec(times)![1]), activity),
     // The tool rounds down to milliseconds, and a ratio cannot use 0.
     'end-to-end p99': latency(Number(/ 99th = (\d+)/.exec(times)![1]) + 0.5, activity),
   }
 }
 
+/** In MB/s, with 1 KiB records over 16 partitions. Each activity includes the start of the tool. */
+interface Rates {
+  readonly produced: number
+  readonly consumed: number
+  readonly producing: Activity
+  readonly consuming: Activity
+}
+
+async function measureRates(
+  server: Target,
+  { warmupMs, measureMs }: Pick<Options, 'warmupMs' | 'measureMs'>,
+): Promise<Rates> {
+  const [uri, topic] = [uriOf(server), 'large']
+  const watch = (): (() => Activity) => watchActivity({ server: () => server.usage() })
+  let watched = watch()
+  const { events, rate } = await produce({ uri, stream: topic, eventBytes: 1024, warmupMs, measureMs }, 16)
+  const producing = watched()
+  watched = watch()
+  const records = Math.min(events, BACKLOG_RECORDS_MAX)
+  const report = await tool(
+    'ConsumerPerformance',
+    { uri, topic },
+    '--num-records',
+    `${records}`,
+    '--hide-header',
+  )
+  // Its columns end with the MiB and the records per second, without the time to join the group.
+  const [, mibPerSecond] = /, ([\d.]+), [\d.]+$/m.exec(report)!
+  return { produced: rate, consumed: (Number(mibPerSecond) * MIB) / 1e6, producing, consuming: watched() }
+}
+
+function uriOf(server: Target): string {
+  return server instanceof MillraceServer ? server.kafka! : server.uri
+}
+
+function tool(
+  name: string,
+  { uri, topic }: { uri: string; topic: string },
+  ...args: string[]
+): Promise<string> {
+  return output(kafkaTool(name, ['--bootstrap-server', uri, '--topic', topic, ...args]))
+}
+
 async function produce(
   spec: Omit<Parameters<typeof kafkaLoad>[0], 'writers'>,
   partitions: number,
 ): Promise<{ events: number; rate: number }> {
-  const topic = ['--bootstrap-server', spec.uri, '--topic', spec.stream]
-  await output(kafkaTool('TopicCommand', [...topic, '--create', '--partitions', `${partitions}`]))
+  await tool(
+    'TopicCommand',
+    { uri: spec.uri, topic: spec.stream },
+    '--create',
+    '--partitions',
+    `${partitions}`,
+  )
   const load = kafkaLoad({ ...spec, writers: 1 }, { isKeyed: spec.eventBytes === 100, isTuned: false })
   await using child = new Child({ name: "Kafka's load generator", ...load })
   const { events, megabytesPerSecond } = await child.event('result', TOOL_MS_MAX)

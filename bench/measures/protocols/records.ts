@@ -12,7 +12,7 @@ import { KAFKA_PROJECT, kafkaTool, startKafka } from '../../servers/kafka.ts'
 import { MillraceServer } from '../../servers/millrace.ts'
 import { writeLines } from '../../servers/target.ts'
 import { output } from './kafka.ts'
-import { runOnce, withTarget } from '../runs.ts'
+import { inPairs, runOnce, withTarget } from '../runs.ts'
 
 const RECORDS = 200_000
 /** Many more than a batch holds, so that a codec rarely finds a record twice. */
@@ -76,18 +76,19 @@ async function measureTopics(add: Add, options: Options): Promise<void> {
 async function compare(
   add: Add,
   name: string,
-  { pairs }: Options,
+  options: Options,
   rate: (isNamed: boolean, pair: number) => Promise<number>,
 ): Promise<void> {
-  const [named, plain] = [[] as number[], [] as number[]]
-  for (let pair = 0; pair < pairs; pair++)
-    for (const isNamed of [pair % 2 === 1, pair % 2 === 0])
-      (isNamed ? named : plain).push(await rate(isNamed, pair))
-  add(name, '/s', named)
+  const pairs = await inPairs(options, [false, true], rate)
+  add(
+    name,
+    '/s',
+    pairs.map(([, named]) => named),
+  )
   add(
     `${name}, to a plain stream`,
     '',
-    named.map((one, pair) => one / plain[pair]!),
+    pairs.map(([plain, named]) => named / plain),
   )
 }
 

@@ -7,6 +7,7 @@ import { range } from '../../../packages/millrace/src/test-support/harness/value
 import { recordsOf } from '../../../packages/millrace/src/test-support/kafka/batches.ts'
 import { KafkaClient, succeeded } from '../../../packages/millrace/src/test-support/kafka/client.ts'
 import { until } from '../../../interop/suite.ts'
+import { writeInTicks, writesIn } from '../../clients/ticks.ts'
 import { COSTS } from '../../curves/curves.ts'
 import type { Options } from '../../options.ts'
 import type { Results } from '../../results.ts'
@@ -15,8 +16,6 @@ import { LOCAL } from '../../servers/target.ts'
 
 const MIB = 1024 ** 2
 const EVENT = 'x'.repeat(1024)
-const TICK_MS = 10
-const EVENTS_PER_TICK = 10
 const AT_ONCE = 64
 
 /** Streams, partitions or groups, numbered from 0. */
@@ -53,14 +52,14 @@ export function measureGrowth(part: Part): (results: Results, options: Options) 
       await items.untilRead?.(written)
     }
     const spanMs = measureMs / 2
-    const events = Math.ceil(spanMs / TICK_MS) * EVENTS_PER_TICK
+    const events = writesIn(spanMs)
     for (const [nth, size] of sizes.entries()) {
       const added = range(0, size).slice(sizes[nth - 1] ?? 0)
       await items.add(added)
       await inParallel(added, AT_ONCE, async (number) => void (await items.write(number)))
       written += added.length
       // The first size also waits for the server's code to be compiled.
-      await load(size, nth === 0 ? 3 * events : EVENTS_PER_TICK)
+      await load(size, nth === 0 ? 3 * events : writesIn(1))
       const busy = await cpuSecondsOf(() => load(size, events))
       await setTimeout(warmupMs)
       const idle = await cpuSecondsOf(() => setTimeout(spanMs))
@@ -71,12 +70,6 @@ export function measureGrowth(part: Part): (results: Results, options: Options) 
       add(COSTS.memory, server.usage().residentBytes / MIB)
     }
   }
-}
-
-/** A slow tick delays the next one. Otherwise a backlog would form batches, which make each event cheaper. */
-async function writeInTicks(events: number, write: () => Promise<unknown>): Promise<void> {
-  for (let left = events; left > 0; left -= EVENTS_PER_TICK)
-    await Promise.all([setTimeout(TICK_MS), ...Array.from({ length: EVENTS_PER_TICK }, write)])
 }
 
 async function streams(store: Store): Promise<Items> {

@@ -13,8 +13,9 @@ const SCOPE = 'bench'
 const AT_ONCE = 256
 const SAMPLES = 100
 /** Longer than an idle server waits before it checkpoints. */
-const QUIET_MS = 25_000
-const QUIET_WAITS_MAX = 40
+const QUIET_SECONDS = 25
+const QUIET_SHARE_MAX = 0.03
+const BUSY_SECONDS_MAX = 1000
 /** The setting that docs/guide/limits.md gives for a million streams. */
 const ENV = { NODE_OPTIONS: '--max-old-space-size=8192' }
 
@@ -28,6 +29,7 @@ export async function measureMillion(results: Results, { streams, measureMs }: O
   {
     await using server = await MillraceServer.start({ directory, env: ENV })
     const creation = await besideWrites(server, () => create(server, streams))
+    const createdMs = performance.now()
     figure('created and written', '/s', streams / creation.seconds)
     figure('longest write during creation', 'ms', creation.longestMs)
     figure('charged for a stream', 'B', (await server.metrics('state_bytes'))[0]! / streams)
@@ -35,7 +37,9 @@ export async function measureMillion(results: Results, { streams, measureMs }: O
     const copy = await besideWrites(server, () => startMillrace(args).result())
     figure('backup', 's', copy.seconds)
     figure('longest write during the backup', 'ms', copy.longestMs)
-    await untilIdle(server)
+    // The backup runs within this time, since it needs the state before the next checkpoint.
+    const busySeconds = ((await untilIdle(server)) - createdMs) / 1000
+    figure(`busy after creating ${streams.toLocaleString('en')} streams`, 's', busySeconds)
     figure('resident after creation', 'GB', server.usage().residentBytes / 1e9)
     figure('peak resident during creation', 'GB', server.usage().residentBytesPeak / 1e9)
     await server.kill()
@@ -102,10 +106,17 @@ async function besideWrites(
   return { seconds: (performance.now() - began) / 1000, longestMs }
 }
 
-/** Waits for checkpoints, compaction and garbage collection. */
-async function untilIdle(server: MillraceServer): Promise<void> {
-  for (let waits = 0; waits < QUIET_WAITS_MAX; waits++)
-    if ((await percentOfCore(server, QUIET_MS)) < 3) return
+/** Waits for checkpoints, compaction and garbage collection. Resolves with the `performance.now()` at which the quiet began. */
+async function untilIdle(server: MillraceServer): Promise<number> {
+  const looks: { atMs: number; cpuSeconds: number }[] = []
+  for (; ; await setTimeout(1000)) {
+    const { cpuSeconds } = server.usage()
+    const first = looks.at(-QUIET_SECONDS)
+    if (first !== undefined && cpuSeconds - first.cpuSeconds < QUIET_SHARE_MAX * QUIET_SECONDS)
+      return first.atMs
+    if (looks.length === BUSY_SECONDS_MAX) return performance.now()
+    looks.push({ atMs: performance.now(), cpuSeconds })
+  }
 }
 
 async function percentOfCore(server: MillraceServer, ms: number): Promise<number> {

@@ -1,35 +1,36 @@
-/** Measures the time from the call of `open()` until the first value is read. */
+/** Measures what it takes to import the package, open a new store, write a value and read it. */
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
-import { buildPackage, ownProgram } from '../../program.ts'
-import { temporaryDirectory } from '../../servers/directories.ts'
+import { Child, type ChildEvent } from '../../../interop/child.ts'
 import type { Options } from '../../options.ts'
-import { type Results } from '../../results.ts'
+import { buildPackage } from '../../program.ts'
+import type { Results } from '../../results.ts'
+import { temporaryDirectory } from '../../servers/directories.ts'
 
 const TIMES = 10
 const MS_MAX = 60_000
-const PACKED = { path: 'dist/package/dist/index.js', name: 'open() to the first value read, packed' }
-const SOURCES = {
-  path: 'packages/millrace/src/index.ts',
-  name: 'open() to the first value read, from sources',
+
+export async function measureOpening(results: Results, { checkout }: Options): Promise<void> {
+  const module = pathToFileURL(join(await buildPackage(checkout), 'dist/index.js')).href
+  // This fills the page cache.
+  await openOnce(module)
+  const runs: ChildEvent[] = []
+  for (let time = 0; time < TIMES; time++) runs.push(await openOnce(module))
+  const valuesOf = (field: string): number[] => runs.map((run) => Number(run[field]))
+  const figure = results.figuresOf('open')
+  figure('CPU time with the import', 'ms', valuesOf('cpuMs'))
+  figure('open() to the first value read', 'ms', valuesOf('tookMs'))
 }
 
-export async function measureOpening(results: Results, { checkout, against }: Options): Promise<void> {
-  if (against === undefined) await buildPackage()
-  for (const { path, name } of against === undefined ? [PACKED, SOURCES] : [SOURCES]) {
-    const values: number[] = []
-    for (let time = 0; time < TIMES; time++) values.push(await openOnce(join(checkout, path)))
-    results.figuresOf('open')(name, 'ms', values)
-  }
-}
-
-async function openOnce(path: string): Promise<number> {
+async function openOnce(module: string): Promise<ChildEvent> {
   using directory = temporaryDirectory('open')
-  await using child = ownProgram('clients/open-once.ts', [
-    pathToFileURL(path).href,
-    join(directory.path, 'store'),
-  ])
-  const { tookMs } = await child.event('read', MS_MAX)
+  await using child = new Child({
+    name: 'open-once.js',
+    command: process.execPath,
+    args: [join(import.meta.dirname, '../../clients/open-once.js'), module, join(directory.path, 'store')],
+    env: { NODE_DISABLE_COMPILE_CACHE: '1' },
+  })
+  const read = await child.event('read', MS_MAX)
   await child.finish(MS_MAX)
-  return Number(tookMs)
+  return read
 }

@@ -1,4 +1,4 @@
-/** Tiered storage on MinIO: archiving under load, and reading history. */
+/** Tiered storage: what archiving adds to the latency of writes, and reading history from MinIO. */
 import { mkdirSync } from 'node:fs'
 import { get } from 'node:http'
 import { join } from 'node:path'
@@ -7,71 +7,66 @@ import { type S3Server, startMinio } from '../../../interop/object-stores/server
 import { openObjectStore } from '../../../packages/millrace/src/base/node/objects/open.ts'
 import { inParallel } from '../../../packages/millrace/src/base/concurrency/queues.ts'
 import { parseChunkName } from '../../../packages/millrace/src/segment-store/archive/chunk-format.ts'
+import { latency, ratioOf } from '../../activity.ts'
 import type { ClientResult } from '../../clients/client.ts'
 import { toArguments, WORKLOADS, type Workload } from '../../clients/workload.ts'
 import type { Options } from '../../options.ts'
 import { ownProgram } from '../../program.ts'
-import { type Figure, type Results } from '../../results.ts'
-import { temporaryDirectory } from '../../servers/directories.ts'
+import type { Results } from '../../results.ts'
+import { CACHE, temporaryDirectory } from '../../servers/directories.ts'
+import { settleDisk } from '../../servers/machine.ts'
 import { MillraceServer } from '../../servers/millrace.ts'
-import { usageOf } from '../../servers/process-usage.ts'
+import { type Bucket, startStubBucket } from '../../servers/stub-bucket.ts'
 import { diskBytesOf } from './retention.ts'
-import { check, fill, PROFILES, showProfiles } from '../runs.ts'
+import { check, fill, inPairs, PROFILES, showProfiles, untilMeasured } from '../runs.ts'
 
 const MIB = 1024 ** 2
 const LOOK_MS = 250
 const MS_MAX = 600_000
 const STREAM = { scope: 'bench', stream: 'archived' }
-/** Each load writes more than the local size, so its log stays within that size only if the archiver keeps up. */
-const LOADS: readonly { workload: Workload; localMiB: number; warmupMs: number; measureMs: number }[] = [
-  { workload: { ...WORKLOADS.P4.ts, load: 80e6 / 1024 }, localMiB: 512, warmupMs: 5000, measureMs: 15_000 },
-  { workload: WORKLOADS.P6.ts, localMiB: 512, warmupMs: 5000, measureMs: 30_000 },
+/**
+ * Each load writes more than the local size, so its log stays within that size only if the archiver keeps up. The rates
+ * leave a quarter of two cores free.
+ */
+const LOADS: readonly Load[] = [
+  { workload: { ...WORKLOADS.P4.ts, load: 30_000 }, localMiB: 512 },
+  { workload: { ...WORKLOADS.P6.ts, writers: 10, load: 8000 }, localMiB: 128 },
 ]
-const FULL = { localMiB: 1024, warmupMs: 30_000, measureMs: 120_000 }
-const HISTORY = { localMiB: 256, timesLocal: 5, eventBytes: 10 * 1024, reads: 3 }
+const HISTORY = { localMiB: 256, fullLocalMiB: 1024, timesLocal: 5, eventBytes: 10 * 1024, reads: 3 }
 const DOWNLOADS_AT_ONCE = 8
+
+interface Load {
+  readonly workload: Workload
+  readonly localMiB: number
+}
 
 export async function measureArchive(results: Results, options: Options): Promise<void> {
   const figure = results.figuresOf('archive')
-  for (const load of LOADS)
-    await results.attempt('archiving', () =>
-      measureArchiving(figure, { ...load, ...(options.full ? FULL : {}) }, options),
-    )
+  const logShares: number[] = []
+  for (const load of LOADS) {
+    const name = `${load.workload.segments.toLocaleString('en')} segments`
+    const pairs = await inPairs(options, [true, false], async (isArchived) => {
+      using bucket = isArchived ? await startStubBucket() : undefined
+      const { p99, logBytesPeak, ...details } = await write(load, bucket, options)
+      figure(`${name}, acknowledged p99 ${isArchived ? 'with' : 'without'} an archive`, 'ms', p99, details)
+      return { p99, logBytesPeak }
+    })
+    const ratios = pairs.map(([archived, without]) => ratioOf(archived.p99, without.p99))
+    figure(`${name}, acknowledged p99 to that without`, '', ratios)
+    const logMiB = Math.max(...pairs.map(([archived]) => archived.logBytesPeak)) / MIB
+    figure(`${name}, largest log`, 'MiB', logMiB, { localMiB: load.localMiB })
+    logShares.push(logMiB / load.localMiB)
+  }
+  figure('largest log to --local-size', '', Math.max(...logShares))
 }
 
-type Load = (typeof LOADS)[number]
-
-async function measureArchiving(figure: Figure, load: Load, options: Options): Promise<void> {
-  const without = await write(load, undefined, options)
-  await using minio = await startMinio()
-  const archived = await write(load, minio, options)
-  const name = `${load.workload.segments.toLocaleString('en')} segments`
-  figure(`${name}, rate to the planned one`, '', archived.eventsPerSecond / Number(load.workload.load))
-  figure(`${name}, largest log to --local-size`, '', archived.logBytesPeak / (load.localMiB * MIB))
-  const times = { ackMs: archived.ackMs, ackWithoutMs: without.ackMs }
-  figure(`${name}, acknowledged p99 to that without`, '', archived.ackMs.p99 / without.ackMs.p99, times)
-  figure(`${name}, CPU time without an archive`, 's/GB', without.cpuSecondsPerGigabyte)
-  figure(`${name}, CPU time`, 's/GB', archived.cpuSecondsPerGigabyte, {
-    minioCpuSeconds: usageOf([minio.child.pid]).cpuSeconds,
-    serverMiBPeak: archived.serverMiBPeak,
-    serverWithoutMiBPeak: without.serverMiBPeak,
-  })
-}
-
-interface Written extends ClientResult {
-  readonly logBytesPeak: number
-  readonly cpuSecondsPerGigabyte: number
-  readonly serverMiBPeak: number
-}
-
-async function write(
-  load: Load,
-  minio: S3Server | undefined,
-  { checkout, profile }: Options,
-): Promise<Written> {
-  const { workload, warmupMs, measureMs } = load
+async function write({ workload, localMiB }: Load, bucket: Bucket | undefined, options: Options) {
+  const { checkout, profile } = options
+  // By default, the log is about full when the measurement begins.
+  const [warmupMs, measureMs] = [3 * options.warmupMs, 2 * options.measureMs]
+  settleDisk(CACHE)
   using directory = temporaryDirectory('archive')
-  const tiering = minio === undefined ? {} : settingsFor(minio, load.localMiB)
+  const tiering = bucket && settingsFor(bucket, localMiB)
   await using server = await MillraceServer.start({
     checkout,
     directory: directory.path,
@@ -85,24 +80,21 @@ async function write(
     logBytesPeak = Math.max(logBytesPeak, diskBytesOf(join(directory.path, 'store/log')))
   }, LOOK_MS)
   await client.event('measuring', MS_MAX)
-  const { cpuSeconds } = await costOf(
-    server,
-    `${workload.segments}-${minio === undefined ? 'off' : 'on'}`,
-    () => client.event('measured', MS_MAX),
-  )
+  const name = `${workload.segments}-${bucket === undefined ? 'off' : 'on'}`
+  const { result: activity } = await costOf(server, name, () => untilMeasured(server, client, measureMs))
   const serverMiBPeak = server.usage().residentBytesPeak / MIB
   const result = (await client.event('result', MS_MAX)) as unknown as ClientResult
   await client.finish(MS_MAX)
-  const { problem } = minio === undefined ? result : await check(spec, result.acknowledged)
+  const problem = result.problem ?? (bucket && (await check(spec, result.acknowledged)).problem)
   if (problem !== undefined) throw new Error(problem)
-  const gigabytes = (result.events * workload.eventBytes) / 1e9
-  return { ...result, logBytesPeak, serverMiBPeak, cpuSecondsPerGigabyte: cpuSeconds / gigabytes }
+  const { ackMs, eventsPerSecond } = result
+  return { p99: latency(ackMs.p99, activity), logBytesPeak, activity, ackMs, eventsPerSecond, serverMiBPeak }
 }
 
 export async function measureHistory(results: Results, { checkout, full, profile }: Options): Promise<void> {
   const figure = results.figuresOf('history')
   const { eventBytes, timesLocal } = HISTORY
-  const { localMiB } = full ? FULL : HISTORY
+  const localMiB = full ? HISTORY.fullLocalMiB : HISTORY.localMiB
   const events = Math.ceil((timesLocal * localMiB * MIB) / eventBytes)
   await using minio = await startMinio()
   using directory = temporaryDirectory('history')
@@ -130,7 +122,7 @@ export async function measureHistory(results: Results, { checkout, full, profile
   figure('rate of reading history to a plain download', '', values)
 }
 
-function settingsFor({ url, env }: S3Server, localMiB: number): { flags: string[]; env: S3Server['env'] } {
+function settingsFor({ url, env }: Bucket, localMiB: number): { flags: string[]; env: S3Server['env'] } {
   return { flags: ['--archive', url, '--local-size', `${localMiB}MiB`], env }
 }
 
