@@ -84,6 +84,7 @@ async function plantRegression(): Promise<void> {
 /** Returns the calls since the previous time, and adds to `modules`. */
 async function takeCalls(session: Session): Promise<number> {
   let calls = 0
+  if (collector !== undefined) return calls
   for (const { url, functions } of (await session.post('Profiler.takePreciseCoverage')).result) {
     if (!url.startsWith('file:') || HARNESS.test(url)) continue
     modules.add(url)
@@ -92,39 +93,53 @@ async function takeCalls(session: Session): Promise<number> {
   return calls
 }
 
-async function allocatedBy(work: () => Promise<void>): Promise<number> {
+async function heapDuring(
+  work: () => Promise<void>,
+): Promise<Pick<Counts, 'allocatedBytes' | 'fullCollections' | 'promotedBytes'>> {
   const collections = new GCProfiler()
   collections.start()
   const before = getHeapStatistics().used_heap_size
   await work()
-  let bytes = getHeapStatistics().used_heap_size - before
-  for (const { beforeGC, afterGC } of collections.stop().statistics)
-    bytes += beforeGC.heapStatistics.usedHeapSize - afterGC.heapStatistics.usedHeapSize
-  return bytes
+  const heap = {
+    allocatedBytes: getHeapStatistics().used_heap_size - before,
+    fullCollections: 0,
+    promotedBytes: 0,
+  }
+  for (const { gcType, beforeGC, afterGC } of collections.stop().statistics) {
+    const oldBytes = ({ heapSpaceStatistics }: typeof afterGC): number =>
+      heapSpaceStatistics.find(({ spaceName }) => spaceName === 'old_space')!.spaceUsedSize
+    heap.allocatedBytes += beforeGC.heapStatistics.usedHeapSize - afterGC.heapStatistics.usedHeapSize
+    if (gcType === 'MarkSweepCompact') heap.fullCollections++
+    if (gcType === 'Scavenge') heap.promotedBytes += Math.max(0, oldBytes(afterGC) - oldBytes(beforeGC))
+  }
+  return heap
 }
 
+const { runs, prepare, collector } = SCENARIOS[name]!
 const session = new Session()
 session.connect()
 await session.post('Profiler.enable')
-await session.post('Profiler.startPreciseCoverage', { callCount: true })
+// Coverage turns the optimizer off.
+if (collector === undefined) await session.post('Profiler.startPreciseCoverage', { callCount: true })
 patchDisk()
 await patchHost()
 if (flag === '--planted') await plantRegression()
 
-const { runs, prepare } = SCENARIOS[name]!
 const operation = await prepare(directory)
 for (let nth = 0; nth < runs.warmUp; nth++) await operation(nth)
 if (runs.warmUp > 0) await takeCalls(session)
 Object.assign(total, { logWrites: 0, diskCalls: 0, timers: 0 })
-const allocatedBytes = await allocatedBy(async () => {
+const heap = await heapDuring(async () => {
   for (let nth = 0; nth < runs.counted; nth++) await operation(runs.warmUp + nth)
 })
 const counts: Counts = {
   calls: Math.round((await takeCalls(session)) / runs.counted),
   modules: modules.size,
-  allocatedBytes: Math.round(allocatedBytes / runs.counted),
+  allocatedBytes: Math.round(heap.allocatedBytes / runs.counted),
   logWrites: total.logWrites / runs.counted,
   diskCalls: total.diskCalls / runs.counted,
   timers: total.timers / runs.counted,
+  fullCollections: heap.fullCollections / runs.counted,
+  promotedBytes: Math.round(heap.promotedBytes / runs.counted),
 }
 process.stdout.write(JSON.stringify(counts), () => process.exit())

@@ -13,7 +13,7 @@ interface Saved {
 
 const FILE = join(import.meta.dirname, 'counts.json')
 /** The share by which a count may exceed the saved one. */
-const TOLERANCES: Counts = {
+const TOLERANCES = {
   modules: 0.02,
   calls: 0.03,
   allocatedBytes: 0.05,
@@ -21,14 +21,18 @@ const TOLERANCES: Counts = {
   diskCalls: 0.03,
   timers: 0.03,
 }
-const KINDS = Object.keys(TOLERANCES) as (keyof Counts)[]
-/** Compiled code allocates less, and V8 would size the heap by the machine's memory. */
-const NODE_FLAGS = [
+/** The collector's counts may double. A small one may also rise to this, because a single collection can double it. */
+const COLLECTOR_FLOORS = { fullCollections: 4, promotedBytes: 400_000 }
+/** V8 would size the heap by the machine's memory. */
+const HEAP_FLAGS = ['--max-old-space-size=2048']
+const COLLECTOR_FLAGS = [...HEAP_FLAGS, '--max-semi-space-size=16']
+/** Compiled code allocates less. */
+const WORK_FLAGS = [
+  ...HEAP_FLAGS,
   '--no-opt',
   '--no-maglev',
   '--no-sparkplug',
   '--no-flush-bytecode',
-  '--max-old-space-size=2048',
   '--min-semi-space-size=64',
   '--max-semi-space-size=64',
 ]
@@ -36,7 +40,8 @@ const NODE_FLAGS = [
 function count(scenario: string, ...flags: string[]): Counts {
   const directory = mkdtempSync(join(tmpdir(), 'millrace-counts-'))
   try {
-    const args = [...NODE_FLAGS, join(import.meta.dirname, 'count.ts'), scenario, directory, ...flags]
+    const nodeFlags = SCENARIOS[scenario]!.collector === undefined ? WORK_FLAGS : COLLECTOR_FLAGS
+    const args = [...nodeFlags, join(import.meta.dirname, 'count.ts'), scenario, directory, ...flags]
     // Without variables, no compile cache or preloaded module changes the counts.
     return JSON.parse(
       execFileSync(process.execPath, args, { env: {}, encoding: 'utf8', timeout: 300_000 }),
@@ -47,7 +52,16 @@ function count(scenario: string, ...flags: string[]): Counts {
 }
 
 function kindsOf(scenario: string): (keyof Counts)[] {
-  return KINDS.filter((kind) => !SCENARIOS[scenario]!.unstable?.includes(kind))
+  const { collector, unstable } = SCENARIOS[scenario]!
+  if (collector !== undefined) return [collector]
+  return (Object.keys(TOLERANCES) as (keyof Counts)[]).filter((kind) => !unstable?.includes(kind))
+}
+
+/** The range in which a count agrees with the saved one. */
+function rangeOf(kind: keyof Counts, saved: number): readonly [least: number, most: number] {
+  if (kind !== 'fullCollections' && kind !== 'promotedBytes')
+    return [saved * (1 - TOLERANCES[kind]), saved * (1 + TOLERANCES[kind])]
+  return [saved > COLLECTOR_FLOORS[kind] ? saved / 2 : 0, Math.max(2 * saved, COLLECTOR_FLOORS[kind])]
 }
 
 /** Prints a line for each count, and returns the kinds that have risen too far in any run. */
@@ -56,11 +70,12 @@ function compare(scenario: string, runs: readonly Counts[], saved: Saved): (keyo
     const before = saved.counts[scenario]?.[kind] ?? 0
     const values = runs.map((counts) => counts[kind])
     const [least, most] = [Math.min(...values), Math.max(...values)]
-    const hasRisen = most > before * (1 + TOLERANCES[kind])
-    const verdict = hasRisen ? 'RISEN' : most < before * (1 - TOLERANCES[kind]) ? 'lower' : 'ok'
+    const [low, high] = rangeOf(kind, before)
+    const hasRisen = most > high
+    const verdict = hasRisen ? 'RISEN' : most < low ? 'lower' : 'ok'
     const now = least === most ? most : `${least} to ${most}`
     console.log(
-      `${verdict.padEnd(6)} ${scenario.padEnd(11)} ${kind.padEnd(15)} ${`${before}`.padStart(9)} -> ${now}`,
+      `${verdict.padEnd(6)} ${scenario.padEnd(12)} ${kind.padEnd(15)} ${`${before}`.padStart(9)} -> ${now}`,
     )
     return hasRisen
   })
@@ -87,7 +102,7 @@ function main(): string | undefined {
   if (options.planted) {
     console.log('With a planted regression, every count must rise:')
     const risen = compare('write', [count('write', '--planted')], saved)
-    return risen.length === KINDS.length
+    return risen.length === kindsOf('write').length
       ? undefined
       : 'A count has missed the regression. If it has fallen since it was saved, save it again'
   }

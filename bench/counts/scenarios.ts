@@ -1,6 +1,8 @@
 /** The work that `npm run counts` counts. Each scenario imports the product itself, so that only its own modules are loaded. */
 import { ok, strictEqual } from 'node:assert/strict'
+import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
+import { setTimeout } from 'node:timers/promises'
 import type { OpenOptions, OpenStore } from 'millrace'
 
 export interface Counts {
@@ -16,6 +18,10 @@ export interface Counts {
   diskCalls: number
   /** The timers that have fired. The operation has probably waited for them. */
   timers: number
+  /** Each marks the whole heap. Short-lived buffers cause them. */
+  fullCollections: number
+  /** The bytes that scavenges have moved to the old generation. */
+  promotedBytes: number
 }
 
 export interface Scenario {
@@ -23,6 +29,8 @@ export interface Scenario {
   readonly runs: { readonly warmUp: number; readonly counted: number }
   /** Counts that depend on the machine. */
   readonly unstable?: readonly (keyof Counts)[]
+  /** The scenario has only this count. It runs with V8's compilers and its usual young generation, as an application does. */
+  readonly collector?: 'fullCollections' | 'promotedBytes'
   /** Gets an empty directory, and returns the operation. */
   prepare(directory: string): Promise<(nth: number) => Promise<unknown>>
 }
@@ -30,6 +38,15 @@ export interface Scenario {
 const EVENT = { customer: 'ada', note: 'x'.repeat(70) }
 const KEYED = { key: (event: typeof EVENT) => event.customer }
 const RECORDS_PER_FETCH = 100
+/** The end of a chunk's name: its offsets and its term. */
+const CHUNK = /\d{16}-\d{16}-\d{10}$/
+const MANY_STREAMS = 2000
+const SHARED_BYTES = {
+  encode: (bytes: Uint8Array) => bytes,
+  decode: (bytes: Uint8Array) => bytes,
+  sharesBytes: true,
+}
+const BYTES = { key: null, codec: SHARED_BYTES }
 
 async function open(directory: string, options?: OpenOptions): Promise<OpenStore> {
   return (await import('millrace')).open(directory, options)
@@ -59,6 +76,65 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
     async prepare(directory) {
       const store = await open(directory)
       return (nth) => store.stream(`shop/orders-${nth}`, KEYED).write(EVENT)
+    },
+  },
+  'many streams': {
+    runs: { warmUp: 100, counted: 500 },
+    async prepare(directory) {
+      const store = await open(directory)
+      const write = (nth: number): Promise<unknown> => store.stream(`shop/orders-${nth}`, KEYED).write(EVENT)
+      for (let first = 0; first < MANY_STREAMS; first += 100)
+        await Promise.all(Array.from({ length: 100 }, (_, nth) => write(first + nth)))
+      return write
+    },
+  },
+  archive: {
+    runs: { warmUp: 1, counted: 3 },
+    // The wait for the chunk allocates, and the upload's threads decide which writes share an fsync.
+    unstable: ['allocatedBytes', 'logWrites', 'diskCalls'],
+    async prepare(directory) {
+      const archive = join(directory, 'archive')
+      const store = await open(join(directory, 'data'), { archive })
+      const events = Array.from({ length: 128 }, () => Buffer.alloc(60_000))
+      const hasChunk = (name: string): boolean =>
+        readdirSync(archive, { recursive: true, encoding: 'utf8' }).some(
+          (path) => path.includes(name) && CHUNK.test(path),
+        )
+      return async (nth) => {
+        const stream = store.stream(`shop/clicks-${nth}`, BYTES)
+        await stream.writeAll(events)
+        await stream.seal()
+        // Asking the store all the time would count the speed of the machine.
+        do await setTimeout(20)
+        while (!hasChunk(`clicks-${nth}`) || (await stream.info()).tiers!.waiting > 0)
+      }
+    },
+  },
+  'tail readers': {
+    runs: { warmUp: 0, counted: 1 },
+    collector: 'fullCollections',
+    async prepare(directory) {
+      const stream = (await open(directory)).stream('shop/prices', BYTES)
+      const event = Buffer.alloc(60_000)
+      const readers = Array.from({ length: 50 }, () => stream.read()[Symbol.asyncIterator]())
+      const read = (): Promise<unknown> => Promise.all(readers.map((reader) => reader.next()))
+      await stream.write(event)
+      await read()
+      return async () => {
+        for (let left = 300; left > 0; left--) await Promise.all([read(), stream.write(event)])
+      }
+    },
+  },
+  'bulk writes': {
+    runs: { warmUp: 3, counted: 10 },
+    collector: 'promotedBytes',
+    async prepare(directory) {
+      const writer = (await open(directory)).stream('shop/clicks', BYTES).writer()
+      const event = Buffer.alloc(100)
+      return () => {
+        for (let left = 150_000; left > 0; left--) void writer.push(event)
+        return writer.flush()
+      }
     },
   },
   job: {
