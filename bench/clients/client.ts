@@ -59,9 +59,7 @@ export async function connectFrom({
 }: Pick<RunSpec, 'checkout' | 'uri' | 'ca'>): Promise<Store> {
   const path = join(checkout, 'packages/millrace/src/index.ts')
   const { connect } = (await import(pathToFileURL(path).href)) as typeof Millrace
-  return connect(uri, {
-    ...(ca === undefined ? {} : { tls: { ca: readFileSync(ca, 'utf8') } }),
-  })
+  return connect(uri, ca === undefined ? {} : { tls: { ca: readFileSync(ca, 'utf8') } })
 }
 
 /** Opens the stream of a run. */

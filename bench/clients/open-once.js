@@ -4,9 +4,9 @@
  */
 const [module, directory] = process.argv.slice(2)
 const before = process.cpuUsage()
-const { open } = await import(module)
+const millrace = await import(module)
 const began = performance.now()
-const store = await open(directory)
+const store = await millrace.open(directory)
 const stream = store.stream('bench/first', { key: null })
 await stream.write({ n: 1 })
 let read = 0

@@ -19,8 +19,7 @@ const streams = number('streams')
 
 await using store = await connect(argument(args, 'uri'))
 let written = 0
-const write = async (): Promise<void> =>
-  void (await store.stream(`bench/s${written++ % streams}`).write(EVENT))
+const write = (): Promise<void> => store.stream(`bench/s${written++ % streams}`).write(EVENT)
 await inParallel(Array.from({ length: streams }), CREATED_AT_ONCE, write)
 await writeInTicks(writesIn(number('warmupMs')), write)
 const writes = writesIn(number('measureMs'))
