@@ -1,14 +1,17 @@
 /**
- * Builds the npm package in `dist/package/`: JavaScript for ES2022 as ES modules and CommonJS, type declarations, the command, and a manifest. Builds
+ * Builds the npm package in `dist/package/`: JavaScript for ES2022, type declarations, the command, and a manifest. Builds
  * the optional packages in `dist/optional/`. Only needed for publishing, since Node runs the sources directly.
  */
 import { spawnSync } from 'node:child_process'
 import { cpSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { dirname, isAbsolute, join, posix } from 'node:path'
+import { dirname, isAbsolute, join } from 'node:path'
 import { build as rolldown } from 'rolldown'
 import { buildConsole, CONSOLE } from './build-console.ts'
 import { bundledLicences, licences } from './licences.ts'
-import { inlineWorkers, shareWorkers, WORKERS } from './package/workers.ts'
+import { bundleCode } from './package/code.ts'
+import { libraries } from './package/libraries.ts'
+import { bundleTypes } from './package/types.ts'
+import { inlineWorkers, WORKERS } from './package/workers.ts'
 import { webBundle } from './web-bundle.ts'
 
 const ROOT = join(import.meta.dirname, '..')
@@ -26,12 +29,23 @@ export const OPTIONAL_PACKAGES: readonly { readonly folder: string; readonly bui
   .filter((folder) => folder !== 'millrace' && folder !== 'console')
   .map((folder) => ({ folder, built: join(ROOT, 'dist/optional', folder) }))
 
-/** Entry points. Everything that they import is published. */
-const LIBRARIES = ['index', 'server/index', 'testing/index']
-const SHIPPED = [...LIBRARIES, 'cli/main']
-const WEB = 'web/index'
-/** One JavaScript file per source file, before bundling. */
+/** Entry points, by the file of `dist/` that each becomes. Everything that they import is published. */
+const LIBRARIES = {
+  index: 'index',
+  'server/index': 'server/index',
+  'testing/index': 'testing/index',
+  // `web/` has the ES module for browsers.
+  'web-commonjs': 'web/index',
+}
+const ENTRIES = { ...LIBRARIES, 'cli/main': 'cli/main', 'cli/code-cache': 'cli/code-cache' }
+const DIST = join(PACKAGE, 'dist')
+/** One JavaScript file and one declaration file per source file, before bundling. */
 const COMPILED = join(ROOT, 'dist/compiled')
+
+/** Node would search a CommonJS file for its exports if the command imported it. */
+const LOAD_COMMAND =
+  "process.getBuiltinModule('node:module').createRequire(import.meta.url)('../dist/cli/code-cache.js')" +
+  ".requireCached(process.getBuiltinModule('node:path').join(import.meta.dirname, '../dist/cli/main.js'))"
 
 interface Manifest {
   readonly version: string
@@ -49,47 +63,48 @@ export async function build(): Promise<void> {
       noEmit: false,
       noEmitOnError: true,
       outDir: 'compiled',
-      declarationDir: 'package/dist/cjs',
       rootDir: '../packages/millrace/src',
       declaration: true,
       sourceMap: false,
     },
     include: [],
-    files: [...SHIPPED, ...WORKERS, WEB].map((name) => `../packages/millrace/src/${name}.ts`),
+    files: [...Object.values(ENTRIES), ...WORKERS].map((name) => `../packages/millrace/src/${name}.ts`),
     exclude: [],
   }
   writeFileSync(join(ROOT, 'dist/tsconfig.json'), JSON.stringify(config, undefined, 2))
   run('node_modules/.bin/tsc', ['-p', 'dist/tsconfig.json'])
   // Generated code is already JavaScript.
   for (const file of globSync('src/**/gen/*.{js,d.ts}', { cwd: SOURCE })) {
-    const target = file.replace(/^src/, file.endsWith('.js') ? COMPILED : join(PACKAGE, 'dist/cjs'))
+    const target = file.replace(/^src/, COMPILED)
     mkdirSync(dirname(target), { recursive: true })
     cpSync(join(SOURCE, file), target)
   }
-  writeFileSync(join(PACKAGE, 'dist/cjs/package.json'), '{ "type": "commonjs" }\n')
   // tsc wraps the name of a computed import in a call, where bundlers do not see its annotations.
   const optional = join(COMPILED, 'base/node/optional-package.js')
   writeFileSync(
     optional,
-    readFileSync(optional, 'utf8').replace(/import\(__rewrite\w+\(([^)]*)\)/, 'import($1'),
+    readFileSync(optional, 'utf8')
+      .replace(/^var __rewrite[^]*?^};$/m, '')
+      .replace(/import\(__rewrite\w+\(([^)]*)\)/, 'import($1'),
   )
-  await inlineWorkers(COMPILED)
-  await Promise.all([bundle('esm', SHIPPED, 'dist'), bundle('cjs', [...LIBRARIES, WEB], 'dist/cjs')])
-  shareWorkers(join(PACKAGE, 'dist'))
-  mkdirSync(join(PACKAGE, 'dist/web'))
-  writeFileSync(join(PACKAGE, `dist/${WEB}.js`), await webBundle({ minify: false }))
-  // The declarations are CommonJS, because an ES module can import those, but not the reverse.
-  for (const name of [...LIBRARIES, WEB]) {
-    const target = posix.relative(posix.dirname(name), `cjs/${name}.js`)
-    writeFileSync(join(PACKAGE, `dist/${name}.d.ts`), `export * from "./${target}"\n`)
-  }
+  const contained = new Set<string>()
+  const plugins = [libraries(contained)]
+  await inlineWorkers(COMPILED, plugins)
+  await bundleCode(DIST, { compiled: COMPILED, entries: ENTRIES, plugins })
+  await bundleTypes(DIST, COMPILED, LIBRARIES)
+  writeFileSync(join(DIST, 'package.json'), '{ "type": "commonjs" }\n')
+  mkdirSync(join(DIST, 'web'))
+  writeFileSync(join(DIST, 'web/package.json'), '{ "type": "module" }\n')
+  writeFileSync(join(DIST, 'web/index.js'), await webBundle({ minify: false }))
+  writeFileSync(join(DIST, 'web/index.d.ts'), 'export * from "../web-commonjs.js"\n')
   buildConsole()
-  cpSync(CONSOLE, join(PACKAGE, 'dist/console'), { recursive: true })
+  // Every client that accepts Brotli also accepts gzip.
+  cpSync(CONSOLE, join(DIST, 'console'), { recursive: true, filter: (path) => !path.endsWith('.br') })
   mkdirSync(join(PACKAGE, 'bin'))
   const command = readFileSync(join(SOURCE, 'bin/millrace.js'), 'utf8')
   writeFileSync(
     join(PACKAGE, 'bin/millrace.js'),
-    command.replace('../src/cli/main.ts', '../dist/cli/main.js'),
+    command.replace("await import('./sources.js')", LOAD_COMMAND),
   )
   for (const file of [
     'LICENSE',
@@ -102,12 +117,15 @@ export async function build(): Promise<void> {
     'deploy/grafana-dashboard.json',
     'deploy/prometheus-alerts.yaml',
   ])
-    cpSync(join(ROOT, file), join(PACKAGE, file), { recursive: true })
+    cpSync(join(ROOT, file), join(PACKAGE, file), {
+      recursive: true,
+      filter: (path) => !path.endsWith('.png'),
+    })
   for (const file of globSync('{README,CHANGELOG,SECURITY,docs/**/*}.md', { cwd: PACKAGE }).concat(
     'README.md',
   ))
     writeFileSync(join(PACKAGE, file), forUsers(readFileSync(join(ROOT, file), 'utf8')))
-  writeFileSync(join(PACKAGE, 'LICENSES.md'), licences(ROOT, 'millrace') + bundledLicences(ROOT))
+  writeFileSync(join(PACKAGE, 'LICENSES.md'), licences(ROOT, 'millrace') + bundledLicences(ROOT, contained))
   writeFileSync(join(PACKAGE, 'package.json'), `${JSON.stringify(publishedManifest(), undefined, 2)}\n`)
   for (const { folder, built } of OPTIONAL_PACKAGES) await buildOptional(folder, built)
 }
@@ -146,55 +164,38 @@ function isPackage(specifier: string): boolean {
   return !specifier.startsWith('.') && !isAbsolute(specifier)
 }
 
-/** Bundles, because hundreds of files load slowly and keep their comments in memory. Dynamic imports stay separate. */
-async function bundle(format: 'esm' | 'cjs', entries: readonly string[], directory: string): Promise<void> {
-  await rolldown({
-    platform: 'node',
-    input: Object.fromEntries(entries.map((name) => [name, join(COMPILED, `${name}.js`)])),
-    cwd: COMPILED,
-    // `millrace/web` contains its parser, which has no CommonJS build for Jest to load.
-    external: (specifier) => isPackage(specifier) && specifier !== 'eventsource-parser',
-    output: {
-      format,
-      dir: join(PACKAGE, directory),
-      // Jest has no `import()` without a flag.
-      dynamicImportInCjs: false,
-      chunkFileNames: 'code/[name].js',
-      // Annotations tell an application's bundler which imports to leave alone.
-      comments: { annotation: true, jsdoc: false, legal: false },
-      minifyInternalExports: false,
-    },
-  })
-}
-
-/** Removes the sections of a document that apply only to a checkout. Links to the connectors' sources become paths. */
+/** Removes the sections of a document that apply only to a checkout, and its screenshots. Links to the connectors' sources become paths. */
 function forUsers(text: string): string {
   return text
+    .replaceAll(/^!\[.*\.png\)\n\n?/gm, '')
     .replaceAll(/^<!-- checkout -->$[\s\S]*?^<!-- \/checkout -->\n\n?/gm, '')
     .replaceAll(/\[[^\]]+\]\(\.\.\/\.\.\/(connectors\/[^)]+)\)/g, '`$1` in the source repository')
 }
 
 function publishedManifest(): object {
   const manifest = manifestOf(SOURCE)
-  const exports = Object.entries(manifest.exports).map(([name, source]) => {
-    if (!source.endsWith('.ts')) return [name, source]
-    const base = source.replace('./src/', '').replace(/\.ts$/, '')
-    const [esm, cjs] = [`./dist/${base}.js`, `./dist/cjs/${base}.js`]
-    // With `module-sync`, Node's `require` gets the ES module too, so that a process never loads two copies.
-    return [name, { 'module-sync': esm, require: cjs, default: esm }]
-  })
+  const web = './dist/web/index.js'
   return {
     ...manifest,
     devDependencies: undefined,
-    exports: Object.fromEntries(exports) as object,
+    exports: {
+      ...Object.fromEntries(
+        Object.entries(manifest.exports).map(([name, path]) => [
+          name,
+          path.replace(/^\.\/src\/(.*)\.ts$/, './dist/$1.js'),
+        ]),
+      ),
+      // With `module-sync`, Node's `require` gets the ES module too, so that a process never loads two copies.
+      './web': { 'module-sync': web, require: './dist/web-commonjs.js', default: web },
+    },
     // For tools that ignore `exports`, such as TypeScript 5 with `"module": "commonjs"`.
-    main: './dist/cjs/index.js',
-    types: './dist/cjs/index.d.ts',
+    main: './dist/index.js',
+    types: './dist/index.d.ts',
     typesVersions: {
       '*': {
-        server: ['dist/cjs/server/index.d.ts'],
-        testing: ['dist/cjs/testing/index.d.ts'],
-        web: ['dist/cjs/web/index.d.ts'],
+        server: ['dist/server/index.d.ts'],
+        testing: ['dist/testing/index.d.ts'],
+        web: ['dist/web-commonjs.d.ts'],
       },
     },
     files: ['bin', 'deploy', 'dist', 'docs', 'CHANGELOG.md', 'LICENSES.md', 'SECURITY.md'],

@@ -1,5 +1,5 @@
 /** Lists the runtime dependencies of Millrace and their licences. */
-import { readFileSync } from 'node:fs'
+import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 
 interface Entry {
@@ -13,6 +13,10 @@ interface Entry {
 const FREE = new Set(['0BSD', 'Apache-2.0', 'BSD-2-Clause', 'BSD-3-Clause', 'ISC', 'MIT'])
 /** The console's packages that are not part of its build. */
 const TOOLS = /^(@types\/|vite$)/
+/** Packages without a licence file, and the files that begin with their notices. */
+const LICENCE_HEADERS: Readonly<Record<string, readonly string[]>> = {
+  '@bufbuild/protobuf': ['dist/esm/index.js', 'dist/esm/wire/varint.js'],
+}
 
 /** Returns Markdown for a folder of `packages/`. Throws if a package has any other licence, or none. */
 export function licences(root: string, folder: string): string {
@@ -23,7 +27,6 @@ export function licences(root: string, folder: string): string {
     '# Licences',
     '',
     'Millrace itself: Apache-2.0. These packages are installed with it, each with the text of its licence.',
-    'The files `dist/cjs/code/*-program.js` contain copies of some of them, under the same licences.',
     '',
     '| package | version | licence |',
     '|---|---|---|',
@@ -32,20 +35,39 @@ export function licences(root: string, folder: string): string {
   ].join('\n')
 }
 
-/** The builds of the console and of `millrace/web` contain their libraries, so the package must contain their licences. */
-export function bundledLicences(root: string): string {
-  const packages = ['console', 'millrace'].flatMap((folder) =>
-    packagesOf(root, folder, ({ devDependencies = {} }) =>
-      Object.keys(devDependencies).filter((name) => !TOOLS.test(name)),
-    ),
+/**
+ * The package contains the console's libraries, and those in `folders`, such as `node_modules/commander`. So it must contain their
+ * licences. Throws if one of them is not permissive.
+ */
+export function bundledLicences(root: string, folders: ReadonlySet<string>): string {
+  const ofConsole = packagesOf(root, 'console', ({ devDependencies = {} }) =>
+    Object.keys(devDependencies).filter((name) => !TOOLS.test(name)),
   )
-  const sections = packages.map(
+  const possible = packagesOf(root, 'millrace', (entry) =>
+    Object.keys({ ...entry.dependencies, ...entry.devDependencies }),
+  )
+  const ofCode = [...folders].map((folder) => {
+    const found = possible.find(({ path }) => path === folder)
+    if (found === undefined) throw new Error(`The package contains ${folder}, on which it does not depend`)
+    return found
+  })
+  const sections = [...ofConsole, ...ofCode].map(
     ({ name, version, path }) =>
-      `### ${name} ${version}\n\n\`\`\`text\n${readFileSync(join(root, path, 'LICENSE'), 'utf8').trim()}\n\`\`\`\n`,
+      `### ${name} ${version}\n\n\`\`\`text\n${textOf(join(root, path), name)}\n\`\`\`\n`,
   )
-  return ['', '## Libraries in the console and in millrace/web', '', ...new Set(sections.toSorted())].join(
-    '\n',
-  )
+  return ['', '## Libraries that this package contains', '', ...new Set(sections.toSorted())].join('\n')
+}
+
+function textOf(directory: string, name: string): string {
+  const read = (file: string): string => readFileSync(join(directory, file), 'utf8')
+  const headed = LICENCE_HEADERS[name]
+  const texts =
+    headed?.map((file) => /^(\/\/.*\n)*/.exec(read(file))![0].replaceAll(/^\/\/ ?/gm, '')) ??
+    readdirSync(directory)
+      .filter((file) => /^(licen[cs]e|notice)/i.test(file))
+      .map(read)
+  if (texts.length === 0 || texts.includes('')) throw new Error(`${directory} has no text of its licence`)
+  return texts.map((text) => text.trim()).join('\n\n')
 }
 
 /** The packages that `direct` names, and all that they depend on. */

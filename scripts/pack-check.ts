@@ -2,6 +2,7 @@
  * `npm run pack:check`: builds and packs the npm package, and installs the tarball in an empty directory. Then runs the
  * README's first example and the CLI there, on several versions of Node, and then the optional packages. With `--tools`, it also runs package/tools.ts.
  */
+import { isAscii } from 'node:buffer'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -9,6 +10,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { build, PACKAGE } from './build.ts'
 import { deadLinks } from './links.ts'
+import { checkCodeCache } from './package/code-cache.ts'
 import { expect, firstLine, installCached, run } from './package/commands.ts'
 import { checkOptionalPackages } from './package/optional.ts'
 import { checkTools } from './package/tools.ts'
@@ -68,6 +70,9 @@ async function packCheck(): Promise<void> {
   }
 }
 
+/** A little more than the package has, unpacked. It must stay below 8 MB. */
+const BYTES_MAX = 7_900_000
+
 /** Files that must not be published. */
 const UNPUBLISHED = /\.test\.|\/test-support\/|(?<!\.d)\.ts$/
 
@@ -92,17 +97,20 @@ function pack(directory: string): string {
     'bin/millrace.js',
     'dist/index.js',
     'dist/index.d.ts',
-    'dist/cjs/index.js',
     'dist/testing/index.js',
     'dist/web/index.js',
-    'dist/console/index.html.br',
+    'dist/console/index.html.gz',
   ])
     if (!paths.includes(path)) throw new Error(`The package lacks ${path}`)
   const dead = deadLinks(PACKAGE, ['**/*.md'])
   if (dead.length > 0) throw new Error(`The package has broken links: ${dead.join(', ')}`)
-  console.log(
-    `ok   packed: ${paths.length} files, ${(packed.unpackedSize / 1024 ** 2).toFixed(1)} MiB unpacked`,
+  if (packed.unpackedSize > BYTES_MAX)
+    throw new Error(`The package has ${packed.unpackedSize} bytes unpacked, and may have ${BYTES_MAX}`)
+  const wide = paths.filter(
+    (path) => path.startsWith('dist/code/') && !isAscii(readFileSync(join(PACKAGE, path))),
   )
+  if (wide.length > 0) throw new Error(`V8 would keep two bytes for each character of ${wide.join(', ')}`)
+  console.log(`ok   packed: ${paths.length} files, ${(packed.unpackedSize / 1e6).toFixed(2)} MB unpacked`)
   return join(directory, packed.filename)
 }
 
@@ -206,11 +214,14 @@ async function runOn(node: string, directory: string): Promise<void> {
   expect(page.trim(), 'default/orders', 'output of millrace/web')
   await checkCommands(node, directory)
   console.log(
-    `ok   Node ${version}: imports, the README's program twice, a test store, Kafka, schemas, the console, serve, write, read`,
+    `ok   Node ${version}: imports, the README's program twice, a test store, Kafka, schemas, the console, serve, write, read, the code cache`,
   )
 }
 
-/** A program that embeds a store must not load the dependencies of the server and the command line. */
+/** How many of the package's files the import and `open()` may load. */
+const FILES_TO_OPEN_MAX = 10
+
+/** A program that embeds a store must load few files, and not the dependencies of the server. */
 function checkImports(node: string, directory: string): void {
   const list = [
     `import { registerHooks } from 'node:module'`,
@@ -220,13 +231,15 @@ function checkImports(node: string, directory: string): void {
     `const store = await open('./imported')`,
     `await store.close()`,
     `const foreign = loaded.filter((url) => !url.startsWith('node:') && !url.includes('/node_modules/millrace/'))`,
-    `console.log(foreign.filter((url) => !url.endsWith('/imports.mjs')).concat(loaded.some((url) => url.includes('/millrace/')) ? [] : ['nothing']).join(' '))`,
+    `const own = loaded.filter((url) => url.includes('/node_modules/millrace/'))`,
+    `const surplus = own.length === 0 || own.length > ${FILES_TO_OPEN_MAX} ? ['own files:', ...own] : []`,
+    `console.log([...foreign.filter((url) => !url.endsWith('/imports.mjs')), ...surplus].join(' '))`,
   ]
   writeFileSync(join(directory, 'imports.mjs'), list.join('\n'))
   expect(
     run(node, ['imports.mjs'], { cwd: directory }).trim(),
     '',
-    'list of other packages that millrace loads',
+    'list of needless files that millrace loads',
   )
 }
 
@@ -236,10 +249,10 @@ function checkRequire(node: string, directory: string): void {
   expect(isSame, 'true', 'identity of the required and the imported package')
 }
 
-/** The broker and its dependencies are loaded on demand, in both builds. */
+/** The broker and its dependencies are loaded on demand. */
 function checkKafka(node: string, directory: string): void {
-  const program = (folder: string): string => `(async () => {
-    const { open } = require('./node_modules/millrace/${folder}/index.js')
+  const program = `(async () => {
+    const { open } = require('millrace')
     const { Kafka } = require(${JSON.stringify(join(ROOT, 'node_modules/kafkajs'))})
     const store = await open(require('node:fs').mkdtempSync('kafka-'), { listen: { kafkaPort: 0 } })
     const producer = new Kafka({ brokers: store.kafkaBrokers, logLevel: 0 }).producer()
@@ -249,16 +262,14 @@ function checkKafka(node: string, directory: string): void {
     for await (const { value } of store.stream('orders', { key: null }).read({ until: 'tail' })) console.log(value)
     await store.close()
   })()`
-  for (const folder of ['dist', 'dist/cjs']) {
-    const args = ['--no-warnings', '--input-type=commonjs', '--eval', program(folder)]
-    expect(run(node, args, { cwd: directory }).trim(), '42', `event from Kafka's producer, with ${folder}`)
-  }
+  const args = ['--no-warnings', '--input-type=commonjs', '--eval', program]
+  expect(run(node, args, { cwd: directory }).trim(), '42', "event from Kafka's producer")
 }
 
-/** Both builds find the worker for schemas, and the worker does not keep the program alive. */
+/** The package finds the worker for schemas, and the worker does not keep the program alive. */
 function checkSchemas(node: string, directory: string): void {
-  const program = (folder: string): string => `(async () => {
-    const { open } = require('./node_modules/millrace/${folder}/index.js')
+  const program = `(async () => {
+    const { open } = require('millrace')
     const store = await open(require('node:fs').mkdtempSync('schemas-'))
     const orders = store.stream('orders', { key: null })
     await orders.create({ validate: 'full' })
@@ -267,22 +278,20 @@ function checkSchemas(node: string, directory: string): void {
     await orders.write('text').catch(({ code, message }) => console.log(code, message.split(': ').at(-1)))
     await store.close()
   })()`
-  for (const folder of ['dist', 'dist/cjs']) {
-    const output = run(node, ['--input-type=commonjs', '--eval', program(folder)], {
-      cwd: directory,
-      timeout: 25_000,
-    })
-    expect(output.trim(), 'invalid-value must be integer', `refusal of an invalid event, with ${folder}`)
-  }
+  const output = run(node, ['--input-type=commonjs', '--eval', program], {
+    cwd: directory,
+    timeout: 25_000,
+  })
+  expect(output.trim(), 'invalid-value must be integer', 'refusal of an invalid event')
 }
 
-/** Both builds find the console's files, and load the routes that it calls. */
+/** The package finds the console's files, and loads the routes that it calls. */
 function checkConsole(node: string, directory: string): void {
-  const program = (folder: string): string => `(async () => {
+  const program = `(async () => {
     const probe = require('node:net').createServer().listen(0)
     const httpPort = probe.address().port
     await new Promise((resolve) => probe.close(resolve))
-    const { open } = require('./node_modules/millrace/${folder}/index.js')
+    const { open } = require('millrace')
     const listen = { controllerPort: 0, segmentStorePort: 0, httpPort }
     const store = await open(require('node:fs').mkdtempSync('console-'), { listen })
     const get = (path) => fetch(new URL(path, 'http://127.0.0.1:' + httpPort))
@@ -291,14 +300,8 @@ function checkConsole(node: string, directory: string): void {
     console.log((await get(script)).headers.get('content-encoding'), totals.nodes)
     await store.close()
   })()`
-  for (const folder of ['dist', 'dist/cjs']) {
-    const args = ['--no-warnings', '--input-type=commonjs', '--eval', program(folder)]
-    expect(
-      run(node, args, { cwd: directory }).trim(),
-      'gzip 1',
-      `script and activity of the console, with ${folder}`,
-    )
-  }
+  const args = ['--no-warnings', '--input-type=commonjs', '--eval', program]
+  expect(run(node, args, { cwd: directory }).trim(), 'gzip 1', 'script and activity of the console')
 }
 
 function checkTestStore(node: string, directory: string): void {
@@ -315,25 +318,23 @@ function checkTestStore(node: string, directory: string): void {
   expect(run(node, ['tested.mjs'], { cwd: directory }).trim(), 'first\nsecond', 'events of the test store')
 }
 
-/** Both builds find the thread that renews leases, and the thread does not keep the program alive. */
+/** The package finds the thread that renews leases, and the thread does not keep the program alive. */
 function checkRenewalThread(node: string, directory: string, controller: string): void {
-  const program = (folder: string): string => `(async () => {
+  const program = `(async () => {
     require('node:diagnostics_channel').subscribe('millrace', ({ kind, error }) => console.log(kind, error))
     process.on('worker', () => console.log('thread'))
-    const store = await require('./node_modules/millrace/${folder}/index.js').connect('${controller}')
+    const store = await require('millrace').connect('${controller}')
     const jobs = store.stream('demo/jobs', { key: null })
     await jobs.queue('work').create()
     await jobs.write(42)
     await jobs.queue('work').consume(({ value }) => console.log(value), { until: 'tail' })
   })()`
-  for (const folder of ['dist', 'dist/cjs']) {
-    const args = ['--input-type=commonjs', '--eval', program(folder)]
-    expect(
-      run(node, args, { cwd: directory, timeout: 25_000 }).trim(),
-      'thread\n42',
-      `output of a queue's worker, with ${folder}`,
-    )
-  }
+  const args = ['--input-type=commonjs', '--eval', program]
+  expect(
+    run(node, args, { cwd: directory, timeout: 25_000 }).trim(),
+    'thread\n42',
+    "output of a queue's worker",
+  )
 }
 
 async function checkCommands(node: string, directory: string): Promise<void> {
@@ -351,6 +352,7 @@ async function checkCommands(node: string, directory: string): Promise<void> {
     const input = Array.from({ length: 1000 }, (_, index) => `${index + 1}\n`).join('')
     run(node, [command, 'write', 'demo/orders', '--key-field', '1'], { cwd: directory, env, input })
     expect(run(node, [command, 'read', 'demo/orders'], { cwd: directory, env }), input, 'events read')
+    checkCodeCache(node, command, env)
     checkRenewalThread(node, directory, controller)
     server.kill('SIGTERM')
     expect(String((await once(server, 'exit'))[0]), '0', 'status of the server')

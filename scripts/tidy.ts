@@ -72,7 +72,7 @@ const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [/^(react|react-dom|@tanstack\/react-query|uplot|diff)(\/|$)/, /^packages\/console\/|^examples\/nextjs\//],
   [/^eventsource-parser(\/|$)/, /^packages\/(console|millrace\/src\/web)\/|\.test\.ts$/],
   [/^(vitepress|typedoc|github-slugger)/, /^website\//],
-  [/^rolldown$/, /^scripts\/(build|web-bundle|package\/workers)\.ts$/],
+  [/^rolldown(\/|-plugin-dts$|$)/, /^scripts\/(build|web-bundle|package\/[\w.]+)\.ts$/],
   [/^(fast-check|snappyjs)$/, /\.test\.ts$|\/test-support\//],
 ]
 const NODE_ANYWHERE = /^node:(async_hooks|buffer|zlib|test|assert(\/strict)?)$/

@@ -32,7 +32,7 @@ const CASES: Readonly<Record<string, (alone: string) => Promise<void>>> = {
     deepStrictEqual(await withEsbuild(alone, 'cjs', '--minify'), {}),
   async 'esbuild: an ES module names the banner that it needs'(alone) {
     const failures = await withEsbuild(alone, 'esm')
-    deepStrictEqual(Object.keys(failures), ['connect', 'http'], JSON.stringify(failures))
+    deepStrictEqual(Object.keys(failures), ['http'], JSON.stringify(failures))
     for (const failure of Object.values(failures))
       equal(/--banner:js="(.*)"/.exec(failure)?.[1], BANNER, failure)
   },

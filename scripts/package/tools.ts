@@ -28,7 +28,7 @@ const CHECKS: Readonly<Record<string, string>> = {
   'TypeScript, CommonJS with module node16': `${TSC} --module node16 --noEmit cjs/main.ts`,
   'the newest TypeScript, CommonJS': `${TSC_NEWEST} --module nodenext --noEmit cjs/main.ts`,
   'esbuild, CommonJS': `${ESBUILD} --minify --outfile="$ALONE/esbuild.cjs" && node "$ALONE/esbuild.cjs"`,
-  'esbuild, ES module': `${ESBUILD} --format=esm --external:@grpc/grpc-js --outfile=bundle.js && node bundle.js`,
+  'esbuild, ES module': `${ESBUILD} --format=esm --outfile="$ALONE/esbuild.mjs" && node "$ALONE/esbuild.mjs"`,
   'Vite, SSR': 'vite build --ssr main.ts --outDir ssr && node ssr/main.js',
   'Vite, SSR without externals': 'vite build -c alone.config.js --outDir "$ALONE" && node "$ALONE/vite.mjs"',
   Vitest: 'vitest run --globals esm.test.js',

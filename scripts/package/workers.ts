@@ -1,18 +1,19 @@
 /** Puts the programs of worker threads and processes into the package as strings, which survive an application's bundler. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { build } from 'rolldown'
+import { build, type Plugin } from 'rolldown'
 import { WORKER_ENTRIES } from '../../packages/millrace/src/base/node/workers.ts'
 
 export const WORKERS: readonly string[] = Object.values(WORKER_ENTRIES)
 
 /** Replaces base/node/workers.js among the compiled files. Each program contains its libraries, and is loaded on first use. */
-export async function inlineWorkers(compiled: string): Promise<void> {
+export async function inlineWorkers(compiled: string, plugins: Plugin[]): Promise<void> {
   const loaders: string[] = []
   for (const [name, entry] of Object.entries(WORKER_ENTRIES)) {
     const { output } = await build({
       platform: 'node',
       input: join(compiled, `${entry}.js`),
+      plugins,
       write: false,
       output: { format: 'cjs', strict: true, codeSplitting: false, minify: true, comments: false },
     })
@@ -25,12 +26,6 @@ export async function inlineWorkers(compiled: string): Promise<void> {
     'export const workerProgram = async (name) => (await LOADERS[name]()).program',
   ]
   writeFileSync(join(compiled, 'base/node/workers.js'), module.join('\n'))
-}
-
-/** Makes the ES modules use the strings of the CommonJS build, so that the package has each only once. */
-export function shareWorkers(dist: string): void {
-  for (const file of Object.keys(WORKER_ENTRIES).map(fileOf))
-    writeFileSync(join(dist, 'code', file), `export { program } from "../cjs/code/${file}"\n`)
 }
 
 function fileOf(name: string): string {

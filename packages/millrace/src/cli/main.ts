@@ -7,9 +7,14 @@ import { runCommand } from './run-command.ts'
 import { handleSignals } from './signals.ts'
 import { Terminal } from './terminal.ts'
 
+/** A new flag makes V8 reject the cached code of Node's own modules, so a short command is faster without any. */
+const TUNE_AFTER_MS = 1000
+
 /** Resolves with the exit status. Never rejects. */
 export async function main(args: readonly string[]): Promise<number> {
-  tuneCollector()
+  const isServer = args[0] === 'serve' || args[0] === 'gateway'
+  if (isServer) tuneCollector()
+  else setTimeout(tuneCollector, TUNE_AFTER_MS).unref()
   const terminal = new Terminal(
     {
       // Lazy, because Node opens stdin on first access.
@@ -19,7 +24,7 @@ export async function main(args: readonly string[]): Promise<number> {
       stdout: fstatSync(process.stdout.fd).isFile() ? fileOutput(process.stdout.fd) : process.stdout,
       stderr: process.stderr,
     },
-    handleSignals({ isServer: args[0] === 'serve' || args[0] === 'gateway' }),
+    handleSignals({ isServer }),
   )
   process.once('uncaughtException', (error) => {
     terminal.note(explain(error).message)

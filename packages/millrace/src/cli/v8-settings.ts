@@ -1,6 +1,7 @@
 /** Adjusts V8 and Node to a process that has a small heap, creates much garbage, and is busy from its start. */
-import { getHeapStatistics, setFlagsFromString } from 'node:v8'
+import { getHeapStatistics, setFlagsFromString as setV8Flags } from 'node:v8'
 import { runInNewContext } from 'node:vm'
+import { saveCode } from './code-cache.ts'
 
 /**
  * By default V8 starts to mark the whole heap when the space below its limit is smaller than the young generation. In a heap of
@@ -79,4 +80,10 @@ function collectAndRelease(): void {
   setFlagsFromString('--expose-gc')
   const collect = runInNewContext('gc') as (options: { type: 'major'; flavor: 'last-resort' }) => void
   collect({ type: 'major', flavor: 'last-resort' })
+}
+
+/** V8 rejects cached code that was made under other flags, so the code that has been loaded so far can be saved only now. */
+function setFlagsFromString(flags: string): void {
+  saveCode()
+  setV8Flags(flags)
 }

@@ -91,6 +91,6 @@ function read(path: string, accepted = ''): { body: Buffer; encoding?: string | 
 export function builtConsole(): string | undefined {
   const dirname = (import.meta.dirname as string | undefined) ?? ''
   if (/[\\/]src[\\/]frontends[\\/]http$/.test(dirname)) return join(dirname, '../../../../console/dist')
-  const packed = /^(.*[\\/]dist)(?:[\\/]cjs)?[\\/]code$/.exec(dirname)?.[1]
+  const packed = /^(.*[\\/]dist)[\\/]code$/.exec(dirname)?.[1]
   return packed && join(packed, 'console')
 }

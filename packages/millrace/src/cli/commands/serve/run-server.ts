@@ -103,7 +103,7 @@ export async function serve(
   try {
     await watch.start()
     await announce({ terminal, log, config, server, recovery, json, isPlainText })
-    // Node saves compiled code only at a normal exit. Saving it now speeds up the next start even after a kill.
+    // Node saves the compiled code of libraries only at a normal exit. Saving it now speeds up the next start even after a kill.
     flushCompileCache()
     tuneCompilers()
     releaseMemoryAfterBursts()
