@@ -71,7 +71,8 @@ async function packCheck(): Promise<void> {
 }
 
 /** A little more than the package has, unpacked. It must stay below 8 MB. */
-const BYTES_MAX = 7_900_000
+const BYTES_MAX = 7_750_000
+const TYPE_BYTES_MAX = 270_000
 
 /** Files that must not be published. */
 const UNPUBLISHED = /\.test\.|\/test-support\/|(?<!\.d)\.ts$/
@@ -106,6 +107,10 @@ function pack(directory: string): string {
   if (dead.length > 0) throw new Error(`The package has broken links: ${dead.join(', ')}`)
   if (packed.unpackedSize > BYTES_MAX)
     throw new Error(`The package has ${packed.unpackedSize} bytes unpacked, and may have ${BYTES_MAX}`)
+  const types = paths.filter((path) => path.endsWith('.d.ts'))
+  const typeBytes = types.reduce((sum, path) => sum + readFileSync(join(PACKAGE, path)).length, 0)
+  if (typeBytes > TYPE_BYTES_MAX)
+    throw new Error(`The declarations have ${typeBytes} bytes. Does a public type name an internal one?`)
   const wide = paths.filter(
     (path) => path.startsWith('dist/code/') && !isAscii(readFileSync(join(PACKAGE, path))),
   )

@@ -29,6 +29,11 @@ import { SegmentStore, type SegmentStoreParts } from './segment-store.ts'
 import { StateMemory } from './state/state-memory.ts'
 import { type ClockEvent, StoreTime } from './store-time.ts'
 
+export type LogSizes = Pick<
+  FileLogOptions,
+  'slots' | 'fileBytesFirst' | 'fileBytesMax' | 'largeFileBytes' | 'sparseFrom'
+>
+
 export interface SegmentStoreOptions {
   readonly host: Host
   readonly directory: string
@@ -64,10 +69,7 @@ export interface SegmentStoreOptions {
   /** Gets the failures of background work. */
   readonly tasks?: Tasks
   /** For tests: the sizes of log files. */
-  readonly log?: Pick<
-    FileLogOptions,
-    'slots' | 'fileBytesFirst' | 'fileBytesMax' | 'largeFileBytes' | 'sparseFrom'
-  >
+  readonly log?: LogSizes
   /** For tests: see `MERGE_COPY_BYTES_MAX`. */
   readonly mergeCopyBytesMax?: number | undefined
 }

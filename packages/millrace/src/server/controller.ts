@@ -13,6 +13,8 @@ import {
   createController,
 } from '../controller/controller.ts'
 import type { DefaultKind } from '../protocol/admin/policy.ts'
+import type { HistoryLimits } from '../controller/stream/records.ts'
+import type { TransactionLimits } from '../controller/transaction/lifecycle.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { ServerEvent } from './logging/events.ts'
 import type { Listeners } from './listeners.ts'
@@ -31,9 +33,9 @@ export interface ControllerSettings {
   /** Overrides the default settings of auto-scaling. */
   readonly autoScaling?: Partial<AutoScaleSettings> | undefined
   /** For tests. */
-  readonly history?: ControllerOptions['history']
+  readonly history?: HistoryLimits | undefined
   /** Overrides the default limits of transactions. `leaseMsMax` also limits the timeout of Kafka's transactions. */
-  readonly transactions?: ControllerOptions['transactions']
+  readonly transactions?: Partial<TransactionLimits> | undefined
 }
 
 /** What the controller of a single server works on. */

@@ -1,10 +1,10 @@
 /** What a server is started with. */
 import type { Address, Host, ServerTls } from '../base/host.ts'
 import type { ClusterOptions } from '../cluster/options.ts'
-import type { HttpOptions } from '../frontends/http/context.ts'
+import type { HttpSettings } from '../frontends/http/context.ts'
 import type { KafkaOptions } from '../frontends/kafka/listener.ts'
 import type { ArchiveOptions } from '../segment-store/archive/archive.ts'
-import type { SegmentStoreOptions } from '../segment-store/open-store.ts'
+import type { LogSizes } from '../segment-store/open-store.ts'
 import type { ControllerSettings } from './controller.ts'
 import type { ServerEvent } from './logging/events.ts'
 import type { ReportTarget } from './reporters/targets.ts'
@@ -42,9 +42,7 @@ export interface ServerOptions extends ControllerSettings {
     /** The port for appends and reads. Port 0 picks a free one. */
     readonly segmentStore: Address
     /** The HTTP port, and the web origins that may call it. Default: none. */
-    readonly http?:
-      | Pick<HttpOptions, 'address' | 'otherPorts' | 'origins' | 'hosts' | 'trustProxy' | 'consoleDirectory'>
-      | undefined
+    readonly http?: HttpSettings | undefined
     /** The Kafka port. Default: none. */
     readonly kafka?: KafkaOptions | undefined
     /** The segment store address to give to clients. Default: the host that they connected to. */
@@ -74,7 +72,7 @@ export interface ServerOptions extends ControllerSettings {
   /** For tests. With `false`, readers in a group must detect each other's failures, as with Pravega's own server. */
   readonly watchesReaders?: boolean | undefined
   /** For tests. */
-  readonly log?: SegmentStoreOptions['log']
+  readonly log?: LogSizes | undefined
   /** For tests. */
   readonly keepAliveMs?: number | undefined
   /** For tests. */

@@ -12,16 +12,8 @@ import type { Backend } from '../backend.ts'
 import type { Session } from '../sessions.ts'
 import { type Transport, transportOfRaw } from './transport/transport.ts'
 
-export interface HttpOptions {
-  readonly backend: Backend
-  readonly monitoring: Monitoring
-  /** Absent on a single server. */
-  readonly nodes?: HttpNodes | undefined
-  /** The first call of either loads the Kafka broker. */
-  readonly topics: (caller: Caller) => Promise<TopicService>
-  readonly queues: (caller: Caller) => Promise<QueueService>
-  /** Its schema registry is also served without `/registry/SCOPE`. Default: `default`. */
-  readonly kafkaScope?: string | undefined
+/** What users choose. It is public, so it must name no internal type. */
+export interface HttpSettings {
   readonly address: Address
   /** Further ports on the same host. All ports serve the same. */
   readonly otherPorts?: readonly number[] | undefined
@@ -33,6 +25,18 @@ export interface HttpOptions {
   readonly hosts?: readonly string[] | undefined
   /** The addresses and networks of the reverse proxies whose forwarding headers count. */
   readonly trustProxy?: readonly string[] | undefined
+}
+
+export interface HttpOptions extends HttpSettings {
+  readonly backend: Backend
+  readonly monitoring: Monitoring
+  /** Absent on a single server. */
+  readonly nodes?: HttpNodes | undefined
+  /** The first call of either loads the Kafka broker. */
+  readonly topics: (caller: Caller) => Promise<TopicService>
+  readonly queues: (caller: Caller) => Promise<QueueService>
+  /** Its schema registry is also served without `/registry/SCOPE`. Default: `default`. */
+  readonly kafkaScope?: string | undefined
   /** See `Network.listen`. */
   readonly tls?: (() => ServerTls) | undefined
 }
