@@ -619,6 +619,38 @@ test('corruption: a change whose copy hits a full disk reaches the follower desp
   deepStrictEqual([...fake.dump(replica).keys()].toSorted(), ['early', 'late'])
 })
 
+test('corruption: a table has two replicas after a crash at any point of its creation', async () => {
+  const [table, replica] = ['table', secondCopyOf('table', CONTAINERS)]
+  const open = (segments: SegmentCalls): SegmentCalls => {
+    const stored = { segments, random: new SimRandom('replicas'), containers: CONTAINERS }
+    return withReplication(segments, {
+      ...stored,
+      stale: new StaleTables(stored),
+      isReplicated: (name) => name === table,
+    })
+  }
+  // The three requests share a write to the log, of which any part may survive.
+  const requests = [`createTable ${table}`, `createTable ${replica}`, `updateAttribute ${replica}`]
+  for (let survivors = 0; survivors < 2 ** requests.length; survivors++) {
+    const fake = new FakeSegments()
+    let hasCrashed = false
+    const crashing = fake.connect(({ name, segment }) => {
+      const nth = requests.indexOf(`${name} ${segment}`)
+      hasCrashed ||= nth >= 0
+      const carriedOut = nth >= 0 && (survivors & (1 << nth)) !== 0
+      return hasCrashed ? { carriedOut, error: new SegmentError('closed', segment, 'crashed') } : undefined
+    })
+    await rejects(open(crashing).createTable(table))
+    const next = open(fake.connect())
+    await next.createTable(table)
+    await next.updateTable(table, [
+      { key: Buffer.from('key'), value: Buffer.from('value'), condition: 'absent' },
+    ])
+    for (const one of [table, replica])
+      strictEqual(fake.dump(one).get('key'), 'value', `${one} after ${survivors}`)
+  }
+})
+
 test('corruption: missing second copies of tables are made when the store is opened', async () => {
   const first = await openOrders()
   await first.close()

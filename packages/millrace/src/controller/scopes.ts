@@ -4,6 +4,7 @@ import type { Random } from '../base/host.ts'
 import { isSegmentError, type SegmentCalls } from '../client/wire/segment-calls.ts'
 import { rejection } from '../protocol/controller/rejection.ts'
 import { type StreamName, SYSTEM_SCOPE } from '../protocol/names.ts'
+import { PAGE_NAMES } from './limits.ts'
 import { firstNames } from './records/listing.ts'
 import type { Groups, ScopeTables } from './group/groups.ts'
 import { inParallel, type KeyedQueue } from '../base/concurrency/queues.ts'
@@ -44,6 +45,9 @@ export const SCOPE_CODEC: RecordCodec<ScopeRecord> = plainCodec('scope')
 
 export const SCOPES_TABLE = '_system/_tables/scopes'
 
+/** It always exists and is always empty, so it needs no record and no table. Earlier versions stored both. */
+const SYSTEM: ScopeTable = { scope: SYSTEM_SCOPE, table: `_system/_tables/${SYSTEM_SCOPE}/members` }
+
 /** Kept low, because deleting a stream takes a dozen calls and shutdown waits for those in flight. */
 const DELETE_CONCURRENCY = 8
 
@@ -54,7 +58,7 @@ export class Scopes {
   readonly #segments: SegmentCalls
   readonly #random: Random
   readonly #streams: Streams
-  readonly #transactions: Transactions
+  readonly #transactions: Pick<Transactions, 'endStream'>
   readonly #groups: Groups
   readonly #names: Names
   readonly #registry: LazyRegistry
@@ -71,7 +75,7 @@ export class Scopes {
       queue: KeyedQueue
       records: Records<ScopeRecord>
       streams: Streams
-      transactions: Transactions
+      transactions: Pick<Transactions, 'endStream'>
       tables: Tables
       names: Names
       registry: LazyRegistry
@@ -116,10 +120,9 @@ export class Scopes {
     return this.#groups
   }
 
-  /** Creates the table and the scope that all other calls need. */
+  /** Creates the table that all other calls need. */
   async prepare(): Promise<void> {
     await this.#segments.createTable(SCOPES_TABLE)
-    await this.create(SYSTEM_SCOPE)
   }
 
   /**
@@ -147,6 +150,7 @@ export class Scopes {
 
   /** Undefined if the scope does not exist or is being deleted recursively. */
   async open(scope: string): Promise<ScopeTable | undefined> {
+    if (scope === SYSTEM_SCOPE) return SYSTEM
     const found = await this.#workflow.peek(keyOf(scope))
     if (!exists(found)) return undefined
     if (found.state.kind === 'active') return { scope, table: tableOf(scope, found.id) }
@@ -157,13 +161,16 @@ export class Scopes {
 
   /** Also finds a scope that is being created or deleted. */
   async find(scope: string): Promise<ScopeTable | undefined> {
+    if (scope === SYSTEM_SCOPE) return SYSTEM
     const found = await this.#workflow.peek(keyOf(scope))
     return exists(found) ? { scope, table: tableOf(scope, found.id) } : undefined
   }
 
   /** A page of sorted names. */
-  list(after: string): Promise<readonly string[]> {
-    return firstNames(this.#records.list(SCOPES_TABLE, '', after), '')
+  async list(after: string): Promise<readonly string[]> {
+    const names = new Set(await firstNames(this.#records.list(SCOPES_TABLE, '', after), ''))
+    if (after < SYSTEM_SCOPE) names.add(SYSTEM_SCOPE)
+    return [...names].sort().slice(0, PAGE_NAMES)
   }
 
   /** All active scopes except the system scope. */
@@ -188,10 +195,11 @@ export class Scopes {
     return all
   }
 
-  create(scope: string): Promise<'created' | 'exists'> {
+  async create(scope: string): Promise<'created' | 'exists'> {
+    if (scope === SYSTEM_SCOPE) return 'exists'
     return this.#workflow.change<'created' | 'exists'>(keyOf(scope), (record) => {
       if (exists(record)) return { answer: 'exists' }
-      if (scope !== SYSTEM_SCOPE) this.#streams.refuseIfFull('scope')
+      this.#streams.refuseIfFull('scope')
       return { next: this.#newScope(record), answerFor: () => 'created' }
     })
   }

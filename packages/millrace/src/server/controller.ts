@@ -12,9 +12,11 @@ import {
   type ControllerEnv,
   createController,
 } from '../controller/controller.ts'
+import { skippingMissing } from '../controller/records/missing-tables.ts'
 import type { DefaultKind } from '../protocol/admin/policy.ts'
 import type { HistoryLimits } from '../controller/stream/records.ts'
 import type { TransactionLimits } from '../controller/transaction/lifecycle.ts'
+import { SYSTEM_SCOPE } from '../protocol/names.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { ServerEvent } from './logging/events.ts'
 import type { Listeners } from './listeners.ts'
@@ -52,8 +54,14 @@ export function envOf(parts: {
     outside: listeners?.controllerAddress,
     advertise: advertise === undefined ? undefined : { ...advertise, port: undefined },
   })
+  const isMissing = (table: string): boolean => {
+    if (!table.startsWith(`${SYSTEM_SCOPE}/`)) return false
+    const container = store.containerOf(table)
+    // A deletion that is not durable may be undone, and only a request waits for it.
+    return container.find(table) === undefined && container.isDurable('absence')
+  }
   return {
-    segments,
+    segments: skippingMissing(segments, isMissing),
     locate: locator({
       inside: STORE_ADDRESS,
       outside: listeners?.segmentStoreAddress,

@@ -34,6 +34,8 @@ interface Replicas {
 
 type Pair = Replicas & { readonly follower: string }
 
+type Creation = 'created' | 'exists'
+
 /** Without a value, the entry is removed. */
 interface Change {
   readonly key: Buffer
@@ -172,12 +174,44 @@ class ReplicatedTables {
     return versions
   }
 
-  async create<T>(name: string, create: (table: string) => Promise<T>): Promise<T> {
+  async create(name: string, create: (table: string) => Promise<Creation>): Promise<Creation> {
+    // Only as the table's first use. An earlier call could still write to one replica alone.
+    if (this.#options.isReplicated(name) && !this.#open.has(name)) {
+      const creating = this.#createBoth(name, create)
+      await this.#keep(
+        name,
+        creating.then(({ replicas }) => replicas ?? this.#start(name)),
+      )
+      if ((await creating).isCreated) return 'created'
+    }
     const outcome = await this.use(name, ({ leader }) => create(leader))
     if (outcome === 'created') this.#open.delete(name)
     // Opening the table again creates the follower.
     await this.use(name, async () => undefined)
     return outcome
+  }
+
+  /**
+   * Creates both replicas of a new table with one write to the log. They are empty, so the second one is in sync at once.
+   * Without `replicas`, `#start` completes whatever a failure has left out, as it does after a crash.
+   */
+  async #createBoth(
+    name: string,
+    create: (table: string) => Promise<Creation>,
+  ): Promise<{ readonly isCreated: boolean; readonly replicas?: Pair }> {
+    const second = secondCopyOf(name, this.#options.containers)
+    const generations = await this.#generations(name, second)
+    if (generations.some((generation) => generation !== MISSING)) return { isCreated: false }
+    const update = { attributeId: GENERATION, value: FIRST, expected: undefined }
+    const [first, , marked] = await Promise.allSettled([
+      create(name),
+      create(second),
+      this.#segments.updateAttribute(second, update),
+    ])
+    const isCreated = first.status === 'fulfilled' && first.value === 'created'
+    if (!isCreated || marked.status === 'rejected' || !marked.value) return { isCreated }
+    for (const table of [name, second]) await this.#options.stale.remove(table)
+    return { isCreated, replicas: { leader: name, follower: second } }
   }
 
   async delete<T>(name: string, remove: (table: string) => Promise<T>): Promise<T> {
@@ -198,16 +232,17 @@ class ReplicatedTables {
 
   async #start(name: string): Promise<Replicas> {
     const second = secondCopyOf(name, this.#options.containers)
-    // A generation is undefined if its replica is corrupt.
-    const [own, other] = await Promise.all([
-      unlessCorrupt(this.#generation(name, FIRST)),
-      unlessCorrupt(this.#generation(second, INCOMPLETE)),
-    ])
+    const [own, other] = await this.#generations(name, second)
     if (own === undefined || other === undefined) {
       const [corrupt, healthy, generation] = own === undefined ? [name, second, other] : [second, name, own]
       // Without an up-to-date replica, route calls to the corrupt one so that they fail with `data-loss`.
       const isInSync = (generation ?? MISSING) >= FIRST && !(await this.#options.stale.has(healthy))
       return isInSync ? this.#failOver(corrupt, healthy) : { leader: corrupt, follower: undefined }
+    }
+    if (own === MISSING && other === INCOMPLETE) {
+      // The creation was interrupted. The only replica leads.
+      await this.#setGeneration(second, FIRST)
+      return this.#start(name)
     }
     const [leader, follower] = own >= other ? [name, second] : [second, name]
     if (Math.max(own, other) < FIRST) return { leader, follower: undefined } // The table does not exist yet.
@@ -290,6 +325,14 @@ class ReplicatedTables {
       if (!RETRYABLE.some((code) => isSegmentError(error, code))) throw error
       return false
     }
+  }
+
+  /** A generation is undefined if its replica is corrupt. */
+  #generations(first: string, second: string): Promise<[number | undefined, number | undefined]> {
+    return Promise.all([
+      unlessCorrupt(this.#generation(first, FIRST)),
+      unlessCorrupt(this.#generation(second, INCOMPLETE)),
+    ])
   }
 
   async #generation(table: string, unset: number): Promise<number> {
