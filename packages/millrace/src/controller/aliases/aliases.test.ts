@@ -173,6 +173,9 @@ test('aliases: a transaction that is prepared during a switch is either refused 
       await using fixture = closing(await givenAlias({ host }))
       const { service } = fixture
       const one = await begin({ service })
+      // Loading the code that a switch needs would delay it beyond all turns.
+      await service.listSets({ scope: 'shop' })
+      await service.checkStreamExists(orders)
       const switching = service.switchAlias({ ...alias, target: 'v2' })
       for (let turn = 0; turn < turns; turn++) await Promise.resolve()
       const answer = await prepare(service, one)

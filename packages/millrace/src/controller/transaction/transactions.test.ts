@@ -642,7 +642,8 @@ test('transactions: a failed abort on lease expiry is retried', async () => {
     const fixture = await openOrders(1, openController(fake, connection, { host: world.node('a').host }))
     const transaction = await begin(fixture, { leaseMs: 10_000 })
     isDown = true
-    await world.sleep(15_000)
+    // Between two retries.
+    await world.sleep(15_500)
     isDown = false
     strictEqual(await stateOf(fixture, transaction), 'OPEN')
     await world.sleep(2000)
@@ -745,6 +746,8 @@ test('transactions: sealing a stream aborts its open transactions and finishes i
   const [open, committing] = [await begin(fixture), await begin(fixture)]
   fake.append(committing.parts[0]!, 10)
   await commit(fixture, committing)
+  // Loads the code that a seal needs. Otherwise the next call overtakes it.
+  await fixture.service.listAliases({ scope: 'shop' })
   const sealing = fixture.service.sealStream(orders)
   const refused = rejects(begin(fixture), { code: 'invalid-argument' }).then(() => segmentsOf(fake))
   await new Promise((resolve) => setImmediate(resolve))
@@ -766,6 +769,8 @@ test('transactions: a transaction requested during a seal is opened if the seal 
   )
   const fixture = await openOrders(1, openController(fake, connection))
   await begin(fixture)
+  // Loads the code that a seal needs. Otherwise the next call overtakes it.
+  await fixture.service.listAliases({ scope: 'shop' })
   const sealing = fixture.service.sealStream(orders)
   const opening = begin(fixture)
   await rejects(sealing, { code: 'resource-exhausted' })
