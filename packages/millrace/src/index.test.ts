@@ -34,6 +34,103 @@ test('importing millrace and opening a store loads no foreign packages, no test 
     )
   }))
 
+/** Runs a module in a new process, and returns the JSON that it prints. `loaded` lists the source files that it has loaded. */
+async function run<T>(code: string): Promise<T> {
+  const program = `
+    import { registerHooks } from 'node:module'
+    const [source, loaded] = [${JSON.stringify(SOURCE)}, []]
+    registerHooks({ load: (url, context, next) => { loaded.push(url.replace(source, '')); return next(url, context) } })
+    ${code}`
+  const { stdout } = await promisify(execFile)(process.execPath, ['--input-type=module', '-e', program])
+  return JSON.parse(stdout) as T
+}
+
+/** The code of each feature that is loaded on first use. */
+const FEATURES: Readonly<Record<string, RegExp>> = {
+  aliases: /^controller\/(aliases\/|names\/through-alias)/,
+  'auto-scaling': /^controller\/autoscale\/(?!settings)/,
+  'conditional writes': /^client\/write\/if-tail/,
+  expiry: /^controller\/expiry\//,
+  groups:
+    /^(client\/group\/(?!group\.ts|reader\/reader-id)|controller\/group\/(reader-watch|replicas)|protocol\/reader-group\/)/,
+  ingest: /^client\/ingest\//,
+  'process()': /^(client\/process\/|controller\/calls\/processing)/,
+  queues: /^(client\/queue\/(consumer|worker\.ts)|controller\/queue\/)/,
+  retention: /^controller\/retention\/(retainer|retainable-streams|holds)/,
+  sets: /^controller\/sets\//,
+  topics: /^controller\/calls\/topics/,
+  transactions: /^(client\/transaction\/|controller\/transaction\/(?!lifecycle|record))/,
+  watermarks: /^controller\/watermark\//,
+}
+
+function featuresIn(loaded: readonly string[]): string[] {
+  return Object.keys(FEATURES).filter((name) => loaded.some((path) => FEATURES[name]!.test(path)))
+}
+
+test('open: a store that is only written and read loads no other feature, also when it is reopened', () =>
+  inDirectory(async (directory) => {
+    const loaded = await run<string[]>(`
+      const { open } = await import(source + 'index.ts')
+      for (let nth = 0; nth < 2; nth++) {
+        const store = await open(${JSON.stringify(directory)})
+        const stream = store.stream('demo/first', { key: null })
+        // Handles do no I/O, and load nothing.
+        const handles = [stream.group('billing'), stream.queue('sending'), store.table('demo/totals')]
+        await stream.write('event')
+        await Array.fromAsync(stream.read({ until: 'tail' }))
+        await store.close()
+      }
+      console.log(JSON.stringify(loaded))`)
+    // It begins a second after the first write, which a slow machine may reach.
+    deepStrictEqual(
+      featuresIn(loaded).filter((name) => name !== 'auto-scaling'),
+      [],
+    )
+  }))
+
+test('open: a new store creates its tables at once, and searches for nothing', () =>
+  inDirectory(async (directory) => {
+    const { loaded, requests } = await run<{ loaded: string[]; requests: string[] }>(`
+      const { StoreConnection } = await import(source + 'client/wire/store-connection.ts')
+      const { request } = StoreConnection.prototype
+      const requests = []
+      StoreConnection.prototype.request = function (message, options) {
+        requests.push(message.kind)
+        return request.call(this, message, options)
+      }
+      const { openDirectory } = await import(source + 'open.ts')
+      const { store, server } = await openDirectory(${JSON.stringify(directory)})
+      do await new Promise((resolve) => setTimeout(resolve, 10))
+      while (server.stats().calls > 0)
+      await store.close()
+      console.log(JSON.stringify({ loaded, requests }))`)
+    deepStrictEqual(featuresIn(loaded), [])
+    const sent = (kind: string, count: number): string[] => Array.from({ length: count }, () => kind)
+    deepStrictEqual(requests.toSorted(), [
+      // Two replicas each of the scopes and the transactions, and the highest segment number.
+      ...sent('create-table-segment', 5),
+      ...sent('read-table', 2),
+      // Tenants, the work of scopes and of their members, and sets each list the scopes.
+      ...sent('read-table-entries', 4),
+      ...sent('update-segment-attribute', 2),
+      ...sent('update-table-entries', 1),
+    ])
+    // No creation has waited for another.
+    ok(requests.slice(0, 7).every((kind) => /^(create-table-segment|update-segment-attribute)$/.test(kind)))
+  }))
+
+test('server: every feature is loaded at the start, so that no import delays its clients', () =>
+  inDirectory(async (directory) => {
+    const loaded = await run<string[]>(`
+      const { nodeHost, startServer } = await import(source + 'server/index.ts')
+      const address = { host: '127.0.0.1', port: 0 }
+      const listen = { controller: address, segmentStore: address, http: { address, origins: [] } }
+      const server = await startServer({ host: nodeHost(), data: ${JSON.stringify(directory)}, listen })
+      console.log(JSON.stringify(loaded))
+      await server.close()`)
+    deepStrictEqual(featuresIn(loaded), Object.keys(FEATURES))
+  }))
+
 test('a server that uses no schemas loads neither the registry, nor a format, nor its library', () =>
   inDirectory(async (directory) => {
     const program = `

@@ -1,4 +1,5 @@
 /** The `Stream` handle that `store.stream` returns. It does no I/O until it is used. */
+import { lazyModule } from '../base/lazy.ts'
 import { isSignal, orAborted } from '../base/concurrency/waiting.ts'
 import type { EventPointer } from '../protocol/event-pointer.ts'
 import {
@@ -41,7 +42,6 @@ import type { EventOptions } from './write/event-metadata.ts'
 import { KindGuard } from './write/kind-guard.ts'
 import type { EventForm } from './read/events.ts'
 import { checkedGroupName, type Group, GroupHandle, type GroupOptions } from './group/group.ts'
-import { movementOf, partsAfter } from './group/lag.ts'
 import { checkPolicy } from './metadata/policy.ts'
 import type { PolicyPatch } from './metadata/policy-patch.ts'
 import {
@@ -53,7 +53,6 @@ import {
   type TombstonesOption,
 } from './read/reader.ts'
 import type { ScaleTo } from './scaling/plan.ts'
-import { scaleStream } from './scaling/scaling.ts'
 import type { StreamOptions } from './stream-options.ts'
 import { unlessMissing, type Wait } from './wire/segment-calls.ts'
 import type { ConnectionParts, OnHeld } from './wire/segment-connection.ts'
@@ -62,7 +61,6 @@ import { contextFor, openPool, type StoreContext } from './store-context.ts'
 import { describeStream, type StreamInfo } from './metadata/info.ts'
 import { listSegments, PARTS_MAX, type SegmentInfo, type SegmentsOptions } from './parts/segments.ts'
 import { findSplits, parseParts } from './parts/splits.ts'
-import { SplitsSource } from './parts/splits-source.ts'
 import { type Gap, StreamSource } from './read/stream-source.ts'
 import type { EventSink } from './write/event-sink.ts'
 import type { Source } from './write/segment-writer.ts'
@@ -72,14 +70,8 @@ import { createAtSites } from './metadata/mirror.ts'
 import { laterStreams, resolve } from './metadata/resolve.ts'
 import type { Topology } from './metadata/topology.ts'
 import { watchTopology } from './scaling/watch.ts'
-import {
-  newTransaction,
-  reopenTransaction,
-  type Transaction,
-  type TransactionOptions,
-  type TransactionParts,
-} from './transaction/transaction.ts'
-import { transactionCalls, type TransactionStatus } from './transaction/calls.ts'
+import type { Transaction, TransactionOptions, TransactionParts } from './transaction/transaction.ts'
+import type { TransactionStatus } from './transaction/calls.ts'
 import { streamForm } from './values.ts'
 import { withRegistry } from './registry/codec.ts'
 import { EventWriter, type Writer } from './write/writer.ts'
@@ -87,14 +79,21 @@ import { eventTimeOf, type TimeOwner, WriterTime } from './time/writer-time.ts'
 import { checkOptions, checkWriteAll, hasPlainKey } from './options.ts'
 import { QueueHandle } from './queue/queue.ts'
 import type { Queue, QueueOptions } from './queue/types.ts'
-import { writeOnce } from './transaction/idempotent-write.ts'
-import { writeIfTail } from './write/if-tail.ts'
 import { codecs } from './codecs.ts'
 import { keptOptions } from './write/held-writes.ts'
-import { schedule, type ScheduleOptions } from './ingest/schedule.ts'
+import type { ScheduleOptions } from './ingest/schedule.ts'
 import { WantedKey } from './find/key.ts'
-import { startOfLast } from './find/last.ts'
 import type { OutputParts } from './process/handles.ts'
+
+const loadIdempotentWrite = lazyModule(() => import('./transaction/idempotent-write.ts'))
+const loadIfTail = lazyModule(() => import('./write/if-tail.ts'))
+const loadLag = lazyModule(() => import('./group/lag.ts'))
+const loadLast = lazyModule(() => import('./find/last.ts'))
+const loadScaling = lazyModule(() => import('./scaling/scaling.ts'))
+const loadSchedule = lazyModule(() => import('./ingest/schedule.ts'))
+const loadSplitsSource = lazyModule(() => import('./parts/splits-source.ts'))
+const loadTransaction = lazyModule(() => import('./transaction/transaction.ts'))
+const loadTransactionCalls = lazyModule(() => import('./transaction/calls.ts'))
 
 const WRITE_OPTIONS = { ...EVENT_OPTIONS, idempotencyKey: true, ifTail: true, signal: true } as const
 const NO_OPTIONS = {}
@@ -297,13 +296,15 @@ export class StreamHandle<T> implements Stream<T> {
     const release = time?.hold()
     try {
       if (idempotencyKey !== undefined) {
+        const { writeOnce } = await loadIdempotentWrite(this.#context.host)
         // The abort of an unfinished transaction may wait for the server, and continues in the background.
         await abortableWrite(this.name, signal, (sending) =>
           this.stepParts.orCreate(() => writeOnce(this.#transactions, events, idempotencyKey, sending), {
             signal,
           }),
         )
-      } else if (ifTail !== undefined)
+      } else if (ifTail !== undefined) {
+        const { writeIfTail } = await loadIfTail(this.#context.host)
         await abortableWrite(this.name, signal, (sending) =>
           writeIfTail(
             {
@@ -320,6 +321,7 @@ export class StreamHandle<T> implements Stream<T> {
           this.#refuseMisspelled(error)
           throw error
         })
+      }
       for (const { timeMs } of events) if (timeMs !== undefined) time?.advance(timeMs)
     } finally {
       release?.()
@@ -440,6 +442,7 @@ export class StreamHandle<T> implements Stream<T> {
       const cut = await this.#cutOf(at, { ...wait, deletes: true })
       if (!(await this.#metadata.coversAllKeys(cut, wait)))
         throw invalidArgument(`Cannot truncate ${this.name}: the cut is invalid`)
+      const { movementOf, partsAfter } = await loadLag(this.#context.host)
       const before = await partsAfter(parts, { cut: await this.#metadata.head(wait) }, wait)
       const after = await partsAfter(parts, { cut }, wait)
       const { skipped: events, skippedBytes: bytes } = await movementOf(parts, { before, after }, wait)
@@ -516,24 +519,34 @@ export class StreamHandle<T> implements Stream<T> {
     return new QueueHandle({ context: this.#context, form: this.#form, source, ensureStream }, options)
   }
 
-  schedule(name: string, options: ScheduleOptions<T>): Promise<void> {
+  async schedule(name: string, options: ScheduleOptions<T>): Promise<void> {
+    const { schedule } = await loadSchedule(this.#context.host)
     const ensureStream = (wait: Wait) => this.#orCreate(() => this.#metadata.writable(wait), wait)
     return schedule({ context: this.#context, stream: this, ensureStream }, name, options)
   }
 
   transaction(options: TransactionOptions = {}): Promise<Transaction<T>> {
-    const begin = (): Promise<Transaction<T>> => newTransaction(this.#transactions, options)
+    const begin = async (): Promise<Transaction<T>> =>
+      (await loadTransaction(this.#context.host)).newTransaction(this.#transactions, options)
     return this.#call(() => this.#orCreate(() => this.#ifKindFits(begin, options), options))
   }
 
   openTransaction(id: string, options: TransactionOptions = {}): Promise<Transaction<T>> {
     return this.#call(() =>
-      this.#ifKindFits(() => reopenTransaction(this.#transactions, id, options), options),
+      this.#ifKindFits(
+        async () =>
+          (await loadTransaction(this.#context.host)).reopenTransaction(this.#transactions, id, options),
+        options,
+      ),
     )
   }
 
   transactionStatus(id: string, options: Wait = {}): Promise<TransactionStatus> {
-    return this.#call(() => transactionCalls(this.#transactions.calls, id).status(options))
+    return this.#call(async () =>
+      (await loadTransactionCalls(this.#context.host))
+        .transactionCalls(this.#transactions.calls, id)
+        .status(options),
+    )
   }
 
   cut(at: Position, options: Parameters<Stream<T>['cut']>[1] = {}): Promise<StreamCut> {
@@ -552,7 +565,7 @@ export class StreamHandle<T> implements Stream<T> {
     const parts = { host, controller, metadata: this.#metadata }
     return this.#call(async () => {
       await this.#createIfAsked(options)
-      return scaleStream(parts, to, options)
+      return (await loadScaling(host)).scaleStream(parts, to, options)
     })
   }
 
@@ -747,6 +760,7 @@ export class StreamHandle<T> implements Stream<T> {
     if (options.last !== undefined) {
       if (kind === 'set')
         throw invalidArgument(`${this.name} is a set. Ask for the last events of one of its streams`)
+      const { startOfLast } = await loadLast(this.#context.host)
       const range = { from, until: until ?? (await this.#seek('tail', { signal })), count: options.last }
       const [connections, tombstones] = [this.#connections(), options.tombstones === true]
       const search = {
@@ -782,6 +796,7 @@ export class StreamHandle<T> implements Stream<T> {
     const open = async (signal: AbortSignal, meter: Meter): Promise<EventSource> => {
       const metadata = this.#metadata
       const splits = await findSplits({ metadata, segments: this.#context.segments }, asked, { signal })
+      const { SplitsSource } = await loadSplitsSource(this.#context.host)
       const skipCorrupt = skipsCorrupt(options)
       return new SplitsSource(
         { ...this.#connections(meter), era: this.#context.known.era },

@@ -5,9 +5,9 @@
  * A store has one controller at a time. The lock on the data directory ensures that, and in a cluster the roster does.
  */
 import { AsyncLocalStorage } from 'node:async_hooks'
-import type { Clock, Host } from '../base/host.ts'
+import type { Clock } from '../base/host.ts'
 import { orAborted, pause } from '../base/concurrency/waiting.ts'
-import { isSegmentError, type SegmentCalls } from '../client/wire/segment-calls.ts'
+import { isSegmentError } from '../client/wire/segment-calls.ts'
 import { accountOf } from '../protocol/access/identity.ts'
 import { CALLS, subjectOf } from '../protocol/controller/calls.ts'
 import type { NodeService } from '../protocol/controller/admin.ts'
@@ -20,39 +20,23 @@ import {
   type RpcName,
   serviceOf,
 } from '../protocol/controller/service.ts'
-import type { RetentionPolicy } from '../protocol/controller/messages.ts'
-import type { HeldRange, TopicCall, TopicLeaders } from '../protocol/kafka/topics.ts'
-import { EVENT_BYTES_MAX } from '../protocol/limits.ts'
-import type { StreamName } from '../protocol/names.ts'
+import type { TopicCall } from '../protocol/kafka/topics.ts'
 import type { MirrorStatus } from '../protocol/admin/mirrors.ts'
 import type { ScopeUsage } from '../protocol/admin/tenants.ts'
 import type { DefaultKind } from '../protocol/admin/policy.ts'
 import { FormatGate } from '../protocol/store-format.ts'
-import { type AutoScaleEvent, AutoScaler, type LoadSource } from './autoscale/auto-scaler.ts'
-import { rememberedStreams } from './autoscale/remembered-streams.ts'
-import { scalableStreams } from './autoscale/scalable-streams.ts'
-import { type AutoScaleSettings, autoScaleSettings } from './autoscale/settings.ts'
+import type { LoadSource } from './autoscale/auto-scaler.ts'
 import { toControllerError } from './calls/failures.ts'
 import { GROUP_CODEC } from './group/record.ts'
-import { processingCalls } from './calls/processing.ts'
-import { groupCalls } from './calls/groups.ts'
 import { ResponseCache } from './calls/response-cache.ts'
 import { Groups } from './group/groups.ts'
 import { type Caller, KeyedQueue } from '../base/concurrency/queues.ts'
 import type { Tasks } from '../base/concurrency/tasks.ts'
 import { RECORD_CACHE_BYTES } from './limits.ts'
-import { type LazyMirrors, lazyMirrors } from './mirror/lazy.ts'
-import type { SiteOptions } from './mirror/parts.ts'
-import { Aliases } from './aliases/aliases.ts'
-import { Expirer } from './expiry/expirer.ts'
-import { MirrorLedger } from './expiry/mirror-ledger.ts'
-import { Names, NAMES_CODEC } from './names/names.ts'
-import { everyName, type NameOverview } from './name-overview.ts'
-import { type Call, type ResolverParts, resolving, streamsOf } from './names/resolver.ts'
 import { chainOf } from './names/chain.ts'
-import { aliasKind } from './names/through-alias.ts'
-import { Catalog, QUEUE_CODEC } from './queue/catalog.ts'
-import { queueHolds } from './queue/holds.ts'
+import { Names, NAMES_CODEC } from './names/names.ts'
+import type { NameOverview } from './name-overview.ts'
+import { type Call, type ResolverParts, resolving, streamsOf } from './names/resolver.ts'
 import { StaleTables } from './records/stale-tables.ts'
 import { withBatching } from './records/batched-tables.ts'
 import { withThrottledWrites } from './records/throttled-writes.ts'
@@ -61,57 +45,29 @@ import { scopeCalls } from './calls/scopes.ts'
 import { withReplication } from './records/replicated-tables.ts'
 import { unlessCorrupt } from './records/fallback-tables.ts'
 import { type LazyRegistry, lazyRegistry } from './registry/lazy.ts'
-import { Holds } from './retention/holds.ts'
-import { retainableStreams } from './retention/retainable-streams.ts'
-import { retainedStreams } from './retention/retained-streams.ts'
-import { type GrowthSource, Retainer, type RetentionEvent } from './retention/retainer.ts'
-import { isSharedTable, SCOPE_CODEC, Scopes } from './scopes.ts'
-import { Sets } from './sets/sets.ts'
-import { setKind } from './sets/through-set.ts'
+import type { GrowthSource } from './retention/retainer.ts'
+import { isSharedTable, SCOPE_CODEC, Scopes, SCOPES_TABLE } from './scopes.ts'
 import { segmentQueries, type Endpoints } from './calls/segments.ts'
 import { streamCalls } from './calls/streams.ts'
-import type { StreamRecord } from './stream/lifecycle.ts'
 import { PostponedWork } from './stream/postponed-work.ts'
 import { type HistoryLimits, StreamRecords } from './stream/records.ts'
-import type { NamedRoles } from './stream/rules.ts'
 import type { ScopeMemory, Volume } from './stream/segment-budget.ts'
 import { type ScopeTable, Streams } from './stream/streams.ts'
 import { Subscribers } from './stream/subscribers.ts'
 import { Tombstones } from './stream/tombstones.ts'
-import { tableCalls } from './calls/tables.ts'
 import { tenantCalls } from './calls/tenants.ts'
 import { TABLE_CODEC } from './table/record.ts'
 import { Tables } from './table/tables.ts'
 import { type TenantOptions, Tenants, type TenantEnv } from './tenant/tenants.ts'
-import { topicCalls, topicOf } from './topics.ts'
-import { transactionCalls } from './calls/transactions.ts'
-import { type TransactionLimits, transactionLimits } from './transaction/lifecycle.ts'
-import { Transactions } from './transaction/transactions.ts'
-import { watermarkCalls } from './calls/watermarks.ts'
-import { Watermarks } from './watermark/watermarks.ts'
 import { checkingSpellings } from './names/spellings.ts'
+import { type FeatureOptions, Features, type StoreTime } from './features.ts'
+import { topicOf } from './topics.ts'
 
-interface StoreTime {
-  now(): number
-  ageOf(ms: number): number
-  /** See `retainableStreams`. */
-  soonest(inMs: number): number
-}
-
-export interface ControllerOptions extends Endpoints {
-  readonly host: Host
-  /** Access to the segments and tables of the store. */
-  readonly segments: SegmentCalls
-  /** How many containers the store has. */
-  readonly containers: number
+export interface ControllerOptions extends Endpoints, FeatureOptions {
   /** Default: the newest format. */
   readonly format?: FormatGate
   /** Default: `metadata`. */
   readonly defaultKind?: DefaultKind | undefined
-  /** See `SegmentStore.era`. */
-  readonly era?: () => number
-  /** See `SegmentStore.rollbackVersion`. */
-  readonly rollbackVersion?: number | undefined
   /** Gets the failures of background work. */
   readonly tasks: Tasks
   /** Reports failures of calls that the caller did not cause, and corruption found at startup. */
@@ -124,47 +80,18 @@ export interface ControllerOptions extends Endpoints {
   readonly hasArchive?: boolean
   /** A node of a cluster has only scratch space, so every stream must be archived. */
   readonly isCluster?: boolean
-  /** Returns false if no container is corrupt, which lets the controller skip its health probes. */
-  readonly mayHaveCorruption?: () => boolean
-  /** Whether a table exists, without a request. If absent, watermarks and the expiry of keys resume only with use. */
-  readonly hasTable?: (table: string) => boolean
   /** Deletes the segments that clients created in a scope without the controller. Omit it if there can be none. */
   readonly deleteAllIn?: (scope: string) => Promise<unknown>
   /** Lists the tables of `store.table()`, which clients create without the controller. Omit it if there can be none. */
   readonly tablesIn?: (scope: string) => Promise<readonly string[]>
   /** If absent, scopes may have any number of streams and transactions. */
   readonly memory?: ScopeMemory
-  /** Default: Pravega's limits. */
-  readonly transactions?: Partial<TransactionLimits>
-  /** How other sites know this store, and how it connects to them. Default: no id, and gRPC. */
-  readonly sites?: SiteOptions
-  /** Loads the broker. If absent, no topic holds events. */
-  readonly leaders?: (() => Promise<TopicLeaders>) | undefined
   /** For tests. */
   readonly history?: HistoryLimits | undefined
   /** Called with `scope/stream` once a scale is stored, whatever its cause. */
   readonly onScale?: ((stream: string) => void) | undefined
   /** If absent, no bytes are counted, and only the quotas on streams and segments are enforced. */
   readonly tenants?: TenantOptions
-  /** If absent, streams scale only on request. */
-  readonly autoScaling?: {
-    readonly loads: LoadSource
-    readonly settings?: Partial<AutoScaleSettings> | undefined
-    readonly onEvent?: (event: AutoScaleEvent) => void
-  }
-  /** Called when `expireAfterMs` has deleted a stream. */
-  readonly onExpired?: (name: StreamName) => void
-  /** Retention, expiry and auto-scaling change nothing. They still record what a later controller needs. */
-  readonly isRescue?: boolean | undefined
-  /** If absent, retention policies are stored but not enforced. */
-  readonly retention?: {
-    readonly growth: GrowthSource
-    /** The default policy for new streams. */
-    readonly ofNew?: RetentionPolicy | undefined
-    /** Size limit in bytes, by scope. */
-    readonly scopeSizes?: ReadonlyMap<string, number> | undefined
-    readonly onEvent?: (event: RetentionEvent) => void
-  }
 }
 
 /** The options that differ between one machine and a cluster. */
@@ -251,50 +178,26 @@ export function createController(options: ControllerOptions): Controller {
   const callers = new AsyncLocalStorage<Caller>()
   const queue = new KeyedQueue(() => callers.getStore())
   const assembled = assemble(parts, queue)
-  const { scopes, streams, tenants, transactions, watermarks, retainer, resolver } = assembled
-  const { aliases, sets, registry, mirrors, expirer } = assembled
+  const { scopes, streams, tenants, resolver, registry, features } = assembled
   const calls: Omit<ControllerService, keyof NodeService | 'createStreamToken' | 'createPrefixToken'> = {
     ...scopeCalls(scopes, streams),
-    ...aliases.calls,
-    ...sets.calls,
+    ...features.calls,
     ...registry.calls,
-    ...mirrors.calls,
     ...streamCalls(scopes, streams, {
-      aliases,
-      sets,
+      aliases: features.aliases,
+      sets: features.sets,
       tenants,
-      transactions,
+      transactions: features.transactions,
       clock: host.clock,
       retentionOfNew: options.retention?.ofNew,
       defaultKind: options.defaultKind ?? 'metadata',
-      retainer,
+      retainer: features.retention,
       hasArchive: options.hasArchive === true,
       isCluster: options.isCluster === true,
     }),
     ...segmentQueries(scopes, streams, options),
-    ...transactionCalls(scopes, transactions, expirer, host.clock),
-    ...watermarkCalls(watermarks),
-    ...groupCalls(scopes, sets, host.random),
-    ...processingCalls({ scopes, streams, transactions, segments: options.segments, random: host.random }),
-    ...tableCalls(scopes),
     ...tenantCalls(tenants),
   }
-  const topics = {
-    ...assembled.queues.calls,
-    ...topicCalls({
-      holds: assembled.holds,
-      aliases,
-      names: resolver.names,
-      scopes,
-      streams,
-      segments: options.segments,
-      clock: host.clock,
-      containers: options.containers,
-      retentionOfNew: options.retention?.ofNew,
-      inUseSince: (stream) => transactions.firstEpoch(stream),
-    }),
-  }
-  const autoScaler = autoScalerOf(options, scopes, streams)
   const responses = new ResponseCache()
   /** A separate cache, because hundreds of commits per second would evict every other response. */
   const commitResponses = new ResponseCache()
@@ -325,10 +228,13 @@ export function createController(options: ControllerOptions): Controller {
   }
 
   async function prepareOnce(): Promise<void> {
-    const steps = [scopes.prepare(), catchUp(), tolerateCorruption(transactions.load())]
+    // Begun together, the tables of a new store share one write to the log.
+    if (options.hasTable?.(SCOPES_TABLE) === false)
+      tasks.track(assembled.tombstones.prepare()).catch(() => undefined)
+    const steps = [scopes.prepare(), catchUp(), tolerateCorruption(features.loadTransactions())]
     const done = await Promise.allSettled(steps)
     for (const each of done) if (each.status === 'rejected') throw each.reason
-    transactions.resume()
+    features.resumeTransactions()
     void resume('scopes', () => unlessCorrupt(scopes.resume()))
   }
 
@@ -344,13 +250,12 @@ export function createController(options: ControllerOptions): Controller {
   }
 
   async function start(): Promise<void> {
-    if (!options.isRescue) autoScaler?.start()
+    void resume('auto-scaling', () => features.startAutoScaling())
     await resume('metadata', prepare)
-    retainer?.start()
-    if (!options.isRescue) expirer.start()
-    void resume('sets', () => tolerateCorruption(sets.resume()))
-    void resume('mirrors', () => tolerateCorruption(mirrors.resume()))
-    await resume('watermarks', () => tolerateCorruption(watermarks.resume()))
+    await resume('retention and expiry', () => features.startDeleting())
+    void resume('sets', () => tolerateCorruption(features.resumeSets()))
+    void resume('mirrors', () => tolerateCorruption(features.mirrors.resume()))
+    await resume('watermarks', () => tolerateCorruption(features.resumeWatermarks()))
   }
 
   /** A controller that is stopping leaves the work to the next one. */
@@ -416,18 +321,17 @@ export function createController(options: ControllerOptions): Controller {
     stats: () => ({
       calls: tasks.running,
       changes: queue.busy,
-      watermarkWriters: watermarks.writers,
-      ...transactions.stats(),
+      ...features.stats(),
     }),
     tenants: () => tenants.all(),
-    mirrors: () => mirrors.loaded?.statuses() ?? [],
-    names: () => everyName({ scopes, streams, names: resolver.names }),
+    mirrors: () => features.mirrors.loaded?.statuses() ?? [],
+    names: () => features.everyName(),
     start,
     catchUp,
     topics: (async (name, request) => {
       tasks.signal.throwIfAborted()
       // The broker shares one answer among its requests, so the mirror's call that has led here must not cancel it.
-      const call = (): Promise<object> => topics[name](request as never)
+      const call = async (): Promise<object> => (await features.topics.get())[name](request as never)
       return tasks
         .track(prepare().then(() => callers.run({ signal: undefined }, call)))
         .catch((error: unknown) => {
@@ -436,47 +340,15 @@ export function createController(options: ControllerOptions): Controller {
     }) as TopicCall,
     async createTransactionSegment(segment) {
       tasks.signal.throwIfAborted()
-      await tasks.track(prepare().then(() => transactions.createSegment(segment)))
+      await tasks.track(prepare().then(() => features.transactions.createSegment(segment)))
     },
-    finishExpiry: async () => (options.isRescue ? undefined : expirer.finishOverdue()),
+    finishExpiry: () => features.finishExpiry(),
     interrupt,
     async close() {
       interrupt()
-      await Promise.allSettled([
-        tasks.close(interrupting.signal.reason),
-        transactions.close(),
-        watermarks.close(),
-        tenants.close(),
-        sets.close(),
-        mirrors.close(),
-        autoScaler?.close(),
-        retainer?.close(),
-        expirer.close(),
-      ])
+      await Promise.allSettled([tasks.close(interrupting.signal.reason), tenants.close(), features.close()])
     },
   }
-}
-
-function autoScalerOf(
-  { host, segments, tasks, autoScaling }: ControllerOptions,
-  scopes: Scopes,
-  streams: Streams,
-): AutoScaler | undefined {
-  if (autoScaling === undefined) return undefined
-  const { loads, onEvent } = autoScaling
-  const { clock, random } = host
-  const settings = autoScaleSettings(autoScaling.settings)
-  return new AutoScaler(
-    {
-      clock,
-      loads,
-      tasks: tasks.child(),
-      streams: scalableStreams({ scopes, streams, clock }, { withinMs: settings.holdOffMs }),
-      remembered: rememberedStreams({ segments, random }),
-      ...(onEvent === undefined ? {} : { onEvent }),
-    },
-    settings,
-  )
 }
 
 const RETRIES = { delayMsMin: 100, delayMsMax: 60_000, growth: 2 }
@@ -510,17 +382,10 @@ function assemble(
   scopes: Scopes
   streams: Streams
   tenants: Tenants
-  transactions: Transactions
-  watermarks: Watermarks
-  retainer: Retainer | undefined
-  expirer: Expirer
-  holds: Holds
   resolver: ResolverParts
-  aliases: Aliases
-  sets: Sets
   registry: LazyRegistry
-  mirrors: LazyMirrors
-  queues: Catalog
+  features: Features
+  tombstones: Tombstones
 } {
   const { host, containers, tasks, closing, memory = NO_LIMIT, volume = NEVER_FULL } = options
   const { random, clock } = host
@@ -532,10 +397,10 @@ function assemble(
   const stored = { segments, random, containers }
   const batched = { ...stored, segments: withBatching(segments) }
   const cacheBytesMax = RECORD_CACHE_BYTES
-  const limits = transactionLimits(options.transactions)
-  const findScope = (scope: string): Promise<ScopeTable | undefined> => scopes.find(scope)
-  const onFailure = ({ rpc, error }: { rpc: RpcName; error: unknown }): void =>
-    options.onFailure({ rpc, error: toControllerError(error) })
+  const features: Features = new Features(
+    { ...options, time, memory, volume, queue, stored, batched },
+    () => ({ scopes, streams, names, registry }),
+  )
   const tombstones = new Tombstones({ ...batched, clock, tasks }, { cacheBytesMax: cacheBytesMax / 16 })
   const postponed = new PostponedWork({ ...stored, clock })
   const streams: Streams = new Streams({
@@ -562,32 +427,22 @@ function assemble(
     memory,
     isNameTaken: async (open, name) => (await names.find(open, name)) !== undefined,
     isOpen: async ({ scope, table }): Promise<boolean> => (await scopes.open(scope))?.table === table,
-    namedRoles: async (...call): Promise<NamedRoles> => ({
-      ...(await aliases.rolesOf(...call)),
-      ...(await sets.rolesOf(...call)),
-    }),
-    removeQueues: (...call) => queues.removeStream(...call),
+    namedRoles: (...call) => features.rolesOf(...call),
+    removeQueues: (...call) => features.removeQueuesOf(...call),
     tenants: (): Tenants => tenants,
-    sets: {
-      defaultExpiry: (...call) => sets.defaultExpiry(...call),
-      withPolicy: (...call) => sets.withPolicy(...call),
-      onChange: (...call) => sets.onChange(...call),
-    },
+    sets: features.sets,
     topics: {
       drain: async (name, record, how) =>
         (await options.leaders?.())?.drain(topicOf(name, record), how) ?? true,
       countJobs: async (name, record) => (await options.leaders?.())?.countJobs(topicOf(name, record)),
       growthProblem: async (name, record) =>
         (await options.leaders?.())?.growthProblem(topicOf(name, record)),
-      mayCommit: (name): boolean => transactions.mayCommit(name),
-      pauseForGrowth: (name, grow): ReturnType<typeof grow> => transactions.pauseForGrowth(name, grow),
+      mayCommit: features.transactions.mayCommit,
+      pauseForGrowth: features.transactions.pauseForGrowth,
     },
     onScale: options.onScale,
-    expiry: (): Expirer => expirer,
-    retention: options.retention && {
-      remember: async (name) => retainer?.remember(name),
-      onChange: (name, what) => retainer?.onChange(name, what),
-    },
+    expiry: () => features.expiry,
+    retention: options.retention && features.retention,
   })
   const names: Names = new Names({
     records: new Records(stored, { codec: NAMES_CODEC, cacheBytesMax: cacheBytesMax / 16 }),
@@ -607,39 +462,7 @@ function assemble(
       return open && (await streams.peek(open, stream))?.settings
     },
   })
-  const { hasTable } = options
-  const heldIn = async (name: StreamName, record: StreamRecord): Promise<HeldRange[]> =>
-    (await options.leaders?.())?.held(topicOf(name, record)) ?? []
-  const watermarks = new Watermarks({
-    segments,
-    tasks: tasks.child(),
-    streams,
-    memory,
-    volume,
-    findScope,
-    hasTable,
-    heldIn,
-    onFailure,
-  })
-  const noteTimes = watermarks.noteCommits.bind(watermarks)
-  const transactions = new Transactions(
-    {
-      segments,
-      clock,
-      time,
-      random,
-      queue,
-      streams,
-      memory,
-      findScope,
-      hasTable,
-      noteTimes,
-      era: options.era,
-      closing,
-      tasks: tasks.child(),
-    },
-    limits,
-  )
+  const { transactions } = features
   const groupRecords = new Records(stored, { codec: GROUP_CODEC, cacheBytesMax: cacheBytesMax / 16 })
   // Clients read a table's record only when they open the table, so a cache would save little.
   const tableRecords = new Records(stored, { codec: TABLE_CODEC, cacheBytesMax: 0 })
@@ -661,7 +484,7 @@ function assemble(
       names,
       registry,
       closing,
-      removeQueues: (open) => queues.removeUnused(open),
+      removeQueues: (open) => features.removeUnusedQueues(open),
       clientTablesIn: options.tablesIn ?? (async () => []),
       onTenant: (scope, record) => tenants.onScope(scope, record),
       deleteRest: options.deleteAllIn ?? (async () => undefined),
@@ -679,45 +502,11 @@ function assemble(
         streamsOf: (open, name) => streamsOf(resolver, open, name),
       }),
   )
-  const aliases = new Aliases({
-    scopes,
-    names,
-    streams,
-    transactions,
-    clock,
-    groupWithin: (open, stream) => sets.groupWithin(open, stream),
-  })
-  const ledger = new MirrorLedger(batched)
-  const holds = new Holds({
-    streams,
-    segments,
-    findQueueHold: queueHolds({ streams, segments, leaders: options.leaders }),
-    releaseFinished: (at, record) => sets.releaseFinished({ open: at, stream: at.stream, record }),
-    takesWritesOfSet: async (at) => (await sets.writingTo(at, at.stream)) !== undefined,
-    hasTransactions: async (at, record) =>
-      transactions.firstEpoch(at) !== Infinity ||
-      (record.topic?.layout !== undefined && (await heldIn(at, record)).some(({ from, to }) => from < to)),
-    mirrorsOfScope: (at) => ledger.holdersOf(at),
-  })
-  const sets: Sets = new Sets({
-    holds,
-    tasks: tasks.child({ signal: closing }),
-    host,
-    closing,
-    queue,
-    segments,
-    scopes,
-    names,
-    streams,
-    transactions,
-    service: options.service,
-    watchSize: (name) => retainer?.watchSet(name),
-  })
   const resolver: ResolverParts = {
     streams,
     scopes,
     names,
-    kinds: { alias: aliasKind(streams), set: setKind(streams) },
+    kindOf: (record) => features.kindOf(record),
     chainOf: (open, stream) => chainOf(streams, open, stream),
   }
   const tenants: Tenants = new Tenants({
@@ -728,51 +517,7 @@ function assemble(
     scopes,
     streams,
   })
-  const retainer = retainerOf({ ...options, time }, { scopes, streams, transactions, segments, holds }, sets)
-  const shared = { aliases, scopes, streams, transactions, registry, ledger, holds }
-  const expirer = new Expirer({
-    ...options,
-    storeId: [options.sites?.storeId, options.rollbackVersion].filter(Boolean).join('@'),
-    ...shared,
-    segments,
-    clock,
-    time,
-    tasks: tasks.child({ signal: closing }),
-  })
-  const mirrors = lazyMirrors({
-    ...(options.sites ?? {
-      storeId: '',
-      era: () => 0,
-      transport: 'grpc',
-      siteBytes: EVENT_BYTES_MAX,
-      topics: () => Promise.reject(new Error('There is no broker')),
-    }),
-    ...shared,
-    watermarks,
-    queues: () => queues,
-    host,
-    segments,
-    containers,
-    queue,
-    names,
-    closing,
-    service: options.service,
-    hasTable,
-    tasks: tasks.child({ signal: closing }),
-    onFailure: (error) => onFailure({ rpc: 'createMirror', error }),
-  })
-  const queueRecords = new Records(stored, { codec: QUEUE_CODEC, cacheBytesMax: 0 })
-  const queues: Catalog = new Catalog({
-    scopes,
-    streams,
-    names,
-    segments,
-    records: queueRecords,
-    locks: queue,
-    containers,
-    random: host.random,
-  })
-  return { ...shared, tenants, watermarks, retainer, expirer, resolver, sets, mirrors, queues }
+  return { scopes, streams, tenants, resolver, registry, features, tombstones }
 }
 
 function wallTime(clock: Clock): StoreTime {
@@ -781,29 +526,6 @@ function wallTime(clock: Clock): StoreTime {
     ageOf: (ms) => Math.max(0, clock.now() - ms),
     soonest: (inMs) => inMs,
   }
-}
-
-function retainerOf(
-  { host, segments, containers, tasks, retention, time, isRescue }: ControllerOptions & { time: StoreTime },
-  controlled: Parameters<typeof retainableStreams>[0],
-  sets: Sets,
-): Retainer | undefined {
-  if (retention === undefined) return undefined
-  const { clock, random } = host
-  const { growth, scopeSizes = new Map(), onEvent } = retention
-  const retained = retainedStreams({ segments, random, containers })
-  const streams = retainableStreams(controlled, (inMs) => time.soonest(inMs))
-  return new Retainer({
-    isSuspended: isRescue,
-    clock,
-    growth,
-    tasks: tasks.child(),
-    streams,
-    retained,
-    scopeSizes,
-    sizeOfSet: (name) => sets.sizeOf(name),
-    onEvent,
-  })
 }
 
 /** Aborting the signal stops the wait for the response, but not work that has already started. */

@@ -18,7 +18,7 @@ import type { TopicHooks } from './container/computed.ts'
 import type { Container } from './container/container.ts'
 import type { SegmentLoads } from './load/segment-loads.ts'
 import { bytesByScope } from './load/stored-bytes.ts'
-import { type StateMemory } from './state/state-memory.ts'
+import type { StateMemory } from './state/state-memory.ts'
 import type { StoreTime } from './store-time.ts'
 import { replaceFile } from './log/files/files.ts'
 import { BACKED_UP_NAME, heldIdentity, publicIdOf, type StoreIdentity } from './identity.ts'
@@ -30,6 +30,7 @@ import {
   LogError,
   type LogStats,
 } from './log/durable-log.ts'
+import { loading } from '../base/lazy.ts'
 
 /** Batches many deletions and truncations into one scan of the log files. */
 const FREE_FILES_DELAY_MS = 1000
@@ -323,8 +324,7 @@ export class SegmentStore {
 
   /** A full disk must not prevent a backup. The backup reads the history to learn whether this has worked. */
   async #recordBackup(atMs: number): Promise<void> {
-    const loading = import('./backup-history.ts')
-    const { recordBackup } = await (this.host.whileLoading?.(loading) ?? loading)
+    const { recordBackup } = await loading(this.host, import('./backup-history.ts'))
     const record = async (): Promise<void> => {
       if (!this.#closed) await recordBackup({ disk: this.host.disk, directory: this.directory }, atMs)
     }

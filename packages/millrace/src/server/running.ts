@@ -49,7 +49,7 @@ export interface Server extends ServerHandle, Measures {
   readonly controller: ControllerService
   /** For background work of the server's owner, such as the audit log. */
   readonly tasks: Pick<Tasks, 'run'>
-  readonly groupReplicas: GroupReplicas
+  groupReplicas(): Promise<GroupReplicas>
 }
 
 /** What the server keeps for its metrics. */

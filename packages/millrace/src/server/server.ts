@@ -3,6 +3,7 @@
  * communicate over an in-memory network. Ports are opened only if `listen` is given.
  */
 import type { Address } from '../base/host.ts'
+import { loading } from '../base/lazy.ts'
 import { isDatabaseUrl } from '../base/object-store.ts'
 import type { Restarts } from '../cluster/database/node-database.ts'
 import { connectLocalController } from '../client/wire/local-controller.ts'
@@ -29,8 +30,7 @@ export async function startServer(options: ServerOptions): Promise<Server> {
     throw new ClusterError('A node of a cluster needs ports. Pass `listen`')
   }
   if (options.cluster !== undefined && [options.cluster.backend, options.archive?.url].some(isDatabaseUrl)) {
-    const loading = import('./assembly/restarts.ts')
-    return (await (options.host.whileLoading?.(loading) ?? loading)).startWithRestarts(options, start)
+    return (await loading(options.host, import('./assembly/restarts.ts'))).startWithRestarts(options, start)
   }
   if (options.listen === undefined || options.cluster !== undefined) return start(options)
   return startHolding(options.host, options.data, () => start(options))
@@ -65,7 +65,7 @@ async function start(options: ServerOptions, restarts?: Restarts): Promise<Serve
 
 function serverOf(
   { options, admission, counts, startedMs, loopDelay, late, shutdown, tasks }: Context,
-  { insideHost: host, store, node, segmentServer, groupReplicas, access, listeners }: ServedStore,
+  { insideHost: host, store, node, segmentServer, readers, access, listeners }: ServedStore,
   { control, own, forLocal, loadBroker, loadedBroker }: ControlPlane,
 ): Server {
   return {
@@ -73,7 +73,7 @@ function serverOf(
     store,
     node,
     admission,
-    groupReplicas,
+    groupReplicas: () => readers.load(),
     tasks,
     ...counts.totals,
     failingTasks: () => tasks.failing(),

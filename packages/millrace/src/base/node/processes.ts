@@ -17,7 +17,6 @@ import { spawnSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { readFileSync, readlinkSync } from 'node:fs'
 import { hostname, uptime } from 'node:os'
-import { isMainThread } from 'node:worker_threads'
 import type { Processes, RunState } from '../host.ts'
 import { nodeRandom } from './random.ts'
 
@@ -119,7 +118,8 @@ interface Found {
 
 function findOnMac(): Found | undefined {
   // On macOS, other processes cannot see thread ids.
-  if (process.platform !== 'darwin' || !isMainThread) return undefined
+  if (process.platform !== 'darwin' || !process.getBuiltinModule('node:worker_threads').isMainThread)
+    return undefined
   const { stdout } = spawnSync('sysctl', ['-n', 'kern.bootsessionuuid'], { encoding: 'utf8' })
   const boot = stdout.trim()
   return boot === '' ? undefined : { hostId: nameOf(boot), process: `${process.pid}.0` }

@@ -3,7 +3,6 @@
  * Linux sends no keep-alive probes while data is unacknowledged, and retransmits for about 15 minutes before it gives
  * up. The table shows unacknowledged bytes, retransmissions and unanswered probes.
  */
-import { readFile } from 'node:fs/promises'
 
 const TABLES = ['/proc/net/tcp', '/proc/net/tcp6']
 const ESTABLISHED = '01'
@@ -17,6 +16,8 @@ let reading: Promise<SocketStates> | undefined
 
 /** Empty on systems other than Linux. Concurrent callers share one read of the tables. */
 export function socketStates(): Promise<SocketStates> {
+  // Not an import, because it takes milliseconds that most programs need not spend.
+  const { readFile } = process.getBuiltinModule('node:fs/promises')
   reading ??= Promise.all(TABLES.map((path) => readFile(path, 'latin1').catch(() => ''))).then((tables) => {
     reading = undefined
     return new Map(tables.flatMap((table) => [...statesIn(table)]))

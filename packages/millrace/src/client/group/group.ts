@@ -1,66 +1,38 @@
 /** The public `Group` handle. */
 import { elapsedClock } from '../../base/elapsed-clock.ts'
-import { mapInParallel } from '../../base/concurrency/queues.ts'
-import { orAborted } from '../../base/concurrency/waiting.ts'
-import { DeleteReaderGroupStatus, DeleteStreamStatus } from '../../protocol/controller/messages.ts'
-import {
-  groupStreamOf,
-  parseScopedName,
-  scopedName,
-  spellingProblem,
-  storedName,
-  userNameProblem,
-} from '../../protocol/names.ts'
-import { looksLikePosition } from '../../protocol/position.ts'
-import type { GroupConfig } from '../../protocol/reader-group/group-config.ts'
+import { Lazy, lazyModule } from '../../base/lazy.ts'
+import { untilLeft } from '../../base/concurrency/waiting.ts'
+import { scopedName, spellingProblem, storedName } from '../../protocol/names.ts'
 import type { Assignment, ResetPreview } from '../../protocol/admin/resource-views.ts'
-import { randomUuid, showUuid } from '../../protocol/uuid.ts'
-import { asMillraceError, groupNotFound, invalidArgument, isMillraceError } from '../errors.ts'
-import { SEGMENTS_AT_ONCE } from '../read/segment-order.ts'
-import { seek, type SeekOptions } from '../read/seek.ts'
+import { invalidArgument } from '../errors.ts'
 import type { Position } from '../read/positions.ts'
 import type { Event, EventForm } from '../read/events.ts'
 import {
   type EventSource,
   GroupEventReader,
   type GroupReader,
-  type ReadOptions,
-  skipsCorrupt,
   type TombstonesOption,
 } from '../read/reader.ts'
-import { type Cuts, StreamMetadata } from '../metadata/metadata.ts'
-import { resolve, unlessNotFound } from '../metadata/resolve.ts'
-import { namesOf, streamsInState } from './state/streams.ts'
 import type { Wait } from '../wire/segment-calls.ts'
-import { checkStreams, configOf, failed, GroupAccess, type GroupIdentity } from './state/access.ts'
-import {
-  type Checkpoint,
-  publishEnds,
-  publishLastCheckpoint,
-  publishRest,
-  releaseEvents,
-  removeDead,
-  takeCheckpoint,
-} from './checkpoint.ts'
-import { type Kept, startingAt, startOf } from './state/configuration.ts'
-import { consume, type ConsumeOptions, type ConsumeParts } from './consume.ts'
-import { type Lag, lagOf, movementOf, unreadAfter, unreadOfGroup } from './lag.ts'
-import { markedReader } from './reader/reader-id.ts'
-import { type GroupSegment, handOut, type HandoutParts } from './handout.ts'
-import { GroupSource, type GroupSourceParts } from './reader/source.ts'
-import { boundsAtAll, type ReadingBounds } from './reader/reading-bounds.ts'
-import { catchUp, finishAbandonedReset, resetGroup } from './reset.ts'
-import { RejoiningSource } from './rejoining.ts'
-import { isReplaced, progressOf } from './state/progress.ts'
-import type { GroupSynchronizer } from './state/synchronizer.ts'
-import { describeGroup, skipEvent, type SkipOptions } from './unfinished.ts'
+import type { Checkpoint } from './checkpoint.ts'
+import type { Kept } from './state/configuration.ts'
+import type { ConsumeOptions } from './consume.ts'
+import type { Lag } from './lag.ts'
+import { readerIdOf } from './reader/reader-id.ts'
+import type { GroupSegment } from './handout.ts'
+import type { SkipOptions } from './unfinished.ts'
 import { checkOptions, untilStopped } from '../options.ts'
+import type { StoreContext } from '../store-context.ts'
+import type {
+  GroupOperations,
+  GroupParts,
+  GroupReadOptions,
+  GroupSegmentsOptions,
+  Hooks,
+} from './operations.ts'
 import type { Meter } from '../stats.ts'
-import { refusalOfReader } from '../process/offsets.ts'
-import { processGroup } from '../process/process.ts'
 import type { Step } from '../process/step.ts'
 import type { ProcessOptions } from '../process/types.ts'
-import { findSpelling } from '../metadata/stream-name.ts'
 
 /** Options of `stream.group()`. They take effect when the group is created. */
 export interface GroupOptions {
@@ -80,21 +52,7 @@ export interface GroupOptions {
   readonly keeps?: Kept | undefined
 }
 
-/** Options of `group.reader()`. */
-export interface GroupReadOptions extends Omit<ReadOptions, 'from' | 'segments' | 'last' | 'key'> {
-  /**
-   * The reader's name within the group: up to 250 ASCII letters, digits, `.` and `-`. The default is a random UUID.
-   *
-   * A new reader replaces one with the same id, so a restarted process resumes immediately, even on another machine. If
-   * the old reader is still alive, both may deliver events for a few seconds before it fails with `reader-replaced`.
-   */
-  readonly id?: string | undefined
-  /** The most bytes that the reader fetches ahead of the loop. The default is 32 MiB. A larger event is fetched alone. */
-  readonly bytesMax?: number | undefined
-}
-
-/** Options of `group.segments()`. They mean the same as in {@link GroupReadOptions}. */
-export type GroupSegmentsOptions = Pick<GroupReadOptions, 'id' | 'until' | 'signal'>
+export type { GroupReadOptions, GroupSegmentsOptions } from './operations.ts'
 
 /**
  * A reader group, like a Kafka consumer group. Each segment is assigned to one reader at a time, segments are
@@ -220,42 +178,20 @@ export interface Group<T> {
   delete(): Promise<void>
 }
 
-/** What a group needs from the handle of its stream. */
-export interface GroupParts<T> {
-  readonly identity: GroupIdentity
-  readonly form: EventForm<T>
-  readonly from: Position | undefined
-  readonly keeps: Kept | undefined
-  /** Runs a call. If the stream is missing and the options allow it, creates the stream and retries. */
-  orCreate<R>(call: () => Promise<R>): Promise<R>
-  readonly openOther: ConsumeParts<T>['openOther']
-}
-
-type Hooks = Pick<GroupSourceParts, 'onHeld' | 'onSkipped' | 'onMissed'> & {
-  onOpen?(source: GroupSource): void
-}
-
-/** How long readers wait for an interrupted reset before they finish it themselves, and how often they retry. */
-const RESET_MS = 1000
-const RESET_RETRY_MS = 10_000
-/** How often readers poll for a reset that reached the controller after they had cleared its flag. */
-const LATE_RESET_MS = 30_000
+const loadOperations = lazyModule(() => import('./operations.ts'))
 
 export class GroupHandle<T> implements Group<T> {
   readonly #parts: GroupParts<T>
-  readonly #identity: GroupIdentity
-  readonly #access: GroupAccess
-  /** The last number of segments on the diagnostics channel. */
-  #reportedSegments: number | undefined
+  readonly #context: StoreContext
+  readonly #operations: Lazy<GroupOperations<T>>
 
   constructor(parts: GroupParts<T>) {
     this.#parts = parts
     const { context } = parts.identity
-    const host = { ...context.host, clock: elapsedClock(context.host.clock) }
-    this.#identity = { ...parts.identity, context: { ...context, host } }
-    this.#access = new GroupAccess(this.#identity, {
-      startOfNew: () => this.#startOfNew(),
-      keeps: parts.keeps,
+    this.#context = { ...context, host: { ...context.host, clock: elapsedClock(context.host.clock) } }
+    this.#operations = new Lazy(async () => {
+      const { GroupOperations } = await loadOperations(context.host)
+      return new GroupOperations(parts, this.#context)
     })
   }
 
@@ -265,10 +201,11 @@ export class GroupHandle<T> implements Group<T> {
   }
 
   consume(handler: (event: Event<T>) => unknown, options: ConsumeOptions = {}): Promise<void> {
-    const { identity, form, openOther } = this.#parts
     return untilStopped(
       options,
-      consume({ identity, form, openOther, read: (...call) => this.#reader(...call) }, handler, options),
+      this.#operations
+        .get()
+        .then((loaded) => loaded.consume((...call) => this.#reader(...call), handler, options)),
     )
   }
 
@@ -276,13 +213,9 @@ export class GroupHandle<T> implements Group<T> {
     handler: (event: Event<T>, step: Step<V>) => unknown,
     options: ProcessOptions<V> = {},
   ): Promise<void> {
-    const { form, from } = this.#parts
-    const join = (signal: AbortSignal): Promise<GroupSource> =>
-      this.#open(this.#checkedId(options), { ...options, isProcess: true }, signal)
-    const parts = { identity: this.#identity, form, isFromHead: from === 'head', join }
     return untilStopped(
       options,
-      processGroup({ ...parts, group: (wanted) => this.#caughtUp(wanted) }, handler, options),
+      this.#operations.get().then((loaded) => loaded.process(handler, options)),
     )
   }
 
@@ -291,7 +224,7 @@ export class GroupHandle<T> implements Group<T> {
     options: GroupReadOptions & Partial<TombstonesOption>,
     hooks: Hooks,
   ): GroupReader<V> {
-    const { context } = this.#identity
+    const context = this.#context
     context.closing.throwIfAborted()
     checkOptions('reader()', options, {
       id: true,
@@ -305,337 +238,58 @@ export class GroupHandle<T> implements Group<T> {
     const { bytesMax = 1 } = options
     if (!Number.isSafeInteger(bytesMax) || bytesMax < 1)
       throw invalidArgument(`bytesMax must be a positive integer, not ${bytesMax}`)
-    const id = this.#checkedId(options)
-    const open = async (signal: AbortSignal, meter: Meter): Promise<EventSource> => {
-      const join = async (): Promise<GroupSource> => {
-        const source = await context.known.inOneEra(() =>
-          this.#open(id, { ...options, meter, ...hooks }, signal),
-        )
-        hooks.onOpen?.(source)
-        return source
-      }
-      return new RejoiningSource(this.#identity.name, await join(), join)
-    }
+    const id = readerIdOf(context.host, options)
+    const open = async (signal: AbortSignal, meter: Meter): Promise<EventSource> =>
+      (await this.#operations.get()).openReader(id, { ...options, meter, ...hooks }, signal)
     return new GroupEventReader({ context, form, options, open })
   }
 
   segments(options: GroupSegmentsOptions = {}): AsyncIterable<GroupSegment> {
-    this.#identity.context.closing.throwIfAborted()
+    this.#context.closing.throwIfAborted()
     checkOptions('segments()', options, { id: true, until: true, signal: true })
-    const id = this.#checkedId(options)
-    const open: HandoutParts['open'] = (whole, signal) => this.#open(id, { ...options, whole }, signal)
-    return handOut({ identity: this.#identity, open }, options)
+    const id = readerIdOf(this.#context.host, options)
+    const operations = this.#operations
+    return untilLeft(async function* (left) {
+      return yield* (await operations.get()).segments(id, options, left)
+    })
   }
 
-  create({ signal }: Wait = {}): Promise<void> {
-    return this.#call(signal, async () => void (await this.#caughtUp({ create: true })))
+  create(options: Wait = {}): Promise<void> {
+    return this.#operations.get().then((loaded) => loaded.create(options))
   }
 
   checkpoint(options: Wait & { name?: string | undefined } = {}): Promise<Checkpoint> {
-    return this.#call(options.signal, async () => {
-      const group = await this.#caughtUp({ create: false })
-      return takeCheckpoint(this.#identity, group, options)
-    })
+    return this.#operations.get().then((loaded) => loaded.checkpoint(options))
   }
 
   reset(to: Checkpoint | Position): Promise<void> {
-    return this.#call(undefined, async () => {
-      const position = await this.#positionOf(to)
-      // Not `#caughtUp`: the configuration stored at the controller may be unusable, and this reset replaces it.
-      const group = await this.#access.open({ create: false })
-      const names = await namesOf(this.#identity.metadata, group.state.config, {})
-      const cuts = position === 'head' ? undefined : await this.#seek(names, position, {})
-      await resetGroup(this.#identity, group, { names, to: cuts })
-    })
+    return this.#operations.get().then((loaded) => loaded.reset(to))
   }
 
   skip(pointer: string, options: SkipOptions = {}): Promise<void> {
-    return this.#call(options.signal, async () => {
-      checkOptions('skip()', options, { andEarlier: true, signal: true })
-      await skipEvent(this.#identity, await this.#caughtUp({ create: false }), pointer, options)
-    })
+    return this.#operations.get().then((loaded) => loaded.skip(pointer, options))
   }
 
   lag(options: Wait = {}): Promise<Lag> {
-    return this.#call(options.signal, async () => {
-      const group = await this.#caughtUp({ create: false })
-      await removeDead(this.#identity, group)
-      return lagOf(this.#identity, group.state, options)
-    })
+    return this.#operations.get().then((loaded) => loaded.lag(options))
   }
 
   /** For front ends. Not part of the public API. */
   assignment(wait: Wait): Promise<Assignment> {
-    return this.#call(wait.signal, async () => {
-      const group = await this.#caughtUp({ create: false })
-      await removeDead(this.#identity, group)
-      return describeGroup(this.#identity, group, wait)
-    })
+    return this.#operations.get().then((loaded) => loaded.assignment(wait))
   }
 
   /** What `reset` would do. For front ends. Not part of the public API. */
   previewReset(to: Position, wait: Wait): Promise<ResetPreview> {
-    return this.#call(wait.signal, async () => {
-      const identity = this.#identity
-      const { state } = await this.#access.open({ create: false })
-      const before = await unreadOfGroup(identity, state, wait)
-      const cuts = await this.#seek(await namesOf(identity.metadata, state.config, wait), to, wait)
-      const after = await unreadAfter(identity, { cuts, endSegments: state.endSegments }, wait)
-      const { lag, skipped, repeated } = await movementOf(identity, { before, after }, wait)
-      return { lag, skipped, repeated }
-    })
+    return this.#operations.get().then((loaded) => loaded.previewReset(to, wait))
   }
 
   release(before: Checkpoint | Position): Promise<void> {
-    return this.#call(undefined, async () => {
-      const position = await this.#positionOf(before)
-      const group = await this.#caughtUp({ create: false })
-      const names = await namesOf(this.#identity.metadata, group.state.config, {})
-      await releaseEvents(this.#identity, group, await this.#seek(names, position, { deletes: true }))
-    })
+    return this.#operations.get().then((loaded) => loaded.release(before))
   }
 
   delete(): Promise<void> {
-    return this.#call(undefined, () => this.#delete())
-  }
-
-  /**
-   * Opens the group, and finishes any reset that the controller has stored. A short-lived process would otherwise leave
-   * the reset to a later one, which would redeliver the events it had read.
-   */
-  async #caughtUp(options: { create: boolean }): Promise<GroupSynchronizer> {
-    const open = async (): Promise<GroupSynchronizer> => {
-      const group = await this.#access.open(options)
-      await catchUp(this.#identity, group)
-      return group
-    }
-    // Finishing a killed process's work needs the stream, which may have been deleted since.
-    return options.create ? this.#parts.orCreate(open) : open()
-  }
-
-  #checkedId({ id = showUuid(randomUuid(this.#identity.context.host.random)) }: GroupReadOptions): string {
-    const problem = userNameProblem('reader', id)
-    if (problem !== undefined) throw invalidArgument(problem)
-    return id
-  }
-
-  async #open(
-    reader: string,
-    options: GroupReadOptions &
-      Pick<GroupSourceParts, 'whole' | 'meter' | 'onHeld' | 'onSkipped' | 'onMissed'> & { isProcess?: true },
-    signal: AbortSignal,
-  ): Promise<GroupSource> {
-    const { metadata } = this.#identity
-    const { until, whole } = options
-    const group = await orAborted(this.#caughtUp({ create: true }), signal)
-    const findRefusal = async (): Promise<Error | undefined> =>
-      options.isProcess ? undefined : refusalOfReader(this.#identity, group.state.config, {})
-    const refusal = await orAborted(findRefusal(), signal)
-    if (refusal !== undefined) throw refusal
-    // The previous reader could not publish if it was killed or closed with its store, and short-lived readers never
-    // reach a checkpoint.
-    void publishRest(this.#identity, group)
-    const { kind } = await this.#parts.orCreate(() => resolve(metadata, { signal }))
-    while (kind === 'stream' && !(await orAborted(this.#restartIfDone(group, signal), signal)));
-    if (whole !== undefined && kind === 'stream')
-      whole.isOfTopic = (await metadata.config({ signal })).kind === 'topic'
-    const breaks = whole?.breaks ?? new Map<bigint, number>()
-    const findBounds = async (position: Position): Promise<ReadingBounds> => {
-      const { state } = group
-      // The group may be on a stream that its alias no longer names, or that has left its set.
-      const isCut = typeof position === 'string' && looksLikePosition(position)
-      const names = await (isCut
-        ? namesOf(metadata, state.config, { signal })
-        : streamsInState(metadata, state, { signal }))
-      const find = async (): Promise<ReadingBounds> => {
-        const cuts = await this.#seek(
-          names,
-          position,
-          { signal, breaks },
-          { skipsDeleted: kind === 'set' && !isCut },
-        )
-        return boundsAtAll(cuts, { metadata, state }, { signal })
-      }
-      return kind === 'stream' ? metadata.ofOneHistory(find, { signal }) : find()
-    }
-    const bounds = until === undefined ? undefined : await findBounds(until)
-    // The reader decides on the latest state whether there is anything to read.
-    await orAborted(group.fetch(), signal)
-    const run = this.#identity.context.host.processes.begin()
-    return new GroupSource({
-      meter: options.meter,
-      onHeld: options.onHeld,
-      onSkipped: options.onSkipped,
-      onMissed: options.onMissed,
-      identity: this.#identity,
-      group,
-      reader: markedReader(reader, run.name),
-      run,
-      bounds,
-      isSet: kind === 'set',
-      skipCorrupt: skipsCorrupt(options),
-      bytesMax: options.bytesMax,
-      whole,
-      afterRound: this.#maintenanceOf(group, findRefusal),
-      onLeft: async () => {
-        await publishRest(this.#identity, group)
-        // Best effort, as `publishRest` is.
-        await publishEnds(this.#identity, group).catch(() => undefined)
-      },
-    })
-  }
-
-  /** Group housekeeping that a reader runs after each round. */
-  #maintenanceOf(
-    group: GroupSynchronizer,
-    findRefusal: () => Promise<Error | undefined>,
-  ): (round: { readonly reported: boolean }) => Promise<void> {
-    const { clock } = this.#identity.context.host
-    let finishResetMs: number | undefined
-    let publishing: Promise<void> | undefined
-    let checkMs = clock.monotonicMs() + LATE_RESET_MS
-    let refusal: Error | undefined
-    return async ({ reported }) => {
-      if (refusal !== undefined) throw refusal
-      this.#reportSegments(group)
-      // The reader must not wait for the controller. If this fails, the next checkpoint will do.
-      if (reported)
-        publishing ??= publishLastCheckpoint(this.#identity, group)
-          .catch(() => undefined)
-          .finally(() => {
-            publishing = undefined
-          })
-      if (clock.monotonicMs() >= checkMs) {
-        checkMs = Number.POSITIVE_INFINITY
-        void catchUp(this.#identity, group)
-          // `process()` may have begun after this reader.
-          .then(async () => (refusal = await findRefusal()))
-          .catch(() => undefined)
-          .finally(() => (checkMs = clock.monotonicMs() + LATE_RESET_MS))
-      }
-      if (!group.state.updatingConfig) {
-        finishResetMs = undefined
-        return
-      }
-      finishResetMs ??= clock.monotonicMs() + RESET_MS
-      if (clock.monotonicMs() < finishResetMs) return
-      finishResetMs = clock.monotonicMs() + RESET_RETRY_MS
-      await finishAbandonedReset(this.#identity, group)
-      // Rejects if the group now reads other streams.
-      await this.#access.open({ create: false })
-    }
-  }
-
-  /** Reports each change once, however many readers this handle has. */
-  #reportSegments({ state }: GroupSynchronizer): void {
-    const segments = state.segmentCount
-    if (segments === this.#reportedSegments) return
-    this.#reportedSegments = segments
-    const { context, name } = this.#identity
-    context.report({ kind: 'segments-changed', group: name, segments, readers: state.readers.length })
-  }
-
-  /**
-   * Restarts a group that finished its stream if the stream has since been recreated. Resolves with false if the group
-   * changed meanwhile, because it may then have read the new stream too.
-   */
-  async #restartIfDone(group: GroupSynchronizer, signal: AbortSignal): Promise<boolean> {
-    const { metadata } = this.#identity
-    const { revision, state } = group
-    const isDone =
-      state.isEndOfData && state.endSegments.size === 0 && state.config.startingStreamCuts.size === 1
-    await this.#parts.orCreate(() => metadata.current({ signal }))
-    if (!isDone || !(await isReplaced(metadata, progressOf(state, metadata.stream), { signal }))) return true
-    const unbounded = { ...state.config, startingStreamCuts: new Map([[metadata.stream, undefined]]) }
-    // From the head, readers would not report what the new stream has already truncated.
-    const first = new Map((await metadata.firstKnown({ signal })).segments.map(({ id }) => [id, 0]))
-    const cuts = startingAt([metadata.stream], new Map([[metadata.stream, first]]))
-    const start = { ...(await startOf({ ...unbounded, ...cuts }, metadata, { signal })), config: unbounded }
-    return group.update(() => {
-      const result = group.revision === revision
-      return { updates: result ? [start] : [], result }
-    })
-  }
-
-  /** Undefined for the head, which may still move until the group's first state is written. */
-  async #startOfNew(): Promise<Cuts | undefined> {
-    const { from = 'head', orCreate } = this.#parts
-    const cuts = await orCreate(() => this.#seek([this.#identity.metadata.stream], from, {}))
-    return from === 'head' ? undefined : cuts
-  }
-
-  /** The cuts of a position in each of these streams, aliases or sets. */
-  async #seek(
-    names: readonly string[],
-    position: Position,
-    options: SeekOptions,
-    { skipsDeleted = false } = {},
-  ): Promise<Cuts> {
-    const { context, metadata } = this.#parts.identity
-    const found = await mapInParallel(names, SEGMENTS_AT_ONCE, (name) => {
-      const seeking = seek({ context, metadata: metadata.of(name) }, position, { ...options, follows: true })
-      return skipsDeleted ? unlessNotFound(seeking) : seeking
-    })
-    return new Map(found.flatMap((cuts) => [...(cuts ?? [])]))
-  }
-
-  async #positionOf(to: Checkpoint | Position): Promise<Position> {
-    if (typeof to !== 'object' || to === null || !('cuts' in to)) return to
-    const { metadata } = this.#identity
-    const cuts = Object.values(to.cuts)
-    if (cuts.length > 0) return cuts.join(',')
-    // The set had no members yet.
-    if ((await resolve(metadata, {})).kind === 'set') return 'head'
-    throw invalidArgument(`The checkpoint ${to.name} has no cut of ${metadata.stream}`)
-  }
-
-  async #delete(): Promise<void> {
-    const { context, name } = this.#identity
-    const config = (await configOf(this.#identity)) ?? (await this.#deleteUnregistered())
-    if (config === undefined) return
-    checkStreams(this.#identity, config)
-    const { scope, name: readerGroup } = parseScopedName(name)
-    const request = { scope, readerGroup, readerGroupId: showUuid(config.groupId), generation: 0n }
-    const { status } = await context.controller.deleteReaderGroup(request)
-    // "Not found" now means a lost response or a concurrent delete, so it is success.
-    const { SUCCESS, RG_NOT_FOUND } = DeleteReaderGroupStatus
-    if (status !== SUCCESS && status !== RG_NOT_FOUND) throw failed(name, 'delete')
-  }
-
-  /**
-   * Deletes a group of a client before Pravega 0.9, which exists only as its state stream (pravega.md 68). Returns the
-   * configuration of a concurrently created group, which the caller must still delete.
-   */
-  async #deleteUnregistered(): Promise<GroupConfig | undefined> {
-    const { context, name } = this.#identity
-    const { controller } = context
-    const { scope, name: readerGroup } = parseScopedName(name)
-    const info = { scope, stream: groupStreamOf(readerGroup) }
-    // The state may belong to a registered group of another spelling.
-    if ((await findSpelling(controller, info)) !== undefined)
-      return (await configOf(this.#identity)) ?? Promise.reject(groupNotFound(name))
-    const meant = await new StreamMetadata(controller, info).presentStream().catch((error: unknown) => {
-      throw isMillraceError(error) && error.code === 'stream-not-found' ? groupNotFound(name) : error
-    })
-    const inState = await this.#access.configInState()
-    if (inState !== undefined) checkStreams(this.#identity, inState)
-    // Do not seal the state of a group that was just created: a crash after the seal would leave it unusable.
-    const created = await configOf(this.#identity)
-    if (created !== undefined) return created
-    await controller.sealStream(info, meant)
-    const { status } = await controller.deleteStream(info, meant)
-    if (status !== DeleteStreamStatus.SUCCESS) throw groupNotFound(name)
-    // A group created even later has now lost its state, and must be deleted too.
-    return configOf(this.#identity)
-  }
-
-  async #call<R>(signal: AbortSignal | undefined, call: () => Promise<R>): Promise<R> {
-    try {
-      signal?.throwIfAborted()
-      return await orAborted(call(), signal)
-    } catch (error) {
-      throw asMillraceError(error, this.#identity.metadata.stream)
-    }
+    return this.#operations.get().then((loaded) => loaded.delete())
   }
 }
 

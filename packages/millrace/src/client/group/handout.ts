@@ -1,6 +1,6 @@
 /** Hands out a group's segments to an application that reads them with its own workers. */
 import { assert } from '../../base/assert.ts'
-import { anyOf, orAborted, untilLeft } from '../../base/concurrency/waiting.ts'
+import { orAborted } from '../../base/concurrency/waiting.ts'
 import { showSegmentId } from '../../protocol/names.ts'
 import { asMillraceError, invalidArgument } from '../errors.ts'
 import type { EventBatch } from '../read/events.ts'
@@ -39,11 +39,7 @@ export interface HandoutParts {
 }
 
 /** Each iterator is a member of the group for as long as it runs. */
-export function handOut(parts: HandoutParts, { signal }: Wait): AsyncIterable<GroupSegment> {
-  return untilLeft((left) => follow(parts, anyOf(parts.identity.context.closing, left, signal), left))
-}
-
-async function* follow(
+export async function* handOut(
   { identity, open }: HandoutParts,
   signal: AbortSignal,
   left: AbortSignal,

@@ -15,6 +15,7 @@ import type { Wait } from '../wire/segment-calls.ts'
 import type { Output } from './outputs.ts'
 import { Relay } from './relay.ts'
 import type { Ticks } from './ticks.ts'
+import { loading } from '../../base/lazy.ts'
 
 /** Options of `stream.schedule()`. */
 export interface ScheduleOptions<T> extends Wait {
@@ -73,8 +74,7 @@ export async function schedule<T>(
   if (typeof value !== 'function')
     throw invalidArgument('The `value` of schedule() must be a function: (tick) => event')
   context.closing.throwIfAborted()
-  const loading = import('./ticks.ts')
-  const loaded = await (context.host.whileLoading?.(loading) ?? loading)
+  const loaded = await loading(context.host, import('./ticks.ts'))
   const { scope, name: own } = parseScopedName(stream.name)
   const all: Schedule<T> = {
     ...parts,

@@ -1,4 +1,5 @@
 /** `stream.queue()`. */
+import { Lazy, lazyModule } from '../../base/lazy.ts'
 import { Mutex } from '../../base/concurrency/mutex.ts'
 import { orAborted } from '../../base/concurrency/waiting.ts'
 import type { ClockWait } from '../../base/host.ts'
@@ -18,10 +19,12 @@ import { parseSpelledName } from '../metadata/stream-name.ts'
 import { checkOptions, untilStopped } from '../options.ts'
 import { checkedTime } from '../time/writer-time.ts'
 import type { Wait } from '../wire/segment-calls.ts'
-import { Consumer } from './consumer.ts'
 import { explainOutage, QueueAdmin } from './operations.ts'
 import type { Job, Queue, QueueConsumeOptions, QueueInfo, QueueOptions, ReceiveOptions } from './types.ts'
-import { QueueWorker, type WorkerParts } from './worker.ts'
+import type { QueueWorker, WorkerParts } from './worker.ts'
+
+const loadConsumer = lazyModule(() => import('./consumer.ts'))
+const loadWorker = lazyModule(() => import('./worker.ts'))
 
 const TIMEOUT_MS = 900_000
 /** Kubernetes kills a process 30 s after it has asked it to stop. */
@@ -43,7 +46,10 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
   #era: AbortSignal | undefined
   /** As the server has it, because a handle may omit the option. */
   #isOrdered = false
-  #receiver: QueueWorker<T> | undefined
+  readonly #receiver: Lazy<QueueWorker<T>> = new Lazy(async () => {
+    const { QueueWorker } = await loadWorker(this.#parts.context.host)
+    return new QueueWorker(this.#parts, { renews: false })
+  })
 
   constructor(parts: QueueParts<T>, options: QueueOptions) {
     super(parts)
@@ -74,6 +80,7 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
         throw invalidArgument("The `until` of a queue can only be 'tail'")
       let streamId = this.#streamId
       try {
+        const { Consumer } = await loadConsumer(this.#parts.context.host)
         const consumer = new Consumer(this.#parts, { handler, concurrency, timeoutMs, graceMs, signal })
         const running = consumer.run(async (wait) => {
           streamId = streamId === undefined ? await this.#ensure(wait) : await this.#reopen(streamId, wait)
@@ -99,7 +106,7 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
       if (typeof waitMs !== 'number' || !(waitMs >= 0))
         throw invalidArgument(`waitMs must be 0 or more, not ${waitMs}`)
       const streamId = await this.#ensure({ signal })
-      const worker = (this.#receiver ??= new QueueWorker(this.#parts, { renews: false }))
+      const worker = this.#receiver.loaded ?? (await this.#receiver.get())
       const { clock } = this.#parts.context.host
       const untilMs = clock.monotonicMs() + waitMs
       // In `testStore()`, the wait passes in real time like a handler's limit, so the test can still write a job.

@@ -1,4 +1,5 @@
 /** The `State` handle that `store.state` returns. It does no I/O until it is used. */
+import { lazyModule } from '../../base/lazy.ts'
 import { Mutex } from '../../base/concurrency/mutex.ts'
 import { anyOf, isAbortOf, orAborted, pause, throwIfAborted } from '../../base/concurrency/waiting.ts'
 import { type SpelledName, splitSegmentId } from '../../protocol/names.ts'
@@ -23,8 +24,10 @@ import type { Wait } from '../wire/segment-calls.ts'
 import { segmentCalls } from '../wire/segment-client.ts'
 import { ChangeLog } from './change-log.ts'
 import { decodeJsonChange, encodeJsonChange, type JsonChange } from './json.ts'
-import { type Proposal, Synchronizer } from './synchronizer.ts'
+import type { Proposal, Synchronizer } from './synchronizer.ts'
 import { withSpelling } from '../../protocol/controller/service.ts'
+
+const loadSynchronizer = lazyModule(() => import('./synchronizer.ts'))
 
 /** Options of `store.state()`. The state and its changes must be plain JSON. */
 export interface StateOptions<S, C> {
@@ -237,7 +240,7 @@ export class StateHandle<S, C> implements State<S, C> {
    */
   async #open(known: Replica<S> | undefined, { writes }: { readonly writes: boolean }): Promise<Replica<S>> {
     const segment = await this.#segment()
-    const replica = this.#replicaOf(segment.name)
+    const replica = await this.#replicaOf(segment.name)
     await this.#fetch(replica)
     const earlier = replica.isInitialized ? undefined : await this.#before(segment, known)
     if (earlier !== undefined && !writes) return (this.#replica = earlier)
@@ -255,7 +258,7 @@ export class StateHandle<S, C> implements State<S, C> {
     const [segment, other] = await this.#metadata.ofEpoch(epoch - 1)
     if (segment === undefined || other !== undefined) throw this.#unsuitable()
     if (known?.sealedSegment === segment.name && known.era?.aborted !== true) return known
-    const replica = this.#replicaOf(segment.name)
+    const replica = await this.#replicaOf(segment.name)
     await this.#fetch(replica)
     return replica.isInitialized ? replica : this.#before(segment, known)
   }
@@ -297,9 +300,10 @@ export class StateHandle<S, C> implements State<S, C> {
     )
   }
 
-  #replicaOf(segment: string): Replica<S> {
+  async #replicaOf(segment: string): Promise<Replica<S>> {
     const { host, locations, known, callPool: pool } = this.#context
     const connections = { host, locations, pool, era: known.era }
+    const { Synchronizer } = await loadSynchronizer(host)
     const { stream } = this.#metadata
     const log = new ChangeLog<JsonChange>(
       { ...connections, segments: segmentCalls(connections) },

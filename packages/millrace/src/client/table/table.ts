@@ -1,4 +1,5 @@
 /** The `Table` handle that `store.table` returns. It does no I/O until it is used. */
+import { lazyModule } from '../../base/lazy.ts'
 import { anyOf, Backoff, type Pauses } from '../../base/concurrency/waiting.ts'
 import { TABLE_VALUE_BYTES_MAX } from '../../protocol/limits.ts'
 import type { ScopedName } from '../../protocol/names.ts'
@@ -21,8 +22,10 @@ import { type KeyBounds, TableSegment, WRITE_ID_BYTES } from './table-segment.ts
 import { watchTable } from './watch.ts'
 import type { TableParts } from '../process/handles.ts'
 import type { Step } from '../process/step.ts'
-import { ingest, type IngestOptions } from '../ingest/ingest.ts'
+import type { IngestOptions } from '../ingest/ingest.ts'
 import type { Next } from '../ingest/relay.ts'
+
+const loadIngest = lazyModule(() => import('../ingest/ingest.ts'))
 
 /** Options of `store.table()`. */
 export interface TableOptions<V> {
@@ -255,6 +258,7 @@ export class TableHandle<V> implements Table<V> {
   }
 
   async ingest(key: string, next: Next<V>, options: IngestOptions = {}): Promise<void> {
+    const { ingest } = await loadIngest(this.#context.host)
     await ingest(this.stepParts, key, next, options)
   }
 

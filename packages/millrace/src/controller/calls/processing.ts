@@ -29,7 +29,7 @@ interface Parts {
   readonly scopes: Scopes
   readonly streams: Streams
   readonly segments: SegmentCalls
-  readonly transactions: Transactions
+  readonly transactions: Pick<Transactions, 'endSteps'>
   readonly random: Random
 }
 

@@ -1,4 +1,5 @@
 /** Loads the code of mirrors at their first call, or at startup if the store has a site. */
+import { Lazy, loading } from '../../base/lazy.ts'
 import { unlessMissing } from '../../client/wire/segment-calls.ts'
 import { callsServedBy } from '../../protocol/controller/calls.ts'
 import type { CallContext } from '../../protocol/controller/service.ts'
@@ -16,26 +17,29 @@ export interface LazyMirrors {
   close(): Promise<void>
 }
 
-export function lazyMirrors(parts: MirrorParts): LazyMirrors {
-  let loading: Promise<Mirroring> | undefined
-  let loaded: Mirroring | undefined
-  const load = (): Promise<Mirroring> =>
-    (loading ??= import('./calls.ts').then(({ Mirroring }) => (loaded = new Mirroring(parts))))
+export function lazyMirrors(
+  parts: Pick<MirrorParts, 'host' | 'segments' | 'hasTable'>,
+  loadParts: () => Promise<MirrorParts>,
+): LazyMirrors {
+  const mirroring = new Lazy(async () => {
+    const { Mirroring } = await loading(parts.host, import('./calls.ts'))
+    return new Mirroring(await loadParts())
+  })
   const calls = (callsServedBy('mirrors') as MirrorRpcName[]).map((rpc) => [
     rpc,
-    async (request: never, call?: CallContext) => (await load()).calls[rpc](request, call),
+    async (request: never, call?: CallContext) => (await mirroring.get()).calls[rpc](request, call),
   ])
   return {
     calls: Object.fromEntries(calls) as MirrorService,
     get loaded() {
-      return loaded
+      return mirroring.loaded
     },
     async resume() {
       if (parts.hasTable?.(SITES_TABLE) !== true) return
       // In a cluster, `hasTable` is also true for a table that another node may have.
       const found = await unlessMissing(parts.segments.listTable(SITES_TABLE, { count: 1 }))
-      if (found !== undefined) await (await load()).resume()
+      if (found !== undefined) await (await mirroring.get()).resume()
     },
-    close: async () => (await loading)?.close(),
+    close: () => mirroring.close((loaded) => loaded.close()),
   }
 }

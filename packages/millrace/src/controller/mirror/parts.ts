@@ -50,7 +50,7 @@ export interface MirrorParts extends SiteOptions {
   readonly transactions: Transactions
   readonly watermarks: Pick<Watermarks, 'flush'>
   readonly holds: Holds
-  readonly queues: () => Catalog
+  readonly queues: Catalog
   readonly names: Names
   readonly ledger: MirrorLedger
   readonly aliases: Aliases

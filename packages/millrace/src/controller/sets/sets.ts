@@ -28,13 +28,7 @@ import {
   type StreamName,
   userNameProblem,
 } from '../../protocol/names.ts'
-import {
-  type SetChange,
-  type SetName,
-  type SetRequest,
-  type SetSettings,
-  type StoredSet,
-} from '../../protocol/admin/sets.ts'
+import type { SetChange, SetName, SetRequest, SetSettings, StoredSet } from '../../protocol/admin/sets.ts'
 import type { Joined } from '../group/record.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import { FORMER_MAX } from '../names/names.ts'
@@ -75,12 +69,12 @@ type TagCheck = (before: readonly string[] | undefined, after: readonly string[]
 interface Parts extends SetGroupParts {
   readonly host: Host
   readonly holds: Holds
-  readonly transactions: Transactions
+  readonly transactions: Pick<Transactions, 'firstEpoch'>
   readonly closing: AbortSignal
   /** Stops when `closing` aborts. The rest is left to the next controller. */
   readonly tasks: Tasks
   /** Has retention check the set's total size. */
-  watchSize(name: SetName): void
+  watchSize(name: SetName): Promise<void>
 }
 
 interface Applying {
@@ -448,7 +442,7 @@ export class Sets {
     if (sets.size === 0) return true
     const steps: (() => Promise<unknown>)[] = []
     for (const [set, settings] of sets) {
-      if (settings.bytesMax !== undefined) this.#parts.watchSize({ scope: open.scope, set })
+      if (settings.bytesMax !== undefined) await this.#parts.watchSize({ scope: open.scope, set })
       if ((await streams.peek(open, markStreamOf(set))) === undefined)
         steps.push(() => this.#addMarks(open, set))
       if (settings.policy === undefined) continue

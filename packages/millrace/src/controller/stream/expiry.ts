@@ -35,3 +35,8 @@ export function periodInForce({ settings, mirror, state }: StreamRecord): number
   const isSuspended = mirror !== undefined || settings.isProtected || state.kind === 'deleting'
   return isSuspended || settings.expireAfterMs === undefined ? undefined : Number(settings.expireAfterMs)
 }
+
+/** False if `ExpiryHooks.prepare` would return `next` as it is. */
+export function concernsExpiry(next: StreamRecord): boolean {
+  return periodInForce(next) !== undefined || next.expiry !== undefined || next.state.kind === 'truncating'
+}

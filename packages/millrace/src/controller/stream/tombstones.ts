@@ -72,6 +72,7 @@ const INTERNAL_MAX = 1000
 const OTHERS_MAX = 10_000
 
 export class Tombstones {
+  readonly #segments: SegmentCalls
   readonly #clock: Clock
   readonly #tasks: Tasks
   readonly #records: Records<Tombstone>
@@ -87,6 +88,7 @@ export class Tombstones {
     dependencies: { segments: SegmentCalls; random: Random; clock: Clock; tasks: Tasks },
     options: { cacheBytesMax: number },
   ) {
+    this.#segments = dependencies.segments
     this.#clock = dependencies.clock
     this.#tasks = dependencies.tasks
     this.#records = new Records(dependencies, {
@@ -94,6 +96,12 @@ export class Tombstones {
       cachesAbsence: ({ key }) => FLOORS.has(key),
       ...options,
     })
+  }
+
+  /** Does for a new store what its first stream would wait for. After a failure, that stream tries again. */
+  async prepare(): Promise<void> {
+    await this.#segments.createTable(HIGHEST_TABLE)
+    await this.#reconcile()
   }
 
   /** The number for the first segment of a new stream. */

@@ -5,6 +5,7 @@ import type { Capacity } from '../../admission/tenants.ts'
 import { deferred, type Deferred } from '../../base/concurrency/deferred.ts'
 import { Tasks } from '../../base/concurrency/tasks.ts'
 import type { Host } from '../../base/host.ts'
+import { loadLazyModules } from '../../base/lazy.ts'
 import { memoryNetwork, overlayNetwork } from '../../base/memory-network.ts'
 import type { TokenSecret } from '../../controller/token-secret.ts'
 import type { HttpServer } from '../../frontends/http/http-server.ts'
@@ -100,7 +101,7 @@ export async function contextOf(options: ServerOptions): Promise<Context> {
 /** Call before the store starts: it is busy afterwards, and would delay every step of module loading. */
 async function loadModules({ host, listen, report = [] }: ServerOptions): Promise<Modules> {
   const reporting = report.length === 0 ? undefined : await import('../reporters/reporters.ts')
-  return {
+  const modules = {
     frontends: (listen?.http ?? listen?.kafka) && (await import('../frontends.ts')),
     kafka: listen?.kafka && (await import('../kafka.ts')),
     reporting,
@@ -108,6 +109,9 @@ async function loadModules({ host, listen, report = [] }: ServerOptions): Promis
     metrics: (listen?.http ?? reporting) && (await import('../monitoring/metrics.ts')),
     activity: listen?.http && (await import('../activity/service.ts')),
   }
+  // Last, because the front ends import the client, which has such modules too.
+  if (listen !== undefined) await loadLazyModules(host)
+  return modules
 }
 
 function budgetFor({ host, listen, memoryBytes, maxConnections }: ServerOptions): Budget {

@@ -2,6 +2,7 @@
 import { hostname } from 'node:os'
 import type { Caller } from '../../access/caller.ts'
 import { type Address, showAddress } from '../../base/host.ts'
+import { loading } from '../../base/lazy.ts'
 import type { ServedController } from '../../cluster/controller.ts'
 import type { ClusterNode } from '../../cluster/node.ts'
 import { startLocalServer } from '../../controller/calls/local-server.ts'
@@ -141,10 +142,11 @@ function lazyBroker(
   let { kafka } = modules
   let broker: Promise<Broker> | undefined
   shutdown.add('broker', async () => (await broker?.catch(() => undefined))?.close())
-  const loadKafka = (): Promise<NonNullable<typeof modules.kafka>> => {
-    const loading = import('../kafka.ts').then((loaded) => loaded.CRC_LOADED.then(() => loaded))
-    return host.whileLoading?.(loading) ?? loading
-  }
+  const loadKafka = (): Promise<NonNullable<typeof modules.kafka>> =>
+    loading(
+      host,
+      import('../kafka.ts').then((loaded) => loaded.CRC_LOADED.then(() => loaded)),
+    )
   const loadBroker = (): Promise<Broker> =>
     (broker ??= (async () => {
       const { openBroker } = (kafka ??= await loadKafka())

@@ -1,14 +1,10 @@
 /** Opens the segment store of a server, and the ports of the native protocols. */
 import { budgetOf } from '../../admission/budget.ts'
 import type { Host } from '../../base/host.ts'
-import { Locations } from '../../client/wire/locations.ts'
 import { createSegmentCalls } from '../../client/wire/segment-client.ts'
 import type { Restarts } from '../../cluster/database/node-database.ts'
 import type { ClusterNode, NodeUsers } from '../../cluster/node.ts'
 import type { Controller } from '../../controller/controller.ts'
-import { JavaReaders } from '../../controller/group/java-readers.ts'
-import { ReaderWatch } from '../../controller/group/reader-watch.ts'
-import { GroupReplicas } from '../../controller/group/replicas.ts'
 import { tokenSecret } from '../../controller/token-secret.ts'
 import type { Validator } from '../../protocol/admin/schemas.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
@@ -26,6 +22,7 @@ import type { ServerOptions } from '../options.ts'
 import type { AccessControl } from '../security/access-control.ts'
 import { validatorOf } from '../validator.ts'
 import type { Context } from './context.ts'
+import { GroupWatch } from './group-watch.ts'
 
 /** The ports are bound, but serve nothing before `serveCalls`. */
 interface Ports {
@@ -46,8 +43,7 @@ export interface ServedStore extends OpenStore {
   readonly insideHost: Host
   readonly segments: ReturnType<typeof createSegmentCalls>
   readonly validator: Validator
-  readonly groupReplicas: GroupReplicas
-  readonly readers: ReaderWatch
+  readonly readers: GroupWatch
 }
 
 export async function openStore(context: Context, restarts?: Restarts): Promise<OpenStore> {
@@ -102,15 +98,13 @@ export async function serveStore(
   },
 ): Promise<ServedStore> {
   const { store, node } = opened
-  const groupReplicas = new GroupReplicas(host, new Locations(STORE_ADDRESS))
-  const readers = new ReaderWatch(host, groupReplicas, {
-    isBatched: (node?.journalIntervalMs ?? 0) >= BILLED_INTERVAL_MS,
-  })
-  const javaReaders: JavaReaders = new JavaReaders({
-    replicas: groupReplicas,
+  const readers = new GroupWatch({
+    host,
     segments: () => segments,
     era: () => store.storedEra,
+    isBatched: (node?.journalIntervalMs ?? 0) >= BILLED_INTERVAL_MS,
   })
+  if (options.listen !== undefined) await readers.load()
   const validator = validatorOf(host, () => plane().forLocal, admission.budget.validator)
   const segmentServer = await startSegmentServer({
     validator,
@@ -119,7 +113,7 @@ export async function serveStore(
     admission,
     inside: STORE_ADDRESS,
     ...(options.watchesReaders === false ? {} : { groupWriters: readers }),
-    checkJavaAppend: (append) => javaReaders.check(append),
+    checkJavaAppend: (append) => readers.checkJavaAppend(append),
     loadLeaders: async () => (await plane().loadBroker()).leaders,
     createTransactionSegment: (segment) => plane().control.createTransactionSegment(segment),
     onBroken,
@@ -136,7 +130,7 @@ export async function serveStore(
       { instance: store.publicId, isShared: node !== undefined },
     ),
   )
-  return { ...opened, segmentServer, insideHost, segments, validator, groupReplicas, readers }
+  return { ...opened, segmentServer, insideHost, segments, validator, readers }
 }
 
 async function openPorts(

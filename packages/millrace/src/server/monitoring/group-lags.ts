@@ -11,7 +11,7 @@ import { Locations } from '../../client/wire/locations.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { segmentCalls } from '../../client/wire/segment-client.ts'
 import { StorePool } from '../../client/wire/store-pool.ts'
-import type { GroupReplica } from '../../controller/group/replicas.ts'
+import type { GroupReplica, GroupReplicas } from '../../controller/group/replicas.ts'
 import { callByName, type ControllerService, serviceOf } from '../../protocol/controller/service.ts'
 import { parseScopedName } from '../../protocol/names.ts'
 import { STORE_ADDRESS } from '../locate.ts'
@@ -49,6 +49,8 @@ export class GroupLags {
   /** Keyed by the segment of the group's log. */
   #groups = new Map<string, TrackedGroup>()
   #held: readonly GroupName[] = []
+  /** Loaded with the first group. */
+  #replicas: GroupReplicas | undefined
   #client: Client | undefined
   #idleTimer: Timer | undefined
   #isClosed = false
@@ -59,6 +61,7 @@ export class GroupLags {
 
   /** Keyed by `scope/group`. Omits groups whose lag is unknown. */
   async of(names: readonly GroupName[]): Promise<ReadonlyMap<string, GroupFigures>> {
+    if (names.length > 0) this.#replicas ??= await this.#server.groupReplicas()
     this.#track(names)
     if (names.length === 0 || this.#isClosed) return new Map()
     this.#idleTimer?.cancel()
@@ -93,15 +96,14 @@ export class GroupLags {
 
   /** Holds replicas of exactly these groups between scrapes. */
   #hold(names: readonly GroupName[]): void {
-    const { groupReplicas } = this.#server
-    for (const { segment } of names) groupReplicas.acquire(segment)
-    for (const { segment } of this.#held) groupReplicas.release(segment)
+    for (const { segment } of names) this.#replicas!.acquire(segment)
+    for (const { segment } of this.#held) this.#replicas!.release(segment)
     this.#held = names
   }
 
   /** Refreshes one group at a time, the stalest first, to keep the impact on clients small. */
   async #refreshAll(client: Client): Promise<void> {
-    const { groupReplicas, store } = this.#server
+    const [groupReplicas, { store }] = [this.#replicas!, this.#server]
     const { clock } = client.host
     const timeout = new AbortController()
     const { signal } = timeout

@@ -47,7 +47,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
   'retention.bytes does not wait for a group': {
     seed: 26,
     symptom: /deleted: group/,
-    edits: [['controller/topics.ts', "excess ? 'retention' : 'deleteRecords'", "'deleteRecords'"]],
+    edits: [['controller/calls/topics.ts', "excess ? 'retention' : 'deleteRecords'", "'deleteRecords'"]],
   },
   'a queue delivers the unread jobs of a cancelled key': {
     seed: 69,

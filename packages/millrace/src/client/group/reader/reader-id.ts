@@ -4,6 +4,10 @@
  * processes on the same machine detect its exit. User ids cannot collide with these, because neither client allows `@`
  * in an id.
  */
+import type { Host } from '../../../base/host.ts'
+import { userNameProblem } from '../../../protocol/names.ts'
+import { randomUuid, showUuid } from '../../../protocol/uuid.ts'
+import { invalidArgument } from '../../errors.ts'
 
 const MARK = '@millrace'
 
@@ -35,4 +39,14 @@ function split(reader: string): { id: string; run: string | undefined } {
   const at = reader.indexOf(MARK)
   if (at < 0) return { id: reader, run: undefined }
   return { id: reader.slice(0, at), run: reader.slice(at + MARK.length + 1) || undefined }
+}
+
+/** The id that the application has chosen for a reader, or a random one. Throws `invalid-argument`. */
+export function readerIdOf(
+  { random }: Pick<Host, 'random'>,
+  { id = showUuid(randomUuid(random)) }: { readonly id?: string | undefined },
+): string {
+  const problem = userNameProblem('reader', id)
+  if (problem !== undefined) throw invalidArgument(problem)
+  return id
 }

@@ -229,7 +229,7 @@ export class QueueCopies implements CopierHooks {
       isExact ? one : { ...one, policy: { ...one.policy, paused: true } },
     )
     const at = { ...replica.open, stream: replica.name.stream }
-    await this.#parts.queues().adopt(at, queues, record.mirror.promotedBy, async (all) => {
+    await this.#parts.queues.adopt(at, queues, record.mirror.promotedBy, async (all) => {
       await replica.change((now) => withSubscriptions(promoted(now), all, []), 'promote')
     })
   }

@@ -59,7 +59,7 @@ export async function requireFreeNames(
 ): Promise<void> {
   const open = await parts.scopes.open(move.scope)
   for (const one of open ? queues : []) {
-    const other = await parts.queues().rivalOf(open!, one)
+    const other = await parts.queues.rivalOf(open!, one)
     if (other !== undefined)
       throw refusal(
         move,

@@ -38,7 +38,7 @@ export function queueSourceCalls(
       const { open, topic, readable } = await find(name, call)
       const queues: SourceQueue[] = []
       for (const one of readable) {
-        const flags = one.flags ?? (await parts.queues().flagsOf(open, one.queue))
+        const flags = one.flags ?? (await parts.queues.flagsOf(open, one.queue))
         queues.push({
           subscription: { ...one, uid: incarnationOf(topic.id, one), flags },
           deadLetterId: (await findDeadLetters(parts, one))?.id,

@@ -1,0 +1,410 @@
+/** The calls with which Kafka's brokers describe and change topics. */
+import { firstIndexWhere } from '../../base/collections/binary-search.ts'
+import { isDeepStrictEqual } from '../../base/equal.ts'
+import type { Clock } from '../../base/host.ts'
+import { inParallel, mapInParallel, toArray } from '../../base/concurrency/queues.ts'
+import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
+import type { AliasInfo } from '../../protocol/admin/aliases.ts'
+import type { QueueCatalog } from '../../protocol/admin/queues.ts'
+import { type RetentionPolicy, ScaleType } from '../../protocol/controller/messages.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
+import {
+  type PartitionRange,
+  isCompacted,
+  partitionSegmentName,
+  PROTECTION_CONFIG,
+  streamOfTopic,
+  type Topic,
+  type TopicCalls,
+  type TopicKey,
+  topicNameProblem,
+  VALIDATION_CONFIG,
+} from '../../protocol/kafka/topics.ts'
+import {
+  isInternalName,
+  scopedName,
+  segmentNameOfId,
+  shownName,
+  spellingField,
+  type StreamName,
+  SYSTEM_SCOPE,
+} from '../../protocol/names.ts'
+import { settingsOf } from '../requests.ts'
+import { CALL_CONCURRENCY, TOPICS_LISTED_MAX } from '../limits.ts'
+import { chainOf } from '../names/chain.ts'
+import type { AliasRecord, Names } from '../names/names.ts'
+import { type Holds, showHolder } from '../retention/holds.ts'
+import {
+  advanced,
+  applyOffsets,
+  hasReached,
+  laterOffsets,
+  releasedOffsets,
+  wantedOffsets,
+  withPendingCut,
+} from '../retention/requested-cuts.ts'
+import type { Scopes } from '../scopes.ts'
+import { membersAmong } from '../sets/members.ts'
+import { cutOf } from '../stream/cut.ts'
+import { currentEpoch, currentSegments } from '../stream/history.ts'
+import { type ChangeKind, headOf, type StreamChange, type StreamRecord } from '../stream/lifecycle.ts'
+import { areInSameContainer, bordersOf, type TopicRecord } from '../stream/partitions.ts'
+import { subscriptionsOf, withSubscriptions } from '../stream/queues.ts'
+import { firstAttributesOf, segmentSettingsOf } from '../stream/segment-worker.ts'
+import type { StreamSegment } from '../stream/segment.ts'
+import type { ScopeTable, Streams } from '../stream/streams.ts'
+import { configsOf, firstRetention, retentionMsOf, withConfigs } from '../stream/topic-configs.ts'
+import { assert } from '../../base/assert.ts'
+import {
+  aliasOf,
+  hasEarlierLayout,
+  idOf,
+  isUnspelled,
+  rescaled,
+  segmentsByPartition,
+  topicOf,
+  withLayout,
+  withPartitions,
+} from '../topics.ts'
+
+export interface TopicParts {
+  readonly scopes: Pick<Scopes, 'open'>
+  readonly streams: Streams
+  readonly holds: Holds
+  readonly aliases: { list(open: ScopeTable, only?: string): Promise<(AliasInfo & AliasRecord)[]> }
+  readonly names: Pick<Names, 'all' | 'find'>
+  readonly segments: SegmentCalls
+  readonly clock: Clock
+  readonly containers: number
+  readonly retentionOfNew: RetentionPolicy | undefined
+  /** See `Streams.truncate`. */
+  inUseSince(stream: StreamName): number
+}
+
+export function topicCalls(parts: TopicParts): Omit<TopicCalls, keyof QueueCatalog> {
+  const { scopes, streams, segments, clock, containers } = parts
+
+  async function scopeOf(scope: string): Promise<ScopeTable> {
+    const open = scope === SYSTEM_SCOPE ? undefined : await scopes.open(scope)
+    if (open === undefined) throw new ControllerError('not-found', `There is no scope ${scope}`)
+    return open
+  }
+
+  async function ask<T>(key: TopicKey, question: (record: StreamRecord) => T): Promise<T> {
+    const open = await scopeOf(key.scope)
+    const record = checked(key, await streams.read(open, key.stream))
+    return streams.ask(open, key.stream, { record, question })
+  }
+
+  async function change(
+    key: TopicKey,
+    as: ChangeKind | 'progress',
+    to: (record: StreamRecord) => StreamChange,
+  ): Promise<{ topic: Topic }> {
+    const outcome = await streams.apply(await scopeOf(key.scope), key.stream, {
+      kind: 'change',
+      as,
+      to: (record) => to(checked(key, record)),
+    })
+    // After `kept`, a holder has just appeared or moved back, and a retry asks it.
+    if (typeof outcome === 'object')
+      throw new ControllerError(
+        outcome.refused.code === 'kept' ? 'unavailable' : 'failed-precondition',
+        outcome.refused.reason,
+      )
+    return { topic: await ask(key, (record) => topicOf(key, record)) }
+  }
+
+  async function allNames(open: ScopeTable, ids: ReadonlySet<string> | undefined): Promise<string[]> {
+    const names: string[] = []
+    for await (const page of streams.everyRecord(open, { withoutInternal: true })) {
+      for (const { stream, record } of page)
+        if (ids?.has(idOf({ scope: open.scope, stream }, record)) ?? true) names.push(stream)
+      if (names.length > TOPICS_LISTED_MAX)
+        throw new ControllerError(
+          'out-of-range',
+          `Cannot list all topics: scope ${open.scope} has more than ${TOPICS_LISTED_MAX} streams. Name the topics, or keep them in another scope`,
+        )
+    }
+    return names
+  }
+
+  const describe: TopicCalls['describe'] = async ({ scope, streams: named, ids, withSets }) => {
+    const open = scope === SYSTEM_SCOPE ? undefined : await scopes.open(scope)
+    if (open === undefined) return { topics: [] }
+    const wanted = ids && new Set(ids)
+    const names = named ?? (await allNames(open, wanted))
+    const usable = names.filter((name) => !isInternalName(name) && topicNameProblem(name) === undefined)
+    const ofStream = async (stream: string): Promise<Topic[]> => {
+      const record = await streams.read(open, stream)
+      const question = (known: StreamRecord): Topic => topicOf({ scope, stream }, known)
+      return record === undefined ? [] : [await streams.ask(open, stream, { record, question })]
+    }
+    const ofAliases = async (only?: string): Promise<Topic[]> => {
+      const found = await mapInParallel(
+        await parts.aliases.list(open, only),
+        CALL_CONCURRENCY,
+        async (alias) =>
+          (await ofStream(alias.target)).map((target) =>
+            aliasOf(target, shownName(alias.name, alias.spelling), alias.deleted + alias.streams.length - 1),
+          ),
+      )
+      return found.flat().filter(({ name }) => topicNameProblem(name) === undefined)
+    }
+    const ofSet = async (name: string): Promise<Topic[]> => {
+      const record = withSets ? await parts.names.find(open, name) : undefined
+      if (record?.kind !== 'set' || record.settings.writesTo === undefined) return []
+      const [member] = await membersAmong(streams, open, {
+        set: record.settings,
+        candidates: [record.settings.writesTo],
+      })
+      if (member === undefined || topicNameProblem(name) !== undefined) return []
+      const chain = await toArray(chainOf(streams, open, member.stream))
+      // A set from format 9 has no spelling, but its member `NAME.SITE` has.
+      const spelling = shownName(
+        name,
+        record.spelling ?? member.record.settings.spelling?.slice(0, name.length),
+      )
+      return (await ofStream(chain.at(-1)!)).map((target) => {
+        const topic = aliasOf(target, spelling, chain.length - 1)
+        return { ...topic, alias: { ...topic.alias!, isSet: true } }
+      })
+    }
+    const found = await mapInParallel(usable, CALL_CONCURRENCY, async (name) => {
+      const own = await ofStream(name)
+      return own.length > 0 ? own : [...(await ofAliases(name)), ...(await ofSet(name))]
+    })
+    if (named !== undefined) return { topics: found.flat() }
+    const sets = await mapInParallel(
+      [...(await parts.names.all(open)).byName.keys()],
+      CALL_CONCURRENCY,
+      ofSet,
+    )
+    const all = [...found.flat(), ...(await ofAliases()), ...sets.flat()]
+    return { topics: wanted === undefined ? all : all.filter(({ id }) => wanted.has(id)) }
+  }
+
+  return {
+    describe,
+
+    async create({ scope, name, partitions: minNumSegments, configs: given }) {
+      const { [PROTECTION_CONFIG]: protection, ...configs } = given
+      const stream = streamOfTopic(name)
+      const settings = settingsOf({
+        streamInfo: { scope, stream },
+        scalingPolicy: {
+          scaleType: ScaleType.FIXED_NUM_SEGMENTS,
+          targetRate: 0,
+          scaleFactor: 0,
+          minNumSegments,
+        },
+        timestampAggregationTimeout: 0n,
+        rolloverSizeBytes: 0n,
+        kind: 'topic',
+        compact: isCompacted(configs),
+        validate: configs[VALIDATION_CONFIG] === 'true' ? 'id' : 'off',
+        isProtected: protection === 'true',
+      })
+      const open = await scopeOf(scope)
+      const outcome = await streams.create(
+        open,
+        stream,
+        await streams.withDefaultExpiry(open, stream, {
+          ...settings,
+          ...spellingField(stream, name),
+          ...firstRetention(configs, parts.retentionOfNew),
+        }),
+        { topic: { configs } },
+      )
+      return {
+        topic: outcome === 'exists' ? undefined : (await describe({ scope, streams: [stream] })).topics[0],
+      }
+    },
+
+    spell: ({ name, ...key }) =>
+      change(key, 'progress', (record) => {
+        assert(streamOfTopic(name) === key.stream, 'a spelling names its own stream')
+        const settings = { ...record.settings, spelling: name }
+        return { record: isUnspelled(key.stream, record) ? { ...record, settings } : record }
+      }),
+
+    defaults: async () => ({ retentionMs: retentionMsOf(parts.retentionOfNew) }),
+
+    async configure({ change: asked, ifConfigs, ...key }) {
+      let isApplied = false
+      const { topic } = await change(key, 'configure', (record) => {
+        isApplied = isDeepStrictEqual(configsOf(record), ifConfigs)
+        return { record: isApplied ? withConfigs(record, asked, parts.retentionOfNew) : record }
+      })
+      return { topic, isApplied }
+    },
+
+    addPartitions: ({ count, ...key }) =>
+      change(key, 'addPartitions', (record) =>
+        withPartitions(withLayout(key, record, containers), count, clock.now()),
+      ),
+
+    settle: async ({ scope, stream }) => streams.hold(await scopeOf(scope), stream, async () => ({})),
+
+    async open({ partition, others = [], ...key }) {
+      const asked = [partition, ...others]
+      // Commits and seals open partitions while they have the stream's lock. So those that are ready must not wait for others.
+      const ready = await ask(key, (record) => {
+        if (record.settings.kind !== 'topic' || record.mirror !== undefined) return undefined
+        const opened = asked.filter((one) => isInPlace(record, one))
+        return opened.length > 0 ? { topic: topicOf(key, record), opened } : undefined
+      })
+      if (ready !== undefined) return ready
+      let awaits: TopicRecord['awaits']
+      const { topic } = await change(key, 'progress', (before) => {
+        // Only the source can assign offsets, so the mirror's next round asks it to open the topic.
+        if (before.mirror !== undefined) {
+          awaits = before.topic?.layout === undefined ? (before.topic?.awaits ?? 'source') : undefined
+          const isKnown = awaits === undefined || awaits === before.topic?.awaits
+          return {
+            record: isKnown
+              ? before
+              : { ...before, topic: { configs: {}, ...before.topic, awaits: 'source' } },
+          }
+        }
+        const record = withLayout(key, before, containers)
+        const { layout } = record.topic
+        // An earlier release, which knows nothing of partitions, may have scaled the stream.
+        const misplaced = asked
+          .filter((one) => !isInPlace(record, one))
+          .map((one) => segmentAt(record, layout.partitions[one]!.low))
+        return misplaced.length === 0 || record.state.kind === 'sealed'
+          ? { record }
+          : rescaled(record, misplaced, bordersOf(layout), clock.now())
+      })
+      if (awaits === 'source')
+        throw new ControllerError(
+          'unavailable',
+          `The site ${topic.mirrorOf} has not opened the topic ${topic.name} yet`,
+        )
+      if (awaits === 'promotion')
+        throw new ControllerError(
+          'unimplemented',
+          `${topic.name} is a mirror of Pravega, so it has no offsets. Promote it first`,
+        )
+      // Under the stream's lock, so that a deletion cannot miss it.
+      await streams.hold(await scopeOf(key.scope), key.stream, (record) => {
+        const tiering = firstAttributesOf(segmentSettingsOf(checked(key, record)))
+        return inParallel(asked, CALL_CONCURRENCY, async (one) => {
+          const name = partitionSegmentName(key, partitionOf(topic.partitions, one).home, 'log')
+          await segments.createSegment(name, { tiering })
+        })
+      })
+      return { topic, opened: asked }
+    },
+
+    segments: ({ others = [], ...request }) =>
+      ask(request, (record) => {
+        const topic = topicOf(request, record)
+        const asked = [request, ...others]
+        const all = segmentsByPartition(
+          record,
+          topic.partitions,
+          Math.min(...asked.map(({ afterEpoch }) => afterEpoch)),
+        )
+        const lists = asked.map(({ partition, afterEpoch }) =>
+          (all.get(partitionOf(topic.partitions, partition).low) ?? []).filter(
+            ({ sealedIn = Infinity }) => sealedIn > afterEpoch,
+          ),
+        )
+        return {
+          topic,
+          epoch: currentEpoch(record),
+          isSealed: record.state.kind === 'sealed',
+          continuedIn: record.continuedIn?.stream,
+          segments: lists[0]!,
+          others: lists.slice(1),
+        }
+      }),
+
+    async truncate({ offsets, excess, ...key }) {
+      const at = { ...(await scopeOf(key.scope)), stream: key.stream }
+      const nameOf = (id: bigint): string => segmentNameOfId(key.scope, key.stream, id)
+      const stream = {
+        segments,
+        nameOf,
+        ask: <T>(question: (record: StreamRecord) => T) => ask(key, question),
+      }
+      const { pendingCut } = checked(key, await streams.read(at, at.stream))
+      const wanted = await wantedOffsets(stream, excess?.offsets ?? laterOffsets(pendingCut, offsets))
+      const [record, cut] = await ask(key, (known) => [known, advanced(known, wanted)] as const)
+      const { released, holder, failure, permit } = await parts.holds.mayDelete(
+        at,
+        record,
+        cut,
+        excess ? 'retention' : 'deleteRecords',
+      )
+      // The holders were not asked about a segment that still waited for its predecessors.
+      const allowed = await releasedOffsets(
+        stream,
+        new Map([...wanted].filter(([id]) => cut.has(id))),
+        released,
+      )
+      await change(key, 'truncate', (now) => {
+        if (excess !== undefined && Number(now.topic?.configs['retention.bytes']) !== excess.bytes)
+          return { record: now }
+        const moved = applyOffsets(now, allowed, { permit, inUseSince: parts.inUseSince(key) })
+        return excess === undefined ? withPendingCut(now, moved, wanted) : moved
+      })
+      if (excess === undefined) return { isDone: await ask(key, (now) => now.pendingCut === undefined) }
+      if (failure !== undefined) throw failure
+      return {
+        isDone: false,
+        excess: {
+          isGone: await ask(key, (now) => hasReached(now, wanted)),
+          heldBy: holder && showHolder(holder),
+        },
+      }
+    },
+
+    async earlierLayout(key) {
+      const at = { ...(await scopeOf(key.scope)), stream: key.stream }
+      return {
+        isRetained: await hasEarlierLayout(parts, at, checked(key, await streams.read(at, at.stream))),
+      }
+    },
+
+    async fenceHolds(key) {
+      await change(key, 'progress', (record) => ({
+        record: withSubscriptions(record, subscriptionsOf(record)),
+      }))
+      return {}
+    },
+
+    async mirrors(key) {
+      const at = { ...(await scopeOf(key.scope)), stream: key.stream }
+      const [record, head] = await ask(key, (known) => [known, cutOf(headOf(known))] as const)
+      const { released } = await parts.holds.mayDelete(at, record, head, 'deleteRecords')
+      return { hasHold: released !== 'no-subscribers' }
+    },
+  }
+}
+
+function checked(key: TopicKey, record: StreamRecord | undefined): StreamRecord {
+  if (record !== undefined && idOf(key, record) === key.id) return record
+  throw new ControllerError('not-found', `The stream ${scopedName(key.scope, key.stream)} was deleted`)
+}
+
+/** Whether the partition has a home in the container of its order log. */
+function isInPlace(record: StreamRecord, partition: number): boolean {
+  const layout = record.topic!.layout!
+  const { low, home } = partitionOf(layout.partitions, partition)
+  const first = segmentAt(record, low)
+  return first.low === low && areInSameContainer(layout, first.number, home)
+}
+
+function segmentAt(record: StreamRecord, key: number): StreamSegment {
+  const current = currentSegments(record)
+  return current[firstIndexWhere(current.length, (nth) => current[nth]!.high > key)]!
+}
+
+function partitionOf(partitions: readonly PartitionRange[], index: number): PartitionRange {
+  const partition = partitions[index]
+  if (partition === undefined) throw new ControllerError('not-found', `The topic has no partition ${index}`)
+  return partition
+}
