@@ -46,7 +46,8 @@ test('backup: a restored store reads the archive, and changes it only after it h
     await first.write(300, 310)
     await first.close()
     const { bytes, copiedBytes } = await backUp({ host, from: 'data', to: 'backup', withoutChunks: true })
-    ok(copiedBytes < bytes / 2 && bytes < 3_100_000)
+    // The ten new events have 100 KB. How many older ones are still in the log depends on the timing of evictions.
+    ok(copiedBytes < Math.min(bytes, 300_000) && bytes < 3_100_000)
     const original = await start(world)
     await original.write(1000, 1200)
     await original.close()
