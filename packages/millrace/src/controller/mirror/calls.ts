@@ -94,6 +94,7 @@ export class Mirroring {
       ...parts,
       sites,
       create,
+      followExpiry: (open, stream) => copiers.resume(open, stream),
       reviewExpired: (open) => copiers.reviewExpired(open),
     }))
     const mirrors = (): Promise<MirrorStatus[]> => this.resume().then(() => this.statuses())

@@ -45,6 +45,8 @@ interface Parts extends MirrorParts {
   create(rule: Rule, stream: string): Promise<unknown>
   /** See `Copiers`. */
   reviewExpired(open: ScopeTable): Promise<void>
+  /** Resolves once the copy of an expired stream has been deleted, or is known to stay. */
+  followExpiry(open: ScopeTable, stream: string): Promise<void>
 }
 
 const KEY = { table: SITES_TABLE, key: 'rules' }
@@ -178,7 +180,12 @@ export class Rules {
     const failed = new Map<string, string>()
     if (followsExpiry(rule)) await this.#parts.reviewExpired(rule)
     await inParallel(names, STREAMS_AT_ONCE, async (stream) => {
-      const record = await this.#parts.streams.peek(rule, stream)
+      let record = await this.#parts.streams.peek(rule, stream)
+      if (followsExpiry(rule) && record?.mirror?.stop?.code === 'expired') {
+        // The mirror may have learned of the expiry a moment ago.
+        await this.#parts.followExpiry(rule, stream)
+        record = await this.#parts.streams.peek(rule, stream)
+      }
       if (followsExpiry(rule) && record?.mirror && isSourceGone(record.mirror))
         failed.set(
           stream,
