@@ -200,12 +200,17 @@ scenario(
   async (cluster) => {
     await cluster.backUp()
     await cluster.writes.write(CONTAINERS)
+    // All streams need the table of their scope. Its name is random, so `b` may have both replicas.
+    const scopeSurvives = cluster.servers
+      .get('a')!
+      .store.containers.slice(0, 3)
+      .some(({ segments }) => [...segments].some(({ name }) => name.includes('/members.')))
     cluster.killAll()
     const lost = cluster.names(JOURNAL_OF_B)
     for (const name of lost) cluster.damage(name)
     for (const from of [undefined, BACKUP]) deepStrictEqual(await damagedObjects(cluster, from), [lost[0]])
     await cluster.start('z')
-    deepStrictEqual(await cluster.unreadable(), [3, 4, 5])
+    deepStrictEqual(await cluster.unreadable(), scopeSurvives ? [3, 4, 5] : [0, 1, 2, 3, 4, 5])
   },
 )
 
@@ -343,9 +348,10 @@ scenario('loss: a node stops writing when another cluster has replaced its own',
 
 for (const remedy of ['is back', 'is needless'])
   scenario(`loss: the status names a record that a read has missed, until it ${remedy}`, async (cluster) => {
-    await cluster.stop('b')
+    // First, because `a` copies the event to its own journal as soon as it has the container.
     const name = cluster.recordOf(10)
     const putBack = cluster.damage(name)
+    await cluster.stop('b')
     deepStrictEqual(await cluster.unreadable(), [4])
     await cluster.world.sleep(25_000)
     match(await problems(cluster), new RegExp(`corrupt objects: ${name}.*millrace repair`))
