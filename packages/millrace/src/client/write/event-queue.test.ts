@@ -159,12 +159,15 @@ test('event queue: a queue that had many events takes little memory when it has 
   const slabs = new SlabPool()
   const completion = new Completion()
   const queues = Array.from({ length: 100 }, () => new EventQueue(slabs))
-  const before = usedHeap()
-  for (const [left, queue] of queues.entries()) {
+  const use = (queue: EventQueue, left: number): void => {
     for (let n = 0; n < 16_000; n++) queue.pushText('', 0, completion)
     queue.send()
     queue.acknowledge(15_999 - (left % 2))
   }
+  // Fills the spare arrays of the process, which belong to no queue.
+  for (let nth = 0; nth < 300; nth++) use(new EventQueue(slabs), nth)
+  const before = usedHeap()
+  queues.forEach(use)
   const perQueue = (usedHeap() - before) / queues.length
   ok(perQueue < 32 * 1024, `${perQueue} bytes`)
 })
