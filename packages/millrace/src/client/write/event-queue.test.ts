@@ -240,3 +240,28 @@ test('event queue: events are stored once and in order, however pushes, sends, a
     { numRuns: 60, seed: 7 },
   )
 })
+
+test('event queue: a writer with 150,000 events in flight reuses its arrays, and an idle one frees most', () => {
+  const slabs = new SlabPool()
+  const queue = new EventQueue(slabs)
+  const busy = slabs.take(1)
+  const completion = new Completion()
+  const event = Buffer.alloc(100)
+  /** Returns the arrays of the large batches. */
+  const fillAndEmpty = (): number[][] => {
+    const arrays: number[][] = []
+    // Sending after this many events leaves a short batch at the end of some slabs.
+    for (let batches = 0; batches < 750; batches++) {
+      for (let nth = 0; nth < 200; nth++) queue.pushBytes(event, 0.5, completion)
+      while (queue.peek() !== undefined) arrays.push(queue.send().hashes)
+    }
+    queue.acknowledge(queue.nextNumber - 1)
+    return arrays
+  }
+  const earlier = new WeakSet([...fillAndEmpty(), ...fillAndEmpty()])
+  const fresh = (): number => fillAndEmpty().filter((array) => !earlier.has(array)).length
+  ok(fresh() <= 2)
+  busy.unpin()
+  fillAndEmpty()
+  ok(fresh() > 375)
+})

@@ -43,9 +43,11 @@ const SLAB_EXCESS_MAX = 4
 /** A text of up to this many characters reserves three bytes for each, which always suffices, instead of being measured first. */
 const UNMEASURED_LENGTH_MAX = 4096
 
-/** Arrays of large batches, for reuse. They take up to about 2 MB. */
+/** Arrays of large batches, for reuse. They cover the small events that a writer has in flight, and take up to about 9 MB. */
 const spares: Pick<Batch, 'hashes' | 'completions' | 'metadata'>[] = []
-const SPARE_EVENTS_MAX = 64 * 1024
+const SPARE_EVENTS_MAX = 256 * 1024
+/** This many stay when nothing is being written. */
+const IDLE_SPARE_EVENTS_MAX = 64 * 1024
 let spareEvents = 0
 
 export class Batch {
@@ -82,6 +84,11 @@ export class Batch {
     return this.slab.bytes.subarray(this.start, this.end)
   }
 
+  /** By its arrays, not its events: the short batch at the end of each slab must pass them on too. */
+  get isForMany(): boolean {
+    return this.hashes.length >= MANY_EVENTS
+  }
+
   /** Takes the arrays of an earlier large batch. New ones would be copied as they grow, and again by the garbage collector. */
   expectMany(): void {
     const spare = spares.pop()
@@ -93,7 +100,7 @@ export class Batch {
   /** Call last, when all events are settled. */
   release(): void {
     this.slab.unpin()
-    if (this.eventCount < MANY_EVENTS || spareEvents + this.hashes.length > SPARE_EVENTS_MAX) return
+    if (!this.isForMany || spareEvents + this.hashes.length > SPARE_EVENTS_MAX) return
     const { hashes, completions, metadata } = this
     for (let index = 0; index < this.eventCount; index++) completions[index] = metadata[index] = undefined
     spareEvents += hashes.length
@@ -288,6 +295,8 @@ export class EventQueue {
       batch.succeed(batch.eventCount)
       batch.release()
     }
+    while (spareEvents > IDLE_SPARE_EVENTS_MAX && this.#slabs.pinnedBytes === 0)
+      spareEvents -= spares.pop()!.hashes.length
     const rest = this.#first
     const stored = eventNumber + 1 - this.#firstNumberOf(rest)
     if (rest === undefined) this.#last = undefined
@@ -410,7 +419,7 @@ export class EventQueue {
       ? last.slab.pin()
       : this.#slabs.take(Math.max(bytes, SLAB_BYTES_MIN, Math.min(queued, SLAB_BYTES_MAX)))
     const batch = new Batch(this, slab, isShared ? last.end : 0)
-    if (last !== undefined && last.eventCount >= MANY_EVENTS) batch.expectMany()
+    if (last?.isForMany === true) batch.expectMany()
     if (last === undefined) this.#first = batch
     else last.next = batch
     this.#last = batch
