@@ -49,6 +49,8 @@ export const RANGES_PER_RELEASE = 10
 /** Compaction waits for an fsync after this many bytes, so that it does not crowd out client writes. */
 export const MOVE_BYTES_TARGET: number = 512 * 1024
 export const MOVE_READS_CONCURRENCY = 16
+/** Compaction reads ranges up to this size in one pass over their file. */
+export const MOVE_SWEPT_BYTES_MAX = 4096
 
 /**
  * A merge copies a cached source of up to this size instead of linking it. A link costs about 700 bytes of memory for

@@ -335,6 +335,65 @@ test("compaction: the search for a file's bytes yields to the event loop on a fu
   })
 })
 
+test('compaction: pauses three times as long as it copies, and less if nobody else writes', async () => {
+  const pauseFactor = (isBusy: boolean): Promise<{ value: number }> =>
+    simulate('pauses', async (world) => {
+      const { clock } = world.node('server').host
+      const log = {
+        isDiskFull: false,
+        freeBytes: async () => 100_000_000,
+        get stats() {
+          return { frames: isBusy ? clock.monotonicMs() : 0, fileBytes: 0 }
+        },
+        filesOfBlocks: () => [{ file: 1, bytes: 4_000_000, frameBytes: 4_000_000, unusedBytes: 0 }],
+      }
+      const container = { copyBytes: () => 5000, rangesIn: () => 1, evacuate: () => [5000] }
+      const beganMs = clock.monotonicMs()
+      await compactStandIns(world, { log, container, durable: () => world.sleep(1000) })
+      return Math.round((clock.monotonicMs() - beganMs) / 1000) - 1
+    })
+  deepStrictEqual([(await pauseFactor(true)).value, (await pauseFactor(false)).value], [3, 1])
+})
+
+test('compaction: reads the small events of many segments together', async () => {
+  await simulate('many segments', async (world) => {
+    const node = world.node('server')
+    let reads = 0
+    const disk = wrapDisk(node.host.disk, {
+      async open(...how) {
+        const file = await node.host.disk.open(...how)
+        return wrapFile(file, {
+          read(...range) {
+            reads++
+            return file.read(...range)
+          },
+        })
+      },
+    })
+    const log = { fileBytesFirst: 1024 * 1024, fileBytesMax: 1024 * 1024 }
+    const options = { directory: 'data', containers: 1, log }
+    let store = await openSegmentStore({ ...options, host: { ...node.host, disk } })
+    const names = Array.from({ length: 300 }, (_, nth) => `chat/c${nth}/0.#epoch.0`)
+    const container = store.containerOf(BUSY)
+    for (const name of [BUSY, ...names])
+      container.submit({ kind: 'create', name, type: 'stream', attributes: [] })
+    for (const [nth, name] of names.entries()) {
+      appendTo(container, name, { eventNumber: 1, data: Buffer.from(name) })
+      await append(store, BUSY, nth + 1, Buffer.alloc(10_000))
+    }
+    const [first] = container.files
+    reads = 0
+    container.submit({ kind: 'delete', name: BUSY, type: 'stream', mustBeEmpty: false })
+    await world.sleep(600_000)
+    ok(!container.files.includes(first!))
+    ok(reads < 30, `${reads} reads`)
+    await store.close()
+    store = await openSegmentStore({ ...options, host: node.host })
+    for (const name of names) strictEqual(await textOf(store, name), name)
+    await store.close()
+  })
+})
+
 function compactStandIns(
   world: World,
   parts: { log: { isDiskFull: boolean }; container: object; durable?: () => Promise<void> },
@@ -342,7 +401,7 @@ function compactStandIns(
   const diskSpace = (): DiskSpace => (parts.log.isDiskFull ? 'full' : 'open')
   return new Compaction({
     clock: world.node('server').host.clock,
-    log: { ...parts.log, diskSpace } as unknown as DurableLog,
+    log: Object.assign(parts.log, { diskSpace }) as unknown as DurableLog,
     containers: [{ readToMove: () => [], ...parts.container } as unknown as Container],
     diskSpace,
     isOver: () => false,

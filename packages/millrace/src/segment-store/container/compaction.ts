@@ -40,6 +40,8 @@ const PART_BYTES_MIN: number = 32 * 1024
 const LIMITED_STEP_MS = 50
 /** Ratio of pause to copying time, which leaves most disk bandwidth to clients. There is no pause on a full volume. */
 const PAUSE_FACTOR = 3
+/** The pause ends after this much if nobody has written meanwhile. Readers still get half of the disk. */
+const IDLE_PAUSE_FACTOR = 1
 /** If the log writes nothing for this long, no change is in flight. */
 const QUIET_MS = 50
 const QUIET_WAITS_MAX = 20
@@ -249,7 +251,13 @@ export class Compaction {
 
   async #pauseAfter(ms: number): Promise<void> {
     const { clock, log } = this.#parts
-    if (!log.isDiskFull) await pause(clock, ms * this.#pauseFactor, this.#stopping.signal, { weak: true })
+    if (log.isDiskFull) return
+    const rest = (factor: number): Promise<void> =>
+      pause(clock, ms * factor, this.#stopping.signal, { weak: true })
+    const { frames } = log.stats
+    await rest(Math.min(this.#pauseFactor, IDLE_PAUSE_FACTOR))
+    if (this.#pauseFactor > IDLE_PAUSE_FACTOR && log.stats.frames !== frames)
+      await rest(this.#pauseFactor - IDLE_PAUSE_FACTOR)
   }
 }
 

@@ -33,6 +33,7 @@ import {
   MERGE_COPY_BYTES_MAX,
   MERGE_COPY_FRAMES_MAX,
   MOVE_READS_CONCURRENCY,
+  MOVE_SWEPT_BYTES_MAX,
   OPERATION_BYTES,
   RANGES_PER_RELEASE,
   RELEASED_PER_STEP,
@@ -806,10 +807,7 @@ export class Container implements FrameSource {
   /** The read half of `evacuate`. On its own, it finds corruption before any disk space is spent. */
   async *readToMove(file: FileNumber, partBytes: () => number): AsyncGenerator<readonly ReadMove[], void> {
     for (const chunk of this.#extents.toMove(file, partBytes)) {
-      // Each read costs a loop iteration. With sequential reads, a busy server would fill files faster than it compacts
-      // them.
-      const readAll = (): Promise<(ReadMove | undefined)[]> =>
-        mapInParallel(chunk, MOVE_READS_CONCURRENCY, (range) => this.#readLeft(range, file))
+      const readAll = (): Promise<(ReadMove | undefined)[]> => this.#readAllLeft(chunk, file)
       const reading = readAll()
       reading.catch((error: unknown) => {
         if (this.#isCorruptData(error)) this.#onCorruptRead?.({ error }, () => this.#findsCorruption(readAll))
@@ -820,8 +818,31 @@ export class Container implements FrameSource {
     }
   }
 
-  /** Reads the part of a range that is still live, coalesced into blocks that are as large as possible. */
-  async #readLeft(range: ExtentRange, file: FileNumber): Promise<ReadMove | undefined> {
+  /** Small ranges share one pass over the file. The others, and those that it could not deliver, are read one by one. */
+  async #readAllLeft(ranges: readonly ExtentRange[], file: FileNumber): Promise<(ReadMove | undefined)[]> {
+    const swept = new Map<ExtentRange, Buffer>()
+    const small = ranges.filter(({ from, to }) => to - from <= MOVE_SWEPT_BYTES_MAX)
+    const sweep = (range: ExtentRange): Promise<void> => {
+      const bytes = Buffer.allocUnsafe(range.to - range.from)
+      let filled = 0
+      return this.#blocks!.sweep(this.id, { file, ...range }, (part) => {
+        filled += part.copy(bytes, filled)
+        if (filled === bytes.length) swept.set(range, bytes)
+      })
+    }
+    await Promise.all(small.map(sweep))
+    // Each read costs a loop iteration. With sequential reads, a busy server would fill files faster than it compacts
+    // them.
+    return mapInParallel(ranges, MOVE_READS_CONCURRENCY, (range) =>
+      this.#readLeft(range, file, swept.get(range)),
+    )
+  }
+
+  /**
+   * Reads the part of a range that is still live, coalesced into blocks that are as large as possible. `swept` has all
+   * bytes of the range.
+   */
+  async #readLeft(range: ExtentRange, file: FileNumber, swept?: Buffer): Promise<ReadMove | undefined> {
     const extent = this.#extents.get(range.extent)
     if (extent === undefined) return undefined
     // The bytes came from a single range. If that is gone, searching by file would scan all later ranges.
@@ -831,7 +852,10 @@ export class Container implements FrameSource {
     const to = Math.min(inFile.to, range.to)
     const blocks: Block[] = []
     for (let offset = from; offset < to; ) {
-      const stored = await this.#reader.readStored(extent, offset, (next) => next < to)
+      const stored =
+        swept === undefined
+          ? await this.#reader.readStored(extent, offset, (next) => next < to)
+          : { offset: range.from, bytes: swept }
       const bytes = stored.bytes.subarray(offset - stored.offset, to - stored.offset)
       blocks.push({ extent: range.extent, offset, bytes })
       offset += bytes.length

@@ -4,6 +4,7 @@ import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import fc from 'fast-check'
 import { Extents, SEARCHED_PER_STEP } from './extents.ts'
+import { Ranges } from './ranges.ts'
 
 const FILES = [1, 2, 3, 4]
 
@@ -136,9 +137,24 @@ test("extents: the search for a file's bytes yields in a large store, and ends i
 test('extents: the search also yields among very many small extents', () => {
   const extents = new Extents(() => undefined)
   for (let extent = 1; extent <= 10_000; extent++)
-    extents.add({ extent, from: 0, to: 1 }, extent === 1 ? 2 : 1)
+    extents.add({ extent, from: 0, to: 1 }, extent <= 100 ? 2 : 1)
   deepStrictEqual(
     [...extents.toMove(2, () => 1e6)].map(({ length }) => length),
-    [0, 0, 0, 0, 1],
+    [0, 0, 0, 0, 100],
   )
+})
+
+test('extents: the search visits only the extents of the file, if those are few', (t) => {
+  const extents = new Extents(() => undefined)
+  for (let extent = 1; extent <= 10_000; extent++) extents.add({ extent, from: 0, to: 1 }, 1)
+  for (const extent of [7, 8, 9]) extents.add({ extent, from: 1, to: 5 }, 2)
+  extents.release({ extent: 8, from: 0, to: 5 })
+  for (const extent of [5000, 7]) extents.move({ extent, from: 0, to: 1 }, 2)
+  const { mock: search } = t.mock.method(Ranges.prototype, 'findIn')
+  deepStrictEqual([...extents.toMove(2, () => 1e6)].flat(), [
+    { extent: 7, from: 0, to: 5 },
+    { extent: 9, from: 1, to: 5 },
+    { extent: 5000, from: 0, to: 1 },
+  ])
+  strictEqual(search.callCount(), 6)
 })

@@ -18,11 +18,20 @@ const PADDING = 1 / 16
 export const SEARCHED_PER_STEP = 500_000
 /** Visiting an extent costs as much as scanning this many ranges. */
 const RANGES_AS_EXTENT = 200
+/** A file lists its extents while they are at most this share of all, plus a few. Beyond that, a scan of all is cheap enough. */
+const LISTED = { share: 1 / 8, more: 16 }
+
+/** Live data in one file. */
+interface Held {
+  ranges: number
+  bytes: number
+  /** Includes every extent with bytes in the file. It may have duplicates, and extents that have left. */
+  extents: number[] | undefined
+}
 
 export class Extents {
   readonly #extents = new Map<number, Extent>()
-  /** Live data in each file. */
-  readonly #held = new Map<FileNumber, { ranges: number; bytes: number }>()
+  readonly #held = new Map<FileNumber, Held>()
   readonly #onFree: (file: FileNumber) => void
   #rangeCount = 0
 
@@ -80,19 +89,22 @@ export class Extents {
   }
 
   /** Like `add`, for bytes that follow all others of their extent. */
-  append({ ranges }: Extent, from: number, to: number, file: FileNumber): void {
+  append({ id, ranges }: Extent, from: number, to: number, file: FileNumber): void {
     if (ranges.extend(from, to, file)) this.#held.get(file)!.bytes += to - from
     else {
       const range = { from, to, file }
       ranges.push(range)
       this.#count(range, 1)
+      this.#list(id, file)
     }
   }
 
   /** Records that bytes were copied to `file` from an older file. Bytes released meanwhile stay released. */
   move({ extent, from, to }: ExtentRange, file: FileNumber): void {
     const found = this.#extents.get(extent)
-    if (found !== undefined) this.#assign(found, { from, to, file })
+    if (found === undefined) return
+    this.#assign(found, { from, to, file })
+    this.#list(extent, file)
   }
 
   /** Releases bytes that no segment references any more. */
@@ -148,16 +160,19 @@ export class Extents {
    * lazily. A large store has millions of ranges to scan, so empty chunks are yielded to let the event loop run.
    */
   *toMove(file: FileNumber, partBytes: () => number): Generator<readonly ExtentRange[]> {
-    if (!this.holds(file)) return
+    const held = this.#held.get(file)
+    if (held === undefined) return
     let gathered: ExtentRange[] = []
     let bytes = 0
     let searched = 0
-    for (const extent of this.#extents.values()) {
+    for (const id of held.extents === undefined ? this.#extents.keys() : new Set(held.extents)) {
       if (searched >= SEARCHED_PER_STEP) {
         yield []
         searched = 0
       }
-      searched += RANGES_AS_EXTENT + extent.ranges.length
+      const extent = this.#extents.get(id)
+      searched += RANGES_AS_EXTENT + (extent?.ranges.length ?? 0)
+      if (extent === undefined) continue
       for (let range = rangeIn(extent, file, 0); range !== undefined; ) {
         const to = Math.min(range.to, range.from + partBytes())
         gathered.push({ extent: extent.id, from: range.from, to })
@@ -208,8 +223,14 @@ export class Extents {
     for (const range of before) this.#count(range, -1)
   }
 
+  #list(extent: number, file: FileNumber): void {
+    const held = this.#held.get(file)
+    if (held?.extents === undefined || held.extents.at(-1) === extent) return
+    if (held.extents.push(extent) > this.#extents.size * LISTED.share + LISTED.more) held.extents = undefined
+  }
+
   #count({ from, to, file }: Range, sign: 1 | -1): void {
-    const held = this.#held.get(file) ?? { ranges: 0, bytes: 0 }
+    const held = this.#held.get(file) ?? { ranges: 0, bytes: 0, extents: [] }
     this.#rangeCount += sign
     held.ranges += sign
     held.bytes += sign * (to - from)
