@@ -224,6 +224,30 @@ play('an idle server wakes up once after its start, and never again', async (sce
   )
 })
 
+play('a cold stream keeps no history, ignores a burst, and is split as soon as any other', async (scene) => {
+  const orders = scene.stream('shop/orders')
+  let observed = 0
+  orders.policy = {
+    ...orders.policy,
+    get minNumSegments() {
+      observed++
+      return 1
+    },
+  }
+  scene.start()
+  orders.rate = TARGET / 50
+  await scene.pass(2 * MINUTE)
+  ok(observed < 20, `Its policy was evaluated ${observed} times`)
+  orders.rate = 4 * TARGET
+  await scene.pass(2 * SECOND)
+  orders.rate = TARGET / 50
+  await scene.pass(2 * MINUTE)
+  strictEqual(orders.segments.length, 1)
+  orders.rate = 3 * TARGET
+  await scene.pass(7 * SECOND)
+  strictEqual(orders.segments.length, 2)
+})
+
 play(
   'a stream is split within 10 s of load and merged after it, and then the server sleeps',
   async (scene) => {

@@ -15,6 +15,7 @@ import {
   parseSegmentName,
   scopedName,
   segmentIdOf,
+  segmentNameOfId,
   type ParsedSegmentName,
   type StreamName,
 } from '../../protocol/names.ts'
@@ -24,7 +25,7 @@ import { decide, nextCheckMs, type PlannedScale } from './decide.ts'
 import { RememberedPages, type RememberedStreams } from './remembered-streams.ts'
 import { canAutoScale, type ScalableStreams, type StreamDescription } from './scalable-streams.ts'
 import { type AutoScaleSettings, autoScaleSettings, retryDelayMs } from './settings.ts'
-import { type Sample, observe, remembersScale, type LoadHistory } from './load-history.ts'
+import { type Sample, observe, ratesOf, remembersScale, type LoadHistory } from './load-history.ts'
 
 /** The load that the segment store measures. */
 export interface LoadSource {
@@ -84,11 +85,16 @@ const STREAMS_MAX = 64_000
 /** Remembered streams without traffic that are watched at a time. Others follow when these have been merged. */
 const REMEMBERED_MAX = 10_000
 
+/** A stream of one segment is cold below this fraction of its target. It can be neither split nor merged, so it needs no history. */
+const COLD_FRACTION = 0.1
+
 interface Described {
   readonly atMs: number
   /** Undefined if the stream does not scale automatically. */
   readonly description: StreamDescription | undefined
   readonly ids: ReadonlySet<bigint>
+  /** Its name, if the stream scales automatically and has one segment. */
+  readonly onlySegment: string | undefined
 }
 
 interface WatchedStream {
@@ -100,6 +106,8 @@ interface WatchedStream {
   described: Described | undefined
   history: LoadHistory | undefined
   trafficAtMs: number
+  /** The last poll that found it cold, and left `loads` empty. */
+  coldAtMs: number
   isBusy: boolean
   isRemembered: boolean
   failures: number
@@ -179,7 +187,8 @@ export class AutoScaler {
     for (let left = SEGMENTS_PER_ITERATION; left > 0 && end < all.length; end++) {
       const watched = all[end]!
       left -= SEGMENTS_PER_STREAM + (watched.history?.segments.length ?? 0)
-      if (isIdle(watched, nowMs)) this.#forget(watched)
+      if (watched.coldAtMs === nowMs) this.#checkCold(watched, nowMs)
+      else if (isIdle(watched, nowMs)) this.#forget(watched)
       else this.#check(watched, nowMs)
     }
     if (end < all.length) return this.#clock.defer(() => this.#checkAll(all, { ...at, from: end }))
@@ -203,15 +212,24 @@ export class AutoScaler {
   /** Sets the loads of every watched stream, and starts to watch streams with new traffic. */
   #assignLoads(loads: readonly SegmentLoad[], nowMs: number): void {
     for (const watched of this.#watched.values()) {
-      watched.loads.clear()
+      if (watched.loads.size > 0) watched.loads.clear()
       watched.sampledAtMs = nowMs
     }
     for (const load of loads) {
+      // Most of many thousand streams are cold, so this part allocates little.
+      const known = this.#watched.get(load.segment.slice(0, load.segment.lastIndexOf('/')))
+      if (known !== undefined && isCold(known, load)) {
+        known.coldAtMs = nowMs
+        known.history = undefined
+        continue
+      }
       const segment = parsed(load.segment)
       if (segment === undefined) continue
       const watched = this.#watch({ scope: segment.scope, stream: segment.stream })
       if (watched === undefined) continue
-      watched.loads.set(segmentIdOf(segment), load)
+      // The load has risen since it was cold, which tells a short burst from a long one.
+      const warmMs = nowMs - watched.coldAtMs
+      watched.loads.set(segmentIdOf(segment), warmMs < load.ageMs ? { ...load, ageMs: warmMs } : load)
       watched.trafficAtMs = Math.max(watched.trafficAtMs, nowMs - load.quietMs)
     }
   }
@@ -229,6 +247,7 @@ export class AutoScaler {
       described: undefined,
       history: undefined,
       trafficAtMs: -Infinity,
+      coldAtMs: -Infinity,
       isBusy: false,
       isRemembered: false,
       failures: 0,
@@ -245,6 +264,11 @@ export class AutoScaler {
   }
 
   // A single stream.
+
+  #checkCold(watched: WatchedStream, nowMs: number): void {
+    if (!watched.isBusy && nowMs >= watched.notBeforeMs && !isFresh(watched, nowMs, this.#settings))
+      this.#run(watched, () => this.#describe(watched))
+  }
 
   #check(watched: WatchedStream, nowMs: number): void {
     if (watched.isBusy || nowMs < watched.notBeforeMs) return
@@ -264,7 +288,10 @@ export class AutoScaler {
     const atMs = this.#clock.monotonicMs()
     const description = await this.#parts.streams.describe(watched.name)
     const kept = description !== undefined && canAutoScale(description) ? description : undefined
-    watched.described = { atMs, description: kept, ids: new Set(kept?.segments.map(({ id }) => id)) }
+    const ids = kept?.segments.map(({ id }) => id) ?? []
+    const { scope, stream } = watched.name
+    const onlySegment = ids.length === 1 ? segmentNameOfId(scope, stream, ids[0]!) : undefined
+    watched.described = { atMs, description: kept, ids: new Set(ids), onlySegment }
     if (kept === undefined) {
       watched.history = undefined
       watched.nextCheckMs = undefined
@@ -369,6 +396,14 @@ function parsed(segment: string): ParsedSegmentName | undefined {
     if (!(error instanceof ProtocolError)) throw error
     return undefined
   }
+}
+
+function isCold({ described, history, isRemembered }: WatchedStream, load: SegmentLoad): boolean {
+  if (described?.onlySegment !== load.segment || isRemembered) return false
+  if (history !== undefined && remembersScale(history)) return false
+  const { scaleType, targetRate } = described.description!.policy
+  const { over2s, over60s } = ratesOf(load, scaleType)
+  return Math.max(over2s, over60s) < COLD_FRACTION * targetRate
 }
 
 /** Whether the stream has no traffic and nothing is left to do for it. */

@@ -243,7 +243,7 @@ function withPeak(peaks: readonly number[], rate: number, peaksBegun: number): r
   return [...peaks, ...fresh].slice(-(PEAKS + 1))
 }
 
-function ratesOf(load: Load, unit: Step['unit']): Rates {
+export function ratesOf(load: Load, unit: Step['unit']): Rates {
   if (unit !== ScaleType.BY_RATE_IN_KBYTES_PER_SEC) return load.eventsPerSecond
   const { over2s, over10s, over60s } = load.bytesPerSecond
   return { over2s: over2s / 1024, over10s: over10s / 1024, over60s: over60s / 1024 }
