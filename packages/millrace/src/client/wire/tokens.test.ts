@@ -32,3 +32,20 @@ test('tokens: other connections present the expired token during a renewal, inst
   strictEqual(shown(), 'token 2')
   strictEqual(renewsAfter(REFUSED), false, 'A new token would be refused as well')
 })
+
+test('tokens: a burst over many streams keeps all its tokens, and the oldest are dropped later', async () => {
+  let nowMs = 0
+  const getDelegationToken = async ({ stream }: { stream: string }): Promise<object> => ({
+    delegationToken: stream,
+  })
+  const clock = { monotonicMs: () => nowMs } as Clock
+  const tokens = new Tokens(clock, { getDelegationToken } as unknown as ControllerService)
+  const segments = Array.from({ length: 12_000 }, (_, nth) => `chat/c${nth}/0.#epoch.0`)
+  const known = (): number =>
+    segments.filter((segment) => tokens.of({ kind: 'seal-segment', segment })).length
+  await Promise.all(segments.map((segment) => tokens.prepare(segment)))
+  strictEqual(known(), 12_000)
+  nowMs += 60_000
+  await tokens.prepare(SEGMENT)
+  strictEqual(known(), 9999)
+})

@@ -3,7 +3,6 @@
  * issues them. When one expires, the store closes the connection or says so, and the client reconnects with new tokens.
  */
 import type { Clock } from '../../base/host.ts'
-import { LruCache } from '../../base/collections/lru.ts'
 import { AccessOperation, type StreamInfo } from '../../protocol/controller/messages.ts'
 import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
 import { segmentsOf } from '../../protocol/access/rights.ts'
@@ -18,7 +17,9 @@ const YOUNG_MS = 5 * 60_000
 /** If the store rejects a token this fresh, renewing it will not help. */
 const NEW_MS = 10_000
 
+/** Beyond this many, tokens are dropped unless they are recent. A burst of writes to more streams still has to present its own. */
 const KNOWN_MAX = 10_000
+const RECENT_MS = 30_000
 
 /** The error code for an expired token. */
 export const TOKEN_ENDED = 1
@@ -35,7 +36,9 @@ export class Tokens {
   readonly #clock: Clock
   readonly #controller: ControllerService
   /** By `scope/stream`, the oldest first. */
-  readonly #known = new LruCache<string, Known>(KNOWN_MAX)
+  readonly #known = new Map<string, Known>()
+  /** When old tokens were last dropped. */
+  #droppedMs = -Infinity
 
   constructor(clock: Clock, controller: ControllerService) {
     this.#clock = clock
@@ -46,10 +49,12 @@ export class Tokens {
   async prepare(segment: string): Promise<void> {
     const stream = streamOf(segment)
     const nowMs = this.#clock.monotonicMs()
-    const known = this.#known.peek(stream)
+    const known = this.#known.get(stream)
     if (known?.isOver === false && nowMs - known.askedMs < YOUNG_MS) return void (await known.token)
     const asked = { token: this.#ask(stream), askedMs: nowMs, text: known?.text ?? '', isOver: false }
+    this.#known.delete(stream)
     this.#known.set(stream, asked)
+    if (this.#known.size > KNOWN_MAX && nowMs - this.#droppedMs >= NEW_MS) this.#dropOld(nowMs)
     try {
       asked.text = await asked.token
     } catch (error) {
@@ -58,10 +63,16 @@ export class Tokens {
     }
   }
 
+  #dropOld(nowMs: number): void {
+    this.#droppedMs = nowMs
+    for (const [stream, { askedMs }] of this.#known)
+      if (this.#known.size > KNOWN_MAX && nowMs - askedMs > RECENT_MS) this.#known.delete(stream)
+  }
+
   /** The token for a request. */
   of(request: object): string {
     const [segment = ''] = segmentsOf(request as AnyMessage)
-    return this.#known.peek(streamOf(segment))?.text ?? ''
+    return this.#known.get(streamOf(segment))?.text ?? ''
   }
 
   /** Whether a rejected request should be retried with a new token. */
