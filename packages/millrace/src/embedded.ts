@@ -6,6 +6,7 @@ import { type ErrorCode, MillraceError } from './client/errors.ts'
 import type { Report } from './client/diagnostics.ts'
 import type { LoadStallGuard } from './client/queue/workers.ts'
 import { Gate } from './client/wire/gate.ts'
+import { WriterBudget } from './client/write/sink-pool.ts'
 import { connectLocalController } from './client/wire/local-controller.ts'
 import { createStore, type EngineStats, type Store } from './client/store.ts'
 import { CONTROLLER_ADDRESS, type Server, type ServerOptions, startServer } from './server/server.ts'
@@ -67,6 +68,7 @@ export async function embed(options: EmbedOptions, report: Report | undefined): 
     host: directory.host,
     controller: connectController(),
     report,
+    writerBudget: new WriterBudget((options.stateBytesMax ?? Infinity) / 4),
     engineStats: () => directory.stats(),
     loadStallGuard: options.guardsStalls ? loadStallGuard : undefined,
     onClose: () => directory.close(),

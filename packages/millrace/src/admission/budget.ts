@@ -58,6 +58,8 @@ export interface Budget extends Readonly<Record<Pool, number>> {
   readonly validator: number
   /** The reads in flight from one mirrored site. */
   readonly site: number
+  /** The writers that the HTTP routes keep open, and their routes. */
+  readonly writers: number
   /** The number of client connections, on all ports together. */
   readonly connections: number
 }
@@ -89,6 +91,7 @@ export function budgetOf(memoryBytes: number = MEMORY_BYTES_DEFAULT): Budget {
     },
     validator: onHeap(1 / 4),
     site: buffer(1 / 8),
+    writers: Math.min(Math.floor(memory / 2), 128 * MIB),
     connections: Math.floor(session / CONNECTION_BYTES),
   }
 }
@@ -113,6 +116,12 @@ export function totalBytesOf(budget: Budget): number {
   const pools = POOLS.reduce((sum, pool) => sum + budget[pool], 2 * OVERDRAFT_BYTES)
   const broker = Object.values({ ...budget.broker }).reduce((sum, bytes) => sum + bytes)
   return (
-    budget.cache + pools + broker + budget.validator + budget.site + budget.connections * CONNECTION_BYTES
+    budget.cache +
+    pools +
+    broker +
+    budget.validator +
+    budget.site +
+    budget.writers +
+    budget.connections * CONNECTION_BYTES
   )
 }

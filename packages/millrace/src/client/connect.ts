@@ -1,4 +1,5 @@
 import { type ClientTls, type Host, TlsError } from '../base/host.ts'
+import { halfOfHeap } from '../base/node/heap.ts'
 import { nodeHost } from '../base/node/host.ts'
 import { orAborted } from '../base/concurrency/waiting.ts'
 import { ControllerError, type ControllerErrorCode } from '../protocol/controller/service.ts'
@@ -6,6 +7,7 @@ import { ASKS_IDENTITY, identityIn, type ServedIdentity } from '../protocol/cont
 import { connectController } from './wire/controller-client.ts'
 import { parseControllerUri } from './wire/controller-uri.ts'
 import { invalidArgument, MillraceError, untrusted } from './errors.ts'
+import { WriterBudget } from './write/sink-pool.ts'
 import { nodeReport } from './node-diagnostics.ts'
 import { type CredentialsSource, withCredentials } from './wire/credentials.ts'
 import type { Wait } from './wire/segment-calls.ts'
@@ -94,6 +96,7 @@ export async function connect(uri: string, options: ConnectOptions = {}): Promis
     controller,
     hasCredentials,
     remote: { identity },
+    writerBudget: new WriterBudget(halfOfHeap() / 4),
     report: nodeReport,
     async loadStallGuard() {
       const { StallGuard } = await import('./queue/node-stall-guard.ts')

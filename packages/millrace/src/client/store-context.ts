@@ -18,6 +18,7 @@ import type { SlabPool } from './write/slabs.ts'
 import { StorePool } from './wire/store-pool.ts'
 import type { Tokens } from './wire/tokens.ts'
 import type { WriterTime } from './time/writer-time.ts'
+import type { CreatingWriter } from './write/creating-writer.ts'
 import type { SinkPool } from './write/sink-pool.ts'
 import { type SpelledName } from '../protocol/names.ts'
 
@@ -62,7 +63,7 @@ export interface StoreContext {
   /** Aborted when the store closes. */
   readonly closing: AbortSignal
   /** For `stream.write` and `stream.writeAll`. */
-  readonly sharedSinks: SinkPool
+  readonly sharedSinks: SinkPool<CreatingWriter>
   readonly heldWrites: HeldWrites
   /** The times of writers, closed before the store. The key is a stream's name if its `write` calls share the time. */
   readonly writerTimes: Map<string | symbol, WriterTime>

@@ -44,7 +44,7 @@ import { type Table, TableHandle, type TableOptions } from './table/table.ts'
 import { issueToken, type TokenOptions } from './token.ts'
 import type { StreamInfo } from './metadata/info.ts'
 import type { Json } from './values.ts'
-import { SinkPool } from './write/sink-pool.ts'
+import { SinkPool, WriterBudget } from './write/sink-pool.ts'
 
 /** A handle to a Millrace store, returned by `open` and `connect`. Create one per process and share it. */
 export interface Store extends Closeable {
@@ -259,6 +259,7 @@ export interface StoreParts {
   readonly keepAliveMs?: number | undefined
   /** Lets many clients in one process share these, which keep megabytes while they are idle. */
   readonly caches?: Pick<StoreContext, 'slabs' | 'keyHashes'> | undefined
+  readonly writerBudget?: WriterBudget | undefined
   readonly loadStallGuard?: LoadStallGuard | undefined
   /** Called last when the store closes. */
   readonly onClose?: (() => Promise<void>) | undefined
@@ -343,7 +344,7 @@ class StoreHandle implements Store {
       writes: new Meter(),
       reads: new Meter(),
       closing,
-      sharedSinks: new SinkPool(host.random),
+      sharedSinks: new SinkPool(host, parts.writerBudget ?? new WriterBudget()),
       heldWrites: new HeldWrites(),
       writerTimes: new Map(),
       idleAuthors: [],
@@ -474,6 +475,7 @@ class StoreHandle implements Store {
       await Promise.all([...writerTimes.values()].map((time) => time.close(CLOSE_MS_MAX)))
     this.#closing.abort(storeClosed())
     queueWorkers.guard?.close()
+    this.#context.sharedSinks.close()
     for (const sink of sinks) sink.close()
     // A writer reports failed events from its own `close`, not from the store's.
     await Promise.allSettled([...open].map((closeable) => closeable.close()))

@@ -6,9 +6,7 @@ import {
   groupStreamOf,
   scopedName,
   type SpelledName,
-  spellingConflict,
   spellingField,
-  spellingHintIn,
   storedName,
   streamOfSegment,
 } from '../protocol/names.ts'
@@ -26,7 +24,6 @@ import {
   asMillraceError,
   invalidArgument,
   isMillraceError,
-  MillraceError,
   partlyWritten,
 } from './errors.ts'
 import { DelayLimit } from './write/delay-limit.ts'
@@ -63,8 +60,8 @@ import { listSegments, PARTS_MAX, type SegmentInfo, type SegmentsOptions } from 
 import { findSplits, parseParts } from './parts/splits.ts'
 import { type Gap, StreamSource } from './read/stream-source.ts'
 import type { EventSink } from './write/event-sink.ts'
-import type { Source } from './write/segment-writer.ts'
-import { StreamWriter } from './write/stream-writer.ts'
+import { CreatingWriter } from './write/creating-writer.ts'
+import { type Creation, orCreate, refuseMisspelled } from './metadata/creation.ts'
 import { type Cut, type Cuts, StreamMetadata } from './metadata/metadata.ts'
 import { createAtSites } from './metadata/mirror.ts'
 import { laterStreams, resolve } from './metadata/resolve.ts'
@@ -99,26 +96,10 @@ const WRITE_OPTIONS = { ...EVENT_OPTIONS, idempotencyKey: true, ifTail: true, si
 const NO_OPTIONS = {}
 const BYTES_MAX = 16 * 1024 * 1024
 
-/**
- * The creation policy for each shared sink. All handles of a stream write through one sink, to keep their events in
- * order. If the stream is missing, the first pending write that is allowed to create it supplies the policy.
- */
-const creations = new WeakMap<EventSink, Creation & { readonly completion: Completion }>()
-
-/** What decides the policy of a missing stream. */
-interface Creation {
-  readonly create: StreamOptions<unknown>['create']
-  readonly guard: KindGuard
-  readonly isForQueue?: boolean
-}
-
 interface Hooks<T> extends Pick<EventForm<T>, 'optionsOf' | 'onMalformed' | 'writesDeadLetters'> {
   /** The `create` policy is not the user's, so an existing stream need not have its kind. */
   readonly acceptsAnyKind?: boolean
 }
-
-/** The writer behind each sink. */
-const writers = new WeakMap<EventSink, StreamWriter>()
 
 function isAtomic({ idempotencyKey, ifTail }: WriteOptions): boolean {
   return idempotencyKey !== undefined || ifTail !== undefined
@@ -318,7 +299,7 @@ export class StreamHandle<T> implements Stream<T> {
             sending,
           ),
         ).catch((error: unknown) => {
-          this.#refuseMisspelled(error)
+          refuseMisspelled(this.#metadata, error)
           throw error
         })
       }
@@ -355,7 +336,8 @@ export class StreamHandle<T> implements Stream<T> {
     const source = sharedSinks.takeSource()
     const meter = new Meter(this.#context.writes)
     const guard = this.#newGuard()
-    const sink = this.#newSink(bytesMax, source, meter, guard)
+    const creation = { create: this.#create, guard, isFor: 'write' } as const
+    const { sink } = new CreatingWriter(this.#context, this.#metadata, { bytesMax, source, meter, creation })
     const pusher = this.#newPusher((ms) => made.advanceTime(ms))
     const timeKey = Symbol('writer')
     const made: EventWriter<T> = new EventWriter({
@@ -510,12 +492,7 @@ export class StreamHandle<T> implements Stream<T> {
     checkedGroupName(this.#metadata.info.scope, name)
     const { info, spelling } = this.#metadata
     const source = { ...info, ...spellingField(info.stream, spelling), queue: name }
-    const ensureStream = (wait: Wait) =>
-      this.#orCreate(
-        () => this.#metadata.config(wait),
-        wait,
-        () => ({ isForQueue: true }),
-      )
+    const ensureStream = (wait: Wait) => this.#orCreate(() => this.#metadata.config(wait), wait, 'queue')
     return new QueueHandle({ context: this.#context, form: this.#form, source, ensureStream }, options)
   }
 
@@ -695,35 +672,22 @@ export class StreamHandle<T> implements Stream<T> {
 
   #sharedSink(completion: Completion): EventSink {
     this.#context.closing.throwIfAborted()
-    const sink = this.#context.sharedSinks.get(this.name, (source) => this.#newSink(BYTES_MAX, source))
-    // A call is not an open writer: it goes where an alias points now.
-    if (!this.#metadata.isStream) writers.get(sink)?.resolveAgain()
-    const first = creations.get(sink)
-    if (first === undefined || first.create === false || first.completion.settled)
-      creations.set(sink, { create: this.#create, guard: this.#guard, completion })
-    return sink
-  }
-
-  #newSink(
-    bytesMax: number,
-    source: Source,
-    meter: Meter = this.#context.writes,
-    guard: KindGuard = this.#guard,
-  ): EventSink {
-    const { host, locations, slabs, appendPool } = this.#context
-    const writer: StreamWriter = new StreamWriter(
-      { host, locations, slabs, pool: appendPool, source, meter },
-      this.#metadata,
-      {
-        bytesMax,
-        orCreate: (call) => this.#orCreate(call, {}, () => ({ guard, ...creations.get(sink) })),
-        onClosed: () => this.#context.sinks.delete(sink),
-      },
+    const { sharedSinks, writes: meter } = this.#context
+    const creation = { create: this.#create, guard: this.#guard, isFor: 'write' } as const
+    const writer = sharedSinks.get(
+      this.name,
+      (opening) =>
+        new CreatingWriter(this.#context, this.#metadata, {
+          ...opening,
+          bytesMax: BYTES_MAX,
+          meter,
+          creation,
+        }),
     )
-    const { sink } = writer
-    writers.set(sink, writer)
-    this.#context.sinks.add(sink)
-    return sink
+    // A call is not an open writer: it goes where an alias points now.
+    if (!this.#metadata.isStream) writer.resolveAgain()
+    writer.expect(completion, creation)
+    return writer.sink
   }
 
   #wantedKey({ key }: ReadOptions): WantedKey | undefined {
@@ -842,37 +806,9 @@ export class StreamHandle<T> implements Stream<T> {
     return call()
   }
 
-  /**
-   * If the stream is missing, creates it and retries the call, unless the options forbid that. `ofWaiters` describes the
-   * writes, or the queue, that wait for the stream by then.
-   */
-  async #orCreate<R>(call: () => Promise<R>, wait: Wait, ofWaiters?: () => Partial<Creation>): Promise<R> {
-    try {
-      return await call()
-    } catch (error) {
-      const isMissing = error instanceof MillraceError && error.code === 'stream-not-found'
-      this.#refuseMisspelled(error)
-      const creation = { create: this.#create, guard: this.#guard, ...ofWaiters?.() }
-      const create = creation.create ?? creation.guard.defaultPolicy()
-      if (!isMissing || create === false) throw error
-      try {
-        await orAborted(this.#changes.create(create, creation.isForQueue), wait.signal)
-      } catch (failure) {
-        const isWrite = ofWaiters !== undefined && !creation.isForQueue
-        if (!isWrite || !isMillraceError(failure) || failure.code !== 'conflict') throw failure
-        // Another client has just created another kind. Each write decides whether it accepts that.
-        await this.#metadata.current(wait).catch(() => Promise.reject(failure))
-      }
-      return call()
-    }
-  }
-
-  /** For a write: throws `conflict` if the stream is missing only under this spelling. */
-  #refuseMisspelled(error: unknown): void {
-    const hint =
-      isMillraceError(error) && error.code === 'stream-not-found' ? spellingHintIn(error.message) : ''
-    if (hint !== '')
-      throw new MillraceError('conflict', spellingConflict(this.name, hint), { stream: this.name })
+  #orCreate<R>(call: () => Promise<R>, wait: Wait, isFor?: Creation['isFor']): Promise<R> {
+    const creation = { create: this.#create, guard: this.#guard, isFor }
+    return orCreate({ controller: this.#context.controller, metadata: this.#metadata, creation }, call, wait)
   }
 
   /** Converts lower-layer errors to `MillraceError`. */

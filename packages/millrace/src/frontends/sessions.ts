@@ -7,6 +7,7 @@ import { EVERYONE } from '../admission/flow.ts'
 import type { Timer } from '../base/host.ts'
 import { createStore, type Store, contextOf, type StoreParts } from '../client/store.ts'
 import { KeyHashes } from '../client/write/key-hashes.ts'
+import { WriterBudget, WRITERS_MIN } from '../client/write/sink-pool.ts'
 import { SlabPool } from '../client/write/slabs.ts'
 import { principalOf } from '../protocol/access/identity.ts'
 import { callByName, type ControllerService, serviceOf } from '../protocol/controller/service.ts'
@@ -19,6 +20,8 @@ const SESSION_BYTES = 64 * 1024
 const SEGMENT_BYTES = 4096
 const IDLE_BYTES_MAX = 1000 * SESSION_BYTES
 
+type Shared = Pick<StoreParts, 'caches' | 'writerBudget'>
+
 export class Session {
   readonly store: Store
   /** Calls the controller as the caller, without retries. */
@@ -27,12 +30,7 @@ export class Session {
   #caller: Caller
   #holds = 0
 
-  constructor(
-    backend: Backend,
-    caller: Caller,
-    caches: StoreParts['caches'],
-    onUse: (isUsed: boolean) => void,
-  ) {
+  constructor(backend: Backend, caller: Caller, shared: Shared, onUse: (isUsed: boolean) => void) {
     this.#caller = caller
     this.#onUse = onUse
     this.controller = serviceOf(async (rpc, request, { signal, metadata }) => {
@@ -47,7 +45,7 @@ export class Session {
     this.store = createStore({
       host: backend.host,
       controller: { ...this.controller, close: async () => undefined },
-      caches,
+      ...shared,
       hasCredentials: caller.identity !== undefined,
     })
   }
@@ -74,12 +72,16 @@ export class Sessions {
   /** When each unused session was released, oldest first. */
   readonly #idle = new Map<string, { readonly sinceMs: number; readonly bytes: number }>()
   #idleBytes = 0
-  readonly #caches = { slabs: new SlabPool(), keyHashes: new KeyHashes() }
+  readonly #shared: Shared
   readonly #closing = new Set<Promise<void>>()
   #timer: Timer | undefined
 
   constructor(backend: Backend) {
     this.#backend = backend
+    this.#shared = {
+      caches: { slabs: new SlabPool(), keyHashes: new KeyHashes() },
+      writerBudget: new WriterBudget(backend.admission.budget.writers),
+    }
   }
 
   /** Returns the caller's session, held once. */
@@ -87,7 +89,7 @@ export class Sessions {
     const key = keyOf(caller)
     let session = this.#all.get(key)
     if (session === undefined) {
-      session = new Session(this.#backend, caller, this.#caches, (isUsed) => {
+      session = new Session(this.#backend, caller, this.#shared, (isUsed) => {
         if (isUsed) this.#endIdle(key)
         else this.#onIdle(key)
       })
@@ -109,7 +111,8 @@ export class Sessions {
     const session = this.#all.get(key)
     if (session === undefined) return
     const { locations, sinks } = contextOf(session.store)
-    const bytes = SESSION_BYTES + (locations.size + sinks.size) * SEGMENT_BYTES
+    // The shared budget limits any further writers.
+    const bytes = SESSION_BYTES + (locations.size + Math.min(sinks.size, WRITERS_MIN)) * SEGMENT_BYTES
     this.#idle.set(key, { sinceMs: this.#backend.host.clock.monotonicMs(), bytes })
     this.#idleBytes += bytes
     if (this.#timer === undefined || this.#idleBytes > IDLE_BYTES_MAX) this.#closeIdle()

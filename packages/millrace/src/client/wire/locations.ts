@@ -75,13 +75,15 @@ export class Locations {
 
   /**
    * Takes a new segment to be where all recent ones were, which spares the first write to a stream a call to the controller.
-   * A wrong guess is like a stale entry: the store answers `wrong-host`.
+   * A wrong guess is like a stale entry: the store answers `wrong-host`. `last` is where the caller has last found it.
    */
-  guess(segment: string, isConnected: (location: Location) => boolean): void {
+  guess(segment: string, isConnected: (location: Location) => boolean, last?: Location): void {
     const latest = this.#latest
-    if (latest === undefined || latest.times < SAME_ANSWERS_MIN || !isConnected(latest.location)) return
+    const location =
+      last ?? (latest !== undefined && latest.times >= SAME_ANSWERS_MIN ? latest.location : undefined)
+    if (location === undefined || !isConnected(location)) return
     const name = locatedBy(segment)
-    if (this.#known.peek(name) === undefined) this.#known.set(name, latest.location)
+    if (this.#known.peek(name) === undefined) this.#known.set(name, location)
   }
 
   async #ask(locate: Locate, name: string, { signal }: Wait): Promise<Location> {

@@ -18,7 +18,7 @@ import { murmur3OfText } from '../../protocol/murmur3.ts'
 import { LONG_MIN, type Long, NEVER_APPENDED } from '../../protocol/wire/commands.ts'
 import { BATCH_BYTES_FULL, EventQueue } from './event-queue.ts'
 import type { Meter } from '../stats.ts'
-import type { Locations } from '../wire/locations.ts'
+import type { Location, Locations } from '../wire/locations.ts'
 import { connectTo } from '../wire/segment-connection.ts'
 import { failureOf } from '../wire/segment-replies.ts'
 import type { SlabPool } from './slabs.ts'
@@ -58,6 +58,8 @@ export interface SegmentWriterOwner {
   readonly expireAfterMs?: number | undefined
   /** The era in which the owner has chosen the segment. In another, its name may stand for other keys. */
   readonly era?: AbortSignal | undefined
+  /** Where the segment probably is. */
+  readonly location?: Location | undefined
   /** Events have become durable; `bytes` is their size, headers included. */
   readonly onDurable: (bytes: number) => void
   /**
@@ -89,11 +91,14 @@ export class SegmentWriter {
   #session: Session | undefined
   /** Whether the store has said, in this attempt, which events it has. */
   #isSetUp = false
+  /** Where the segment was last found. */
+  #location: Location | undefined
 
   constructor(parts: SegmentWriterParts, segment: string, owner: SegmentWriterOwner) {
     this.segment = segment
     this.#parts = parts
     this.#owner = owner
+    this.#location = owner.location
     const { host, slabs, source } = parts
     this.queue = new EventQueue(
       slabs,
@@ -107,6 +112,10 @@ export class SegmentWriter {
   /** The segment takes no more events, or the writer was closed. */
   get ended(): boolean {
     return this.#ended
+  }
+
+  get location(): Location | undefined {
+    return this.#location
   }
 
   /** Call after pushing events. They are sent at the end of this event-loop iteration. */
@@ -152,6 +161,7 @@ export class SegmentWriter {
           this.#owner.onEnded(this, { isOutcomeUnknown: end === 'unknown-outcome' })
         } else if (end instanceof Error) this.#fail(end)
         else if (end !== 'advised') {
+          this.#location = undefined
           this.#parts.locations.forget(this.segment)
           // After a broken connection the pool itself pauses before it connects again.
           if (end === 'moved') await backoff.wait(this.#parts.pool.closing)
@@ -177,8 +187,10 @@ export class SegmentWriter {
       this.#parts.locations.guess(
         this.segment,
         (location) => pool.openTo(location, connectionKey) !== undefined,
+        this.#location,
       )
       const connection = await connectTo(this.#parts, this.segment)
+      this.#location = connection.address
       // `close` ends the session that it finds, so none may begin after it.
       if (this.#ended) return 'ended'
       return await new Promise<SessionEnd>((resolve) => {

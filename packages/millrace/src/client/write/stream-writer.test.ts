@@ -2,7 +2,7 @@ import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { mock, test } from 'node:test'
 import type { StreamConfig } from '../../protocol/controller/messages.ts'
 import { routingKeyHash } from '../../protocol/hash.ts'
-import { segmentNameOfId } from '../../protocol/names.ts'
+import { segmentIdOf, segmentNameOfId } from '../../protocol/names.ts'
 import { FakeController } from '../../test-support/fakes/controller.ts'
 import { FakeStore } from '../../test-support/fakes/store.ts'
 import { failsWith } from '../../test-support/harness/client.ts'
@@ -24,6 +24,8 @@ interface Bench {
   readonly controller: FakeController
   readonly metadata: StreamMetadata
   readonly sink: EventSink
+  /** Replaces the writer by one that has its routes, and returns how often that one has looked the stream up. */
+  reopen(): () => number
   write(key: string, text: string): Promise<void>
   events(id: bigint): string[]
   create(segments: number): Promise<void>
@@ -46,18 +48,23 @@ async function bench(world: World, options: { bytesMax?: number } = {}): Promise
   const steady = retryingController({ host, controller: controller.service, closing: pool.closing })
   const parts = { host, pool, locations: new Locations(async () => address), slabs: new SlabPool() }
   const metadata = new StreamMetadata(steady, { scope: 'shop', stream: 'orders' })
-  const { sink } = new StreamWriter(parts, metadata, {
-    bytesMax: options.bytesMax ?? 1_000_000,
-    orCreate: (call) => call(),
-  })
+  const bytesMax = options.bytesMax ?? 1_000_000
+  let writer = new StreamWriter(parts, metadata, { bytesMax, writable: (wait) => metadata.writable(wait) })
   return {
     store,
     controller,
     metadata,
-    sink,
+    sink: writer.sink,
+    reopen() {
+      const { routes, sink } = writer
+      sink.close()
+      const writable = mock.fn(() => metadata.writable())
+      writer = new StreamWriter(parts, metadata, { bytesMax, writable, routes })
+      return () => writable.mock.callCount()
+    },
     write(key, text) {
       const completion = new Completion()
-      sink.pushText(text, routingKeyHash(key), completion)
+      writer.sink.pushText(text, routingKeyHash(key), completion)
       return completion.done()
     },
     events: (id) => store.segment(segmentNameOfId('shop', 'orders', id)).events,
@@ -101,6 +108,22 @@ test(
     await create(1000)
     await Promise.all(['a', 'a', 'b'].map((key) => write(key, 'event')))
     strictEqual(ids.mock.callCount(), 2)
+  }),
+)
+
+test(
+  'stream writer: a reopened writer asks the controller only if its routes are stale',
+  inWorld(async (world) => {
+    const { controller, create, write, events, reopen } = await bench(world)
+    await create(1)
+    await write('a', 'first')
+    const lookups = reopen()
+    await write('a', 'second')
+    deepStrictEqual([lookups(), events(0n)], [0, ['first', 'second']])
+    reopen()
+    controller.scale('shop/orders', [0n], [1])
+    await Promise.all([write('a', 'third'), write('a', 'fourth')])
+    deepStrictEqual(events(segmentIdOf({ number: 1, epoch: 1 })), ['third', 'fourth'])
   }),
 )
 

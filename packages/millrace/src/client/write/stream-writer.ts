@@ -27,7 +27,8 @@ import {
 import { EventQueue } from './event-queue.ts'
 import { EventSink } from './event-sink.ts'
 import { routeOf } from '../wire/routes.ts'
-import { isSegmentError } from '../wire/segment-calls.ts'
+import type { Location } from '../wire/locations.ts'
+import { isSegmentError, type Wait } from '../wire/segment-calls.ts'
 import { SegmentWriter, type SegmentWriterParts } from './segment-writer.ts'
 import type { Segment, StreamMetadata } from '../metadata/metadata.ts'
 import { linkAfter, unlessNotFound } from '../metadata/resolve.ts'
@@ -40,15 +41,28 @@ const RETRY_ENDED_MS = 5000
 export interface StreamWriterOptions {
   /** See `EventSinkOptions`. */
   readonly bytesMax: number
-  /** Runs a call. If the stream is missing, it may create the stream and retry. */
-  orCreate<R>(call: () => Promise<R>): Promise<R>
+  /** Like `StreamMetadata.writable`, but it may create a missing stream. */
+  writable(wait: Wait): Promise<readonly Segment[]>
+  /** Those of an earlier writer, all of whose events have settled. */
+  readonly routes?: Routes | undefined
+  /** The number of routes has changed. */
+  readonly onRoutes?: ((count: number) => void) | undefined
   onClosed?(): void
+}
+
+/** Where a writer sends its events. They may be stale, like those of an idle writer, and are corrected in the same way. */
+export interface Routes {
+  readonly all: readonly SegmentRoute[]
+  readonly routing: Routing
+  readonly era: AbortSignal | undefined
 }
 
 interface SegmentRoute extends KeyRange {
   readonly segment: Segment
   /** Created lazily, because there can be thousands of segments and writers. */
   writer: SegmentWriter | undefined
+  /** Where an earlier writer has found the segment. */
+  readonly location: Location | undefined
 }
 
 export class StreamWriter {
@@ -95,6 +109,21 @@ export class StreamWriter {
       early: this.#early,
       onClose: (error) => this.#close(error),
     })
+    const { routes } = options
+    if (routes === undefined || routes.era?.aborted === true) return
+    this.#routes = routes.all
+    this.#routing = routes.routing
+    this.#era = routes.era
+    this.#isDirect = true
+  }
+
+  /** For the stream's next writer. Undefined for an alias or a set, which each call looks up anyway. */
+  get routes(): Routes | undefined {
+    if (this.#routes.length === 0 || !this.#isDirect || this.#target !== this.#metadata) return undefined
+    const all = this.#routes.map(({ low, high, segment, writer, location }) => {
+      return { low, high, segment, writer: undefined, location: writer?.location ?? location }
+    })
+    return { all, routing: this.#routing, era: this.#era }
   }
 
   /** Sends later events to the stream that an alias names now. Does nothing for the name of a stream. */
@@ -148,7 +177,7 @@ export class StreamWriter {
       if (next === undefined) throw streamSealed(target.stream)
       this.#target = this.#metadata.of(next.stream)
     }
-    const segments = await this.#options.orCreate(() => this.#metadata.writable(wait))
+    const segments = await this.#options.writable(wait)
     this.#target = this.#metadata.ofSegment(segments[0]!.name)
     return segments
   }
@@ -170,7 +199,7 @@ export class StreamWriter {
       if (!this.#opening) void this.#open()
       return this.#early
     }
-    route.writer ??= this.#writerFor(route.segment)
+    route.writer ??= this.#writerFor(route)
     const { writer, segment } = route
     if (!writer.ended) writer.wake()
     // An earlier attempt to find the next segments has failed, and its events with it. This event makes another attempt.
@@ -197,6 +226,7 @@ export class StreamWriter {
     this.#routing = new Routing(segments)
     this.#isDirect = this.#target === this.#metadata
     this.#routes = segments.map((segment) => routeTo(segment, segment))
+    this.#options.onRoutes?.(segments.length)
   }
 
   get #isOutdated(): boolean {
@@ -208,13 +238,14 @@ export class StreamWriter {
   }
 
   /** A segment that has taken over keys of several others has as many routes, and one writer. */
-  #writerFor(segment: Segment): SegmentWriter {
+  #writerFor({ segment, location }: SegmentRoute): SegmentWriter {
     let writer = this.#writers.get(segment.name)
     if (writer === undefined) {
       writer = new SegmentWriter(this.#parts, segment.name, {
         hasEnvelopes: segment.kind !== undefined,
         expireAfterMs: segment.expireAfterMs,
         era: this.#era,
+        location,
         onDurable: this.#onDurable,
         onEnded: (ended, { isOutcomeUnknown }) => {
           if (isOutcomeUnknown)
@@ -270,6 +301,7 @@ export class StreamWriter {
         .slice(first, end)
         .flatMap((route) => (route.segment.name === segment.name ? this.#split(route, segments) : [route]))
       this.#routes = [...routes.slice(0, first), ...replaced, ...routes.slice(end)]
+      this.#options.onRoutes?.(this.#routes.length)
       this.#writers.delete(segment.name)
       this.#moveAll(ended.queue)
     } catch (error) {
@@ -350,6 +382,7 @@ function routeTo(segment: Segment, { low, high }: KeyRange): SegmentRoute {
     high: Math.min(segment.high, high),
     segment,
     writer: undefined,
+    location: undefined,
   }
 }
 
