@@ -23,7 +23,7 @@ import { checkOptions } from './options.ts'
 import { listStreams, resolvePrefix } from './metadata/listing.ts'
 import { StreamHandle } from './stream-handle.ts'
 import { KnownStore, type Remote } from './wire/known-store.ts'
-import { Locations } from './wire/locations.ts'
+import { locationOf, Locations } from './wire/locations.ts'
 import { Reachability } from './wire/reachability.ts'
 import { retryingController } from './wire/retrying-controller.ts'
 import type { SegmentCalls, Wait } from './wire/segment-calls.ts'
@@ -298,16 +298,8 @@ class StoreHandle implements Store {
       // A mirror also reads Kafka's order logs. Each is named after a segment, and is in its container.
       const { scope, stream, number, epoch } = parseSegmentName(segment.replace(/#kafka\.\w+$/, ''))
       const segmentId = segmentIdOf({ number, epoch })
-      const { endpoint, port, storeId } = await controller.getURI(
-        { streamInfo: { scope, stream }, segmentId },
-        { signal },
-      )
-      return {
-        host: endpoint,
-        port,
-        storeId: storeId === '' ? undefined : storeId,
-        foundMs: host.clock.monotonicMs(),
-      }
+      const uri = await controller.getURI({ streamInfo: { scope, stream }, segmentId }, { signal })
+      return locationOf(uri, host.clock)
     })
     this.#parts = parts
     const pools = new Set<StorePool>()

@@ -28,6 +28,7 @@ import { FormatGate } from '../protocol/store-format.ts'
 import type { LoadSource } from './autoscale/auto-scaler.ts'
 import { toControllerError } from './calls/failures.ts'
 import { GROUP_CODEC } from './group/record.ts'
+import { creatingIfMissing } from './calls/create-if-missing.ts'
 import { ResponseCache } from './calls/response-cache.ts'
 import { Groups } from './group/groups.ts'
 import { type Caller, KeyedQueue } from '../base/concurrency/queues.ts'
@@ -312,7 +313,9 @@ export function createController(options: ControllerOptions): Controller {
   }
 
   const withNames: Controller['resolving'] = (guarded) =>
-    checkingSpellings({ guarded, resolved: resolving(guarded, resolver, readNames) }, resolver, readNames)
+    creatingIfMissing(
+      checkingSpellings({ guarded, resolved: resolving(guarded, resolver, readNames) }, resolver, readNames),
+    )
 
   return {
     service: withNames(unresolved),

@@ -1,7 +1,12 @@
 /** Chooses the address that the controller returns to a client for one of this server's listeners. */
 import { type Address, isSocketFile } from '../base/host.ts'
 import type { NodeUri } from '../protocol/controller/messages.ts'
-import { type CallContext, ControllerError } from '../protocol/controller/service.ts'
+import {
+  type CallContext,
+  ControllerError,
+  type ControllerService,
+  CREATE_IF_MISSING,
+} from '../protocol/controller/service.ts'
 
 /** Addresses on the network inside the process. */
 export const STORE_ADDRESS: Address = { host: 'store.millrace', port: 1 }
@@ -35,6 +40,24 @@ export function locator(options: {
       port: advertise?.port ?? outside.port,
       ...(storeId === undefined ? {} : { storeId }),
     }
+  }
+}
+
+/** Adds the address that `CREATE_IF_MISSING` asks for. Only the node that a client has reached knows which one suits it. */
+export function withAddresses(service: ControllerService): ControllerService {
+  return {
+    ...service,
+    getCurrentSegments(info, call) {
+      const response = service.getCurrentSegments(info, call)
+      if (call?.metadata?.[CREATE_IF_MISSING] === undefined) return response
+      return response.then(async (found) => {
+        const [range, other] = found.segmentRanges
+        // With several segments, one whose container has no owner would hold up the writes to the others.
+        if (range === undefined || other !== undefined) return found
+        const uri = await service.getURI(range.segmentId, { ...call, metadata: undefined })
+        return { ...found, segmentRanges: [{ ...range, uri }] }
+      })
+    },
   }
 }
 

@@ -7,7 +7,13 @@ import {
   UpdateStreamStatus,
 } from '../../protocol/controller/messages.ts'
 import { mayDeleteWithoutSeal } from '../../protocol/controller/rejection.ts'
-import { ControllerError, type ControllerService, withoutSeal } from '../../protocol/controller/service.ts'
+import {
+  CALL_ID,
+  type CallContext,
+  ControllerError,
+  type ControllerService,
+  withoutSeal,
+} from '../../protocol/controller/service.ts'
 import { invalidArgument, MillraceError, streamNotFound, streamSealed } from '../errors.ts'
 import { isTruncatedTo } from '../read/cuts.ts'
 import type { Cut, StreamMetadata } from './metadata.ts'
@@ -23,7 +29,7 @@ import {
   type StreamPolicy,
 } from './policy.ts'
 import { checkFinite, type PolicyUpdate, updatedConfig } from './policy-patch.ts'
-import { spellingField } from '../../protocol/names.ts'
+import { type SpelledName, spellingField } from '../../protocol/names.ts'
 
 /** After this many attempts, a competing update of the same field wins. */
 const UPDATE_TRIES_MAX = 5
@@ -40,19 +46,13 @@ export class StreamChanges {
   }
 
   async create(policy: StreamPolicy, isForQueue = false): Promise<boolean> {
-    const config = {
-      ...configOf(policy, this.#metadata.info),
-      ...spellingField(this.#metadata.info.stream, this.#metadata.spelling),
-      ...(policy.retention === null && { hasUnlimitedRetention: true }),
-      ...(!namesKind(policy) && { hasDefaultKind: true, ...(isForQueue && { isForQueue }) }),
-    }
+    const config = configOfNew(
+      policy,
+      { ...this.#metadata.info, spelling: this.#metadata.spelling },
+      isForQueue,
+    )
     if (config.kind !== undefined) await this.#requireKinds()
-    let { status } = await this.#controller.createStream(config)
-    // Create the scope only on demand: permission to create streams does not imply permission to create scopes.
-    if (status === CreateStreamStatus.SCOPE_NOT_FOUND) {
-      await this.#controller.createScope({ scope: config.streamInfo.scope })
-      status = (await this.#controller.createStream(config)).status
-    }
+    const { status } = await createWithScope(this.#controller, config)
     if (status === CreateStreamStatus.STREAM_EXISTS) {
       await this.#requireKindOf(policy)
       return false
@@ -218,6 +218,35 @@ export class StreamChanges {
       stream: this.#name,
     })
   }
+}
+
+/** Throws `invalid-argument` for an invalid policy. */
+export function configOfNew(
+  policy: StreamPolicy,
+  { spelling, ...name }: SpelledName,
+  isForQueue = false,
+): StreamConfig {
+  return {
+    ...configOf(policy, name),
+    ...spellingField(name.stream, spelling),
+    ...(policy.retention === null && { hasUnlimitedRetention: true }),
+    ...(!namesKind(policy) && { hasDefaultKind: true, ...(isForQueue && { isForQueue }) }),
+  }
+}
+
+/** Creates the scope only on demand: permission to create streams does not imply permission to create scopes. */
+export async function createWithScope(
+  controller: ControllerService,
+  config: StreamConfig,
+  call: CallContext = {},
+): Promise<CreateStreamStatus> {
+  const first = await controller.createStream(config, call)
+  if (first.status !== CreateStreamStatus.SCOPE_NOT_FOUND) return first
+  await controller.createScope({ scope: config.streamInfo.scope }, call)
+  // With the same id, the controller would repeat its first answer.
+  const id = call.metadata?.[CALL_ID]
+  const metadata = id === undefined ? call.metadata : { ...call.metadata, [CALL_ID]: `${id}+` }
+  return controller.createStream(config, { ...call, metadata, wasMissing: undefined })
 }
 
 /** Undefined if the server does not have the call. */

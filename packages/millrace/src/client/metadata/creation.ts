@@ -1,13 +1,15 @@
 /** Creates a missing stream on its first use. */
 import { orAborted } from '../../base/concurrency/waiting.ts'
-import type { ControllerService } from '../../protocol/controller/service.ts'
+import type { Host } from '../../base/host.ts'
+import { CALL_ID, type ControllerService, CREATE_IF_MISSING } from '../../protocol/controller/service.ts'
 import { scopedName, spellingConflict, spellingHintIn } from '../../protocol/names.ts'
 import { isMillraceError, MillraceError } from '../errors.ts'
+import { locationOf, type Locations } from '../wire/locations.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import type { KindGuard } from '../write/kind-guard.ts'
 import { StreamChanges } from './changes.ts'
-import type { StreamMetadata } from './metadata.ts'
-import type { StreamPolicy } from './policy.ts'
+import type { Segment, StreamMetadata } from './metadata.ts'
+import { configOf, type StreamPolicy } from './policy.ts'
 
 /** What decides the policy of a missing stream. */
 export interface Creation {
@@ -44,6 +46,41 @@ export async function orCreate<R>(creator: Creator, call: () => Promise<R>, wait
       await metadata.current(wait).catch(() => Promise.reject(failure))
     }
     return call()
+  }
+}
+
+/**
+ * Like `StreamMetadata.writable`, but the same call creates a missing stream and may locate it. It rejects
+ * `stream-not-found` if the server cannot do that, so run it in `orCreate`.
+ */
+export async function findOrCreate(
+  { host, locations }: { readonly host: Host; readonly locations: Locations },
+  { metadata, creation }: Creator,
+  wait: Wait,
+): Promise<readonly Segment[]> {
+  const asked = asHeader(policyOfNew(creation), metadata)
+  if (asked === undefined) return metadata.writable(wait)
+  const segments = await metadata.current(wait, {
+    metadata: { [CREATE_IF_MISSING]: asked, [CALL_ID]: host.random.bytes(16).toString('hex') },
+    onUri: (segment, uri) => locations.learn(segment, locationOf(uri, host.clock)),
+  })
+  return segments.length > 0 ? segments : metadata.writable(wait)
+}
+
+/** Undefined unless the policy is valid, survives JSON, and is short enough for a header. */
+function asHeader(policy: StreamPolicy | false, { info, spelling }: StreamMetadata): string | undefined {
+  if (policy === false) return undefined
+  try {
+    configOf(policy, info)
+    const text = JSON.stringify({ policy, spelling }, (_key, value: unknown) => {
+      if (typeof value === 'number' && !Number.isFinite(value))
+        throw new RangeError('JSON has no such number')
+      return value
+    })
+    return /^[ -~]{1,500}$/.test(text) ? text : undefined
+  } catch {
+    // It is reported only if the stream is missing.
+    return undefined
   }
 }
 

@@ -3,7 +3,7 @@ import type { Host } from '../../base/host.ts'
 import { CoalescedRuns } from '../../base/concurrency/queues.ts'
 import { Backoff, orAborted } from '../../base/concurrency/waiting.ts'
 import type { NameKind } from '../../protocol/controller/admin.ts'
-import type { SegmentRange, StreamConfig } from '../../protocol/controller/messages.ts'
+import type { NodeUri, SegmentRange, StreamConfig } from '../../protocol/controller/messages.ts'
 import {
   type CallContext,
   ControllerError,
@@ -86,6 +86,11 @@ const MAY_MEAN_SEALED: readonly ControllerErrorCode[] = [
 /** Error codes of lookups for segments or epochs that the stream no longer has. */
 export const MAY_MEAN_GONE: readonly ErrorCode[] = ['stream-not-found', 'invalid-argument']
 
+interface LookupOptions extends Pick<CallContext, 'metadata'> {
+  /** Gets each address that comes with a segment. */
+  readonly onUri?: (segment: string, uri: NodeUri) => void
+}
+
 export class StreamMetadata {
   /** `scope/stream` */
   readonly stream: string
@@ -159,10 +164,14 @@ export class StreamMetadata {
    * The open segments, sorted by key. Empty if the stream is sealed. For an alias or a set, they are those of the stream
    * that takes its writes. Rejects `stream-not-found`.
    */
-  async current({ signal }: Wait = {}): Promise<readonly Segment[]> {
-    const response = this.#controller.getCurrentSegments(this.info, { signal })
+  async current({ signal }: Wait = {}, { metadata, onUri }: LookupOptions = {}): Promise<readonly Segment[]> {
+    const response = this.#controller.getCurrentSegments(this.info, { signal, ...(metadata && { metadata }) })
     const { segmentRanges } = await this.#orNotFound(response)
-    const segments = segmentRanges.map((range) => this.segment(range))
+    const segments = segmentRanges.map((range) => {
+      const segment = this.segment(range)
+      if (range.uri !== undefined) onUri?.(segment.name, range.uri)
+      return segment
+    })
     if (segments.length > 0) this.#isStream = streamOfSegment(segments[0]!.name) === this.stream
     return segments
   }

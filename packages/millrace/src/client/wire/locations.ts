@@ -5,6 +5,7 @@
 import { type Address, type Clock, showAddress } from '../../base/host.ts'
 import { LruCache } from '../../base/collections/lru.ts'
 import { pause } from '../../base/concurrency/waiting.ts'
+import type { NodeUri } from '../../protocol/controller/messages.ts'
 import { parentSegmentName } from '../../protocol/names.ts'
 import type { Wait } from './segment-calls.ts'
 
@@ -20,6 +21,10 @@ export interface Location extends Address {
   readonly storeId?: string | undefined
   /** When the controller gave this address, by the monotonic clock. */
   readonly foundMs?: number
+}
+
+export function locationOf({ endpoint, port, storeId }: NodeUri, clock: Clock): Location {
+  return { host: endpoint, port, storeId: storeId === '' ? undefined : storeId, foundMs: clock.monotonicMs() }
 }
 
 export type Locate = (segment: string, options: Wait) => Promise<Location>
@@ -86,16 +91,21 @@ export class Locations {
     if (this.#known.peek(name) === undefined) this.#known.set(name, location)
   }
 
+  /** Takes an address that the controller has just given. */
+  learn(segment: string, address: Location): void {
+    const latest = this.#latest
+    const isSame = latest !== undefined && showAddress(latest.location) === showAddress(address)
+    this.#latest = { location: address, times: isSame ? latest.times + 1 : 1 }
+    this.#known.set(segment, address)
+    this.#addresses.set(showAddress(address), true)
+  }
+
   async #ask(locate: Locate, name: string, { signal }: Wait): Promise<Location> {
     const question = { answer: locate(name, { signal }), signal }
     this.#asking.set(name, question)
     try {
       const address = await question.answer
-      const latest = this.#latest
-      const isSame = latest !== undefined && showAddress(latest.location) === showAddress(address)
-      this.#latest = { location: address, times: isSame ? latest.times + 1 : 1 }
-      this.#known.set(name, address)
-      this.#addresses.set(showAddress(address), true)
+      this.learn(name, address)
       return address
     } finally {
       this.#asking.delete(name)

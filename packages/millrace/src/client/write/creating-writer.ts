@@ -1,6 +1,6 @@
 /** A stream's writer as a store uses it. It refers to no handle, because a store keeps thousands of these open. */
-import { type Creation, type Creator, orCreate } from '../metadata/creation.ts'
-import type { StreamMetadata } from '../metadata/metadata.ts'
+import { type Creation, type Creator, findOrCreate, orCreate } from '../metadata/creation.ts'
+import type { Segment, StreamMetadata } from '../metadata/metadata.ts'
 import type { Meter } from '../stats.ts'
 import type { Completion } from './completion.ts'
 import type { EventSink } from './event-sink.ts'
@@ -34,11 +34,20 @@ export class CreatingWriter extends StreamWriter implements Creator {
     { bytesMax, meter, creation, source, routes, onRoutes }: CreatingWriterOptions,
   ) {
     const { host, locations, slabs, appendPool: pool } = context
+    let isFirst = routes === undefined
     super({ host, locations, slabs, pool, source, meter }, metadata, {
       bytesMax,
       routes,
       onRoutes,
-      writable: (wait) => orCreate(this, () => metadata.writable(wait), {}),
+      writable: (wait) => {
+        // Later lookups follow a scale, and rarely find the stream missing.
+        const find = (): Promise<readonly Segment[]> => {
+          if (!isFirst) return metadata.writable(wait)
+          isFirst = false
+          return findOrCreate(context, this, wait)
+        }
+        return orCreate(this, find, {})
+      },
       onClosed: () => context.sinks.delete(this.sink),
     })
     this.controller = context.controller

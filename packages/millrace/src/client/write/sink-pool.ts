@@ -28,7 +28,7 @@ export class WriterBudget {
   readonly bytesMax: Readonly<Record<State, number>>
   readonly bytes: Record<State, number> = { open: 0, closed: 0 }
 
-  constructor(availableBytes = Infinity) {
+  constructor(availableBytes: number = Infinity) {
     const bytes = Math.min(availableBytes, BUDGET_BYTES_MAX)
     this.bytesMax = { open: bytes * (1 - ROUTES_SHARE), closed: bytes * ROUTES_SHARE }
   }

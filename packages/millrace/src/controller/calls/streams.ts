@@ -264,6 +264,7 @@ export function streamCalls(
             ? await streams.withDefaultExpiry(open, stream, settings)
             : settings
         const origin = {
+          wasMissing: call?.wasMissing,
           ...(isGroupOrMarkStream(stream) && { isOfClient: true }),
           ...(config.compact && { topic: { configs: { 'cleanup.policy': cleanup } } }),
         }

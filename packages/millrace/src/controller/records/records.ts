@@ -94,6 +94,10 @@ export class Records<T> {
     }
   }
 
+  isCached(key: RecordKey): boolean {
+    return this.#cache.peek(idOf(key)) !== undefined
+  }
+
   /**
    * Compare-and-set: writes the record if the entry still has the version of `expected`, or is absent if `expected` is
    * undefined. Resolves with undefined on a conflict. Rejects with `NoTableError` if the table does not exist. The entries

@@ -39,7 +39,12 @@ export type Change<T, R> =
    */
   | { readonly next: T; readonly earlyAnswer: R }
 
-export type RecordStore<T> = Pick<Records<T>, 'get' | 'put' | 'remove'>
+export interface ChangeHints {
+  /** The caller has just found no record, so only the cache is asked. If there is one after all, the write finds out. */
+  readonly wasMissing?: boolean | undefined
+}
+
+export type RecordStore<T> = Pick<Records<T>, 'get' | 'isCached' | 'put' | 'remove'>
 
 type Page<T> = readonly { readonly key: string; readonly record: T }[]
 
@@ -102,10 +107,12 @@ export class Workflow<T, K extends RecordKey> {
   change<R>(
     key: K,
     decide: (record: T | undefined, interrupted: T | undefined) => Change<T, R> | Promise<Change<T, R>>,
+    hints?: ChangeHints,
   ): Promise<R> {
     const { promise, resolve, reject } = deferred<R>()
     const finished = this.#queue.run(idOf(key), async () => {
-      const found = await this.#records.get(key)
+      const isMissing = hints?.wasMissing === true && !this.#records.isCached(key)
+      const found = isMissing ? undefined : await this.#records.get(key)
       const interrupted = found !== undefined && this.#rules.hasWork(found.record) ? found.record : undefined
       for (let attempt = 0; attempt < CONFLICTS_MAX; attempt++) {
         // A missing record has no pending work and is not cached, so skip a second read from the store.

@@ -77,6 +77,10 @@ export class StreamRecords implements RecordStore<StreamRecord> {
     return this.#records.get(key)
   }
 
+  isCached(key: RecordKey): boolean {
+    return this.#records.isCached(key)
+  }
+
   /** Runs a query on a stream record. If the query needs history pages, loads them and runs it again. */
   async ask<T>(
     key: RecordKey,

@@ -73,7 +73,7 @@ import {
 import { isUnmergeable, segmentSettingsOf, SegmentWorker } from './segment-worker.ts'
 import type { StreamSubscribers, Subscribers } from './subscribers.ts'
 import type { Tombstones } from './tombstones.ts'
-import { type Change, Workflow } from '../records/workflow.ts'
+import { type Change, type ChangeHints, Workflow } from '../records/workflow.ts'
 
 /** An existing scope and the table of its streams and reader groups. */
 export interface ScopeTable {
@@ -315,9 +315,16 @@ export class Streams {
     stream: string,
     settings: StreamSettings,
     /** `isPart` is true if the stream is part of a larger creation that has already reserved memory for it. */
-    { isPart = false, ...more }: { readonly isPart?: boolean } & Partial<StreamRecord> = {},
+    {
+      isPart = false,
+      wasMissing,
+      ...more
+    }: { readonly isPart?: boolean } & ChangeHints & Partial<StreamRecord> = {},
   ): Promise<'created' | 'exists'> {
-    return this.#grow<'created' | 'exists'>(scope, stream, async (reserve, record) => {
+    const decide = async (
+      reserve: Reserve,
+      record?: StreamRecord,
+    ): Promise<Change<StreamRecord, 'created' | 'exists'>> => {
       if (record !== undefined || (await this.#isNameTaken?.(scope, stream))) return { answer: 'exists' }
       const site = more.mirror ? undefined : this.#awaitedFrom?.({ scope: scope.scope, stream })
       if (site !== undefined)
@@ -350,7 +357,8 @@ export class Streams {
       if (retentionInForce(next) !== undefined)
         await this.#retention?.remember({ scope: scope.scope, stream })
       return { next, answerFor: () => 'created' }
-    })
+    }
+    return this.#grow(scope, stream, decide, { wasMissing })
   }
 
   /** For a stream that a client creates without naming an expiry. Mirrors, restores and forks get no default. */
@@ -537,11 +545,16 @@ export class Streams {
   #decide<R>(
     key: StreamKey,
     decide: (record?: StreamRecord, interrupted?: StreamRecord) => StreamDecision<R>,
+    hints?: ChangeHints,
   ): Promise<R> {
-    return this.#workflow.change<R>(key, (record, interrupted) => {
-      if (record === undefined) return decide(record, interrupted)
-      return this.#records.ask(key, record, async (known) => decide(known, interrupted))
-    })
+    return this.#workflow.change<R>(
+      key,
+      (record, interrupted) => {
+        if (record === undefined) return decide(record, interrupted)
+        return this.#records.ask(key, record, async (known) => decide(known, interrupted))
+      },
+      hints,
+    )
   }
 
   /** Like `#decide`, for a change that may create segments and must reserve capacity for them. */
@@ -549,22 +562,27 @@ export class Streams {
     scope: ScopeTable,
     stream: string,
     decide: (reserve: Reserve, record?: StreamRecord, interrupted?: StreamRecord) => StreamDecision<R>,
+    hints?: ChangeHints,
   ): Promise<R> {
     const key = keyOf(scope, stream)
     let protects = false
     let replaced: StreamRecord['expiry']
     const answer = await this.#budget.reserveWhile({ scope: scope.scope, id: idOf(key) }, (reserve) =>
-      this.#decide<R>(key, async (record, interrupted) => {
-        const change = await decide(reserve, record, interrupted)
-        if ('next' in change) await this.#tenants().admit(key, record, change.next)
-        protects =
-          'next' in change && change.next.settings.isProtected === true && !record?.settings.isProtected
-        if (!('next' in change)) return change
-        const next = (await this.#expiry?.().prepare(key, record, change.next)) ?? change.next
-        if (this.#configured.has(change.next)) this.#configured.add(next)
-        if (next.expiry?.dueMs !== record?.expiry?.dueMs) replaced = record?.expiry
-        return { ...change, next }
-      }),
+      this.#decide<R>(
+        key,
+        async (record, interrupted) => {
+          const change = await decide(reserve, record, interrupted)
+          if ('next' in change) await this.#tenants().admit(key, record, change.next)
+          protects =
+            'next' in change && change.next.settings.isProtected === true && !record?.settings.isProtected
+          if (!('next' in change)) return change
+          const next = (await this.#expiry?.().prepare(key, record, change.next)) ?? change.next
+          if (this.#configured.has(change.next)) this.#configured.add(next)
+          if (next.expiry?.dueMs !== record?.expiry?.dueMs) replaced = record?.expiry
+          return { ...change, next }
+        },
+        hints,
+      ),
     )
     if (replaced !== undefined) await this.#expiry?.().release(key, replaced)
     // See `Scopes.delete`.

@@ -12,6 +12,7 @@ import {
   type CallContext,
   callByName,
   ControllerError,
+  CREATE_IF_MISSING,
   type ControllerService,
   type Identify,
 } from '../../protocol/controller/service.ts'
@@ -116,7 +117,9 @@ export class GrpcCall {
         await this.#inFlight(this.#exchange.headerBytes, () => this.#authenticate(method))
       const bytes = this.#exchange.headerBytes + (isPublic ? 0 : this.#decodedBytes)
       if (CALLS[method.rpc].waits) return await this.#schedule('calls', () => this.#wait(method, bytes))
-      if (CALLS[method.rpc].large === 'response')
+      const isShort =
+        method.rpc === 'getCurrentSegments' && typeof this.#headers[CREATE_IF_MISSING] === 'string'
+      if (CALLS[method.rpc].large === 'response' && !isShort)
         // Encoded without a wait, while the advance still covers it.
         return await this.#inFlight(bytes + LIST_BYTES, async () => {
           const response = await this.#call(method, bytes)

@@ -22,6 +22,8 @@ export interface CallContext {
   readonly alsoInToken?: readonly string[] | undefined
   /** From the check of spellings: returns or throws the answer to an authorized call, in place of its handler. */
   readonly misspelled?: (() => object) | undefined
+  /** From `CREATE_IF_MISSING`: the stream was missing a moment ago, so its creation need not read the store first. */
+  readonly wasMissing?: boolean | undefined
   /** Charges memory to the connection until the call ends. Only a call that `waits` has it. */
   readonly hold?: ((bytes: number) => void) | undefined
   /** A call that waits runs the step that fills its reply inside this, so the transport reserves memory only then. */

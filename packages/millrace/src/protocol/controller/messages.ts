@@ -47,6 +47,8 @@ export interface SegmentRange {
   readonly partition?: number | undefined
   /** Ours: the stream's setting. */
   readonly expireAfterMs?: number | undefined
+  /** Ours, only with `CREATE_IF_MISSING`: what `getURI` would answer. */
+  readonly uri?: NodeUri | undefined
 }
 
 export interface SegmentRanges {

@@ -104,6 +104,13 @@ export const WITHOUT_INTERNAL = 'millrace-without-internal'
 /** Metadata key: if the requested epoch is forgotten, `getEpochSegments` returns the oldest known one. */
 export const OR_FIRST_KNOWN = 'millrace-or-first-known'
 
+/**
+ * Metadata key: `getCurrentSegments` creates a missing stream, and gives the address of an only segment. The value is
+ * `{ policy, spelling }` in JSON, and the call needs a `CALL_ID`. A stream with many segments is answered with none, so ask
+ * again without it. Pravega's server and earlier versions ignore it.
+ */
+export const CREATE_IF_MISSING = 'millrace-create-if-missing'
+
 /** Metadata key for `Basic` or `Bearer` credentials. The transport authenticates them and does not pass them on. */
 export const AUTHORIZATION = 'authorization'
 

@@ -20,7 +20,7 @@ import { LogError } from '../../segment-store/log/durable-log.ts'
 import { isComputed, type Segment } from '../../segment-store/state/segment.ts'
 import { closeController, envOf, startController } from '../controller.ts'
 import type { Listeners } from '../listeners.ts'
-import { CONTROLLER_ADDRESS } from '../locate.ts'
+import { CONTROLLER_ADDRESS, withAddresses } from '../locate.ts'
 import { withNodeCalls } from '../node-calls.ts'
 import type { ServerOptions } from '../options.ts'
 import type { AccessControl } from '../security/access-control.ts'
@@ -96,7 +96,8 @@ export function createControlPlane(context: Context, served: ServedStore): Contr
         )
       : undefined
   const control = own?.controller ?? node!.controller
-  const { forLocal, forNetwork } = own ?? node!.controller
+  const services = own ?? node!.controller
+  const [forLocal, forNetwork] = [withAddresses(services.forLocal), withAddresses(services.forNetwork)]
   if (own !== undefined) shutdown.add('expiry', () => own.controller.finishExpiry())
   shutdown.add('interrupt', () => (own?.controller ?? node!).interrupt())
   shutdown.add('parts', () =>

@@ -161,6 +161,13 @@ export declare type SegmentRange = Message<"io.pravega.controller.stream.api.grp
    * @generated from field: optional double expireAfterMs = 1003;
    */
   expireAfterMs?: number | undefined;
+
+  /**
+   * Ours: what getURI would answer, if the call has the metadata millrace-create-if-missing.
+   *
+   * @generated from field: io.pravega.controller.stream.api.grpc.v1.NodeUri uri = 1004;
+   */
+  uri?: NodeUri | undefined;
 };
 
 /**
