@@ -2,7 +2,12 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { type SegmentCalls, SegmentError } from '../client/wire/segment-calls.ts'
-import { GroupRetention, RetentionType, TxnState } from '../protocol/controller/messages.ts'
+import {
+  CreateStreamStatus,
+  GroupRetention,
+  RetentionType,
+  TxnState,
+} from '../protocol/controller/messages.ts'
 import { containerOf } from '../protocol/hash.ts'
 import { GrownSegments } from '../segment-store/load/growth.ts'
 import { type FakeCall, FakeSegments } from '../test-support/fakes/segments.ts'
@@ -87,6 +92,25 @@ test('corruption: streams are created and scaled around a corrupt container', as
   strictEqual(fake.segments.size, 1 + 2 + 20)
   ok(POSTPONED_TABLES.every((table) => !fake.tables.has(table)))
   deepStrictEqual(fixture.failures, [])
+})
+
+test('corruption: a stream that took writes before its record was active keeps its segment', async () => {
+  const { fake } = await openOrders()
+  let isCreated = false
+  const crashing = fake.connect(({ segment }) => {
+    isCreated ||= segment.startsWith('shop/new/')
+    if (!isCreated || !/members[^/]*$/.test(segment)) return undefined
+    return { carriedOut: false, error: new SegmentError('closed', segment, 'it has crashed') }
+  })
+  const { service } = openController(fake, crashing, { mayHaveCorruption: () => false })
+  const { status } = await service.createStream(streamConfig('shop/new'), { wasMissing: true })
+  strictEqual(status, CreateStreamStatus.SUCCESS)
+  const fixture = startWithout(fake, [containerOf('shop/new/0.#epoch.0', CONTAINERS)])
+  const { segmentRanges } = await fixture.service.getCurrentSegments(streamInfo('shop/new'))
+  deepStrictEqual(
+    segmentRanges.map(({ segmentId }) => segmentId.segmentId),
+    [0n],
+  )
 })
 
 test('corruption: whichever container is corrupt, streams in the others support retention, commits, scaling, creation and deletion', async () => {

@@ -113,7 +113,8 @@ interface Permitted {
 }
 
 export type StreamState =
-  | { readonly kind: 'creating' }
+  /** With `takesWrites`, clients learn of the segments as soon as they exist, so those may already have events. */
+  | { readonly kind: 'creating'; readonly takesWrites?: true }
   | { readonly kind: 'active' }
   /**
    * The stream already begins at `cut`. `obsolete` lists the segments entirely before it, and `pages` the history pages
@@ -503,6 +504,7 @@ export function workOf(record: StreamRecord): readonly (readonly StreamWork[])[]
  */
 export function renumbered(record: StreamRecord, blocked: readonly SegmentWork[]): StreamRecord | undefined {
   if (record.state.kind !== 'creating' && record.state.kind !== 'scaling') return undefined
+  if ('takesWrites' in record.state) return undefined
   // The ids of a mirror are its source's.
   if (record.mirror !== undefined) return undefined
   // A later home must stay in the container of its order log.

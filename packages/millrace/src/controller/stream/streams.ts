@@ -349,14 +349,20 @@ export class Streams {
         firstNumber,
         nowMs: this.#clock.now(),
       })
+      // The first append then shares an fsync with the record's last write.
+      const takesWrites =
+        wasMissing === true && !this.#mayHaveCorruption() && this.format.allows('earlyWrites')
       const place = { stream: scopedName(scope.scope, stream), containers: this.#containers }
       const next = await this.#withPolicy(scope, stream, {
-        record: withFirstLayout({ ...made, ...more }, place),
+        record: withFirstLayout(
+          { ...made, ...(takesWrites && { state: { kind: 'creating', takesWrites } }), ...more },
+          place,
+        ),
         before: undefined,
       })
       if (retentionInForce(next) !== undefined)
         await this.#retention?.remember({ scope: scope.scope, stream })
-      return { next, answerFor: () => 'created' }
+      return takesWrites ? { next, earlyAnswer: 'created' } : { next, answerFor: () => 'created' }
     }
     return this.#grow(scope, stream, decide, { wasMissing })
   }

@@ -22,7 +22,7 @@ export interface CallContext {
   readonly alsoInToken?: readonly string[] | undefined
   /** From the check of spellings: returns or throws the answer to an authorized call, in place of its handler. */
   readonly misspelled?: (() => object) | undefined
-  /** From `CREATE_IF_MISSING`: the stream was missing a moment ago, so its creation need not read the store first. */
+  /** From `CREATE_IF_MISSING`: the stream was missing a moment ago, and a write waits for it. See `Streams.create`. */
   readonly wasMissing?: boolean | undefined
   /** Charges memory to the connection until the call ends. Only a call that `waits` has it. */
   readonly hold?: ((bytes: number) => void) | undefined
