@@ -17,7 +17,7 @@ export interface Caller {
   readonly request?: RevocableRequest | undefined
 }
 
-/** See `running-requests.ts`. */
+/** See frontends/running-requests.ts. */
 export interface RevocableRequest {
   /** Aborts when the caller has lost a right that the request relies on, or its login has ended. */
   readonly signal: AbortSignal

@@ -1,6 +1,6 @@
 /** What a front end needs from its server. */
 import type { CallerBackend } from '../access/caller.ts'
-import type { RunningRequests } from '../access/running-requests.ts'
+import type { RunningRequests } from './running-requests.ts'
 import type { ScramKeys, ScramMechanism } from '../access/scram.ts'
 import type { UserAdmin } from '../access/users/admin.ts'
 import type { AdmissionControl } from '../admission/control.ts'

@@ -1,5 +1,5 @@
 /** Connects the front ends to their server. Loaded only if one of them has a port. */
-import { RunningRequests } from '../access/running-requests.ts'
+import { RunningRequests } from '../frontends/running-requests.ts'
 import type { AdmissionControl } from '../admission/control.ts'
 import type { Address, Host, Network } from '../base/host.ts'
 import type { ClusterNode } from '../cluster/node.ts'

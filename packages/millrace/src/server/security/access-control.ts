@@ -5,7 +5,7 @@
 import type { DelegationTokens, FindLogin } from '../../access/delegation-tokens.ts'
 import type { AuditEvent, checkRight } from '../../access/guarded-calls.ts'
 import type { OpenLogins } from '../../access/identity.ts'
-import { RunningRequests } from '../../access/running-requests.ts'
+import { RunningRequests } from '../../frontends/running-requests.ts'
 import type { ScramKeys, ScramMechanism } from '../../access/scram.ts'
 import type { UserAdmin } from '../../access/users/admin.ts'
 import type { UserStorage } from '../../access/users/storage.ts'

@@ -1,6 +1,6 @@
 /** What the handler of an API gets besides its request, and how it turns failures into Kafka's codes. */
 import type { Caller } from '../../../access/caller.ts'
-import type { RunningRequest } from '../../../access/running-requests.ts'
+import type { RunningRequest } from '../../running-requests.ts'
 import type { Flow } from '../../../admission/flow.ts'
 import type { Direction } from '../../../admission/tenants.ts'
 import type { Address } from '../../../base/host.ts'

@@ -5,7 +5,7 @@
 import { type Identity, isAllowed, isConcerned, withoutRights } from '../protocol/access/identity.ts'
 import type { Right } from '../protocol/access/resources.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
-import type { Caller, CallerBackend, RevocableRequest } from './caller.ts'
+import type { Caller, CallerBackend, RevocableRequest } from '../access/caller.ts'
 
 export class RunningRequests {
   readonly backend: Pick<CallerBackend, 'authorize'>
