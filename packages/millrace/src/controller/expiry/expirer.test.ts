@@ -244,7 +244,7 @@ test('expiry: a new setting starts the period again, and only an update that nam
       site.controller.createStream({ ...config, streamInfo, kind: undefined }),
       /internal stream cannot expire/,
     )
-    deepStrictEqual(rightsOf('createStream', config).slice(1), rightsOf('deleteStream', config.streamInfo))
+    deepStrictEqual(rightsOf('createStream', config).slice(1), rightsOf('sealStream', config.streamInfo))
   }))
 
 test('expiry: the last write counts, and shows in info(), after its segment is truncated away', () =>
