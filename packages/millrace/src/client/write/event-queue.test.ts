@@ -241,10 +241,8 @@ test('event queue: events are stored once and in order, however pushes, sends, a
   )
 })
 
-test('event queue: a writer with 150,000 events in flight reuses its arrays, and an idle one frees most', () => {
-  const slabs = new SlabPool()
-  const queue = new EventQueue(slabs)
-  const busy = slabs.take(1)
+test('event queue: a writer with 150,000 events in flight reuses its arrays, also after a flush', () => {
+  const queue = new EventQueue(new SlabPool())
   const completion = new Completion()
   const event = Buffer.alloc(100)
   /** Returns the arrays of the large batches. */
@@ -259,9 +257,5 @@ test('event queue: a writer with 150,000 events in flight reuses its arrays, and
     return arrays
   }
   const earlier = new WeakSet([...fillAndEmpty(), ...fillAndEmpty()])
-  const fresh = (): number => fillAndEmpty().filter((array) => !earlier.has(array)).length
-  ok(fresh() <= 2)
-  busy.unpin()
-  fillAndEmpty()
-  ok(fresh() > 375)
+  ok(fillAndEmpty().filter((array) => !earlier.has(array)).length <= 2)
 })

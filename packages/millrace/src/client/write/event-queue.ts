@@ -46,8 +46,6 @@ const UNMEASURED_LENGTH_MAX = 4096
 /** Arrays of large batches, for reuse. They cover the small events that a writer has in flight, and take up to about 9 MB. */
 const spares: Pick<Batch, 'hashes' | 'completions' | 'metadata'>[] = []
 const SPARE_EVENTS_MAX = 256 * 1024
-/** This many stay when nothing is being written. */
-const IDLE_SPARE_EVENTS_MAX = 64 * 1024
 let spareEvents = 0
 
 export class Batch {
@@ -295,8 +293,6 @@ export class EventQueue {
       batch.succeed(batch.eventCount)
       batch.release()
     }
-    while (spareEvents > IDLE_SPARE_EVENTS_MAX && this.#slabs.pinnedBytes === 0)
-      spareEvents -= spares.pop()!.hashes.length
     const rest = this.#first
     const stored = eventNumber + 1 - this.#firstNumberOf(rest)
     if (rest === undefined) this.#last = undefined
