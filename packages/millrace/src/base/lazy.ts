@@ -10,7 +10,7 @@ export function loading<M>(host: Loader, imported: Promise<M>): Promise<M> {
   return host.whileLoading?.(imported) ?? imported
 }
 
-/** Declares a module that an embedded store or a client imports on first use, and a server at its start. */
+/** Declares a module that is imported on first use. A cluster's node imports it at its start, because it takes over running work. */
 export function lazyModule<M>(load: () => Promise<M>): (host: Loader) => Promise<M> {
   let imported: Promise<M> | undefined
   const once = (): Promise<M> =>

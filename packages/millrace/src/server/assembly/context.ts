@@ -99,7 +99,7 @@ export async function contextOf(options: ServerOptions): Promise<Context> {
 }
 
 /** Call before the store starts: it is busy afterwards, and would delay every step of module loading. */
-async function loadModules({ host, listen, report = [] }: ServerOptions): Promise<Modules> {
+async function loadModules({ host, listen, cluster, report = [] }: ServerOptions): Promise<Modules> {
   const reporting = report.length === 0 ? undefined : await import('../reporters/reporters.ts')
   const modules = {
     frontends: (listen?.http ?? listen?.kafka) && (await import('../frontends.ts')),
@@ -110,7 +110,7 @@ async function loadModules({ host, listen, report = [] }: ServerOptions): Promis
     activity: listen?.http && (await import('../activity/service.ts')),
   }
   // Last, because the front ends import the client, which has such modules too.
-  if (listen !== undefined) await loadLazyModules(host)
+  if (cluster !== undefined) await loadLazyModules(host)
   return modules
 }
 
