@@ -4,7 +4,7 @@ import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import fc from 'fast-check'
 import { Completion } from './completion.ts'
-import { EventQueue } from './event-queue.ts'
+import { Batch, EventQueue } from './event-queue.ts'
 import { SlabPool } from './slabs.ts'
 
 function eventsIn(data: Buffer): string[] {
@@ -242,7 +242,11 @@ test('event queue: events are stored once and in order, however pushes, sends, a
 })
 
 test('event queue: a writer with 150,000 events in flight reuses its arrays, also after a flush', () => {
-  const queue = new EventQueue(new SlabPool())
+  const slabs = new SlabPool()
+  const queue = new EventQueue(slabs)
+  // The spare arrays belong to the process, so other tests have left theirs.
+  const taker = new Batch(queue, slabs.take(1), 0)
+  for (let left = 4096; left > 0; left--) taker.expectMany()
   const completion = new Completion()
   const event = Buffer.alloc(100)
   /** Returns the arrays of the large batches. */

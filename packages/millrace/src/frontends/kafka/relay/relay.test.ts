@@ -1,5 +1,6 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { mock, test } from 'node:test'
+import { deferred } from '../../../base/concurrency/deferred.ts'
 import { PeerPort } from '../../../cluster/peer-port.ts'
 import { Code } from '../../../protocol/kafka/errors.ts'
 import { partitionOfKey } from '../../../protocol/kafka/partitioner.ts'
@@ -10,6 +11,7 @@ import { KafkaClient, succeeded } from '../../../test-support/kafka/client.ts'
 import { KAFKA_PORT as port } from '../../../test-support/kafka/router.ts'
 import { simulate } from '../../../testing/sim/simulate.ts'
 import type { World } from '../../../testing/sim/world.ts'
+import { Upstream } from './upstream.ts'
 
 const NODES = ['a', 'b', 'c']
 const PARTITIONS = range(0, 12)
@@ -213,23 +215,24 @@ scenario('a batch does not overtake one that is on its way to the previous leade
   const { store, connect, leadersAt, leaders } = scene
   await store.stream('default/next').create({ partitions: PARTITIONS.length })
   const next = await leadersAt(await connect('a', false), 'next')
-  const partition = PARTITIONS.find((one) => leaders[one] !== 'a' && leaders[one] !== next[one])!
+  const partition = PARTITIONS.find((one) => leaders[one] !== next[one])!
   const client = await connect('a')
-  const send = (baseSequence: number) =>
-    client.produce(
-      { topic: 'alias', partition },
-      batchOf(['x'], { producerId: 7, producerEpoch: 0, baseSequence }),
-    )
+  const send = () => client.produce({ topic: 'alias', partition }, ['x'])
   await store.alias('default/alias').point('default/t')
-  world.node(leaders[partition]!).pause()
-  const first = send(0)
+  const arrival = deferred<void>()
+  const slow = mock.method(Upstream.prototype, 'request', async () => arrival.promise as never)
+  const first = send()
   await world.sleep(500)
+  slow.mock.restore()
   await store.alias('default/alias').point('default/next')
   await world.sleep(1500)
-  const second = send(1)
+  const second = send()
   await world.sleep(1000)
-  deepStrictEqual(await (await connect(next[partition]!, false)).values({ topic: 'next', partition }), [])
+  const reader = await connect(next[partition]!, false)
+  deepStrictEqual(await reader.values({ topic: 'next', partition }), [])
+  arrival.reject(new Error('lost'))
   await Promise.all([first, second])
+  deepStrictEqual(await reader.values({ topic: 'next', partition }), ['x'])
 })
 
 scenario('a repeated partition is refused, as by its leader', async ({ client, far }) => {
