@@ -60,7 +60,7 @@ export class BucketMonitor {
   }
 
   #onRemoved(name: string, position: Position | undefined, content: Buffer): void {
-    if (name.startsWith('streams/')) return
+    if (name.startsWith('streams/') || name.startsWith('cluster/spares/')) return
     if (name.startsWith('cluster/users/'))
       return ok(!name.startsWith(this.roster!.users!), `U3: the current ${name} was removed`)
     if (position === undefined) {
