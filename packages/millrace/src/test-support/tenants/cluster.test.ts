@@ -188,6 +188,7 @@ test('guarantees: a node keeps them while a new controller reads its tenants, an
       ok(knows('b'))
     }
     await start('a')
+    await world.sleep(100)
     ok(knows('a'))
   })
 })
