@@ -138,7 +138,7 @@ test('backup: a restored store uploads the local events again whose chunks the o
 test('verify: names the chunks that are corrupt or missing, and the ranges that only they had', () =>
   play(async (world, bucket) => {
     const { host } = world.node('a')
-    const running = await start(world)
+    const running = await start(world, { localBytesMax: 3072 * KIB })
     await running.write(0, 300)
     await running.orders.update({ tiering: { archiveAfterMs: 0 } })
     await world.sleep(10_000)

@@ -70,8 +70,8 @@ test('repair: puts back the chunks of a running server, but never a corrupt copy
 test("backup: restores to a server that owns a new archive, and sends no request to the original's", () =>
   play(async (world, bucket) => {
     const { original, host } = await setUp(world)
-    // A postponed round of checkpoints must not fall between the two backups.
-    await world.sleep(5000)
+    // No eviction or checkpoint may fall between the two backups.
+    await world.sleep(60_000)
     const first = await backUp({ host, ...BACKUP })
     deepStrictEqual([first.chunks, first.copiedBytes], [chunksIn(bucket).length, first.bytes])
     strictEqual((await backUp({ host, ...BACKUP })).copiedBytes, 0)
