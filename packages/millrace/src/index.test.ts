@@ -119,13 +119,15 @@ test('open: a new store creates its tables at once, and searches for nothing', (
     ok(requests.slice(0, 7).every((kind) => /^(create-table-segment|update-segment-attribute)$/.test(kind)))
   }))
 
-test('server: every feature is loaded at the start, so that no import delays its clients', () =>
+test('cluster: a node loads every feature at its start, so that no import delays a fail-over', () =>
   inDirectory(async (directory) => {
     const loaded = await run<string[]>(`
       const { nodeHost, startServer } = await import(source + 'server/index.ts')
       const address = { host: '127.0.0.1', port: 0 }
       const listen = { controller: address, segmentStore: address, http: { address, origins: [] } }
-      const server = await startServer({ host: nodeHost(), data: ${JSON.stringify(directory)}, listen })
+      const directory = ${JSON.stringify(directory)}
+      const storage = { data: directory + '/data', archive: { url: directory + '/archive' } }
+      const server = await startServer({ host: nodeHost(), ...storage, listen, cluster: { backend: 'archive', peer: address } })
       console.log(JSON.stringify(loaded))
       await server.close()`)
     deepStrictEqual(featuresIn(loaded), Object.keys(FEATURES))
