@@ -5,9 +5,11 @@
 import { isAscii } from 'node:buffer'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
+import { setTimeout } from 'node:timers/promises'
 import { build, PACKAGE } from './build.ts'
 import { deadLinks } from './links.ts'
 import { checkCodeCache } from './package/code-cache.ts'
@@ -348,9 +350,12 @@ async function checkCommands(node: string, directory: string): Promise<void> {
   expect(run(node, [command, '--version'], { cwd: directory }).trim(), version, 'version')
   const data = join(directory, `data-${Math.random()}`)
   const ports = ['--controller-port', '0', '--segment-store-port', '0']
-  const server = spawn(node, [command, 'serve', '--data', data, '--json', '--log-level', 'warn', ...ports], {
-    stdio: ['ignore', 'pipe', 'inherit'],
+  const storage = ['--data', data, '--archive', `${data}-archive`]
+  const server = spawn(node, [command, 'serve', ...storage, '--json', '--log-level', 'warn', ...ports], {
+    stdio: ['ignore', 'pipe', 'pipe'],
   })
+  // V8 reports an unknown flag there, and the server a worker thread that cannot start.
+  const warnings = text(server.stderr)
   try {
     const { controller } = JSON.parse(await firstLine(server)) as { controller: string }
     const env = { ...process.env, MILLRACE_SERVER: controller }
@@ -359,8 +364,17 @@ async function checkCommands(node: string, directory: string): Promise<void> {
     expect(run(node, [command, 'read', 'demo/orders'], { cwd: directory, env }), input, 'events read')
     checkCodeCache(node, command, env)
     checkRenewalThread(node, directory, controller)
+    run(node, [command, 'stream', 'seal', 'demo/orders', '--yes'], { cwd: directory, env })
+    for (let left = 600; globSync(`${data}-archive/streams/demo/orders/*/*`).length === 0; left--) {
+      if (left === 0) throw new Error('The server has archived no chunk within a minute')
+      await setTimeout(100)
+    }
     server.kill('SIGTERM')
-    expect(String((await once(server, 'exit'))[0]), '0', 'status of the server')
+    expect(
+      `${(await once(server, 'exit'))[0]} ${await warnings}`,
+      '0 ',
+      'status of the server, with its warnings',
+    )
   } finally {
     server.kill('SIGKILL')
   }
