@@ -44,7 +44,9 @@ export async function bundleCode(directory: string, { compiled, entries, plugins
     write: false,
     output: {
       format: 'esm',
-      chunkFileNames: 'code/[name].js',
+      // With the hash, a running process cannot load a chunk of the version that has replaced its own.
+      chunkFileNames: 'code/[name]-[hash:8].js',
+      hashCharacters: 'base36',
       codeSplitting: {
         includeDependenciesRecursively: false,
         groups: [{ name: chunkOf, debugName: 'start' }],

@@ -1,4 +1,4 @@
-import { deepStrictEqual, throws } from 'node:assert/strict'
+import { deepStrictEqual, rejects, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { compileFunction } from 'node:vm'
 import { toCommonJs } from './commonjs.ts'
@@ -18,6 +18,28 @@ test('package: a chunk keeps its meaning as CommonJS, and requires no module of 
   const later = exported.later()
   deepStrictEqual([...new Set(required)], ['./library.js', './effect.js'])
   deepStrictEqual([await later, required.at(-1)], [{ part: true }, './later.js'])
+})
+
+/** Runs a chunk that imports another on demand. */
+function lazyChunk(require: (specifier: string) => unknown, jest?: object): { later(): Promise<unknown> } {
+  const code = toCommonJs('chunk.js', `const later = () => import('./later-1a2b3c.js'); export { later }`)
+  const exported = {} as { later(): Promise<unknown> }
+  compileFunction(code, ['exports', 'require', 'jest'])(exported, require, jest)
+  return exported
+}
+
+test('package: under Jest, a chunk is required at once, and never again', async () => {
+  let copies = 0
+  const chunk = lazyChunk(() => ++copies, {})
+  await Promise.resolve()
+  deepStrictEqual([copies, await chunk.later(), copies], [1, 1, 1])
+})
+
+test('package: the error for a chunk that is gone says to restart', async () => {
+  const chunk = lazyChunk((specifier) => {
+    throw Object.assign(new Error(`Cannot find module '${specifier}'`), { code: 'MODULE_NOT_FOUND' })
+  })
+  await rejects(chunk.later(), /has changed on disk, and later-1a2b3c\.js is gone\. Restart/)
 })
 
 test('package: the build fails for syntax that it cannot convert to CommonJS', () => {

@@ -3,6 +3,7 @@
  * which slows hot paths. It also calls `require()` for Node's modules, which fails once esbuild has bundled it as an ES module.
  */
 import { isBuiltin } from 'node:module'
+import { basename } from 'node:path'
 import { type ESTree, parseSync, Visitor } from 'rolldown/utils'
 
 /** Bundlers leave these undefined, so that a bundle does not mistake its own folder for ours. */
@@ -10,6 +11,21 @@ const META: Readonly<Record<string, string>> = {
   'import.meta.dirname': 'module.path',
   'import.meta.filename': 'module.filename',
 }
+
+/**
+ * Makes the functions that replace the `import()`s of our own chunks. Jest gets those chunks at once. After `resetModules` it would
+ * give a late one a second copy of the others, and after a test file has ended it refuses `require()`.
+ */
+const IMPORTERS = `.map(([file, load]) => {
+  const run = () => Promise.resolve().then(load).catch((cause) => {
+    if (!["MODULE_NOT_FOUND", "ENOENT"].includes(cause.code) || !cause.message.includes(file)) throw cause;
+    throw new Error("The package millrace has changed on disk, and " + file + " is gone. Restart this process", { cause });
+  });
+  if (typeof jest === "undefined") return run;
+  const early = run();
+  early.catch(() => {});
+  return () => early;
+})`.replaceAll(/\s+/g, ' ')
 
 /** The expression that loads a module. */
 export function required(specifier: string): string {
@@ -21,7 +37,8 @@ export function required(specifier: string): string {
  * An `import()` of a computed name stays as it is. Throws for syntax that it cannot convert.
  */
 export function toCommonJs(file: string, code: string): string {
-  const parts = ['"use strict";']
+  const parts: string[] = []
+  const chunks: string[] = []
   const exported: string[] = []
   let position = 0
   const textOf = ({ start, end }: ESTree.Span): string => code.slice(start, end)
@@ -36,7 +53,11 @@ export function toCommonJs(file: string, code: string): string {
     ImportDeclaration: (node) => replace(node, importOf(node)),
     ImportExpression(node) {
       const specifier = /^["'`]([^"'`$]+)["'`]$/.exec(textOf(node.source))?.[1]
-      if (specifier !== undefined) replace(node, `Promise.resolve().then(() => ${required(specifier)})`)
+      if (specifier?.startsWith('.') === true) {
+        if (!chunks.includes(specifier)) chunks.push(specifier)
+        replace(node, `$imports[${chunks.indexOf(specifier)}]()`)
+      } else if (specifier !== undefined)
+        replace(node, `Promise.resolve().then(() => ${required(specifier)})`)
     },
     ExportNamedDeclaration(node) {
       if (node.declaration !== null || node.source !== null) refuse(node)
@@ -51,7 +72,9 @@ export function toCommonJs(file: string, code: string): string {
       if (textOf(node.object) === 'import.meta') replace(node, META[textOf(node)] ?? refuse(node))
     },
   }).visit(parseSync(file, code, { sourceType: 'module' }).program)
-  return [...parts, code.slice(position), ';', ...exported].join('')
+  const loads = chunks.map((chunk) => `[${JSON.stringify(basename(chunk))}, () => ${required(chunk)}]`)
+  const imports = chunks.length === 0 ? '' : `const $imports = [${loads.join(',')}]${IMPORTERS};`
+  return ['"use strict";', imports, ...parts, code.slice(position), ';', ...exported].join('')
 }
 
 function importOf({ source, specifiers }: ESTree.ImportDeclaration): string {

@@ -33,6 +33,7 @@ const CHECKS: Readonly<Record<string, string>> = {
   'Vite, SSR without externals': 'vite build -c alone.config.js --outDir "$ALONE" && node "$ALONE/vite.mjs"',
   Vitest: 'vitest run --globals esm.test.js',
   Jest: 'jest --rootDir cjs --cacheDirectory "$ALONE/cache"',
+  'Jest with resetModules': 'jest --rootDir cjs --cacheDirectory "$ALONE/cache" --resetModules',
   'Jest, ES modules': `NODE_OPTIONS=--experimental-vm-modules jest --config '{"transform":{}}' esm.test.js`,
   Bun: 'bun main.ts',
   Deno: 'deno run --allow-all esm/main.js',

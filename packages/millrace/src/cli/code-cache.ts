@@ -15,7 +15,7 @@ import { crc32 } from 'node:zlib'
 export const CACHE_BYTES_MAX: number = 48 * 2 ** 20
 const CHECKSUM_BYTES = 4
 /** Node loads this file, and the one that calls `import()`, which does not work in cached code. */
-const UNCACHED = /^(code-cache|optional-package)\.js$/
+const UNCACHED = /^(code-cache|optional-package)(-\w+)?\.js$/
 
 interface Compiled {
   readonly script: Script
