@@ -75,6 +75,12 @@ function asHeader(policy: StreamPolicy | false, { info, spelling }: StreamMetada
     const text = JSON.stringify({ policy, spelling }, (_key, value: unknown) => {
       if (typeof value === 'number' && !Number.isFinite(value))
         throw new RangeError('JSON has no such number')
+      if (
+        value instanceof Object &&
+        !Array.isArray(value) &&
+        Object.getPrototypeOf(value) !== Object.prototype
+      )
+        throw new TypeError('JSON omits inherited fields')
       return value
     })
     return /^[ -~]{1,500}$/.test(text) ? text : undefined

@@ -119,6 +119,19 @@ test('creation by a write: an attempt that arrives after the deletion creates no
   })
 })
 
+test('creation by a write: keeps the getters of a policy, which JSON would drop', async () => {
+  class Policy {
+    get protected(): boolean {
+      return true
+    }
+  }
+  await play(async (_world, server) => {
+    await using store = server.connect('admin')
+    await store.stream('shop/orders', { create: new Policy() }).write(1)
+    await rejects(store.stream('shop/orders').delete(), failsWith('conflict'))
+  })
+})
+
 test('creation by a write: clients that race create one stream', async () => {
   await play(async (_world, server) => {
     const stores = Array.from({ length: 5 }, () => server.connect('admin'))
