@@ -57,6 +57,8 @@ export async function serve(
   const failedCalls = limited('error', 'call failed')
   const corruptReads = limited('error', 'found corrupt data; run `millrace verify` to list all of it')
   const taskLog = new TaskLog(log, clock)
+  // A failed worker thread is such a warning. Node's own listener would print it as text between the lines of the log.
+  process.removeAllListeners('warning').on('warning', ({ message }) => log.write('warn', {}, message))
   let recovery: Recovery | undefined
   let fail: ((error: Error) => void) | undefined
   const failure = new Promise<Error>((resolveFailure) => {

@@ -35,6 +35,19 @@ test('serve: prints the addresses as text, with a command to try', () =>
     strictEqual(await server.end('SIGINT'), 0)
   }))
 
+test('serve: a warning of the process, as for a failed thread, is a line of the log', () =>
+  inDirectory(async (data) => {
+    const warn = `process.on('SIGTERM',()=>process.emitWarning('thread-failed'))`
+    const { server } = await serveProcess(data, [], { NODE_OPTIONS: `--import=data:text/javascript,${warn}` })
+    await using _ = server
+    strictEqual(await server.end('SIGTERM'), 0)
+    const lines = server.stderr.split('\n').filter((line) => line.includes('thread-failed'))
+    deepStrictEqual(
+      lines.map((line) => (JSON.parse(line) as { level: number }).level),
+      [40],
+    )
+  }))
+
 test('serve: --transaction-lease-max sets the longest lease', () =>
   inDirectory(async (data) => {
     const { server, ready } = await serveProcess(data, ['--transaction-lease-max', '2d'])
