@@ -1,4 +1,5 @@
 /** Loads the schema registry at its first call, so that a server without schemas loads none of it. */
+import { Lazy } from '../../base/lazy.ts'
 import { unlessMissing } from '../../client/wire/segment-calls.ts'
 import { callsServedBy } from '../../protocol/controller/calls.ts'
 import type { RegistryRpcName, RegistryService, VersionInfo } from '../../protocol/controller/registry.ts'
@@ -6,7 +7,7 @@ import type { CallContext } from '../../protocol/controller/service.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import type { FetchSchema } from './copy.ts'
 import { HEAD_KEY } from './head-key.ts'
-import type { Registry, RegistryParts } from './registry.ts'
+import type { RegistryParts } from './registry.ts'
 
 export interface LazyRegistry {
   readonly calls: RegistryService
@@ -17,9 +18,7 @@ export interface LazyRegistry {
 }
 
 export function lazyRegistry(parts: RegistryParts): LazyRegistry {
-  let loaded: Promise<Registry> | undefined
-  const load = (): Promise<Registry> =>
-    (loaded ??= import('./registry.ts').then(({ Registry }) => new Registry(parts)))
+  const { get: load } = new Lazy(async () => new (await import('./registry.ts')).Registry(parts))
   const calls = (callsServedBy('registry') as RegistryRpcName[]).map((rpc) => [
     rpc,
     async (request: never, call?: CallContext) => (await load())[rpc](request, call),
