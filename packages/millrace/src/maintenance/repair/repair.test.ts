@@ -4,24 +4,27 @@ import { onObjects, until } from '../../test-support/archive/archive-checks.ts'
 import { storageOn } from '../../test-support/cluster/cuts.ts'
 import { BACKUP, CONTAINERS, DamagedCluster, playLoss } from '../../test-support/cluster/losses.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
+import type { World } from '../../testing/sim/world.ts'
 import { sized } from '../../test-support/size.ts'
 import { repairCluster } from './repair.ts'
 
 const JOURNAL_OF_B = 'cluster/journals/0000000002/'
 
 /** `a` has the containers 0 to 2, and `b` the others. Each has two events, and the last record of `b` has event 11. */
+async function startCluster(world: World, fileCostMax?: number): Promise<DamagedCluster> {
+  const cluster = new DamagedCluster(world, fileCostMax)
+  for (const node of 'ab') await cluster.start(node)
+  await cluster.writes.write(2 * CONTAINERS)
+  return cluster
+}
+
 function scenario(
   name: string,
   play: (cluster: DamagedCluster) => Promise<void>,
   fileCostMax?: number,
 ): void {
   test(name, async () => {
-    await simulate(1, async (world) => {
-      const cluster = new DamagedCluster(world, fileCostMax)
-      for (const node of 'ab') await cluster.start(node)
-      await cluster.writes.write(2 * CONTAINERS)
-      await play(cluster)
-    })
+    await simulate(1, async (world) => play(await startCluster(world, fileCostMax)))
   })
 }
 
@@ -195,24 +198,29 @@ for (const [where, fileCostMax] of [
     fileCostMax,
   )
 
-scenario(
-  'loss: the checkpoints prove the loss of a whole journal, and no repair rolls it back',
-  async (cluster) => {
-    await cluster.backUp()
-    await cluster.writes.write(CONTAINERS)
-    // All streams need the table of their scope. Its name is random, so `b` may have both replicas.
-    const scopeSurvives = cluster.servers
-      .get('a')!
-      .store.containers.slice(0, 3)
-      .some(({ segments }) => [...segments].some(({ name }) => name.includes('/members.')))
-    cluster.killAll()
-    const lost = cluster.names(JOURNAL_OF_B)
-    for (const name of lost) cluster.damage(name)
-    for (const from of [undefined, BACKUP]) deepStrictEqual(await damagedObjects(cluster, from), [lost[0]])
-    await cluster.start('z')
-    deepStrictEqual(await cluster.unreadable(), scopeSurvives ? [3, 4, 5] : [0, 1, 2, 3, 4, 5])
-  },
-)
+test('loss: the checkpoints prove the loss of a whole journal, and no repair rolls it back', async () => {
+  // All streams need the table of their scope, whose name is random. Use the first seed that gives `a` a replica.
+  let hasReplica = false
+  for (let seed = 1; !hasReplica; seed++) {
+    ok(seed <= 20, 'No seed gives `a` a replica')
+    await simulate(seed, async (world) => {
+      const cluster = await startCluster(world)
+      hasReplica = cluster.servers
+        .get('a')!
+        .store.containers.slice(0, 3)
+        .some(({ segments }) => [...segments].some(({ name }) => name.includes('/shop/members.')))
+      if (!hasReplica) return
+      await cluster.backUp()
+      await cluster.writes.write(CONTAINERS)
+      cluster.killAll()
+      const lost = cluster.names(JOURNAL_OF_B)
+      for (const name of lost) cluster.damage(name)
+      for (const from of [undefined, BACKUP]) deepStrictEqual(await damagedObjects(cluster, from), [lost[0]])
+      await cluster.start('z')
+      deepStrictEqual(await cluster.unreadable(), [3, 4, 5])
+    })
+  }
+})
 
 scenario('loss: a backup proves the loss of the last records, and is not replaced', async (cluster) => {
   await cluster.backUp()
