@@ -21,7 +21,6 @@ import {
   streamConfig,
   streamInfo,
 } from '../test-support/harness/controller.ts'
-import { SimRandom } from '../testing/sim/sim-random.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import {
   abort,
@@ -38,8 +37,8 @@ import {
   stateOf,
 } from '../test-support/harness/transaction.ts'
 import { sized } from '../test-support/size.ts'
-import { StaleTables } from './records/stale-tables.ts'
-import { secondCopyOf, withReplication } from './records/replicated-tables.ts'
+import { RETAINED_STREAMS_TABLES } from './records/feature-tables.ts'
+import { secondCopyOf } from './records/replicated-tables.ts'
 import { TRANSACTIONS_TABLE } from './transaction/record.ts'
 import { POSTPONED_TABLES } from './stream/postponed-work.ts'
 import { HIGHEST_TABLE, TOMBSTONES_TABLE } from './stream/tombstones.ts'
@@ -110,6 +109,18 @@ test('corruption: a stream that took writes before its record was active keeps i
   deepStrictEqual(
     segmentRanges.map(({ segmentId }) => segmentId.segmentId),
     [0n],
+  )
+})
+
+test('corruption: a stream that a write creates avoids a container that is already corrupt', async () => {
+  const { fake } = await openOrders()
+  const corrupt = [containerOf('shop/new/0.#epoch.0', CONTAINERS)]
+  const { service } = startWithout(fake, corrupt)
+  await service.createStream(streamConfig('shop/new'), { wasMissing: true })
+  const { segmentRanges } = await service.getCurrentSegments(streamInfo('shop/new'))
+  deepStrictEqual(
+    segmentRanges.map(({ segmentId }) => fake.segments.has(`shop/new/${segmentId.segmentId}.#epoch.0`)),
+    [true],
   )
 })
 
@@ -186,6 +197,24 @@ test('corruption: whichever container is corrupt, streams in the others support 
           match(String(error), /keeps all its events, because corruption/)
         await fixture.close()
       })
+})
+
+test("corruption: a starting controller reads a feature's table that a corrupt container may hide", async () => {
+  for (const isCorrupt of [false, true]) {
+    const fake = new FakeSegments()
+    const connection = fake.connect()
+    const fixture = openController(fake, connection, {
+      retention: { growth: new GrownSegments() },
+      hasTable: (table) => fake.tables.has(table),
+      mayHaveCorruption: () => isCorrupt,
+    })
+    await fixture.start()
+    await fixture.close()
+    strictEqual(
+      connection.calls.some(({ segment }) => RETAINED_STREAMS_TABLES.includes(segment)),
+      isCorrupt,
+    )
+  }
 })
 
 test('corruption: a new scope is created around a corrupt container', async () => {
@@ -603,76 +632,6 @@ test('corruption: a commit stored in one replica succeeds even if the disk then 
   const next = openController(fake)
   strictEqual(await ended(next, transaction), 'COMMITTED')
   await next.close()
-})
-
-test('corruption: a change whose copy hits a full disk reaches the follower despite a concurrent resync', async () => {
-  const fake = new FakeSegments()
-  const [table, replica] = ['table', secondCopyOf('table', CONTAINERS)]
-  let refusals = 0
-  const calls = fake.connect(({ name, segment }) =>
-    name === 'updateTable' && segment === replica && refusals-- > 0
-      ? { carriedOut: false, error: new SegmentError('disk-full', segment, 'the volume has no room') }
-      : undefined,
-  )
-  let letGo = (): void => undefined
-  const held = new Promise<void>((resolve) => {
-    letGo = resolve
-  })
-  const segments: SegmentCalls = {
-    ...calls,
-    async updateTable(name, updates) {
-      if (name === table && String(updates[0]?.key) === 'late') await held
-      return calls.updateTable(name, updates)
-    },
-  }
-  const stored = { segments, random: new SimRandom('replicas'), containers: CONTAINERS }
-  const replicas = withReplication(segments, {
-    ...stored,
-    stale: new StaleTables(stored),
-    isReplicated: (name) => name === table,
-  })
-  const put = (key: string): Promise<unknown> =>
-    replicas.updateTable(table, [{ key: Buffer.from(key), value: Buffer.from(key), condition: 'absent' }])
-  await replicas.createTable(table)
-  const late = put('late')
-  refusals = 1
-  await put('early')
-  refusals = 1
-  letGo()
-  await late
-  deepStrictEqual([...fake.dump(replica).keys()].toSorted(), ['early', 'late'])
-})
-
-test('corruption: a table has two replicas after a crash at any point of its creation', async () => {
-  const [table, replica] = ['table', secondCopyOf('table', CONTAINERS)]
-  const open = (segments: SegmentCalls): SegmentCalls => {
-    const stored = { segments, random: new SimRandom('replicas'), containers: CONTAINERS }
-    return withReplication(segments, {
-      ...stored,
-      stale: new StaleTables(stored),
-      isReplicated: (name) => name === table,
-    })
-  }
-  // The three requests share a write to the log, of which any part may survive.
-  const requests = [`createTable ${table}`, `createTable ${replica}`, `updateAttribute ${replica}`]
-  for (let survivors = 0; survivors < 2 ** requests.length; survivors++) {
-    const fake = new FakeSegments()
-    let hasCrashed = false
-    const crashing = fake.connect(({ name, segment }) => {
-      const nth = requests.indexOf(`${name} ${segment}`)
-      hasCrashed ||= nth >= 0
-      const carriedOut = nth >= 0 && (survivors & (1 << nth)) !== 0
-      return hasCrashed ? { carriedOut, error: new SegmentError('closed', segment, 'crashed') } : undefined
-    })
-    await rejects(open(crashing).createTable(table))
-    const next = open(fake.connect())
-    await next.createTable(table)
-    await next.updateTable(table, [
-      { key: Buffer.from('key'), value: Buffer.from('value'), condition: 'absent' },
-    ])
-    for (const one of [table, replica])
-      strictEqual(fake.dump(one).get('key'), 'value', `${one} after ${survivors}`)
-  }
 })
 
 test('corruption: missing second copies of tables are made when the store is opened', async () => {

@@ -12,6 +12,7 @@ import type { World } from '../../testing/sim/world.ts'
 import { sized } from '../../test-support/size.ts'
 import { retryingController } from '../wire/retrying-controller.ts'
 import { Completion } from './completion.ts'
+import { KnownStore } from '../wire/known-store.ts'
 import { Locations } from '../wire/locations.ts'
 import type { EventSink } from './event-sink.ts'
 import { SlabPool } from './slabs.ts'
@@ -23,6 +24,7 @@ interface Bench {
   readonly store: FakeStore
   readonly controller: FakeController
   readonly metadata: StreamMetadata
+  readonly known: KnownStore
   readonly sink: EventSink
   /** Replaces the writer by one that has its routes, and returns how often that one has looked the stream up. */
   reopen(): () => number
@@ -38,27 +40,35 @@ function inWorld(scenario: (world: World) => Promise<void>): () => Promise<void>
   }
 }
 
-async function bench(world: World, options: { bytesMax?: number } = {}): Promise<Bench> {
+/** With `target`, the writer's name is an alias of the stream that it returns. */
+async function bench(
+  world: World,
+  options: { bytesMax?: number; target?: () => string } = {},
+): Promise<Bench> {
   const store = new FakeStore()
   const { address } = await store.listen(world.node('store').host.network, { host: 'store', port: 1 })
   const controller = new FakeController(store, address)
   controller.scopes.add('shop')
   const { host } = world.node('client')
-  const pool = new StorePool(host)
+  const known = new KnownStore(controller.service, () => undefined, undefined)
+  const pool = new StorePool(host, { known })
   const steady = retryingController({ host, controller: controller.service, closing: pool.closing })
   const parts = { host, pool, locations: new Locations(async () => address), slabs: new SlabPool() }
   const metadata = new StreamMetadata(steady, { scope: 'shop', stream: 'orders' })
   const bytesMax = options.bytesMax ?? 1_000_000
-  let writer = new StreamWriter(parts, metadata, { bytesMax, writable: (wait) => metadata.writable(wait) })
+  const lookUp: StreamMetadata['writable'] = (wait) =>
+    metadata.of(options.target?.() ?? metadata.stream).writable(wait)
+  let writer = new StreamWriter(parts, metadata, { bytesMax, writable: lookUp })
   return {
     store,
     controller,
     metadata,
+    known,
     sink: writer.sink,
     reopen() {
       const { routes, sink } = writer
       sink.close()
-      const writable = mock.fn(() => metadata.writable())
+      const writable = mock.fn(lookUp)
       writer = new StreamWriter(parts, metadata, { bytesMax, writable, routes })
       return () => writable.mock.callCount()
     },
@@ -124,6 +134,43 @@ test(
     controller.scale('shop/orders', [0n], [1])
     await Promise.all([write('a', 'third'), write('a', 'fourth')])
     deepStrictEqual(events(segmentIdOf({ number: 1, epoch: 1 })), ['third', 'fourth'])
+  }),
+)
+
+test(
+  'stream writer: a writer that is reopened in another era asks the controller before it routes an event',
+  inWorld(async (world) => {
+    const { known, create, write, events, reopen } = await bench(world)
+    await known.admit(1)
+    await create(1)
+    await write('a', 'first')
+    await known.admit(2)
+    const lookups = reopen()
+    const written = write('a', 'second')
+    // No simulated time passes, so no segment store can have prompted the lookup.
+    await world.sleep(0)
+    strictEqual(lookups(), 1)
+    await written
+    deepStrictEqual(events(0n), ['first', 'second'])
+  }),
+)
+
+test(
+  'stream writer: a reopened writer follows an alias that was pointed elsewhere',
+  inWorld(async (world) => {
+    let target = 'shop/blue'
+    const { store, controller, write, reopen } = await bench(world, { target: () => target })
+    const streams = ['blue', 'green']
+    for (const stream of streams)
+      await controller.service.createStream({ ...configOf(1), streamInfo: { scope: 'shop', stream } })
+    await write('a', 'first')
+    target = 'shop/green'
+    reopen()
+    await write('a', 'second')
+    deepStrictEqual(
+      streams.map((stream) => store.segment(segmentNameOfId('shop', stream, 0n)).events),
+      [['first'], ['second']],
+    )
   }),
 )
 

@@ -133,6 +133,25 @@ test('archive: under a write limit, uploads overlap only if the log is short of 
     })
 })
 
+test('archive: later chunks do not reuse the memory of an upload that has timed out', () =>
+  play(async (world, bucket) => {
+    let late: { name: string; pieces: readonly Uint8Array[] } | undefined
+    const host = (own: Host): Host =>
+      onObjects(own, (objects) => ({
+        async create(name, pieces, wait) {
+          if (late !== undefined || !name.startsWith('streams/')) return objects.create(name, pieces, wait)
+          // A real request may go on reading its pieces. The simulated bucket would copy them at once.
+          late = { name, pieces }
+          throw new ObjectStoreError('unavailable', 'It did not answer in time')
+        },
+      }))
+    const running = await start(world, {}, { host })
+    await running.write(0, 100)
+    ok(chunksIn(bucket).length >= 3)
+    ok(Buffer.concat(late!.pieces).equals(bucket.objects.get(late!.name)!), 'The request sends other bytes')
+    await running.close()
+  }))
+
 test('archive: an altered, misplaced or missing chunk is data loss until it is put back', () =>
   play(async (world, bucket) => {
     const running = await start(world)
