@@ -29,8 +29,8 @@ const STREAM = { scope: 'bench', stream: 'archived' }
  * leave a quarter of two cores free.
  */
 const LOADS: readonly Load[] = [
-  { workload: { ...WORKLOADS.P4.ts, load: 30_000 }, localMiB: 512 },
-  { workload: { ...WORKLOADS.P6.ts, writers: 10, load: 8000 }, localMiB: 128 },
+  { workload: { ...WORKLOADS.P4.ts, load: 15_000 }, localMiB: 256 },
+  { workload: { ...WORKLOADS.P6.ts, writers: 10, load: 4000 }, localMiB: 128 },
 ]
 const HISTORY = { localMiB: 256, fullLocalMiB: 1024, timesLocal: 5, eventBytes: 10 * 1024, reads: 3 }
 const DOWNLOADS_AT_ONCE = 8
