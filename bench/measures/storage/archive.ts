@@ -25,8 +25,8 @@ const LOOK_MS = 250
 const MS_MAX = 600_000
 const STREAM = { scope: 'bench', stream: 'archived' }
 /**
- * Each load writes more than the local size, so its log stays within that size only if the archiver keeps up. The rates
- * leave a quarter of two cores free.
+ * Each load writes more than the local size, so its log stays within that size only if the archiver keeps up. Without an archive,
+ * the rates leave more than a quarter of two cores free.
  */
 const LOADS: readonly Load[] = [
   { workload: { ...WORKLOADS.P4.ts, load: 15_000 }, localMiB: 256 },
