@@ -9,6 +9,7 @@ import type { Author } from './write/conditional-writer.ts'
 import type { EventSink } from './write/event-sink.ts'
 import type { HeldWrites } from './write/held-writes.ts'
 import type { KeyHashes } from './write/key-hashes.ts'
+import type { KeyOrder } from './write/key-order.ts'
 import type { KnownStore } from './wire/known-store.ts'
 import type { Locations } from './wire/locations.ts'
 import type { Reachability } from './wire/reachability.ts'
@@ -65,6 +66,8 @@ export interface StoreContext {
   /** For `stream.write` and `stream.writeAll`. */
   readonly sharedSinks: SinkPool<CreatingWriter>
   readonly heldWrites: HeldWrites
+  /** Undefined if the store has many callers. */
+  readonly keyOrder: KeyOrder | undefined
   /** The times of writers, closed before the store. The key is a stream's name if its `write` calls share the time. */
   readonly writerTimes: Map<string | symbol, WriterTime>
   /** Writer identities for `ifTail`. They are reused, because the store keeps each one in memory for weeks. */

@@ -30,6 +30,7 @@ import type { SegmentCalls, Wait } from './wire/segment-calls.ts'
 import { segmentCalls } from './wire/segment-client.ts'
 import { HeldWrites } from './write/held-writes.ts'
 import { KeyHashes } from './write/key-hashes.ts'
+import { KeyOrder } from './write/key-order.ts'
 import { Tokens } from './wire/tokens.ts'
 import { SlabPool } from './write/slabs.ts'
 import { type Closeable, openPool, type StoreContext } from './store-context.ts'
@@ -192,8 +193,8 @@ export interface Store extends Closeable {
   /** Returns a snapshot of this client's traffic and resource usage. It does no I/O. */
   stats(): StoreStats
   /**
-   * Waits up to 5 s for pending writes and running jobs, closes all readers and writers, and disconnects. Writes that are still pending
-   * then reject with `closed`. An embedded store also releases its directory. Calling it again has no further effect.
+   * Gives running jobs their `graceMs`, and pending writes 5 s more. Then closes all readers and writers, and disconnects.
+   * Writes that are still pending reject with `closed`. An embedded store also releases its directory. Calling it again has no further effect.
    */
   close(): Promise<void>
 }
@@ -259,6 +260,8 @@ export interface StoreParts {
   readonly keepAliveMs?: number | undefined
   /** Lets many clients in one process share these, which keep megabytes while they are idle. */
   readonly caches?: Pick<StoreContext, 'slabs' | 'keyHashes'> | undefined
+  /** For front ends. The writes of different requests have no order, so one must not wait for another. */
+  readonly hasManyCallers?: boolean | undefined
   readonly writerBudget?: WriterBudget | undefined
   readonly loadStallGuard?: LoadStallGuard | undefined
   /** Called last when the store closes. */
@@ -338,6 +341,7 @@ class StoreHandle implements Store {
       closing,
       sharedSinks: new SinkPool(host, parts.writerBudget ?? new WriterBudget()),
       heldWrites: new HeldWrites(),
+      keyOrder: parts.hasManyCallers === true ? undefined : new KeyOrder(),
       writerTimes: new Map(),
       idleAuthors: [],
       updates: new KeyedQueue(),
@@ -460,6 +464,8 @@ class StoreHandle implements Store {
 
   async #close(): Promise<void> {
     const { pools, open, sinks, queueWorkers } = this.#context
+    const draining = queueWorkers.drain()
+    if (draining !== undefined) await draining
     queueWorkers.stop()
     await this.#finishWork()
     const { writerTimes } = this.#context
@@ -480,9 +486,12 @@ class StoreHandle implements Store {
   async #finishWork(): Promise<void> {
     const { clock } = this.#parts.host
     const startMs = clock.monotonicMs()
-    const { heldWrites, queueWorkers } = this.#context
+    const { heldWrites, keyOrder, queueWorkers } = this.#context
     const isPending = (): boolean =>
-      this.stats().pendingBytes > 0 || !heldWrites.isEmpty || queueWorkers.isBusy
+      this.stats().pendingBytes > 0 ||
+      !heldWrites.isEmpty ||
+      keyOrder?.isEmpty === false ||
+      queueWorkers.isBusy
     while (isPending() && clock.monotonicMs() - startMs < CLOSE_MS_MAX) await sleep(clock, CLOSE_STEP_MS)
   }
 }

@@ -1,6 +1,6 @@
 /** The `Stream` handle that `store.stream` returns. It does no I/O until it is used. */
 import { lazyModule } from '../base/lazy.ts'
-import { isSignal, orAborted } from '../base/concurrency/waiting.ts'
+import { Backoff, isSignal, orAborted, UNTIL_DONE } from '../base/concurrency/waiting.ts'
 import type { EventPointer } from '../protocol/event-pointer.ts'
 import {
   groupStreamOf,
@@ -25,9 +25,11 @@ import {
   invalidArgument,
   isMillraceError,
   partlyWritten,
+  type Sending,
 } from './errors.ts'
 import { DelayLimit } from './write/delay-limit.ts'
 import {
+  type EncodedEvent,
   EVENT_OPTIONS,
   EventPusher,
   isCollection,
@@ -77,7 +79,7 @@ import { checkOptions, checkWriteAll, hasPlainKey } from './options.ts'
 import { QueueHandle } from './queue/queue.ts'
 import type { Queue, QueueOptions } from './queue/types.ts'
 import { codecs } from './codecs.ts'
-import { keptOptions } from './write/held-writes.ts'
+import { keptOptions, keptValue } from './write/held-writes.ts'
 import type { ScheduleOptions } from './ingest/schedule.ts'
 import { WantedKey } from './find/key.ts'
 import type { OutputParts } from './process/handles.ts'
@@ -205,11 +207,15 @@ export class StreamHandle<T> implements Stream<T> {
     }
   }
 
-  #push(value: T, options: Wait & WriteOptions): Promise<void> {
+  #push(value: T, options: Wait & WriteOptions, hasTurn = false): Promise<void> {
     if (options !== NO_OPTIONS && !hasPlainKey(options)) checkOptions('write()', options, WRITE_OPTIONS)
     const { signal } = options
     signal?.throwIfAborted()
     if (isAtomic(options)) return this.#writeAtomically([value], options)
+    if (!hasTurn && this.#context.keyOrder?.isEmpty === false) {
+      const waiting = this.#afterAtomic([value], options, ([one], kept) => this.#push(one!, kept, true))
+      if (waiting !== undefined) return waiting
+    }
     const completion = new Completion(undefined, this.#guard)
     const sink = this.#sharedSink(completion)
     if (isSignal(signal)) completion.batches = new Set()
@@ -237,12 +243,37 @@ export class StreamHandle<T> implements Stream<T> {
     }
   }
 
-  #writeAll(values: Iterable<T>, options: Wait & WriteOptions): Promise<void> {
+  /** Undefined unless an atomic write of one of the keys is in flight. Otherwise `start` gets copies once those have ended. */
+  #afterAtomic(
+    values: Iterable<T>,
+    options: Wait & WriteOptions,
+    start: (values: Iterable<T>, options: Wait & WriteOptions) => Promise<void>,
+  ): Promise<void> | undefined {
+    const { keyOrder } = this.#context
+    if (keyOrder?.has(this.name) !== true) return undefined
+    if (!isCollection(values))
+      return orAborted(keyOrder.ended(this.name), options.signal).then(() => start(values, options))
+    const hashes = this.#pusher.keyHashesOf(values, options)
+    if (!keyOrder.hasAny(this.name, hashes)) return undefined
+    const [copies, kept, turn] = [
+      keptValue([...values]),
+      keptOptions(options),
+      keyOrder.take(this.name, hashes),
+    ]
+    const starting = orAborted(turn.begun!, kept.signal).then(() => ({ done: start(copies, kept) }))
+    return starting.finally(turn.end).then(({ done }) => done)
+  }
+
+  #writeAll(values: Iterable<T>, options: Wait & WriteOptions, hasTurn = false): Promise<void> {
     return this.#call(async () => {
       checkWriteAll(values, options, WRITE_OPTIONS)
       const { signal } = options
       signal?.throwIfAborted()
       if (isAtomic(options)) return await this.#writeAtomically(values, options)
+      const waiting = hasTurn
+        ? undefined
+        : this.#afterAtomic(values, options, (all, kept) => this.#writeAll(all, kept, true))
+      if (waiting !== undefined) return await waiting
       const completion = new Completion(undefined, this.#guard)
       const sink = this.#sharedSink(completion)
       if (isSignal(signal)) completion.batches = new Set()
@@ -275,37 +306,48 @@ export class StreamHandle<T> implements Stream<T> {
     const events = this.#pusher.encodeAll(values, options)
     const time = this.#form.timeOf === undefined ? undefined : this.#sharedTime()
     const release = time?.hold()
-    try {
+    const write = async (sending: Sending): Promise<void> => {
+      const [context, metadata] = [this.#context, this.#metadata]
       if (idempotencyKey !== undefined) {
-        const { writeOnce } = await loadIdempotentWrite(this.#context.host)
-        // The abort of an unfinished transaction may wait for the server, and continues in the background.
-        await abortableWrite(this.name, signal, (sending) =>
-          this.stepParts.orCreate(() => writeOnce(this.#transactions, events, idempotencyKey, sending), {
-            signal,
-          }),
-        )
-      } else if (ifTail !== undefined) {
-        const { writeIfTail } = await loadIfTail(this.#context.host)
-        await abortableWrite(this.name, signal, (sending) =>
-          writeIfTail(
-            {
-              context: this.#context,
-              metadata: this.#metadata,
-              guard: this.#guard,
-              form: this.#form,
-            },
-            events,
-            ifTail,
-            sending,
-          ),
-        ).catch((error: unknown) => {
-          refuseMisspelled(this.#metadata, error)
-          throw error
-        })
+        const { writeOnce } = await loadIdempotentWrite(context.host)
+        const once = (): Promise<void> => writeOnce(this.#transactions, events, idempotencyKey, sending)
+        return this.stepParts.orCreate(once, { signal })
       }
+      const { writeIfTail } = await loadIfTail(context.host)
+      const parts = { context, metadata, guard: this.#guard, form: this.#form }
+      await writeIfTail(parts, events, ifTail!, sending).catch((error: unknown) => {
+        refuseMisspelled(metadata, error)
+        throw error
+      })
+    }
+    try {
+      // The abort of an unfinished transaction may wait for the server, and continues in the background.
+      await abortableWrite(this.name, signal, (sending) =>
+        this.#inKeyOrder(events, signal, () => write(sending)),
+      )
       for (const { timeMs } of events) if (timeMs !== undefined) time?.advance(timeMs)
     } finally {
       release?.()
+    }
+  }
+
+  /** Runs an atomic write after the earlier writes of its keys, and before the later ones. */
+  async #inKeyOrder(
+    events: readonly EncodedEvent[],
+    signal: Wait['signal'],
+    write: () => Promise<void>,
+  ): Promise<void> {
+    const { keyOrder, sharedSinks, host, closing } = this.#context
+    if (keyOrder === undefined) return write()
+    const hashes = new Set(events.flatMap(({ keyHash }) => keyHash ?? []))
+    const turn = keyOrder.take(this.name, hashes)
+    try {
+      if (turn.begun !== undefined) await orAborted(turn.begun, signal)
+      const backoff = new Backoff(host, UNTIL_DONE)
+      while (sharedSinks.peek(this.name)?.hasEventOf(hashes) === true) await backoff.wait(signal, closing)
+      await write()
+    } finally {
+      turn.end()
     }
   }
 
@@ -382,8 +424,10 @@ export class StreamHandle<T> implements Stream<T> {
       throw invalidArgument(`last must be an integer of 0 or more, not ${last}`)
     const key = this.#wantedKey(options)
     let source: StreamSource | undefined
+    const tail = from === 'tail' && (options.until ?? last) === undefined ? this.#tailNow(options) : undefined
     const open = async (signal: AbortSignal, meter: Meter): Promise<EventSource> => {
-      source = await this.#open(options, { signal, askedMs, meter })
+      const resolved = tail === undefined ? options : { ...options, from: await orAborted(tail, signal) }
+      source = await this.#open(resolved, { signal, askedMs, meter })
       return source
     }
     return new StreamEventReader({ context: this.#context, form: this.#form, options, key, open }, () => {
@@ -394,6 +438,17 @@ export class StreamHandle<T> implements Stream<T> {
         `This reader has not resolved the tail of ${this.name} yet. To know its start position, pass from: await stream.cut('tail')`,
       )
     })
+  }
+
+  /** The store's later writes to this stream wait for the answer, so that they come after it. */
+  #tailNow({ signal }: Wait): Promise<Position> {
+    const tail = this.cut('tail', { signal }).catch((error: unknown) => {
+      // All events of a stream that is created later are new.
+      if (isMillraceError(error) && error.code === 'stream-not-found') return 'head' as const
+      throw error
+    })
+    this.#context.heldWrites.holdUntil(this.name, tail)
+    return tail
   }
 
   /** For front ends, which pass whole batches on without decoding each event. Not part of the public API. */

@@ -46,6 +46,7 @@ export class Session {
       host: backend.host,
       controller: { ...this.controller, close: async () => undefined },
       ...shared,
+      hasManyCallers: true,
       hasCredentials: caller.identity !== undefined,
     })
   }

@@ -122,7 +122,7 @@ async function readEvents(terminal: Terminal, store: Store, stream: string, opti
       left -= events.length
       if (left > 0) continue
       // Leaving the loop counts the last batch as unread, so acknowledge the printed part.
-      events.at(-1)?.ack()
+      for (const event of events) event.ack()
       break
     }
     if (malformed !== undefined)

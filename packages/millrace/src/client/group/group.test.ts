@@ -1,4 +1,6 @@
 import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
+import { PassThrough, Readable } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
 import { test } from 'node:test'
 import { offsetsOf } from '../../protocol/position.ts'
 import { sharesOf } from '../../test-support/models/group-player.ts'
@@ -101,10 +103,26 @@ test(
         batch.map(({ value }) => value.id),
         [6, 7, 8, 9],
       )
-      batch[1]?.ack()
+      throws(batch[1]!.ack, failsWith('invalid-argument', /before the earlier events of its batch/))
+      for (const index of [0, 1, 0]) batch[index]!.ack()
+      throws(batch[3]!.ack, failsWith('invalid-argument'))
       break
     }
     deepStrictEqual(await idsOf(billing.reader({ until: 'tail' })), [8, 9])
+  }),
+)
+
+test(
+  "group: Node's streams cannot read a group, because they acknowledge what they buffer",
+  groupHarness(1, async ({ orders }) => {
+    await orders.writeAll(numbered(0, 10))
+    const refusal = failsWith('invalid-argument', /would read ahead/)
+    const reader = orders.group('billing').reader({ until: 'tail' })
+    throws(() => Readable.from(reader), refusal)
+    throws(() => Readable.from(reader.batches()), refusal)
+    throws(() => ReadableStream.from(reader), refusal)
+    await rejects(pipeline(reader, new PassThrough({ objectMode: true })), refusal)
+    deepStrictEqual(await idsOf(reader), idRange(0, 10))
   }),
 )
 

@@ -72,7 +72,7 @@ export class Consumer<T> {
     this.#queue = `${parts.source.scope}/${parts.source.queue}`
     this.#pacer = new Pacer(parts.context.host.clock, () => this.#fillSlots())
     this.#slots = new Slots(parts.context.host.clock, options.timeoutMs)
-    this.#stop = anyOf(options.signal, parts.context.queueWorkers.stopping, this.#failing.signal)
+    this.#stop = anyOf(options.signal, parts.context.queueWorkers.draining, this.#failing.signal)
     this.#receiving = this.#stop
   }
 
@@ -104,7 +104,7 @@ export class Consumer<T> {
     }
   }
 
-  /** Lets the running handlers finish. If the store closes or the worker fails, their signals abort at once. */
+  /** Lets the running handlers finish. If the worker fails, their signals abort at once. */
   async #drain(): Promise<void> {
     const { host, queueWorkers, closing } = this.#context
     const isIdle = (): boolean => this.#running === 0

@@ -115,7 +115,7 @@ slowTest(
     await queue.consume(async ({ value, attempt, signal }) => {
       while (store.stats().engine === undefined) await queue.info()
       if (value === 'b') process.kill(process.pid, 'SIGTERM')
-      while (value === 'b' && !signal.aborted) await setTimeout(10)
+      if (value === 'b') await setTimeout(500, undefined, { signal })
       console.log(value, attempt)
     }).catch(({ code }) => console.log(code))`,
     )

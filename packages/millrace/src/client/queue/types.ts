@@ -54,8 +54,8 @@ export interface Job<T> extends Pick<Event<T>, 'value' | 'key' | 'headers' | 'ti
   /** Starts at 1. */
   readonly attempt: number
   /**
-   * Aborts when the lease ends before the job is settled. In `consume()` it also aborts at `timeoutMs`, at `graceMs` after a stop,
-   * and when the store closes. Another worker may then get the job.
+   * Aborts when the lease ends before the job is settled. In `consume()` it also aborts at `timeoutMs`, and at `graceMs` after
+   * a stop or `store.close()`. Another worker may then get the job.
    */
   readonly signal: AbortSignal
   /** Finishes the job. It also works after the lease has ended, unless the job was finished, reset or sent back meanwhile. */
@@ -179,7 +179,7 @@ export interface Queue<T> {
    * when it throws, unless the handler has settled it. A job that cannot be decoded fails without reaching the handler.
    *
    * @throws `not-found` if the queue is deleted meanwhile, and `stream-not-found` if its stream is.
-   * @throws `closed` if the store closes meanwhile. That waits up to 5 s for the running handlers.
+   * @throws `closed` if the store closes meanwhile. The running handlers first get their `graceMs`.
    * @throws `unsupported` on a Pravega server.
    */
   consume(handler: (job: Job<T>) => unknown, options?: QueueConsumeOptions): Promise<void>

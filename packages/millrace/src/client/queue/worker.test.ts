@@ -94,26 +94,32 @@ test(
 )
 
 test(
-  'queue: closing the store acknowledges a job that finishes, returns one that stops, and leaves one that hangs leased',
+  'queue: closing the store lets a job finish and write, takes no other, and returns those that outlast graceMs',
   withBroker(async ({ store, world }) => {
     const { stream, clock, store: own } = workerIn(world)
-    await stream.writeAll(['finishes', 'stops', 'hangs'])
-    const consuming = stream
-      .queue('work')
-      .consume(
-        (job) =>
-          sleep(clock, job.value === 'finishes' ? 3000 : 1e6, job.value === 'stops' ? job.signal : undefined),
-        { concurrency: 5 },
-      )
-    await world.sleep(1000)
-    await Promise.all([own.close(), rejects(consuming, { code: 'closed' })])
-    const queue = store.stream('shop/jobs').queue('work')
-    const jobs = await queue.receive({ limit: 5, waitMs: 0 })
-    deepStrictEqual(
-      jobs.map(({ value, attempt }) => [value, attempt]),
-      [['stops', 1]],
+    await stream.writeAll(['finishes', 'stops', 'hangs', 'waits'])
+    const consuming = stream.queue('work').consume(
+      async (job) => {
+        await sleep(
+          clock,
+          job.value === 'finishes' ? 20_000 : 1e6,
+          job.value === 'hangs' ? undefined : job.signal,
+        )
+        await own.stream('shop/done').write(job.value)
+      },
+      { concurrency: 3 },
     )
-    strictEqual((await queue.info()).active, 2)
+    await world.sleep(1000)
+    const startMs = clock.monotonicMs()
+    await Promise.all([own.close(), rejects(consuming, { code: 'closed' })])
+    ok(clock.monotonicMs() - startMs < 26_000)
+    strictEqual((await store.stream('shop/done').info()).events, 1)
+    const jobs = await store.stream('shop/jobs').queue('work').receive({ limit: 5, waitMs: 0 })
+    deepStrictEqual(jobs.map(({ value, attempt }) => `${String(value)} ${attempt}`).toSorted(), [
+      'hangs 1',
+      'stops 1',
+      'waits 1',
+    ])
   }),
 )
 

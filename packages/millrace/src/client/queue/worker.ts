@@ -52,7 +52,7 @@ export class QueueWorker<T> {
     const { host, queueWorkers } = this.#parts.context
     const { held } = this.leases
     const untilMs = host.clock.monotonicMs() + waitMs
-    const stop = anyOf(signal, queueWorkers.stopping)
+    const stop = anyOf(signal, queueWorkers.draining)
     for (;;) {
       const isTaken = this.#alone === 'asking' || (this.#alone !== undefined && held.has(this.#alone))
       const isIdle = !isTaken && (held.size === 0 || this.#needsIdle)

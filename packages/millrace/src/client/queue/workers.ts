@@ -22,7 +22,9 @@ export class QueueWorkers {
   readonly #loadGuard: LoadStallGuard | undefined
   #loading: Promise<StallGuard> | undefined
   readonly #clock: Clock
+  readonly #draining = new AbortController()
   readonly #stopping = new AbortController()
+  readonly #drained = deferred<void>()
   readonly #turns = new Mutex()
   #handlers = 0
   /** When a handler last started outside a pause, on the monotonic clock. */
@@ -35,7 +37,12 @@ export class QueueWorkers {
     this.#clock = clock
   }
 
-  /** Aborts when the store begins to close. Its calls still work while `isBusy`, for a limited time. */
+  /** Aborts when the store begins to close. No worker takes a job from then on. */
+  get draining(): AbortSignal {
+    return this.#draining.signal
+  }
+
+  /** Aborts when the handlers have had their `graceMs`. The store's calls still work while `isBusy`, for a limited time. */
   get stopping(): AbortSignal {
     return this.#stopping.signal
   }
@@ -53,10 +60,17 @@ export class QueueWorkers {
   startGuard(): Promise<void> | undefined {
     if (this.guard !== undefined) return this.guard.ready()
     this.#loading ??= this.#loadGuard?.()
-    return this.#loading?.then((guard) => (this.stopping.aborted ? undefined : (this.guard = guard).ready()))
+    return this.#loading?.then((guard) => (this.draining.aborted ? undefined : (this.guard = guard).ready()))
+  }
+
+  /** Undefined if no handler runs. Otherwise resolves when each has ended or has had its `graceMs`. */
+  drain(): Promise<void> | undefined {
+    this.#draining.abort(storeClosed())
+    return this.#handlers === 0 || this.stopping.aborted ? undefined : this.#drained.promise
   }
 
   stop(): void {
+    this.#draining.abort(storeClosed())
     this.#stopping.abort(storeClosed())
   }
 
@@ -67,7 +81,9 @@ export class QueueWorkers {
 
   onHandlerEnd(): void {
     this.guard?.onProgress()
-    if (--this.#handlers === 0) this.#onIdle?.()
+    if (--this.#handlers > 0) return
+    this.#onIdle?.()
+    if (this.draining.aborted) this.#drained.resolve()
   }
 
   /** Waits until the running handlers have ended or have had `DRAIN_MS`, and pauses all others during the work. */

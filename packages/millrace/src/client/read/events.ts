@@ -49,9 +49,10 @@ export interface Event<T> {
    */
   readonly pointer: string
   /**
-   * Marks this event, and all earlier events of its segment, as processed. Asking for the next event does this
-   * implicitly, so you need it only before you `commit()` or leave the loop. A reader group saves acknowledgements in
-   * the background, within about 5 s. Safe to destructure.
+   * Marks this event as processed. Asking for the next event does this implicitly, so you need it only before you
+   * `commit()` or leave the loop. A reader group saves acknowledgements in the background, within about 5 s. Safe to destructure.
+   *
+   * @throws `invalid-argument` if an earlier event of the same batch of a group is not acknowledged.
    */
   readonly ack: () => void
 }
@@ -124,6 +125,8 @@ export class EventCursor<T> {
   readonly #meter: Meter
   readonly #hasTombstones: boolean
   readonly #key: WantedKey | undefined
+  /** Where the unacknowledged events end that a group has delivered together, the last one first. */
+  #unacked: number[] | undefined
 
   constructor(
     form: EventForm<T>,
@@ -209,6 +212,22 @@ export class EventCursor<T> {
     return positionAt?.(offset)
   }
 
+  /** Until the next call, the events that end at these offsets must be acknowledged in order. */
+  expectAcks(endOffsets: readonly number[] | undefined): void {
+    this.#unacked = endOffsets?.toReversed()
+  }
+
+  /** A group stores one offset for each segment, so an acknowledgement out of order would skip events after a crash. */
+  ackEvent(endOffset: number, pointer: string): void {
+    const next = this.#unacked?.at(-1)
+    if (next !== undefined && endOffset > next)
+      throw invalidArgument(
+        `Cannot acknowledge ${pointer} before the earlier events of its batch. Acknowledge the events in order, or leave out ack(): asking for the next batch acknowledges all of them`,
+      )
+    if (endOffset === next) this.#unacked!.pop()
+    this.ack(endOffset)
+  }
+
   /** Acknowledges the segment up to an offset: by default, every event that `next` has passed. */
   ack(endOffset: number = this.#walker.endOffset): void {
     this.#batch.claim?.ack(endOffset)
@@ -257,7 +276,7 @@ class PlainEvent<T> implements Event<T> {
 
   /** A getter, because applications destructure it. A field would allocate a closure for every event. */
   get ack(): () => void {
-    return () => this.#cursor.ack(this.#endOffset)
+    return () => this.#cursor.ackEvent(this.#endOffset, this.pointer)
   }
 }
 
@@ -320,7 +339,7 @@ class EnvelopeEvent<T> implements Event<T> {
   }
 
   get ack(): () => void {
-    return () => this.#cursor.ack(this.#endOffset)
+    return () => this.#cursor.ackEvent(this.#endOffset, this.pointer)
   }
 
   toJSON(): object {

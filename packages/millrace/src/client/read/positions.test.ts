@@ -57,6 +57,19 @@ test('positions: reading begins and ends at times, also across a scale', async (
   deepStrictEqual(await values(stream, { from: times[4]! }), [4, 5, 6, 7, 8, 9])
 })
 
+test("positions: a reader from 'tail' gets what its store writes after the call, also before its loop starts", async () => {
+  await using store = await testStore()
+  for (const isNew of [true, false]) {
+    const stream = store.stream<string>(`shop/${isNew}`)
+    await using writer = stream.writer()
+    if (!isNew) await Promise.all([stream.write('old'), writer.push('old'), writer.flush()])
+    const reader = stream.read({ from: 'tail' })
+    await Promise.all([stream.write('written'), writer.push('pushed'), writer.flush()])
+    await stream.seal()
+    deepStrictEqual((await valuesOf(reader)).toSorted(), ['pushed', 'written'])
+  }
+})
+
 test('positions: truncations and groups accept times', async () => {
   await using store = await testStore()
   const { stream, times } = await written(store, 10)

@@ -61,7 +61,7 @@ export interface StreamReader<T> extends Reader<T, StreamEvent<T>> {
  * A member of a reader group, returned by `group.reader()`. Delivery is at-least-once: after a crash, events since the
  * last saved position are redelivered.
  *
- * Asking for the next event acknowledges the previous one. `close()` saves the position and leaves the group. It
+ * Asking for the next event acknowledges the previous one. So Node's streams, which read ahead, get `invalid-argument`. `close()` saves the position and leaves the group. It
  * rejects with `unavailable` if the position could not be saved within 5 s, or acknowledgements came too late.
  */
 export interface GroupReader<T> extends Reader<T> {
@@ -93,8 +93,8 @@ export interface SegmentPart {
 /** Options of `stream.read()`. If the `signal` aborts, the loop rejects with its reason. */
 export interface ReadOptions extends Wait {
   /**
-   * Where to start. The default is `'head'`. `'tail'` is resolved shortly after the loop starts; to get every event
-   * written from now on, pass `await stream.cut('tail')`.
+   * Where to start. The default is `'head'`. `'tail'` is looked up by the call of `read()`, and comes before this store's
+   * later writes. To get every event that another process writes from now on, pass `await stream.cut('tail')`.
    */
   readonly from?: Position | undefined
   /**
@@ -259,6 +259,10 @@ export class EventReader<T, E extends Event<T> = Event<T>> implements Reader<T, 
    * loop would see an apparently empty stream.
    */
   #loop<V>(next: () => Promise<Result<V>>): AsyncIterator<V, undefined> {
+    if (this instanceof GroupEventReader && isCalledByNodeStream())
+      throw invalidArgument(
+        `A Node stream would read ahead in ${this.#parts.form.stream}, and the group would skip its buffered events after a crash. Use a for await loop, or stream.read()`,
+      )
     if (this.#hasLoop)
       throw invalidArgument(
         `This reader of ${this.#parts.form.stream} has already been iterated. Create a new reader for each loop`,
@@ -332,10 +336,14 @@ export class EventReader<T, E extends Event<T> = Event<T>> implements Reader<T, 
 
   async #nextBatch(): Promise<Result<readonly E[]>> {
     const events: E[] = []
+    const ends: number[] | undefined = this instanceof GroupEventReader ? [] : undefined
     do {
-      for (let event = this.#takeEvent(); event !== undefined; event = this.#takeEvent(false))
+      for (let event = this.#takeEvent(); event !== undefined; event = this.#takeEvent(false)) {
         events.push(event)
+        ends?.push(this.#cursor!.endOffset)
+      }
     } while (events.length === 0 && (await this.#fill()))
+    this.#cursor?.expectAcks(ends)
     this.#last = events.at(-1)
     return this.#last === undefined ? DONE : { done: false, value: events }
   }
@@ -416,7 +424,9 @@ export class EventReader<T, E extends Event<T> = Event<T>> implements Reader<T, 
     const result = (async () => {
       await before
       try {
-        this.#last?.ack()
+        // Without a cursor, the reader is closed.
+        this.#cursor?.expectAcks(undefined)
+        if (this.#cursor !== undefined) this.#last?.ack()
         this.#ended.signal.throwIfAborted()
         if (this.#isYieldDue) await this.#yieldToEventLoop()
         return await step()
@@ -458,6 +468,13 @@ export class EventReader<T, E extends Event<T> = Event<T>> implements Reader<T, 
       context.open.delete(this)
     }
   }
+}
+
+/** Whether `Readable.from()`, `pipeline()` or a web stream has asked for the iterator. They reveal themselves in no other way. */
+function isCalledByNodeStream(): boolean {
+  // The first frames are this function, `#loop` and `[Symbol.asyncIterator]`.
+  const caller = new Error().stack?.split('\n', 5)[4]
+  return /node:internal\/(web)?streams\//.test(caller ?? '')
 }
 
 /** A reader without a group. `position` returns the cut after all acknowledged events. */

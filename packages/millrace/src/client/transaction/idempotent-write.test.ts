@@ -48,6 +48,50 @@ test('idempotencyKey: one of several calls with other content wins, and the rout
   deepStrictEqual(await sorted(log), [1])
 })
 
+test('idempotencyKey: the writes of a key keep their call order, with and without the option', async () => {
+  for (let seed = 0; seed < 5; seed++) {
+    await using store = await testStore({ seed })
+    const log = store.stream<{ key: string; n: number }>('shop/log', { key: ({ key }) => key })
+    const calls = Array.from({ length: 40 }, (_, n) => {
+      const options = n % 4 === 1 || n % 7 === 2 ? { idempotencyKey: `${n}` } : {}
+      const values = (n % 5 === 0 ? ['a', 'b'] : [n % 3 === 0 ? 'a' : 'b']).map((key) => ({ key, n }))
+      const call = values.length > 1 ? log.writeAll(values, options) : log.write(values[0]!, options)
+      // The caller may reuse its objects.
+      for (const value of values) value.n = -1
+      return call
+    })
+    await Promise.all(calls)
+    const stored = await readAll(log)
+    for (const [key, rest] of [
+      ['a', [0]],
+      ['b', [1, 2]],
+    ] as const)
+      deepStrictEqual(
+        stored.filter((value) => value.key === key).map(({ n }) => n),
+        [...calls.keys()].filter((n) => n % 5 === 0 || rest.some((one) => one === n % 3)),
+      )
+  }
+})
+
+test('idempotencyKey: a write waits only for its own key, and one that is aborted meanwhile keeps the order of the others', async () => {
+  await using store = await testStore()
+  const log = store.stream<string>('shop/log')
+  await log.write('first', { key: 'b' })
+  const aborter = new AbortController()
+  const calls = [
+    log.write('a1', { key: 'a', idempotencyKey: '1' }),
+    rejects(log.write('a2', { key: 'a', idempotencyKey: '2', signal: aborter.signal }), {
+      name: 'AbortError',
+    }),
+    rejects(log.write('a3', { key: 'a', signal: aborter.signal }), { name: 'AbortError' }),
+    log.write('a4', { key: 'a' }),
+    log.write('b1', { key: 'b' }),
+  ]
+  aborter.abort()
+  await Promise.all(calls)
+  deepStrictEqual(await readAll(log), ['first', 'b1', 'a1', 'a4'])
+})
+
 test('idempotencyKey: bad input writes nothing, and leaves the key unused', async () => {
   await using store = await testStore()
   const log = store.stream<number>('shop/log', { key: null, create: {} })

@@ -36,6 +36,7 @@ export interface WriteOptions extends EventOptions {
    * Makes the call safe to repeat: if the stream has already stored these events under this key, the call succeeds and
    * stores nothing. Other events under the same key reject with `conflict`. A stream remembers a key of 1 to 1,024 bytes
    * for 24 hours, or until it has 100,000 newer ones. The write is atomic, and costs as much as a transaction.
+   * It keeps its call order with the writes of the same routing key. Such writes without a routing key run concurrently.
    */
   readonly idempotencyKey?: string | undefined
   /**
@@ -53,6 +54,8 @@ export interface WriteOptions extends EventOptions {
 export interface EncodedEvent {
   readonly bytes: Buffer
   readonly metadata: EventMetadata
+  /** Undefined without a key. */
+  readonly keyHash?: number | undefined
   /** The event time, if the stream has the `time` option. */
   readonly timeMs: number | undefined
 }
@@ -173,9 +176,24 @@ export class EventPusher<T> {
   /** Encodes all values of an atomic write, so that an invalid one fails the call before anything is sent. */
   encodeAll(values: Iterable<T>, options: EventOptions): readonly EncodedEvent[] {
     return Array.from(values, (value) => {
-      const { encoded, metadata, timeMs } = this.#encode(value, options)
-      return { bytes: Buffer.from(encoded), metadata, timeMs }
+      const { encoded, hash, metadata, timeMs } = this.#encode(value, options)
+      const keyHash = keyIn(metadata) === undefined ? undefined : hash
+      return { bytes: Buffer.from(encoded), metadata, keyHash, timeMs }
     })
+  }
+
+  /** Ends at an invalid value, as a write does. */
+  keyHashesOf(values: Iterable<T>, options: EventOptions): ReadonlySet<number> {
+    const hashes = new Set<number>()
+    try {
+      for (const value of values) {
+        const { hash, metadata } = this.#encode(value, options)
+        if (keyIn(metadata) !== undefined) hashes.add(hash)
+      }
+    } catch {
+      // The write reports it.
+    }
+    return hashes
   }
 
   /** Encodes an event for a later write. It no longer depends on the value or on the codec's buffer. */

@@ -210,6 +210,12 @@ export class EventQueue {
     return this.#first
   }
 
+  hasEventOf(keyHashes: ReadonlySet<number>): boolean {
+    for (const { hashes, eventCount } of this.#batches())
+      for (let index = 0; index < eventCount; index++) if (keyHashes.has(hashes[index]!)) return true
+    return false
+  }
+
   /** Returns the event's size in the queue. `text` has at most `EVENT_BYTES_MAX` bytes. */
   pushText(text: string, hash: number, completion: Completion, metadata?: EventMetadata): number {
     const bytesMax = text.length <= UNMEASURED_LENGTH_MAX ? text.length * 3 : Buffer.byteLength(text)

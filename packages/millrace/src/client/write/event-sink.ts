@@ -70,6 +70,10 @@ export class EventSink {
     return this.#waiters.size > 0
   }
 
+  hasWaiterOf(hashes: ReadonlySet<number>): boolean {
+    return [...this.#waiters.values()].some((waiters) => [...waiters].some(({ hash }) => hashes.has(hash)))
+  }
+
   /** Whether no event is pending or waiting. */
   get idle(): boolean {
     return this.#bytes === 0 && this.#waiters.size === 0

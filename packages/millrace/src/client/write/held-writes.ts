@@ -1,4 +1,4 @@
-/** Holds writes back while their codec prepares or their schema is registered, and then starts them in order. */
+/** Holds writes back while their codec prepares, their schema is registered or a reader finds the tail. Then starts them in order. */
 import { dateOf, isDate } from '../../base/date.ts'
 import { orAborted } from '../../base/concurrency/waiting.ts'
 import type { ValueForm } from '../values.ts'
@@ -16,9 +16,20 @@ export class HeldWrites {
     return this.#last.size === 0
   }
 
-  /** Whether a write must go through `hold`. This runs for every event. */
-  mustHold(order: Order, { preparation }: Form): boolean {
-    return preparation?.isDone === false || (this.#last.size > 0 && this.#last.has(order))
+  /** Whether a write must go through `hold`. This runs for every event. A writer also names its stream. */
+  mustHold(order: Order, { preparation }: Form, stream: Order = order): boolean {
+    return (
+      preparation?.isDone === false ||
+      (this.#last.size > 0 && (this.#last.has(order) || this.#last.has(stream)))
+    )
+  }
+
+  /** Holds later writes until the promise has settled. */
+  holdUntil(stream: string, settled: Promise<unknown>): void {
+    const last = Promise.allSettled([settled, this.#last.get(stream)]).then(() => {
+      if (this.#last.get(stream) === last) this.#last.delete(stream)
+    })
+    this.#last.set(stream, last)
   }
 
   /**
@@ -28,14 +39,15 @@ export class HeldWrites {
   hold<V>(
     order: Order,
     { preparation }: Form,
-    { value, signal }: Wait & { readonly value: V },
+    { value, signal, stream = order }: Wait & { readonly value: V; readonly stream?: Order },
     start: (value: V) => Promise<void> | void,
   ): Promise<void> {
     signal?.throwIfAborted()
-    const copy = copyOf(value, new Map()) as V
+    const copy = keptValue(value)
     let isStarted = false
     const held = new Promise<void>((resolve) => {
-      const last = Promise.allSettled([preparation?.run(), this.#last.get(order)]).then(([prepared]) => {
+      const earlier = [this.#last.get(order), this.#last.get(stream)]
+      const last = Promise.allSettled([preparation?.run(), ...earlier]).then(([prepared]) => {
         if (this.#last.get(order) === last) this.#last.delete(order)
         const started = async (): Promise<void> => {
           if (prepared.status === 'rejected') throw prepared.reason
@@ -54,7 +66,11 @@ export class HeldWrites {
 
 /** The caller may modify a key, headers or a time while its write is held. */
 export function keptOptions<O extends object>(options: O): O {
-  return copyOf({ ...options }, new Map()) as O
+  return keptValue({ ...options })
+}
+
+export function keptValue<V>(value: V): V {
+  return copyOf(value, new Map()) as V
 }
 
 /** Copies plain data. `structuredClone` would strip instances of their classes, which a codec may need. */

@@ -94,6 +94,11 @@ export class SinkPool<W extends PooledWriter> {
     return known.writer
   }
 
+  /** Undefined unless the writer is open. */
+  peek(name: string): W | undefined {
+    return this.#byName.get(name)?.writer
+  }
+
   /**
    * A source for an unshared sink. Sources are reused, so opening a writer per request does not create a new identity
    * each time.

@@ -126,6 +126,13 @@ export class StreamWriter {
     return { all, routing: this.#routing, era: this.#era }
   }
 
+  /** Whether an event with one of these key hashes is neither durable nor has failed. */
+  hasEventOf(hashes: ReadonlySet<number>): boolean {
+    if (hashes.size === 0 || this.sink.idle) return false
+    if (this.sink.hasWaiterOf(hashes) || this.#early.hasEventOf(hashes)) return true
+    return [...this.#writers.values()].some(({ queue }) => queue.hasEventOf(hashes))
+  }
+
   /** Sends later events to the stream that an alias names now. Does nothing for the name of a stream. */
   resolveAgain(): void {
     // Events that wait for capacity would be overtaken.

@@ -111,7 +111,7 @@ export class EventWriter<T> implements Writer<T> {
     if (options !== undefined && !hasPlainKey(options)) checkOptions('push()', options, EVENT_OPTIONS)
     const { values, delayLimit } = this.#parts
     const form = options === undefined ? values : delayLimit.formFor(values, options)
-    if (this.#parts.heldWrites.mustHold(this, form))
+    if (this.#parts.heldWrites.mustHold(this, form, this.#parts.stream))
       return this.#hold(form, value, keptOptions(options ?? {}))
     this.#parts.push(value, options, this.#pushed)
     return this.#parts.sink.capacity
@@ -121,7 +121,7 @@ export class EventWriter<T> implements Writer<T> {
     const { heldWrites, values, sink, push, stream } = this.#parts
     values.check(value)
     const completion = this.#pushed
-    const held = heldWrites.hold(this, form, { value }, (copy) => {
+    const held = heldWrites.hold(this, form, { value, stream }, (copy) => {
       try {
         if (this.#failure !== undefined || sink.closed) throw this.#failure ?? storeClosed()
         push(copy, options, completion)

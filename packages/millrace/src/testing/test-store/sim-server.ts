@@ -2,7 +2,7 @@
 import type { Host } from '../../base/host.ts'
 import type { Report } from '../../client/diagnostics.ts'
 import { invalidArgument, MillraceError } from '../../client/errors.ts'
-import { createStore, type EngineStats, type Store } from '../../client/store.ts'
+import { contextOf, createStore, type EngineStats, type Store } from '../../client/store.ts'
 import { Gate } from '../../client/wire/gate.ts'
 import { connectLocalController } from '../../client/wire/local-controller.ts'
 import { type Server, startServer } from '../../server/server.ts'
@@ -57,6 +57,8 @@ export interface ClientParts {
   /** Advances simulated time. */
   readonly advance: (ms: number) => Promise<void>
   readonly report: Report
+  /** Running jobs get no `graceMs` when the store closes, which would pass in real time. */
+  readonly abortsJobs?: boolean
   /** Called last when the store closes. */
   readonly onClose?: () => Promise<void>
 }
@@ -109,7 +111,7 @@ export class SimServer {
   }
 
   /** Creates a client on `machine`. */
-  connect(machine: Host, { advance, report, onClose }: ClientParts): TestStore {
+  connect(machine: Host, { advance, report, abortsJobs, onClose }: ClientParts): TestStore {
     const host = this.#gate.host(machine)
     const store = createStore({
       host,
@@ -119,6 +121,10 @@ export class SimServer {
       engineStats: () => this.#engineStats(),
       onClose,
     })
+    const close = (): Promise<void> => {
+      if (abortsJobs === true) contextOf(store).queueWorkers.stop()
+      return store.close()
+    }
     return {
       stream: store.stream.bind(store),
       streams: (options) => store.streams(options),
@@ -136,8 +142,8 @@ export class SimServer {
       subject: (name) => store.subject(name),
       token: (options) => store.token(options),
       stats: () => store.stats(),
-      close: () => store.close(),
-      [Symbol.asyncDispose]: () => store.close(),
+      close,
+      [Symbol.asyncDispose]: close,
       clock: { now: () => machine.clock.now(), advance: async (ms) => advance(checkedMs(ms)) },
       crash: () => this.crash(),
       failSync: () => this.failSync(),

@@ -43,6 +43,7 @@ export async function testStore(options: TestStoreOptions = {}): Promise<TestSto
   const store = server.connect(world.node('client').host, {
     advance: (ms) => time.advance(ms),
     report: nodeReport,
+    abortsJobs: true,
     onClose: async () => {
       await server.close()
       // Cancels all pending timers.

@@ -161,7 +161,7 @@ export class PolledReader {
       const delivered = this.#acknowledged + Math.sign(this.#outstanding)
       if (nonce !== this.#nonce || !(number < delivered)) throw staleReceipt()
       if (number === this.#acknowledged) {
-        this.#events[this.#outstanding - 1]!.ack()
+        for (let index = 0; index < this.#outstanding; index++) this.#events[index]!.ack()
         this.#events = this.#events.slice(this.#outstanding)
         if (this.#events.length === 0) this.#keep([])
         this.#outstanding = 0
