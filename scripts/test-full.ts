@@ -341,7 +341,7 @@ const PARTS: Readonly<Record<string, Part>> = {
   soak: {
     about:
       'all features on three nodes, with faults, for two hours. Takes --minutes, --fault-every and --out',
-    peers: ['pravega-java', 'kafka-java', 'minio', 'nftables'],
+    peers: ['pravega-java', 'kafka-java', 'minio', 'postgresql', 'nftables'],
     steps: [['interop/soak/run.ts']],
     isOnRequest: true,
     takesOptions: true,

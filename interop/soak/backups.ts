@@ -9,25 +9,26 @@ import type { Recorder } from './recorder.ts'
 import { APPLICATION, type Sites } from './sites.ts'
 import { bill, eventsIn } from './workloads.ts'
 
-export async function backUp({ minio, source }: Sites, recorder: Recorder): Promise<void> {
+export async function backUp({ minio, storageOf }: Sites, recorder: Recorder): Promise<void> {
   const began = recorder.minute
-  const command = startMillrace(['backup', `${minio.url}/backups`, ...source, '--keep', '2'])
+  const command = startMillrace(['backup', `${minio.url}/backups`, ...storageOf('live').args, '--keep', '2'])
   const { number } = await command.result<{ number: number }>()
   recorder.say(`backup ${number} took ${((recorder.minute - began) * 60).toFixed(0)} s`)
 }
 
-export async function verify({ minio, source }: Sites, recorder: Recorder): Promise<void> {
-  for (const target of [source, [`${minio.url}/backups`]]) await startMillrace(['verify', ...target]).result()
+export async function verify({ minio, storageOf }: Sites, recorder: Recorder): Promise<void> {
+  for (const target of [storageOf('live').args, [`${minio.url}/backups`]])
+    await startMillrace(['verify', ...target]).result()
   recorder.say('the cluster and its backups are intact')
 }
 
 /** Restores the last backup to three new nodes. They must have the users, and the events between the marks. */
 export async function checkRestore(
-  { minio, scratch }: Sites,
+  { minio, scratch, storageOf }: Sites,
   recorder: Recorder,
   marks: { from: Mark; to: Mark },
 ): Promise<void> {
-  const target = ['--cluster', 'archive', '--archive', `${minio.url}/restored`]
+  const target = storageOf('restored').args
   await startMillrace(['restore', `${minio.url}/backups`, ...target]).result()
   await using cluster = await Cluster.start({
     directory: scratch,

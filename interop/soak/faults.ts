@@ -10,13 +10,24 @@ const CUT_LINK_MS = 45_000
 const OF_SITES = {
   outage: FAULTS.outage,
   'kill-minio': ({ minio }: Sites): Promise<void> => minio.restart(),
+  'kill-postgres': ({ database }: Sites): Promise<void> => database.restart(),
   async 'cut-mirror'({ network, mirrorHost }: Sites): Promise<void> {
     network.cut(mirrorHost, 'peers')
     await sleep(CUT_LINK_MS)
     network.heal()
   },
 }
-const ORDER = ['kill', 'isolate', 'kill-minio', 'unplug', 'outage', 'drain', 'cut-mirror', 'pause'] as const
+const ORDER = [
+  'kill',
+  'isolate',
+  'kill-minio',
+  'unplug',
+  'kill-postgres',
+  'outage',
+  'drain',
+  'cut-mirror',
+  'pause',
+] as const
 
 export class Faults {
   /** Restarts would hide a leak. */

@@ -3,6 +3,7 @@ import type { StreamPolicy } from 'millrace'
 
 export const MINUTE_MS = 60_000
 export const SCOPE = 'default'
+export const SERVICE_SCOPE = 'shop'
 /** With the archive's grace period and the kept backups, the bucket is in its steady state after about 20 minutes. */
 export const RETENTION_MS: number = 5 * MINUTE_MS
 
@@ -52,6 +53,7 @@ export const ROLES = {
   compaction: {},
   gateway: {},
   monitoring: {},
+  service: {},
 } as const
 
 export type Workload = keyof typeof ROLES

@@ -124,10 +124,11 @@ export class Recorder {
     this.#latencies.clear()
   }
 
-  async sampleBucket(bucket: ObjectStore): Promise<void> {
+  /** The database's objects count as part of `live`. */
+  async sampleObjects(bucket: ObjectStore, database: ObjectStore): Promise<void> {
     const objects: Record<string, number> = {}
     const stored: Record<string, number> = {}
-    for await (const { name, bytes } of bucket.list('', { signal: AbortSignal.timeout(MINUTE_MS) })) {
+    const count = (name: string, bytes: number): void => {
       const prefix =
         /^live\/(?:cluster\/(?:journals|checkpoints|rosters)|streams)/.exec(name)?.[0] ?? 'live/other'
       for (const series of name.startsWith('live/') ? ['live', prefix] : ['backups']) {
@@ -135,6 +136,9 @@ export class Recorder {
         stored[series] = (stored[series] ?? 0) + bytes / MIB
       }
     }
+    const wait = { signal: AbortSignal.timeout(MINUTE_MS) }
+    for await (const { name, bytes } of bucket.list('', wait)) count(name, bytes)
+    for await (const { name, bytes } of database.list('', wait)) count(`live/${name}`, bytes)
     this.#sample('objects', objects)
     this.#sample('stored', stored)
   }

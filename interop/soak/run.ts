@@ -12,6 +12,7 @@ import { enterNamespace, needNetworkTools } from '../cluster/network.ts'
 import { needJava, startJava } from '../java.ts'
 import { JAVA_PROJECT, needKafkaJava } from '../kafka/clients.ts'
 import { needMinio } from '../object-stores/servers.ts'
+import { needPostgres } from '../postgres/server.ts'
 import { until } from '../suite.ts'
 import { backUp, checkRestore, verify } from './backups.ts'
 import { Faults } from './faults.ts'
@@ -43,7 +44,7 @@ if (!(minutes > 0 && faultMinutes > 0)) {
 }
 
 endOnSignals()
-await Promise.all([needJava().then(needKafkaJava), needMinio(), needNetworkTools()])
+await Promise.all([needJava().then(needKafkaJava), needMinio(), needPostgres(), needNetworkTools()])
 await enterNamespace()
 const directory = resolve(values.out)
 mkdirSync(directory, { recursive: true })
@@ -68,6 +69,7 @@ async function soak(): Promise<void> {
   await using sites = await startSites(recorder)
   const { cluster, mirror, gateway, minio } = sites
   const bucket = await nodeHost().objectStores.open(minio.url)
+  const database = await nodeHost().objectStores.open(sites.storageOf('live').url)
   const faults = new Faults(sites, recorder, await sites.untilServedBy(cluster.nodes))
   const clients = startClients(sites)
   const servers = (): Child[] => [...cluster.nodes.map(({ server }) => server.child), mirror.child, gateway]
@@ -88,7 +90,7 @@ async function soak(): Promise<void> {
       recorder.sampleProcesses([...servers(), minio.child, ...clients.running])
       recorder.sampleLatencies()
     }),
-    repeat('listing', 1, () => despiteFaults('the listing', () => recorder.sampleBucket(bucket))),
+    repeat('listing', 1, () => despiteFaults('the listing', () => recorder.sampleObjects(bucket, database))),
     repeat('report', 1, async () => showProgress(faults.survivor.server.child)),
     repeat('backup', BACKUP_MINUTES, () => despiteFaults('the backup', () => backUp(sites, recorder))),
     repeat('faults', faultMinutes, async () => {
@@ -145,7 +147,6 @@ function showProgress({ name, pid }: Child): void {
 /** A program that ends is a failure, and is started again. */
 function startClients({ addresses, cluster }: Sites): { running: Set<Child>; stop(): Promise<void> } {
   const login = [addresses.ca, addresses.user, addresses.password]
-  const args = [...recorder.nodeArgs, join(import.meta.dirname, 'client.ts'), JSON.stringify(addresses)]
   // With TLS, Pravega's client takes only one address. Its retries outlast a fault of that node.
   const oneNode = cluster.uri.split(',')[0]!
   const running = new Set<Child>()
@@ -161,7 +162,10 @@ function startClients({ addresses, cluster }: Sites): { running: Set<Child>; sto
     if (!isStopped) recorder.fail(name, `has ended with ${status}`)
     setTimeout(() => void keepRunning(name, start), 10_000)
   }
-  void keepRunning('client', (output) => new Child({ ...output, command: process.execPath, args }))
+  for (const name of ['client', 'service']) {
+    const args = [...recorder.nodeArgs, join(import.meta.dirname, `${name}.ts`), JSON.stringify(addresses)]
+    void keepRunning(name, (output) => new Child({ ...output, command: process.execPath, args }))
+  }
   void keepRunning('pravega', (output) => startJava('Soak', [oneNode, ...login], output))
   void keepRunning('kafka', (output) =>
     startJava('Soak', [cluster.brokers, ...login], { ...output, project: JAVA_PROJECT }),

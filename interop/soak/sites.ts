@@ -1,4 +1,4 @@
-/** The servers of the soak: three nodes on MinIO, a second site with mirrors, and a gateway. All have TLS and users. */
+/** The servers of the soak: three nodes on PostgreSQL with MinIO, a second site with mirrors, and a gateway. All have TLS and users. */
 import assert from 'node:assert/strict'
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -10,9 +10,10 @@ import { Child } from '../child.ts'
 import { type Network, STORAGE_HOST, startNetwork } from '../cluster/network.ts'
 import { Cluster, type Node } from '../cluster/nodes.ts'
 import { type S3Server, startMinio } from '../object-stores/servers.ts'
+import { Postgres } from '../postgres/server.ts'
 import { certify, MILLRACE, ServerProcess } from '../server.ts'
 import { eventually } from '../suite.ts'
-import { MINUTE_MS, MIRRORED, SCOPE, STREAMS } from './plan.ts'
+import { MINUTE_MS, MIRRORED, SCOPE, SERVICE_SCOPE, STREAMS } from './plan.ts'
 import type { Recorder } from './recorder.ts'
 import { QUEUE, streamOf } from './workloads.ts'
 
@@ -39,6 +40,7 @@ export interface Addresses {
 export interface Sites extends AsyncDisposable {
   readonly network: Network
   readonly minio: S3Server
+  readonly database: Postgres
   readonly cluster: Cluster
   readonly mirror: ServerProcess
   readonly mirrorHost: string
@@ -46,8 +48,8 @@ export interface Sites extends AsyncDisposable {
   readonly addresses: Addresses
   /** Has the data directories, and is removed at the end. */
   readonly scratch: string
-  /** The flags that name the cluster's storage. */
-  readonly source: readonly string[]
+  /** The schema of the database, and the prefix of the bucket, that have this name. The cluster's is `live`. */
+  storageOf(name: 'live' | 'restored'): { readonly url: string; readonly args: readonly string[] }
   /** Waits until these nodes agree that they, and no others, serve the containers. Resolves with the node of the controller. */
   untilServedBy(nodes: readonly Node[]): Promise<Node>
 }
@@ -62,13 +64,17 @@ export async function startSites(recorder: Recorder): Promise<Sites> {
   const network = stack.use(await startNetwork(4))
   const { machines } = network
   const minio = stack.use(await startMinio({ host: STORAGE_HOST }))
+  const database = stack.use(await Postgres.start({ listen_addresses: `127.0.0.1,${STORAGE_HOST}` }))
   const tls = certify(scratch, '127.0.0.1', ...machines.map(({ host }) => host))
   const ca = readFileSync(tls.ca, 'utf8')
   setDefaultCACertificates([ca])
   Object.assign(process.env, minio.env, { NODE_EXTRA_CA_CERTS: tls.ca })
   writeFileSync(join(scratch, 'password'), ADMIN.password)
   const common = [...tls.args, ...MEMORY, '--admin-password-file', join(scratch, 'password')]
-  const source = ['--cluster', 'archive', '--archive', `${minio.url}/live`]
+  const storageOf: Sites['storageOf'] = (name) => {
+    const url = `${database.url.replace('127.0.0.1', STORAGE_HOST)}?schema=${name}`
+    return { url, args: ['--cluster', url, '--archive', `${minio.url}/${name}`] }
+  }
 
   const { host: mirrorHost, launcher } = machines[3]!
   const mirror = stack.use(
@@ -84,7 +90,7 @@ export async function startSites(recorder: Recorder): Promise<Sites> {
   const cluster = stack.use(
     await Cluster.start({
       directory: scratch,
-      args: [...common, ...source, ...PACE],
+      args: [...common, ...storageOf('live').args, ...PACE],
       kafka: true,
       http: true,
       machines,
@@ -138,13 +144,14 @@ export async function startSites(recorder: Recorder): Promise<Sites> {
   return {
     network,
     minio,
+    database,
     cluster,
     mirror,
     mirrorHost,
     gateway,
     addresses,
     scratch,
-    source,
+    storageOf,
     untilServedBy: (nodes) =>
       eventually(() => controllerAmong(nodes, token), { everyMs: 1000, timeoutMs: 3 * MINUTE_MS }),
     [Symbol.asyncDispose]: () => started.disposeAsync(),
@@ -158,6 +165,7 @@ async function addApplication(store: Store): Promise<string> {
   const grants = [
     { permission: 'read', resource: '*' },
     { permission: 'update', resource: SCOPE },
+    { permission: 'update', resource: SERVICE_SCOPE },
   ] as const
   await controller.changeUsers({ change: { kind: 'addUser', name, password, scram: true, grants } })
   return (await controller.changeUsers({ change: { kind: 'addToken', name: `${name}/soak` } })).secret!
