@@ -30,6 +30,8 @@ export interface ClusterOptions {
   readonly nodeArgs?: readonly string[]
   /** Path of the `millrace` command of another version. */
   readonly millrace?: string | undefined
+  /** For `untilServedBy` and `ownerOf`. */
+  readonly credentials?: { readonly user: string; readonly password: string }
   /** Gives each node a Kafka port. */
   readonly kafka?: boolean
   /** Gives each node an HTTP port. */
@@ -100,11 +102,13 @@ export class Cluster implements AsyncDisposable {
   readonly nodes: readonly Node[]
   /** With the addresses of all nodes, such as `tcp://a,b,c`. */
   uri = ''
+  readonly #metadata: Readonly<Record<string, string>>
 
   static async start(options: ClusterOptions): Promise<Cluster> {
     const ports = await freePorts(5 * NODES)
     const cluster = new Cluster(
       Array.from({ length: NODES }, (_, n) => new Node(options, n, ports.slice(5 * n))),
+      options,
     )
     try {
       await cluster.startAll()
@@ -115,8 +119,11 @@ export class Cluster implements AsyncDisposable {
     }
   }
 
-  private constructor(nodes: readonly Node[]) {
+  private constructor(nodes: readonly Node[], { credentials }: ClusterOptions) {
     this.nodes = nodes
+    this.#metadata = credentials
+      ? { authorization: `Basic ${btoa(`${credentials.user}:${credentials.password}`)}` }
+      : {}
   }
 
   /** For Kafka's clients. */
@@ -135,7 +142,7 @@ export class Cluster implements AsyncDisposable {
 
   /**
    * Waits until these nodes agree that they, and no others, serve the containers. It asks as a client does, so it works only
-   * without TLS and users. Resolves with the node of the controller.
+   * without TLS. Resolves with the node of the controller.
    */
   async untilServedBy(nodes: readonly Node[] = this.nodes): Promise<Node> {
     let found = ''
@@ -155,7 +162,7 @@ export class Cluster implements AsyncDisposable {
     throw new Error(`${nodes.map(({ name }) => name).join(', ')} did not take the containers:\n${found}`)
   }
 
-  /** The node that serves a segment, as the first node sees it. Works only without TLS and users. */
+  /** The node that serves a segment, as the first node sees it. Works only without TLS. */
   async ownerOf(segment: string): Promise<Node> {
     const owners = await this.#ownersBy(this.nodes[0]!, AbortSignal.timeout(SETTLE_MS_MAX))
     return owners[containerOf(segment, CONTAINERS)]!
@@ -178,7 +185,7 @@ export class Cluster implements AsyncDisposable {
     const controller = await connectController({ uri: `tcp://${host}:${ports.controller}` })
     try {
       const asking = PROBES.map((segmentId) =>
-        controller.getURI({ streamInfo: PROBED, segmentId }, { signal }),
+        controller.getURI({ streamInfo: PROBED, segmentId }, { signal, metadata: this.#metadata }),
       )
       return (await Promise.all(asking)).map(
         ({ port }) => this.nodes.find((one) => one.ports.store === port)!,

@@ -48,7 +48,8 @@ createInterface({ input: process.stdin })
   .on('line', (line) => (isJavaBehind = line === 'behind'))
   .once('close', () => stopping.abort())
 
-const store = await connect(uri)
+const token = process.env['MILLRACE_TOKEN']
+const store = await connect(uri, { credentials: token === undefined ? undefined : { token } })
 const stream = sizedStream(store, `${scope}/${streamName}`)
 const telling = setInterval(tell, TELL_MS)
 const reading = read()
