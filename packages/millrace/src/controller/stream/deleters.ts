@@ -1,6 +1,6 @@
 /**
  * What deletes events, and what each deleter does about those that still need them. `Streams` truncates and deletes only with a
- * `Permit`. retention/holds.ts decides by this table, and docs/guide/streams.md shows it.
+ * `Permit`. retention/holds.ts decides by this table, and docs/guide/stream-reference.md shows it.
  */
 import type { Frontier } from './cut.ts'
 import type { CutMap } from '../../protocol/controller/messages.ts'
