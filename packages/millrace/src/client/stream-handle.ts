@@ -800,6 +800,10 @@ export class StreamHandle<T> implements Stream<T> {
       kind,
       from,
       until,
+      newTail:
+        options.until === 'tail' && options.last === undefined
+          ? (later) => this.#seek('tail', { signal: later, breaks: new Map() })
+          : undefined,
       onGap: this.#onGap,
     })
   }

@@ -10,11 +10,21 @@ import { succeeded } from '../test-support/kafka/client.ts'
 import { withBroker } from '../test-support/kafka/sim-broker.ts'
 import { EventWalker } from './read/event-walker.ts'
 import type { SegmentPart } from './read/reader.ts'
+import type { StreamSource } from './read/stream-source.ts'
 import type { StreamHandle } from './stream-handle.ts'
 
 const until = 'tail'
 const EAGER_COMPACTION = { 'cleanup.policy': 'compact', 'segment.ms': '1', 'min.cleanable.dirty.ratio': '0' }
 const keyOf = (n: number): string => `é${n % 20}`
+
+async function valuesIn(source: StreamSource): Promise<unknown[]> {
+  const values: unknown[] = []
+  for (let batch; (batch = await source.next()) !== undefined; )
+    for (const walker = new EventWalker(batch); walker.next(); batch.claim?.ack(walker.endOffset))
+      values.push(JSON.parse(batch.data.toString('utf8', walker.valueStart, walker.end)))
+  await source.close()
+  return values
+}
 
 function partOf(pointer: string): SegmentPart & { from: number } {
   const { segment, offset, lengthBytes } = parseEventPointer(pointer)
@@ -171,12 +181,53 @@ test(
 )
 
 test(
+  'topics: a read until the tail gets every key, even if compaction replaces them during the read',
+  withBroker(async (broker) => {
+    const { store, world } = broker
+    await broker.createTopic('t', 1, EAGER_COMPACTION)
+    const topic = store.stream<string>('t', { key: (value) => value.split(' ')[0]! })
+    await store.set('all').create({ prefix: 't' })
+    await store.alias('current').point('t')
+    // More than a reader fetches ahead.
+    for (const n of range(0, 12)) await topic.write(`${n} `.padEnd(900_000))
+    for (const [round, name] of ['t', 'all', 'current', 't'].entries()) {
+      if (round === 3) await topic.update({ partitions: 2 })
+      for (const value of ['old 1', 'old 2', 'last 1', 'end 1']) await topic.write(value)
+      await world.sleep(40_000)
+      const loaded = new Map<string | undefined, string>()
+      const pointers = new Set<string>()
+      for await (const { key, value, pointer } of store.stream<string>(name).read({ until })) {
+        ok(!pointers.has(pointer))
+        loaded.set(key, value)
+        if (pointers.add(pointer).size > 1) continue
+        await topic.write('last 2')
+        await world.sleep(40_000)
+      }
+      deepStrictEqual([name, loaded.size, loaded.get('last')], [name, 15, 'last 2'])
+    }
+  }),
+)
+
+test(
+  'topics: a read keeps its tail while compaction has not passed it',
+  withBroker(async (broker) => {
+    await broker.createTopic('t', 1, EAGER_COMPACTION)
+    const topic = broker.store.stream<string>('t', { key: (value) => value[0]! }) as StreamHandle<string>
+    for (const value of ['a1', 'b1', 'a2']) await topic.write(value)
+    await broker.world.sleep(40_000)
+    const source = await topic.source({ until, signal: new AbortController().signal }, 2 ** 20)
+    await topic.write('b2')
+    deepStrictEqual(await valuesIn(source), ['b1', 'a2'])
+  }),
+)
+
+test(
   'topics: min.compaction.lag.ms keeps a key that is replaced during a read until the tail',
   withBroker(async (broker) => {
     const { store, world } = broker
     for (const [lagMs, expected] of [
-      [0, ['b1']],
-      [60_000, ['a1', 'b1']],
+      [0, ['b1', 'a2']],
+      [60_000, ['a1', 'b1', 'a2']],
     ] as const) {
       await broker.createTopic(`t${lagMs}`, 1, { ...EAGER_COMPACTION, 'min.compaction.lag.ms': `${lagMs}` })
       const topic = store.stream<string>(`t${lagMs}`, { key: (value) => value[0]! }) as StreamHandle<string>
@@ -186,12 +237,7 @@ test(
       const source = await topic.source({ until, signal: new AbortController().signal }, 2 ** 20)
       await topic.write('a2')
       await world.sleep(40_000)
-      const values: unknown[] = []
-      for (let batch; (batch = await source.next()) !== undefined; )
-        for (const walker = new EventWalker(batch); walker.next(); )
-          values.push(JSON.parse(batch.data.toString('utf8', walker.valueStart, walker.end)))
-      await source.close()
-      deepStrictEqual(values, expected)
+      deepStrictEqual(await valuesIn(source), expected)
     }
   }),
 )

@@ -1,13 +1,17 @@
 /** Reads the records of a home that compaction has moved into a base. They are not cached, so no reader gets a removed record. */
+import { LruCache } from '../../base/collections/lru.ts'
 import { envelopesOf } from '../../protocol/kafka/batch-events.ts'
 import { segmentIdOfName } from '../../protocol/names.ts'
-import type { ComputedRead } from '../../segment-store/container/computed.ts'
+import { type ComputedRead, orderLogOf } from '../../segment-store/container/computed.ts'
+import { LogError } from '../../segment-store/log/durable-log.ts'
 import type { Segment } from '../../segment-store/state/segment.ts'
 import type { BrokerEnv } from '../env.ts'
 import {
   batchIn,
+  ENTRY_HEADER_BYTES,
   gapsIn,
   type Hole,
+  type Place,
   readPage,
   type StoredEntry,
   TruncatedError,
@@ -15,6 +19,8 @@ import {
 import type { BatchMemory } from '../partition/memory.ts'
 import { type DecodedBatch, Piece } from './piece.ts'
 import { isAfter, lostInHole, openStoredLog, search, type StoredLog } from './stored-log.ts'
+
+const ENDS_MAX = 16 * 1024
 
 interface OpenBase extends StoredLog {
   readonly id: number
@@ -25,6 +31,8 @@ export class Bases {
   readonly #memory: BatchMemory
   /** The last entry that was read for a home. It saves a sequential reader the search. */
   readonly #last = new WeakMap<Segment, Readonly<Record<'id' | 'from' | 'to' | 'position', number>>>()
+  /** By order log: where the base that was read last ends. No place if damage hides it. */
+  readonly #ends = new LruCache<string, { readonly id: number; readonly place: Place | undefined }>(ENDS_MAX)
 
   constructor(env: BrokerEnv, memory: BatchMemory) {
     this.#env = env
@@ -37,9 +45,35 @@ export class Bases {
     // The older one comes first. At a mirror, the newer one may lack a record whose replacement has not arrived.
     for (const base of bases.filter((one) => one !== undefined).toSorted((a, b) => a.id - b.id)) {
       const piece = await this.#readIn(base, read, bytes).catch(unlessTruncated)
-      if (piece !== undefined) return piece
+      if (piece === undefined) continue
+      await this.#noteEnd(base, read.segment)
+      return piece
     }
     throw new TruncatedError('neither the order log nor a base has them')
+  }
+
+  /** See `CompactionQuery`. */
+  compactedTo(home: Segment): number | undefined {
+    const { place } = this.#ends.get(orderLogOf(home)) ?? {}
+    const segment = segmentIdOfName(home.name)
+    if (place === undefined || place.segment === segment) return place?.from
+    return place.segment > segment ? Number.MAX_SAFE_INTEGER : -1
+  }
+
+  /** The last entry of a base has no body. It names the first batch that stays in the order log. */
+  async #noteEnd(base: OpenBase, home: Segment): Promise<void> {
+    // A base that ends before this home is of an earlier topic with the same name.
+    if (this.#ends.peek(orderLogOf(home))?.id === base.id && this.compactedTo(home) !== -1) return
+    const page = await this.#memory[base.end > base.localFrom ? 'localReads' : 'remoteReads']
+      .run((reserve) => readPage(base, base.end - ENTRY_HEADER_BYTES, ENTRY_HEADER_BYTES, reserve))
+      .catch((error: unknown) => {
+        if (!(error instanceof LogError) || error.code !== 'damaged') throw error
+      })
+    const [last] = Array.isArray(page) ? page : []
+    this.#ends.set(orderLogOf(home), {
+      id: base.id,
+      place: last && { segment: last.segment, from: last.from },
+    })
   }
 
   /** Undefined while a mirror is still copying it. */

@@ -88,6 +88,11 @@ export class Decoder {
     return piece
   }
 
+  /** See `CompactionQuery`. */
+  compactedTo(home: Segment): number | undefined {
+    return this.#bases.compactedTo(home)
+  }
+
   async #load(read: ComputedRead): Promise<Piece> {
     const { segment: home, offset } = read
     for (let attempts = 1; ; attempts++) {

@@ -2,7 +2,7 @@
 import { pause } from '../../base/concurrency/waiting.ts'
 import { isSegmentError, type SegmentState, unlessMissing } from '../../client/wire/segment-calls.ts'
 import { segmentNameOfId, type StreamName } from '../../protocol/names.ts'
-import type { IndexQuery, TimeQuery } from '../../protocol/segment/segment-index.ts'
+import type { CompactionQuery, IndexQuery, TimeQuery } from '../../protocol/segment/segment-index.ts'
 import type { Container } from '../../segment-store/container/container.ts'
 import { answerOfIndex } from '../../segment-store/state/segment-index.ts'
 import type { BrokerEnv } from '../env.ts'
@@ -103,7 +103,10 @@ export class Source {
     }
   }
 
-  async ask(id: bigint, query: Exclude<IndexQuery, TimeQuery>): Promise<number | undefined> {
+  async ask(
+    id: bigint,
+    query: Exclude<IndexQuery, CompactionQuery | TimeQuery>,
+  ): Promise<number | undefined> {
     const { name, container } = this.#locate(id)
     if (container === undefined)
       return unlessMissing(this.#env.segments.ask(name, query, { signal: this.#signal }))

@@ -100,8 +100,8 @@ export interface ReadOptions extends Wait {
   /**
    * Where to stop. `'tail'` is resolved when reading starts. By default the reader waits for new events.
    *
-   * In a compacted topic, the reader misses a key if compaction has replaced its event by one after `until`. To prevent that,
-   * set the topic's `min.compaction.lag.ms` above the duration of the read.
+   * If a topic's compaction reaches `'tail'` during the read, the reader goes on to the new tail, so that it gets every key.
+   * The end never moves for a group, with `last`, or with another position. Such a read lacks the events that later ones have replaced.
    */
   readonly until?: Position | undefined
   /**

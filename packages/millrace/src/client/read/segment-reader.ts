@@ -45,6 +45,8 @@ export type Chunk =
       readonly isStartOfReply?: boolean
       /** See `StoredEvents`. */
       readonly form?: number
+      /** Compaction has removed events before or between these. */
+      readonly hasGaps?: boolean
       readonly marks?: Marks | undefined
     }
   /** Compaction has removed the events between the previous chunk and this offset. */
@@ -487,9 +489,10 @@ export class SegmentReader {
   #addRecords(reply: Message<'records-read'>): MillraceError | undefined {
     const { offset, data, form, next, marks } = reply
     const walker = new EventWalker(reply)
-    let [end, endOffset] = [0, offset]
+    let [end, endOffset, hasGaps] = [0, offset, false]
     while (walker.next() && walker.offset < this.#endOffset) {
       if (form === Form.records && end === 0 && walker.offset > offset) break
+      hasGaps ||= walker.offset > endOffset
       end = walker.end
       endOffset = walker.endOffset
     }
@@ -498,7 +501,7 @@ export class SegmentReader {
     this.#credit.keepChunk(end)
     this.#parts.meter?.addInFlight(end)
     this.#skipTo(Math.max(endOffset, Math.min(next, this.#endOffset)))
-    if (end > 0) this.#put({ kind: 'events', data: data.subarray(0, end), offset, form, marks })
+    if (end > 0) this.#put({ kind: 'events', data: data.subarray(0, end), offset, form, marks, hasGaps })
     if (this.#offset > endOffset) this.#put({ kind: 'compacted', to: this.#offset, marks })
     return undefined
   }

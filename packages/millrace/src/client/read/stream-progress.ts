@@ -2,19 +2,21 @@
  * Decides which segments of one stream a reader without a group reads, from one cut and optionally up to another. To
  * preserve per-key order, a segment is read only after all its predecessors are finished.
  */
+import { mapInParallel } from '../../base/concurrency/queues.ts'
 import { Backoff } from '../../base/concurrency/waiting.ts'
 import type { Host } from '../../base/host.ts'
 import { type Era, eraAt, type Marks, NO_ERA } from '../../protocol/era.ts'
 import { tagged } from '../../protocol/position.ts'
 import { isMillraceError, streamReplaced } from '../errors.ts'
 import type { Claim } from './events.ts'
-import { isSegmentError, type SegmentCalls, type SegmentState } from '../wire/segment-calls.ts'
+import { isSegmentError, type SegmentCalls, type SegmentState, unlessMissing } from '../wire/segment-calls.ts'
 import {
   isOfEarlierEpoch,
   type Part,
   partBetween,
   passedBy,
   readersCut,
+  SEGMENTS_AT_ONCE,
   unreadOfFirstKnown,
 } from './segment-order.ts'
 import type { SegmentChunk, SegmentReaders } from './segment-readers.ts'
@@ -132,6 +134,22 @@ export class StreamProgress {
   /** Whether the stream is sealed, and has been read to its end. */
   get isFinished(): boolean {
     return this.#last.size > 0 && this.#last.size === this.#reading.size
+  }
+
+  /** Whether the events that compaction has removed from this segment may have been replaced by some after `until`. */
+  async isCompactedPastUntil(id: bigint, signal: AbortSignal | undefined): Promise<boolean> {
+    const { limits = new Map<bigint, number>() } = this.#part ?? {}
+    // Only the broker knows in which segment the partition of a sealed one continues.
+    const asked = limits.has(id) ? [id] : [...limits.keys()]
+    const answers = await mapInParallel(asked, SEGMENTS_AT_ONCE, async (one) => {
+      const question = { about: 'compacted', value: 0 } as const
+      const to = await unlessMissing(
+        this.#options.segments.ask(this.#metadata.nameOf(one), question, { signal }),
+      )
+      return to === undefined ? [] : [to >= limits.get(one)!]
+    })
+    // A node that has just taken over, or one of an earlier release, cannot tell.
+    return answers.flat().length === 0 || answers.flat().includes(true)
   }
 
   start(signal: AbortSignal | undefined): Promise<void> {

@@ -36,6 +36,8 @@ export interface StreamSourceOptions {
   readonly from: Cuts
   /** A member of a set that has no cut here is not read. */
   readonly until?: Cuts | undefined
+  /** If `until` is the tail, this resolves it again. A reader that compaction has overtaken would otherwise miss keys. */
+  readonly newTail?: ((signal: Signal) => Promise<Cuts>) | undefined
   /** Selects segments. Their batches also have events of other keys. */
   readonly key?: WantedKey | undefined
   readonly skipCorrupt: boolean
@@ -49,7 +51,7 @@ type Signal = AbortSignal | undefined
 export class StreamSource implements EventSource {
   readonly #metadata: StreamMetadata
   readonly #parts: ConnectionParts
-  readonly #options: StreamSourceOptions
+  #options: StreamSourceOptions
   #readers: SegmentReaders<SegmentClaim>
   /** The era of `#readers`. */
   #era: AbortSignal | undefined
@@ -59,6 +61,8 @@ export class StreamSource implements EventSource {
   /** Members of a set that are not read, because the reader began in a stream that continues them. Each has its head. */
   readonly #passed = new Map<string, Cut>()
   #isStarted = false
+  /** Whether the reader must go on to a new tail, and whether it has reached the old one. */
+  #overtaken: 'reading' | 'at-tail' | undefined
   /** Undefined after the position has gained or lost a segment. */
   #positions: PositionLog | undefined
   #lastClaim: SegmentClaim | undefined
@@ -86,7 +90,10 @@ export class StreamSource implements EventSource {
     for (;;) {
       if (this.#isOutdated()) await this.#restart(signal)
       try {
-        return await this.#next(signal)
+        if (this.#overtaken === 'at-tail') await this.#moveTail(signal)
+        const batch = await this.#next(signal)
+        if (batch !== undefined || this.#overtaken === undefined) return batch
+        this.#overtaken = 'at-tail'
       } catch (error) {
         if (!this.#isOutdated() || signal?.aborted === true) throw error
       }
@@ -131,6 +138,19 @@ export class StreamSource implements EventSource {
     for (const [stream, cut] of position) this.#add(stream, cut)
   }
 
+  async #moveTail(signal: Signal): Promise<void> {
+    this.#options = { ...this.#options, until: await this.#options.newTail!(signal) }
+    await this.#restart(signal)
+    this.#overtaken = undefined
+  }
+
+  /** Asks before the batch is delivered, so that the application's own writes rarely move the tail. */
+  async #checkCompaction({ progress, id }: SegmentClaim, signal: Signal): Promise<void> {
+    if (this.#options.newTail === undefined || this.#overtaken !== undefined) return
+    if (await progress.isCompactedPastUntil(id, signal)) this.#overtaken = 'reading'
+    this.#era?.throwIfAborted()
+  }
+
   readonly #onGap = (gap: Gap): void => {
     this.#gaps?.push(gap)
     this.#options.onGap(gap)
@@ -151,6 +171,8 @@ export class StreamSource implements EventSource {
         return undefined
       }
       const { id: claim, segment, chunk } = taken
+      if (chunk.kind === 'compacted' || (chunk.kind === 'events' && chunk.hasGaps === true))
+        await this.#checkCompaction(claim, signal)
       if (chunk.kind === 'events') {
         if (this.#positions?.isFull !== false) this.#positions = new PositionLog(this.position)
         this.#lastClaim = claim

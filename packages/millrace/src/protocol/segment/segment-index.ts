@@ -30,7 +30,15 @@ export type IndexQuery =
   | { readonly about: 'written'; readonly value: number }
   /** A lower bound on the age of that write. */
   | { readonly about: 'idle'; readonly value: number }
+  | CompactionQuery
   | TimeQuery
+
+/**
+ * For a topic's home: the offset of the last batch whose keys may have replaced the records that readers got. It is -1 if that
+ * batch is in an earlier home, and `Number.MAX_SAFE_INTEGER` if it is in a later one. The value is ignored. There is no answer until
+ * the node has served compacted records of the partition.
+ */
+export type CompactionQuery = { readonly about: 'compacted'; readonly value: number }
 
 /** These work with any segment name, whether or not the segment exists. */
 export type TimeQuery =
@@ -54,6 +62,7 @@ const CODES: Readonly<Record<IndexQuery['about'], string>> = {
   evicted: 'V',
   written: 'W',
   idle: 'I',
+  compacted: 'K',
   clock: 'C',
   moment: 'M',
 }

@@ -36,4 +36,6 @@ export interface TopicHooks {
   onSegment(segment: Segment): void
   /** The piece with the read's offset, which must be durable. Rejects with `LogError`, also if it is truncated meanwhile. */
   decode(read: ComputedRead): Promise<ComputedPiece>
+  /** See `CompactionQuery`. */
+  compactedTo(home: Segment): number | undefined
 }

@@ -770,6 +770,11 @@ export class Container implements FrameSource {
     this.#extents.release(range)
   }
 
+  /** See `CompactionQuery`. */
+  compactedTo(segment: Segment): number | undefined {
+    return isComputed(segment) ? this.#topics?.()?.compactedTo(segment) : undefined
+  }
+
   // Compaction.
 
   /** The log files that hold its bytes. */

@@ -1,7 +1,7 @@
 /** Answers queries against a segment's sparse index. */
 import { unreachable } from '../../base/assert.ts'
 import { CONFIRMED, EMPTY_WRITE } from '../../protocol/segment/segment-attributes.ts'
-import type { IndexQuery, TimeQuery } from '../../protocol/segment/segment-index.ts'
+import type { CompactionQuery, IndexQuery, TimeQuery } from '../../protocol/segment/segment-index.ts'
 import { eventsIn } from './attributes.ts'
 import type { StoreTime } from '../store-time.ts'
 import { isComputed, type Segment } from './segment.ts'
@@ -13,7 +13,7 @@ export function answerOfTime({ about, value }: TimeQuery, time: StoreTime): numb
 /** Undefined if nothing in the segment matches. */
 export function answerOfIndex(
   segment: Segment,
-  { about, value }: Exclude<IndexQuery, TimeQuery>,
+  { about, value }: Exclude<IndexQuery, CompactionQuery | TimeQuery>,
   time: StoreTime,
 ): number | undefined {
   const { sparseIndex, startOffset, length, table } = segment

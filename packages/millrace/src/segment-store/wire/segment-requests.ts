@@ -283,7 +283,9 @@ function attribute(container: Container, message: Message<'get-segment-attribute
   const known =
     question === undefined
       ? attributeOf(segment, message.attributeId)
-      : answerOfIndex(segment, question, time)
+      : question.about === 'compacted'
+        ? container.compactedTo(segment)
+        : answerOfIndex(segment, question, time)
   const value = known ?? NULL_ATTRIBUTE
   return { kind: 'segment-attribute', requestId, value }
 }

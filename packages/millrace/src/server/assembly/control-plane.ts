@@ -190,13 +190,16 @@ function lazyBroker(
     )
   }
   for (const container of store.containers) for (const segment of container.segments) onSegment(segment)
+  let decoder: Broker['partitions']['decoder'] | undefined
   store.topics = {
     onSegment,
+    compactedTo: (home) => decoder?.compactedTo(home),
     async decode(read) {
       const { partitions } = await loadBroker().catch((cause: unknown) => {
         throw new LogError('closed', `The events of ${read.segment.name} cannot be computed now`, { cause })
       })
-      return partitions.decoder.decode(read)
+      decoder = partitions.decoder
+      return decoder.decode(read)
     },
   }
   const servicesOf = async (caller: Caller, guard?: AccessControl) => {
