@@ -187,6 +187,18 @@ test('transactions over HTTP: events appear at the commit, and never after an ab
     await refusal(call(`${unknown}/${verb}`, { ...POST, as }), 404)
 })
 
+test('transactions over HTTP: an Idempotency-Key is refused wherever it could seem to prevent duplicates', async (t) => {
+  const { call, store } = await serveHttp(t)
+  const path = '/api/streams/shop/orders/transactions'
+  const { id } = await answer<{ id: string }>(call(path, POST), 201)
+  const headers = { 'idempotency-key': 'a' }
+  for (const to of [`${path}/${id}/events`, path, `${path}/${id}/commit`])
+    match((await refusal(call(to, { json: {}, headers }), 400)).detail, /takes no Idempotency-Key/)
+  strictEqual((await answer<{ status: string }>(call(`${path}/${id}`))).status, 'open')
+  await answer(call(`${path}/${id}/commit`, POST))
+  strictEqual((await store.stream('shop/orders').info()).events, 0)
+})
+
 slowTest('transactions over HTTP: only the client renews the lease', async (t) => {
   const { call } = await serveHttp(t)
   const pings = t.mock.method(Transactions.prototype, 'ping')

@@ -95,6 +95,7 @@ export function transactionRoutes(app: Router, { backend, topics }: RouteContext
       response: { 201: transaction('The new transaction') },
     },
     async (request, reply) => {
+      refuseIdempotencyKey(request)
       const stream = streamOf(request)
       const wait = { signal: signalOf(reply) }
       const begin = async (): Promise<string> =>
@@ -155,6 +156,7 @@ export function transactionRoutes(app: Router, { backend, topics }: RouteContext
       `POST ${PATH}/:transaction/${verb}`,
       { operationId: `${verb}Transaction`, summary, response: { 200: transaction(description) } },
       async (request, reply) => {
+        if (verb === 'commit') refuseIdempotencyKey(request)
         const [calls, signal] = [callsOf(request), signalOf(reply)]
         // `commit` takes an unknown transaction for one that was forgotten meanwhile, and reports an unknown outcome.
         await statusOf(calls, signal)
@@ -177,13 +179,8 @@ export function transactionRoutes(app: Router, { backend, topics }: RouteContext
         response: { 200: WRITE_SCHEMA.written },
       },
       async (request) => {
-        const { params, headers } = request
-        // Ignoring it would let a client believe that it may retry.
-        if (headers['idempotency-key'] !== undefined)
-          throw new HttpError(
-            400,
-            'A write to a transaction takes no Idempotency-Key. If its response is lost, abort the transaction',
-          )
+        const { params } = request
+        refuseIdempotencyKey(request)
         // The turn begins before any lookup, so that a later commit waits for this request.
         return turns.runShared(keyOf(request), () =>
           writeEvents(request, (stream, events) =>
@@ -193,6 +190,15 @@ export function transactionRoutes(app: Router, { backend, topics }: RouteContext
       },
     )
   })
+}
+
+/** Ignoring it would let a client believe that it may repeat a write, or the whole transaction. */
+function refuseIdempotencyKey({ headers }: Pick<FastifyRequest, 'headers'>): void {
+  if (headers['idempotency-key'] !== undefined)
+    throw new HttpError(
+      400,
+      "A transaction takes no Idempotency-Key. If the response to a write is lost, abort the transaction. Or send all events in one request to the stream's /events, which is atomic with a key",
+    )
 }
 
 async function statusOf(calls: TransactionCalls, signal: AbortSignal): Promise<TransactionStatus> {
