@@ -63,3 +63,28 @@ test('cluster status: it names brokers that serve different scopes', async () =>
     match((await node!.status()).problems.join(), /differ in --kafka-scope/)
   })
 })
+
+test('cluster: a smaller limit deletes nothing until all running nodes have it', async () => {
+  await simulate(1, async (world) => {
+    const cluster = new SimCluster(world, { containers: 4 })
+    const small = { scopeSizes: new Map([['shop', 10_000]]), retention: { ageMs: 10_000 } }
+    await cluster.start('a', small)
+    await cluster.start('b', { scopeSizes: new Map([['shop', 2 ** 30]]), retention: { ageMs: 3_600_000 } })
+    await world.sleep(3000)
+    strictEqual(cluster.controllerNode, 'a')
+    const store = cluster.client('client')
+    const streams = ['shop/orders', 'other/orders'].map((name) => store.stream<string>(name, { key: null }))
+    for (const stream of streams) for (let nth = 0; nth < 50; nth++) await stream.write('x'.repeat(1000))
+    await world.sleep(60_000)
+    for (const stream of streams) strictEqual((await stream.info()).events, 50)
+
+    await cluster.stop('b')
+    await cluster.start('b', small)
+    const later = store.stream<string>('other/later', { key: null })
+    await world.sleep(3000)
+    await later.write('x')
+    await world.sleep(60_000)
+    ok((await streams[0]!.info()).bytes < 20_000)
+    strictEqual((await later.info()).bytes, 0)
+  })
+})

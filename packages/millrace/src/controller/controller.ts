@@ -190,7 +190,7 @@ export function createController(options: ControllerOptions): Controller {
       tenants,
       transactions: features.transactions,
       clock: host.clock,
-      retentionOfNew: options.retention?.ofNew,
+      retentionOfNew: () => options.retention?.ofNew?.(),
       defaultKind: options.defaultKind ?? 'metadata',
       retainer: features.retention,
       hasArchive: options.hasArchive === true,

@@ -90,9 +90,11 @@ export interface FeatureOptions {
   readonly retention?: {
     readonly growth: GrowthSource
     /** The default policy for new streams. */
-    readonly ofNew?: RetentionPolicy | undefined
+    readonly ofNew?: () => RetentionPolicy | undefined
     /** Size limit in bytes, by scope. */
     readonly scopeSizes?: ReadonlyMap<string, number> | undefined
+    /** See `RetainerParts`. */
+    readonly isScopeSizeShared?: (scope: string, bytes: number) => boolean
     readonly onEvent?: (event: RetentionEvent) => void
   }
 }
@@ -384,7 +386,7 @@ export class Features {
         segments,
         clock: host.clock,
         containers,
-        retentionOfNew: retention?.ofNew,
+        retentionOfNew: () => retention?.ofNew?.(),
         inUseSince: (stream) => this.transactions.firstEpoch(stream),
       }),
     }
@@ -611,7 +613,7 @@ export class Features {
     const { Retainer } = await MODULES.retainer(host)
     const { retainableStreams } = await MODULES.retainableStreams(host)
     const { retainedStreams } = await MODULES.retainedStreams(host)
-    const { growth, scopeSizes = new Map(), onEvent } = retention!
+    const { growth, scopeSizes = new Map(), isScopeSizeShared, onEvent } = retention!
     const controlled = {
       ...this.#core(),
       transactions: this.transactions,
@@ -626,6 +628,7 @@ export class Features {
       streams: retainableStreams(controlled, (inMs) => time.soonest(inMs)),
       retained: retainedStreams({ segments, random: host.random, containers }),
       scopeSizes,
+      isScopeSizeShared,
       sizeOfSet: async (name) => (await this.#sets.get()).sizeOf(name),
       onEvent,
     })

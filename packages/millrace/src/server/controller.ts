@@ -21,8 +21,9 @@ import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { ServerEvent } from './logging/events.ts'
 import type { Listeners } from './listeners.ts'
 import { CONTROLLER_ADDRESS, locator, STORE_ADDRESS } from './locate.ts'
+import { isScopeSizeShared, longestRetention, type PeerSettings } from './shared-limits.ts'
 
-/** In a cluster, those of the controller's node apply. Give all nodes the same. */
+/** In a cluster, those of the controller's node apply, except for the limits in shared-limits.ts. */
 export interface ControllerSettings {
   /** The retention policy of new streams that have none of their own. Default: keep everything. */
   readonly retention?: Retention | undefined
@@ -89,6 +90,8 @@ export function startController(parts: {
     readonly capacity?: number | undefined
     readonly listen?: { readonly transport?: 'grpc' | 'local' } | undefined
   }
+  /** Those of the other nodes of a cluster. */
+  peers: () => readonly PeerSettings[]
   host: Host
   tasks: Tasks
   store: SegmentStore
@@ -101,6 +104,8 @@ export function startController(parts: {
 }): Controller {
   const { settings, host, store, onEvent } = parts
   const { loads, growth, ...env } = parts.env
+  // An invalid default fails the start, and not the first creation.
+  retentionPolicyOf(settings.retention ?? null)
   const controller = createController({
     ...env,
     host,
@@ -139,8 +144,9 @@ export function startController(parts: {
     },
     defaultKind: settings.defaultKind,
     retention: {
-      ofNew: retentionPolicyOf(settings.retention ?? null),
+      ofNew: () => retentionPolicyOf(longestRetention(settings.retention, parts.peers())),
       scopeSizes: settings.scopeSizes,
+      isScopeSizeShared: (scope, bytes) => isScopeSizeShared(scope, bytes, parts.peers()),
       growth,
       onEvent: (event) => onEvent({ kind: 'retention', event }),
     },

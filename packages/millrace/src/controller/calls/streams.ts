@@ -102,7 +102,7 @@ export function streamCalls(
     >
     tenants: Tenants
     clock: Clock
-    retentionOfNew: RetentionPolicy | undefined
+    retentionOfNew: () => RetentionPolicy | undefined
     retainer: Pick<Retainer, 'holdingQueue'>
     defaultKind: DefaultKind
     hasArchive: boolean
@@ -243,7 +243,7 @@ export function streamCalls(
         asked.tags.includes(DEAD_LETTER_TAG)
       const settings = isOwn
         ? asked
-        : { ...asked, retentionPolicy: retentionOfNew, hasDefaultAge: true as const }
+        : { ...asked, retentionPolicy: retentionOfNew(), hasDefaultAge: true as const }
       if (
         anyNameProblem('stream', stream) !== undefined ||
         isReservedStreamName(stream) ||

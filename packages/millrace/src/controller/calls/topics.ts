@@ -76,7 +76,7 @@ export interface TopicParts {
   readonly segments: SegmentCalls
   readonly clock: Clock
   readonly containers: number
-  readonly retentionOfNew: RetentionPolicy | undefined
+  readonly retentionOfNew: () => RetentionPolicy | undefined
   /** See `Streams.truncate`. */
   inUseSince(stream: StreamName): number
 }
@@ -212,7 +212,7 @@ export function topicCalls(parts: TopicParts): Omit<TopicCalls, keyof QueueCatal
         await streams.withDefaultExpiry(open, stream, {
           ...settings,
           ...spellingField(stream, name),
-          ...firstRetention(configs, parts.retentionOfNew),
+          ...firstRetention(configs, parts.retentionOfNew()),
         }),
         { topic: { configs } },
       )
@@ -228,13 +228,13 @@ export function topicCalls(parts: TopicParts): Omit<TopicCalls, keyof QueueCatal
         return { record: isUnspelled(key.stream, record) ? { ...record, settings } : record }
       }),
 
-    defaults: async () => ({ retentionMs: retentionMsOf(parts.retentionOfNew) }),
+    defaults: async () => ({ retentionMs: retentionMsOf(parts.retentionOfNew()) }),
 
     async configure({ change: asked, ifConfigs, ...key }) {
       let isApplied = false
       const { topic } = await change(key, 'configure', (record) => {
         isApplied = isDeepStrictEqual(configsOf(record), ifConfigs)
-        return { record: isApplied ? withConfigs(record, asked, parts.retentionOfNew) : record }
+        return { record: isApplied ? withConfigs(record, asked, parts.retentionOfNew()) : record }
       })
       return { topic, isApplied }
     },

@@ -58,6 +58,8 @@ export interface RetainerParts {
   readonly retained: RetainedStreams
   /** Size limit in bytes, by scope. */
   readonly scopeSizes: ReadonlyMap<string, number>
+  /** While it returns false, another node has a larger limit for the scope, and this one is not enforced. */
+  readonly isScopeSizeShared?: ((scope: string, bytes: number) => boolean) | undefined
   /** New policies are indexed, but none is enforced. */
   readonly isSuspended?: boolean | undefined
   /** Undefined if the set has no size limit, or is gone. */
@@ -344,9 +346,11 @@ export class Retainer {
     const { name } = watched
     let result: EnforcementResult | undefined
     if (name.stream !== undefined) result = await streams.enforce(name, watched)
-    else if (name.set === undefined)
-      result = await streams.enforceScope(name.scope, scopeSizes.get(name.scope)!)
-    else {
+    else if (name.set === undefined) {
+      const bytes = scopeSizes.get(name.scope)!
+      if (this.#parts.isScopeSizeShared?.(name.scope, bytes) === false) return SOON_MS
+      result = await streams.enforceScope(name.scope, bytes)
+    } else {
       const size = await this.#parts.sizeOfSet?.({ scope: name.scope, set: name.set })
       if (size !== undefined) result = await streams.enforceScope(name.scope, size.bytes, size.members)
       else if (!watched.isOutdated) {

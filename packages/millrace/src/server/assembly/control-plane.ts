@@ -19,6 +19,7 @@ import { orderLogOf } from '../../segment-store/container/computed.ts'
 import { LogError } from '../../segment-store/log/durable-log.ts'
 import { isComputed, type Segment } from '../../segment-store/state/segment.ts'
 import { closeController, envOf, startController } from '../controller.ts'
+import { limitsAsText } from '../shared-limits.ts'
 import type { Listeners } from '../listeners.ts'
 import { CONTROLLER_ADDRESS, withAddresses } from '../locate.ts'
 import { withNodeCalls } from '../node-calls.ts'
@@ -55,6 +56,7 @@ export function createControlPlane(context: Context, served: ServedStore): Contr
     const topics = async (): Promise<Broker['mirrors']> => (await lazy.loadBroker()).mirrors
     const controller = startController({
       settings: options,
+      peers: () => node?.peers.all.map(({ state }) => state && (state.settings ?? {})) ?? [],
       host,
       store,
       env,
@@ -236,10 +238,7 @@ function attachNode(
     hasTls: listen.tls !== undefined,
     settings: {
       '--rescue': String(options.rescue ?? false),
-      '--retention': JSON.stringify(options.retention ?? {}),
-      '--scope-size': JSON.stringify(
-        [...(options.scopeSizes ?? [])].toSorted(([a], [b]) => a.localeCompare(b)),
-      ),
+      ...limitsAsText(options),
       ...(options.capacity !== undefined && { '--capacity': String(options.capacity) }),
       ...(listen.kafka && { '--kafka-scope': listen.kafka.scope ?? 'default' }),
       'the settings of transactions': JSON.stringify(options.transactions ?? {}),
