@@ -9,12 +9,14 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { open } from 'millrace'
 import type { ObjectStore, ObjectStoreErrorCode } from '../../packages/millrace/src/base/object-store.ts'
+import { nodeHost } from '../../packages/millrace/src/base/node/host.ts'
 import { openObjectStore } from '../../packages/millrace/src/base/node/objects/open.ts'
 import {
   namesOf,
   objectStoreSuite,
 } from '../../packages/millrace/src/test-support/acceptance/object-store-suite.ts'
 import { millrace } from '../../packages/millrace/src/test-support/harness/command-line.ts'
+import { embeddedStore } from '../../packages/millrace/src/test-support/stores/embedded-store.ts'
 import { blocksOf } from '../../scripts/snippets.ts'
 import { endOnSignals } from '../child.ts'
 import { freePorts, withDirectory } from '../server.ts'
@@ -146,6 +148,59 @@ test('s3: archive test passes on MinIO, and leaves nothing behind', () =>
     const { stdout, stderr } = await millrace(['archive', 'test', store.url, '--samples', '3'])
     match(stdout + stderr, /can be an archive\n$/)
     deepStrictEqual(await namesOf(store, ''), [])
+  }))
+
+test('s3: a lifecycle rule that expires objects is refused at first, and reported if it comes later', () =>
+  withDirectory(async (directory) => {
+    Object.assign(process.env, minio.env)
+    const [data, archive, backups] = [join(directory, 'data'), 's3://ruled/archive', 's3://ruled/backups']
+    const addRule = (...flags: string[]) => mc(minio, 'ilm', 'rule', 'add', ...flags, 'minio/ruled')
+    const succeeds = async (...args: string[]) => strictEqual((await millrace(args)).status, 0)
+    const isNamed = async (status: number, ...args: string[]): Promise<void> => {
+      const result = await millrace(args)
+      match(result.stderr, /lifecycle rule .* will delete/)
+      strictEqual(result.status, status)
+    }
+    let failing = (): string => ''
+    const restart = async () => {
+      const { store, server } = await embeddedStore(nodeHost(), { data, archive: { recheck: true } })
+      failing = () =>
+        server
+          .failingTasks()
+          .map(({ error }) => String(error))
+          .join()
+      return store
+    }
+    await mc(minio, 'mb', '--region', 'eu-west-1', '--with-versioning', 'minio/ruled')
+    await addRule('--noncurrent-expire-days', '1', '--expire-delete-marker')
+    await succeeds('archive', 'test', archive, '--samples', '1')
+    await (await embeddedStore(nodeHost(), { data, archive: { url: archive } })).close()
+    await succeeds('backup', backups, '--data', data)
+    {
+      await using store = await restart()
+      const orders = store.stream('orders', {
+        key: null,
+        create: { tiering: { archiveAfterMs: 0, keepLocalMs: 0 } },
+      })
+      // No probe gets this rule, so only the answer to the chunk's upload tells.
+      await addRule('--expire-days', '30', '--prefix', 'archive/streams/')
+      await orders.write('a')
+      await eventually(async () => match(failing(), /lifecycle rule .* will delete/))
+      await orders.write('b')
+      const { tiers, bytes } = await orders.info()
+      strictEqual(tiers!.local, bytes)
+      await isNamed(1, 'archive', 'test', archive, '--samples', '1')
+      await mc(minio, 'ilm', 'rule', 'remove', '--all', '--force', 'minio/ruled')
+      await eventually(async () => deepStrictEqual([failing(), (await orders.info()).tiers!.local], ['', 0]))
+    }
+    await addRule('--expire-days', '30')
+    await isNamed(1, 'archive', 'test', 's3://ruled/new', '--samples', '1')
+    await rejects(open(join(directory, 'new'), { archive: 's3://ruled/new' }), /lifecycle rule/)
+    await isNamed(3, 'backup', 's3://ruled/new-backups', '--data', data)
+    await isNamed(0, 'backup', backups, '--data', data)
+    await using store = await restart()
+    await eventually(async () => match(failing(), /lifecycle rule/))
+    await store.stream('orders', { key: null }).write('c')
   }))
 
 test('s3: archive test and the first start refuse rclone, which ignores conditional writes', async () => {

@@ -45,7 +45,10 @@ export async function openS3(options: S3Options): Promise<S3Store> {
       resourceLimits: HEAP_LIMITS,
     })
     const onEnd = (cause: unknown): unknown => worker === started && fail(cause)
-    started.on('message', (reply: Reply) => waiting.get(reply.id)?.(reply))
+    started.on('message', (reply: Reply) => {
+      store.expiry.found = reply.expiring ?? store.expiry.found
+      waiting.get(reply.id)?.(reply)
+    })
     started.on('error', onEnd).on('exit', (code) => onEnd(`it exited with ${code}`))
     // The timeout of a call keeps the process alive.
     started.unref()

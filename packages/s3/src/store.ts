@@ -5,6 +5,7 @@ import { crc32 } from 'node:zlib'
 import {
   DeleteObjectCommand,
   GetObjectCommand,
+  HeadObjectCommand,
   ListObjectsV2Command,
   PutObjectCommand,
   S3Client,
@@ -22,7 +23,17 @@ export interface Wait {
   readonly isBulk?: boolean | undefined
 }
 
+export interface Expiring {
+  readonly name: string
+  /** The header `x-amz-expiration`. */
+  readonly when: string
+}
+
 export interface S3Store {
+  readonly expiry: {
+    found: Expiring | undefined
+    check(names: readonly string[], wait?: Wait): Promise<void>
+  }
   readonly url: string
   readonly endpoint: string | undefined
   create(name: string, pieces: readonly Buffer[], wait?: Wait): Promise<'created' | 'exists'>
@@ -107,9 +118,31 @@ export async function openStore(options: S3Options): Promise<S3Store> {
       }
     })
 
+  const expiryOf = (name: string, wait: Wait | undefined): Promise<Expiring | undefined> =>
+    call(`read ${name}`, 's3:GetObject and s3:ListBucket', wait, async (sending) => {
+      try {
+        return expiring(name, await client.send(new HeadObjectCommand({ Bucket, Key: root + name }), sending))
+      } catch (error) {
+        if ((error as SdkError).$metadata?.httpStatusCode === 404) return undefined
+        throw error
+      }
+    })
+
+  const expiry: S3Store['expiry'] = {
+    found: undefined,
+    async check(names, wait) {
+      const before = expiry.found
+      const asked = new Set(before === undefined ? names : [before.name, ...names])
+      const answers = await Promise.all(Array.from(asked, (name) => expiryOf(name, wait)))
+      // An upload may have found another meanwhile.
+      if (expiry.found === before) expiry.found = answers.find((one) => one !== undefined)
+    },
+  }
+
   return {
     url,
     endpoint: origin,
+    expiry,
 
     create: (name, pieces, wait) =>
       call(`create ${name}`, PUT_PERMISSION, wait, async (sending, isRepeat) => {
@@ -127,7 +160,8 @@ export async function openStore(options: S3Options): Promise<S3Store> {
           ChecksumCRC32: hasChecksum ? await checksumOf(filled) : undefined,
         })
         try {
-          await client.send(isRepeat ? expectingContinue(put) : put, sending)
+          const answer = await client.send(isRepeat ? expectingContinue(put) : put, sending)
+          expiry.found = expiring(name, answer) ?? expiry.found
           return 'created'
         } catch (error) {
           // Not 409: it says that a competing request was in flight, and that one may have failed.
@@ -196,6 +230,13 @@ export async function openStore(options: S3Options): Promise<S3Store> {
 
     close: () => transport.close(),
   }
+}
+
+function expiring(
+  name: string,
+  { Expiration: when }: { Expiration?: string | undefined },
+): Expiring | undefined {
+  return when?.includes('expiry-date=') === true ? { name, when } : undefined
 }
 
 async function clientFor({

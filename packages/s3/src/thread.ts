@@ -4,7 +4,7 @@ import tls from 'node:tls'
 import { isDeepStrictEqual } from 'node:util'
 import { parentPort, workerData } from 'node:worker_threads'
 import type { Code } from './errors.ts'
-import { openStore, type S3Options } from './store.ts'
+import { type Expiring, openStore, type S3Options } from './store.ts'
 
 export interface ThreadData {
   readonly settings: Omit<S3Options, 'ObjectStoreError' | 'withTimeout'>
@@ -26,6 +26,8 @@ export type Command = { readonly id: number } & (
 export interface Reply {
   readonly id: number
   readonly result?: 'created' | 'exists' | ArrayBuffer | undefined
+  /** What the uploads of this thread have found since its last reply. */
+  readonly expiring?: Expiring | undefined
   readonly error?: { readonly code: Code; readonly message: string; readonly mayPass: boolean }
 }
 
@@ -84,7 +86,12 @@ async function handle(command: Command): Promise<void> {
     if (command.kind === 'abort') return call.aborted.abort()
     process.env = command.env
     const result = await resultOf(command, call.pieces, call.aborted.signal)
-    parentPort!.postMessage({ id, result } satisfies Reply, result instanceof ArrayBuffer ? [result] : [])
+    const expiring = store.expiry.found
+    store.expiry.found = undefined
+    parentPort!.postMessage(
+      { id, result, expiring } satisfies Reply,
+      result instanceof ArrayBuffer ? [result] : [],
+    )
   } catch (error) {
     const { code, message, mayPass } = error as ObjectStoreError
     parentPort!.postMessage({ id, error: { code, message, mayPass } } satisfies Reply, [])

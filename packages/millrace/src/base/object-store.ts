@@ -51,6 +51,8 @@ export interface ObjectStore {
   readonly database?: Database | undefined
   /** Present if the database has only the objects below `cluster/`. This store has the others. */
   readonly bucket?: ObjectStore | undefined
+  /** Present if the storage tells which objects a lifecycle rule will delete. */
+  readonly expiry?: Expiry | undefined
   /** Atomic, and durable when it resolves. Of concurrent calls for one name, at most one gets `created`. */
   create(name: string, pieces: readonly Buffer[], wait?: Wait): Promise<'created' | 'exists'>
   /** Undefined if there is no such object. The caller owns the result, which is shorter than the range only at the end of the object. */
@@ -68,6 +70,13 @@ export interface ObjectStore {
   setAcl?(prefix: string, readers: readonly string[], wait?: Wait): Promise<void>
   /** Closes idle connections. */
   close(): void
+}
+
+export interface Expiry {
+  /** The last object that was found to expire, by `create` or by `check`. `when` is the storage's text, with the date and the rule. */
+  readonly found: { readonly name: string; readonly when: string } | undefined
+  /** Asks about `found` and these objects. It clears `found` if none of them exists and expires. */
+  check(names: readonly string[], wait?: Wait): Promise<void>
 }
 
 /** Unlike a bucket, a database can lose its last commits: in a fail-over, or in a restore to a point in time. */

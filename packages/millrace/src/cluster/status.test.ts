@@ -1,5 +1,7 @@
 import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import type { Clock } from '../base/host.ts'
+import type { Expiry } from '../base/object-store.ts'
 import { CRC_LOADED } from '../protocol/kafka/batch.ts'
 import '../server/kafka.ts'
 import { SimCluster } from '../test-support/cluster/sim-cluster.ts'
@@ -86,5 +88,28 @@ test('cluster: a smaller limit deletes nothing until all running nodes have it',
     await world.sleep(60_000)
     ok((await streams[0]!.info()).bytes < 20_000)
     strictEqual((await later.info()).bytes, 0)
+  })
+})
+
+test('cluster status: it names a lifecycle rule, which delays eviction and does not stop writes', async (t) => {
+  await simulate(1, async (world) => {
+    const archive = { localBytesMax: 4 * 2 ** 20, chunkBytes: 2 ** 16 }
+    const cluster = new SimCluster(world, { containers: 2, archive, cluster: { fileCostMax: 2 ** 19 } })
+    const expiry = { found: undefined as Expiry['found'], check: async () => undefined }
+    const connect = cluster.bucket.connect.bind(cluster.bucket)
+    t.mock.method(cluster.bucket, 'connect', (clock: Clock) => ({ ...connect(clock), expiry }))
+    const { node } = await cluster.start('a')
+    expiry.found = { name: 'streams/a', when: 'tomorrow' }
+    const create = { tiering: { archiveAfterMs: 0, keepLocalMs: 0 } }
+    const stream = cluster.client('client').stream<string>('orders', { key: null, create })
+    await stream.write('x')
+    await world.sleep(10_000)
+    match((await node!.status()).problems.join(), /^a cannot archive events: A lifecycle rule/)
+    ok((await stream.info()).tiers!.local > 0)
+    // Three times the scratch space.
+    for (let nth = 0; nth < 120; nth++) await stream.write('x'.repeat(100_000))
+    expiry.found = undefined
+    await world.sleep(10_000)
+    deepStrictEqual([(await node!.status()).problems, (await stream.info()).tiers!.local], [[], 0])
   })
 })

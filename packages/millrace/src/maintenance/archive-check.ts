@@ -1,6 +1,7 @@
 /** Checks that an object store can be an archive, and measures its latencies. */
 import type { Host } from '../base/host.ts'
 import type { ObjectStore } from '../base/object-store.ts'
+import { checkExpiry, refuseExpiry } from '../segment-store/archive/lifecycle.ts'
 import { Objects } from '../segment-store/archive/objects.ts'
 import { checkConditionalWrites, checkContents, requireOfStorage } from '../segment-store/archive/probe.ts'
 
@@ -63,8 +64,13 @@ export async function checkArchive(options: CheckOptions): Promise<Checked> {
     await onPassed('conditional writes')
     await checkContents(objects, host.random)
     await onPassed('ranges, listing and removal')
+    // The probes are gone, so asking about them again would hide what their uploads have found.
+    refuseExpiry(objects)
+    await checkExpiry(objects)
     const { url, database } = store
     const latencies = await measure(objects, prefix, options)
+    // A rule may cover only large objects.
+    refuseExpiry(objects)
     if (database === undefined) return { url, latencies }
     const { hasSynchronousStandby } = await objects.retry('list', () => database.health())
     return { url, latencies, hasSynchronousStandby }

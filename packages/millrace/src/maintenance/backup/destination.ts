@@ -9,6 +9,7 @@ import { type ObjectStore, ObjectStoreError } from '../../base/object-store.ts'
 import { MillraceError } from '../../client/errors.ts'
 import { foldCase } from '../../segment-store/archive/chunk-format.ts'
 import { lostName } from '../../segment-store/archive/losses.ts'
+import { checkExpiry } from '../../segment-store/archive/lifecycle.ts'
 import type { Objects } from '../../segment-store/archive/objects.ts'
 import { checkStorage } from '../../segment-store/archive/probe.ts'
 import type { BackupHistory } from '../../segment-store/backup-history.ts'
@@ -268,6 +269,7 @@ export class Destination {
       this.objects.create(completedName(this.#number), []),
       'the loss of its manifest would go unnoticed',
     )
+    await warnIfFails(checkExpiry(this.objects), 'it will not last')
     await warnIfFails(tellStore(), 'the store could not record its time')
     await warnIfFails(this.#prune(), 'unused objects stay until the next one')
   }

@@ -16,6 +16,7 @@ import { Acls } from './acls.ts'
 import { type ArchiveFile, heldArchiveFile, readOwnArchiveFile, updateArchiveFile } from './archive-file.ts'
 import { Archiver } from './archiver.ts'
 import { ChunkFormat, foldCase, prefixOfChunk } from './chunk-format.ts'
+import { watchExpiry } from './lifecycle.ts'
 import { listLosses, listLossesOf, lostName, readLoss } from './losses.ts'
 import { FIRST_GRACE_MS, Objects, type ObjectsEvent } from './objects.ts'
 import { attach, type Claim, Ownership, refuseCluster, STORE_NAME } from './ownership.ts'
@@ -185,6 +186,7 @@ export class Archive implements ContainerArchive {
       writeLimit: parts.writeLimit,
       chunkBytes: parts.chunkBytes ?? CHUNK_BYTES,
       localBytesMax: parts.localBytesMax,
+      mayExpire: watchExpiry(objects, tasks),
       formatOf: (container, segment) => this.formatOf(container, segment),
       onUploaded: (name, isUsed) => {
         this.acls?.onUploaded(prefixOfChunk(name))

@@ -76,6 +76,11 @@ export interface ArchiverParts {
   readonly chunkBytes: number
   /** Default: half of the space that the log has and could get. */
   readonly localBytesMax: number | undefined
+  /**
+   * Whether a lifecycle rule may delete the chunks. Their bytes then stay in the log, whatever the policies and `localBytesMax`
+   * say. Only a volume that is filling up still evicts them, because it would otherwise refuse all writes.
+   */
+  mayExpire(): boolean
   /** See `ArchiveParts`. */
   readonly writeLimit?: (() => number | undefined) | undefined
   formatOf(container: Container, segment: Segment): ChunkFormat
@@ -335,6 +340,7 @@ export class Archiver {
   }
 
   #evictableTo(segment: Segment): number {
+    if (!this.#isShortOfSpace && this.#parts.mayExpire()) return 0
     const keepMs = segment.attributes.get(KEEP_LOCAL)
     const beforeMs = Math.max(
       this.#cutoffMs + (this.#isShortOfSpace ? RANGE_MS : 0),
@@ -358,7 +364,8 @@ export class Archiver {
     const { fileBytes } = log.stats
     const available = fileBytes + (await log.freeBytes())
     // A limit that the volume cannot reach would leave it full of bytes that are archived.
-    const limit = Math.min(localBytesMax ?? available / 2, AVAILABLE_SHARE_MAX * available)
+    const wanted = this.#parts.mayExpire() ? Infinity : (localBytesMax ?? available / 2)
+    const limit = Math.min(wanted, AVAILABLE_SHARE_MAX * available)
     this.#isShortOfSpace = fileBytes > PACED_SHARE_MAX * limit
     if (fileBytes <= SHARE.high * limit) return SHARE.high * limit
     const sizes = new TailSizes()

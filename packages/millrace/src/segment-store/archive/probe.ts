@@ -2,6 +2,7 @@
 import type { Host, Random } from '../../base/host.ts'
 import { type ByteRange, type ObjectStore, ObjectStoreError } from '../../base/object-store.ts'
 import { within } from '../../base/concurrency/waiting.ts'
+import { refuseExpiry } from './lifecycle.ts'
 import { Objects } from './objects.ts'
 
 export const PROBES_PREFIX = 'probes/'
@@ -10,11 +11,12 @@ const FIRST_ROUNDS = 3
 const RECHECK_MS_MAX = 3000
 
 /** The checks of `millrace archive test`, with fewer rounds. Rejects with `ObjectStoreError`: `invalid` if one fails. */
-export async function checkStorage(
-  objects: Objects,
-  random: Random,
-  rounds: number = FIRST_ROUNDS,
-): Promise<void> {
+export async function checkStorage(objects: Objects, random: Random): Promise<void> {
+  await checkConsistency(objects, random, FIRST_ROUNDS)
+  refuseExpiry(objects)
+}
+
+async function checkConsistency(objects: Objects, random: Random, rounds: number): Promise<void> {
   const checks = [checkConditionalWrites(objects, random, rounds), checkContents(objects, random)]
   for (const one of await Promise.allSettled(checks)) if (one.status === 'rejected') throw one.reason
 }
@@ -22,6 +24,7 @@ export async function checkStorage(
 /**
  * For later starts, because the server or the settings of a bucket can change. Rejects only with `ObjectStoreError`
  * `invalid`: a store that is away, slow or full proves nothing. It writes nothing unless the object `known` exists.
+ * A lifecycle rule does not prevent such a start. `watchExpiry` reports it.
  */
 export async function recheckStorage(
   host: Pick<Host, 'clock' | 'random'>,
@@ -32,7 +35,7 @@ export async function recheckStorage(
   await within(host.clock, RECHECK_MS_MAX, async (signal) => {
     if ((await store.read(known, undefined, { signal })) === undefined) return
     const objects = new Objects({ host, store, closing: signal, failsFast: true })
-    failure = await checkStorage(objects, host.random, 1).catch((error: unknown) => error)
+    failure = await checkConsistency(objects, host.random, 1).catch((error: unknown) => error)
   })
   if (failure instanceof ObjectStoreError && failure.code === 'invalid' && !failure.mayPass) throw failure
 }
