@@ -453,7 +453,9 @@ test(
     }
     await scene.promote('us')
     for (const name of ['before', 'after']) {
-      const jobs = await scene.stream('us').queue(name, { from: 'head' }).receive({ limit: 10, waitMs: 500 })
+      const queue = scene.stream('us').queue(name, { from: 'head' })
+      await queue.create({ term: 1 })
+      const jobs = await queue.receive({ limit: 10, waitMs: 500 })
       deepStrictEqual(
         jobs.map(({ value }) => value),
         ['a', 'b', 'c'],

@@ -79,7 +79,7 @@ export function queueService(broker: Broker, client: Client): QueueService {
   return {
     ...queueOperations(broker, client, authorized),
 
-    putQueue: ({ scope, queue, stream, spelling: given, policy, from, knownStreamId }) =>
+    putQueue: ({ scope, queue, stream, spelling: given, policy, from, term, knownStreamId }) =>
       translating(async () => {
         const { rights, spelling } = await authorized('putQueue', { scope, queue, stream, spelling: given })
         const problem = queuePolicyProblem(policy ?? {})
@@ -97,7 +97,7 @@ export function queueService(broker: Broker, client: Client): QueueService {
             return { definition: await queues.definitionOf(source), created: false, streamId: knownStreamId }
           }
         }
-        const change = { scope, queue, stream: source?.stream, spelling, policy, from }
+        const change = { scope, queue, stream: source?.stream, spelling, policy, from, term }
         const { isUpdate, ...result } = await changeQueue(broker, client, change)
         if (result.created || isUpdate) rights.audit('group', queue, 'done')
         return {

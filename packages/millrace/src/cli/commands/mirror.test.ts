@@ -47,6 +47,9 @@ test(
           term: 1,
           source: 'read-only',
         })
+        const create = ['queue', 'create', 'shop/again', 'shop/orders', '--from', 'head']
+        match((await run(create)).stderr, /--term 1/)
+        strictEqual((await run([...create, '--term', '1'])).status, 0)
 
         await store.stream('shop/jobs', { key: null }).write(1)
         await store.stream('shop/jobs').queue('work').create()

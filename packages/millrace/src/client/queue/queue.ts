@@ -134,10 +134,11 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
     })
   }
 
-  create(options: Wait = {}): Promise<boolean> {
+  create(options: Parameters<Queue<T>['create']>[0] = {}): Promise<boolean> {
     return called(this.#parts.form.stream, async () => {
-      checkOptions('create()', options, { signal: true })
-      return (await this.#create(options)).created
+      checkOptions('create()', options, { term: true, signal: true })
+      const { term, signal } = options
+      return (await this.#create({ signal }, term)).created
     })
   }
 
@@ -174,9 +175,9 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
     })
   }
 
-  async #create(wait: Wait): Promise<{ created: boolean; streamId: string }> {
+  async #create(wait: Wait, term?: number): Promise<{ created: boolean; streamId: string }> {
     await this.#parts.ensureStream(wait)
-    return this.#put(this.#change, wait)
+    return this.#put({ ...this.#change, term }, wait)
   }
 
   async #put(change: QueuePut, wait: Wait): Promise<{ created: boolean; streamId: string }> {

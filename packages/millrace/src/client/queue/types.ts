@@ -185,8 +185,13 @@ export interface Queue<T> {
   consume(handler: (job: Job<T>) => unknown, options?: QueueConsumeOptions): Promise<void>
   /** Waits for jobs. Settle or renew each one within `leaseMs`. The result is empty only if `waitMs` has passed. */
   receive(options?: ReceiveOptions): Promise<Job<T>[]>
-  /** Creates the queue before its first worker starts, so that it holds back retention. Resolves with false if it existed. */
-  create(options?: Wait): Promise<boolean>
+  /**
+   * Creates the queue before its first worker starts, so that it holds back retention. Resolves with false if it existed.
+   *
+   * @throws `conflict` for a new queue on a promoted or restored stream, unless it has `from`, and `term` is the number that this
+   * error gives. Each promotion raises that number. Workers get the same error until the queue exists.
+   */
+  create(options?: Wait & { readonly term?: number | undefined }): Promise<boolean>
   /**
    * Counts the jobs. It creates nothing.
    *

@@ -409,7 +409,7 @@ function isApproved(
 /** The refusals that depend on the request. The others are in stream/rules.ts. */
 function refusalOf(
   record: StreamRecord,
-  { scope, stream, queue, policy, from }: Addition,
+  { scope, stream, queue, policy, from, term }: Addition,
 ): Refused | undefined {
   const refusal = (why: string): Refused =>
     refuse('conflict', `Cannot add the queue ${queue} to stream ${scope}/${stream}: ${why}`)
@@ -429,9 +429,10 @@ function refusalOf(
     return refusal(
       'a plain stream stores no keys, so the queue cannot be ordered. Use a stream that was created with metadata: true',
     )
-  if (from === undefined && record.term !== undefined)
+  // A `from` alone may have been in a worker's code since before the promotion.
+  if (record.term !== undefined && (from === undefined || term !== record.term))
     return refusal(
-      `it was ${record.restoredFrom === undefined ? 'promoted from a mirror' : 'restored from a backup'} without this queue, so some jobs may be finished. Say where to start with \`from\`: 'head' skips no job but repeats finished ones, and a time before the oldest unfinished job repeats fewer`,
+      `it was ${record.restoredFrom === undefined ? 'promoted from a mirror' : 'restored from a backup'} without this queue, so some jobs may be finished. Choose a \`from\` and confirm it, with \`millrace queue create --from POSITION --term ${record.term}\` or queue.create({ term: ${record.term} }). 'head' skips no job but repeats finished ones, and a time before the oldest unfinished job repeats fewer`,
     )
   return undefined
 }

@@ -45,21 +45,32 @@ for (const force of sized([true], [false, true]))
       const waiting = rejects(old.receive(), { code: 'read-only' })
       await us.store.mirror(NAME).promote({ force, withoutQueues: true })
       await waiting
-      await rejects(streamAt(us).queue('work').create(), /promoted from a mirror.*`from`/)
-      await streamAt(us).queue('work', { from: 'head' }).create()
+      const refusal = (term: number) => ({
+        code: 'conflict',
+        message: new RegExp(`promoted from a mirror.*--term ${term}.*term: ${term}`),
+      })
+      for (const from of [undefined, 'head', 'tail', new Date(0)] as const) {
+        const queue = streamAt(us).queue('work', { from })
+        await rejects(drain(queue), refusal(1))
+        await rejects(queue.receive({ waitMs: 0 }), refusal(1))
+        await rejects(queue.create(), refusal(1))
+      }
+      await rejects(streamAt(us).queue('work').create({ term: 1 }), refusal(1))
+      await streamAt(us).queue('work', { from: 'head' }).create({ term: 1 })
       await streamAt(us).write('b')
       strictEqual((await streamAt(us).queue('work').info()).waiting, 2)
       strictEqual(
         (await us.controller.listJobs({ scope: 'shop', stream: 'jobs', queue: 'work' })).jobs.length,
         2,
       )
-      deepStrictEqual(await drain(streamAt(us).queue('work')), ['a', 'b'])
+      deepStrictEqual(await drain(streamAt(us).queue('work', { from: 'tail' })), ['a', 'b'])
       if (force) await eu.store.mirror(NAME).rejoin()
       await sites.until(() => isFollowing(eu))
       await eu.store.mirror(NAME).promote({ withoutQueues: true })
       await rejects(old.receive(), { code: 'not-found' })
-      await rejects(streamAt(eu).queue('work').create(), /promoted from a mirror.*`from`/)
-      await streamAt(eu).queue('work', { from: 'tail' }).create()
+      // A decision that stays in the code does not count for the next promotion.
+      await rejects(streamAt(eu).queue('work', { from: 'head' }).create({ term: 1 }), refusal(2))
+      await streamAt(eu).queue('work', { from: 'tail' }).create({ term: 2 })
       await streamAt(eu).write('c')
       deepStrictEqual(await drain(old), ['c'])
     }))

@@ -55,7 +55,7 @@ export interface Promotion {
 export interface PromoteOptions {
   /** Does not ask the source. The events that have not arrived are missing, and queues are paused. Default: false. */
   readonly force?: boolean | undefined
-  /** Gives up the stream's queues and their progress at both sites. A new queue then needs `from`. Default: false. */
+  /** Gives up the stream's queues and their progress at both sites. Default: false. */
   readonly withoutQueues?: boolean | undefined
 }
 

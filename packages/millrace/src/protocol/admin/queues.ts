@@ -188,6 +188,8 @@ export interface QueueChange extends QueueName, Pick<QueueSource, 'spelling'> {
   readonly stream?: string | undefined
   /** Where a new subscription starts. The default is the head. */
   readonly from?: QueueStart | undefined
+  /** A promoted or restored stream accepts a new subscription only with `from` and its current term. Others ignore it. */
+  readonly term?: number | undefined
 }
 
 export interface QueuePut extends QueueChange {

@@ -4,6 +4,7 @@ import { test } from 'node:test'
 import type { Stream } from '../../../client/stream.ts'
 import { withSite } from '../../../test-support/mirrors/one-site.ts'
 import { SimSites } from '../../../test-support/mirrors/sim-sites.ts'
+import { createConfirmed } from '../../../test-support/queues/confirmed.ts'
 import { simulate } from '../../../testing/sim/simulate.ts'
 import { Follower } from '../../partition/follower.ts'
 import { Source } from '../../partition/source.ts'
@@ -13,7 +14,7 @@ const NAME = 'shop/orders'
 /** Runs all events as the jobs of a new queue. */
 async function idsOf(stream: Stream, name: string): Promise<string[]> {
   const queue = stream.queue(name, { from: 'head' })
-  await queue.create()
+  await createConfirmed(queue)
   const listed = await Array.fromAsync(queue.jobs(), ({ id }) => id)
   deepStrictEqual(
     (await queue.receive({ limit: 100 })).map(({ id }) => id),

@@ -50,6 +50,7 @@ const YES = ['--yes', 'skip the confirmation prompt'] as const
 interface Options extends VerbOptions, Pick<RedriveRequest, 'ifDeleted'> {
   readonly stream?: string
   readonly from?: QueueStart
+  readonly term?: number
   readonly to?: QueuePosition | { readonly job: string }
   readonly status?: JobStatus
   readonly max?: number
@@ -98,6 +99,7 @@ export function queueCommand(terminal: Terminal): Command {
   addPolicyOptions(verb('create <stream>', 'create a queue on a stream', create))
     .option('--ordered', 'run the jobs of each key one at a time, in order')
     .option('--from <position>', `${STARTS} (default: head)`, parseStart)
+    .option('--term <number>', 'confirm --from on a promoted or restored stream', parsePositiveInteger)
     .option('--if-not-exists', 'succeed if the queue already exists, and leave it unchanged')
   addPolicyOptions(verb('update', "change a queue's policy", update))
   addVerb(command, 'list', ['[scope]'], 'list the queues in a scope, or in all scopes').action(
@@ -226,6 +228,7 @@ async function create(
           spelling,
           policy: policyOf(name, options),
           from: options.from,
+          term: options.term,
         })
   const existing = `The queue ${queue} already exists`
   if (!created && options.ifNotExists !== true) throw new CommandError(Exit.failed, existing)

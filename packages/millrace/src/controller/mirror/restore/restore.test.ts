@@ -162,9 +162,11 @@ test('stream restore: a queue comes back, and a new one needs a start', () =>
     await scene.backUp()
     await scene.stream().delete()
     await scene.restore()
-    await rejects(scene.stream().queue('new').create(), /restored from a backup.*`from`/)
+    const added = scene.stream().queue('new', { from: 'head' })
+    await rejects(added.receive(), /restored from a backup.*`from`.*term: 1/)
+    await added.create({ term: 1 })
     strictEqual((await scene.stream().queue('work').receive({ limit: 9 })).length, 3)
-    strictEqual((await scene.stream().queue('new', { from: 'head' }).receive({ limit: 9 })).length, 3)
+    strictEqual((await added.receive({ limit: 9 })).length, 3)
   }))
 
 for (const [kind, policy] of Object.entries(KINDS))

@@ -76,7 +76,7 @@ function addQueues(route: AddRoute, { queues }: RouteContext): void {
   )
 
   const stored = object({ ...SUMMARY, created: BOOLEAN })
-  route<Partial<QueuePolicy> & { stream: string; from?: string }>(
+  route<Partial<QueuePolicy> & { stream: string; from?: string; term?: number }>(
     'PUT /api/queues/:scope/:queue',
     {
       operationId: 'putQueue',
@@ -94,13 +94,19 @@ function addQueues(route: AddRoute, { queues }: RouteContext): void {
             ...END_OR_TIME,
             description: 'Where a new queue starts. The default is `head`, but a promoted mirror has none',
           },
+          term: {
+            type: 'integer',
+            minimum: 1,
+            description:
+              'Confirms `from` on a promoted or restored stream. The `conflict` without it gives the number',
+          },
           ...POLICY,
         },
-        ['from', ...Object.keys(POLICY)],
+        ['from', 'term', ...Object.keys(POLICY)],
       ),
       response: { 201: response('Created', stored), 200: response('It existed', stored) },
     },
-    async ({ caller, params: { scope, queue }, body: { stream, from, ...policy } }, reply) => {
+    async ({ caller, params: { scope, queue }, body: { stream, from, term, ...policy } }, reply) => {
       const [streamScope, name] = withScope({ scope, queue }, stream).split('/')
       if (streamScope !== scope)
         throw new HttpError(
@@ -115,6 +121,7 @@ function addQueues(route: AddRoute, { queues }: RouteContext): void {
         spelling: name,
         policy: deadLetter ? { ...policy, deadLetter: withScope({ scope, queue }, deadLetter) } : policy,
         from: from === undefined ? from : endOrTimeOf(from),
+        term,
       }
       const { definition, created } = await (await queues(caller)).putQueue(change)
       reply.code(created ? 201 : 200)

@@ -69,7 +69,9 @@ export async function subscribe(
       `${name} was promoted or restored, and this site does not know which records the share group ${queue} has finished. Set the offsets of all its partitions with kafka-share-groups.sh --reset-offsets`,
     )
   const from = startOf({ ...MEMBER_CONFIGS, ...configs }['share.auto.offset.reset'], env.store.time.wallNow())
-  const { created } = await atLeaders(putQueue(call, { scope, queue, stream, from }))
+  const { created } = await atLeaders(
+    putQueue(call, { scope, queue, stream, from, ...(hasOffsets && { term }) }),
+  )
   if (created) call.audit('group', queue, 'done')
 }
 

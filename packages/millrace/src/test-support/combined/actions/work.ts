@@ -5,6 +5,7 @@ import type { Job } from '../../../client/queue/types.ts'
 import { collect } from '../../harness/values.ts'
 import type { Value } from '../../kafka/history.ts'
 import { withFullBudget } from '../../queues/budget.ts'
+import { createConfirmed } from '../../queues/confirmed.ts'
 import type { SimRandom } from '../../../testing/sim/sim-random.ts'
 import {
   attempt,
@@ -53,7 +54,8 @@ async function start(run: Run, kind: Work['kind'], random: SimRandom): Promise<W
   const { attempts = 10, leaseMs = 30_000 } = options
   if (kind === 'queues') {
     const deadLetter = run.has('dead letters') ? scoped(DEAD_LETTER_PREFIX + name) : undefined
-    const create = () => stream.queue(name, { ...options, ordered, deadLetter, from: 'head' }).create()
+    const create = () =>
+      createConfirmed(stream.queue(name, { ...options, ordered, deadLetter, from: 'head' }))
     if (feed.isAlias || feed.compaction !== undefined || (ordered && feed.kind === 'plain'))
       return checkRefused(
         run,
@@ -100,12 +102,12 @@ async function checkEnded(run: Run, { kind, name, feed }: Work): Promise<void> {
   run.work.delete(kind)
   const stream = run.primary.stream(feed.name)
   try {
-    await run.retry(() => stream.queue(name).create())
+    await run.retry(() => stream.queue(name, { from: 'head' }).create())
   } catch (error) {
     if (!isRefusal(error)) throw error
     return run.count('work needs a start after a promotion')
   }
-  fail(`accepted: ${name} runs after a promotion without a starting position`)
+  fail(`accepted: ${name} runs after a promotion without a confirmed start`)
 }
 
 function visit(run: Run, one: Work, random: SimRandom, limit: number): Promise<void> {
