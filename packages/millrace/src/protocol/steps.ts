@@ -52,8 +52,6 @@ export interface ProcessingRequest {
   readonly generation: number
   /** `scope/table`, or empty for the group's hidden table. */
   readonly table: string
-  /** Whether the application has written `from: 'head'`. */
-  readonly isFromHead: boolean
   /** From a starting worker: the group's positions, except those at 0. A new run keeps them. Absent above `INPUTS_PER_CALL`. */
   readonly starts?: Starts
   /** From a running worker: the streams, as `scope/stream`, whose events it has just fetched. */

@@ -117,10 +117,10 @@ export class GroupOperations<T> {
     handler: (event: Event<T>, step: Step<V>) => unknown,
     options: ProcessOptions<V>,
   ): Promise<void> {
-    const { form, from } = this.#parts
+    const { form } = this.#parts
     const join = (signal: AbortSignal): Promise<GroupSource> =>
       this.#open(readerIdOf(this.#identity.context.host, options), { ...options, isProcess: true }, signal)
-    const parts = { identity: this.#identity, form, isFromHead: from === 'head', join }
+    const parts = { identity: this.#identity, form, join }
     const { processGroup } = await loadProcess(this.#parts.identity.context.host)
     return processGroup({ ...parts, group: (wanted) => this.#caughtUp(wanted) }, handler, options)
   }

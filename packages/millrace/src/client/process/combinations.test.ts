@@ -62,11 +62,6 @@ for (const groups of [true, false])
         await moveTo(us, 2)
         await moveTo(eu, 3)
         deepStrictEqual([await copied(eu.store), await copied(us.store)], [[1, 3], [2]])
-        for (const from of ['head', 'tail'] as const)
-          await eu.store
-            .stream('shop/in')
-            .group(from, { from })
-            .process(() => {}, { until })
         await sites.close()
       })
     },
@@ -89,6 +84,27 @@ function withSites(
     })
   }
 }
+
+for (const from of ['head', 'tail'] as const)
+  test(
+    `process: from: '${from}' in a worker's code is no start after a promotion`,
+    withSites(async (eu, us, mirror) => {
+      await eu.stream('shop/in').create()
+      await copy(eu, { from })
+      await eu.stream('shop/in').write(1)
+      await copy(eu, { from })
+      await eu.stream('shop/in').write(2)
+      await mirror('shop/in')
+      await us.mirror('shop/in').promote()
+      // The group's checkpoint is only where `from` has put it, so the error must not recommend that.
+      for (let start = 0; start < 2; start++)
+        await rejects(copy(us, { from }), { code: 'conflict', message: /^(?!.*checkpoint).*group\.reset/ })
+      await us.stream('shop/in').group('copy').reset(from)
+      await us.stream('shop/in').write(3)
+      await copy(us, { from })
+      deepStrictEqual(await copied(us), from === 'head' ? [1, 2, 3] : [3])
+    }),
+  )
 
 test(
   'process: a standby worker that started on the mirror needs a reset after the promotion',

@@ -19,7 +19,6 @@ import { begunIn, requireNoneTaken, takenBefore } from './taken.ts'
 interface ProcessParts<T> {
   readonly identity: GroupIdentity
   readonly form: EventForm<T>
-  readonly isFromHead: boolean
   group(options: { create: boolean }): Promise<GroupSynchronizer>
   join(signal: AbortSignal): Promise<GroupSource>
 }
@@ -57,7 +56,7 @@ export async function processGroup<T, V>(
 }
 
 async function work<T, V>(parts: ProcessParts<T>, call: Call<T, V>, overdue: AbortSignal): Promise<void> {
-  const { identity, form, isFromHead } = parts
+  const { identity, form } = parts
   const { context } = identity
   const { table, signal } = call
   const { scope, name: readerGroup } = parseScopedName(identity.name)
@@ -71,7 +70,6 @@ async function work<T, V>(parts: ProcessParts<T>, call: Call<T, V>, overdue: Abo
       ...names,
       groupId: showUuid(groupId),
       generation: Number(generation),
-      isFromHead,
       outputs: [],
     }
     // The controller knows only the table's stored name, so it cannot refuse another spelling.

@@ -158,12 +158,11 @@ async function runOf(
       'its position is a copy from another site or a backup, and tables are not mirrored',
       await adviceFor(parts, results, table),
     )
-  const hasStart =
-    request.isFromHead || generation > 0n || config.startingStreamCuts.some(({ cut }) => cut.size > 0)
-  if (isPromoted && !hasStart)
+  // Only a reset is a decision. The group's first position comes from a `from` that may be older than the promotion.
+  if (isPromoted && generation === 0n)
     throw refusal(
       'its stream is a promoted mirror or was restored, so its events may have been processed already',
-      CONTINUE,
+      "Choose where to start with group.reset() or `millrace group reset`: 'head' skips no event but repeats processed ones",
     )
   if (table !== '' && (await unlessMissing(parts.segments.attribute(segment, TABLE_ID))) === undefined)
     return 'no-table'
