@@ -1,7 +1,6 @@
 import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { retentionPolicyOf } from '../../client/metadata/policy.ts'
-import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import { failsWith } from '../../test-support/harness/client.ts'
 import { streamConfig, streamInfo } from '../../test-support/harness/controller.ts'
 import { withBroker } from '../../test-support/kafka/sim-broker.ts'
@@ -80,16 +79,19 @@ test(
   "settings: an update by Pravega's client keeps what that client cannot see",
   withBroker(async ({ store, server }) => {
     const orders = store.stream(NAME, { key: null })
-    await orders.create({ ...POLICY, tags: { [STATE_TAG]: '' } })
+    await orders.create({ ...POLICY, metadata: false })
     await server.controller.updateStream(
-      streamConfig(NAME, { retentionPolicy: retentionPolicyOf({ ageMs: 3000 }) }),
+      streamConfig(NAME, {
+        retentionPolicy: retentionPolicyOf({ ageMs: 3000 }),
+        tags: { tag: ['team=sales', 'draft'] },
+      }),
     )
     deepStrictEqual((await orders.info()).policy, {
       ...POLICY,
       scaling: { segments: 1 },
       metadata: false,
       retention: { ageMs: 3000, bytes: 500 },
-      tags: { [STATE_TAG]: '' },
+      tags: POLICY.tags,
     })
     await server.controller.updateStream(streamConfig(NAME))
     strictEqual((await orders.info()).policy.retention, undefined)
