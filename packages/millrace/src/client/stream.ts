@@ -217,7 +217,7 @@ export interface Stream<T = Json> {
    * each other, because its protocol only replaces the whole policy.
    *
    * @throws `stream-sealed` for new scaling of a sealed stream. A Pravega server refuses every update of one.
-   * @throws `conflict` for another retention than that of the stream's set.
+   * @throws `conflict` for another retention than that of the stream's set, and for retention or scaling of a shared state.
    */
   update(policy: StreamPolicy, options?: { readonly merge?: boolean }): Promise<void>
   /**

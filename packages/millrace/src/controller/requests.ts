@@ -57,9 +57,10 @@ export function settingsOf(config: StreamConfig): StreamSettings {
     `There is no stream of the kind ${kind?.slice(0, 32)}`,
   )
   check(
-    kind === undefined || !(isInternalName(config.streamInfo.stream) || tags.includes(STATE_TAG)),
-    'An internal stream or a shared state cannot have metadata or partitions',
+    kind === undefined || !isInternalName(config.streamInfo.stream),
+    'An internal stream cannot have metadata or partitions',
   )
+  check(kind !== 'topic' || !tags.includes(STATE_TAG), 'A shared state cannot have partitions')
   check(
     !config.isProtected || !isInternalName(config.streamInfo.stream),
     'An internal stream cannot be protected',

@@ -33,6 +33,7 @@ const ADDITIONS = {
   largeHeaders: [10, "A topic's record with more than 64 KiB of key and headers"],
   kafkaVersions: [10, "Offering Kafka's Fetch 13 and ListOffsets 8"],
   cancelledKeys: [10, 'Cancelling jobs by key'],
+  taggedStates: [10, 'The tag of a shared state on a stream with metadata'],
   earlyWrites: [10, 'Writing to a stream before its record is active'],
 } as const
 

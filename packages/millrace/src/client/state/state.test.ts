@@ -2,6 +2,7 @@ import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/s
 import { test } from 'node:test'
 import { failsWith } from '../../test-support/harness/client.ts'
 import { securedServer } from '../../test-support/harness/secured-server.ts'
+import { SimSites } from '../../test-support/mirrors/sim-sites.ts'
 import { crashTest, testStore } from '../../testing/index.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { sized } from '../../test-support/size.ts'
@@ -167,11 +168,66 @@ test('state: refuses streams that hold something else, and starts over in a recr
   await stream.write('an ordinary event')
   await rejects(sum.change(read), failsWith('decode', /offset 0 of the state shop\/sum/))
   await stream.delete()
-  await sum.change(() => [1])
+  await stream.create({ scaling: { segments: 1 } })
+  // Without a change, the stream is still an ordinary one.
+  await sum.change(read)
   await stream.truncate('tail')
   await rejects(sumIn(store).change(read), failsWith('data-loss', /truncated/))
   await stream.delete()
   strictEqual(await sum.change(() => [2]), 2)
+})
+
+for (const isPrepared of [false, true]) {
+  const origin = isPrepared ? 'a stream that existed before it' : 'its own stream'
+
+  test(`state: ${origin} refuses scaling, truncation and retention`, async () => {
+    await using store = await testStore()
+    const stream = store.stream('shop/sum', { key: null })
+    if (isPrepared) await stream.create({ scaling: { segments: 1 }, tags: { team: 'a' } })
+    await sumIn(store).change(() => [3])
+    const refusal = failsWith('conflict', /it stores a shared state/)
+    await rejects(stream.truncate('tail'), refusal)
+    await rejects(stream.scale(2), refusal)
+    await rejects(stream.update({ scaling: { segments: 2 } }), refusal)
+    await rejects(stream.update({ scaling: { eventsPerSecond: 1 } }), refusal)
+    await rejects(stream.update({ retention: { ageMs: 1000 } }), refusal)
+    strictEqual((await stream.info()).policy.tags?.['team'], isPrepared ? 'a' : undefined)
+    strictEqual(await sumIn(store).change(() => [1]), 4)
+  })
+
+  test(`state: ${origin} outlasts its expiry, a set's limits and its scope's size`, async () => {
+    await simulate('limits', async (world) => {
+      const scopeSizes = new Map([['shop', 1000]])
+      const { store, close } = await embeddedStore(world.node('a').host, { scopeSizes })
+      const stream = store.stream('shop/sum', { key: null })
+      if (isPrepared) await stream.create({ scaling: { segments: 1 } })
+      await sumIn(store).change(() => [3])
+      await stream.update({ expireAfterMs: 1000 })
+      const limits = { policy: { retention: { ageMs: 1000 } }, expireAfterMs: 1000 }
+      await store.set('shop/all').create({ prefix: 's', ...limits })
+      await store.stream('shop/events', { key: null }).write('x'.repeat(5000))
+      await world.sleep(120_000)
+      strictEqual(await sumIn(store).change(read), 3)
+      strictEqual((await stream.info()).expiryBlockedBy, 'state')
+      await close()
+    })
+  })
+}
+
+test('state: a policy from before the tag has no effect, and can be removed', async () => {
+  await simulate('earlier policy', async (world) => {
+    const { store, close } = await embeddedStore(world.node('a').host, {})
+    const stream = store.stream('shop/sum', { key: null })
+    await stream.create({ scaling: { segments: 1 } })
+    const sum = sumIn(store)
+    await sum.change(read)
+    await stream.update({ scaling: { eventsPerSecond: 1 }, retention: { ageMs: 10_000 } })
+    await sum.change(() => [3])
+    await world.sleep(120_000)
+    await stream.update({ scaling: { segments: 1 }, retention: null })
+    strictEqual(await sumIn(store).change(read), 3)
+    await close()
+  })
 })
 
 test('state: neither the default retention nor the size limit of its scope truncates it', async () => {
@@ -190,6 +246,18 @@ test('state: neither the default retention nor the size limit of its scope trunc
   })
 })
 
+test('state: a stream with metadata takes changes in format 9, but not the tag', async () => {
+  await simulate('format 9', async (world) => {
+    const sites = await SimSites.start(world, ['eu'], { settings: () => ({ format: 9 }) })
+    const { store } = sites.at('eu')
+    const stream = store.stream('shop/sum', { key: null })
+    await stream.create({ scaling: { segments: 1 }, metadata: true })
+    strictEqual(await sumIn(store).change(() => [3]), 3)
+    strictEqual((await stream.info()).policy.tags, undefined)
+    await sites.close()
+  })
+})
+
 test('state: has the permissions of its stream', async () => {
   await simulate('permissions', async (world) => {
     const server = await securedServer(world, {
@@ -197,6 +265,14 @@ test('state: has the permissions of its stream', async () => {
       editor: 'prn::/scope:shop/stream:sum,READ;prn::/scope:shop/stream:sum,WRITE',
       viewer: 'prn::/scope:shop/stream:sum,READ',
     })
+    await server
+      .connect('admin')
+      .stream('shop/sum', { key: null })
+      .create({ scaling: { segments: 1 } })
+    await rejects(
+      sumIn(server.connect('editor')).change(() => [9]),
+      failsWith('unauthorized', /needs the tag millrace-state/),
+    )
     await sumIn(server.connect('admin')).change(() => [1])
     await sumIn(server.connect('editor')).change(() => [2])
     const viewed = sumIn(server.connect('viewer'))

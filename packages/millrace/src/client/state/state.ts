@@ -42,7 +42,8 @@ export interface StateOptions<S, C> {
 
 /**
  * A value that several processes share and change atomically. It is stored as a stream of changes, in the format of
- * Pravega's `StateSynchronizer`. The first call creates that stream.
+ * Pravega's `StateSynchronizer`. The first call creates that stream. It refuses scaling, truncation and retention, and
+ * never expires. An existing stream gets that protection with the first change, which then needs `update` on it.
  *
  * Calls have no timeout. Besides the codes listed on each method, they can reject with `stream-not-found`,
  * `stream-sealed`, `unauthorized`, `disk-full`, `memory-full`, `data-loss`, `unavailable` and `closed`.
@@ -94,6 +95,8 @@ export class StateHandle<S, C> implements State<S, C> {
   readonly #mutex = new Mutex()
   #replica: Replica<S> | undefined
   #state: S
+  /** Whether the stream of `#replica` lacks `STATE_TAG`, and this handle has not asked for it. */
+  #needsTag = false
 
   constructor(context: StoreContext, name: SpelledName, options: StateOptions<S, C>) {
     checkOptions('state()', options, { initial: true, apply: true })
@@ -127,11 +130,12 @@ export class StateHandle<S, C> implements State<S, C> {
         return proposal
       }
       let replica = await this.#latest()
-      if (replica.sealedSegment !== undefined) {
+      if (replica.sealedSegment !== undefined || this.#needsTag) {
         // A read writes nothing, so that it also works at a mirror.
         const { updates, result } = propose(replica.state)
         if (updates.length === 0) return result
-        replica = await this.#open(replica, { writes: true })
+        if (replica.sealedSegment !== undefined) replica = await this.#open(replica, { writes: true })
+        if (this.#needsTag) await this.#tag()
       }
       const state = await replica.update(propose).catch((cause: unknown) => {
         if (!isAbortOf(replica.era, cause)) throw cause
@@ -279,19 +283,37 @@ export class StateHandle<S, C> implements State<S, C> {
     const segments = await metadata.writable().catch(async (error: unknown) => {
       if (!isMillraceError(error) || error.code !== 'stream-not-found') throw error
       const policy = { scaling: { segments: 1 }, retention: null, tags: { [STATE_TAG]: '' } }
-      await new StreamHandle(
-        this.#context,
-        { ...metadata.info, spelling: metadata.spelling },
-        { key: null },
-      ).create(policy)
+      await this.#stream().create(policy)
       return metadata.writable()
     })
     // `head` refuses an alias or a set.
     const [config] = await Promise.all([metadata.config(), metadata.head()])
     const isFixed = config.scalingPolicy.scaleType === ScaleType.FIXED_NUM_SEGMENTS
     const isKept = policyOf(config).retention === undefined
+    this.#needsTag = !config.tags?.tag.includes(STATE_TAG)
     if (isFixed && isKept && segments.length === 1) return segments[0]!
     throw this.#unsuitable()
+  }
+
+  /** Protects a stream that was created in another way. The replica has shown by now that it holds a state. */
+  async #tag(): Promise<void> {
+    await this.#stream()
+      .update({ tags: { [STATE_TAG]: '' } }, { merge: true })
+      .catch((cause: unknown) => {
+        if (!isMillraceError(cause)) throw cause
+        // Format 9 cannot tag a stream with metadata, and its state must keep working until the upgrade is finished.
+        if (cause.code === 'unsupported') return
+        if (cause.code !== 'unauthorized') throw cause
+        const { stream } = this.#metadata
+        const problem = `Stream ${stream} needs the tag ${STATE_TAG}, or limits and expiry could delete its state. Adding it needs \`update\` on the stream: run \`millrace stream update ${stream} --tag ${STATE_TAG}\``
+        throw new MillraceError('unauthorized', problem, { stream, cause })
+      })
+    this.#needsTag = false
+  }
+
+  #stream(): StreamHandle<unknown> {
+    const { info, spelling } = this.#metadata
+    return new StreamHandle(this.#context, { ...info, spelling }, { key: null })
   }
 
   #unsuitable(): Error {

@@ -49,6 +49,7 @@ import {
   replacedSettings,
 } from './stream-settings.ts'
 import type { DefaultKind } from '../../protocol/admin/policy.ts'
+import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import type { Retainer } from '../retention/retainer.ts'
 import type { Scopes } from '../scopes.ts'
 import type { Sets } from '../sets/sets.ts'
@@ -117,7 +118,11 @@ export function streamCalls(
         'unimplemented',
         "A cluster archives every stream, because its nodes keep no data. Set a duration instead of 'never'",
       )
-    return settingsOf(config)
+    const settings = settingsOf(config)
+    // The release of format 9 would refuse every update of such a stream.
+    if (settings.kind === 'metadata' && settings.tags.includes(STATE_TAG))
+      streams.format.require('taggedStates')
+    return settings
   }
 
   async function change<R>(

@@ -7,7 +7,6 @@ import { isSegmentError, knownState, type SegmentCalls } from '../../client/wire
 import { allQueuesOf, DEAD_LETTER_TAG } from '../../protocol/admin/queues.ts'
 import { RetentionType } from '../../protocol/controller/messages.ts'
 import { segmentNameOfId, type StreamName } from '../../protocol/names.ts'
-import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import type { Scopes } from '../scopes.ts'
 import {
@@ -132,7 +131,7 @@ export function retainableStreams(
       const open = await scopes.open(scope)
       const limited = (stream: string, record: StreamRecord | undefined): RetainedStream | undefined =>
         record !== undefined &&
-        !record.settings.tags.some((tag) => tag === STATE_TAG || tag === DEAD_LETTER_TAG) &&
+        !record.settings.tags.includes(DEAD_LETTER_TAG) &&
         only?.selects(stream, record.settings) !== false &&
         losesOldEvents(record)
           ? new RetainedStream(controlled, { open: open!, stream, record })

@@ -1,7 +1,7 @@
 /** When `expireAfterMs` applies, and how the changes of a stream reach expiry/expirer.ts. */
 import type { ExpiryObstacle } from '../../protocol/admin/policy.ts'
 import type { StreamName } from '../../protocol/names.ts'
-import type { ExpiryRecord, Permit, StreamRecord } from './lifecycle.ts'
+import { type ExpiryRecord, isSharedState, type Permit, type StreamRecord } from './lifecycle.ts'
 
 export const EXPIRING_TABLE = '_system/_tables/expiring-streams'
 
@@ -20,9 +20,11 @@ export interface ExpiryHooks {
 }
 
 /** Why a stream with `expireAfterMs` does not expire, as far as its record knows. */
-export function obstacleOf({ settings, mirror, expiry }: StreamRecord): ExpiryObstacle | undefined {
+export function obstacleOf(record: StreamRecord): ExpiryObstacle | undefined {
+  const { settings, mirror, expiry } = record
   if (settings.expireAfterMs === undefined) return undefined
   if (mirror !== undefined) return 'mirror'
+  if (isSharedState(record)) return 'state'
   return settings.isProtected ? 'protected' : expiry?.obstacle
 }
 
@@ -31,8 +33,10 @@ export function periodOf({ settings }: StreamRecord): number | undefined {
 }
 
 /** `expireAfterMs`, unless the stream needs no checks until its record changes. */
-export function periodInForce({ settings, mirror, state }: StreamRecord): number | undefined {
-  const isSuspended = mirror !== undefined || settings.isProtected || state.kind === 'deleting'
+export function periodInForce(record: StreamRecord): number | undefined {
+  const { settings, mirror, state } = record
+  const isSuspended =
+    mirror !== undefined || settings.isProtected || isSharedState(record) || state.kind === 'deleting'
   return isSuspended || settings.expireAfterMs === undefined ? undefined : Number(settings.expireAfterMs)
 }
 

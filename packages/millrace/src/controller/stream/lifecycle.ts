@@ -359,11 +359,18 @@ export function matchesIncarnation(
 
 /**
  * As in Kafka, the retention of a topic that is only compacted is stored, but applies only once the topic deletes too. The
- * mirror of a compacted topic has the head of its source.
+ * mirror of a compacted topic has the head of its source. A state may have a policy from before its tag.
  */
-export function appliesRetention({ topic, mirror }: StreamRecord): boolean {
-  const configs = topic?.configs ?? {}
-  return isDeleting(configs) && (mirror === undefined || !isCompacted(configs))
+export function appliesRetention(record: StreamRecord): boolean {
+  const configs = record.topic?.configs ?? {}
+  return (
+    isDeleting(configs) && (record.mirror === undefined || !isCompacted(configs)) && !isSharedState(record)
+  )
+}
+
+/** Only the clients of a `store.state()` know which of its changes a snapshot has replaced. */
+export function isSharedState({ settings }: StreamRecord): boolean {
+  return settings.tags.includes(STATE_TAG)
 }
 
 export function retentionInForce(record: StreamRecord): RetentionPolicy | undefined {
@@ -665,7 +672,7 @@ export function withSettings(record: StreamRecord, patch: SettingsPatch): Stream
   } = { ...before, ...patch }
   const settings = {
     ...required,
-    // Without its tag, the size limit of a scope or set would truncate the history of a `store.state()`.
+    // Without its tag, limits and expiry would delete the history of a `store.state()`.
     ...(before.tags.includes(STATE_TAG) && { tags: [...new Set([...required.tags, STATE_TAG])] }),
     ...(hasDefaultAge && { hasDefaultAge }),
     ...(tiering && { tiering }),

@@ -20,6 +20,7 @@ const ROW_IN_GUIDE: Record<Role, string> = {
   open: 'open',
   sealed: 'sealed',
   protected: 'protected',
+  sharedState: 'a shared state',
   topic: 'a topic',
   notTopic: 'not a topic',
   pendingCut: 'waiting to delete records',
@@ -51,6 +52,7 @@ function refusedBy(role: Role): string[] {
 /** A stream takes at most one entry from each of these lists. */
 const TRAITS: readonly (readonly (readonly Role[])[])[] = [
   [
+    ['sharedState'],
     ['topic'],
     ['topic', 'pendingCut'],
     ['queued', 'orderedQueue'],
@@ -71,6 +73,9 @@ const TRAITS: readonly (readonly (readonly Role[])[])[] = [
 
 function isReachable(roles: readonly Role[]): boolean {
   if (roles.includes('queued') && (roles.includes('mirror') || roles.includes('compacted'))) return false
+  // Aliases and sets take no state.
+  if (roles.includes('sharedState') && roles.some((role) => /alias|set|continued|successor/.test(role)))
+    return false
   // A pending cut is never mirrored.
   if (roles.includes('pendingCut') && roles.includes('mirror')) return false
   // A mirror gets its topic, its seal and its aliases with the first complete copy.
@@ -118,8 +123,11 @@ class Scene {
     const origin = this.sites.at(has('mirror') ? 'source' : 'here')
     const alias = origin.store.alias('default/alias')
     const kind = has('topic') ? { partitions: 1 } : has('orderedQueue') ? { metadata: true } : {}
-    await this.stream(NAME, origin).create(kind)
-    await this.stream(NAME, origin).write('kept')
+    if (has('sharedState')) await origin.store.state(NAME, { initial: 0, apply: () => 1 }).change(() => [1])
+    else {
+      await this.stream(NAME, origin).create(kind)
+      await this.stream(NAME, origin).write('kept')
+    }
     if (has('pendingCut')) {
       await origin.controller.holdForMirror({ scope: 'default', stream: 's', holder: 'away', cut: 'head' })
       await (await this.kafka()).request('DeleteRecords', 2, {
@@ -228,8 +236,14 @@ const ATTEMPTS: Record<ChangeKind, Attempt> = {
       throw new Error(`Blocked by the ${obstacle}`)
     },
   },
-  point: { apply: ({ here }) => here.store.alias('default/second').point(NAME) },
-  switchTo: { apply: ({ here }) => here.store.alias('default/second').switch(NAME) },
+  point: {
+    applies: (has) => !has('sharedState'),
+    apply: ({ here }) => here.store.alias('default/second').point(NAME),
+  },
+  switchTo: {
+    applies: (has) => !has('sharedState'),
+    apply: ({ here }) => here.store.alias('default/second').switch(NAME),
+  },
   switchFrom: {
     applies: (has) => has('aliasTarget'),
     apply: ({ here }) => here.store.alias('default/alias').switch('default/fresh'),
@@ -268,7 +282,7 @@ async function attempt(
     for (const change of refused)
       match(
         `${change}: ${await errorOf(change)}`,
-        /: .*(sealed|protected|compacted|alias|the set|mirror|not complete|a topic|the queue)/,
+        /: .*(sealed|protected|compacted|alias|the set|mirror|not complete|a topic|the queue|state)/,
       )
     deepStrictEqual(await scene.snapshot(), before)
     for (const change of allowed) deepStrictEqual([change, await errorOf(change)], [change, 'allowed'])

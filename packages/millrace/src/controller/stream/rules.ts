@@ -4,6 +4,7 @@
  * docs/guide/combinations.md shows the table, and rules.test.ts tries every cell through the public API.
  */
 import { isDeepStrictEqual } from '../../base/equal.ts'
+import { ScaleType } from '../../protocol/controller/messages.ts'
 import { isCompacted, isDeleting, orderedQueuesOf, OWN_CONFIGS } from '../../protocol/kafka/topics.ts'
 import {
   type ChangeKind,
@@ -11,6 +12,7 @@ import {
   type StreamChange,
   isSameRetention,
   isSealed,
+  isSharedState,
   type StreamEvent,
   type StreamRecord,
 } from './lifecycle.ts'
@@ -33,6 +35,7 @@ interface Roles extends NamedRoles {
   readonly sealed: boolean
   /** It also keeps its scope from being deleted. See `Scopes.delete`. */
   readonly protected: boolean
+  readonly sharedState: boolean
   readonly topic: boolean
   readonly notTopic: boolean
   /** Its head is behind Kafka's log start, because a truncation waits. */
@@ -64,6 +67,7 @@ function rolesOf(record: StreamRecord, named: NamedRoles): Roles {
     open: !isSealed(record),
     sealed: isSealed(record),
     protected: settings.isProtected === true,
+    sharedState: isSharedState(record),
     topic: settings.kind === 'topic',
     notTopic: settings.kind !== 'topic',
     pendingCut: record.pendingCut !== undefined,
@@ -93,6 +97,11 @@ const MIRROR: Refusal = [
 const PROTECTED: Refusal = [
   'conflict',
   (_, stream) => `it is protected. To lift that, run \`millrace stream update ${stream} --no-protect\``,
+]
+const STATE: Refusal = [
+  'conflict',
+  () =>
+    'it stores a shared state, which needs one segment and all changes since its last snapshot. store.state() truncates older changes itself. To start over, delete the stream',
 ]
 const INCOMPLETE: Refusal = ['conflict', () => 'its first copy is not complete. Promote it once it is']
 const TARGET: Refusal = [
@@ -189,6 +198,11 @@ export const RULES: Readonly<Record<Role, Row<Refusal | undefined>> & { mirrorSo
   open: {
     configure: OK, setRetention: OK, configureTopic: OK, compact: OK, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: NOT_SEALED, expire: OK,
+    point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
+  },
+  sharedState: {
+    configure: OK, setRetention: STATE, configureTopic: OK, compact: OK, addQueue: OK,
+    scale: STATE, addPartitions: STATE, truncate: STATE, seal: OK, delete: OK, expire: STATE,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   compacted: {
@@ -343,10 +357,15 @@ function changesBetween(before: StreamRecord, after: StreamRecord): readonly Cha
   const { retentionPolicy, scalingPolicy } = after.settings
   // As in Kafka, a topic that is only compacted accepts `retention.ms`, which has no effect there.
   const isDormant = !isDeleting(configs) && (after.topic !== before.topic || retentionPolicy === undefined)
+  // A state can give up the policies that its stream had before the tag.
+  const isState = isSharedState(after)
+  const isSingle =
+    scalingPolicy.scaleType === ScaleType.FIXED_NUM_SEGMENTS && scalingPolicy.minNumSegments === 1
   const changes: Partial<Row<boolean>> = {
-    scale: !isDeepStrictEqual(scalingPolicy, before.settings.scalingPolicy),
+    scale: !(isState && isSingle) && !isDeepStrictEqual(scalingPolicy, before.settings.scalingPolicy),
     setRetention:
       !isDormant &&
+      !(isState && retentionPolicy === undefined) &&
       (!isSameRetention(retentionPolicy, before.settings.retentionPolicy) ||
         old['retention.bytes'] !== configs['retention.bytes']),
     compact: isCompacted(configs) && !isCompacted(old),

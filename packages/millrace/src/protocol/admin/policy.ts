@@ -87,8 +87,17 @@ export interface StreamPolicy {
  * - `transaction`: it has an unfinished transaction.
  * - `unread`: a group with `keeps`, or a mirror, has not read all its events.
  * - `queue`: it has a queue.
+ * - `state`: it stores a shared state.
  */
-export type ExpiryObstacle = 'protected' | 'mirror' | 'alias' | 'set' | 'transaction' | 'unread' | 'queue'
+export type ExpiryObstacle =
+  | 'protected'
+  | 'mirror'
+  | 'alias'
+  | 'set'
+  | 'transaction'
+  | 'unread'
+  | 'queue'
+  | 'state'
 
 /** Each completes "The stream does not expire while …". */
 export const EXPIRY_OBSTACLES: Readonly<Record<ExpiryObstacle, string>> = {
@@ -99,6 +108,7 @@ export const EXPIRY_OBSTACLES: Readonly<Record<ExpiryObstacle, string>> = {
   transaction: 'it has an unfinished transaction',
   unread: 'a group or a mirror has unread events',
   queue: 'it has a queue',
+  state: 'it stores a shared state',
 }
 
 /** How a stream stores keys, headers and times: in an envelope around each event, or in Kafka's batches. A plain stream has no kind. */

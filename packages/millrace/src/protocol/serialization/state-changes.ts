@@ -9,7 +9,7 @@ export type StateChange<Init, Update> =
   | { readonly kind: 'init'; readonly init: Init }
   | { readonly kind: 'updates'; readonly updates: readonly Update[] }
 
-/** The tag of streams that `store.state()` creates. The size limit of a scope does not truncate them. */
+/** The tag of streams that `store.state()` has created or changed. See the role `sharedState` in the controller's rules. */
 export const STATE_TAG = 'millrace-state'
 
 export const INIT = 1
