@@ -237,6 +237,18 @@ play(
   },
 )
 
+play('one slow check, as in a fail-over, does not delay the check after a report', async (scene) => {
+  scene.start()
+  await scene.add('held', async () => {
+    if (scene.checks.length === 1) await scene.world.sleep(16 * SECOND)
+    return { ...AT_REST, isHeld: true }
+  })
+  await scene.world.sleep(20 * SECOND)
+  scene.retainer.onChange(nameOf('held'), 'subscribers')
+  await scene.world.sleep(11 * SECOND)
+  strictEqual(scene.checksAt('held').length, 2)
+})
+
 play('streams that are deleted or lose their policy are forgotten', async (scene) => {
   scene.start()
   await scene.add('orders', async () => AT_REST)

@@ -115,8 +115,8 @@ interface Watched extends Scheduled {
   isOutdated: boolean
   /** Whether subscribers reported positions during the check in flight. */
   hasReports: boolean
-  /** Duration of the last check. */
-  checkMs: number
+  /** Durations of the last two checks. */
+  checksMs: readonly [last: number, before: number]
   failures: number
 }
 
@@ -226,7 +226,7 @@ export class Retainer {
       isBusy: false,
       isOutdated: false,
       hasReports: false,
-      checkMs: 0,
+      checksMs: [0, 0],
       failures: 0,
       dueMs: 0,
       heapIndex: -1,
@@ -335,7 +335,7 @@ export class Retainer {
       this.#parts.tasks.fail(this.#taskOf(watched), error)
     }
     watched.isBusy = false
-    watched.checkMs = this.#parts.clock.monotonicMs() - startMs
+    watched.checksMs = [this.#parts.clock.monotonicMs() - startMs, watched.checksMs[0]]
     this.#checkIn(watched, watched.isOutdated ? Math.min(delayMs, SOON_MS) : delayMs)
     if (watched.hasReports && watched.isHeld) this.#checkIn(watched, afterReportsMs(watched))
   }
@@ -404,8 +404,9 @@ function keyOf(name: Retained): string {
   return name.set === undefined ? name.scope : `${name.scope} ${name.set}`
 }
 
-function afterReportsMs({ checkMs }: Watched): number {
-  return Math.max(REPORTS_MS, Math.min(checkMs / REPORTS_FRACTION, REPORTS_MS_MAX))
+/** A single slow check has usually waited for a fail-over, and says nothing about the next one. */
+function afterReportsMs({ checksMs }: Watched): number {
+  return Math.max(REPORTS_MS, Math.min(Math.min(...checksMs) / REPORTS_FRACTION, REPORTS_MS_MAX))
 }
 
 /** The stream of a user segment or an order log. Undefined for internal and transaction segments. */
