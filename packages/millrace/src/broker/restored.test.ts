@@ -4,6 +4,7 @@ import { Code } from '../protocol/kafka/errors.ts'
 import { Kafka } from '../test-support/combined/kafka.ts'
 import { Producer } from '../test-support/kafka/producer.ts'
 import { withSite } from '../test-support/mirrors/one-site.ts'
+import { GAP_OFFSETS } from './partition/order-log.ts'
 
 for (const isVersion2 of [false, true])
   test(
@@ -34,3 +35,27 @@ for (const isVersion2 of [false, true])
       )
     }),
   )
+
+for (const isCluster of [false, true])
+  for (const [kind, create] of Object.entries({ topic: { partitions: 1 }, stream: {} }))
+    test(
+      `restore: no new record of a ${kind} gets the offset of a lost one ${isCluster ? 'in a cluster' : 'on a server'}`,
+      withSite(
+        async (site, { world }) => {
+          const kafka = new Kafka(world.node('consumer').host, site.machines)
+          const write = async (id: number): Promise<string[]> => {
+            await site.store.stream('default/t', { key: null, create }).write({ id })
+            await world.sleep(2000)
+            return (await kafka.readAll('t')).map((record) => `${record.id} at ${record.offset}`)
+          }
+          await write(1)
+          await site.backUp('backup')
+          deepStrictEqual(await write(2), ['1 at 0', '2 at 1'])
+          await site.restore('backup')
+          await write(3)
+          await site.crash()
+          deepStrictEqual(await write(4), ['1 at 0', `3 at ${GAP_OFFSETS + 1}`, `4 at ${GAP_OFFSETS + 2}`])
+        },
+        { isCluster, keepsClient: false },
+      ),
+    )

@@ -1,6 +1,6 @@
 /**
- * An era is a stretch of a store's history in which nothing was rolled back. It is a random number of 48 bits. A restore
- * and a take-over of a copy give the store a new id, and so a new era. A store that keeps its id calls `newEra`.
+ * An era is a stretch of a store's history in which nothing was rolled back. It is a random number of 48 bits. Whatever
+ * may have lost writes calls `newEra`, even if it gives the store a new id. Partitions skip offsets only in such a later era.
  */
 import type { Host } from '../base/host.ts'
 

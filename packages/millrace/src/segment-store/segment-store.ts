@@ -6,7 +6,7 @@ import { Histogram } from '../base/collections/histogram.ts'
 import type { Host, Lock, Timer } from '../base/host.ts'
 import type { StoredBytes } from '../protocol/admin/tenants.ts'
 import { nextLoopIteration, within } from '../base/concurrency/waiting.ts'
-import { type Era, NO_ERA } from '../protocol/era.ts'
+import { type Era, firstEra, NO_ERA } from '../protocol/era.ts'
 import { containerOf } from '../protocol/hash.ts'
 import { tableOfStream } from '../protocol/names.ts'
 import { TABLE_ID } from '../protocol/segment/segment-attributes.ts'
@@ -166,9 +166,14 @@ export class SegmentStore {
     if (isNew) this.onNewEra()
   }
 
+  /** Whether the store has left its first era, as it does in a restore or a rollback. */
+  get mayHaveLostWrites(): boolean {
+    return this.format.allows('eras') && this.era !== firstEra(this.publicId)
+  }
+
   /**
    * The roster's version at the last rollback of a cluster's database, which is a new multiple of a million each time. Unlike
-   * in a restore, Kafka's clients then keep running, with the offsets and schema ids of the lost history.
+   * in a restore, Kafka's clients then keep running, with the schema ids of the lost history.
    */
   get rollbackVersion(): number | undefined {
     return this.#parts.rollbackVersion

@@ -24,7 +24,7 @@ import type { BatchMemory } from './memory.ts'
 import { Source } from './source.ts'
 import { type Base, PartitionState } from './state.ts'
 
-/** The offsets that a forced promotion or a rollback skips. They fit into one batch. */
+/** The offsets that a forced promotion, a restore or a rollback skips. They fit into one batch. */
 export const GAP_OFFSETS: number = 2 ** 30
 /** Bounds the replay when a partition is opened. */
 const SNAPSHOT_EVERY_BYTES = 4 * 1024 * 1024
@@ -206,10 +206,11 @@ export class OrderLog {
     return base
   }
 
-  /** Whether the cluster's database has been rolled back since a segment reached this offset. */
+  /** Whether the store has been restored or rolled back since a segment reached this offset. */
   isBeforeRollback(offset: number, marks: Marks = NO_MARKS): boolean {
-    const { rollbackVersion, storedEra } = this.env.store
-    return rollbackVersion !== undefined && storedEra !== undefined && !isOfEra(marks, offset, storedEra)
+    const { store, isRescue } = this.env
+    // `stream restore` skips offsets itself, in the store that gets the stream.
+    return store.mayHaveLostWrites && isRescue !== true && !isOfEra(marks, offset, store.era)
   }
 
   /** How many offsets are in the range, without the skipped ones. Across those, it counts up to a billion. */

@@ -19,7 +19,8 @@ import { BucketOwner, TAKE_OVER_BUCKET } from '../../cluster/database/bucket-own
 import { DatabaseRecovery } from '../../cluster/database/recovery.ts'
 import type { ClusterIdentity } from '../../cluster/identity.ts'
 import { ClusterError } from '../../cluster/options.ts'
-import { evicted, type Member, nextRoster, type Roster } from '../../cluster/roster.ts'
+import { evicted, type Member, nextRoster, type Roster, withEra } from '../../cluster/roster.ts'
+import { newEra } from '../../protocol/era.ts'
 import { readUsers } from './users.ts'
 import { readContainers } from './contents.ts'
 import { identityIfIntact } from './peers.ts'
@@ -76,7 +77,7 @@ async function takeOver(storage: Storage, options: TakeOverOptions): Promise<Tak
     }
     const next = nextRoster(roster, (unchanged) => {
       const emptied = ended.reduce((rest, one) => evicted(rest, one)!, unchanged)
-      const { backedUpMs: _, era: __, backups: ___, ...inherited } = emptied
+      const { backedUpMs: _, backups: __, ...inherited } = withEra(emptied, newEra(host)) ?? emptied
       return {
         ...(isMoved ? emptied : { ...inherited, instance: host.random.bytes(8).toString('hex') }),
         locations: [{ url: archive }],

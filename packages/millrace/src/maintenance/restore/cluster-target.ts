@@ -14,7 +14,8 @@ import type { MemberId } from '../../segment-store/shared-log/backend.ts'
 import { createIdentity, firstRoster, lockCluster, RESTORING_NAME } from '../../cluster/identity.ts'
 import type { Storage } from '../cluster/storage.ts'
 import { ClusterError } from '../../cluster/options.ts'
-import type { Roster } from '../../cluster/roster.ts'
+import { type Roster, withEra } from '../../cluster/roster.ts'
+import { newEra } from '../../protocol/era.ts'
 import { createVersion, firstVersion, markCommitted } from '../../cluster/users/versions.ts'
 import type { Restorable } from './restorable.ts'
 
@@ -56,7 +57,7 @@ export async function restoreIntoCluster<T>(
   const users = backup.users === undefined ? undefined : firstVersion(backup.users, instance)
   // The new files must not have the numbers of the backup's.
   const member = await reserveMember(target, {
-    ...first,
+    ...(withEra(first, newEra(host)) ?? first),
     instance,
     lastMember: lastMember + 1,
     backups: { restoredFrom: { instance: backup.instance, atMs } },
