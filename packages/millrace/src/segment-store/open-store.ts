@@ -21,6 +21,7 @@ import {
   readEra,
   refuseForeignDirectory,
 } from './identity.ts'
+import { isLiveCopy, markRunning, markStopped } from './live-copy.ts'
 import { SegmentLoads } from './load/segment-loads.ts'
 import { LogError } from './log/durable-log.ts'
 import { type FileLogOptions, openFileLog } from './log/file-log.ts'
@@ -89,6 +90,7 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
   let opened: OpenedArchive | undefined
   const lock = await disk.lock(directory, options.holder ?? 'a Millrace store')
   const host = { ...options.host, disk: lockedDisk(disk, lock, options.host.clock) }
+  const target = { disk: host.disk, directory }
   try {
     await options.onHeld?.()
     const { url, localBytesMax, takeOver = false } = options.archive ?? {}
@@ -110,7 +112,8 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
     const format = new FormatGate(() => identity.version)
     let era = firstEra(publicIdOf(identity))
     // A directory that takes its archive over is a copy, and may have the id of the original.
-    if (takeOver && format.allows('eras')) era = await beginEra(host, directory)
+    if (format.allows('eras') && (takeOver || (await isLiveCopy(target))))
+      era = await beginEra(host, directory)
     else if (names.includes(ERA_NAME)) era = await readEra(host, directory)
     const { newContainer, ...shared } = sharedByContainers(
       { ...options, host },
@@ -172,12 +175,13 @@ export async function openSegmentStore(options: SegmentStoreOptions): Promise<Se
       identity,
       format,
       era,
-      lock,
+      lock: { check: () => lock.check(), release: () => markStopped(target).then(() => lock.release()) },
       log,
       containers,
     })
     if (names.includes(BACKED_UP_NAME)) store.backedUpMs = await readBackedUpMs(disk, directory)
-    await markBegun({ disk: host.disk, directory })
+    await markBegun(target)
+    if (format.allows('eras')) await markRunning(target)
     // Otherwise processes that exit before the log rolls over would accumulate files. This comes last, so that startup
     // does not wait for the checkpoints.
     store.freeFiles()
