@@ -680,6 +680,7 @@ export class Features {
       ledger: await this.#ledger.get(),
       queues: await this.#catalog.get(),
       watermarks: forwarded(this.#watermarks, ['flush']),
+      scopeSizes: this.#parts.retention?.scopeSizes,
       host,
       queue,
       closing,

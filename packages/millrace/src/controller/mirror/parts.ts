@@ -52,6 +52,8 @@ export interface MirrorParts extends SiteOptions {
   readonly holds: Holds
   readonly queues: Catalog
   readonly names: Names
+  /** The most bytes of each limited scope. */
+  readonly scopeSizes: ReadonlyMap<string, number> | undefined
   readonly ledger: MirrorLedger
   readonly aliases: Aliases
   readonly registry: LazyRegistry

@@ -130,10 +130,7 @@ export function retainableStreams(
     async enforceScope(scope, bytes, only) {
       const open = await scopes.open(scope)
       const limited = (stream: string, record: StreamRecord | undefined): RetainedStream | undefined =>
-        record !== undefined &&
-        !record.settings.tags.includes(DEAD_LETTER_TAG) &&
-        only?.selects(stream, record.settings) !== false &&
-        losesOldEvents(record)
+        record !== undefined && countsTowardsSize(record) && only?.selects(stream, record.settings) !== false
           ? new RetainedStream(controlled, { open: open!, stream, record })
           : undefined
       async function* pages(): AsyncGenerator<readonly RetainedStream[]> {
@@ -182,9 +179,17 @@ function isRetained(record: StreamRecord | undefined): record is Retained {
   return record?.settings.retentionPolicy !== undefined && losesOldEvents(record)
 }
 
-/** Whether a limit that covers several streams applies to this one. A compacted topic keeps its old events. */
+/**
+ * Whether a limit that covers several streams applies to this one. A compacted topic keeps its old events. So does a stream
+ * that is being restored, until the restore has checked the limits.
+ */
 export function losesOldEvents(record: StreamRecord): boolean {
-  return appliesRetention(record) && record.state.kind !== 'deleting'
+  return appliesRetention(record) && record.state.kind !== 'deleting' && record.mirror?.isRestore !== true
+}
+
+/** Whether the size of a set or a scope applies to the stream. */
+export function countsTowardsSize(record: StreamRecord): boolean {
+  return losesOldEvents(record) && !record.settings.tags.includes(DEAD_LETTER_TAG)
 }
 
 /** About how many bytes of the streams are beyond their policies, or beyond a total of `bytesMax`. */

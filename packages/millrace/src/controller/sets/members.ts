@@ -3,15 +3,16 @@ import { mapInParallel } from '../../base/concurrency/queues.ts'
 import { tagsOf } from '../../client/metadata/policy.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
+import { DEAD_LETTER_TAG } from '../../protocol/admin/queues.ts'
 import { SET_MEMBERS_MAX, type SetSettings } from '../../protocol/admin/sets.ts'
 import { storedName } from '../../protocol/names.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import type { Names } from '../names/names.ts'
 import { withTag } from '../stream/indexes.ts'
 import type { StreamSelection } from '../stream/records.ts'
-import { matchesIncarnation, type StreamRecord } from '../stream/lifecycle.ts'
+import { matchesIncarnation, type StreamRecord, withSettings } from '../stream/lifecycle.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
-import { selects } from './settings.ts'
+import { retentionOf, selects } from './settings.ts'
 
 export interface Member {
   readonly open: ScopeTable
@@ -102,6 +103,12 @@ export async function requireNoCommonSet(
           'conflict',
           `Cannot switch to ${target}: it is a member of the set ${open.scope}/${name}, and so is the alias's stream ${stream}. Point the alias instead, or change the set's \`writesTo\``,
         )
+}
+
+/** A member's record under the `policy` of its set. */
+export function withRetention(record: StreamRecord, { policy }: SetSettings): StreamRecord {
+  if (record.settings.tags.includes(DEAD_LETTER_TAG)) return record
+  return withSettings(record, { retentionPolicy: retentionOf(policy!), hasDefaultAge: undefined })
 }
 
 export function requireReadable(name: string, count: number): void {

@@ -36,16 +36,19 @@ import { unlessCorrupt } from '../records/fallback-tables.ts'
 import type { Holds } from '../retention/holds.ts'
 import { bytesBeyond, losesOldEvents } from '../retention/retainable-streams.ts'
 import type { SetSize } from '../retention/retainer.ts'
-import {
-  haveSameRetention,
-  type SettingsPatch,
-  type StreamRecord,
-  withSettings,
-} from '../stream/lifecycle.ts'
+import { haveSameRetention, type SettingsPatch, type StreamRecord } from '../stream/lifecycle.ts'
 import type { NamedRoles } from '../stream/rules.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import type { Transactions } from '../transaction/transactions.ts'
-import { candidatesOf, type Member, membersAmong, membersOf, setsOf, successorsOf } from './members.ts'
+import {
+  candidatesOf,
+  type Member,
+  membersAmong,
+  membersOf,
+  setsOf,
+  successorsOf,
+  withRetention,
+} from './members.ts'
 import {
   groupWithin,
   joinedAtStart,
@@ -522,11 +525,6 @@ function governing(
       `Stream ${scope}/${stream} would be in the sets ${one[0]} and ${other[0]}, which both have a policy. Remove one policy, or narrow one set`,
     )
   return one && { name: one[0], set: one[1] }
-}
-
-function withRetention(record: StreamRecord, { policy }: SetSettings): StreamRecord {
-  if (record.settings.tags.includes(DEAD_LETTER_TAG)) return record
-  return withSettings(record, { retentionPolicy: retentionOf(policy!), hasDefaultAge: undefined })
 }
 
 function noSet({ scope, set }: SetName): never {

@@ -109,7 +109,7 @@ export interface MirrorService extends ProgressSourceService, MirrorSourceServic
   listMirrors(request: { readonly scope?: string | undefined; readonly stream?: string | undefined }, call?: CallContext): Promise<{ readonly mirrors: readonly MirrorStatus[] }>
   promoteMirror(request: MirrorName & PromoteOptions, call?: CallContext): Promise<{ readonly streams: readonly Promotion[] }>
   rejoinMirror(request: MirrorName & RejoinOptions, call?: CallContext): Promise<{ readonly streams: readonly Rejoining[] }>
-  /** Brings a deleted stream back from a site. After `copying`, repeat it once the mirror is complete. Rejects with `conflict` if the name is taken. */
+  /** Brings a deleted stream back from a site. After `copying`, repeat it once the mirror is complete. Rejects with `conflict` if the name is taken, or if a limit here or at the site would delete events. */
   restoreStream(request: { readonly scope: string; readonly stream: string; readonly from: string; readonly withoutQueues?: boolean | undefined }, call?: CallContext): Promise<StreamRestore>
   /** Deletes the local copies, and takes in no later streams. Returns them as `scope/stream`. */
   deleteMirror(request: MirrorName, call?: CallContext): Promise<{ readonly streams: readonly string[] }>

@@ -65,7 +65,7 @@ class Scene {
   }
 
   /** Backs the cluster up, and serves the backup as the site `rescue`. */
-  async backUp(): Promise<void> {
+  async backUp({ rescue = true } = {}): Promise<void> {
     const { world } = this
     await backUpTo(hostOf(world, 'tool'))
     await restoreAs(world, 'server', 'rescue')
@@ -79,7 +79,7 @@ class Scene {
       data: 'data',
       archive: { url: 's3://rescue' },
       listen,
-      rescue: true,
+      rescue,
     })
     await this.live.store.site('rescue').add({ uri: 'tcp://rescue:9090' })
   }
@@ -92,9 +92,13 @@ class Scene {
   }
 }
 
-async function play(scenario: (scene: Scene) => Promise<void>, seed = 1): Promise<void> {
+async function play(
+  scenario: (scene: Scene) => Promise<void>,
+  seed = 1,
+  scopeSizes?: Map<string, number>,
+): Promise<void> {
   await simulate(seed, async (world) => {
-    const settings = () => ({ listen: { kafka: { address: { host: '0.0.0.0', port: 9092 } } } })
+    const settings = () => ({ scopeSizes, listen: { kafka: { address: { host: '0.0.0.0', port: 9092 } } } })
     const sites = await SimSites.start(world, ['live'], { cluster: 'live', settings })
     await scenario(new Scene(world, sites.at('live')))
     await sites.close()
@@ -277,6 +281,65 @@ test('stream restore: nothing expires at the rescue server, or after the restore
     await scene.world.sleep(20_000)
     deepStrictEqual(await scene.consume('g'), range(0, 10))
   }))
+
+for (const [kind, policy] of Object.entries({
+  retention: { retention: { ageMs: 60_000 } },
+  expiry: { expireAfterMs: 3_600_000 },
+  compaction: { compact: true },
+}))
+  test(`stream restore: refuses a stream with ${kind} from a site without --rescue`, () =>
+    play(async (scene) => {
+      await scene.stream().create(policy)
+      await scene.write(0, 10)
+      await scene.backUp({ rescue: false })
+      await scene.stream().delete()
+      await scene.world.sleep(90_000)
+      await rejects(scene.restore(), /may have deleted.*serve it with --rescue/)
+      strictEqual((await scene.live.controller.checkStreamExists(REQUEST)).exists, false)
+    }))
+
+for (const [kind, limit] of Object.entries({
+  retention: { policy: { retention: { ageMs: 60_000 } } },
+  size: { bytesMax: 100 },
+}))
+  test(`stream restore: waits until the ${kind} of a set would delete nothing`, () =>
+    play(async (scene) => {
+      const set = scene.live.store.set('default/all')
+      await scene.stream().create()
+      await scene.write(0, 10)
+      await scene.world.sleep(5000)
+      await scene.write(10, 20)
+      await scene.backUp()
+      await scene.stream().delete()
+      await set.create({ prefix: 's', ...limit })
+      await scene.world.sleep(90_000)
+      await rejects(scene.restore(), /the set default\/all would delete about \d+ bytes.*set update/)
+      await scene.world.sleep(90_000)
+      const retention = { ageMs: 3_600_000 }
+      await set.update({ policy: { retention }, bytesMax: 1_000_000 })
+      await scene.restore()
+      await scene.world.sleep(90_000)
+      deepStrictEqual(await scene.read('g'), range(0, 20))
+      deepStrictEqual((await scene.stream().info()).policy.retention, retention)
+    }))
+
+test('stream restore: waits until the size of the scope would delete nothing', () =>
+  play(
+    async (scene) => {
+      for (const name of ['s', 'other']) await scene.stream(name).create()
+      await scene.write(0, 100)
+      await scene.backUp()
+      await scene.stream().delete()
+      await scene.write(0, 100, 'other')
+      await rejects(scene.restore(), /the scope default would delete about \d+ bytes.*--scope-size/)
+      await scene.world.sleep(90_000)
+      await scene.stream('other').delete()
+      await scene.restore()
+      deepStrictEqual(await scene.read('g'), range(0, 100))
+    },
+    1,
+    new Map([['default', 6000]]),
+  ))
 
 test('stream restore: a name that was created again is refused, and its groups return to the backup', () =>
   play(async (scene) => {

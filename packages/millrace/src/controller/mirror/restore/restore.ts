@@ -20,6 +20,7 @@ import { checked } from '../selection.ts'
 import { requireSpellingAt, type Sites } from '../sites.ts'
 import { TopicCopies } from '../topics.ts'
 import { type GroupParts, restoreGroups } from './groups.ts'
+import { requireRescue, requireWithinLimits } from './losses.ts'
 import { restoreSets, restoreSwitch } from './names.ts'
 import { requestOffsets, restoreOffsets } from './offsets.ts'
 import { type CallContext } from '../../../protocol/controller/service.ts'
@@ -98,10 +99,11 @@ async function begin(
   if (round === undefined)
     throw rejection(
       'not-found',
-      `Site ${site} has no stream ${scopedName(scope, stream)}. Use a backup from before the deletion. For an alias or a set, name each stream`,
+      `Site ${site} has no stream ${scopedName(scope, stream)}. Use a backup from before the deletion, and serve it with --rescue, or the stream may expire there. For an alias or a set, name each stream`,
     )
   if (loss !== undefined)
     throw refusalOfLoss(scopedName(scope, stream), (await sites.connect(site)).info, loss)
+  await requireRescue(sites, site, name)
   if (!withoutQueues) await queueCopies.check({ ...name, site, isRestore: true }, round)
   await scopes.create(scope)
   const open = await scopes.open(scope)
@@ -131,6 +133,7 @@ async function finish(
   const { record, connection, replica } = await copier.context()
   let moved: string[] = []
   if (record.mirror.stop?.code !== 'promoting') {
+    await requireWithinLimits(parts, { open: replica.open, stream: replica.name.stream, record })
     await requestOffsets(parts, await copier.context())
     // Reading the keys needs a round before it, and installing them one after it.
     await parts.failover.catchUp(copier)
