@@ -3,13 +3,17 @@
  * So neither a wrong flag on one node nor a change that is still being rolled out loses events.
  */
 import type { Retention } from '../client/metadata/policy.ts'
-import type { ControllerSettings } from './controller.ts'
+
+interface Limits {
+  readonly retention?: Retention | undefined
+  readonly scopeSizes?: ReadonlyMap<string, number> | undefined
+}
 
 /** What another node reports. Undefined until its first heartbeat. A node that lacks a flag's entry has no say in it. */
 export type PeerSettings = Readonly<Record<string, string>> | undefined
 
 /** Earlier releases compare and send the same texts. */
-export function limitsAsText({ retention, scopeSizes }: ControllerSettings): Record<string, string> {
+export function limitsAsText({ retention, scopeSizes }: Limits): Record<string, string> {
   return {
     '--retention': JSON.stringify(retention ?? {}),
     '--scope-size': JSON.stringify([...(scopeSizes ?? [])].toSorted(([a], [b]) => a.localeCompare(b))),

@@ -114,8 +114,8 @@ test(
     await Promise.all([own.close(), rejects(consuming, { code: 'closed' })])
     ok(clock.monotonicMs() - startMs < 26_000)
     strictEqual((await store.stream('shop/done').info()).events, 1)
-    const jobs = await store.stream('shop/jobs').queue('work').receive({ limit: 5, waitMs: 0 })
-    deepStrictEqual(jobs.map(({ value, attempt }) => `${String(value)} ${attempt}`).toSorted(), [
+    const jobs = await store.stream<string>('shop/jobs').queue('work').receive({ limit: 5, waitMs: 0 })
+    deepStrictEqual(jobs.map(({ value, attempt }) => `${value} ${attempt}`).toSorted(), [
       'hangs 1',
       'stops 1',
       'waits 1',

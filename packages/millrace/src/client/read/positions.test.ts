@@ -57,7 +57,7 @@ test('positions: reading begins and ends at times, also across a scale', async (
   deepStrictEqual(await values(stream, { from: times[4]! }), [4, 5, 6, 7, 8, 9])
 })
 
-test("positions: a reader from 'tail' gets what its store writes after the call, also before its loop starts", async () => {
+test('positions: a reader at the tail gets what its store writes after the call, also before its loop starts', async () => {
   await using store = await testStore()
   for (const isNew of [true, false]) {
     const stream = store.stream<string>(`shop/${isNew}`)
