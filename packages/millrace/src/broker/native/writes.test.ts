@@ -168,13 +168,14 @@ test(
     const after = await connect(broker)
     strictEqual((await after.call(SET_UP, 'append-setup')).lastEventNumber, 1)
     await after.call(appendOf([Buffer.from('held')]), 'invalid-event-number')
+    await topic.write('keyed', { idempotencyKey: 'once' })
     let isRefused = false
     const conditional = topic
       .write('no', { ifTail: (await topic.info()).tail })
       .finally(() => (isRefused = true))
     const refused = rejects(conditional, failsWith('conflict'))
-    await topic.write('keyed', { idempotencyKey: 'once' })
     await checkBoth(broker, [])
+    await broker.world.sleep(5000)
     strictEqual(isRefused, false)
     await commit()
     await refused
