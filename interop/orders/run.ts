@@ -15,7 +15,7 @@ import { eventually, runSuite } from '../suite.ts'
 import { type Address, BATCH, Clients, SCOPE } from './clients.ts'
 import { GROUP } from './service.ts'
 
-const GUIDE = ['disaster-recovery', 'sites', 'managing-streams']
+const GUIDE = ['disaster-recovery', 'recovery-reference', 'sites', 'managing-streams']
   .map((page) => readFileSync(join(import.meta.dirname, `../../docs/guide/${page}.md`), 'utf8'))
   .join(' ')
   .replaceAll(/\s+/g, ' ')
