@@ -20,7 +20,7 @@ import { MILLRACE, usePlainStreams, withDirectory } from '../server.ts'
 import { eventually } from '../suite.ts'
 import { Cluster, type ClusterOptions, startStorage } from './nodes.ts'
 import { checkRestoredTopic, QUEUE, startTopicLoad, TOPIC } from './topic-load.ts'
-import { startSecondSite } from './upgrade-site.ts'
+import { forgetSecondSite, startSecondSite } from './upgrade-site.ts'
 
 /** Java's client retries only every 30 s in the end. */
 const WAIT_MS_MAX = 300_000
@@ -72,6 +72,9 @@ async function run(directory: string): Promise<undefined> {
   await using restored = await Cluster.start({ ...options, args: target })
   await using store = await connect(restored.uri, { credentials: APPLICATION })
   await checkRestoredTopic(store, backedUp)
+  // The restored cluster is unhealthy while it has a suspended site.
+  await using admin = await connect(restored.uri, { credentials: ADMIN })
+  await forgetSecondSite(admin)
   console.log(
     `ok   the previous version's backup restores to format ${await formatWhenHealthy(restored, MILLRACE)}`,
   )

@@ -89,3 +89,8 @@ export async function startSecondSite({ directory, millrace, admin, source }: Op
     },
   }
 }
+
+export async function forgetSecondSite(admin: Store): Promise<void> {
+  await admin.mirror(OWN).delete()
+  await admin.site('second').remove()
+}
