@@ -7,6 +7,7 @@ import { AccessOperation, type StreamInfo } from '../../protocol/controller/mess
 import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
 import { segmentsOf } from '../../protocol/access/rights.ts'
 import type { AnyMessage, Message } from '../../protocol/wire/commands.ts'
+import { SegmentError } from './segment-calls.ts'
 
 /**
  * An older token is renewed before use on a new connection. Tokens last at least ten minutes, unless the client's own
@@ -45,13 +46,13 @@ export class Tokens {
     this.#controller = controller
   }
 
-  /** Resolves when there is a token for this segment. Rejects as the controller does. */
+  /** Resolves when there is a token for this segment. Rejects as the controller does, or with `no-such-segment`. */
   async prepare(segment: string): Promise<void> {
     const stream = streamOf(segment)
     const nowMs = this.#clock.monotonicMs()
     const known = this.#known.get(stream)
     if (known?.isOver === false && nowMs - known.askedMs < YOUNG_MS) return void (await known.token)
-    const asked = { token: this.#ask(stream), askedMs: nowMs, text: known?.text ?? '', isOver: false }
+    const asked = { token: this.#ask(segment), askedMs: nowMs, text: known?.text ?? '', isOver: false }
     this.#known.delete(stream)
     this.#known.set(stream, asked)
     if (this.#known.size > KNOWN_MAX && nowMs - this.#droppedMs >= NEW_MS) this.#dropOld(nowMs)
@@ -88,19 +89,28 @@ export class Tokens {
    * Without an access operation, Millrace issues a token for all the client's permissions. Pravega requires write
    * access.
    */
-  async #ask(name: string): Promise<string> {
-    const [scope = '', stream = ''] = name.split('/')
+  async #ask(segment: string): Promise<string> {
+    const [scope = '', stream = ''] = segment.split('/')
     const ask = async (accessOperation?: StreamInfo['accessOperation']): Promise<string> => {
       const asked = { scope, stream, accessOperation }
       return (await this.#controller.getDelegationToken(asked)).delegationToken
     }
     try {
-      return await ask()
+      return await ask().catch((error: unknown) =>
+        isDenial(error) ? ask(AccessOperation.READ) : Promise.reject(error),
+      )
     } catch (error) {
-      if (!(error instanceof ControllerError) || error.code !== 'permission-denied') throw error
-      return ask(AccessOperation.READ)
+      // An ACL on one spelling of a name gives no token while its stream is missing.
+      if (!isDenial(error) || !stream.includes('.')) throw error
+      const found = await this.#controller.checkStreamExists({ scope, stream }).catch(() => undefined)
+      if (found?.exists !== false) throw error
+      throw new SegmentError('no-such-segment', segment, `Segment ${segment} does not exist`)
     }
   }
+}
+
+function isDenial(error: unknown): boolean {
+  return error instanceof ControllerError && error.code === 'permission-denied'
 }
 
 function streamOf(segment: string): string {

@@ -19,6 +19,7 @@ import { LONG_MIN, type Long, NEVER_APPENDED } from '../../protocol/wire/command
 import { BATCH_BYTES_FULL, EventQueue } from './event-queue.ts'
 import type { Meter } from '../stats.ts'
 import type { Location, Locations } from '../wire/locations.ts'
+import { isSegmentError } from '../wire/segment-calls.ts'
 import { connectTo } from '../wire/segment-connection.ts'
 import { failureOf } from '../wire/segment-replies.ts'
 import type { SlabPool } from './slabs.ts'
@@ -216,6 +217,8 @@ export class SegmentWriter {
       })
     } catch (error) {
       if (error instanceof NetworkError && !this.#parts.pool.closing.aborted) return 'broken'
+      if (isSegmentError(error, 'no-such-segment'))
+        return this.queue.batchesInFlight > 0 ? 'unknown-outcome' : 'ended'
       return error as Error
     }
   }

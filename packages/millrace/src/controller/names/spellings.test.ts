@@ -390,3 +390,27 @@ test('names: a denial forbids only the lists of members that have its stream', a
     await site.close()
   })
 })
+
+test('names: an open writer with an ACL on one spelling creates its deleted stream again', async () => {
+  await simulate(1, async (world) => {
+    const site = new SecuredSite(world, { ann: { acls: [allow('TOPIC', 'hr_')] } })
+    await site.start()
+    await site.as('admin').stream('hr_pay').create()
+    const pay = site.as('ann').stream('hr_pay')
+    await using writer = pay.writer()
+    await writer.push('first')
+    await writer.flush()
+    await site.as('admin').stream('hr_pay').delete()
+    // The writer's token expires.
+    await world.sleep(30 * 60_000)
+    await writer.push('second')
+    await writer.flush()
+    const events = await toArray(pay.read({ until: 'tail' }))
+    deepStrictEqual(
+      events.map(({ value }) => value),
+      ['second'],
+    )
+    await writer.close()
+    await site.close()
+  })
+})
