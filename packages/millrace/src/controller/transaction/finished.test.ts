@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { nodeHost } from '../../base/node/host.ts'
 import { Tasks } from '../../base/concurrency/tasks.ts'
 import { SegmentError } from '../../client/wire/segment-calls.ts'
+import { longsOfUuid } from '../../protocol/uuid.ts'
 import { FakeSegments } from '../../test-support/fakes/segments.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { type FinishedTransaction, FinishedTransactions } from './finished.ts'
@@ -44,6 +45,16 @@ test('finished transactions: transaction numbers are unique, even with several c
     takers.flatMap((numbers) => Array.from({ length: 1500 }, () => numbers.next())),
   )
   strictEqual(new Set(taken).size, taken.length)
+})
+
+test("finished transactions: the low half of an id is never negative, which Pravega's Rust client would corrupt", async () => {
+  for (const era of [0, 31, 32, 2 ** 32 - 1]) {
+    const numbers = new TransactionNumbers({ segments: new FakeSegments().connect(), random, era: () => era })
+    const taken = new Set<number>()
+    for (let nth = 0; nth < 70 * NUMBERS_PER_BLOCK; nth++) taken.add(await numbers.next())
+    const ids = Array.from(taken, (number) => transactionId(ORDERS, { epoch: 0, number }))
+    strictEqual(ids.filter((id) => longsOfUuid(id).low >= 0n).length, 70 * NUMBERS_PER_BLOCK)
+  }
 })
 
 test('finished transactions: while the number table is corrupt, numbers come from a disjoint range', async () => {

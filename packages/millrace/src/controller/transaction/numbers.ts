@@ -56,15 +56,21 @@ export class TransactionNumbers {
     await inHealthyTable(NUMBER_TABLES, (table) =>
       this.#records.update({ table, key: 'blocks' }, (found) => {
         const first = NUMBER_TABLES.indexOf(table) * BLOCKS_PER_TABLE
-        const taken = found?.taken ?? first
+        let taken = found?.taken ?? first
         // A restore sets the counter back, so each era uses another part of the range.
-        block = first + ((taken + this.#era()) % BLOCKS_PER_TABLE)
-        return { taken: taken + 1 }
+        do block = first + ((taken++ + this.#era()) % BLOCKS_PER_TABLE)
+        while (setsSignBit(block * NUMBERS_PER_BLOCK))
+        return { taken }
       }),
     )
     this.#next = block * NUMBERS_PER_BLOCK
     this.#end = this.#next + NUMBERS_PER_BLOCK
   }
+}
+
+/** Whether the low half of the number's id is negative. Pravega's Rust and Python clients extend that sign over the high half. */
+function setsSignBit(number: number): boolean {
+  return number % 2 ** 16 >= 2 ** 15
 }
 
 export function incarnationKey({ table, stream, firstNumber }: StreamIncarnation): string {
