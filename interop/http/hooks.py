@@ -123,6 +123,8 @@ def aim_at_queue(case, choice):
     [job] = send("POST", queue + "/receive", {})["jobs"]
     if "queue" in (case.path_parameters or {}) and choice % 4:
         case.path_parameters["queue"] = "sending"
+    if "id" in (case.query or {}) and choice % 3:
+        case.query["id"] = job["id"]
     body = case.body if isinstance(case.body, dict) and choice % 3 else {}
     for values in [body, *(body["jobs"] if isinstance(body.get("jobs"), list) else [])]:
         for name, value in (("job", job["id"]), ("receipt", job["receipt"]), ("deadLetter", "shop/unsent")):
