@@ -5,9 +5,10 @@
 import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { cpSync, existsSync, globSync, rmSync, writeFileSync } from 'node:fs'
 import { open } from 'millrace'
+import { FIRST_OWNER_NAME } from '../../packages/millrace/src/segment-store/archive/ownership.ts'
 import { endOnSignals } from '../child.ts'
 import { freePorts, withDirectory } from '../server.ts'
-import { eventually } from '../suite.ts'
+import { eventually, until } from '../suite.ts'
 import {
   adviceIn,
   expectEvents,
@@ -130,7 +131,12 @@ async function checkArchiveTest(cli: Operator, server: Postgres): Promise<void> 
 async function checkBadInput(cli: Operator, server: Postgres): Promise<void> {
   const url = urlOf(server, 'fresh')
   const bucket = cli.path('one-bucket')
-  for (const name of ['one', 'two']) await (await cli.startNode(storageOf(cli, server, name, true))).stop()
+  for (const name of ['one', 'two']) {
+    const node = await cli.startNode(storageOf(cli, server, name, true))
+    // A node claims its bucket in the background.
+    await until('the bucket has an owner', () => existsSync(cli.path(`${name}-bucket/${FIRST_OWNER_NAME}`)))
+    await node.stop()
+  }
   await server.sql(`CREATE ROLE guest LOGIN PASSWORD '${PASSWORD}'`)
   const state = async (): Promise<unknown> => [
     await sql(
