@@ -40,6 +40,7 @@ import { RejoiningSource } from './rejoining.ts'
 import { isReplaced, progressOf } from './state/progress.ts'
 import type { GroupSynchronizer } from './state/synchronizer.ts'
 import { describeGroup, skipEvent, type SkipOptions } from './unfinished.ts'
+import { TailStart } from '../metadata/tail-start.ts'
 import { checkOptions } from '../options.ts'
 import type { StoreContext } from '../store-context.ts'
 import type { Meter } from '../stats.ts'
@@ -91,6 +92,7 @@ export class GroupOperations<T> {
   readonly #parts: GroupParts<T>
   readonly #identity: GroupIdentity
   readonly #access: GroupAccess
+  readonly #tail: TailStart
   /** The last number of segments on the diagnostics channel. */
   #reportedSegments: number | undefined
 
@@ -98,6 +100,7 @@ export class GroupOperations<T> {
   constructor(parts: GroupParts<T>, context: StoreContext) {
     this.#parts = parts
     this.#identity = { ...parts.identity, context }
+    this.#tail = new TailStart(context)
     this.#access = new GroupAccess(this.#identity, {
       startOfNew: () => this.#startOfNew(),
       keeps: parts.keeps,
@@ -229,6 +232,7 @@ export class GroupOperations<T> {
   async #caughtUp(options: { create: boolean }): Promise<GroupSynchronizer> {
     const open = async (): Promise<GroupSynchronizer> => {
       const group = await this.#access.open(options)
+      this.#tail.noteOpened()
       await catchUp(this.#identity, group)
       return group
     }
@@ -377,7 +381,9 @@ export class GroupOperations<T> {
   /** Undefined for the head, which may still move until the group's first state is written. */
   async #startOfNew(): Promise<Cuts | undefined> {
     const { from = 'head', orCreate } = this.#parts
-    const cuts = await orCreate(() => this.#seek([this.#identity.metadata.stream], from, {}))
+    const restoredMs = from === 'tail' ? this.#tail.restoredMs : undefined
+    const start = restoredMs === undefined ? from : new Date(restoredMs)
+    const cuts = await orCreate(() => this.#seek([this.#identity.metadata.stream], start, {}))
     return from === 'head' ? undefined : cuts
   }
 
@@ -407,6 +413,7 @@ export class GroupOperations<T> {
   }
 
   async #delete(): Promise<void> {
+    this.#tail.noteDeleted()
     const { context, name } = this.#identity
     const config = (await configOf(this.#identity)) ?? (await this.#deleteUnregistered())
     if (config === undefined) return

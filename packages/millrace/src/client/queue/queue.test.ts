@@ -187,3 +187,20 @@ test(
       await rejects(call, { code: 'unavailable', message: /may or may not have changed/ })
   }),
 )
+
+test(
+  'queue: a worker that began at the tail gets all jobs of a recreated stream',
+  withBroker(async ({ store, world }) => {
+    const stream = store.stream<string>('shop/jobs')
+    const queue = stream.queue('work', { from: 'tail' })
+    const seen: string[] = []
+    const work = () => queue.consume(({ value }) => seen.push(value), { until: 'tail' })
+    await stream.write('old')
+    await work()
+    await world.sleep(10_000)
+    await stream.delete()
+    await stream.write('new')
+    await work()
+    deepStrictEqual(seen, ['new'])
+  }),
+)

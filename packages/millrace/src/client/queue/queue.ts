@@ -16,6 +16,7 @@ import { ControllerError } from '../../protocol/controller/service.ts'
 import { scopedName } from '../../protocol/names.ts'
 import { called, invalidArgument, isMillraceError, MillraceError } from '../errors.ts'
 import { parseSpelledName } from '../metadata/stream-name.ts'
+import { TailStart } from '../metadata/tail-start.ts'
 import { checkOptions, untilStopped } from '../options.ts'
 import { checkedTime } from '../time/writer-time.ts'
 import type { Wait } from '../wire/segment-calls.ts'
@@ -39,6 +40,7 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
   readonly name: string
   readonly #parts: QueueParts<T>
   readonly #change: QueueChange
+  readonly #tail: TailStart
   readonly #creating = new Mutex()
   /** The stream in which this handle has opened the queue. Creating it there again would repeat all its work. */
   #streamId: string | undefined
@@ -55,6 +57,7 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
     super(parts)
     this.name = `${parts.source.scope}/${parts.source.queue}`
     this.#parts = parts
+    this.#tail = new TailStart(parts.context)
     this.#change = { ...parts.source, ...settingsOf(options) }
   }
 
@@ -171,13 +174,19 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
         .catch(explainUnsupported)
         .catch(explainOutage)
       this.#streamId = undefined
+      this.#tail.noteDeleted()
       return wasDeleted
     })
   }
 
   async #create(wait: Wait, term?: number): Promise<{ created: boolean; streamId: string }> {
     await this.#parts.ensureStream(wait)
-    return this.#put({ ...this.#change, term }, wait)
+    return this.#put({ ...this.#changeSince(this.#tail.restoredMs), term }, wait)
+  }
+
+  /** A queue that replaces a lost one starts at this time instead of the tail, because jobs may have arrived meanwhile. */
+  #changeSince(ms: number | undefined): QueueChange {
+    return this.#change.from === 'tail' && ms !== undefined ? { ...this.#change, from: { ms } } : this.#change
   }
 
   async #put(change: QueuePut, wait: Wait): Promise<{ created: boolean; streamId: string }> {
@@ -185,6 +194,7 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
     const { created, streamId, definition } = await controller
       .putQueue(change, wait)
       .catch(explainUnsupported)
+    this.#tail.noteOpened()
     this.#streamId = streamId
     this.#era = this.#parts.context.known.era
     this.#isOrdered = definition.policy.ordered
@@ -200,7 +210,8 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
   /** Creates the queue only if another stream has taken the name, or a restore has lost the queue. Resolves with the id of the current stream. */
   async #reopen(knownStreamId: string, wait: Wait): Promise<string> {
     const era = this.#era
-    const { streamId } = await this.#put({ ...this.#change, knownStreamId }, wait).catch((error: unknown) => {
+    const change = { ...this.#changeSince(this.#tail.openedMs), knownStreamId }
+    const { streamId } = await this.#put(change, wait).catch((error: unknown) => {
       if (era?.aborted !== true || !isNotFound(error)) throw error
       return this.#create(wait)
     })

@@ -112,6 +112,41 @@ for (const isCluster of [false, true])
   )
 
 test(
+  'restored store: lost groups and queues that began at the tail get the events from before they are back',
+  withSite(async (site, sites) => {
+    const orders = site.store.stream<number>(NAME)
+    const stop = new AbortController()
+    const [{ signal }, from] = [stop, 'tail' as const]
+    const seen = { group: [] as number[], process: [] as number[], queue: [] as number[] }
+    const deliver = async (value: number): Promise<void> => {
+      await sites.world.sleep(20_000)
+      await orders.write(value)
+      await sites.until(() => Object.values(seen).every((one) => one.includes(value)))
+    }
+    await orders.write(10)
+    await site.backUp('backup')
+    await sites.world.sleep(20_000)
+    const [group, queue] = [orders.group('group', { from }), orders.queue('queue', { from })]
+    const running = [
+      group.consume(({ value }) => seen.group.push(value), { signal }),
+      orders.group('process', { from }).process(({ value }) => seen.process.push(value), { signal }),
+      queue.consume(({ value }) => seen.queue.push(value), { signal }),
+    ]
+    await deliver(20)
+    await restoreUnnoticed(site, sites.world, (other) => other.stream(NAME).write(30))
+    await deliver(31)
+    stop.abort()
+    await Promise.all(running)
+    // A deletion is no loss, so these begin at the tail again.
+    for (const one of [group, queue]) {
+      await one.delete()
+      await one.consume(({ value }) => seen.group.push(value), ALL)
+    }
+    deepStrictEqual(seen, { group: [20, 30, 31], process: [20, 30, 31], queue: [20, 30, 31] })
+  }),
+)
+
+test(
   'restored store: a reader continues if what it has delivered survives, and fails otherwise',
   withSite(async (site) => {
     const orders = site.store.stream<number>(NAME)
