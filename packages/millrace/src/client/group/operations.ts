@@ -1,4 +1,5 @@
 /** What the methods of a `Group` do. The handle in group.ts loads this on first use. */
+import { dateOf } from '../../base/date.ts'
 import { lazyModule } from '../../base/lazy.ts'
 import { mapInParallel } from '../../base/concurrency/queues.ts'
 import { anyOf, orAborted } from '../../base/concurrency/waiting.ts'
@@ -382,7 +383,7 @@ export class GroupOperations<T> {
   async #startOfNew(): Promise<Cuts | undefined> {
     const { from = 'head', orCreate } = this.#parts
     const restoredMs = from === 'tail' ? this.#tail.restoredMs : undefined
-    const start = restoredMs === undefined ? from : new Date(restoredMs)
+    const start = restoredMs === undefined ? from : dateOf(restoredMs)
     const cuts = await orCreate(() => this.#seek([this.#identity.metadata.stream], start, {}))
     return from === 'head' ? undefined : cuts
   }
