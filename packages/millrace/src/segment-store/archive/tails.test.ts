@@ -40,7 +40,7 @@ for (const [where, setUp] of Object.entries(SETUPS)) {
   test(`archive: in ${where}, a busy stream does not push the small tails of slow ones out of the log`, () =>
     play(async (world) => {
       const running = await setUp(world)
-      await load(world, running, { segments: 10, eventBytes: 50 })
+      await load(world, running, { segments: 10, eventBytes: 15 })
       deepStrictEqual(new Set(chunksIn(running.bucket).map((name) => name.split('/')[2])), new Set(['busy']))
     }))
 
