@@ -36,6 +36,21 @@ test('schedule: replicas write each tick once, and each stream has its own names
   for (const name of streams) deepStrictEqual(await stored(store, name), [60, 120, 180])
 })
 
+test('schedule: refuses other events under the name of a running schedule', async () => {
+  await using store = await testStore({ start })
+  const run = (customer: string, { signal }: AbortController): Promise<void> =>
+    store.stream('shop/out').schedule('renew', { cron: EACH_MINUTE, value: () => customer, signal })
+  const [first, second] = [new AbortController(), new AbortController()]
+  const running = [run('ada', first), rejects(run('bob', first), { code: 'conflict' })]
+  await store.clock.advance(61_000)
+  first.abort()
+  running.push(run('bob', second))
+  await store.clock.advance(60_000)
+  second.abort()
+  await Promise.all(running)
+  deepStrictEqual(await stored(store, 'shop/out'), ['ada', 'bob'])
+})
+
 test('schedule: refuses bad arguments before it stores anything', async () => {
   await using store = await testStore()
   const stream = store.stream('shop/out')

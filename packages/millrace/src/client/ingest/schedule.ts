@@ -1,6 +1,7 @@
 /** `stream.schedule()`: a relay whose source is the server's clock, so that replicas agree on the time. */
 import { pause } from '../../base/concurrency/waiting.ts'
 import { dateOf } from '../../base/date.ts'
+import { isDeepStrictEqual } from '../../base/equal.ts'
 import { localMemberOf } from '../../protocol/admin/sets.ts'
 import { parseScopedName, storedName } from '../../protocol/names.ts'
 import { invalidArgument, MillraceError } from '../errors.ts'
@@ -59,6 +60,11 @@ interface Schedule<T> extends StreamParts<T> {
   readonly ticksOf: (expression: Expression) => Ticks
 }
 
+type Call = Wait & Pick<Schedule<unknown>, 'value'> & { readonly name: string }
+
+/** The running calls of each store, by its `closing`. */
+const running = new WeakMap<AbortSignal, Set<Call>>()
+
 export async function schedule<T>(
   parts: StreamParts<T>,
   name: string,
@@ -84,10 +90,27 @@ export async function schedule<T>(
     expression: { cron, timeZone },
     ticksOf: (expression) => new loaded.Ticks(expression),
   }
-  await untilStopped(
-    options,
-    runSteps(context, { name: stream.name, signal }, (lifetime) => new Scheduler(all, lifetime).run()),
-  )
+  const calls = running.get(context.closing) ?? new Set<Call>()
+  const call = { name: `${stream.name}/${name}`, value, signal }
+  const replica = [...calls].find((one) => one.name === call.name && one.signal?.aborted !== true)
+  running.set(context.closing, calls.add(call))
+  try {
+    if (replica !== undefined) await requireSameEvents(all, replica)
+    await untilStopped(
+      options,
+      runSteps(context, { name: stream.name, signal }, (lifetime) => new Scheduler(all, lifetime).run()),
+    )
+  } finally {
+    calls.delete(call)
+  }
+}
+
+/** Calls of one name share their ticks, so each would miss some of its events. */
+async function requireSameEvents<T>(own: Schedule<T>, replica: Call): Promise<void> {
+  const tickMs = own.ticksOf(own.expression).after(own.context.host.clock.now())
+  if (isDeepStrictEqual(await own.value(dateOf(tickMs)), await replica.value(dateOf(tickMs)))) return
+  const problem = `The schedule ${replica.name} already runs with another value, and each tick is written only once. Give this schedule its own name, or stop the other first`
+  throw new MillraceError('conflict', problem, { stream: own.stream.name })
 }
 
 class Scheduler<T> {
