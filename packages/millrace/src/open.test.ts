@@ -4,6 +4,7 @@ import { mkdir, readdir, rm, writeFile } from 'node:fs/promises'
 import { type AddressInfo, createServer } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { setTimeout } from 'node:timers/promises'
 import { connect } from './client/connect.ts'
 import { open } from './open.ts'
@@ -107,6 +108,24 @@ test('open: does not mistake a directory of unrelated logs for a corrupt store',
       message: /is not a store and contains other files/,
     })
     deepStrictEqual(await readdir(data), ['log'])
+  }))
+
+test('open: does not mistake a directory of backups for a corrupt store', () =>
+  inDirectory(async (data) => {
+    await writeFile(join(data, 'store'), JSON.stringify({ backupOf: '0123456789abcdef' }))
+    await rejects(open(data), { code: 'invalid-argument', message: /holds backups.*millrace restore/ })
+    deepStrictEqual(await readdir(data), ['store'])
+  }))
+
+test('open: a short program gets the job of an expired lease at once', () =>
+  inDirectory(async (data) => {
+    for (const attempt of [1, 2]) {
+      await using store = await open(data)
+      const jobs = store.stream('shop/jobs')
+      await (attempt === 1 ? jobs.write('a') : sleep(600))
+      const [job] = await jobs.queue('work', { leaseMs: 500, backoffMs: 0 }).receive({ waitMs: 0 })
+      deepStrictEqual(job?.attempt, attempt)
+    }
   }))
 
 test('open: events are not acknowledged for long once their directory is deleted', () =>

@@ -139,12 +139,13 @@ export async function refuseForeignDirectory(disk: Disk, options: IdentityOption
 }
 
 /**
- * Rejects with `LogError` `unknown-version` if the store is too old or too new. It only reads, so it needs no lock. Other
- * problems are left to the caller, which reads the file again.
+ * Rejects with `LogError` `unknown-version` if the store is too old or too new, and with `DiskError` `exists` for backups.
+ * It only reads, so it needs no lock. Other problems are left to the caller, which reads the file again.
  */
 export async function refuseOtherFormat(target: DiskDirectory, name: string = IDENTITY_NAME): Promise<void> {
   await readIdentity(target, name).catch((error: unknown) => {
     if (error instanceof LogError && error.code === 'unknown-version') throw error
+    if (error instanceof DiskError && error.code === 'exists') throw error
   })
 }
 
@@ -260,6 +261,12 @@ export async function readIdentity(
   })
   if (known !== undefined) return known
   const start = await readStart(disk, path, BYTES)
+  if (String(start).startsWith('{"backupOf"'))
+    throw new DiskError(
+      'exists',
+      directory,
+      `${directory} holds backups, and is not a data directory. Run \`millrace restore ${directory} --data NEW\`, and use that directory`,
+    )
   // Format 1 had a single copy.
   decodeSupported(start)
   const version = start.length < BYTES || !hasMagic(start) ? VERSION : start.readUInt32BE(8)
