@@ -1,5 +1,6 @@
 /** Handles for HTTP and the command line, which pass on whole records without decoding their values. */
 import { dateOf } from '../base/date.ts'
+import type { DelayHeader } from '../protocol/record-json.ts'
 import type { Envelope } from '../protocol/segment/envelope.ts'
 import { codecs } from './codecs.ts'
 import { isMillraceError } from './errors.ts'
@@ -58,6 +59,7 @@ export function recordStream(
       time: timestamp === -1 ? undefined : dateOf(timestamp),
       deleted: value === null,
     }),
+    delayOf: ({ headers }) => headers.findLast((one): one is DelayHeader => 'delay' in one)?.delay ?? '',
   })
 }
 

@@ -98,7 +98,7 @@ const WRITE_OPTIONS = { ...EVENT_OPTIONS, idempotencyKey: true, ifTail: true, si
 const NO_OPTIONS = {}
 const BYTES_MAX = 16 * 1024 * 1024
 
-interface Hooks<T> extends Pick<EventForm<T>, 'optionsOf' | 'onMalformed' | 'writesDeadLetters'> {
+interface Hooks<T> extends Pick<EventForm<T>, 'optionsOf' | 'delayOf' | 'onMalformed' | 'writesDeadLetters'> {
   /** The `create` policy is not the user's, so an existing stream need not have its kind. */
   readonly acceptsAnyKind?: boolean
 }
@@ -156,6 +156,7 @@ export class StreamHandle<T> implements Stream<T> {
       values: streamForm(this.name, bound, context),
       keyOf: options.key,
       optionsOf: hooks.optionsOf,
+      delayOf: hooks.delayOf,
       onMalformed: hooks.onMalformed,
       writesDeadLetters: hooks.writesDeadLetters,
       timeOf: options.time === undefined ? undefined : eventTimeOf(options.time, this.name),

@@ -3,7 +3,7 @@ import { isUtf8 } from 'node:buffer'
 import { dateOf, msOfDate } from '../base/date.ts'
 import { membersOf } from '../base/parsing/json-scan.ts'
 import { afterByteOrderMark } from '../base/parsing/text.ts'
-import { NOT_BEFORE_HEADER, QUEUE_LIMITS } from './admin/queues.ts'
+import { delayText, NOT_BEFORE_HEADER, QUEUE_LIMITS } from './admin/queues.ts'
 import { murmur3OfText } from './murmur3.ts'
 import { type Envelope, type Header, METADATA_BYTES_MAX } from './segment/envelope.ts'
 
@@ -136,14 +136,23 @@ export function parseTime(time: unknown, member = 'time'): number {
   return Number.isInteger(ms) ? ms : expected(member, 'a time with a zone, such as 2026-12-17T12:00:00Z')
 }
 
+/** The header of a delay that a client has asked for. */
+export interface DelayHeader extends Header {
+  /** See `delayText`. */
+  readonly delay: string
+}
+
 /** Undefined if neither is given. Throws `InvalidRecordError`. */
-export function parseDelay(notBefore: unknown, delayMs: unknown, nowMs: number): Header | undefined {
-  if (delayMs === undefined)
-    return notBefore === undefined ? undefined : notBeforeHeader(parseTime(notBefore, 'notBefore'))
+export function parseDelay(notBefore: unknown, delayMs: unknown, nowMs: number): DelayHeader | undefined {
+  if (delayMs === undefined) {
+    if (notBefore === undefined) return undefined
+    const ms = parseTime(notBefore, 'notBefore')
+    return { ...notBeforeHeader(ms), delay: delayText({ notBefore: ms }) }
+  }
   if (notBefore !== undefined) refuse('has both "delayMs" and "notBefore". Give only one')
   if (typeof delayMs !== 'number' || delayMs < 0 || delayMs > QUEUE_LIMITS.delayMs)
     return expected('delayMs', `a number from 0 to ${QUEUE_LIMITS.delayMs}`)
-  return notBeforeHeader(Math.ceil(nowMs + delayMs))
+  return { ...notBeforeHeader(Math.ceil(nowMs + delayMs)), delay: delayText({ delayMs }) }
 }
 
 /** Queues obey the last such header of an event. */

@@ -95,6 +95,8 @@ export interface EventForm<T> {
   readonly keyOf: ((value: T) => string) | null | undefined
   /** Gives each value its own options, in place of those of the call. With `deleted`, the value is not encoded. */
   readonly optionsOf?: ((value: T) => EventOptions & { readonly deleted?: boolean | undefined }) | undefined
+  /** For values that have their delay as a header. See `delayText`. */
+  readonly delayOf?: ((value: T) => string) | undefined
   /** The events are copies of stored ones, so their keys and headers may be larger than those of a new event. */
   readonly writesDeadLetters?: boolean | undefined
   /** For values whose metadata is already encoded. */

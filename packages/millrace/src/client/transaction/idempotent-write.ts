@@ -39,7 +39,7 @@ export async function writeOnce<T>(
     if (keyState === 'committed') return
     if (keyState === 'committing') continue
     if (keyState === 'conflict') {
-      const problem = `Nothing was written: the idempotency key '${key}' was already used for other events of ${stream}. Use a new key for new events`
+      const problem = `Nothing was written: the idempotency key '${key}' was already used for other events of ${stream}, or with another delayMs or notBefore. If this call repeats that write, it is stored already. Use a new key for new events`
       throw new MillraceError('conflict', problem, { stream })
     }
     const transaction = new TransactionHandle(
@@ -73,16 +73,16 @@ function checkKey(key: unknown): void {
 }
 
 /**
- * Hashes the routing keys and bytes of the events, in order. It only has to catch a key that is reused by mistake.
+ * Hashes the delays, routing keys and bytes of the events, in order. It only has to catch a key that is reused by mistake.
  * Headers and times do not count, because those of a retry differ.
  * Servers store it, so a change would turn repeats by a newer client into conflicts (docs/formats/metadata.md).
  */
 function digestOf(events: readonly EncodedEvent[]): string {
   const digest = Buffer.alloc(16)
-  for (const { metadata, bytes } of events) {
+  for (const { metadata, bytes, delay = '' } of events) {
     // A tombstone must differ from an empty value.
     const key = typeof metadata === 'object' && metadata.isTombstone ? [metadata.key] : keyIn(metadata)
-    const text = `${digest.toString('hex')}${JSON.stringify(key ?? null)}${bytes.toString('latin1')}`
+    const text = `${digest.toString('hex')}${delay}${JSON.stringify(key ?? null)}${bytes.toString('latin1')}`
     const { firstHigh, firstLow, secondHigh, secondLow } = murmur3OfText(text, 0)
     for (const [index, part] of [firstHigh, firstLow, secondHigh, secondLow].entries())
       digest.writeInt32BE(part, 4 * index)

@@ -3,7 +3,7 @@ import { isUtf8 } from 'node:buffer'
 import { isSignal } from '../../base/concurrency/waiting.ts'
 import type { Clock } from '../../base/host.ts'
 import type { Completion } from './completion.ts'
-import { NOT_BEFORE_HEADER } from '../../protocol/admin/queues.ts'
+import { delayText, NOT_BEFORE_HEADER } from '../../protocol/admin/queues.ts'
 import { invalidArgument } from '../errors.ts'
 import type { EventSink, WaitingEvent } from './event-sink.ts'
 import type { KeyHashes } from './key-hashes.ts'
@@ -34,7 +34,7 @@ export const TOMBSTONE: unique symbol = Symbol('tombstone')
 export interface WriteOptions extends EventOptions {
   /**
    * Makes the call safe to repeat: if the stream has already stored these events under this key, the call succeeds and
-   * stores nothing. Other events under the same key reject with `conflict`. A stream remembers a key of 1 to 1,024 bytes
+   * stores nothing. Other events, or another `delayMs` or `notBefore`, reject with `conflict`. A stream remembers a key of 1 to 1,024 bytes
    * for 24 hours, or until it has 100,000 newer ones. The write is atomic, and costs as much as a transaction.
    * It keeps its call order with the writes of the same routing key. Such writes without a routing key run concurrently.
    */
@@ -54,6 +54,8 @@ export interface WriteOptions extends EventOptions {
 export interface EncodedEvent {
   readonly bytes: Buffer
   readonly metadata: EventMetadata
+  /** See `delayText`. */
+  readonly delay?: string
   /** Undefined without a key. */
   readonly keyHash?: number | undefined
   /** The event time, if the stream has the `time` option. */
@@ -178,7 +180,8 @@ export class EventPusher<T> {
     return Array.from(values, (value) => {
       const { encoded, hash, metadata, timeMs } = this.#encode(value, options)
       const keyHash = keyIn(metadata) === undefined ? undefined : hash
-      return { bytes: Buffer.from(encoded), metadata, keyHash, timeMs }
+      const delay = this.#form.delayOf?.(value) ?? delayText(options)
+      return { bytes: Buffer.from(encoded), metadata, delay, keyHash, timeMs }
     })
   }
 

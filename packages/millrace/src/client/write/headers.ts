@@ -27,5 +27,7 @@ export function isBytes(value: unknown): value is Uint8Array {
 export function checkDelay(delayMs: unknown, notBefore: unknown): void {
   if (notBefore !== undefined) throw invalidArgument('Pass either delayMs or notBefore to a write, not both')
   if (typeof delayMs !== 'number' || !(delayMs >= 0 && delayMs <= 1e12))
-    throw invalidArgument(`delayMs must be a number from 0 to ${1e12}, not ${String(delayMs)}`)
+    throw invalidArgument(
+      `delayMs must be a number from 0 to ${1e12}, not ${typeof delayMs === 'string' ? 'a string' : String(delayMs)}`,
+    )
 }

@@ -7,6 +7,18 @@ export const NOT_BEFORE_HEADER = 'millrace-not-before'
 /** A stream with this tag gets no retention or expiry from the server or a set, and may exceed its scope's quota. */
 export const DEAD_LETTER_TAG = 'millrace-dead-letters'
 
+/** A write's delay as its caller gave it, or ''. An idempotency key compares this text, because a repeat of `delayMs` has another header. */
+export function delayText({
+  notBefore,
+  delayMs,
+}: {
+  readonly notBefore?: Date | number | undefined
+  readonly delayMs?: number | undefined
+}): string {
+  if (delayMs !== undefined) return `+${delayMs}`
+  return notBefore === undefined ? '' : `@${Number(notBefore)}`
+}
+
 export function untaggedProblem(stream: string): string {
   return `Its retention or expiry would delete dead letters. \`millrace stream update ${stream} --tag ${DEAD_LETTER_TAG}\` removes the limits that it has inherited, and confirms its own`
 }

@@ -137,7 +137,7 @@ test('queues over HTTP: a job shows its stack and timings, and its whole event o
   const { call, store, receive } = await serveQueue(t, { users })
   const value = 'secret'.repeat(1000)
   for (let nth = 0; nth < 23; nth++)
-    await store.stream('shop/new_emails').write(value, { headers: { trace: 'abc' } })
+    await store.stream('shop/new_emails').write(value, { key: `${nth}`, headers: { trace: 'abc' } })
   const jobs = (await receive({ limit: 23 })).map(({ receipt }, nth) => ({
     receipt,
     outcome: nth === 0 ? 'reject' : 'ack',
@@ -175,7 +175,7 @@ test('queues over HTTP: waiting workers hold up neither each other nor a shutdow
   const lines = Array.from({ length: sized(30, 900) }, (_, nth) => nth)
   const waiting = lines.map((nth) => receive({ worker: `w${nth}` }))
   await viewWhen(({ workers }) => workers.length === lines.length)
-  await answer(call(EVENTS, { lines }))
+  await answer(call(`${EVENTS}?records=true`, { lines: lines.map((value) => ({ key: `${value}`, value })) }))
   deepStrictEqual(new Set((await Promise.all(waiting)).map(([job]) => job?.value)), new Set(lines))
   const last = call(`${QUEUE}/receive`, { json: {} })
   await viewWhen(({ workers }) => workers.length > lines.length)
@@ -229,4 +229,12 @@ test('queues over HTTP: jobs are delayed, postponed and cancelled, and only resu
   await post('cancel', { key: 'ada' })
   await post('cancel', { key: btoa('bob'), encoding: 'base64' })
   strictEqual((await viewWhen()).delayed, 1)
+})
+
+test('queues over HTTP: an Idempotency-Key accepts the same delay again, and refuses another', async (t) => {
+  const { call } = await serveQueue(t)
+  const headers = { 'idempotency-key': 'once' }
+  await answer(call(`${EVENTS}?delayMs=5000`, { json: 1, headers }))
+  await answer(call(`${EVENTS}?records=true`, { json: { value: 1, delayMs: 5000 }, headers }))
+  await refusal(call(`${EVENTS}?delayMs=6000`, { json: 1, headers }), 422)
 })
