@@ -43,6 +43,8 @@ export interface BrokerEnv {
   readonly compactionBytes: number
   /** Whether Kafka's clients can reach this server. */
   readonly hasPort: boolean
+  /** It has no ports, so its workers run only while it does. */
+  readonly isEmbedded: boolean
   /** Nothing expires or is compacted. */
   readonly isRescue?: boolean | undefined
   /** The broker closes it. */

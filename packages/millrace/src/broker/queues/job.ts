@@ -29,7 +29,7 @@ export interface JobState {
 
 export interface Job {
   readonly offset: number
-  /** A digest of the key, or 0 without a key. In an unordered queue, see `Jobs.linkedTo`. */
+  /** A digest of the key, or 0 if the job is not linked. In an unordered queue, see `Jobs.linkedTo`. */
   key: number
   state: JobState
   /** Its neighbours among the jobs of its key. Only an ordered queue waits for `earlier`. */

@@ -32,15 +32,12 @@ class Model {
 
   get ready(): Expected[] {
     return this.jobs.filter(
-      (job) =>
-        job.status === 'waiting' && (job.key === 0 || this.jobs.find(({ key }) => key === job.key) === job),
+      (job) => job.status === 'waiting' && this.jobs.find(({ key }) => key === job.key) === job,
     )
   }
 
   isBlocked({ key, offset }: Expected): boolean {
-    return (
-      key !== 0 && this.jobs.some((one) => one.key === key && one.offset < offset && one.status === 'failed')
-    )
+    return this.jobs.some((one) => one.key === key && one.offset < offset && one.status === 'failed')
   }
 
   /** Returns whether it has changed the job. */
@@ -66,7 +63,7 @@ class Model {
       }
       if (job.status === 'delayed' && job.dueMs <= this.nowMs) job.status = 'waiting'
     }
-    this.jobs = this.jobs.filter(({ isAcked, status, key }) => !isAcked || (status === 'active' && key !== 0))
+    this.jobs = this.jobs.filter(({ isAcked, status }) => !isAcked || status === 'active')
   }
 }
 
@@ -111,7 +108,7 @@ test('jobs: random calls agree with a model, also after loading the stored pages
     const deliveries: { offsets: number[]; lease: string }[] = []
     let jobs = new Jobs(POLICY, { next: 0, discarded: 0, lost: 0 })
     const add = (): void => {
-      const [offset, key] = [jobs.cursor.next + random.pick([0, 0, 0, 30]), random.integer(5)]
+      const [offset, key] = [jobs.cursor.next + random.pick([0, 0, 0, 30]), 2 * random.integer(5)]
       const dueMs = random.chance(0.2) ? model.nowMs + random.integer(200) : undefined
       jobs.add(offset, key, dueMs === undefined ? undefined : { status: 'delayed', attempt: 0, dueMs })
       model.jobs.push({ offset, key, status: 'delayed', attempt: 0, dueMs: dueMs ?? 0 })

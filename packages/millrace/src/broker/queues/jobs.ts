@@ -34,6 +34,9 @@ const PAGE_OFFSETS = 64
 /** Work on more jobs than this is spread over several loop iterations. */
 export const SLICE_JOBS = 4096
 
+/** The digest that the jobs without a key share in an ordered queue. */
+const KEYLESS = 1
+
 /** Each run has the consecutive jobs that share a state. `keys` is present if one of them has a key. */
 export type Page = [offset: number, count: number, state: JobState, keys?: number[]][]
 
@@ -182,7 +185,7 @@ export class Jobs {
   /** Adds the job at the cursor or after it, or one that was finished before. */
   add(offset: number, key: number, state: JobState = NEW): Job {
     this.cursor.next = Math.max(this.cursor.next, offset + 1)
-    return this.#insert(offset, key, state)
+    return this.#insert(offset, this.#orderOf(key), state)
   }
 
   /** The jobs with this digest, by offset. */
@@ -203,7 +206,7 @@ export class Jobs {
 
   /** Whether a new job with this digest would be blocked. */
   blocksKey(key: number): boolean {
-    return this.#blocksLater(this.#lastOfKey.get(key))
+    return this.#blocksLater(this.#lastOfKey.get(this.#orderOf(key)))
   }
 
   /** Schedules or fails a job that waits. */
@@ -265,6 +268,13 @@ export class Jobs {
     const found = this.byStatus.active.slice(0, Infinity).filter(({ state }) => leases.has(state.lease))
     const next = shared((state) => this.#afterVerdict(state, { outcome: 'release' }, nowMs))
     for (const job of found) this.#set(job, next(job.state))
+  }
+
+  /** Lets no lease end before this time. */
+  extendLeases(dueMs: number): void {
+    const next = shared((state) => ({ ...state, dueMs }))
+    for (const job of this.byStatus.active.slice(0, Infinity))
+      if (job.state.dueMs! < dueMs) this.#set(job, next(job.state))
   }
 
   /** Ends the leases that are due, and a slice of the delays. */
@@ -336,7 +346,7 @@ export class Jobs {
     if (state.isAcked) return 'finished'
     this.totals.acked++
     // The next job of the key must not start while another worker still runs this one.
-    const holdsKey = state.status === 'active' && this.policy.ordered && job.key !== 0
+    const holdsKey = state.status === 'active' && this.policy.ordered
     this.#set(job, holdsKey ? { ...state, isAcked: true } : undefined)
     return 'ok'
   }
@@ -459,6 +469,10 @@ export class Jobs {
     job.state = (isReturned || fails) && !this.hasRoom() ? this.#withoutTexts(state)! : state
     this.#index(job)
     this.#updateBlocked(job.later)
+  }
+
+  #orderOf(key: number): number {
+    return key === 0 && this.policy.ordered ? KEYLESS : key
   }
 
   #waitsForKey({ earlier }: Job): boolean {

@@ -40,6 +40,8 @@ const KEPT_BYTES = 2 * 1024 * 1024
 const WAKE_MS = 50
 /** Bounds how late a job is after the clock has stepped forward. */
 const TIMER_MS_MAX = 60_000
+/** No worker could renew while the partition had no leader. So a new leader waits this long for them, as NFS does in its grace period. */
+const GRACE_MS = 10_000
 const WORKERS = { max: 1000, forgetMs: 60_000 }
 
 /** What a worker can take. See `ReceiveRequest`. */
@@ -133,6 +135,7 @@ export class PartitionQueue {
     this.#gate = new Gate(jobs, this.log)
     jobs.allowsLateAcks = () => this.log.env.store.format.allows('lateAcks')
     jobs.hasRoom = () => this.room().bytes > 0
+    if (!this.log.env.isEmbedded) jobs.extendLeases(this.#now + Math.min(GRACE_MS, jobs.policy.leaseMs))
     this.#storedCursor = JSON.stringify(jobs.cursor)
     this.#unwatchClock = this.log.env.host.clock.watch?.(() => this.#clockWait())
     this.#watchLog()

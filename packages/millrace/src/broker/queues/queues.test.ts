@@ -129,6 +129,7 @@ test(
     await broker.world.sleep(5000)
     await receive()
     await broker.restart()
+    deepStrictEqual(shown(await receive()), [])
     await broker.world.sleep(10_000)
     const third = await receive({ limit: 1 })
     deepStrictEqual(shown(third), ['a1#3'])

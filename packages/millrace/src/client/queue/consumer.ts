@@ -301,7 +301,7 @@ export class Consumer<T> {
     }
     lease.aborter.abort(lease.overdue ?? this.#stop.reason)
     const decision: Decision = why === 'stop' ? RELEASE : { outcome: 'retry', error: lease.overdue }
-    if (!this.#isOrdered || job.raw.key === null) return decision
+    if (!this.#isOrdered) return decision
     // A handler that ends at the abort was interrupted, even if it returns.
     if (await Promise.race([handling, nextLoopIteration(host.clock)])) return decision
     // This handler may still have effects, so the next job of its key must wait for it.

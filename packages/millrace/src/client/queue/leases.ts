@@ -93,7 +93,7 @@ interface Pending extends Deferred<void> {
 }
 
 export class Leases {
-  /** Neither settled nor expired. */
+  /** Neither settled nor expired. A lease that is renewed stays until the server has said that it has expired. */
   readonly held: Set<Lease> = new Set()
   readonly #context: StoreContext
   readonly #source: QueueSource
@@ -267,10 +267,12 @@ export class Leases {
     this.#guard?.refresh(nowMs)
     for (const lease of this.held) {
       const left = (lease.endMs - nowMs) / lease.lengthMs
-      if (left <= 0 || closing.aborted) {
+      if ((left <= 0 && !this.#how.renews) || closing.aborted) {
         this.#expire(lease)
         continue
       }
+      // After an outage, the server may still honor the lease. The handler may ignore its signal, so the renewals continue.
+      if (left <= 0 && !lease.isLost) this.#markLost(lease)
       this.#checkLater(lease.lengthMs)
       if (this.#how.renews && lease.renewal === undefined && left <= RENEW_BELOW) this.renew(lease)
     }
@@ -278,9 +280,15 @@ export class Leases {
   }
 
   #expire(lease: Lease): MillraceError {
-    const error = this.#expired(lease)
+    const error = this.#markLost(lease)
     this.#guard?.drop([lease])
-    if (this.held.delete(lease)) lease.aborter.abort(error)
+    this.held.delete(lease)
+    return error
+  }
+
+  #markLost(lease: Lease): MillraceError {
+    const error = this.#expired(lease)
+    if (this.held.has(lease)) lease.aborter.abort(error)
     if (!lease.isLost)
       this.#context.report({
         kind: 'lease-expired',

@@ -204,3 +204,44 @@ test(
     deepStrictEqual(seen, ['new'])
   }),
 )
+
+test(
+  'queue: ordered jobs without a key keep one order through a retry and a redrive',
+  withBroker(async ({ store, world }) => {
+    const stream = store.stream<number>('shop/jobs')
+    const queue = stream.queue('work', { ordered: true, deadLetter: 'shop/failed' })
+    const options = { concurrency: 10, until: 'tail' } as const
+    const seen: number[] = []
+    await stream.writeAll([1, 2, 3])
+    await queue.consume(({ value, attempt, reject }) => {
+      if (value === 1 && attempt === 1) throw new Error('Not yet')
+      seen.push(value)
+      return reject()
+    }, options)
+    await queue.redrive()
+    await queue.consume(({ value }) => world.sleep(1000 / value).then(() => seen.push(value)), options)
+    deepStrictEqual(seen, [1, 2, 3, 1, 2, 3])
+  }),
+)
+
+test(
+  'queue: an idempotency key refuses a job with another delay',
+  withBroker(async ({ store, world }) => {
+    const stream = store.stream<string>('shop/jobs')
+    const delays = [
+      {},
+      { delayMs: 1 },
+      { delayMs: 2 },
+      { notBefore: new Date(1) },
+      { notBefore: new Date(2) },
+    ]
+    for (const [nth, first] of delays.entries()) {
+      const write = (delay: object) => stream.write('a', { ...delay, idempotencyKey: `${nth}` })
+      await write(first)
+      await world.sleep(1000)
+      for (const delay of delays)
+        await (delay === first ? write(delay) : rejects(write(delay), { code: 'conflict' }))
+    }
+    deepStrictEqual((await stream.info()).events, delays.length)
+  }),
+)

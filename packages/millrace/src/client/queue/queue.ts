@@ -1,7 +1,7 @@
 /** `stream.queue()`. */
 import { Lazy, lazyModule } from '../../base/lazy.ts'
 import { Mutex } from '../../base/concurrency/mutex.ts'
-import { orAborted } from '../../base/concurrency/waiting.ts'
+import { orAborted, untilAborted } from '../../base/concurrency/waiting.ts'
 import type { ClockWait } from '../../base/host.ts'
 import {
   type JobStatus,
@@ -95,6 +95,7 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
         })
         await untilStopped(options, running)
       } catch (error) {
+        await this.#untilDrained(error)
         throw streamId === undefined ? error : await this.#explainDeletion(error, { signal })
       }
     })
@@ -130,6 +131,7 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
         this.#era = this.#parts.context.known.era
         return jobs
       } catch (error) {
+        await this.#untilDrained(error)
         throw await this.#explainDeletion(error, { signal })
       } finally {
         unwatch?.()
@@ -216,6 +218,13 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
       return this.#create(wait)
     })
     return streamId
+  }
+
+  /** Delays a `closed` until the store's other workers have stopped, because a rejection often ends the process. */
+  async #untilDrained(error: unknown): Promise<void> {
+    const { queueWorkers, closing } = this.#parts.context
+    if (queueWorkers.draining.aborted && error === queueWorkers.draining.reason)
+      await untilAborted(() => undefined, [closing]).catch(() => undefined)
   }
 
   /** Rejects with `stream-not-found` if the stream is gone too. */

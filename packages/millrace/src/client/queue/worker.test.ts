@@ -421,3 +421,52 @@ test(
       await rejects(queue.consume(String, options), { code: 'invalid-argument' })
   }),
 )
+
+test(
+  'queue: when the store closes, an idle worker rejects only after the jobs of the others have finished',
+  withBroker(async ({ store, world }) => {
+    const { stream, clock, store: own, node } = workerIn(world)
+    await stream.write('a')
+    const idle = own.stream('shop/other').queue('idle')
+    const running = Promise.all([
+      stream.queue('work').consume(() => sleep(clock, 5000)),
+      idle.consume(() => undefined),
+      idle.receive(),
+    ])
+    await world.sleep(1000)
+    void own.close()
+    await rejects(running, { code: 'closed' })
+    node.crash()
+    strictEqual((await store.stream('shop/jobs').queue('work').info()).completed, 1)
+  }),
+)
+
+for (const handlerMs of [5000, 200_000])
+  test(
+    `queue: a job of ${handlerMs} ms stays with its worker through an outage that outlasts its lease`,
+    withBroker(async (broker) => {
+      const { world, store } = broker
+      const { stream } = workerIn(world)
+      await stream.writeAll(['paid', 'cancelled'], { key: 'ada' })
+      const effects: string[] = []
+      const work = (at: typeof stream): Promise<void> =>
+        at.queue('work', { ordered: true }).consume(
+          async ({ value, attempt }) => {
+            if (attempt === 1) await world.sleep(handlerMs)
+            effects.push(value)
+          },
+          { until: 'tail' },
+        )
+      const first = work(stream)
+      await world.sleep(1000)
+      broker.machine.crash()
+      await world.sleep(60_000)
+      world.network.partition(['worker'], ['server'])
+      await broker.start()
+      const second = work(store.stream('shop/jobs'))
+      await world.sleep(2000)
+      world.network.heal()
+      await Promise.all([first, second])
+      deepStrictEqual(effects, ['paid', 'cancelled'])
+    }),
+  )

@@ -219,7 +219,7 @@ export class Catalog {
     if (known.length > 0 && policy.ordered !== before!.policy.ordered)
       throw rejection(
         'conflict',
-        `The queue ${scope}/${queue} was created with ordered: ${!policy.ordered}, which cannot change. Keep that value, or create a queue with another name`,
+        `The queue ${scope}/${queue} was created with ordered: ${!policy.ordered}, which cannot change. Keep that value. To switch, stop the writers, let this queue finish its jobs, and delete it. Then create it with from: 'tail', because it would otherwise repeat the finished jobs, and restart the writers`,
       )
     const subscribe = added && (await this.#prepare(open, added))
     const created = before === undefined || added !== undefined

@@ -172,6 +172,7 @@ function lazyBroker(
         compactionBytes: admission.budget.compaction,
         isRescue: options.rescue,
         hasPort: options.listen?.kafka !== undefined,
+        isEmbedded: options.listen === undefined,
         tasks: context.tasks.child(),
         onFailure,
       }
