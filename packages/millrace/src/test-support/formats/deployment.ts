@@ -8,6 +8,7 @@ import { newScramVerifier, scramPasswordHash } from '../../access/scram.ts'
 import { digestOfToken, newToken, showTokenKey } from '../../access/tokens.ts'
 import { parseUsers } from '../../access/users.ts'
 import type { Stream } from '../../client/stream.ts'
+import { beginStoreEra } from '../../maintenance/repair/rolled-back.ts'
 import { permissionOn } from '../../protocol/access/access-list.ts'
 import { longsOfUuid, parseUuid } from '../../protocol/uuid.ts'
 import { CLEANING_MS, DAY_MS } from '../combined/run.ts'
@@ -68,6 +69,7 @@ export async function writeDeployment(world: World): Promise<string[]> {
   await writeRelays(world, eu)
   // A stop saves checkpoints.
   await us.server.close()
+  await beginStoreEra(world.node(PLACES.machine).host, 'data')
   await us.crash()
   await eu.crash()
   await eu.stream('orders').writeAll(values(7))
