@@ -82,13 +82,21 @@ export interface DecideStepsRequest extends Pick<DecidedBy, 'table'> {
 
 /** A run is the processing of one generation of a group. `stale` means that the group was reset or deleted. */
 export type ProcessingResponse =
-  | { readonly run: string; readonly starts?: Starts }
+  | {
+      readonly run: string
+      readonly starts?: Starts
+      /** Whether the store's format has the entries by which workers notice repeated inputs and restored outputs. */
+      readonly hasGuards?: boolean
+    }
   | { readonly retry: 'stale' | 'no-table' }
 
 export const NO_PROGRESS: Progress = { step: 0, offset: 0, transactions: [] }
 
 /** The value of a run's entry is the input segment at which pruning continues. This sorts before all names. */
 export const FIRST_INPUT = '!'
+
+/** Takes the place of a run's id in the keys that say what a table has counted. */
+export const COUNTED = 'counted'
 
 /** No UTF-8 text has this byte, so no key of an application begins with it. */
 const RESERVED = '\xff'

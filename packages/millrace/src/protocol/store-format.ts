@@ -14,6 +14,7 @@ const ADDITIONS = {
   largeQueues: [10, 'A queue with more than 100,000 jobs in a partition'],
   jobHistory: [10, 'The history of jobs'],
   runStarts: [10, 'Storing where process() began'],
+  stepGuards: [10, 'Storing what process() has counted and written to'],
   groupOutputs: [10, 'Storing the outputs of process()'],
   promotionTimes: [10, 'Storing when a stream was promoted'],
   groupTerms: [10, 'Storing the term in which a group was created'],

@@ -22,6 +22,8 @@ import {
   type Wait,
 } from '../wire/segment-calls.ts'
 import { Committer, type Prepared, type Snapshot } from './commit.ts'
+import { type Counted, countedKey, decodeCounted, encodeCounted } from './counted.ts'
+import type { Start } from './inputs.ts'
 
 const INPUTS_PER_READ = 256
 /** New entries between two prunings, on average. */
@@ -30,6 +32,14 @@ const PRUNE_EVERY = 32
 interface GroupRun extends Pick<DecidedBy, 'table' | 'run'> {
   /** See `ProcessingRequest.outputs`. False if the run has ended. */
   readonly addOutputs: (streams: readonly string[]) => Promise<boolean>
+  /** See `ProcessingResponse`. */
+  readonly hasGuards: () => boolean
+  /** The error for events that the table has counted. Undefined for a hidden table, which has no values. */
+  readonly refusalOf: ((counted: Counted) => Promise<Error>) | undefined
+}
+
+interface GroupStep extends Prepared {
+  readonly starts: ReadonlyMap<string, Start>
 }
 
 /** See `Committer` for the methods that both have. */
@@ -40,12 +50,19 @@ export class GroupCommitter {
   readonly #run: string
   readonly #wait: Wait
   readonly #addOutputs: GroupRun['addOutputs']
+  readonly #hasGuards: GroupRun['hasGuards']
+  readonly #refusalOf: GroupRun['refusalOf']
   /** Those that the controller has been told of. */
   readonly #outputs = new Set<string>()
   /** The segments without progress in the last snapshot. */
   #freshCount = 0
+  #changesValues = false
 
-  constructor(identity: GroupIdentity, { table, run, addOutputs }: GroupRun, wait: Wait) {
+  constructor(
+    identity: GroupIdentity,
+    { table, run, addOutputs, hasGuards, refusalOf }: GroupRun,
+    wait: Wait,
+  ) {
     const { context, name: group } = identity
     const owner = { name: `group ${group}`, remedy: 'Reset the group', group }
     this.#committer = new Committer({ context, owner, table, run }, wait)
@@ -53,11 +70,13 @@ export class GroupCommitter {
     this.#table = table
     this.#run = run
     this.#addOutputs = addOutputs
+    this.#hasGuards = hasGuards
+    this.#refusalOf = refusalOf
     this.#wait = wait
   }
 
   async load(inputs: readonly string[]): Promise<Snapshot | undefined> {
-    const snapshot = await this.#committer.load(inputs)
+    const snapshot = await this.#committer.load(inputs, this.#refusalOf && inputs.map(countedKey))
     if (snapshot === undefined) return undefined
     const progress = new Map(snapshot.progress)
     const fresh = inputs.filter((input) => progress.get(input)!.offset === 0)
@@ -68,9 +87,10 @@ export class GroupCommitter {
     return { ...snapshot, progress }
   }
 
-  commit(snapshot: Snapshot, prepared: Prepared): Promise<boolean> {
+  async commit(snapshot: Snapshot, prepared: GroupStep): Promise<boolean> {
+    const counted = await this.#count(snapshot, prepared)
     return this.#committer.commit(snapshot, prepared, async (begun) =>
-      (await this.#announce(begun)) ? [] : undefined,
+      (await this.#announce(begun)) ? counted : undefined,
     )
   }
 
@@ -113,6 +133,8 @@ export class GroupCommitter {
       toKey: progressKey(this.#run, '\xff'),
     }
     const entries = (await unlessMissing(segments.listTable(this.#table, page, this.#wait)))?.entries ?? []
+    // A restore can bring deleted events back, so a table forgets what it has counted only if that takes much room.
+    if (this.#refusalOf && entries.length < page.count && run.value.toString() === FIRST_INPUT) return
     // The worker may have lost the right to a stream that it no longer reads.
     const deleted = await this.#deletedAmong(entries.map(inputOf)).catch((): readonly string[] => [])
     const pruned = entries.filter((entry) => deleted.includes(inputOf(entry)))
@@ -122,9 +144,39 @@ export class GroupCommitter {
     if (pruned.length === 0 && next === run.value.toString()) return
     await this.#committer.change({
       puts: [{ key: run.key, value: Buffer.from(next), condition: run.version }],
-      removals: pruned.map(({ key, version }) => ({ key, condition: version })),
+      removals: pruned.flatMap((entry) => [
+        { key: entry.key, condition: entry.version },
+        { key: countedKey(inputOf(entry)), condition: 'any' as const },
+      ]),
       checks: [],
     })
+  }
+
+  /** The entries that say what the table has counted after this step. Rejects with `conflict` if it has counted its events. */
+  async #count(
+    { progress, others }: Snapshot,
+    { starts, ends, change }: GroupStep,
+  ): Promise<TableChange['puts']> {
+    if (this.#refusalOf === undefined || !this.#hasGuards()) return []
+    const group = this.#identity.name
+    const inputs = [...progress.keys()].flatMap((segment, at) => {
+      const start = starts.get(segment)
+      return start ? { segment, start, entry: others[at], counted: decodeCounted(others[at], start.tag) } : []
+    })
+    // Such a group's other steps count too, or the advised position would repeat their outputs.
+    this.#changesValues ||=
+      change.puts.length + change.removals.length > 0 ||
+      inputs.some(({ counted }) => counted?.group === group)
+    if (!this.#changesValues) return []
+    for (const { start, counted } of inputs)
+      if (counted !== undefined && start.offset < counted.offset) throw await this.#refusalOf(counted)
+    return inputs
+      .filter(({ segment }) => ends.has(segment))
+      .map(({ segment, start: { tag }, entry }) => ({
+        key: countedKey(segment),
+        value: encodeCounted({ offset: ends.get(segment)!.offset, tag, group }),
+        condition: entry?.version ?? 'absent',
+      }))
   }
 
   /** Mirrors hold the group's position back for its outputs, so each must be known before its first commit. */

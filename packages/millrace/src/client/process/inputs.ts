@@ -1,4 +1,5 @@
 /** The events that a worker has fetched and not yet processed. */
+import { type Era, eraAt } from '../../protocol/era.ts'
 import { streamOfSegment } from '../../protocol/names.ts'
 import type { StoreContext } from '../store-context.ts'
 import { EventWalker } from '../read/event-walker.ts'
@@ -14,6 +15,12 @@ export interface Input<T> {
   readonly error?: unknown
 }
 
+/** Where the unprocessed events of a segment begin. See `Counted` for the tag. */
+export interface Start {
+  readonly offset: number
+  readonly tag: Era
+}
+
 export class Inputs {
   #batches: readonly EventBatch[]
   readonly #context: StoreContext
@@ -25,6 +32,14 @@ export class Inputs {
 
   get hasLostSegment(): boolean {
     return this.#batches.some(({ claim }) => claim!.lost)
+  }
+
+  starts(): ReadonlyMap<string, Start> {
+    return new Map(
+      this.#batches
+        .toReversed()
+        .map(({ segment, offset, marks }) => [segment, { offset, tag: eraAt(marks, 0) }]),
+    )
   }
 
   /** Drops the events of reassigned segments, and returns the other segments. */

@@ -1,7 +1,7 @@
 import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { mock, test } from 'node:test'
 import { sleep } from '../../base/concurrency/waiting.ts'
-import { interruptStep } from '../../test-support/harness/steps.ts'
+import { advisedPosition, interruptStep } from '../../test-support/harness/steps.ts'
 import { valuesOf } from '../../test-support/harness/values.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { slowTest } from '../../test-support/size.ts'
@@ -112,15 +112,16 @@ test(
 )
 
 test(
-  'process: a reset fences the step in flight, and replays from its position',
+  'process: a reset fences the step in flight, and repeats no committed one',
   withShop(async ({ interrupt, group, run, billed, bills }) => {
     interrupt('before', () => group.reset('tail'))
     await run()
     deepStrictEqual(await billed(), [])
     await group.reset('head')
     interrupt('after', () => group.reset('head'))
+    await group.reset(await advisedPosition(run()))
     await run()
-    deepStrictEqual(await valuesOf(bills.read({ until })), [1, ...SUMS.map((sum) => sum + 1)])
+    deepStrictEqual(await valuesOf(bills.read({ until })), SUMS)
   }),
 )
 
@@ -131,10 +132,10 @@ test(
     await rejects(run(), { code: 'group-not-found' })
     deepStrictEqual(await billed(), [1])
     const { entries } = await context.segments.listTable('shop/totals_kvtable/0.#epoch.0', { count: 9 })
-    deepStrictEqual(
-      entries.map(({ key }) => key.toString()),
-      ['sum'],
-    )
+    deepStrictEqual(entries.map(({ key }) => key.toString('latin1')).sort(), [
+      'sum',
+      '\xffcounted/shop/orders/0.#epoch.0',
+    ])
   }),
 )
 
@@ -415,7 +416,9 @@ test(
       await orders.delete()
       const segment = 'shop/totals_kvtable/0.#epoch.0'
       const { entries } = await segments.listTable(segment, { count: 9 })
-      const { key } = entries.find((entry) => entry.key.includes('shop/orders'))!
+      const { key } = entries.find(
+        (entry) => entry.key.includes('shop/orders') && !entry.key.includes('counted'),
+      )!
       await segments.removeFromTable(segment, [{ key, condition: 'any' }])
       throw new MillraceError('unknown-outcome', 'The reply was lost')
     })

@@ -10,6 +10,7 @@ import type { GroupIdentity } from '../group/state/access.ts'
 import type { GroupSynchronizer } from '../group/state/synchronizer.ts'
 import { checkOptions } from '../options.ts'
 import type { EventForm } from '../read/events.ts'
+import { type Counted, countedError, positionAfterCounted } from './counted.ts'
 import { GroupCommitter } from './group-commit.ts'
 import { partsOf, type TableParts } from './handles.ts'
 import { runSteps } from './lifetime.ts'
@@ -83,14 +84,31 @@ async function work<T, V>(parts: ProcessParts<T>, call: Call<T, V>, overdue: Abo
       const addOutputs = async (outputs: readonly string[]): Promise<boolean> =>
         'run' in
         (await context.controller.startProcessing({ ...request, fetched: [], outputs }, { signal: overdue }))
+      let hasGuards = false
+      const refusalOf =
+        table &&
+        (async (counted: Counted): Promise<Error> => {
+          const position = await positionAfterCounted(identity, group.state, table.segment.name, { signal })
+          return countedError(identity.name, table.segment.table, counted, position)
+        })
       const committer = new GroupCommitter(
         identity,
-        { table: progressTableOf(names), run: started.run, addOutputs },
+        {
+          table: progressTableOf(names),
+          run: started.run,
+          addOutputs,
+          hasGuards: () => hasGuards,
+          refusalOf,
+        },
         { signal: overdue },
       )
       const isCurrent = (): boolean => group.state.config.generation === generation
-      const mayProcess = async (fetched: readonly string[]): Promise<boolean> =>
-        'run' in (await context.controller.startProcessing({ ...request, fetched }, { signal }))
+      const mayProcess = async (fetched: readonly string[]): Promise<boolean> => {
+        const response = await context.controller.startProcessing({ ...request, fetched }, { signal })
+        // An upgrade can finish while the worker runs.
+        hasGuards ||= 'run' in response && response.hasGuards === true
+        return 'run' in response
+      }
       const run = { identity, committer, starts: started.starts && new Map(started.starts) }
       const hasTaken: StepRunnerParts<T, V>['hasTaken'] = async (positions) =>
         (await takenBefore(run, positions, { signal })).size > 0

@@ -246,6 +246,7 @@ export class StepRunner<T, V> {
     try {
       if (
         !(await committer.commit(snapshot, {
+          starts: inputs.starts(),
           ends,
           outputs: effects.outputs.values(),
           change: effects.tableChange(),

@@ -53,7 +53,9 @@ export function processingCalls(
       const response = await scopes.groups.startRun(open, readerGroup, results, (record) =>
         runOf(parts, open, record, request),
       )
-      return request.fetched && 'run' in response ? { run: response.run } : response
+      if (!('run' in response)) return response
+      const hasGuards = parts.streams.format.allows('stepGuards')
+      return { ...(request.fetched ? { run: response.run } : response), hasGuards }
     },
 
     async getProcessedOffsets({ inputs, ...name }) {
@@ -191,11 +193,11 @@ async function adviceFor(
   }
   const fill =
     table &&
-    `The table ${table} lacks the other site's updates. Fill it first, or empty it and process all events again with group.reset('head'). `
+    `The table ${table} lacks the other site's updates. Fill it first, or rebuild it with a new group, a new table, and a handler without outputs. `
   const next =
     missing.length === 0
       ? CONTINUE
-      : `This site lacks its earlier outputs in ${missing.join(', ')}. To write all outputs again, call group.reset('head'). To continue without them, call group.reset(await group.checkpoint())`
+      : `This site lacks its earlier outputs in ${missing.join(', ')}. To write all outputs again, ${table && 'pass a new table and '}call group.reset('head'). To continue without them, call group.reset(await group.checkpoint())`
   return fill + next
 }
 

@@ -2,6 +2,7 @@
 import { isConditionFailure, type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import {
+  COUNTED,
   decodeProgress,
   encodeProgress,
   FIRST_INPUT,
@@ -123,6 +124,8 @@ export async function endRunsIn(
     for (const { key } of entries) ids.add(runOfKey(key))
     fromKey = Buffer.concat([entries.at(-1)!.key, Buffer.of(0)])
   }
+  // The values stay if the table's deletion is interrupted.
+  ids.delete(COUNTED)
   for (const id of ids) await endRun(segments, transactions, { id, segment })
 }
 

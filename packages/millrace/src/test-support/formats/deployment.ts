@@ -187,6 +187,14 @@ async function writeFormat10(eu: Site): Promise<void> {
     .group('my_group', { from: 'tail' })
     .process(() => undefined, { table: eu.store.table('my_table'), until: 'tail' })
   await eu.store.table('my_table').put('key', 1)
+  await tally(eu, 'tally')
+}
+
+function tally(eu: Site, group: string): Promise<void> {
+  return eu
+    .stream('a_1')
+    .group(group)
+    .process((_, step) => step.put('seen', 1), { table: eu.store.table('tally'), until: 'tail' })
 }
 
 /** A stream of the default kind, which refuses Pravega's readers, and one that exposes its envelopes. */
@@ -314,6 +322,7 @@ async function useFormat10(eu: Site): Promise<object> {
   ]
   return {
     processed,
+    recount: await tally(eu, 'recount').catch(({ code }: { code: string }) => code),
     selected: await store.set('my_set').streams(),
     members: (await store.set('shared').info()).members,
     dates: (await collect(stream.queue('reminders').jobs({ status: 'delayed' }))).map(({ due }) =>

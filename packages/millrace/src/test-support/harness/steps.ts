@@ -1,4 +1,5 @@
 /** Helpers for tests of `group.process()`. */
+import { rejects } from 'node:assert/strict'
 import { contextOf, type Store } from '../../client/store.ts'
 
 /** Runs `during` just before or after the commit point of the client's next step. */
@@ -12,4 +13,11 @@ export function interruptStep(store: Store, when: 'before' | 'after', during: ()
     await changeTable(...call)
     if (when === 'after') await during()
   }
+}
+
+/** The position to which a refused `process()` advises to reset its group. */
+export async function advisedPosition(processing: Promise<void>): Promise<string> {
+  const advice = /already counted.*group\.reset\('([^']+)'\)/
+  await rejects(processing, { code: 'conflict', message: advice })
+  return advice.exec(String(await processing.catch(String)))![1]!
 }
