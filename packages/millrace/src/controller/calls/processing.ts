@@ -24,6 +24,7 @@ import { isSameId } from '../stream/subscribers.ts'
 import type { Transactions } from '../transaction/transactions.ts'
 
 const CONTINUE = 'To continue without skipping an event, call group.reset(await group.checkpoint())'
+const REBUILD = 'rebuild it with a new group, a new table, and a handler without outputs'
 
 interface Parts {
   readonly scopes: Scopes
@@ -129,7 +130,8 @@ async function runOf(
     why: string,
     remedy = 'Choose where to continue with group.reset() or `millrace group reset`',
   ): Error => rejection('conflict', `Cannot process group ${scope}/${readerGroup}: ${why}. ${remedy}`)
-  const { hasMirror, ...moves } = await siteOf(parts, config)
+  const { hasMirror, restored, ...moves } = await siteOf(parts, config)
+  const isRestored = hasNew(run?.promoted ?? [], restored)
   // The other site's copy of the group replaces this one, which looks like a reset.
   if (run !== undefined && hasNew(run.demoted, moves.demoted))
     throw refusal(
@@ -140,8 +142,10 @@ async function runOf(
   if (run?.generation === generation) {
     if (hasNew(run.promoted, moves.promoted))
       throw refusal(
-        'its stream was restored or has been at another site, and tables are not mirrored',
-        await adviceFor(parts, results, table),
+        isRestored
+          ? 'its stream was restored from a backup'
+          : 'its stream has been at another site, and tables are not mirrored',
+        await adviceFor(parts, results, { table, isRestored }),
       )
     if (run.table !== table)
       throw refusal(
@@ -157,8 +161,10 @@ async function runOf(
   const isPromoted = moves.promoted.length > 0
   if ((hasMirror || isPromoted) && (await isCopy(parts, open, readerGroup)))
     throw refusal(
-      'its position is a copy from another site or a backup, and tables are not mirrored',
-      await adviceFor(parts, results, table),
+      isRestored
+        ? 'its position is a copy from a backup'
+        : 'its position is a copy from another site, and tables are not mirrored',
+      await adviceFor(parts, results, { table, isRestored }),
     )
   // Only a reset is a decision. The group's first position comes from a `from` that may be older than the promotion.
   if (isPromoted && generation === 0n)
@@ -183,7 +189,7 @@ async function runOf(
 async function adviceFor(
   { scopes, streams }: Parts,
   results: GroupRecord['results'],
-  table: string,
+  { table, isRestored }: { readonly table: string; readonly isRestored: boolean },
 ): Promise<string> {
   const missing: string[] = []
   for (const output of results?.outputs ?? []) {
@@ -193,7 +199,9 @@ async function adviceFor(
   }
   const fill =
     table &&
-    `The table ${table} lacks the other site's updates. Fill it first, or rebuild it with a new group, a new table, and a handler without outputs. `
+    (isRestored
+      ? `The table ${table} was not restored. It keeps the events that it has counted since the backup, so they would count twice if they were written again. To make it match the stream, ${REBUILD}. Continue with this table only if no lost event is written again. `
+      : `The table ${table} lacks the other site's updates. Fill it first, or ${REBUILD}. `)
   const next =
     missing.length === 0
       ? CONTINUE
@@ -215,8 +223,13 @@ async function siteOf(
   { scopes, streams }: Parts,
   config: ReaderGroupConfiguration,
   only?: readonly string[],
-): Promise<Moves & { hasMirror: boolean }> {
-  const site = { promoted: [] as string[], demoted: [] as string[], hasMirror: false }
+): Promise<Moves & { hasMirror: boolean; restored: readonly string[] }> {
+  const site = {
+    promoted: [] as string[],
+    demoted: [] as string[],
+    restored: [] as string[],
+    hasMirror: false,
+  }
   for await (const stream of only ?? scopes.groups.streamsOf(config)) {
     const { scope, name } = parseScopedName(stream)
     const open = await scopes.open(scope)
@@ -228,7 +241,12 @@ async function siteOf(
         ({ streamInfo }) => streamInfo.scope === scope && streamInfo.stream === name,
       )
       if (record.wasSource || record.mirror.isRestore || isNamed) site.demoted.push(stream)
-    } else if (record?.term) site.promoted.push(promotionOf(stream, record))
+    } else if (record?.term) {
+      site.promoted.push(promotionOf(stream, record))
+      // A stream that has stepped down since its restore has come back from another site.
+      if (record.restoredFrom !== undefined && !record.wasSource)
+        site.restored.push(promotionOf(stream, record))
+    }
   }
   return site
 }

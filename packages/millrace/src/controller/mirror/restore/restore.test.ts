@@ -8,6 +8,7 @@ import { backUpTo, hostOf, restoreAs } from '../../../test-support/cluster/backu
 import { storageOn } from '../../../test-support/cluster/cuts.ts'
 import { CLUSTER_ARCHIVE } from '../../../test-support/cluster/sim-cluster.ts'
 import { Kafka } from '../../../test-support/combined/kafka.ts'
+import { advisedPosition } from '../../../test-support/harness/steps.ts'
 import { range } from '../../../test-support/harness/values.ts'
 import { type SimSite, SimSites } from '../../../test-support/mirrors/sim-sites.ts'
 import { simulate } from '../../../testing/sim/simulate.ts'
@@ -126,6 +127,31 @@ test('stream restore: process() needs a reset, because its progress can be beyon
     }
     deepStrictEqual(sorted(seen), range(0, 6))
   }))
+
+for (const isRecreated of [false, true])
+  test(`stream restore: a table that is ahead of a ${isRecreated ? 'recreated' : 'deleted'} input counts no event again`, () =>
+    play(async (scene) => {
+      const [group, table] = [scene.stream().group('steps'), scene.live.store.table<number>('default/counts')]
+      const run = (): Promise<void> =>
+        group.process((_, step) => step.update('all', (count = 0) => count + 1), { table, until: 'tail' })
+      await scene.stream().create({})
+      await scene.write(0, 2).then(run)
+      await scene.write(2, 3)
+      await scene.backUp()
+      await scene.write(3, 4).then(run)
+      await scene.stream().delete()
+      if (isRecreated) {
+        await scene.stream().create({})
+        await scene.write(4, 5).then(run)
+        await scene.stream().delete()
+      }
+      await scene.restore()
+      await rejects(run(), { code: 'conflict', message: /^(?!.*other site).*would count twice.*a new table/ })
+      await group.reset(await group.checkpoint())
+      if (isRecreated) await group.reset(await advisedPosition(run()))
+      await scene.write(5, 6).then(run)
+      strictEqual((await table.get('all'))?.value, isRecreated ? 6 : 5)
+    }))
 
 /** Archives the events 0 to 9, and accepts the loss of their chunks. */
 async function loseChunks(scene: Scene, policy: StreamPolicy): Promise<void> {
