@@ -110,6 +110,11 @@ export function progressKey(run: string, input: string): Buffer {
   return Buffer.from(`${RESERVED}${run}/${input}`, 'latin1')
 }
 
+/** The space sorts before `FIRST_INPUT`, so pruning does not take an output for an input. */
+export function outputKey(run: string, stream: string): Buffer {
+  return progressKey(run, ` ${stream}`)
+}
+
 export function runOfKey(key: Buffer): string {
   return key.toString('latin1', RESERVED.length).split('/')[0]!
 }

@@ -111,7 +111,8 @@ export interface Group<T> {
    * @throws The handler's last error, or `decode`. The events before that one are committed.
    * @throws `conflict` if the group's progress is in another table, in a deleted one, or at another site. Reset the group.
    * On a promoted or restored stream, a new group needs that too, whatever its `from` is.
-   * @throws `conflict` if the table has counted the next events already, also for another group. The message says how to continue.
+   * @throws `conflict` if the table has counted the next events already, also for another group, or if an output was restored alone.
+   * The message says how to continue.
    * @throws `group-mismatch` if another reader has taken events. The next call continues with them.
    * @throws `unsupported` on Pravega's server.
    * @throws The errors of {@link Group.reader}, and those of writes to the streams and the table.

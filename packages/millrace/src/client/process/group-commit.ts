@@ -6,12 +6,14 @@ import {
   decodeProgress,
   FIRST_INPUT,
   NO_PROGRESS,
+  outputKey,
   OUTPUTS_MAX,
   progressKey,
   runKey,
 } from '../../protocol/steps.ts'
-import { isMillraceError } from '../errors.ts'
+import { isMillraceError, MillraceError } from '../errors.ts'
 import type { GroupIdentity } from '../group/state/access.ts'
+import { outputsOf } from '../ingest/outputs.ts'
 import { SEGMENTS_AT_ONCE } from '../read/segment-order.ts'
 import type { Begun } from '../transaction/calls.ts'
 import {
@@ -54,6 +56,8 @@ export class GroupCommitter {
   readonly #refusalOf: GroupRun['refusalOf']
   /** Those that the controller has been told of. */
   readonly #outputs = new Set<string>()
+  /** The ids of recent outputs, as read from the table. */
+  readonly #outputIds = new Map<string, string>()
   /** The segments without progress in the last snapshot. */
   #freshCount = 0
   #changesValues = false
@@ -90,7 +94,7 @@ export class GroupCommitter {
   async commit(snapshot: Snapshot, prepared: GroupStep): Promise<boolean> {
     const counted = await this.#count(snapshot, prepared)
     return this.#committer.commit(snapshot, prepared, async (begun) =>
-      (await this.#announce(begun)) ? counted : undefined,
+      (await this.#announce(begun)) ? [...counted, ...(await this.#identify(begun))] : undefined,
     )
   }
 
@@ -177,6 +181,29 @@ export class GroupCommitter {
         value: encodeCounted({ offset: ends.get(segment)!.offset, tag, group }),
         condition: entry?.version ?? 'absent',
       }))
+  }
+
+  /** The entries for the ids of new outputs. Rejects with `conflict` if an earlier copy has replaced an output. */
+  async #identify(transactions: readonly Begun[]): Promise<TableChange['puts']> {
+    if (!this.#hasGuards()) return []
+    const outputs = outputsOf(transactions).filter(({ stream, id }) => this.#outputIds.get(stream) !== id)
+    if (outputs.length === 0) return []
+    if (this.#outputIds.size > OUTPUTS_MAX) this.#outputIds.clear()
+    const { context, name: group } = this.#identity
+    const keys = outputs.map(({ stream }) => outputKey(this.#run, stream))
+    const entries = (await unlessMissing(context.segments.readTable(this.#table, keys, this.#wait))) ?? []
+    return outputs.flatMap(({ stream, id, isPromoted }, at) => {
+      const known = entries[at]?.value.toString()
+      if (known === id) {
+        this.#outputIds.set(stream, id)
+        return []
+      }
+      // A recreated output has no gap: its deletion has given up all earlier events.
+      if (known === undefined || !isPromoted)
+        return { key: keys[at]!, value: Buffer.from(id), condition: entries[at]?.version ?? 'absent' }
+      const problem = `Cannot process group ${group}: its output ${stream} was restored alone or promoted from a mirror, and may lack the last events that the group wrote. Stop the workers, and write any missing events to it yourself. Then call group.reset(await group.checkpoint()), which repeats no event`
+      throw new MillraceError('conflict', problem, { group, stream })
+    })
   }
 
   /** Mirrors hold the group's position back for its outputs, so each must be known before its first commit. */

@@ -153,6 +153,33 @@ for (const isRecreated of [false, true])
       strictEqual((await table.get('all'))?.value, isRecreated ? 6 : 5)
     }))
 
+for (const isRunning of [false, true])
+  test(`stream restore: a ${isRunning ? 'running' : 'restarted'} process() stops at a restored output until a reset`, () =>
+    play(async (scene) => {
+      const [group, output] = [scene.stream('in').group('steps'), scene.stream()]
+      const run = (until?: 'tail'): Promise<void> =>
+        group.process(({ value }, step) => step.write(output, value), { until })
+      const refused = { code: 'conflict', message: /output default\/s was restored.*group\.checkpoint/ }
+      for (const name of ['in', 's']) await scene.stream(name).create({})
+      const running = isRunning && rejects(run(), refused)
+      for (const id of [0, 1]) {
+        await scene.write(id, id + 1, 'in')
+        await (isRunning ? scene.world.sleep(3000) : run('tail'))
+        if (id === 0) await scene.backUp()
+      }
+      await output.delete()
+      await scene.restore()
+      await scene.write(2, 3, 'in')
+      await rejects(
+        Promise.race([running, scene.world.sleep(30_000)]).then(() => run('tail')),
+        refused,
+      )
+      deepStrictEqual(await scene.read('audit'), [0])
+      await group.reset(await group.checkpoint())
+      await run('tail')
+      deepStrictEqual(await scene.read('audit'), [2])
+    }))
+
 /** Archives the events 0 to 9, and accepts the loss of their chunks. */
 async function loseChunks(scene: Scene, policy: StreamPolicy): Promise<void> {
   const { world } = scene
