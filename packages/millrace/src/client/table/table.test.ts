@@ -311,3 +311,32 @@ test("table: keeps its scope from being deleted as empty, and is apart from Prav
     await server.close()
   })
 })
+
+test('table: a value that JSON would lose is refused, also in a step', async () => {
+  await using store = await testStore()
+  const table = store.table<unknown>('shop/stock')
+  await table.put('tea', { at: new Date(0), none: null, empty: {}, omitted: undefined })
+  for (const value of [
+    Number.NaN,
+    { sum: Infinity },
+    [new Set([1])],
+    new Map([[1, 2]]),
+    { at: new Date('never') },
+    { sum: Promise.resolve(1) },
+  ]) {
+    await rejects(table.put('tea', value), failsWith('encode'))
+    await rejects(
+      table.update('tea', () => value),
+      failsWith('encode'),
+    )
+  }
+  const orders = store.stream('shop/orders')
+  await orders.write(1)
+  await rejects(
+    orders
+      .group('sum')
+      .process((_, step) => step.update('tea', () => Number.NaN), { table, until: 'tail', attempts: 1 }),
+    failsWith('encode', /NaN/),
+  )
+  deepStrictEqual((await table.get('tea'))?.value, { at: new Date(0).toJSON(), none: null, empty: {} })
+})
