@@ -72,6 +72,8 @@ export interface StoreContext {
   readonly writerTimes: Map<string | symbol, WriterTime>
   /** Writer identities for `ifTail`. They are reused, because the store keeps each one in memory for weeks. */
   readonly idleAuthors: Author[]
+  /** The latest writes with `ifTail` that have failed but may be stored, each as its stream, position and key. */
+  readonly writesInDoubt: Set<string>
   /** Serializes policy updates per stream, table writes per key, and the searches of `ifTail` per segment. */
   readonly updates: KeyedQueue
   /** The application's open writers, readers and transactions. They are closed with the store. */

@@ -344,6 +344,7 @@ class StoreHandle implements Store {
       keyOrder: parts.hasManyCallers === true ? undefined : new KeyOrder(),
       writerTimes: new Map(),
       idleAuthors: [],
+      writesInDoubt: new Set(),
       updates: new KeyedQueue(),
       open: new Set(),
       sharedReads: new Map(),

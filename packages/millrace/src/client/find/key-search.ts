@@ -16,7 +16,7 @@ import type { WantedKey } from './key.ts'
 const REMOVED = 'events after the ifTail position were truncated or compacted, and may have had the key'
 
 export function tailConflict(stream: string, why: string, cause?: unknown): MillraceError {
-  const problem = `Nothing was written to ${stream}: ${why}. Read up to the current tail, and decide again`
+  const problem = `Nothing was written to ${stream} by this call: ${why}. Read up to the current tail, and decide again. If an earlier attempt may be stored, first look for its event`
   return new MillraceError('conflict', problem, { stream, cause })
 }
 

@@ -4,6 +4,7 @@ import { failsWith } from '../../test-support/harness/client.ts'
 import { connect, CrashingServer } from '../../test-support/product/crashing-server.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { sized } from '../../test-support/size.ts'
+import { embeddedStore } from '../../test-support/stores/embedded-store.ts'
 import { testStore } from '../../testing/test-store/test-store.ts'
 import type { StreamCut } from '../read/cuts.ts'
 import type { Stream } from '../stream.ts'
@@ -120,4 +121,30 @@ test('ifTail: a counter counts every success once, through lost replies, crashes
       for (const store of stores) await store.close()
       await server.stop()
     })
+})
+
+test('ifTail: the repeat of a write that may be stored is no conflict', async () => {
+  await simulate(1, async (world) => {
+    const { store, close } = await embeddedStore(world.node('a').host)
+    const log = () => store.stream<number>('bank/log', { key: null, create })
+    let repeats = 0
+    for (let round = 0; round < 20; round++) {
+      const [ifTail, stop] = [await log().cut('tail'), new AbortController()]
+      const debit = (key: string, signal?: AbortSignal) => log().write(round, { key, ifTail, signal })
+      void world.sleep(round / 10).then(() => stop.abort())
+      if (
+        (await debit('ada', stop.signal).catch(({ code }: { code: unknown }) => code)) !== 'unknown-outcome'
+      )
+        continue
+      await debit('ada').catch((error: unknown) => {
+        ok(failsWith('unknown-outcome', /look for your own event/)(error))
+        repeats++
+      })
+      strictEqual((await valuesOf(log())).filter((value) => value === round).length, 1)
+      await debit('bob')
+      await rejects(debit('bob'), isConflict)
+    }
+    ok(repeats > 0)
+    await close()
+  })
 })

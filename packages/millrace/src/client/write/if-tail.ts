@@ -2,7 +2,7 @@
  * Writes with `ifTail`: a conditional append to the segment of the events' key. Where keys are stored, the server passes
  * over recent events of other keys. If it refuses, the client searches for the key up to the tail, and tries again there.
  */
-import { Backoff } from '../../base/concurrency/waiting.ts'
+import { Backoff, orAborted } from '../../base/concurrency/waiting.ts'
 import { EVENT_BYTES_MAX, EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { looksLikePosition } from '../../protocol/position.ts'
 import { Tolerates } from '../../protocol/segment/key-condition.ts'
@@ -10,6 +10,7 @@ import {
   afterLostResponse,
   eventsOutcomeUnknown,
   invalidArgument,
+  isMillraceError,
   MillraceError,
   type Sending,
 } from '../errors.ts'
@@ -40,6 +41,7 @@ import { Routing, SINGLE_ORDER } from './routing.ts'
 
 /** How often other keys or scales may overtake a write. */
 const ROUNDS_MAX = 20
+const IN_DOUBT_MAX = 10_000
 
 interface Parts<T> {
   readonly context: StoreContext
@@ -76,7 +78,30 @@ export async function writeIfTail<T>(
   const key = keyIn(events[0]!.metadata)
   if (events.some((event) => !isSameKey(keyIn(event.metadata), key)))
     throw invalidArgument(`All events of a write to ${stream} with ifTail must have the same key`)
-  await new ConditionalWrite(parts, events, cuts, sending).run()
+  const { writesInDoubt } = parts.context
+  // Without the bytes, because a repeated event can have a new timestamp.
+  const id = `${stream} ${ifTail} ${key?.toString()}`
+  const noteDoubt = (): void => {
+    if (sending.mayBeStored) writesInDoubt.add(id)
+    if (writesInDoubt.size > IN_DOUBT_MAX) writesInDoubt.delete(writesInDoubt.values().next().value!)
+  }
+  const writing = new ConditionalWrite(parts, events, cuts, sending).run()
+  try {
+    // The caller gets its rejection at the abort, even if the write then succeeds.
+    await orAborted(writing, sending.signal)
+    if (sending.signal?.aborted) noteDoubt()
+  } catch (error) {
+    if (!isMillraceError(error) || error.code !== 'conflict') noteDoubt()
+    // A `conflict` would make the application write the events again, at the new tail.
+    else if (writesInDoubt.has(id)) throw repeatInDoubt(stream)
+    // Later writes of the key wait for an aborted one to end.
+    return writing
+  }
+}
+
+function repeatInDoubt(stream: string): MillraceError {
+  const problem = `The events may already be in ${stream}: the condition no longer holds, and an earlier write with this key and ifTail had an unknown outcome. Read from the ifTail position, and look for your own event. Decide again only if it is not there`
+  return new MillraceError('unknown-outcome', problem, { stream })
 }
 
 class ConditionalWrite<T> {
