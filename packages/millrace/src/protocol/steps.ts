@@ -85,6 +85,8 @@ export type ProcessingResponse =
   | {
       readonly run: string
       readonly starts?: Starts
+      /** Whether this call has begun the run. */
+      readonly isNew?: boolean
       /** Whether the store's format has the entries by which workers notice repeated inputs and restored outputs. */
       readonly hasGuards?: boolean
     }

@@ -1,5 +1,5 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
-import { test } from 'node:test'
+import { mock, test } from 'node:test'
 import { DeleteScopeStatus } from '../../protocol/controller/messages.ts'
 import { advisedPosition, interruptStep } from '../../test-support/harness/steps.ts'
 import { range, valuesOf } from '../../test-support/harness/values.ts'
@@ -141,3 +141,25 @@ test(
     ok(entries.length < 400, `${entries.length} entries`)
   }),
 )
+
+for (const isScaled of [false, true])
+  test(
+    `process: a rebuild reports that its input has lost ${isScaled ? 'segments' : 'events'}`,
+    withBank(async ({ store, input, group, table, run }) => {
+      const reports = mock.method(contextOf(store), 'report').mock
+      const missed = (): number =>
+        reports.calls.filter(({ arguments: [{ kind }] }) => kind === 'events-missed').length
+      await input.write(5).then(() => run())
+      if (isScaled) await input.scale(2).then(() => run())
+      await input.truncate(await input.cut('tail'))
+      await input.write(1).then(() => run())
+      strictEqual(missed(), 0)
+      await table.deleteTable()
+      await group.reset('head')
+      await run()
+      await run()
+      strictEqual(missed(), 1)
+      await input.group('rebuild').process(() => undefined, { table: store.table('books/new'), until })
+      strictEqual(missed(), 2)
+    }),
+  )

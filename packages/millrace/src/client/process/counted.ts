@@ -1,7 +1,7 @@
 /** Keeps a table from counting an event twice. A run's progress ends with a reset, but these entries stay with the values. */
 import { mapInParallel } from '../../base/concurrency/queues.ts'
 import { type Era, eraAt, tagsDiffer } from '../../protocol/era.ts'
-import { segmentIdOfName, streamOfSegment } from '../../protocol/names.ts'
+import { segmentIdOfName, splitSegmentId, streamOfSegment } from '../../protocol/names.ts'
 import type { GroupState } from '../../protocol/reader-group/group-state.ts'
 import { COUNTED, progressKey } from '../../protocol/steps.ts'
 import { MillraceError } from '../errors.ts'
@@ -87,4 +87,21 @@ export async function positionAfterCounted(
     cuts.set(stream, (cuts.get(stream) ?? new Map<bigint, number>()).set(segmentIdOfName(segment), offset))
   }
   return showCuts(cuts)
+}
+
+/** To other readers the head is the beginning. A table that is computed from there lacks the truncated events. */
+export async function reportTruncated(
+  { context, metadata }: GroupIdentity,
+  { config }: GroupState,
+  wait: Wait,
+): Promise<void> {
+  if ([...config.startingStreamCuts.values()].some((cut) => cut !== undefined)) return
+  for (const [stream, head] of await metadata.heads(wait)) {
+    const moved = [...head].find(
+      ([id, offset]) => offset > 0 || (offset === 0 && splitSegmentId(id).epoch > 0),
+    )
+    if (moved === undefined) continue
+    const [id, to] = moved
+    context.report({ kind: 'events-missed', stream, segment: metadata.of(stream).nameOf(id), from: 0, to })
+  }
 }

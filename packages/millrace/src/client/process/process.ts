@@ -10,7 +10,7 @@ import type { GroupIdentity } from '../group/state/access.ts'
 import type { GroupSynchronizer } from '../group/state/synchronizer.ts'
 import { checkOptions } from '../options.ts'
 import type { EventForm } from '../read/events.ts'
-import { type Counted, countedError, positionAfterCounted } from './counted.ts'
+import { type Counted, countedError, positionAfterCounted, reportTruncated } from './counted.ts'
 import { GroupCommitter } from './group-commit.ts'
 import { partsOf, type TableParts } from './handles.ts'
 import { runSteps } from './lifetime.ts'
@@ -81,6 +81,7 @@ async function work<T, V>(parts: ProcessParts<T>, call: Call<T, V>, overdue: Abo
       { signal },
     )
     if ('run' in started) {
+      if (table && started.isNew) await reportTruncated(identity, group.state, { signal })
       const addOutputs = async (outputs: readonly string[]): Promise<boolean> =>
         'run' in
         (await context.controller.startProcessing({ ...request, fetched: [], outputs }, { signal: overdue }))

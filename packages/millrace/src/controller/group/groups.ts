@@ -126,8 +126,9 @@ export class Groups {
       if (record === undefined) return { answer: { retry: 'stale' } }
       const run = await choose(record)
       if (typeof run === 'string') return { answer: { retry: run } }
-      const answer = { run: run.id, ...(run.starts && { starts: run.starts }) }
-      if (run.id !== record.run?.id) await beginRun(this.#segments, run)
+      const isNew = run.id !== record.run?.id
+      const answer = { run: run.id, isNew, ...(run.starts && { starts: run.starts }) }
+      if (isNew) await beginRun(this.#segments, run)
       const next = this.#withResults(record, results)
       return run === record.run && next === record
         ? { answer }
