@@ -454,6 +454,8 @@ function assemble(
   })
   const openScope = (scope: string): Promise<ScopeTable | undefined> => scopes.open(scope)
   const registry = lazyRegistry({
+    era: options.era,
+    mayHaveLostWrites: options.mayHaveLostWrites,
     rollbackVersion: options.rollbackVersion,
     host,
     segments,

@@ -64,6 +64,8 @@ export interface FeatureOptions {
   readonly containers: number
   /** See `SegmentStore.era`. */
   readonly era?: () => number
+  /** See `SegmentStore.mayHaveLostWrites`. */
+  readonly mayHaveLostWrites?: () => boolean
   /** See `SegmentStore.rollbackVersion`. */
   readonly rollbackVersion?: number | undefined
   /** Returns false if no container is corrupt, which lets the controller skip its health probes. */

@@ -36,6 +36,7 @@ const ADDITIONS = {
   cancelledKeys: [10, 'Cancelling jobs by key'],
   taggedStates: [10, 'The tag of a shared state on a stream with metadata'],
   earlyWrites: [10, 'Writing to a stream before its record is active'],
+  schemaEras: [10, 'Storing the era of the last schema id'],
 } as const
 
 export type Addition = keyof typeof ADDITIONS

@@ -115,6 +115,7 @@ export function startController(parts: {
     time: store.time,
     format: store.format,
     era: () => store.era,
+    mayHaveLostWrites: () => store.mayHaveLostWrites,
     rollbackVersion: store.rollbackVersion,
     hasArchive: store.archive !== undefined,
     sites: {

@@ -724,6 +724,7 @@ export class Failover implements CopierHooks {
     const { lagBytes: missingBytes, lagMs, lastContactAgoMs } = copier.status()
     const { site, groups, caughtUpAtMs } = (await replica.record()).mirror
     const reason = 'The promotion is unfinished. Run `millrace mirror promote --force` again'
+    await this.#parts.registry.skipIds(replica.open)
     const term = await this.fork(copier, reason, (record) => ({
       ...record,
       fencing: { site, term: record.term!, groups },

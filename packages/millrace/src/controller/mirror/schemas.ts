@@ -1,5 +1,5 @@
 /** Copies the schemas of a scope from a site, with their ids and versions. */
-import { ownerOfSubject } from '../../protocol/controller/registry.ts'
+import { ownerOfSubject, type VersionInfo } from '../../protocol/controller/registry.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { subjectOf } from '../../protocol/admin/schemas.ts'
@@ -17,7 +17,7 @@ export function schemaHooks({ registry }: MirrorParts, sites: Sites): CopierHook
   /** The tag of each registry that was copied in full, by store and scope. */
   const tags = new Map<string, string>()
   return {
-    async beforeRound({ connection: { info: site }, open, name: { scope, stream } }) {
+    async beforeRound({ connection: { info: site }, open, name: { scope, stream }, record }, { forks = [] }) {
       if (site.kind === 'pravega') return
       const key = `${site.storeId} ${open.table}`
       const { versions, tag } = await sites.ask(site.name, (source, signal) =>
@@ -29,20 +29,29 @@ export function schemaHooks({ registry }: MirrorParts, sites: Sites): CopierHook
           }),
       )
       if (versions.length === 0) return
-      const conflicts = await registry.copy(open, versions, ({ subject, version }) =>
-        sites.ask(site.name, (source, signal) =>
-          source.getSchema({ scope, subject, version, deleted: true }, { signal }),
-        ),
-      )
+      const conflicts = await registry.copy(open, versions, {
+        fetch: ({ subject, version }) =>
+          sites.ask(site.name, (source, signal) =>
+            source.getSchema({ scope, subject, version, deleted: true }, { signal }),
+          ),
+        // A shared subject has no source. After a forced promotion, the higher id is that of the promoted site.
+        prevails: (theirs, local) =>
+          !record.mirror.isRestore &&
+          (ownerOfSubject(theirs.subject)?.stream === stream || (forks.length > 0 && theirs.id > local.id)),
+      })
       if (tag !== undefined && conflicts.length === 0) tags.set(key, tag)
-      const own = conflicts.find(({ subject }) => isUsedBy(stream, subject))
+      const own = conflicts.find(({ theirs }) => isUsedBy(stream, theirs.subject))
       if (own !== undefined)
         throw rejection(
           'conflict',
-          `Version ${own.version} of subject '${own.subject}' has id ${own.id} at site ${site.name}, but that id or version belongs to another schema here. Delete the local one permanently, and register schemas at one site only`,
+          `Cannot copy ${show(own.theirs)} from site ${site.name}: it conflicts with ${show(own.local)} here. Events that were written here need that local version, and would be misread without it. Once no event that you need uses it, stop its writers and delete it permanently. Register a scope's schemas at one site only`,
         )
     },
   }
+}
+
+function show({ subject, version, id }: VersionInfo): string {
+  return `version ${version} of subject '${subject}' (id ${id})`
 }
 
 /** The writers of `orders.eu` may know it by the name of its set, `orders`. */

@@ -171,7 +171,7 @@ test('mirrors: schemas arrive with their ids before their events, and a conflict
     await register(eu, 'orders-key', '"string"')
     await write(eu.store, 'shop/orders', 'milk')
     await sites.until(async () => (await states(us.store, 'shop/orders')).endsWith('failing'))
-    match((await us.store.mirrors())[0]!.reason!, /subject 'orders-key'/)
+    match((await us.store.mirrors())[0]!.reason!, /subject 'orders-key'.* subject 'local' \(id 3\) here/)
     strictEqual((await read(us.store, 'shop/orders')).length, 2)
     for (const permanent of [false, true])
       await us.controller.deleteSchemas({ scope: 'shop', subject: 'local', permanent })

@@ -16,6 +16,7 @@ import {
 } from '../../protocol/controller/registry.ts'
 import { registryError } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
+import { INT32_MAX } from '../../protocol/limits.ts'
 import type { Schema, SchemaReference } from '../../protocol/admin/schemas.ts'
 import { NEW_SEGMENT_BYTES, RECORD_CACHE_BYTES } from '../limits.ts'
 import { plainCodec } from '../records/codec.ts'
@@ -26,8 +27,13 @@ import { HEAD_KEY } from './head-key.ts'
 const SUBJECT = `${HEAD_KEY}/subject/`
 const SCHEMA = `${HEAD_KEY}/id/`
 
+/** More than a lost history can have used. */
+const SKIPPED_IDS_MIN = 100_000
+
 interface HeadRecord {
   readonly highestId: number
+  /** The era in which this store has last chosen an id. */
+  readonly era?: number
   readonly settings: Partial<SchemaSettings>
 }
 
@@ -51,7 +57,7 @@ export interface CatalogParts {
   readonly host: Host
   readonly segments: SegmentCalls
   readonly queue: KeyedQueue
-  readonly streams: Pick<Streams, 'reserveWhile'>
+  readonly streams: Pick<Streams, 'reserveWhile' | 'format'>
 }
 
 /** A topic's `_` is its stream's `.`, so both spellings name one subject. */
@@ -112,6 +118,19 @@ export class Catalog {
 
   putHead(change: Partial<HeadRecord>): Promise<void> {
     return this.#write(HEAD_KEY, { ...this.head, ...change })
+  }
+
+  /** An id beyond those of a lost history. It is random, because that history may have skipped ids too. */
+  idAfterGap(): number {
+    const { highestId } = this.head
+    const gap = SKIPPED_IDS_MIN + this.#parts.host.random.integer(9 * SKIPPED_IDS_MIN)
+    return highestId + Math.min(gap, Math.floor((INT32_MAX - highestId) / 2))
+  }
+
+  /** The streams of a scope are promoted one by one, and share one gap. */
+  async skipIds(): Promise<void> {
+    const used = [...this.schemas.keys()].reduce((most, id) => Math.max(most, id), 0)
+    if (this.head.highestId - used < SKIPPED_IDS_MIN) await this.putHead({ highestId: this.idAfterGap() })
   }
 
   async putSchema(id: number, record: SchemaRecord): Promise<void> {

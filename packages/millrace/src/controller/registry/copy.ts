@@ -1,64 +1,108 @@
 /** Takes over versions from the registry of another site. As in the mode `IMPORT`, they keep their ids and numbers. */
-import type { SchemaDetails, VersionInfo } from '../../protocol/controller/registry.ts'
+import { UNREPLICATED_SUFFIX } from '../../protocol/admin/mirrors.ts'
+import { ownerOfSubject, type SchemaDetails, type VersionInfo } from '../../protocol/controller/registry.ts'
 import type { ScopeTable } from '../stream/streams.ts'
-import { type Catalog, type Catalogs, keyOfSubject } from './catalog.ts'
+import { type Catalog, type Catalogs, keyOfSubject, refersTo } from './catalog.ts'
 
-export type FetchSchema = (name: Pick<VersionInfo, 'subject' | 'version'>) => Promise<SchemaDetails>
+/** Leaves room for the suffixes in the name of a subject. */
+const STEM_LENGTH_MAX = 230
 
-/**
- * Only adds versions and soft deletions, so two sites may copy from each other. Resolves with the versions that it left
- * out, because their id, their number or one of their references means another schema here.
- */
+export interface SchemaSource {
+  fetch(name: Pick<VersionInfo, 'subject' | 'version'>): Promise<SchemaDetails>
+  /** Whether the site's version gets a number that another schema has here. */
+  prevails(theirs: VersionInfo, local: VersionInfo): boolean
+}
+
+/** `local` has the id or the number of `theirs`, or of a version that `theirs` refers to. */
+export interface Conflict {
+  readonly theirs: VersionInfo
+  readonly local: VersionInfo
+}
+
+/** No id changes its meaning, so two sites may copy from each other. Resolves with the versions that it left out. */
 export async function copyVersions(
   catalogs: Catalogs,
   open: ScopeTable,
   versions: readonly VersionInfo[],
-  fetch: FetchSchema,
-): Promise<VersionInfo[]> {
-  async function copy(wanted: VersionInfo, known?: SchemaDetails): Promise<boolean> {
-    const before = compare(await catalogs.read(open), wanted)
-    if (before !== 'missing') return before === 'present'
+  source: SchemaSource,
+): Promise<Conflict[]> {
+  /** Resolves with the local version that is in the way. */
+  async function copy(wanted: VersionInfo, known?: SchemaDetails): Promise<VersionInfo | undefined> {
+    const before = compare(await catalogs.read(open), wanted, source)
+    if (!before.isMissing) return before.rival
     // Outside the lock, so that a slow site does not block the local registry.
-    const details = known ?? (await fetch(wanted))
+    const details = known ?? (await source.fetch(wanted))
     for (const reference of details.references) {
-      const imported = await fetch(reference)
-      if (!(await copy(imported, imported))) return false
+      const imported = await source.fetch(reference)
+      const rival = await copy(imported, imported)
+      if (rival !== undefined) return rival
     }
     return catalogs.change(open, async (catalog) => {
-      const now = compare(catalog, details)
-      if (now === 'missing') await store(catalog, details)
-      return now !== 'conflict'
+      const { isMissing, rival } = compare(catalog, details, source)
+      if (!isMissing) return rival
+      if (rival !== undefined) await rescue(catalog, rival)
+      await store(catalog, details)
+      return undefined
     })
   }
 
-  const conflicts: VersionInfo[] = []
-  for (const version of versions) if (!(await copy(version))) conflicts.push(version)
+  const conflicts: Conflict[] = []
+  for (const theirs of versions) {
+    const local = await copy(theirs)
+    if (local !== undefined) conflicts.push({ theirs, local })
+  }
   return conflicts
 }
 
-function compare(catalog: Catalog, wanted: VersionInfo): 'present' | 'missing' | 'conflict' {
+/** The rival of a missing version gives way. Any other rival is a conflict. */
+function compare(
+  catalog: Catalog,
+  wanted: VersionInfo,
+  source: SchemaSource,
+): { isMissing?: boolean; rival?: VersionInfo } {
   const { subject, version, id, guid, isDeleted } = wanted
   const held = catalog.schemas.get(id)?.guid ?? guid
-  if (held !== guid && catalog.versions().some((one) => one.id === id)) return 'conflict'
+  const holder = held === guid ? undefined : catalog.versions().find((one) => one.id === id)
+  if (holder !== undefined) return { rival: holder }
   const local = catalog.subjects.get(keyOfSubject(subject))?.versions.find((one) => one.version === version)
-  if (local === undefined) return 'missing'
-  if (local.id === id) return isDeleted && !local.isDeleted ? 'missing' : 'present'
+  if (local === undefined) return { isMissing: true }
+  if (local.id === id) return { isMissing: isDeleted === true && !local.isDeleted }
   // After a permanent deletion, the other site can give the number to a new schema.
-  return local.isDeleted && !isDeleted ? 'missing' : isDeleted ? 'present' : 'conflict'
+  if (local.isDeleted) return { isMissing: !isDeleted }
+  const rival = catalog.versions(subject).find((one) => one.version === version)!
+  return source.prevails(wanted, rival) ? { isMissing: true, rival } : isDeleted ? {} : { rival }
+}
+
+/** Keeps a version's id for the events that a rejoin saves. The id is also its new number, so all sites agree on that. */
+async function rescue(catalog: Catalog, lost: VersionInfo): Promise<void> {
+  const { topic = lost.subject, suffix = '' } = ownerOfSubject(lost.subject) ?? {}
+  const subject = topic.slice(0, STEM_LENGTH_MAX) + UNREPLICATED_SUFFIX + suffix
+  await putVersion(catalog, { ...lost, subject, version: lost.id })
+  for (const [id, record] of catalog.schemas) {
+    if (!record.references.some((one) => refersTo(one, lost))) continue
+    const references = record.references.map((one) =>
+      refersTo(one, lost) ? { ...one, subject, version: lost.id } : one,
+    )
+    // The same text with the former references is now another schema.
+    const fingerprint = record.guid + UNREPLICATED_SUFFIX
+    await catalog.putSchema(id, { ...record, ...(await catalog.schema(id)), references, fingerprint })
+  }
 }
 
 function store(catalog: Catalog, details: SchemaDetails): Promise<void> {
-  const { subject, version, id, guid, schemaType, schema, references, imports, fingerprint, metadata } =
-    details
-  const { isDeleted } = details as VersionInfo
+  const { id, guid, schemaType, schema, references, imports, fingerprint, metadata } = details
   const bytes = [details, ...imports].reduce((sum, one) => sum + Buffer.byteLength(one.schema), 0)
   return catalog.grow(schema.length, async () => {
     if (catalog.schemas.get(id)?.guid !== guid)
       await catalog.putSchema(id, { schemaType, schema, references, guid, bytes, fingerprint, metadata })
-    const others = catalog.subjects
-      .get(keyOfSubject(subject))
-      ?.versions.filter((one) => one.version !== version)
-    const versions = [...(others ?? []), { version, id, ...(isDeleted && { isDeleted }) }]
-    await catalog.putSubject(subject, { versions: versions.sort((a, b) => a.version - b.version) })
+    await putVersion(catalog, details)
   })
+}
+
+function putVersion(catalog: Catalog, { subject, version, id, isDeleted }: VersionInfo): Promise<void> {
+  const others = catalog.subjects
+    .get(keyOfSubject(subject))
+    ?.versions.filter((one) => one.version !== version)
+  const versions = [...(others ?? []), { version, id, ...(isDeleted && { isDeleted }) }]
+  return catalog.putSubject(subject, { versions: versions.sort((a, b) => a.version - b.version) })
 }

@@ -5,7 +5,7 @@ import { callsServedBy } from '../../protocol/controller/calls.ts'
 import type { RegistryRpcName, RegistryService, VersionInfo } from '../../protocol/controller/registry.ts'
 import type { CallContext } from '../../protocol/controller/service.ts'
 import type { ScopeTable } from '../stream/streams.ts'
-import type { FetchSchema } from './copy.ts'
+import type { Conflict, SchemaSource } from './copy.ts'
 import { HEAD_KEY } from './head-key.ts'
 import type { RegistryParts } from './registry.ts'
 
@@ -14,7 +14,9 @@ export interface LazyRegistry {
   /** For a scope that is being deleted. True if the registry was all that its table held. */
   removeIfAlone(open: ScopeTable): Promise<boolean>
   /** See `copyVersions`. */
-  copy(open: ScopeTable, versions: readonly VersionInfo[], fetch: FetchSchema): Promise<VersionInfo[]>
+  copy(open: ScopeTable, versions: readonly VersionInfo[], source: SchemaSource): Promise<Conflict[]>
+  /** For a forced promotion. The old source may have given out ids that have not arrived. */
+  skipIds(open: ScopeTable): Promise<void>
 }
 
 export function lazyRegistry(parts: RegistryParts): LazyRegistry {
@@ -26,6 +28,7 @@ export function lazyRegistry(parts: RegistryParts): LazyRegistry {
   return {
     calls: Object.fromEntries(calls) as RegistryService,
     copy: async (...call) => (await import('./copy.ts')).copyVersions((await load()).catalogs, ...call),
+    skipIds: async (open) => (await load()).catalogs.change(open, (catalog) => catalog.skipIds()),
     async removeIfAlone(open) {
       const [head] =
         (await unlessMissing(parts.segments.readTable(open.table, [Buffer.from(HEAD_KEY)]))) ?? []

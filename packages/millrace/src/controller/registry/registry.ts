@@ -19,7 +19,7 @@ import { type ResolvedSchema, type SchemaVersion, subjectOf } from '../../protoc
 import { engineOf, type SchemaEngine } from '../../schemas/engine.ts'
 import { SchemaError } from '../../schemas/format.ts'
 import type { ScopeTable } from '../stream/streams.ts'
-import { type CatalogParts, Catalogs, keyOfSubject, type SchemaRecord } from './catalog.ts'
+import { type Catalog, type CatalogParts, Catalogs, keyOfSubject, type SchemaRecord } from './catalog.ts'
 import { importedRecord } from './imports.ts'
 import {
   changedSettings,
@@ -40,6 +40,9 @@ import { isLive, View } from './view.ts'
 export interface RegistryParts extends CatalogParts {
   /** See `SegmentStore.rollbackVersion`. */
   readonly rollbackVersion?: number | undefined
+  /** See `SegmentStore`. */
+  readonly era?: (() => number) | undefined
+  readonly mayHaveLostWrites?: (() => boolean) | undefined
   readonly findSpelling: FindSpelling
   readonly openScope: (scope: string) => Promise<ScopeTable | undefined>
 }
@@ -56,6 +59,7 @@ const TAGS = new WeakMap<readonly VersionInfo[], string>()
 
 export class Registry implements RegistryService {
   readonly catalogs: Catalogs
+  readonly #parts: RegistryParts
   readonly #openScope: RegistryParts['openScope']
   readonly #findSpelling: FindSpelling
   readonly #engine: SchemaEngine
@@ -64,6 +68,7 @@ export class Registry implements RegistryService {
 
   constructor(parts: RegistryParts) {
     this.catalogs = new Catalogs(parts)
+    this.#parts = parts
     this.#openScope = parts.openScope
     this.#findSpelling = parts.findSpelling
     this.#lostIdMax = (parts.rollbackVersion ?? 0) % SKIPPED_IDS_MAX
@@ -102,7 +107,7 @@ export class Registry implements RegistryService {
       const id =
         givenId ??
         [...catalog.schemas.keys()].find((one) => catalog.fingerprintOf(one) === parsed.guid) ??
-        Math.max(catalog.head.highestId, this.#lostIdMax) + 1
+        (await this.#nextId(catalog))
       // An import replaces a schema that a crash has left without a version.
       const isStored = isImport ? catalog.versions().some((one) => one.id === id) : catalog.schemas.has(id)
       if (versions.some((one) => one.version === version && one.id !== id))
@@ -277,6 +282,15 @@ export class Registry implements RegistryService {
       }
       return view.settings(subject)
     })
+  }
+
+  /** Serializers, mirrors and other systems may still have the ids that a restore has lost. */
+  async #nextId(catalog: Catalog): Promise<number> {
+    const { streams, mayHaveLostWrites } = this.#parts
+    const era = streams.format.allows('schemaEras') ? this.#parts.era?.() : undefined
+    if (era !== undefined && era !== catalog.head.era)
+      await catalog.putHead({ era, ...(mayHaveLostWrites?.() && { highestId: catalog.idAfterGap() }) })
+    return Math.max(catalog.head.highestId, this.#lostIdMax) + 1
   }
 
   async #read({ scope, subject }: Named, call: CallContext | undefined): Promise<View> {
