@@ -462,6 +462,11 @@ function assemble(
     queue,
     streams,
     openScope,
+    async sourceOf(scope, stream) {
+      const open = await openScope(scope)
+      const site = open && (await streams.peek(open, stream))?.mirror?.site
+      return site && (await features.mirrors.ownsSchemas(open!, stream, site)) ? site : undefined
+    },
     async findSpelling({ scope, stream }) {
       const open = await openScope(scope)
       return open && (await streams.peek(open, stream))?.settings

@@ -4,6 +4,7 @@ import { rejection } from '../../protocol/controller/rejection.ts'
 import type { MirrorService, MirrorStatus } from '../../protocol/admin/mirrors.ts'
 import { WITH_SITE } from '../stream/indexes.ts'
 import type { ScopeTable } from '../stream/streams.ts'
+import { setOfSites } from './active-active.ts'
 import { AliasCopies } from './aliases.ts'
 import { Copiers } from './copying/copiers.ts'
 import { WatermarkCopies } from './copying/watermarks.ts'
@@ -144,6 +145,12 @@ export class Mirroring {
         delete: (open, stream) => copiers.delete(open, stream),
       }),
     }
+  }
+
+  /** Whether only a mirror's source may register its schemas. Pravega has none, and one site registers for all members of a set. */
+  async ownsSchemas(open: ScopeTable, stream: string, site: string): Promise<boolean> {
+    const kind = (await this.sites.list()).find(({ name }) => name === site)?.kind
+    return kind !== 'pravega' && (await setOfSites(this.#parts, open, stream, site)) === undefined
   }
 
   /** Of all mirrors, also those that wait for their source. Sorted by name. */

@@ -11,6 +11,7 @@ export interface LazyMirrors {
   readonly calls: MirrorService
   /** Undefined until it is needed. */
   readonly loaded: Mirroring | undefined
+  readonly ownsSchemas: Mirroring['ownsSchemas']
   /** Continues the mirrors of an earlier controller. */
   resume(): Promise<void>
   /** Call after `closing` has aborted. */
@@ -31,6 +32,7 @@ export function lazyMirrors(
   ])
   return {
     calls: Object.fromEntries(calls) as MirrorService,
+    ownsSchemas: async (...call) => (await mirroring.get()).ownsSchemas(...call),
     get loaded() {
       return mirroring.loaded
     },

@@ -1,4 +1,4 @@
-import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { SchemaReference } from '../../protocol/admin/schemas.ts'
 import { type SimSite, SimSites } from '../../test-support/mirrors/sim-sites.ts'
@@ -76,5 +76,17 @@ test(
     await eu.crash()
     await eu.store.stream(NAME).info()
     strictEqual(await register(eu, '"string"', 'other'), ids[2]! + 1)
+  }),
+)
+
+test(
+  "mirrored schemas: a mirror's subjects take only the schemas that they have, until the promotion",
+  withMirror(async (eu, us) => {
+    strictEqual(await register(us, '"int"'), 1)
+    await rejects(us.store.schemas(NAME).add({ schemaType: 'AVRO', schema: '"long"' }), { code: 'read-only' })
+    await rejects(register(us, '"long"', 'orders-key'), /mirror of site eu.*42205/)
+    await us.store.mirror(NAME).promote()
+    strictEqual(await register(us, '"long"'), 2)
+    await rejects(register(eu, '"double"'), /mirror of site us/)
   }),
 )

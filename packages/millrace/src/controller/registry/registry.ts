@@ -3,6 +3,7 @@ import type { Permission } from '../../protocol/access/resources.ts'
 import type { FindSpelling } from '../../protocol/access/spellings.ts'
 import { createHash } from 'node:crypto'
 import {
+  ownerOfSubject,
   type RegistryRpcName,
   type RegistryService,
   type SchemaRequest,
@@ -43,6 +44,8 @@ export interface RegistryParts extends CatalogParts {
   /** See `SegmentStore`. */
   readonly era?: (() => number) | undefined
   readonly mayHaveLostWrites?: (() => boolean) | undefined
+  /** The other site that registers the schemas of a stream. */
+  readonly sourceOf: (scope: string, stream: string) => Promise<string | undefined>
   readonly findSpelling: FindSpelling
   readonly openScope: (scope: string) => Promise<ScopeTable | undefined>
 }
@@ -79,6 +82,8 @@ export class Registry implements RegistryService {
     const { subject, id: givenId, version: givenVersion } = request
     checkId(givenId)
     checkVersion(givenVersion)
+    const owner = ownerOfSubject(subject)
+    const source = owner && (await this.#parts.sourceOf(request.scope, owner.stream))
     return this.#change(request, call, 'write', async (view) => {
       const { catalog } = view
       const { record: parsed, resolved } = await this.#parse(view, request, givenId !== undefined)
@@ -92,6 +97,13 @@ export class Registry implements RegistryService {
       const same = await this.#find(view, candidates, parsed)
       if (same !== undefined) return withText(view, same)
 
+      // The source would give the same id to another schema.
+      if (source !== undefined)
+        throw registryError(
+          42205,
+          `Subject '${subject}' belongs to a mirror of site ${source}. Register the schema there`,
+          'read-only',
+        )
       view.requireWritable(subject)
       const isImport = view.settings(subject).effective.mode === 'IMPORT'
       const next = (versions.at(-1)?.version ?? 0) + 1

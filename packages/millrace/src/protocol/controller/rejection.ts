@@ -36,12 +36,16 @@ export function mayDeleteWithoutSeal(error: unknown): boolean {
 
 /**
  * An error of the schema registry. `code` is Confluent's: the HTTP status, or the status and two more digits. Our client
- * sees 404 as `not-found`, 409 and a forbidden change (42205, 42206) as `conflict`, and the others as `invalid-argument`.
+ * sees 404 as `not-found`, 409 and a forbidden change (42205, 42206) as `forbidden`, and the others as `invalid-argument`.
  */
-export function registryError(code: number, text: string): ControllerError {
+export function registryError(
+  code: number,
+  text: string,
+  forbidden: 'conflict' | 'read-only' = 'conflict',
+): ControllerError {
   const message = `${text} (error ${code})`
   if (String(code).startsWith('404')) return rejection('not-found', message)
-  if ([409, 42205, 42206].includes(code)) return rejection('conflict', message)
+  if ([409, 42205, 42206].includes(code)) return rejection(forbidden, message)
   return new ControllerError('invalid-argument', message)
 }
 
