@@ -4,6 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { codecs, type Stream } from 'millrace'
+import { partitionOfKey } from '../../packages/millrace/src/protocol/kafka/partitioner.ts'
 import { valuesOf } from '../../packages/millrace/src/test-support/harness/values.ts'
 import { deployServer } from '../deployment.ts'
 import { eventually, until } from '../suite.ts'
@@ -118,7 +119,7 @@ class Load {
     const round = this.#round++
     const recordsOf = (prefix: string) =>
       KEYS.map((key) => ({
-        partition: key % PARTITIONS,
+        partition: partitionOfKey(Buffer.from(`${prefix}-${key}`), PARTITIONS),
         timestamp: Date.now(),
         key: `${prefix}-${key}`,
         value: `${prefix}-${key} ${round}`,

@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import { toArray } from '../base/concurrency/queues.ts'
 import { codecs } from '../client/codecs.ts'
 import { Code } from '../protocol/kafka/errors.ts'
+import { partitionOfKey } from '../protocol/kafka/partitioner.ts'
 import type { Topic } from '../protocol/kafka/topics.ts'
 import { batchOf } from '../test-support/kafka/batches.ts'
 import { KafkaClient, succeeded } from '../test-support/kafka/client.ts'
@@ -502,3 +503,41 @@ test(
     await expectReadable()
   }),
 )
+
+for (const first of ['native', 'foreign', 'either'])
+  test(
+    `compacted topic: keeps the partitioner that came first, also after a promotion (${first})`,
+    withSites(
+      async (scene) => {
+        const own = partitionOfKey(Buffer.from('tea'), 2)
+        const produce = async (name: Name, partition: number): Promise<number> =>
+          (await scene[name].produce({ topic: 't', partition }, batchOf([{ key: 'tea', value: '1' }])))
+            .errorCode
+        const write = (name: Name): Promise<boolean> =>
+          scene.sites
+            .at(name)
+            .store.stream(STREAM)
+            .write(2, { key: 'tea' })
+            .then(
+              () => true,
+              ({ code, message }) => (
+                match(`${code} ${message}`, /^invalid-value .*another partitioner/), false
+              ),
+            )
+        const both = (name: Name) => Promise.all([write(name), produce(name, 1 - own)])
+        // Neither of these decides.
+        strictEqual(await produce('eu', own), Code.NONE)
+        await rejects(scene.stream('eu').write('no key'))
+        if (first === 'native') ok(await write('eu'))
+        if (first === 'foreign') strictEqual(await produce('eu', 1 - own), Code.NONE)
+        const outcome = await both('eu')
+        const isNative = first === 'either' ? outcome[0] : first === 'native'
+        deepStrictEqual(outcome, [isNative, isNative ? Code.POLICY_VIOLATION : Code.NONE])
+        await scene.expectEqual()
+        await scene.promote('us')
+        deepStrictEqual(await both('us'), outcome)
+        strictEqual(await produce('us', own), Code.NONE)
+      },
+      { 'cleanup.policy': 'compact' },
+    ),
+  )

@@ -224,6 +224,7 @@ export function topicOf({ scope, stream }: StreamName, record: StreamRecord): To
     ...(record.pendingCut && { hasPendingCut: true }),
     ...(record.settings.hasDefaultAge && { hasDefaultAge: true }),
     ...(record.topic?.continues && { continues: record.topic.continues }),
+    ...(record.topic?.partitioner && { partitioner: record.topic.partitioner }),
     ...(record.queues && { queues: record.queues }),
     ...(record.mirror && { mirrorOf: record.mirror.site }),
     ...(record.mirror?.stop && { hasStopped: true }),

@@ -37,6 +37,7 @@ const ADDITIONS = {
   taggedStates: [10, 'The tag of a shared state on a stream with metadata'],
   earlyWrites: [10, 'Writing to a stream before its record is active'],
   schemaEras: [10, 'Storing the era of the last schema id'],
+  partitioners: [10, 'Storing the partitioner of a compacted topic'],
 } as const
 
 export type Addition = keyof typeof ADDITIONS

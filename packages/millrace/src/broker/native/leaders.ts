@@ -74,8 +74,8 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
     return native?.isReadyFor(segment) ? native : undefined
   }
 
-  prepare(segment: Segment): Promise<LeaderRefusal | undefined> {
-    return this.#prepare(segment).catch((error: unknown) =>
+  prepare(segment: Segment, options?: { claimsKeys: boolean }): Promise<LeaderRefusal | undefined> {
+    return this.#prepare(segment, options).catch((error: unknown) =>
       isKafkaError(error, READY.code) ? 'retry' : refusalOf(error),
     )
   }
@@ -212,7 +212,7 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
     return name && partitions.find(name)
   }
 
-  #prepare(segment: Segment): Promise<LeaderRefusal | undefined> {
+  #prepare(segment: Segment, { claimsKeys = false } = {}): Promise<LeaderRefusal | undefined> {
     const { host } = this.#parts.env
     const orderLog = orderLogOf(segment)
     const hasEnded = (): boolean => segment.sealed || segment.deleted
@@ -223,9 +223,11 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
         const text = 'The topic has moved to new segments since its promotion. Begin a new transaction'
         return hasEnded() ? undefined : { code: 'invalid-batch', text }
       }
-      const { log, native } = this.#opened(segment) ?? (await orAborted(this.#open(orderLog), signal))
+      const { log, native, keyOrder } =
+        this.#opened(segment) ?? (await orAborted(this.#open(orderLog), signal))
       const site = readOnlySourceOf(log.entries.segment)
       if (site !== undefined) return { code: 'read-only', text: readOnlyText(site) }
+      if (claimsKeys) await keyOrder.claim('native', signal)
       while (!hasEnded() && !native.isReadyFor(segment)) await native.advance(segment, signal)
       return undefined
     })

@@ -90,8 +90,16 @@ export class NativeWrites implements Leader {
     this.#form = form
   }
 
-  check(events: Buffer): InvalidEvent | undefined {
-    return firstInvalid(this.#log, events, this.#partition.keyOrder.partitionsOfHome)
+  check(events: Buffer): InvalidEvent | 'unclaimed' | undefined {
+    const { partitioner, partitionsOfHome } = this.#partition.keyOrder
+    if (partitioner === 'foreign')
+      return {
+        index: undefined,
+        reason: `could put its key into two partitions: ${this.#log.topic.name} is compacted, and a Kafka producer has written it with another partitioner. Write with that producer's settings. To mix clients, copy the records to a new topic, with partitioner=murmur2_random in librdkafka and kcat`,
+      }
+    const invalid = firstInvalid(this.#log, events, partitionsOfHome)
+    const storesNothing = invalid !== undefined && !invalid.index
+    return partitioner === 'unclaimed' && !storesNothing ? 'unclaimed' : invalid
   }
 
   expectKeyConditions(): void {

@@ -1,12 +1,15 @@
 /**
  * An ordered queue orders each partition on its own. So while a stream has one, a partition takes only the keys that our client
  * would write there.
+ *
+ * Compaction also needs each key in one partition, but any partitioner will do. So the controller records which came first, a
+ * native write or a key that our client would write elsewhere. The partitions then refuse the other.
  */
 import { orAborted } from '../../base/concurrency/waiting.ts'
 import { Records } from '../../protocol/kafka/batch.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { partitionOfKey } from '../../protocol/kafka/partitioner.ts'
-import { orderedQueuesOf, partitionCounts } from '../../protocol/kafka/topics.ts'
+import { orderedQueuesOf, type Partitioner, partitionCounts } from '../../protocol/kafka/topics.ts'
 import type { Follower } from './follower.ts'
 import type { OrderLog } from './order-log.ts'
 
@@ -50,6 +53,29 @@ export class KeyOrder {
     return sinceEpoch > this.#settledEpoch && this.isRequired ? this.#settle(sinceEpoch, signal) : undefined
   }
 
+  /** Undefined if the topic needs no common partitioner. */
+  get partitioner(): Partitioner | 'unclaimed' | undefined {
+    const { topic, limits, isTopic, env } = this.#log
+    if (limits.compaction === undefined || !isTopic || topic.partitions.length === 1) return undefined
+    return topic.partitioner ?? (env.store.format.allows('partitioners') ? 'unclaimed' : undefined)
+  }
+
+  /** Afterwards the topic has a partitioner, which may be the other one. It waits for the stream's lock. */
+  async claim(partitioner: Partitioner, signal: AbortSignal): Promise<void> {
+    const log = this.#log
+    const { scope, stream, id } = log.topic
+    const { topic } = await orAborted(log.env.topics('claimKeys', { scope, stream, id, partitioner }), signal)
+    log.setTopic(topic)
+    if (this.partitioner === 'unclaimed')
+      throw new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, `${topic.name} is changing. Retry`)
+  }
+
+  /** The claim that a producer's batch must wait for. It rejects with `KafkaError` if native writers came first. */
+  claimFor(batch: Buffer, signal: AbortSignal): Promise<void> | undefined {
+    const takesAny = (this.partitioner ?? 'foreign') === 'foreign'
+    return takesAny || !this.#hasForeignKey(batch) ? undefined : this.#claimForeign(batch, signal)
+  }
+
   /** Throws `KafkaError` if a producer's batch has a key that belongs elsewhere. */
   check(batch: Buffer): void {
     const { topic, index, isTopic } = this.#log
@@ -81,6 +107,28 @@ export class KeyOrder {
     if (partitions.length === 1 || !this.isRequired) return undefined
     const { epoch } = this.#follower
     return partitions.findLastIndex(({ sinceEpoch }) => sinceEpoch <= epoch) + 1
+  }
+
+  async #claimForeign(batch: Buffer, signal: AbortSignal): Promise<void> {
+    // The producer may have learned of new partitions before this leader.
+    await orAborted(this.#follower.refresh.run(), signal)
+    if (!this.#hasForeignKey(batch)) return
+    if (this.partitioner === 'unclaimed') await this.claim('foreign', signal)
+    const { topic, index } = this.#log
+    if (this.partitioner === 'native')
+      throw new KafkaError(
+        Code.POLICY_VIOLATION,
+        `${topic.name} is compacted, and Millrace's clients write a key of this batch to another partition than ${index}. ${PARTITIONER_ADVICE}`,
+      )
+  }
+
+  /** A producer that has yet to learn of new partitions has no other partitioner. */
+  #hasForeignKey(batch: Buffer): boolean {
+    const { topic, index } = this.#log
+    const counts = partitionCounts(topic)
+    return (
+      findKey(batch, (key) => counts.every((count) => partitionOfKey(key, count) !== index)) !== undefined
+    )
   }
 
   async #settle(epoch: number, signal: AbortSignal): Promise<void> {

@@ -157,7 +157,12 @@ export class Partition {
       if (tenants.isActive)
         turn = await tenants.turn(log.entries.segment.name, this.#costOf(batch, header), signal)
       if (options.flow !== undefined) options.flow.backlog = turn?.backlog
-      for (let obstacle; (obstacle = this.#obstacle(batch.length, header, number, signal)) !== undefined; )
+      for (
+        let obstacle;
+        (obstacle =
+          this.#obstacle(batch.length, header, number, signal) ?? this.keyOrder.claimFor(batch, signal)) !==
+        undefined;
+      )
         await obstacle
       signal.throwIfAborted()
       const duplicate = log.state.checkSequence(header)

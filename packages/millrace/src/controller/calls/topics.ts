@@ -228,6 +228,12 @@ export function topicCalls(parts: TopicParts): Omit<TopicCalls, keyof QueueCatal
         return { record: isUnspelled(key.stream, record) ? { ...record, settings } : record }
       }),
 
+    claimKeys: ({ partitioner, ...key }) =>
+      change(key, 'progress', (record) => {
+        const isFree = !record.mirror && !record.topic!.partitioner && streams.format.allows('partitioners')
+        return { record: isFree ? { ...record, topic: { ...record.topic!, partitioner } } : record }
+      }),
+
     defaults: async () => ({ retentionMs: retentionMsOf(parts.retentionOfNew()) }),
 
     async configure({ change: asked, ifConfigs, ...key }) {

@@ -5,7 +5,7 @@
  */
 import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import { containerOf } from '../../protocol/hash.ts'
-import type { Continuation, PartitionRange } from '../../protocol/kafka/topics.ts'
+import type { Continuation, Partitioner, PartitionRange } from '../../protocol/kafka/topics.ts'
 import { type KeyRange, splitEvenly } from '../../protocol/key-range.ts'
 
 /** The part of a stream's record that makes it a topic. */
@@ -14,6 +14,7 @@ export interface TopicRecord {
   /** Absent until a partition is first opened. */
   readonly layout?: Layout
   readonly continues?: Continuation
+  readonly partitioner?: Partitioner
   /** At a mirror without a layout, once a client has asked for it: what must happen before it has one. */
   readonly awaits?: 'source' | 'promotion'
   /** The term that the last forced promotion began. Each partition then skips the offsets of lost records. */

@@ -54,6 +54,9 @@ export interface PartitionRange {
   readonly sinceEpoch: number
 }
 
+/** Who came first in a compacted topic: a `native` writer, or a `foreign` producer that puts keys into other partitions. */
+export type Partitioner = 'native' | 'foreign'
+
 export interface Topic extends StreamName {
   /** As Kafka's clients know it. */
   readonly name: string
@@ -82,6 +85,7 @@ export interface Topic extends StreamName {
   /** Part of a `truncate` is still waiting. */
   readonly hasPendingCut?: true
   readonly continues?: Continuation
+  readonly partitioner?: Partitioner
   /** Absent if the stream has never had a queue. */
   readonly queues?: StreamQueues
   /** The site from which the stream is mirrored. */
@@ -173,6 +177,8 @@ export interface TopicCalls extends QueueCatalog {
   }): Promise<{ topic: Topic | undefined }>
   /** Gives the topic this spelling of its name, unless it has one. */
   spell(request: TopicKey & { name: string }): Promise<{ topic: Topic }>
+  /** Gives the topic this partitioner, unless it has one or is a mirror. */
+  claimKeys(request: TopicKey & { partitioner: Partitioner }): Promise<{ topic: Topic }>
   /** The `retention.ms` of a new topic. In a cluster, only the options of the controller's node count. */
   defaults(request: object): Promise<{ retentionMs: string }>
   /** Changes nothing unless the topic's configs are `ifConfigs`, which the caller has checked the change against. */

@@ -419,17 +419,23 @@ export class Appends {
     const append = pieces.data.length === 1 ? pieces : withOwnData(pieces)
     const invalid = leader.check(append.data[0]!)
     if (invalid === undefined) return session.append(append, leader)
+    if (invalid === 'unclaimed')
+      return void this.#holdForLeader(session, withOwnData(append), { claimsKeys: true })
     const { valid, refusal } = divide(this.#connection, append, invalid)
     if (valid !== undefined) session.append(valid, leader)
     if (this.#refuse(session, append, refusal, always(refusal))) this.#connection.store.invalidEvents++
   }
 
-  async #holdForLeader(session: WriterSession, append: SessionAppend): Promise<void> {
+  async #holdForLeader(
+    session: WriterSession,
+    append: SessionAppend,
+    options?: { claimsKeys: boolean },
+  ): Promise<void> {
     const { segment, requestId } = append
     this.#held = { session, append }
     this.#awaitLeader = true
     try {
-      const refusal = await this.#shared.leaders.prepare(segment)
+      const refusal = await this.#shared.leaders.prepare(segment, options)
       if (this.#closed) return
       // Each of these ends the session, which then ignores the append that is held.
       if (session.container.failure?.code === 'moved') session.redirect(requestId)

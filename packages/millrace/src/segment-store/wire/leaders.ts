@@ -16,8 +16,8 @@ export type LeaderRefusal = WriteRefusal | 'retry'
 
 /** Valid until the caller next waits. */
 export interface Leader {
-  /** The first event that the topic does not take. */
-  check(events: Buffer): InvalidEvent | undefined
+  /** The first event that the topic does not take. After `unclaimed`, call `Leaders.prepare` with `claimsKeys`. */
+  check(events: Buffer): InvalidEvent | 'unclaimed' | undefined
   /** Makes `holdsSince` work for the next batches. */
   expectKeyConditions(): void
   /** Whether the condition is known to tolerate all events of the home from this offset on. */
@@ -30,7 +30,7 @@ export interface Leaders {
   /** Undefined unless the leader can take an append to this home or transaction segment at once. */
   find(segment: Segment): Leader | undefined
   /** Resolves with undefined when `find` is worth another call, or the segment is sealed. */
-  prepare(segment: Segment): Promise<LeaderRefusal | undefined>
+  prepare(segment: Segment, options?: { claimsKeys: boolean }): Promise<LeaderRefusal | undefined>
   /** Moves the events of transactions into the partition, and deletes their segments. A second call continues the first. */
   commit(home: Segment, sources: readonly string[]): Promise<LeaderRefusal | undefined>
 }
@@ -45,7 +45,7 @@ export function lazyLeaders(load: () => Promise<Leaders>): Leaders {
   let loaded: Leaders | undefined
   return {
     find: (segment) => loaded?.find(segment),
-    prepare: async (segment) => (loaded ??= await load()).prepare(segment),
+    prepare: async (...call) => (loaded ??= await load()).prepare(...call),
     commit: async (home, sources) => (loaded ??= await load()).commit(home, sources),
   }
 }

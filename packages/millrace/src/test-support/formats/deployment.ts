@@ -59,6 +59,8 @@ export async function writeDeployment(world: World): Promise<string[]> {
   for (const name of ['orders', 'prices', 'logs']) await us.mirror(name).create({ from: 'eu' })
   await writeFormat10(eu)
   await writeKinds(eu)
+  await eu.stream('claimed').create({ partitions: 2, compact: true })
+  await eu.stream('claimed').writeAll(values(1))
   await writeOrderedQueue(world, eu)
   await us.stream('forked').create({ tiering: ARCHIVED })
   await us.stream('forked').writeAll(values(1))

@@ -148,7 +148,7 @@ test(
       partition: 0,
     })
     const envelope = pack({ key: Buffer.from(MOVES), timestamp: 5, headers: [], value: null })
-    match(native.check(Buffer.concat([withHeaders([envelope])].flat()))!.reason, /another partition/)
+    match(JSON.stringify(native.check(Buffer.concat([withHeaders([envelope])].flat()))), /another partition/)
   }),
 )
 

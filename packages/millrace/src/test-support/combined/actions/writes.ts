@@ -267,14 +267,18 @@ class Writer {
     const { kind, compaction, partitions: counts } = this.#feed
     const isGrowing = counts.length > 1
     let number = this.#random.integer(this.#random.pick([3, 30]))
-    if (kind !== 'topic' || (isGrowing && partition !== undefined && !this.#run.hasOrderedQueue(this.#feed)))
+    const takesAnyKey = compaction === undefined && !this.#run.hasOrderedQueue(this.#feed)
+    if (kind !== 'topic' || (isGrowing && partition !== undefined && takesAnyKey))
       return { key: `${this.#name} ${partition ?? ''}.${number}`, partitions: undefined }
     // Partitions are compacted one by one, so a compacted key must not move when the topic grows.
     const suffix = compaction === undefined ? '' : isGrowing ? ` for ${id}` : ` of ${counts[0]}`
     for (; ; number++) {
       const key = `${this.#keys} ${number}${suffix}`
       const partitions = counts.map((count) => partitionOfKey(Buffer.from(key), count))
-      if (partition === undefined || partitions.includes(partition)) return { key, partitions }
+      if (partition === undefined) return { key, partitions }
+      // No real producer routes by a number of partitions that the topic has yet to get.
+      const isEarly = compaction !== undefined && partition < counts[0]! && partitions[0] !== partition
+      if (partitions.includes(partition) && !isEarly) return { key, partitions }
     }
   }
 
