@@ -200,6 +200,7 @@ test(
       [1, -1, 2],
     )
 
+    await scene.commit('us', 'local', 1)
     await scene.begin('open')
     await scene.commit('eu', 'moving', 2)
     await scene.promote('us')
@@ -541,3 +542,22 @@ for (const first of ['native', 'foreign', 'either'])
       { 'cleanup.policy': 'compact' },
     ),
   )
+
+test(
+  'mirrored topic: a trial of a group refuses a planned promotion, and a running group keeps its offset',
+  withSites(async (scene) => {
+    succeeded(await scene.eu.produce('t', ['a', 'b', 'c']))
+    await scene.expectEqual()
+    await scene.joinAndLeave('us', 'trial')
+    for (const group of ['trial', 'running']) {
+      await scene.commit('us', group, 1)
+      await scene.commit('eu', group, 3)
+    }
+    succeeded(await scene.us.request('JoinGroup', 3, { ...JOIN, groupId: 'running' }))
+    await rejects(scene.promote('us'), { code: 'conflict', message: /delete default\/trial --kafka/ })
+    match((await scene.sites.at('us').store.mirrors())[0]!.warning!, /trial was used here/)
+    await scene.us.request('DeleteGroups', 2, { groupsNames: ['trial'] })
+    await scene.promote('us')
+    deepStrictEqual([await scene.committed('us', 'trial'), await scene.committed('us', 'running')], [3, 1])
+  }),
+)

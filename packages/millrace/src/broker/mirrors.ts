@@ -41,7 +41,7 @@ export interface MirrorCalls {
     id: string
     commits: SourceCommit[]
     sinceMs: number
-  }): Promise<object>
+  }): Promise<{ isLeftBehind?: boolean }>
   deleteCopiedOffsets(request: {
     scope: string
     id: string
@@ -128,11 +128,12 @@ export class Mirrors implements MirroredTopics {
     topic: Topic,
     groups: readonly GroupOffsets[],
     sinceMs: number | 'replace',
-  ): Promise<void> {
+  ): Promise<string[]> {
     const broker = this.#parts
     const { scope, name, id: topicId } = topic
     const ends = await this.#ends(topic)
-    await mapInParallel(groups, CALLS_AT_ONCE, ({ group: id, offsets }) => {
+    const leftBehind: string[] = []
+    await mapInParallel(groups, CALLS_AT_ONCE, async ({ group: id, offsets }) => {
       const commits = offsets
         .filter(({ partition }) => partition < ends.length)
         .map((one) => ({
@@ -143,10 +144,12 @@ export class Mirrors implements MirroredTopics {
           leaderEpoch: -1,
         }))
       const container = broker.groups.containerOf(scope, id)
-      return sinceMs === 'replace'
-        ? broker.call(container, 'replaceOffsets', { scope, id, topicId, commits })
-        : broker.call(container, 'copyOffsets', { scope, id, commits, sinceMs })
+      if (sinceMs === 'replace')
+        await broker.call(container, 'replaceOffsets', { scope, id, topicId, commits })
+      else if ((await broker.call(container, 'copyOffsets', { scope, id, commits, sinceMs })).isLeftBehind)
+        leftBehind.push(id)
     })
+    return leftBehind
   }
 
   async deleteOffsets(topic: Topic, copies?: Parameters<MirroredTopics['deleteOffsets']>[1]): Promise<void> {
@@ -254,8 +257,7 @@ export class Mirrors implements MirroredTopics {
     },
 
     copyOffsets: async ({ scope, id, commits, sinceMs }) => {
-      await this.#parts.groups.of(scope, id).copy(id, commits, sinceMs)
-      return {}
+      return { isLeftBehind: await this.#parts.groups.of(scope, id).copy(id, commits, sinceMs) }
     },
   }
 

@@ -245,9 +245,9 @@ export class GroupCoordinator {
 
   /**
    * Stores the offsets that the group has at a mirror's source, unless the group belongs to this site: it has members, or has
-   * begun here while the site was a mirror. See `MirroredTopics.copyOffsets`.
+   * begun here while the site was a mirror. See `MirroredTopics.copyOffsets`. Resolves with whether the group is left behind.
    */
-  copy(id: string, commits: readonly SourceCommit[], sinceMs: number): Promise<void> {
+  copy(id: string, commits: readonly SourceCommit[], sinceMs: number): Promise<boolean> {
     const { time, host } = this.#parts
     const isNewer = (theirs: SourceCommit, ours: OffsetRecord | undefined): boolean => {
       if (ours === undefined) return true
@@ -261,14 +261,18 @@ export class GroupCoordinator {
     }
     return this.#durably(() => {
       const group = this.#groups.get(id) ?? this.#newGroup(id)
-      if (belongsHere(group, sinceMs)) return
-      if (group.membership instanceof ShareGroup) return
-      const changed = commits
+      if (group.membership instanceof ShareGroup) return false
+      const changed = (belongsHere(group, sinceMs) ? [] : commits)
         .filter((commit) => isNewer(commit, group.offsets.find(commit)))
         .map(({ ageMs: _ageMs, ...commit }) => ({ ...commit, isCopy: true }))
-      if (changed.length === 0) return
-      group.offsets.commit(changed, this.#parts.time.now())
-      this.#groups.set(id, group)
+      if (changed.length > 0) {
+        group.offsets.commit(changed, this.#parts.time.now())
+        this.#groups.set(id, group)
+      }
+      return (
+        group.membership.summary().memberCount === 0 &&
+        commits.some((one) => one.ageMs !== undefined && one.offset > (group.offsets.find(one)?.offset ?? 0))
+      )
     })
   }
 

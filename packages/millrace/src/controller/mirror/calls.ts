@@ -59,6 +59,10 @@ export class Mirroring {
       sites,
       copiers: () => copiers,
       awaitOutputs: (context) => groupCopies.awaitOutputs(context),
+      async leftBehind(context) {
+        await topicCopies.periodic(context)
+        return [...(await groupCopies.leftBehind(context)), ...topicCopies.warnings(context.replica)]
+      },
       async copyGroups(copier, options) {
         await groupCopies.copy(await copier.context(), options)
         await topicCopies.periodic(await copier.context())
@@ -138,7 +142,7 @@ export class Mirroring {
         refresh: (open, stream) =>
           copiers.paused(open, stream, async (copier) => copier?.round().catch(() => undefined)),
         promote: (...call) => failover.promote(...call),
-        checkOutputs: (...call) => failover.checkOutputs(...call),
+        checkProgress: (...call) => failover.checkProgress(...call),
         checkQueues: (...call) => failover.checkQueues(...call),
         rejoin: (...call) => failover.rejoin(...call),
         rejoinOne: (...call) => failover.rejoinOne(...call),

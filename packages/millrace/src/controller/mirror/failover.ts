@@ -84,6 +84,8 @@ interface Parts extends MirrorParts {
   readonly copiers: () => Copiers
   /** See `GroupCopies`. */
   awaitOutputs(context: CopyContext): Promise<void>
+  /** See `showLeftBehind`. The mirror must be paused. */
+  leftBehind(context: CopyContext): Promise<string[]>
   /** Copies idempotency keys, the positions of reader groups and Kafka's offsets. `isFinal` after the last round of a promotion. */
   copyGroups(copier: Copier, options: { isFinal: boolean }): Promise<void>
 }
@@ -145,12 +147,14 @@ export class Failover implements CopierHooks {
     const { streams } = this.#parts
     // The source may have been switched a moment ago.
     if (!force && (await streams.peek(open, stream))?.continuedIn === undefined)
-      await this.checkOutputs(open, stream, { catchesUp: true })
+      await this.checkProgress(open, stream, { catchesUp: true })
     const before = (await streams.peek(open, stream))?.continues?.stream
     if (before !== undefined) await finishSwitch(this.#parts, open, before)
     const first = (await streamsBefore(streams, open, stream)).at(-1) ?? stream
     const chain = await toArray(chainOf(streams, open, first))
     for (const later of chain.slice(1)) await this.#requirePromotable(open, later, options)
+    // The last stream has the groups of all.
+    if (!force && chain.length > 1 && chain.at(-1) !== stream) await this.checkProgress(open, chain.at(-1)!)
     const promoted: Promoted[] = []
     try {
       for await (const one of chainOf(streams, open, first)) {
@@ -185,8 +189,8 @@ export class Failover implements CopierHooks {
     })
   }
 
-  /** Lets the outputs of `process()` refuse a planned promotion before anything changes. */
-  async checkOutputs(
+  /** Lets groups and the outputs of `process()` refuse a planned promotion before anything changes. */
+  async checkProgress(
     open: ScopeTable,
     stream: string,
     { catchesUp }: { catchesUp?: boolean } = {},
@@ -197,13 +201,22 @@ export class Failover implements CopierHooks {
       return copier?.isStopped === false ? copier.context() : undefined
     })
     if (context?.fullRound === undefined || context.fullRound.isFinal) return
-    await awaitOutputs(context).catch((error: unknown) => {
-      closing.throwIfAborted()
-      const code = parseRejection(error)?.code === 'conflict' ? 'conflict' : 'unavailable'
-      throw rejection(
-        code,
-        `Cannot copy the groups from site ${context.record.mirror.site}: ${reasonOf(error)}`,
-      )
+    await awaitOutputs(context)
+      .then(() => this.#requireNoneLeftBehind(open, stream))
+      .catch((error: unknown) => {
+        closing.throwIfAborted()
+        const code = parseRejection(error)?.code === 'conflict' ? 'conflict' : 'unavailable'
+        throw rejection(
+          code,
+          `Cannot copy the groups from site ${context.record.mirror.site}: ${reasonOf(error)}`,
+        )
+      })
+  }
+
+  #requireNoneLeftBehind(open: ScopeTable, stream: string): Promise<void> {
+    return this.#parts.copiers().paused(open, stream, async (copier) => {
+      const [problem] = copier ? await this.#parts.leftBehind(await copier.context()) : []
+      if (problem !== undefined) throw rejection('conflict', problem)
     })
   }
 

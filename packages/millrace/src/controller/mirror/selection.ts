@@ -37,7 +37,7 @@ interface Parts extends MirrorParts {
   mirrors(): Promise<readonly MirrorStatus[]>
   create(rule: Rule, stream: string): Promise<'created' | 'exists'>
   promote(open: ScopeTable, stream: string, options: Promoting): Promise<Promoted[]>
-  checkOutputs(open: ScopeTable, stream: string): Promise<void>
+  checkProgress(open: ScopeTable, stream: string): Promise<void>
   checkQueues(open: ScopeTable, stream: string, options: Promoting): Promise<void>
   /** Tries one round of a mirror, whose status shows a failure. */
   refresh(open: ScopeTable, stream: string): Promise<unknown>
@@ -222,7 +222,7 @@ export function selectionCalls(parts: Parts): Calls {
       if (mirrors.length > 1 && !options.withoutQueues)
         await mapInParallel(mirrors, STREAMS_AT_ONCE, (one) => parts.checkQueues(open, one, options))
       if (mirrors.length > 1 && force !== true)
-        await mapInParallel(mirrors, STREAMS_AT_ONCE, (one) => parts.checkOutputs(open, one))
+        await mapInParallel(mirrors, STREAMS_AT_ONCE, (one) => parts.checkProgress(open, one))
       const promoted = await forEach(open, mirrors, (one) =>
         rule && followsExpiry(rule) && force !== true
           ? promoteUnlessExpired(rule, open, one, options)

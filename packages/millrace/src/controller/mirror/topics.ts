@@ -36,6 +36,7 @@ import { areInSameContainer, type TopicRecord } from '../stream/partitions.ts'
 import { rejectionOf } from '../stream/refusal.ts'
 import { aliasOf, topicOf } from '../topics.ts'
 import type { CopierHooks, CopyContext } from './copying/copier.ts'
+import { showLeftBehind } from './groups/left-behind.ts'
 import type { MirrorParts } from './parts.ts'
 import type { Replica } from './copying/replica.ts'
 import { endsAlike, type Part } from './copying/transfer.ts'
@@ -105,6 +106,7 @@ export class TopicCopies implements CopierHooks {
   readonly #parts: MirrorParts
   /** By order log, the cut whose cleaning was last repeated. */
   readonly #cleaned = new WeakMap<Replica, Map<string, string>>()
+  readonly #leftBehind = new WeakMap<Replica, readonly string[]>()
 
   constructor(parts: MirrorParts) {
     this.#parts = parts
@@ -147,8 +149,14 @@ export class TopicCopies implements CopierHooks {
     })
   }
 
+  /** The groups that the last `periodic` has left behind. */
+  warnings(replica: Replica): readonly string[] {
+    return this.#leftBehind.get(replica) ?? []
+  }
+
   /** Copies the committed offsets. Call it once more after the last round of a planned promotion. */
-  async periodic({ name, record, connection, signal }: CopyContext): Promise<void> {
+  async periodic(context: CopyContext): Promise<void> {
+    const { name, record, replica, connection, signal } = context
     const { groups: wanted } = record.mirror
     const sinceMs = record.topic?.mirroredSinceMs
     if (wanted === false || sinceMs === undefined) return
@@ -159,11 +167,14 @@ export class TopicCopies implements CopierHooks {
       ({ group }) =>
         wanted === true || wanted.includes(group) || wanted.includes(scopedName(name.scope, group)),
     )
+    const behind = new Set<string>()
     await withTopic(this.#parts, name, async (broker, topic) => {
       // After a switch, the mirror of the next stream copies the alias's offsets.
       for (const named of record.continuedIn ? [topic] : await withAliases(this.#parts, topic)) {
         const own = chosen.filter(({ topicId }) => topicId === named.id)
-        if (own.length > 0) await broker.copyOffsets(named, own, sinceMs)
+        if (own.length > 0)
+          for (const group of await broker.copyOffsets(named, own, sinceMs))
+            behind.add(scopedName(name.scope, group))
         // The source may have deleted offsets, or lost them in a restore.
         if (topicIds.includes(named.id))
           await broker.deleteOffsets(named, {
@@ -172,6 +183,7 @@ export class TopicCopies implements CopierHooks {
           })
       }
     })
+    this.#leftBehind.set(replica, await showLeftBehind(this.#parts, context, [...behind], { isKafka: true }))
   }
 
   /** For a mirror that is deleted. A coordinator notices a deletion only if the topic's id stays away. */

@@ -108,8 +108,9 @@ export interface MirroredTopics {
   /**
    * Stores no offset beyond the end of its partition. `sinceMs` is the wall-clock time at which this site stopped being the
    * source, or 0 if it never was. See `GroupCoordinator.copy`. With `replace`, each group gets exactly these offsets in the topic.
+   * Resolves with the groups that are left behind: they have no members, and keep an offset that the source's consumers have passed.
    */
-  copyOffsets(topic: Topic, groups: readonly GroupOffsets[], sinceMs: number | 'replace'): Promise<void>
+  copyOffsets(topic: Topic, groups: readonly GroupOffsets[], sinceMs: number | 'replace'): Promise<string[]>
   /** Deletes all offsets in the topic. With `copies`, it deletes only the copied ones that the source no longer has. */
   deleteOffsets(
     topic: Topic,

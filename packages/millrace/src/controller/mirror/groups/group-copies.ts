@@ -12,6 +12,7 @@ import type { MirrorParts } from '../parts.ts'
 import type { GroupProgress, Results } from '../../../protocol/admin/mirror-progress.ts'
 import { rejection } from '../../../protocol/controller/rejection.ts'
 import type { Replica } from '../copying/replica.ts'
+import { showLeftBehind } from './left-behind.ts'
 import { deleteOrphans } from './outdated.ts'
 import { afterSteps } from './processed.ts'
 
@@ -61,6 +62,7 @@ export class GroupCopies implements CopierHooks {
         (key) => key.startsWith(KEY_PREFIX) && !present.has(key.slice(KEY_PREFIX.length)),
       )
       for (const name of copying.results.keys()) if (!present.has(name)) copying.results.delete(name)
+      for (const name of copying.copier.kept) if (!present.has(name)) copying.copier.kept.delete(name)
       if (!isFinal) copying.warnings = await this.#warningsOf(context)
       const { isRestore, groups } = context.record.mirror
       if (!isRestore) await deleteOrphans(this.#parts, context, groups === true ? new Set(names) : present)
@@ -83,6 +85,22 @@ export class GroupCopies implements CopierHooks {
           )
       }),
     )
+  }
+
+  /** See `showLeftBehind`. */
+  async leftBehind(given: CopyContext): Promise<string[]> {
+    const names: string[] = []
+    await this.#timed(given, (context) =>
+      eachGroup(context, async (name) => {
+        if (await this.#isLeftBehind(context, name)) names.push(name)
+      }),
+    )
+    return showLeftBehind(this.#parts, given, names)
+  }
+
+  async #isLeftBehind(context: CopyContext, name: string): Promise<boolean> {
+    const group = await this.#read(context, name)
+    return group !== undefined && this.#copyingOf(context).copier.isLeftBehind(name, group, copyOf(context))
   }
 
   /** False if the source has no such group that reads the stream. */
@@ -134,7 +152,13 @@ export class GroupCopies implements CopierHooks {
   }
 
   async #warningsOf(context: CopyContext): Promise<string[]> {
-    const warnings: string[] = []
+    const kept = [...this.#copyingOf(context).copier.kept]
+    const areBehind = await mapInParallel(kept, CALL_CONCURRENCY, (name) => this.#isLeftBehind(context, name))
+    const warnings = await showLeftBehind(
+      this.#parts,
+      context,
+      kept.filter((_, nth) => areBehind[nth]),
+    )
     for (const [name, results] of this.#copyingOf(context).results) {
       const { unmirrored, stopped } = await this.#parts.laterRounds.problems(context, results)
       const missing = unmirrored.filter((one) => results.outputs.includes(one))

@@ -1,4 +1,4 @@
-import { deepStrictEqual, fail, rejects } from 'node:assert/strict'
+import { deepStrictEqual, fail, match, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { KeyedQueue } from '../../../base/concurrency/queues.ts'
 import { newGroupConfig, startingAt, toMessage } from '../../../client/group/state/configuration.ts'
@@ -182,3 +182,27 @@ test(
     await sites.until(async () => (await holds()) === 0, 30_000)
   }),
 )
+
+for (const isTrial of [true, false])
+  test(
+    `mirrored groups: one that was read at the mirror refuses a planned promotion until it ${isTrial ? 'is deleted' : 'has caught up'}`,
+    withSites(async (eu, us, { world }) => {
+      const mirror = us.store.mirror('shop/*')
+      await write(eu, [0], 'shop/other')
+      await mirror.create({ from: 'eu' })
+      await take(eu, 1)
+      await world.sleep(COPIED_MS)
+      await take(us, 2)
+      if (isTrial) await streamAt(eu).scale(2)
+      await write(eu, [4, 5])
+      await take(eu, 6)
+      await rejects(mirror.promote(), { code: 'conflict', message: /group delete shop\/team`/ })
+      deepStrictEqual(await eu.store.mirrors(), [])
+      await world.sleep(COPIED_MS)
+      match((await mirror.status())[0]!.warning!, /shop\/team was used here/)
+      if (isTrial) await streamAt(us).group('team').delete()
+      else deepStrictEqual(await take(us, 5), [1, 2, 3, 4, 5])
+      await mirror.promote()
+      deepStrictEqual(await take(us, 1), [5])
+    }),
+  )

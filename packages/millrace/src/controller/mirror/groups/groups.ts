@@ -33,6 +33,7 @@ import { showUuid, UUID_ZERO } from '../../../protocol/uuid.ts'
 import { CALL_CONCURRENCY, CONFLICTS_MAX } from '../../limits.ts'
 import { emptyState } from '../../sets/group-log.ts'
 import { type GroupSnapshot, readGroup, writeGroup } from './group-log.ts'
+import { isBehind } from './left-behind.ts'
 import { findSpelling } from '../../../client/metadata/stream-name.ts'
 import type { GroupProgress, Results } from '../../../protocol/admin/mirror-progress.ts'
 
@@ -75,6 +76,8 @@ export interface Part {
 }
 
 export class GroupCopier {
+  /** The groups that their last copy has left alone. */
+  readonly kept: Set<string> = new Set()
   readonly #local: GroupTarget
   readonly #metadata: StreamMetadata
   /** Positions that were ahead of the data. Under load, fresh ones always are, so these are tried first. */
@@ -113,15 +116,26 @@ export class GroupCopier {
     })
   }
 
-  /** False if the local group changed meanwhile. */
-  async #try(name: string, source: Group, copy: GroupCopy): Promise<boolean> {
-    const { controller, segments } = this.#local
-    const own = this.#metadata.stream
-    // The state lags behind the configuration while the group is reset.
-    if (source.state?.config.generation !== source.config.generation) return true
-    const { config, chains, term } = await this.#shared(source.config, source.state)
-    const streams = new Set(chains.flat())
-    if (!streams.has(own)) return true
+  /** Whether the local group keeps a position that the source's readers have passed. */
+  async isLeftBehind(name: string, source: Group, copy: GroupCopy): Promise<boolean> {
+    if (source.state === undefined || !source.isUsed) return false
+    const { chains, term } = await this.#shared(source.config, source.state)
+    const { found, isSameGroup, isKept } = await this.#compare(name, source, term, copy)
+    if (found?.state === undefined || !isKept(found)) return false
+    // Each site has created its own. This one is no trial if it is running, or if the other one began on a mirror.
+    if (!isSameGroup && (found.state.readers.length > 0 || source.createdIn === 'mirror')) return false
+    const chain = chains.find((one) => one.includes(this.#metadata.stream)) ?? []
+    return isBehind(partOf(found.state, chain), partOf(source.state, chain), chain)
+  }
+
+  async #compare(
+    name: string,
+    source: Group,
+    term: number,
+    copy: GroupCopy,
+  ): Promise<{ found: Group | undefined; isSameGroup: boolean; isKept: (group: Group) => boolean }> {
+    const { controller } = this.#local
+    const { config } = source
     let local = await fetchGroup(this.#local, name, copy)
     const isSameGroup = local?.config.groupId === config.groupId
     if (local !== undefined && !isSameGroup && source.createdIn !== undefined) {
@@ -132,7 +146,25 @@ export class GroupCopier {
     const used = isSameGroup && term > 0 && local?.isUsed === true ? local.state : undefined
     const isBeyondFork = used !== undefined && (await this.#isBeyondFork(used, copy))
     const isKept = (group: Group): boolean => !isBeyondFork && !mayReplace(group, source, term)
-    if (local !== undefined && isKept(local)) return true
+    return { found: local, isSameGroup, isKept }
+  }
+
+  /** False if the local group changed meanwhile. */
+  async #try(name: string, source: Group, copy: GroupCopy): Promise<boolean> {
+    const { controller, segments } = this.#local
+    const own = this.#metadata.stream
+    // The state lags behind the configuration while the group is reset.
+    if (source.state?.config.generation !== source.config.generation) return true
+    const { config, chains, term } = await this.#shared(source.config, source.state)
+    const streams = new Set(chains.flat())
+    if (!streams.has(own)) return true
+    const { found, isSameGroup, isKept } = await this.#compare(name, source, term, copy)
+    let local = found
+    if (local !== undefined && isKept(local)) {
+      this.kept.add(name)
+      return true
+    }
+    this.kept.delete(name)
 
     const parts: Part[] = []
     for (const chain of chains) {
