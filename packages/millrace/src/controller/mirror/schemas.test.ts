@@ -90,3 +90,17 @@ test(
     await rejects(register(eu, '"double"'), /mirror of site us/)
   }),
 )
+
+test(
+  'mirrored schemas: the mode and the compatibility of a subject move with its stream',
+  withMirror(async (eu, us) => {
+    await eu.controller.updateSchemaSettings({ scope: 'shop', compatibility: 'FULL' })
+    await eu.controller.updateSchemaSettings({ ...ORDERS, mode: 'READONLY' })
+    await us.store.mirror(NAME).promote()
+    await rejects(register(us, '"long"'), /READONLY/)
+    await us.controller.updateSchemaSettings({ ...ORDERS, mode: null })
+    await rejects(register(us, '"long"'), /incompatible.*FULL/)
+    await eu.store.mirror(NAME).promote()
+    deepStrictEqual((await eu.controller.getSchemaSettings(ORDERS)).own, {})
+  }),
+)

@@ -1,9 +1,14 @@
-/** Copies the schemas of a scope from a site, with their ids and versions. */
-import { ownerOfSubject, type VersionInfo } from '../../protocol/controller/registry.ts'
+/** Copies the schemas of a scope from a site, with their ids and versions, and the settings of a mirror's subjects. */
+import {
+  ownerOfSubject,
+  type RegistrySettings,
+  type VersionInfo,
+} from '../../protocol/controller/registry.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { subjectOf } from '../../protocol/admin/schemas.ts'
 import type { CopierHooks } from './copying/copier.ts'
+import type { Replica } from './copying/replica.ts'
 import type { MirrorParts } from './parts.ts'
 import type { Sites } from './sites.ts'
 
@@ -14,21 +19,34 @@ import type { Sites } from './sites.ts'
  * It rejects with `conflict` if an id or a version of the stream's own subjects means another schema here.
  */
 export function schemaHooks({ registry }: MirrorParts, sites: Sites): CopierHooks {
-  /** The tag of each registry that was copied in full, by store and scope. */
-  const tags = new Map<string, string>()
+  /** Of each registry that was copied in full, by store and scope. */
+  const copied = new Map<string, { tag: string; settings: RegistrySettings | undefined }>()
+  /** The settings that each mirror has last taken over. */
+  const adopted = new WeakMap<Replica, RegistrySettings>()
   return {
-    async beforeRound({ connection: { info: site }, open, name: { scope, stream }, record }, { forks = [] }) {
+    async beforeRound(
+      { connection: { info: site }, open, name: { scope, stream }, record, replica },
+      { forks = [] },
+    ) {
       if (site.kind === 'pravega') return
       const key = `${site.storeId} ${open.table}`
-      const { versions, tag } = await sites.ask(site.name, (source, signal) =>
+      const known = copied.get(key)
+      const {
+        versions,
+        tag,
+        settings = known?.settings,
+      } = await sites.ask(site.name, (source, signal) =>
         source
-          .listSchemas({ scope, deleted: true, unlessTag: tags.get(key) ?? '' }, { signal })
-          .catch((error: unknown) => {
+          .listSchemas({ scope, deleted: true, unlessTag: known?.tag ?? '' }, { signal })
+          .catch(async (error: unknown) => {
             if (!(error instanceof ControllerError) || error.code !== 'permission-denied') throw error
-            return source.listSchemas({ scope, subject: subjectOf(stream), deleted: true }, { signal })
+            const request = { scope, subject: subjectOf(stream), deleted: true, unlessTag: '' }
+            return { ...(await source.listSchemas(request, { signal })), tag: undefined }
           }),
       )
-      if (versions.length === 0) return
+      // A store without schemas loads no registry.
+      const isUnused = !known && !adopted.has(replica) && !settings?.subjects.length
+      if (versions.length === 0 && (isUnused || adopted.get(replica) === settings)) return
       const conflicts = await registry.copy(open, versions, {
         fetch: ({ subject, version }) =>
           sites.ask(site.name, (source, signal) =>
@@ -39,7 +57,12 @@ export function schemaHooks({ registry }: MirrorParts, sites: Sites): CopierHook
           !record.mirror.isRestore &&
           (ownerOfSubject(theirs.subject)?.stream === stream || (forks.length > 0 && theirs.id > local.id)),
       })
-      if (tag !== undefined && conflicts.length === 0) tags.set(key, tag)
+      if (tag !== undefined && conflicts.length === 0) copied.set(key, { tag, settings })
+      // A successor that has yet to take over still gets its settings from here.
+      if (settings && !record.mirror.isRestore && record.mirror.successor === undefined) {
+        await registry.copySettings(open, stream, settings)
+        adopted.set(replica, settings)
+      }
       const own = conflicts.find(({ theirs }) => isUsedBy(stream, theirs.subject))
       if (own !== undefined)
         throw rejection(

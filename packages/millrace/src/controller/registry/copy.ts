@@ -1,6 +1,13 @@
 /** Takes over versions from the registry of another site. As in the mode `IMPORT`, they keep their ids and numbers. */
+import { isDeepStrictEqual } from '../../base/equal.ts'
 import { UNREPLICATED_SUFFIX } from '../../protocol/admin/mirrors.ts'
-import { ownerOfSubject, type SchemaDetails, type VersionInfo } from '../../protocol/controller/registry.ts'
+import {
+  ownerOfSubject,
+  type RegistrySettings,
+  type SchemaDetails,
+  type SchemaSettings,
+  type VersionInfo,
+} from '../../protocol/controller/registry.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import { type Catalog, type Catalogs, keyOfSubject, refersTo } from './catalog.ts'
 
@@ -52,6 +59,37 @@ export async function copyVersions(
     if (local !== undefined) conflicts.push({ theirs, local })
   }
   return conflicts
+}
+
+/** Gives the subjects of a stream the settings that they have at its source. The scope's own serve other streams too, and stay. */
+export async function copySettings(
+  catalogs: Catalogs,
+  open: ScopeTable,
+  stream: string,
+  source: RegistrySettings,
+): Promise<void> {
+  for (const name of [`${stream}-key`, `${stream}-value`]) {
+    const key = keyOfSubject(name)
+    const { head, subjects } = await catalogs.read(open)
+    const local = subjects.get(key)
+    const theirs = source.subjects.find(({ subject }) => keyOfSubject(subject) === key)
+    // Streams without schemas must not use up the scope's subjects.
+    const inherited = local?.versions.length ? source.scope : {}
+    const wanted = {
+      ...inherited,
+      ...theirs?.settings,
+      ...(inherited.mode === 'READONLY_OVERRIDE' && { mode: inherited.mode }),
+    }
+    // What the subject inherits here stays inherited, also when it comes back after a promotion.
+    const settings = Object.fromEntries(
+      Object.entries(wanted).filter(
+        ([one, value]) =>
+          one in (local?.settings ?? {}) || head.settings[one as keyof SchemaSettings] !== value,
+      ),
+    )
+    if (!isDeepStrictEqual(settings, local?.settings ?? {}))
+      await catalogs.change(open, (catalog) => catalog.putSubject(theirs?.subject ?? name, { settings }))
+  }
 }
 
 /** The rival of a missing version gives way. Any other rival is a conflict. */

@@ -2,7 +2,12 @@
 import { Lazy } from '../../base/lazy.ts'
 import { unlessMissing } from '../../client/wire/segment-calls.ts'
 import { callsServedBy } from '../../protocol/controller/calls.ts'
-import type { RegistryRpcName, RegistryService, VersionInfo } from '../../protocol/controller/registry.ts'
+import type {
+  RegistryRpcName,
+  RegistryService,
+  RegistrySettings,
+  VersionInfo,
+} from '../../protocol/controller/registry.ts'
 import type { CallContext } from '../../protocol/controller/service.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import type { Conflict, SchemaSource } from './copy.ts'
@@ -15,6 +20,7 @@ export interface LazyRegistry {
   removeIfAlone(open: ScopeTable): Promise<boolean>
   /** See `copyVersions`. */
   copy(open: ScopeTable, versions: readonly VersionInfo[], source: SchemaSource): Promise<Conflict[]>
+  copySettings(open: ScopeTable, stream: string, source: RegistrySettings): Promise<void>
   /** For a forced promotion. The old source may have given out ids that have not arrived. */
   skipIds(open: ScopeTable): Promise<void>
 }
@@ -28,6 +34,8 @@ export function lazyRegistry(parts: RegistryParts): LazyRegistry {
   return {
     calls: Object.fromEntries(calls) as RegistryService,
     copy: async (...call) => (await import('./copy.ts')).copyVersions((await load()).catalogs, ...call),
+    copySettings: async (...call) =>
+      (await import('./copy.ts')).copySettings((await load()).catalogs, ...call),
     skipIds: async (open) => (await load()).catalogs.change(open, (catalog) => catalog.skipIds()),
     async removeIfAlone(open) {
       const [head] =

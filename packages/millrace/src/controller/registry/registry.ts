@@ -204,13 +204,22 @@ export class Registry implements RegistryService {
   async listSchemas(request: Request<'listSchemas'>, call?: CallContext): Response<'listSchemas'> {
     const view = await this.#read(request, call)
     const all = view.catalog.versions()
-    const tag = request.unlessTag === undefined ? undefined : (TAGS.get(all) ?? guidOf(all))
-    if (tag !== undefined) TAGS.set(all, tag)
-    const versions =
-      tag !== undefined && tag === request.unlessTag ? [] : view.catalog.versions(request.subject)
+    const { head, subjects } = view.catalog
+    const listed = (): Promise<readonly VersionInfo[]> =>
+      view.own(
+        view.catalog.versions(request.subject).filter((one) => request.deleted === true || isLive(one)),
+      )
+    if (request.unlessTag === undefined) return { versions: await listed() }
+    const tag = TAGS.get(all) ?? guidOf([all, head.settings, [...subjects.values()]])
+    TAGS.set(all, tag)
+    if (tag === request.unlessTag) return { versions: [], tag }
+    const set = [...subjects.values()].flatMap(({ subject, settings }) =>
+      Object.keys(settings).length > 0 ? { subject, settings } : [],
+    )
     return {
-      versions: await view.own(versions.filter((one) => request.deleted === true || isLive(one))),
-      ...(tag === undefined ? {} : { tag }),
+      versions: await listed(),
+      tag,
+      settings: { scope: head.settings, subjects: await view.own(set) },
     }
   }
 

@@ -70,7 +70,7 @@ export class View {
   }
 
   /** The versions of the caller's subjects. */
-  async own(versions: readonly VersionInfo[]): Promise<readonly VersionInfo[]> {
+  async own<T extends { readonly subject: string }>(versions: readonly T[]): Promise<readonly T[]> {
     return this.#identity === undefined ? versions : filter(versions, ({ subject }) => this.sees(subject))
   }
 

@@ -49,6 +49,12 @@ export interface SchemaSettingsInfo {
   readonly effective: SchemaSettings
 }
 
+/** What is set on a scope, and on those of its subjects that the caller may see. */
+export interface RegistrySettings {
+  readonly scope: Partial<SchemaSettings>
+  readonly subjects: readonly { readonly subject: string; readonly settings: Partial<SchemaSettings> }[]
+}
+
 /** `null` removes a setting. */
 export type SchemaSettingsChange = {
   readonly [K in keyof SchemaSettings]?: SchemaSettings[K] | null | undefined
@@ -150,8 +156,8 @@ export interface RegistryService {
   findSchema(request: SchemaRequest & Deleted, call?: CallContext): Promise<SchemaVersion>
   /** Needs a right on a subject that has the schema, or that refers to it. */
   getSchema(request: SchemaQuery, call?: CallContext): Promise<SchemaDetails>
-  /** Sorted by subject and version. With `subject`, only its versions, and none if it does not exist. With `unlessTag`, also returns the registry's tag, and no versions if the two are equal. */
-  listSchemas(request: SettingsName & Deleted & { readonly unlessTag?: string | undefined }, call?: CallContext): Promise<{ readonly versions: readonly VersionInfo[]; readonly tag?: string }>
+  /** Sorted by subject and version. With `subject`, only its versions, and none if it does not exist. With `unlessTag`, also returns the registry's tag, and then its settings, or no versions if the two are equal. */
+  listSchemas(request: SettingsName & Deleted & { readonly unlessTag?: string | undefined }, call?: CallContext): Promise<{ readonly versions: readonly VersionInfo[]; readonly tag?: string; readonly settings?: RegistrySettings }>
   /** The versions of the stream's subject, with their texts and imports. */
   getStreamSchemas(request: StreamName & { readonly unlessTag?: string | undefined }, call?: CallContext): Promise<StreamSchemas>
   /** Deletes one version (-1 is the latest), or all. `permanent` needs a soft deletion first. */
