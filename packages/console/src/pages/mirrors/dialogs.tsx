@@ -12,6 +12,7 @@ interface Props {
 
 interface Promoted {
   isFenced?: boolean
+  warning?: string
   pausedQueues?: { name: string; mayRepeat?: number }[]
 }
 
@@ -22,7 +23,8 @@ function showPromoted({ name, site }: MirrorStatus, streams: Promoted[]): string
       (queue) =>
         `. The queue ${queue.name} is paused, and ${queue.mayRepeat ?? 'some'} of its jobs may run again`,
     )
-  return `Promoted ${name}${streams[0]?.isFenced === false ? `, but ${site} is not fenced` : ''}${paused.join('')}`
+  const warnings = streams.map(({ warning }) => (warning ? `. ${warning}` : ''))
+  return `Promoted ${name}${streams[0]?.isFenced === false ? `, but ${site} is not fenced` : ''}${paused.join('')}${warnings.join('')}`
 }
 
 export function Promote({ mirror, onClose }: Props) {

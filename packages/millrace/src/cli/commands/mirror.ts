@@ -149,7 +149,15 @@ export function mirrorCommand(terminal: Terminal): Command {
         if (force)
           await terminal.confirm(`Promote ${mirror.name} without the events that have not arrived?`, yes)
         for (const one of await withProgress(terminal, mirror, mirror.promote({ force, withoutQueues })))
-          await terminal.result(options, one, [showPromotion(one), ...showPaused(one)].join('\n'))
+          await terminal.result(
+            options,
+            one,
+            [
+              showPromotion(one),
+              ...showPaused(one),
+              ...(one.warning ? [`Warning: ${one.warning}`] : []),
+            ].join('\n'),
+          )
       }),
     )
   addVerb(

@@ -46,9 +46,10 @@ import type { ScopeTable, StreamOutcome } from '../stream/streams.ts'
 import { MIRROR_SUBSCRIBER } from '../stream/subscribers.ts'
 import type { EndSteps } from '../transaction/transactions.ts'
 import { chainOf, leadsInto, streamsBefore } from '../names/chain.ts'
+import { comparedRetention } from './active-active.ts'
 import { finishSwitch, requireSameAliases, SWITCH_WAIT, unfinishedBefore } from './aliases.ts'
 import type { MirroredRecord } from './copying/replica.ts'
-import type { Copier, CopierHooks, CopyContext } from './copying/copier.ts'
+import type { Copier, CopierHooks, CopyContext, FullRound } from './copying/copier.ts'
 import { beginningOf, type Copiers } from './copying/copiers.ts'
 import {
   compareRange,
@@ -269,9 +270,10 @@ export class Failover implements CopierHooks {
         )
       await finishSwitch(this.#parts, open, stream)
       await queueCopies.noteCaller(copier.replica, call)
-      if (!force) return { name, ...(await this.#handOver(copier, withoutQueues)) }
+      const warning = retentionWarning(name, await copier.replica.record(), copier.fullRound)
+      if (!force) return { name, ...warning, ...(await this.#handOver(copier, withoutQueues)) }
       await (withoutQueues ? queueCopies.drop(copier.replica) : queueCopies.checkLocally(copier.replica))
-      return { name, ...(await this.#force(copier)), ...(await queueCopies.report(open, stream)) }
+      return { name, ...warning, ...(await this.#force(copier)), ...(await queueCopies.report(open, stream)) }
     })
   }
 
@@ -831,6 +833,20 @@ export class Failover implements CopierHooks {
       to: (record: StreamRecord) => ({ record: to(record) }),
     } as const
     if ((await this.#parts.streams.apply(open, stream, event)) !== 'done') throw deleted(open, stream)
+  }
+}
+
+/** A promotion adopts no retention, because a mirror may be meant to keep more than its source. */
+function retentionWarning(
+  name: string,
+  record: MirroredRecord,
+  round: FullRound | undefined,
+): Pick<Promotion, 'warning'> {
+  const [own, theirs] = [comparedRetention(record), round?.retention]
+  if (isDeepStrictEqual(own, theirs) || (own !== null && theirs === undefined)) return {}
+  const here = own === null ? 'unlimited retention' : 'its own retention'
+  return {
+    warning: `${name} has ${here} here, which ${theirs === undefined ? 'may differ' : 'differs'} from site ${record.mirror.site}. To change it, run \`millrace stream update ${name} --retention DURATION\``,
   }
 }
 

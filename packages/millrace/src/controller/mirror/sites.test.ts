@@ -245,3 +245,16 @@ test('active-active: three sites write through cut links and crashes, and each g
           )
     })
 })
+
+test("mirror promotion: says that the source's retention does not apply", () =>
+  withSites({}, async (sites) => {
+    const [eu, us] = [sites.at('eu').store, sites.at('us').store]
+    for (const force of [false, true]) {
+      const name = `shop/${force}`
+      await eu.stream(name).create({ retention: { ageMs: 86_400_000 } })
+      await us.mirror(name).create({ from: 'eu' })
+      await sites.world.sleep(2000)
+      const [promotion] = await us.mirror(name).promote({ force })
+      match(promotion!.warning!, /unlimited retention here, which differs from site eu/)
+    }
+  }))

@@ -36,6 +36,8 @@ export interface Promotion {
    * server then keeps trying to fence a Millrace site, and reports a problem until it has.
    */
   readonly isFenced?: boolean | undefined
+  /** Says that the stream's retention differs from that of the old source, or may differ. */
+  readonly warning?: string | undefined
   /** Why `isFenced` is false. */
   readonly unfencedReason?: string | undefined
   /** After a forced promotion: at least this many bytes had not arrived. Absent if unknown. */

@@ -62,7 +62,7 @@ export interface CopierParts extends MirrorParts {
 }
 
 /** A round that has brought all that the source had. */
-export interface FullRound extends Pick<Round, 'run' | 'term' | 'commits' | 'tellsProgress'> {
+export interface FullRound extends Pick<Round, 'run' | 'term' | 'commits' | 'tellsProgress' | 'retention'> {
   /** When the mirror asked for it, on the monotonic clock. */
   readonly askedMs: number
   /** The source has stepped down for this site, so no later round brings more. */
@@ -384,13 +384,14 @@ export class Copier {
     for (const hook of hooks) await hook.afterRound?.({ ...context, record: this.#record }, round)
     this.#last = round
     if (!round.isPartial) {
-      const { run, term, commits, tellsProgress, successor } = round
+      const { run, term, commits, tellsProgress, retention, successor } = round
       this.fullRound = {
         askedMs,
         run,
         term,
         commits,
         tellsProgress,
+        retention,
         isFinal: successor === this.#parts.storeId,
       }
       await this.#noteCaughtUp(takenMs)

@@ -49,6 +49,7 @@ const PROMOTION = object(
       type: 'boolean',
       description: 'With `force`: whether the old source has stopped accepting writes',
     },
+    warning: { ...TEXT, description: 'Says that the retention differs from that of the old source' },
     unfencedReason: { ...TEXT, description: 'Why `isFenced` is false' },
     missingBytes: { ...COUNT, description: 'With `force`: at least this many bytes had not arrived' },
     missingMs: {
@@ -60,7 +61,7 @@ const PROMOTION = object(
       description: 'With `force`: the queues to resume, and at most how many of their jobs have already run',
     },
   },
-  ['source', 'isFenced', 'unfencedReason', 'missingBytes', 'missingMs', 'pausedQueues'],
+  ['source', 'isFenced', 'unfencedReason', 'warning', 'missingBytes', 'missingMs', 'pausedQueues'],
 )
 const REJOINING = object({ name: TEXT, site: TEXT, unreplicated: object({ stream: TEXT, events: COUNT }) }, [
   'unreplicated',
