@@ -129,7 +129,7 @@ const SNAPSHOT: Readonly<Record<ErrorCode, readonly [retryable: boolean, message
   'not-retained': [false, 'shop/orders/0.#epoch.0 starts at 100'],
   'position-lost': [
     false,
-    'The position is not in the history of shop/orders: it was recreated. Read from an earlier position, or from the head',
+    'The position is not in the history of shop/orders: it was recreated. Check that this is the right store. Then rebuild what you have derived from the stream: start empty at the head, or from an older snapshot',
   ],
   'txn-aborted': [false, `Transaction ${T.transaction} of shop/orders was aborted`],
   'txn-committed': [

@@ -45,7 +45,7 @@ export function streamReplaced(stream: string): MillraceError {
 }
 
 export function positionLost(stream: string, reason: string): MillraceError {
-  const problem = `The position is not in the history of ${stream}: ${reason}. Read from an earlier position, or from the head`
+  const problem = `The position is not in the history of ${stream}: ${reason}. Check that this is the right store. Then rebuild what you have derived from the stream: start empty at the head, or from an older snapshot`
   return new MillraceError('position-lost', problem, { stream })
 }
 
