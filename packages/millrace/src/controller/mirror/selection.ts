@@ -93,6 +93,15 @@ export function selectionCalls(parts: Parts): Calls {
     return all.filter((_, at) => records[at]?.mirror !== undefined)
   }
 
+  /** The only site, or the only one that has fenced some of these streams. */
+  async function promotedSite(open: ScopeTable, all: readonly string[]): Promise<string | undefined> {
+    const records = await mapInParallel(all, STREAMS_AT_ONCE, (stream) => streams.peek(open, stream))
+    const fencers = new Set(records.map((one) => one?.mirror?.stop?.code === 'forked' && one.mirror.site))
+    const known = await sites.list()
+    const found = known.filter(({ name }) => known.length === 1 || fencers.has(name))
+    return found.length === 1 ? found[0]!.name : undefined
+  }
+
   /** What the name stands for at the site. */
   async function kindAt(
     site: string,
@@ -235,10 +244,11 @@ export function selectionCalls(parts: Parts): Calls {
       return { streams: await Promise.all(results.map(withFencing)) }
     },
 
-    async rejoinMirror({ from, force, ...name }) {
+    async rejoinMirror({ from: given, force, ...name }) {
       const { open, kind, all } = await resolve(name)
       if (kind === 'stream' || kind === 'alias')
-        return { streams: await parts.rejoin(open, all.at(-1)!, { from, force }) }
+        return { streams: await parts.rejoin(open, all.at(-1)!, { from: given, force }) }
+      const from = given ?? (await promotedSite(open, all))
       if (typeof from !== 'string')
         throw new ControllerError(
           'invalid-argument',
@@ -286,7 +296,17 @@ export function selectionCalls(parts: Parts): Calls {
       return { streams: mirrors.map((stream) => scopedName(open.scope, stream)) }
     },
   }
-  return calls
+  return {
+    ...calls,
+    promoteMirror: (request, call) =>
+      calls.promoteMirror(request, call).catch((error: unknown) => {
+        if (request.force === true || parseRejection(error)?.code !== 'unavailable') throw error
+        throw rejection(
+          'unavailable',
+          `${reasonOf(error)}. If the source is down and you cannot wait, --force or \`force\` promotes without the events that have not arrived`,
+        )
+      }),
+  }
 }
 
 /** A failure does not keep the other streams from their turn. The error says how many succeeded. */
@@ -308,7 +328,7 @@ async function forEach<T>(
   if (all.length === 1 || rejected === undefined) throw first.error
   throw rejection(
     rejected.code,
-    `${failures.length} of ${all.length} streams failed, and the others are done. ${scope}/${first.stream}: ${reasonOf(first.error)}`,
+    `${failures.length} of ${all.length} streams failed${failures.length < all.length ? ', and the others are done' : ''}. ${scope}/${first.stream}: ${reasonOf(first.error)}`,
   )
 }
 

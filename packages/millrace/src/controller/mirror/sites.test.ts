@@ -258,3 +258,19 @@ test("mirror promotion: says that the source's retention does not apply", () =>
       match(promotion!.warning!, /unlimited retention here, which differs from site eu/)
     }
   }))
+
+test('mirror promotion: its messages lead through the outage of a whole scope', () =>
+  withSites({ names: ['eu', 'us', 'ap'] }, async (sites) => {
+    const [eu, us] = [sites.at('eu'), sites.at('us')]
+    for (const name of ['shop/a', 'shop/b']) await write(eu.store, name, 'tea')
+    await us.store.mirror('shop/*').create({ from: 'eu' })
+    await sites.world.sleep(2000)
+    await rejects(us.store.stream('shop/a').write(1, { idempotencyKey: 'one' }), /accepts no writes/)
+    eu.kill()
+    for (const name of ['shop/a', 'shop/*'])
+      await rejects(us.store.mirror(name).promote(), { code: 'unavailable', message: /--force/ })
+    await us.store.mirror('shop/*').promote({ force: true })
+    await eu.start()
+    await sites.until(async () => (await eu.store.mirrors()).length === 2)
+    strictEqual((await eu.store.mirror('shop/*').rejoin()).length, 2)
+  }))

@@ -672,7 +672,7 @@ export class Transactions {
   #requireCanBegin(name: { scope: string; stream: string }, record: StreamRecord): void {
     const stream = this.#byStream.get(scopedName(name.scope, name.stream))
     if (record.mirror !== undefined)
-      throw rejection('read-only', readOnlyReason(record.mirror, 'accepts no transactions'))
+      throw rejection('read-only', readOnlyReason(record.mirror, 'accepts no writes'))
     // Not `failed-precondition`: clients would retry that for a minute.
     if (record.state.kind === 'sealed')
       throw new ControllerError(

@@ -63,7 +63,7 @@ export interface PromoteOptions {
 
 /** How a stream rejoins a site that was promoted. */
 export interface RejoinOptions {
-  /** The promoted site. A set or a scope requires it. */
+  /** The promoted site. Default: the only site, or the one that has fenced the streams. */
   readonly from?: string | undefined
   /** Allows deleting the older events that only this site still retains, and saving some events that both sites have. Default: false. */
   readonly force?: boolean | undefined
