@@ -396,12 +396,12 @@ test("mirrored topic: serves Kafka's consumers if it stops before its order log 
     await sites.world.sleep(11_000)
     await eu.clean()
     await eu.produce(['kept'])
-    const { mock } = t.mock.method(Replica.prototype, 'setSnapshot', () =>
-      Promise.reject(new Error('The round ends early')),
-    )
+    const { mock } = t.mock.method(Replica.prototype, 'setSnapshot', async () => {
+      await eu.stream().delete()
+      throw new Error('The round ends early')
+    })
     await us.mirror.create({ from: 'eu' })
     await sites.until(() => mock.callCount() > 0)
-    await eu.stream().delete()
     await us.until('stopped')
     deepStrictEqual(await us.consume(), ['kept'])
   }))
