@@ -72,7 +72,7 @@ export class BlockSweep<LogFile extends { readonly bytes: number }> {
 
   async #passHere(file: LogFile, requests: readonly Request[]): Promise<void> {
     const { closing } = this.#parts
-    closing.throwIfAborted()
+    if (closing.aborted) return
     const index = await this.#parts.indexOf(file, requests[0]!)
     const wanted = requests.flatMap((request) =>
       entriesOf(file, index, request).map((entry) => ({ entry, request })),
@@ -83,11 +83,11 @@ export class BlockSweep<LogFile extends { readonly bytes: number }> {
 
   async #offload(file: LogFile, all: readonly PlacedRequest[]): Promise<void> {
     const { closing } = this.#parts
-    closing.throwIfAborted()
+    if (closing.aborted) return
     const index = await this.#parts.indexOf(file, all[0]!)
     const byMemory = Map.groupBy(all, ({ place }) => place.memory)
     for (const memories of inJobs(byMemory.keys())) {
-      closing.throwIfAborted()
+      if (closing.aborted) return
       const requests = memories.flatMap((memory) => byMemory.get(memory)!)
       const numbers: number[] = []
       for (const [nth, request] of requests.entries())
