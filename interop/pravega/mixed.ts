@@ -77,7 +77,7 @@ export async function scene(play: (scene: Scene) => Promise<void>): Promise<void
   await withDirectory(async (directory) => {
     await using server = await deploy({ directory })
     const { uri } = server
-    const store = await connect(uri)
+    await using store = await connect(uri)
     const ledger = new Ledger()
     const java = startGroupPeer(uri, ledger)
     try {
