@@ -12,7 +12,10 @@ import { ZooKeeper } from '../../packages/bookkeeper/src/zookeeper.ts'
 import { nodeHost } from '../../packages/millrace/src/base/node/host.ts'
 import type { ObjectStore } from '../../packages/millrace/src/base/object-store.ts'
 import type { Damage } from '../../packages/millrace/src/maintenance/verify/cluster/findings.ts'
+import { readContainers } from '../../packages/millrace/src/maintenance/cluster/contents.ts'
+import { takeCut } from '../../packages/millrace/src/maintenance/cluster/cut.ts'
 import { openStorage, type Storage } from '../../packages/millrace/src/maintenance/cluster/storage.ts'
+import { locationsOf } from '../../packages/millrace/src/maintenance/verify/server/contents.ts'
 import { LogError } from '../../packages/millrace/src/segment-store/log/durable-log.ts'
 import type { Position } from '../../packages/millrace/src/segment-store/shared-log/backend.ts'
 import {
@@ -41,6 +44,7 @@ interface Victim {
 }
 
 const CHUNKS = { 'a chunk': `streams/${STREAM}/`, 'a chunk of an order log': 'streams/default/orders_kafka/' }
+const MARKER_STREAM = 'recovery/marker'
 const CHECKPOINTS = 'cluster/checkpoints/0000/'
 /** A position in the random id of a record's envelope. */
 const IN_ENVELOPE = 10
@@ -67,7 +71,7 @@ export async function damageCluster(
   const marker = randomUUID()
   {
     await using client = await connect(cluster.uri)
-    await client.stream<string>('recovery/marker', { key: null }).write(marker)
+    await client.stream<string>(MARKER_STREAM, { key: null }).write(marker)
   }
   const newestRoster = async (): Promise<Victim> =>
     objectIn(store, 'the newest roster', 'roster', (await namesIn(store, ROSTERS)).at(-1)!)
@@ -184,14 +188,21 @@ function flipped(intact: Buffer, at: number = intact.length >> 1): Buffer {
   return bytes
 }
 
-/** The last record with the text. Compaction may have moved it there from an earlier one. */
-async function find({ backend: { journals } }: Storage, text: string): Promise<Position> {
-  for (const file of (await journals.list()).toReversed()) {
-    const records = await Array.fromAsync(journals.read({ file, record: 0 }, undefined, () => undefined))
-    const record = records.findLastIndex((bytes) => bytes.includes(text))
-    if (record >= 0) return { file, record }
-  }
-  throw new Error(`No record has ${text}`)
+/** The record from which the cluster reads the marker. Compaction can leave an unused copy in an earlier or a later file. */
+async function find(storage: Storage, marker: string): Promise<Position> {
+  await using stack = new AsyncDisposableStack()
+  const cut = stack.adopt(await takeCut(storage), (one) => one.release())
+  const segments = (await Array.fromAsync(readContainers(cut))).flatMap((container) => container.segments)
+  const [file] = segments
+    .filter(({ segment }) => segment.name.startsWith(`${MARKER_STREAM}/`))
+    .flatMap((stored) => [...locationsOf(stored)].map((location) => location.file))
+  assert(file !== undefined, `No journal has the bytes of ${MARKER_STREAM}`)
+  const records = await Array.fromAsync(
+    storage.backend.journals.read({ file, record: 0 }, undefined, () => undefined),
+  )
+  const record = records.findLastIndex((bytes) => bytes.includes(marker))
+  assert(record >= 0, `${fileName(file)} lacks the marker`)
+  return { file, record }
 }
 
 async function znodesIn(
