@@ -507,6 +507,9 @@ for (const scenario of SCENARIOS) {
         const controller = openController(fake, connection)
         const { status } = await scenario.work(controller.service, transactions)
         strictEqual(status, SUCCESS, `write ${n}`)
+        // A creation responds before its last write.
+        for (let calls = 0; calls < connection.calls.length; await setImmediate())
+          calls = connection.calls.length
         await controller.close()
         checkAll(fake, scenario.segments, `write ${n}`)
         scenario.check?.(fake, transactions)
