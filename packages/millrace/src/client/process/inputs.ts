@@ -48,6 +48,10 @@ export class Inputs {
     return [...new Set(this.#batches.map(({ segment }) => segment))]
   }
 
+  keepOnly(kept: string): void {
+    this.#batches = this.#batches.filter(({ segment }) => segment === kept)
+  }
+
   /**
    * Where the segments begin that begin after these offsets. No other reader moves a segment while this worker has it, so
    * each claim is looked at once, and then added to `checked`.

@@ -97,7 +97,9 @@ export class StepRunner<T, V> {
       if (!(await this.#parts.mayProcess([...new Set(inputs.ownedSegments().map(streamOfSegment))])))
         return 'fenced'
       for (let segments = inputs.ownedSegments(); segments.length > 0; segments = inputs.ownedSegments()) {
-        source.stalls.workOn(segments[0]!)
+        const current = segments[0]!
+        if (source.takeBackUnless(current)) inputs.keepOnly(current)
+        source.stalls.workOn(current)
         await source.confirm(signal)
         const snapshot = await orAborted(committer.load(segments), signal)
         if (snapshot === undefined || !this.#parts.isCurrent()) return 'fenced'

@@ -28,6 +28,7 @@ export interface SegmentPosition {
 interface Release {
   readonly released: readonly Assignment[]
   readonly releaseMs: number | undefined
+  readonly isReleaseOverdue?: true
   /** Until then this reader acquires nothing. */
   readonly offeredUntilMs?: number
 }
@@ -50,10 +51,11 @@ export function toRelease(state: GroupState, member: Member): Release {
   const hasNewReader = state.readers.some((other) => !readers.includes(other))
   const slotMs = nowMs + slotMsOf(state, member) * slot * (hasNewReader ? 1 : backoff)
   const releaseMs = Math.min(timers.releaseMs ?? Number.POSITIVE_INFINITY, slotMs)
-  if (nowMs < releaseMs) return { released: done, releaseMs }
+  if (nowMs < releaseMs && timers.isReleaseOverdue !== true) return { released: done, releaseMs }
   const idle = [...assignments.values()].filter(
     (assignment) => !member.delivering.has(assignment) && assignment.end === undefined,
   )
+  if (idle.length === 0) return { released: done, releaseMs: undefined, isReleaseOverdue: true }
   const fair = Math.ceil(state.segmentCount / state.readers.length)
   const count = Math.max(1, assignments.size - fair)
   const offerMs =

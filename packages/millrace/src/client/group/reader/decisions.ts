@@ -221,7 +221,7 @@ function report(state: GroupState, member: Member, checkpoint: string): Proposal
 function makeProgress(state: GroupState, member: Member): Proposal<ReaderDecision> {
   const { reader, assignments, nowMs, timers } = member
   const { completed, updates } = complete(state, reader, [...assignments.values()])
-  const { released, releaseMs, offeredUntilMs } = toRelease(state, member)
+  const { released, releaseMs, isReleaseOverdue = false, offeredUntilMs } = toRelease(state, member)
   for (const { segment, position } of released)
     updates.push({ kind: 'release-segment', reader, segment, offset: position })
   const { acquired, acquireMs } = toAcquire(state, member)
@@ -258,6 +258,7 @@ function makeProgress(state: GroupState, member: Member): Proposal<ReaderDecisio
       timers: {
         acquireMs: completed.length > 0 ? nowMs : (offeredUntilMs ?? acquireMs),
         releaseMs,
+        isReleaseOverdue,
         recordMs: records ? recordDueMs(state, member) : timers.recordMs,
         heartbeatMs: updates.length > 0 ? nowMs + HEARTBEAT_MS : timers.heartbeatMs,
         checkpointMs: nowMs >= timers.checkpointMs ? checkpointDueMs(state, nowMs) : timers.checkpointMs,

@@ -62,6 +62,8 @@ export interface Timers {
   readonly acquireMs: number | undefined
   /** Undefined while there is nothing to release. */
   readonly releaseMs: number | undefined
+  /** A release was due, but the application had events of every segment. It happens as soon as one is idle. */
+  readonly isReleaseOverdue?: boolean
   readonly recordMs: number
   readonly heartbeatMs: number
   readonly checkpointMs: number

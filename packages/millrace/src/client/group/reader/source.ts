@@ -189,6 +189,22 @@ export class GroupSource implements EventSource {
     return this.#take(true)
   }
 
+  /**
+   * An application that holds batches of all its segments would never release one. So if another reader waits, this takes
+   * back the unacknowledged events of all segments but `kept`, and returns true. Call it while no event is being handled.
+   */
+  takeBackUnless(kept: string): boolean {
+    if (this.#timers.isReleaseOverdue !== true) return false
+    for (const assignment of this.#delivering) {
+      if (assignment.segment === kept) continue
+      this.#delivering.delete(assignment)
+      this.#readers.remove(assignment)
+      this.#read(assignment)
+      this.#alarm.ring()
+    }
+    return true
+  }
+
   async confirm(signal: AbortSignal): Promise<void> {
     if (!this.#hasLease)
       await this.#awaitChange(() => this.#hasLease || this.stalls.isSkipped || undefined, signal)
