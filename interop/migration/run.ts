@@ -253,8 +253,13 @@ const UNRELATED = [
   /Close timed out with \d+ pending requests to coordinator/,
 ]
 
+/** While MirrorMaker stops, a scheduled task can call its closed client. Such a request is never sent. */
+const CLOSED_CLIENT = 'Cannot accept new calls when AdminClient is closing'
+
 function checkLog(log: readonly string[], ...expected: readonly RegExp[]): void {
-  const warnings = log.filter((line) => /\] (WARN|ERROR) /.test(line))
+  const warnings = log.filter(
+    (line, at) => /\] (WARN|ERROR) /.test(line) && !log[at + 1]?.includes(CLOSED_CLIENT),
+  )
   ok(warnings.length > 0, 'the log has the warning of every start')
   const known = [...UNRELATED, ...expected]
   deepStrictEqual(
