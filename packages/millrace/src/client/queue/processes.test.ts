@@ -85,7 +85,7 @@ slowTest(
     const code = `
     await queue.consume(async ({ value }) => {
       if (value === 'poison') process.kill(process.pid, 'SIGKILL')
-      console.log(await setTimeout(1, value))
+      console.log(await setTimeout(500, value))
     }, { concurrency: 3, until: 'tail' })
     console.log((await queue.info()).failed, 'failed')`
     deepStrictEqual(
