@@ -150,7 +150,9 @@ export async function playRace(world: World, name: RaceName, planted?: Planted):
 async function replaceUnnoticed(cluster: CheckedCluster, name: string): Promise<() => void> {
   const { world, monitor } = cluster
   const held = cluster.hold(name, (request) => request.name.startsWith('cluster/'))
-  world.network.partition([name], ['a'])
+  // A node with a silent journal soon stops serving. The rules must hold without that timeout.
+  Object.defineProperty(cluster.servers.get(name)!.node!, 'journalSilentMs', { value: 0 })
+  world.network.partition([name], ['a', 'client'])
   await until(world, () => monitor.roster!.members.length > 1 && `${name} is not evicted`, 20_000)
   return () => {
     world.network.heal()
