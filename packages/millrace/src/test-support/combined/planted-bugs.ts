@@ -15,13 +15,14 @@ interface Bug {
 export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
   'a mirror drops the entries that its source has dropped': {
     seed: 41,
-    symptom: /are lost/,
+    symptom: /lost: the topic/,
     edits: [['controller/mirror/topics.ts', 'if (isCompacted(topic.configs)) {', '{']],
   },
   "a promotion repeats the former source's deletions": {
-    seed: 24,
+    seed: 38,
     symptom: /lost: the stream/,
     edits: [
+      ['broker/partition/state.ts', 'this.hasForeignStart = true', '{}'],
       [
         'broker/cleaner/cleaner.ts',
         '      await this.#limitSize()\n',
@@ -70,8 +71,8 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     edits: [['broker/queues/monitoring/history.ts', 'earlier + jobs.totals.acked', 'done.length']],
   },
   'a worker starts all its handlers in one turn of the event loop': {
-    seed: 119,
-    symptom: /(starved|rewound): queues/,
+    seed: 127,
+    symptom: /(starved|rewound|overlap): queues/,
     edits: [['client/queue/pacer.ts', 'return this.#wasShort && nowMs < this.#turnEndMs', 'return true']],
   },
   'a promotion copies the cursor of a queue without its jobs': {
@@ -126,7 +127,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     edits: [['client/metadata/mirror.ts', 'members, policy, writesTo', 'members, writesTo']],
   },
   'the mirror of a topic skips a gap': {
-    seed: 24,
+    seed: 38,
     symptom: /lost: the stream/,
     edits: [
       ['controller/mirror/copying/copier.ts', 'if (hasGap) throw', 'if (hasGap && !round.topic) throw'],
