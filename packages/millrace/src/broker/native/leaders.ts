@@ -75,9 +75,7 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
   }
 
   prepare(segment: Segment, options?: { claimsKeys: boolean }): Promise<LeaderRefusal | undefined> {
-    return this.#prepare(segment, options).catch((error: unknown) =>
-      isKafkaError(error, READY.code) ? 'retry' : refusalOf(error),
-    )
+    return this.#prepare(segment, options).catch(refusalOf)
   }
 
   async commit(home: Segment, sources: readonly string[]): Promise<LeaderRefusal | undefined> {
@@ -279,7 +277,7 @@ function isCorruption(error: unknown): boolean {
 
 /** Throws an error that it does not know. */
 function refusalOf(error: unknown): LeaderRefusal {
-  if (isMoving(error) || isNotHere(error)) return 'retry'
+  if (isMoving(error) || isNotHere(error) || isKafkaError(error, READY.code)) return 'retry'
   if (isCorruption(error)) return { code: 'data-loss', text: (error as Error).message }
   throw error
 }
