@@ -369,7 +369,8 @@ slowTest(
         await transaction.write('late')
         await orders.scale(segments + 1)
         const other = streamOf(store, 'other')
-        for (let i = 0; i < 100; i++) await other.write('x'.repeat(50_000))
+        // The truncation must free the space for 2,001 segments, and for the log's next files.
+        for (let i = 0; i < 300; i++) await other.write('x'.repeat(50_000))
         node.disk.capacityBytes = node.disk.usedBytes
         await fillCompletely(world, other)
         const committed = transaction.commit()
