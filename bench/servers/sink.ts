@@ -12,14 +12,9 @@ import {
   encodeMessage,
   type WireFrame,
 } from '../../packages/millrace/src/protocol/wire/codec.ts'
-import {
-  LONG_MIN,
-  type Long,
-  type Message,
-  WIRE_VERSION,
-  WIRE_VERSION_OLDEST,
-} from '../../packages/millrace/src/protocol/wire/commands.ts'
+import { LONG_MIN, type Long, type Message } from '../../packages/millrace/src/protocol/wire/commands.ts'
 import { FrameReader } from '../../packages/millrace/src/protocol/wire/frame-reader.ts'
+import { encodeHello, storeIdOfHello } from '../../packages/millrace/src/protocol/wire/hello.ts'
 import { startServer } from '../../packages/millrace/src/server/server.ts'
 
 const LOCAL = '127.0.0.1'
@@ -50,7 +45,8 @@ class SinkConnection {
   #handle(frame: WireFrame): void {
     switch (frame.kind) {
       case 'hello':
-        return this.#send({ kind: 'hello', highVersion: WIRE_VERSION, lowVersion: WIRE_VERSION_OLDEST })
+        // Our client expects the id of its controller's store, and has sent that id itself.
+        return void this.#connection.write(encodeHello(storeIdOfHello(frame)))
       case 'keep-alive':
         return this.#send({ kind: 'keep-alive' })
       case 'setup-append':
