@@ -157,3 +157,11 @@ test('page: shows a void latency with its reason, and the collections of a run',
   ok(markdown.includes('| P4 | our client | 0.1 MB/s | 150 MB/s | **missed** |'))
   ok(markdown.includes('| P4 | 90 % | 2 s | 30 | 4 | – | – | – |'))
 })
+
+test('page: sessions with the same date, commit and machine are listed once', () => {
+  const { markdown } = makePage([
+    [session('2026-01-01'), run(OURS)],
+    [session('2026-01-01'), run({ ...OURS, workload: 'P2' })],
+  ])
+  equal(markdown.match(/^- 2026-01-01, c01:/gm)?.length, 1)
+})

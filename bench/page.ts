@@ -503,7 +503,7 @@ ${table(
 
 ## Sessions
 
-${[...used].map((session) => `- ${describe(session)}`).join('\n')}
+${[...new Set([...used].map((session) => `- ${describe(session)}`))].join('\n')}
 
 \`npm run bench -- --page\` writes this page from the sessions in \`results/\`.
 `
