@@ -27,8 +27,9 @@ const LAYERS: Readonly<Record<string, string>> = {
   frontends: 'base protocol access admission schemas client',
   'frontends/kafka': 'base protocol access admission client segment-store broker frontends',
   cluster: 'base protocol access client segment-store controller',
+  mirrors: 'base protocol client controller',
   server:
-    'base protocol access admission schemas client segment-store controller broker frontends frontends/kafka cluster',
+    'base protocol access admission schemas client segment-store controller broker frontends frontends/kafka cluster mirrors',
   maintenance: 'base protocol access client segment-store controller broker cluster server',
   '.': 'base protocol access client segment-store server',
   testing: 'base client server',
@@ -38,7 +39,7 @@ const LAYERS: Readonly<Record<string, string>> = {
 /** The parts of `controller/`. Each may import only those before it. */
 const CONTROLLER_ORDER =
   `limits.ts records stream transaction table watermark registry names group tenant scopes.ts
-  autoscale retention sets requests.ts topics.ts queue aliases expiry name-overview.ts mirror calls token-secret.ts features.ts controller.ts`.split(
+  autoscale retention sets requests.ts topics.ts queue aliases expiry name-overview.ts mirroring.ts calls token-secret.ts features.ts controller.ts`.split(
     /\s+/,
   )
 

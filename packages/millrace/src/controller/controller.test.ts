@@ -11,6 +11,7 @@ import {
   cutOf,
   fixed,
   groupConfig,
+  LONE_SITE,
   openController,
   streamConfig,
   streamInfo,
@@ -190,8 +191,8 @@ test("controller: a mirror's cancelled call does not cancel the opening of a par
   }
   const { service, topics } = openController(fake, fake.connect(), {
     sites: {
+      ...LONE_SITE,
       storeId: 'eu',
-      era: () => 0,
       transport: 'local',
       siteBytes: 1,
       topics: async () => broker as MirroredTopics,

@@ -327,7 +327,7 @@ export function createController(options: ControllerOptions): Controller {
       ...features.stats(),
     }),
     tenants: () => tenants.all(),
-    mirrors: () => features.mirrors.loaded?.statuses() ?? [],
+    mirrors: () => features.mirrors.statuses(),
     names: () => features.everyName(),
     start,
     catchUp,

@@ -11,15 +11,13 @@ import { isSegmentError, type SegmentCalls } from '../client/wire/segment-calls.
 import type { RetentionPolicy } from '../protocol/controller/messages.ts'
 import type { ControllerService, RpcName } from '../protocol/controller/service.ts'
 import type { HeldRange, TopicCalls, TopicLeaders } from '../protocol/kafka/topics.ts'
-import { EVENT_BYTES_MAX } from '../protocol/limits.ts'
 import { isInternalName, type StreamName } from '../protocol/names.ts'
 import type { Aliases } from './aliases/aliases.ts'
 import type { AutoScaleEvent, AutoScaler, LoadSource } from './autoscale/auto-scaler.ts'
 import { type AutoScaleSettings, autoScaleSettings } from './autoscale/settings.ts'
 import { toControllerError } from './calls/failures.ts'
 import type { Expirer } from './expiry/expirer.ts'
-import { type LazyMirrors, lazyMirrors } from './mirror/lazy.ts'
-import type { SiteOptions } from './mirror/parts.ts'
+import { lazyMirrors, type Mirroring, type SiteOptions } from './mirroring.ts'
 import type { NameOverview } from './name-overview.ts'
 import type { NameRecord, Names } from './names/names.ts'
 import type { NameKind } from './names/resolver.ts'
@@ -74,8 +72,8 @@ export interface FeatureOptions {
   readonly hasTable?: (table: string) => boolean
   /** Default: Pravega's limits. */
   readonly transactions?: Partial<TransactionLimits>
-  /** How other sites know this store, and how it connects to them. Default: no id, and gRPC. */
-  readonly sites?: SiteOptions
+  /** How other sites know this store, and how it connects to them. */
+  readonly sites: SiteOptions
   /** Loads the broker. If absent, no topic holds events. */
   readonly leaders?: (() => Promise<TopicLeaders>) | undefined
   /** If absent, streams scale only on request. */
@@ -217,8 +215,8 @@ export class Features {
   readonly #isReady = deferred<void>()
   #autoScalingTimer: Timer | undefined
 
-  readonly calls: Pick<ControllerService, FeatureCall> & LazyMirrors['calls']
-  readonly mirrors: LazyMirrors
+  readonly calls: Pick<ControllerService, FeatureCall> & Mirroring['calls']
+  readonly mirrors: Mirroring
   readonly transactions: Pick<
     Transactions,
     (typeof TRANSACTION_METHODS)[number] | 'lifetimeMs' | 'firstEpoch' | 'mayCommit'
@@ -644,7 +642,7 @@ export class Features {
     const expirer = new Expirer({
       ...this.#parts,
       ...this.#core(),
-      storeId: [sites?.storeId, rollbackVersion].filter(Boolean).join('@'),
+      storeId: [sites.storeId, rollbackVersion].filter(Boolean).join('@'),
       aliases: this.aliases,
       transactions: this.transactions,
       ledger: await this.#ledger.get(),
@@ -664,32 +662,28 @@ export class Features {
     return new Catalog({ ...this.#core(), ...stored, records, locks: queue })
   })
 
-  #mirrors(): LazyMirrors {
+  #mirrors(): Mirroring {
     const { host, stored, queue, closing, service, hasTable, tasks, sites, onFailure } = this.#parts
-    return lazyMirrors({ host, segments: stored.segments, hasTable }, async () => ({
-      ...(sites ?? {
-        storeId: '',
-        era: () => 0,
-        transport: 'grpc',
-        siteBytes: EVENT_BYTES_MAX,
-        topics: () => Promise.reject(new Error('There is no broker')),
+    return lazyMirrors({ segments: stored.segments, hasTable }, async () =>
+      sites.openMirrors({
+        ...sites,
+        ...this.#core(),
+        ...stored,
+        transactions: await this.#transactions.get(),
+        aliases: await this.#aliases.get(),
+        holds: await this.#holds.get(),
+        ledger: await this.#ledger.get(),
+        queues: await this.#catalog.get(),
+        watermarks: forwarded(this.#watermarks, ['flush']),
+        scopeSizes: this.#parts.retention?.scopeSizes,
+        host,
+        queue,
+        closing,
+        service,
+        hasTable,
+        tasks: tasks.child({ signal: closing }),
+        onFailure: (error) => onFailure({ rpc: 'createMirror', error: toControllerError(error) }),
       }),
-      ...this.#core(),
-      ...stored,
-      transactions: await this.#transactions.get(),
-      aliases: await this.#aliases.get(),
-      holds: await this.#holds.get(),
-      ledger: await this.#ledger.get(),
-      queues: await this.#catalog.get(),
-      watermarks: forwarded(this.#watermarks, ['flush']),
-      scopeSizes: this.#parts.retention?.scopeSizes,
-      host,
-      queue,
-      closing,
-      service,
-      hasTable,
-      tasks: tasks.child({ signal: closing }),
-      onFailure: (error) => onFailure({ rpc: 'createMirror', error: toControllerError(error) }),
-    }))
+    )
   }
 }

@@ -1,6 +1,7 @@
 /** Starts and stops the controller of a server. */
 import type { Tenants } from '../admission/tenants.ts'
 import type { Clock, Host } from '../base/host.ts'
+import { loading } from '../base/lazy.ts'
 import { pause } from '../base/concurrency/waiting.ts'
 import type { Tasks } from '../base/concurrency/tasks.ts'
 import { type Retention, retentionPolicyOf } from '../client/metadata/policy.ts'
@@ -97,7 +98,7 @@ export function startController(parts: {
   store: SegmentStore
   env: ControllerEnv
   onEvent: (event: ServerEvent) => void
-  topics: NonNullable<ControllerOptions['sites']>['topics']
+  topics: ControllerOptions['sites']['topics']
   siteBytes: number
   leaders: ControllerOptions['leaders']
   onExpired: NonNullable<ControllerOptions['onExpired']>
@@ -123,6 +124,10 @@ export function startController(parts: {
       transport: settings.listen?.transport ?? 'grpc',
       era: () => store.era,
       isRescue: settings.rescue,
+      async openMirrors(mirrorParts) {
+        const { Mirrors } = await loading(host, import('../mirrors/mirrors.ts'))
+        return new Mirrors(mirrorParts)
+      },
       topics: parts.topics,
       siteBytes: parts.siteBytes,
       recordedLosses: store.archive?.recordedLosses,

@@ -12,7 +12,7 @@ import { STORE_ADDRESS } from '../../server/locate.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { embeddedStore } from '../../test-support/stores/embedded-store.ts'
-import { readGroup } from '../mirror/groups/group-log.ts'
+import { readGroup } from '../group/group-log.ts'
 
 const PERIOD_MS = 5000
 const WAIT_MS = 400_000

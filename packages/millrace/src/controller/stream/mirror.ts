@@ -1,4 +1,4 @@
-/** The part of a stream's record that makes it a mirror. `controller/mirror/` does the copying. */
+/** The part of a stream's record that makes it a mirror. `mirrors/` does the copying. */
 import type { UserReference } from '../../protocol/access/user-reference.ts'
 import type { Continuation } from '../../protocol/admin/aliases.ts'
 import type { Round, RoundEpoch, RoundSegment } from '../../protocol/admin/mirror-rounds.ts'

@@ -13,7 +13,7 @@ import { withBroker } from '../../test-support/kafka/sim-broker.ts'
 import { SimSites } from '../../test-support/mirrors/sim-sites.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
-import { SourceTopics } from '../mirror/topics.ts'
+import { SourceTopics } from '../../mirrors/topics.ts'
 
 const NAME = 'shop/orders'
 const REFUSED = { code: 'conflict', message: /prepared transactions in shop\/orders.*The oldest is/ }

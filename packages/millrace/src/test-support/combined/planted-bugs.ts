@@ -16,7 +16,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
   'a mirror drops the entries that its source has dropped': {
     seed: 41,
     symptom: /lost: the topic/,
-    edits: [['controller/mirror/topics.ts', 'if (isCompacted(topic.configs)) {', '{']],
+    edits: [['mirrors/topics.ts', 'if (isCompacted(topic.configs)) {', '{']],
   },
   "a promotion repeats the former source's deletions": {
     seed: 38,
@@ -78,7 +78,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
   'a promotion copies the cursor of a queue without its jobs': {
     seed: 30,
     symptom: /(deleted|skipped|disorder|uncounted): queues/,
-    edits: [['controller/mirror/queues/copies.ts', 'while (slice.pages!.length > 0)', 'while (false)']],
+    edits: [['mirrors/queues/copies.ts', 'while (slice.pages!.length > 0)', 'while (false)']],
   },
   "a node's store time follows a step of its clock": {
     seed: 32,
@@ -98,18 +98,12 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
   'a restored old source is not fenced': {
     seed: 44,
     symptom: /two writers: /,
-    edits: [['controller/mirror/second-writers.ts', 'histories === compared', 'true']],
+    edits: [['mirrors/second-writers.ts', 'histories === compared', 'true']],
   },
   'a copied position does not wait for the outputs of process()': {
     seed: 52,
     symptom: /skipped: process/,
-    edits: [
-      [
-        'controller/mirror/groups/group-copies.ts',
-        '{ ...group.results, install }',
-        '{ outputs: [], install }',
-      ],
-    ],
+    edits: [['mirrors/groups/group-copies.ts', '{ ...group.results, install }', '{ outputs: [], install }']],
   },
   'a step does not list its transactions': {
     seed: 22,
@@ -129,9 +123,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
   'the mirror of a topic skips a gap': {
     seed: 38,
     symptom: /lost: the stream/,
-    edits: [
-      ['controller/mirror/copying/copier.ts', 'if (hasGap) throw', 'if (hasGap && !round.topic) throw'],
-    ],
+    edits: [['mirrors/copying/copier.ts', 'if (hasGap) throw', 'if (hasGap && !round.topic) throw']],
   },
 }
 

@@ -1,7 +1,7 @@
 /** One site of the simulation, with a client for each protocol. */
 // A server loads these on first use, which takes real time and would make the first run differ from later ones.
 import '../../cluster/node.ts'
-import '../../controller/mirror/calls.ts'
+import '../../mirrors/mirrors.ts'
 import '../../controller/registry/copy.ts'
 import '../../controller/registry/registry.ts'
 import '../../schemas/json/index.ts'

@@ -3,6 +3,8 @@ import { nodeHost } from '../../base/node/host.ts'
 import { Tasks } from '../../base/concurrency/tasks.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { type Controller, createController, type ControllerOptions } from '../../controller/controller.ts'
+import type { SiteOptions } from '../../controller/mirroring.ts'
+import { Mirrors } from '../../mirrors/mirrors.ts'
 import {
   GroupRetention,
   type KeyValueTableConfig,
@@ -11,10 +13,21 @@ import {
   ScaleType,
   type StreamConfig,
 } from '../../protocol/controller/messages.ts'
+import { EVENT_BYTES_MAX } from '../../protocol/limits.ts'
 import { segmentIdOf } from '../../protocol/names.ts'
 import { FakeSegments } from '../fakes/segments.ts'
 
 export const CONTAINERS = 16
+
+/** A store without an id or a broker. */
+export const LONE_SITE: SiteOptions = {
+  storeId: '',
+  era: () => 0,
+  transport: 'grpc',
+  siteBytes: EVENT_BYTES_MAX,
+  openMirrors: async (parts) => new Mirrors(parts),
+  topics: () => Promise.reject(new Error('There is no broker')),
+}
 
 export interface ControllerFixture extends Controller {
   readonly segments: SegmentCalls
@@ -43,6 +56,7 @@ export function openController(
     locate: () => ({ endpoint: 'store.millrace', port: 12345 }),
     controllers: () => [{ endpoint: 'controller.millrace', port: 9090 }],
     onFailure: (failure) => failures.push(failure),
+    sites: LONE_SITE,
     ...options,
   })
   return { ...controller, segments, fake, tasks, failures }

@@ -2,7 +2,7 @@
 import { mock } from 'node:test'
 import { deferred } from '../../base/concurrency/deferred.ts'
 import { orAborted } from '../../base/concurrency/waiting.ts'
-import { Replica } from '../../controller/mirror/copying/replica.ts'
+import { Replica } from '../../mirrors/copying/replica.ts'
 import { scopedName } from '../../protocol/names.ts'
 
 /** No round of a mirror of `scope/stream` finishes during `work`. Its periodic copies go on. */

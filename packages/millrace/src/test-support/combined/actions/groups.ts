@@ -1,6 +1,6 @@
 /** Reader groups and Kafka's groups. Each visit joins, reads some records, commits and leaves. */
 import { fail, ok } from 'node:assert/strict'
-import { listGroups } from '../../../controller/mirror/groups/groups.ts'
+import { listGroups } from '../../../mirrors/groups/groups.ts'
 import type { Value } from '../../kafka/history.ts'
 import type { SimRandom } from '../../../testing/sim/sim-random.ts'
 import { checkView } from '../checks.ts'

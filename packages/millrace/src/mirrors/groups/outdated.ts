@@ -1,0 +1,134 @@
+/** Removes the positions that belong to a history which a stream no longer follows. They would skip events after a promotion. */
+import { inParallel, toArray } from '../../base/concurrency/queues.ts'
+import { StreamMetadata } from '../../client/metadata/metadata.ts'
+import { rejection } from '../../protocol/controller/rejection.ts'
+import { scopedName } from '../../protocol/names.ts'
+import { showUuid } from '../../protocol/uuid.ts'
+import { resultsOf } from '../../controller/group/record.ts'
+import { CALL_CONCURRENCY, CONFLICTS_MAX } from '../../controller/limits.ts'
+import { chainOf, streamsBefore } from '../../controller/names/chain.ts'
+import type { ScopeTable } from '../../controller/stream/streams.ts'
+import type { CopyContext } from '../copying/copier.ts'
+import type { MirrorParts } from '../../controller/mirroring.ts'
+import { peekStream } from '../sources/progress.ts'
+import { writeGroup } from '../../controller/group/group-log.ts'
+import { fetchGroup, type Group, headPart, isDenied, streamsIn, withPart } from './groups.ts'
+
+/** Deletes the copies of groups that the source has deleted, or has lost in a restore. It still has those in `present`. */
+export async function deleteOrphans(
+  parts: MirrorParts,
+  context: CopyContext,
+  present: ReadonlySet<string>,
+): Promise<void> {
+  const { open, name, record, connection, source, signal } = context
+  const chain = await linkedTo(parts, open, name.stream)
+  const isOrphan = async (group: string, streams: readonly string[]): Promise<boolean> => {
+    if (!streams.some((one) => chain.includes(one))) return false
+    // Otherwise the copy may come from another site.
+    for (const one of streams)
+      if ((await peekStream(parts, one))?.mirror?.site !== record.mirror.site) return false
+    try {
+      if ((await fetchGroup(connection.context, group, context)) !== undefined) return false
+    } catch (error) {
+      if (isDenied(error)) return false
+      throw error
+    }
+    // The mirror of a deleted scope keeps its groups, as it keeps its events.
+    return ((await source.round({}, { signal })).createdAtMs ?? record.createdAtMs) === record.createdAtMs
+  }
+  await eachGroup(parts, open, async (group, scoped) => {
+    if (!present.has(scoped)) await deleteCopy(parts, open, group, (streams) => isOrphan(scoped, streams))
+  })
+}
+
+/** For a mirror that is deleted. The mirrors of a group's other streams copy it again. */
+export function deleteCopies(parts: MirrorParts, open: ScopeTable, stream: string): Promise<void> {
+  return eachGroup(parts, open, (group) =>
+    deleteCopy(parts, open, group, async (streams) => streams.includes(scopedName(open.scope, stream))),
+  )
+}
+
+/** For the deleted mirror of an output, if its source has lost some of its events. */
+export async function deleteCopiesWithOutput(parts: MirrorParts, output: string): Promise<void> {
+  for await (const open of parts.scopes.everyScope())
+    await eachGroup(parts, open, async (group) => {
+      const { results } = (await parts.scopes.groups.record(open, group)) ?? {}
+      if (results?.isPartial || results?.outputs.includes(output))
+        await deleteCopy(parts, open, group, async () => true)
+    })
+}
+
+/**
+ * Moves `process()` back to the head of a stream that another site has taken over by force. That site may have an input
+ * without its output. If it has the group, its position arrives with the next copy.
+ */
+export async function rewindProcessing(parts: MirrorParts, open: ScopeTable, stream: string): Promise<void> {
+  const { scopes, streams, segments, queue } = parts
+  const chain = await linkedTo(parts, open, stream)
+  const metadata = new StreamMetadata(parts.service(), { scope: open.scope, stream })
+  const wasSource = (await streams.peek(open, stream))?.wasSource === true
+  await eachGroup(parts, open, async (group, scoped) => {
+    const record = await scopes.groups.record(open, group)
+    const results = record && resultsOf(record)
+    if (!record || !results || (results.outputs.length === 0 && !results.isPartial)) return
+    if (!(await toArray(scopes.groups.streamsOf(record.config))).includes(metadata.stream)) return
+    // A run that began on a mirror has its outputs at this site.
+    const ranAtSource = wasSource && record.run?.demoted.includes(metadata.stream) !== true
+    await queue.run(`copy group ${scoped}`, async () => {
+      for (let attempt = 0; attempt < CONFLICTS_MAX; attempt++) {
+        const found = await fetchLocal(parts, scoped)
+        if (found?.state === undefined || !(ranAtSource || isUntouchedCopy(found))) return
+        const init = withPart(found.state, chain, await headPart(metadata.of(chain[0]!), {}))
+        if (await writeGroup(segments, found, { init, term: Number(found.copiedTerm ?? 0) })) return
+      }
+      throw rejection('conflict', `The group ${scoped} keeps changing. Stop its workers, and try again`)
+    })
+  })
+}
+
+function deleteCopy(
+  parts: MirrorParts,
+  open: ScopeTable,
+  group: string,
+  isOutdated: (streams: readonly string[]) => Promise<boolean>,
+): Promise<void> {
+  const scoped = scopedName(open.scope, group)
+  return parts.queue.run(`copy group ${scoped}`, async () => {
+    // A group whose state cannot be read cannot skip events, and may have nothing to do with this mirror.
+    const found = await fetchLocal(parts, scoped).catch(() => undefined)
+    if (!found?.state || !isUntouchedCopy(found) || !(await isOutdated(streamsIn(found.state)))) return
+    // A reader may have joined meanwhile.
+    if ((await fetchLocal(parts, scoped))?.end !== found.end) return
+    const readerGroupId = showUuid(found.config.groupId)
+    await parts.service().deleteReaderGroup({
+      scope: open.scope,
+      readerGroup: group,
+      readerGroupId,
+      generation: BigInt(found.config.generation),
+    })
+  })
+}
+
+function isUntouchedCopy({ copiedAt, isUsed, isReset }: Group): boolean {
+  return copiedAt !== undefined && !isUsed && !isReset
+}
+
+function fetchLocal({ service, segments }: MirrorParts, group: string): Promise<Group | undefined> {
+  return fetchGroup({ controller: service(), segments }, group, {})
+}
+
+async function eachGroup(
+  { scopes }: MirrorParts,
+  open: ScopeTable,
+  work: (group: string, scoped: string) => Promise<void>,
+): Promise<void> {
+  await inParallel(await toArray(scopes.groups.list(open)), CALL_CONCURRENCY, (group) =>
+    work(group, scopedName(open.scope, group)),
+  )
+}
+
+/** The stream and those that switches have linked to it, oldest first, as `scope/stream`. */
+async function linkedTo({ streams }: MirrorParts, open: ScopeTable, stream: string): Promise<string[]> {
+  const first = (await streamsBefore(streams, open, stream)).at(-1) ?? stream
+  return (await toArray(chainOf(streams, open, first))).map((one) => scopedName(open.scope, one))
+}
