@@ -1,13 +1,13 @@
 import { deepEqual, equal, match, ok } from 'node:assert/strict'
 import { test } from 'node:test'
-import { Child } from '../interop/child.ts'
+import { countCollections, usageOf } from '../interop/servers/process-usage.ts'
+import { Child } from '../scripts/harness/child.ts'
 import { busyShareBetween, latency, ratioOf, watchActivity } from './activity.ts'
 import { judge } from './bars.ts'
 import { compare } from './comparison.ts'
 import { describe, isWrong, type RunRecord } from './results.ts'
 import { latencies, run } from './sample-run.ts'
 import { hasProcFs } from './servers/machine.ts'
-import { countCollections, usageOf } from './servers/process-usage.ts'
 
 const OURS = { target: 'millrace', client: 'ts' } as const
 const REASON = 'the machine used 76% of its cores'

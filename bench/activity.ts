@@ -1,6 +1,6 @@
 /** What the machine and the processes did during a measurement, and whether a latency from that time can be believed. */
 import { readFileSync } from 'node:fs'
-import type { Collections, Usage } from './servers/process-usage.ts'
+import type { Collections, Usage } from '../interop/servers/process-usage.ts'
 
 /** Above this share of the cores, a latency mostly shows how long threads wait for one. */
 const BUSY_SHARE_MAX = 0.75

@@ -1,6 +1,6 @@
 /** The arguments of `npm run bench`. */
 import { parseArgs } from 'node:util'
-import { ROOT } from './servers/directories.ts'
+import { ROOT } from '../interop/servers/directories.ts'
 import { findCommit } from './servers/machine.ts'
 
 const PARTS = [
@@ -120,7 +120,7 @@ Parts: ${PARTS.join(' ')}; default: all.
               only ${COMPARABLE.join(', ')}
   --gigabytes of events that the part recovery backs up and restores; default: 5
   --streams   that the part million creates, and the most for many-streams; default: 1000000
-  --profile   prints the functions with the most CPU time, and keeps the profiles in bench/.cache/profiles
+  --profile   prints the functions with the most CPU time, and keeps the profiles in .cache/profiles
   --page      measures nothing, but writes bench/RESULTS.md and its plots from the sessions in bench/results`
 
 export class UsageError extends Error {

@@ -1,6 +1,7 @@
 /** The page that compares Millrace with Pravega, Kafka and NATS: RESULTS.md and its plots, from the sessions in results/. */
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import type { Durability } from '../interop/servers/target.ts'
 import { type Activity, type Sample, summarize } from './activity.ts'
 import { ackOf, atFullRate, BARS, endToEndP99Of } from './bars.ts'
 import { AT_FULL_SPEED, type WorkloadName } from './clients/workload.ts'
@@ -9,7 +10,6 @@ import { linePlot } from './curves/line-plot.ts'
 import type { ClientName, Part, TargetName } from './options.ts'
 import { plot } from './plot.ts'
 import {
-  type Durability,
   type FigureRecord,
   QUIET_LOAD_MAX,
   type ResultRecord,

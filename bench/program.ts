@@ -2,9 +2,9 @@
 import { execFileSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { Child } from '../interop/child.ts'
-import { ROOT } from './servers/directories.ts'
-import { countCollections } from './servers/process-usage.ts'
+import { ROOT } from '../interop/servers/directories.ts'
+import { countCollections } from '../interop/servers/process-usage.ts'
+import { Child } from '../scripts/harness/child.ts'
 
 const BUILD_MS_MAX = 600_000
 

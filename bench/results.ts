@@ -1,16 +1,14 @@
 /** The records of a session. Each is written to a file as a line of JSON, and printed as text. */
 import { appendFileSync, mkdirSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { ROOT } from '../interop/servers/directories.ts'
 import { type Activity, describeActivity, type Sample, sampleOf, summarize } from './activity.ts'
 import type { ClientResult } from './clients/client.ts'
-import { ROOT } from './servers/directories.ts'
-import type { DiskLimits } from './measures/limits.ts'
-import type { Machine } from './servers/machine.ts'
-import type { ClientName, Part, TargetName } from './options.ts'
+import type { Durability } from '../interop/servers/target.ts'
 import type { Workload, WorkloadName } from './clients/workload.ts'
-
-/** What an acknowledgement guarantees. D2: the event was synced. D1: it is in the page cache, which a power cut loses. D0: nothing. */
-export type Durability = 'D2' | 'D1' | 'D0'
+import type { DiskLimits } from './measures/limits.ts'
+import type { ClientName, Part, TargetName } from './options.ts'
+import type { Machine } from './servers/machine.ts'
 
 /** Load average of a machine that runs nothing else. */
 export const QUIET_LOAD_MAX = 0.5

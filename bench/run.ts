@@ -1,15 +1,15 @@
 /** `npm run bench`: runs the benchmarks, records the results, and reports which performance targets were met. */
 import { mkdirSync } from 'node:fs'
-import { endOnSignals } from '../interop/child.ts'
 import { usePlainStreams } from '../interop/server.ts'
-import { CACHE } from './servers/directories.ts'
-import { describeCommit, describeMachine, freeGigabytes, hasProcFs, loadNow } from './servers/machine.ts'
-import { measureAgainst, measureParts } from './measures/parts.ts'
-import { type Options, readOptions, USAGE, UsageError } from './options.ts'
+import { CACHE } from '../interop/servers/directories.ts'
+import { endOnSignals } from '../scripts/harness/child.ts'
 import { judge, judgeAgainst } from './bars.ts'
 import { compare } from './comparison.ts'
+import { measureAgainst, measureParts } from './measures/parts.ts'
+import { type Options, readOptions, USAGE, UsageError } from './options.ts'
 import { writePage } from './page.ts'
 import { isWrong, QUIET_LOAD_MAX, Results } from './results.ts'
+import { describeCommit, describeMachine, freeGigabytes, hasProcFs, loadNow } from './servers/machine.ts'
 
 /** Free disk space needed: a run at full speed keeps everything that it writes until it ends. */
 const GIGABYTES = 25

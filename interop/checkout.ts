@@ -11,7 +11,7 @@ import {
   symlinkSync,
 } from 'node:fs'
 import { join } from 'node:path'
-import { Child } from './child.ts'
+import { Child } from '../scripts/harness/child.ts'
 
 const ROOT = join(import.meta.dirname, '..')
 /** Inside the checkout, so that Node finds the checkout's packages from there. */

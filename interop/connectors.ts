@@ -5,7 +5,7 @@
  */
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
-import { needMaven } from './java.ts'
+import { needMaven } from '../scripts/harness/java.ts'
 
 const PROJECT = join(import.meta.dirname, '../connectors')
 /** The modules in connectors/tests. */

@@ -1,7 +1,7 @@
 /** What a case runs against: a single server, or with `--cluster` three nodes. */
 import { renameSync } from 'node:fs'
 import { join } from 'node:path'
-import { Child } from './child.ts'
+import { Child } from '../scripts/harness/child.ts'
 import { Cluster, type Storage } from './cluster/nodes.ts'
 import { freePorts, MILLRACE, ServerProcess } from './server.ts'
 

@@ -1,8 +1,8 @@
 /** Drives programs in other languages by the commands that `Commands.java` describes, such as `Peer.java`. */
-import { type Child, type ChildOptions, within } from './child.ts'
+import { type Child, type ChildOptions, within } from '../scripts/harness/child.ts'
+import { until } from '../scripts/harness/wait.ts'
 import { startJava } from './java.ts'
 import { type NumberedEvent, parseName } from './numbered.ts'
-import { until } from './suite.ts'
 
 interface Command {
   readonly lines: string[]

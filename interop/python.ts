@@ -1,8 +1,8 @@
 /** Installs and runs the program that uses Pravega's Python client. */
 import { execFileSync, spawnSync } from 'node:child_process'
 import { join } from 'node:path'
-import { Child, type ChildOptions } from './child.ts'
-import { needPythonPackages } from './programs.ts'
+import { Child, type ChildOptions } from '../scripts/harness/child.ts'
+import { needPythonPackages } from '../scripts/harness/programs.ts'
 
 const PROJECT = join(import.meta.dirname, 'python')
 const PYTHON = join(PROJECT, 'target/venv/bin/python')

@@ -2,7 +2,7 @@
 import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { Child, type ChildOptions } from './child.ts'
+import { Child, type ChildOptions } from '../scripts/harness/child.ts'
 
 const PROJECT = join(import.meta.dirname, 'rust')
 const PROGRAM = join(PROJECT, 'target/debug/interop')

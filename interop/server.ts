@@ -7,7 +7,7 @@ import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { AUTHORITY, serverCertificate } from '../packages/millrace/src/test-support/harness/certificates.ts'
-import { Child, type ChildEvent, within } from './child.ts'
+import { Child, type ChildEvent, within } from '../scripts/harness/child.ts'
 
 export const MILLRACE: string = join(import.meta.dirname, '../packages/millrace/bin/millrace.js')
 const READY_MS_MAX = 120_000

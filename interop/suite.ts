@@ -1,5 +1,4 @@
-/** What all suites share: choosing and running cases, and waiting for a condition. */
-import { setTimeout as sleep } from 'node:timers/promises'
+/** Chooses and runs the cases of a suite. */
 import { inspect } from 'node:util'
 
 export interface Case {
@@ -44,32 +43,4 @@ export async function runSuite(cases: readonly Case[], atOnce = 1): Promise<void
 function describe(error: unknown): string {
   if (!(error instanceof SuppressedError)) return inspect(error)
   return `${describe(error.suppressed)}\nThen, while cleaning up: ${describe(error.error)}`
-}
-
-export interface Patience {
-  readonly everyMs?: number
-  readonly timeoutMs?: number
-}
-
-/** Resolves when the condition holds. Rejects if it throws, or after the timeout. */
-export async function until(
-  what: string,
-  holds: () => boolean | Promise<boolean>,
-  { everyMs = 50, timeoutMs = 120_000 }: Patience = {},
-): Promise<void> {
-  for (const endMs = performance.now() + timeoutMs; !(await holds()); await sleep(everyMs))
-    if (performance.now() > endMs) throw new Error(`Timed out after ${timeoutMs / 1000} s until ${what}`)
-}
-
-/** Repeats the action until it succeeds. After the timeout it rejects with the last error. */
-export async function eventually<T>(
-  action: () => Promise<T>,
-  { everyMs = 250, timeoutMs = 60_000 }: Patience = {},
-): Promise<T> {
-  for (const endMs = performance.now() + timeoutMs; ; await sleep(everyMs))
-    try {
-      return await action()
-    } catch (error) {
-      if (performance.now() > endMs) throw error
-    }
 }

@@ -2,7 +2,7 @@
  * Runs the snippets of the README and the guide. The `ts` blocks of a page form one program, which must print the page's
  * `text` blocks. Each `ts no-run` block is only type-checked, on its own. Each `ts test` block is a test file, which must pass.
  * A block that names a file, such as `ts examples/jobs/worker.ts`, must be an excerpt of it.
- * guide-shell.slow.test.ts runs the `sh` blocks, and interop/deploy/postgres.ts the `sh postgres` blocks.
+ * interop/docs/guide-shell.slow.test.ts runs the `sh` blocks, and interop/deploy/postgres.ts the `sh postgres` blocks.
  */
 import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
 import { execFile, spawnSync } from 'node:child_process'

@@ -6,7 +6,7 @@ import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { ROOT } from './jobs.ts'
-import type { PeerName } from './peers.ts'
+import type { PeerName } from './peer-names.ts'
 import { isSlow, testFiles } from './test-sets.ts'
 
 interface Part {
@@ -265,7 +265,7 @@ const PARTS: Readonly<Record<string, Part>> = {
   },
   'recipe-bullmq': {
     about: 'examples/from-bullmq: the same tasks with BullMQ on Redis and with Millrace',
-    peers: ['bullmq'],
+    peers: ['redis'],
     steps: [['interop/recipes/bullmq.ts']],
   },
   nginx: {
@@ -354,7 +354,7 @@ function isSized(file: string): boolean {
 }
 
 function runPart({ peers, steps, takesOptions }: Part, options: readonly string[]): boolean {
-  if (peers.length > 0 && !runStep(['scripts/peers.ts', ...peers])) return false
+  if (peers.length > 0 && !runStep(['interop/peers.ts', ...peers])) return false
   return steps.map((step) => runStep(takesOptions ? [...step, ...options] : step)).every((passed) => passed)
 }
 

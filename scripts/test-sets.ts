@@ -7,7 +7,7 @@ const SOURCE = 'packages/millrace/src'
 const PATTERNS = [
   'packages/*/src/**/*.test.ts',
   '{scripts,bench,examples}/**/*.test.ts',
-  'interop/soak/*.test.ts',
+  'interop/{docs,soak}/*.test.ts',
 ]
 /** These examples have their own dependencies, so interop/recipes runs them. */
 const RECIPES = 'examples/{from-bullmq,nextjs,postgres}/**'

@@ -43,6 +43,9 @@ const CONTROLLER_ORDER =
     /\s+/,
   )
 
+/** The folders of the tools for tests and benchmarks. Each may import only those before it. */
+const TOOL_ORDER = ['scripts', 'interop', 'bench']
+
 /** Third-party packages, and the files that may import them. */
 const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [
@@ -126,6 +129,12 @@ function orderProblem(file: string, target: string): string | undefined {
   return `imports ${target}: in the controller, ${from} may not depend on ${to}`
 }
 
+function toolProblem(file: string, target: string): string | undefined {
+  const [from = '', to = ''] = [file, target].map((path) => path.split('/')[0])
+  if (!TOOL_ORDER.includes(from) || TOOL_ORDER.indexOf(to) <= TOOL_ORDER.indexOf(from)) return undefined
+  return `imports ${target}: ${from}/ may not depend on ${to}/`
+}
+
 function importProblem(file: string, specifier: string, isType: boolean): string | undefined {
   if (specifier.startsWith('node:')) {
     if (NODE_ANYWHERE.test(specifier) || NODE_FILES.test(file)) return undefined
@@ -160,7 +169,7 @@ function importProblem(file: string, specifier: string, isType: boolean): string
     !file.endsWith('.test.ts')
   )
     return `imports ${specifier} from another package, which is published separately`
-  if (!file.startsWith(SOURCE)) return undefined
+  if (!file.startsWith(SOURCE)) return toolProblem(file, target)
   if (!target.startsWith(SOURCE)) return undefined
   const from = layerOf(file)
   const to = layerOf(target)

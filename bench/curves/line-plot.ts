@@ -1,5 +1,5 @@
 /** Line plots side by side, as SVG. The horizontal axis is logarithmic, and the vertical one is linear from zero. */
-import { svg, text, WIDTH } from '../plot.ts'
+import { svg, text, WIDTH } from '../../interop/svg.ts'
 import { show } from '../results.ts'
 
 export interface Panel {

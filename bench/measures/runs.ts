@@ -1,24 +1,19 @@
 /** Runs the workloads in pairs, against Millrace, Pravega, Kafka and NATS, so that their results can be compared. */
 import { mkdirSync, readFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { Child } from '../../interop/child.ts'
+import { CACHE, ROOT } from '../../interop/servers/directories.ts'
+import { KAFKA_PROJECT, startKafka } from '../../interop/servers/kafka.ts'
+import { needNats, startNats } from '../../interop/servers/nats.ts'
+import { fetchPravega, startPravega } from '../../interop/servers/pravega.ts'
+import { type Usage, usageOf } from '../../interop/servers/process-usage.ts'
+import type { Target } from '../../interop/servers/target.ts'
+import { Child } from '../../scripts/harness/child.ts'
+import { buildJava } from '../../scripts/harness/java.ts'
+import { needNodePackages } from '../../scripts/harness/programs.ts'
 import { type Activity, voidReasonOf, watchActivity } from '../activity.ts'
-import { ownProgram } from '../program.ts'
 import type { ClientResult } from '../clients/client.ts'
-import { CACHE, ROOT } from '../servers/directories.ts'
-import { buildJava } from '../../interop/java.ts'
-import { javaCommand, PROJECT } from '../servers/java.ts'
-import { KAFKA_PROJECT, kafkaLoad, startKafka } from '../servers/kafka.ts'
-import { measureDisk } from './limits.ts'
-import { dropPageCache, loadNow, settleDisk } from '../servers/machine.ts'
-import { MillraceServer, startSink } from '../servers/millrace.ts'
-import { needNats, startNats } from '../servers/nats.ts'
-import { type ClientName, type Options, type TargetName, WITH_NATS } from '../options.ts'
-import { fetchPravega, startPravega } from '../servers/pravega.ts'
-import { type Usage, usageOf } from '../servers/process-usage.ts'
-import { selfTimes, type CpuProfile } from '../servers/profile.ts'
-import type { Target } from '../servers/target.ts'
-import type { Results, RunRecord } from '../results.ts'
+import { javaCommand, PROJECT } from '../clients/java.ts'
+import { kafkaLoad } from '../clients/kafka.ts'
 import {
   AT_FULL_SPEED,
   type RunSpec,
@@ -28,6 +23,13 @@ import {
   WORKLOADS,
   type WorkloadName,
 } from '../clients/workload.ts'
+import { type ClientName, type Options, type TargetName, WITH_NATS } from '../options.ts'
+import { ownProgram } from '../program.ts'
+import type { Results, RunRecord } from '../results.ts'
+import { dropPageCache, loadNow, settleDisk } from '../servers/machine.ts'
+import { MillraceServer, startSink } from '../servers/millrace.ts'
+import { selfTimes, type CpuProfile } from '../servers/profile.ts'
+import { measureDisk } from './limits.ts'
 
 const MIB = 1024 ** 2
 const SCOPE = 'bench'
@@ -58,7 +60,10 @@ export async function runWorkloads(
   if (kafka) await buildJava(KAFKA_PROJECT)
   const ofNats = names.filter((name) => WITH_NATS.some((part) => part === name))
   const nats = clients.includes('ts') && targets.includes('nats') && ofNats.length > 0
-  if (nats) await needNats()
+  if (nats) {
+    await needNats()
+    await needNodePackages(join(ROOT, 'bench/nats'))
+  }
   for (let pair = 0; pair < options.pairs; pair++) {
     const ours = async (): Promise<void> => {
       const load = loadNow()

@@ -1,14 +1,15 @@
 /** Runs Millrace's server for a benchmark, from the sources or from the built package. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { type Child, within } from '../../interop/child.ts'
 import { certify, ServerProcess } from '../../interop/server.ts'
+import { makeDirectory, ROOT, removeDirectory } from '../../interop/servers/directories.ts'
+import { countCollections, type Usage, usageOf } from '../../interop/servers/process-usage.ts'
+import type { Profiling } from '../../interop/servers/target.ts'
+import { type Counts, LOCAL, plainTarget, type Target } from '../../interop/servers/target.ts'
 import { deferred } from '../../packages/millrace/src/base/concurrency/deferred.ts'
+import { type Child, within } from '../../scripts/harness/child.ts'
 import { ownProgram } from '../program.ts'
-import { makeDirectory, ROOT, removeDirectory } from './directories.ts'
-import { countCollections, type Usage, usageOf } from './process-usage.ts'
-import { startProfile, type Profiling } from './profile.ts'
-import { type Counts, LOCAL, plainTarget, type Target } from './target.ts'
+import { startProfile } from './profile.ts'
 
 const READY_MS_MAX = 120_000
 

@@ -5,13 +5,9 @@
  */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { basename } from 'node:path'
+import type { Profiling } from '../../interop/servers/target.ts'
 
 const SAMPLE_US = 200
-
-export interface Profiling {
-  /** Stops the profiler and writes the profile. */
-  save(path: string): Promise<void>
-}
 
 export interface CpuProfile {
   readonly nodes: readonly {

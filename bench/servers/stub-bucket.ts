@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import type { S3Server } from '../../interop/object-stores/servers.ts'
-import { LOCAL } from './target.ts'
+import { LOCAL } from '../../interop/servers/target.ts'
 
 const NAME = 'archive'
 

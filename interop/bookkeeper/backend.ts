@@ -10,8 +10,8 @@ import { openBookKeeper } from '../../packages/bookkeeper/src/index.ts'
 import { type Ledger, Ledgers } from '../../packages/bookkeeper/src/ledgers.ts'
 import { ZooKeeper } from '../../packages/bookkeeper/src/zookeeper.ts'
 import { type Connection, NetworkError, showAddress } from '../../packages/millrace/src/base/host.ts'
-import { nodeHost } from '../../packages/millrace/src/base/node/host.ts'
 import { makeAuthority } from '../../packages/millrace/src/base/node/certificates.ts'
+import { nodeHost } from '../../packages/millrace/src/base/node/host.ts'
 import { LogError } from '../../packages/millrace/src/segment-store/log/durable-log.ts'
 import {
   type BookKeeperOptions,
@@ -35,9 +35,9 @@ import {
   clientCertificate,
   days,
 } from '../../packages/millrace/src/test-support/harness/certificates.ts'
-import { endOnSignals } from '../child.ts'
+import { endOnSignals } from '../../scripts/harness/child.ts'
+import { eventually } from '../../scripts/harness/wait.ts'
 import { freePorts, withDirectory } from '../server.ts'
-import { eventually } from '../suite.ts'
 import { type JavaServer, startBookKeeper } from './servers.ts'
 
 endOnSignals()

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { connect, open } from 'millrace'
 import { millrace, serveProcess } from '../../packages/millrace/src/test-support/harness/command-line.ts'
 import { readAll } from '../../packages/millrace/src/test-support/harness/values.ts'
-import { endOnSignals } from '../child.ts'
+import { endOnSignals } from '../../scripts/harness/child.ts'
 import { withDirectory } from '../server.ts'
 import { startBookKeeper } from './servers.ts'
 

@@ -1,15 +1,15 @@
 /** Runs a real ZooKeeper and real bookies, from the jars of Pravega's server. */
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { makeDirectory, removeDirectory } from '../../bench/servers/directories.ts'
-import { fetchPravega, JARS } from '../../bench/servers/pravega.ts'
-import { START_MS_MAX, writeLines } from '../../bench/servers/target.ts'
 import {
   AUTHORITY,
   serverCertificate,
 } from '../../packages/millrace/src/test-support/harness/certificates.ts'
-import { Child, within } from '../child.ts'
+import { Child, within } from '../../scripts/harness/child.ts'
 import { freePorts } from '../server.ts'
+import { makeDirectory, removeDirectory } from '../servers/directories.ts'
+import { fetchPravega, JARS } from '../servers/pravega.ts'
+import { START_MS_MAX, writeLines } from '../servers/target.ts'
 
 const JVM_OPTIONS = [
   '-XX:+ExitOnOutOfMemoryError',

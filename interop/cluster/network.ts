@@ -5,8 +5,8 @@
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { dirname } from 'node:path'
-import { Child } from '../child.ts'
-import { librariesOf, needProgram } from '../programs.ts'
+import { Child } from '../../scripts/harness/child.ts'
+import { librariesOf, needProgram } from '../../scripts/harness/programs.ts'
 
 const INSIDE = 'MILLRACE_TEST_IN_NAMESPACE'
 const NFT = [

@@ -6,7 +6,7 @@ import type { AddressInfo } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import kafkajs from 'kafkajs'
 import { connect, type Store } from 'millrace'
-import { within } from '../child.ts'
+import { within } from '../../scripts/harness/child.ts'
 import type { Network } from './network.ts'
 import { Cluster, type Node, type Storage } from './nodes.ts'
 

@@ -2,10 +2,10 @@
  * `node interop/cluster/run-pauses.ts minio|bookkeeper [PATTERN]`: runs the cases of pauses.ts whose names match, and prints a line of
  * JSON with the times of each. Needs Linux with unprivileged user namespaces.
  */
-import { fetchPravega } from '../../bench/servers/pravega.ts'
-import { endOnSignals } from '../child.ts'
+import { endOnSignals } from '../../scripts/harness/child.ts'
 import { needMinio } from '../object-stores/servers.ts'
 import { withDirectory } from '../server.ts'
+import { fetchPravega } from '../servers/pravega.ts'
 import { enterNamespace, needNetworkTools, STORAGE_HOST, startNetwork } from './network.ts'
 import { startStorage } from './nodes.ts'
 import { measureIsolation, measureUnansweredUpload } from './pauses.ts'

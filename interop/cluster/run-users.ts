@@ -4,9 +4,9 @@
  */
 import { mkdirSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { fetchPravega } from '../../bench/servers/pravega.ts'
-import { endOnSignals } from '../child.ts'
+import { endOnSignals } from '../../scripts/harness/child.ts'
 import { startMillrace, withDirectory } from '../server.ts'
+import { fetchPravega } from '../servers/pravega.ts'
 import { Cluster, STORAGES, startStorage } from './nodes.ts'
 import { changeOn, expectToken, startWithAdmin } from './users.ts'
 

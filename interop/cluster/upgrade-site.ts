@@ -4,8 +4,8 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect, type Store } from 'millrace'
 import { valuesOf } from '../../packages/millrace/src/test-support/harness/values.ts'
+import { eventually } from '../../scripts/harness/wait.ts'
 import { runMillrace, ServerProcess } from '../server.ts'
-import { eventually } from '../suite.ts'
 
 const OWN = 'default/remote'
 const PAUSE_MS = 100

@@ -1,6 +1,6 @@
 /** The console on `millrace demo`, as a newcomer sees it. */
 import { doesNotMatch } from 'node:assert/strict'
-import { Child } from '../child.ts'
+import { Child } from '../../scripts/harness/child.ts'
 import { MILLRACE } from '../server.ts'
 import type { Scene } from './cases.ts'
 

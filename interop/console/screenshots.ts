@@ -1,7 +1,7 @@
 /** Takes the pictures of the README and the guide from `millrace demo`. */
 import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
-import { Child } from '../child.ts'
+import { Child } from '../../scripts/harness/child.ts'
 import { MILLRACE } from '../server.ts'
 import type { Browser } from '../web/chromium.ts'
 import { Tab } from './tab.ts'

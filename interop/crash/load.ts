@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Child } from '../child.ts'
+import { Child } from '../../scripts/harness/child.ts'
 import { startJava } from '../java.ts'
 import { assertInOrder, parseName } from '../numbered.ts'
 

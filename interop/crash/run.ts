@@ -12,12 +12,12 @@
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
+import { endOnSignals, within } from '../../scripts/harness/child.ts'
 import { checkOutPreviousVersion } from '../checkout.ts'
-import { endOnSignals, within } from '../child.ts'
 import { needJava, startJava } from '../java.ts'
-import { seededRandom } from './random.ts'
 import { freePorts, ServerProcess, usePlainStreams, withDirectory } from '../server.ts'
 import { type Load, startLoads } from './load.ts'
+import { seededRandom } from './random.ts'
 
 const { values } = parseArgs({
   options: {

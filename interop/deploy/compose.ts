@@ -10,13 +10,13 @@ import { basename, delimiter, dirname, join } from 'node:path'
 import { connect } from 'millrace'
 import { readConfig } from '../../packages/millrace/src/server/config.ts'
 import { valuesOf } from '../../packages/millrace/src/test-support/harness/values.ts'
-import { Child } from '../child.ts'
+import { Child } from '../../scripts/harness/child.ts'
+import { needCompose } from '../../scripts/harness/deploy-programs.ts'
+import { eventually } from '../../scripts/harness/wait.ts'
 import { needPrometheus } from '../monitoring/programs.ts'
 import { needMinio } from '../object-stores/servers.ts'
 import { MILLRACE, withDirectory } from '../server.ts'
-import { eventually } from '../suite.ts'
 import { startDatabase } from './database.ts'
-import { needCompose } from './programs.ts'
 
 const DEPLOY = join(import.meta.dirname, '../../deploy')
 const NODES = ['node1', 'node2', 'node3']

@@ -5,9 +5,9 @@ import { cpSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { readConfig, type ServerConfig, SETTINGS } from '../../packages/millrace/src/server/config.ts'
-import { Child } from '../child.ts'
+import { Child } from '../../scripts/harness/child.ts'
+import { needHelm } from '../../scripts/harness/deploy-programs.ts'
 import { certify, MILLRACE, withDirectory } from '../server.ts'
-import { needHelm } from './programs.ts'
 
 export const CHART: string = join(import.meta.dirname, '../../deploy/chart')
 const POD: Readonly<Record<string, string>> = {

@@ -1,5 +1,5 @@
 /** `node interop/deploy/run.ts [PATTERN...]`: checks the Helm chart, the Compose files and the GitHub workflows, without Kubernetes and Docker. */
-import { endOnSignals } from '../child.ts'
+import { endOnSignals } from '../../scripts/harness/child.ts'
 import { casesOf, choose, runSuite } from '../suite.ts'
 import { CHART_CASES } from './chart.ts'
 import { COMPOSE_CASES } from './compose.ts'

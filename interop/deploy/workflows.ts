@@ -2,9 +2,9 @@
 import { match, rejects } from 'node:assert/strict'
 import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { needActionlint, needShellcheck } from '../../scripts/harness/deploy-programs.ts'
 import { ROOT } from '../../scripts/jobs.ts'
 import { run } from '../../scripts/package/commands.ts'
-import { needActionlint, needShellcheck } from './programs.ts'
 
 const WORKFLOWS = globSync('.github/workflows/*.yml', { cwd: ROOT })
 const read = (file: string): string => readFileSync(join(ROOT, file), 'utf8')

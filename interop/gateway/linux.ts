@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process'
 import { cpSync, globSync, mkdirSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { Child } from '../child.ts'
+import { Child } from '../../scripts/harness/child.ts'
 import { needLinux } from './peers.ts'
 
 /** In the order of their dependencies. A kernel may have some built in. */

@@ -1,7 +1,7 @@
 /** Installs the clients of the gateway, and starts it. */
 import { join } from 'node:path'
-import { Child } from '../child.ts'
-import { librariesOf, needDebianTree, needPythonPackages } from '../programs.ts'
+import { Child } from '../../scripts/harness/child.ts'
+import { librariesOf, needDebianTree, needPythonPackages } from '../../scripts/harness/programs.ts'
 import { MILLRACE } from '../server.ts'
 
 /** Unpacked Debian packages, and the environment in which their programs find their libraries. */

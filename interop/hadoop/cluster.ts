@@ -6,7 +6,7 @@ import {
   AUTHORITY,
   serverCertificate,
 } from '../../packages/millrace/src/test-support/harness/certificates.ts'
-import { Child } from '../child.ts'
+import { Child } from '../../scripts/harness/child.ts'
 import { needJava } from '../java.ts'
 
 const PROJECT = join(import.meta.dirname, 'cluster')

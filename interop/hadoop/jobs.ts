@@ -2,8 +2,8 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { VERSION } from '../../packages/millrace/src/base/version.ts'
+import { Child } from '../../scripts/harness/child.ts'
 import { blocksOf } from '../../scripts/snippets.ts'
-import { Child } from '../child.ts'
 import { needJava } from '../java.ts'
 import { hadoopClasspath, needHadoop } from './cluster.ts'
 

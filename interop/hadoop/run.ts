@@ -11,10 +11,11 @@ import { openObjectStore } from '../../packages/millrace/src/base/node/objects/o
 import type { ObjectStore } from '../../packages/millrace/src/base/object-store.ts'
 import { parseChunkName } from '../../packages/millrace/src/segment-store/archive/chunk-format.ts'
 import { positionOfBlock } from '../../packages/millrace/src/test-support/archive/direct-reader.ts'
-import { endOnSignals } from '../child.ts'
+import { endOnSignals } from '../../scripts/harness/child.ts'
+import { until } from '../../scripts/harness/wait.ts'
 import { startMinio } from '../object-stores/servers.ts'
 import { ServerProcess, usePlainStreams, withDirectory } from '../server.ts'
-import { casesOf, choose, runSuite, until } from '../suite.ts'
+import { casesOf, choose, runSuite } from '../suite.ts'
 import { startHdfs } from './cluster.ts'
 import { buildJobs, JOB_USER, needS3a, type RunJob } from './jobs.ts'
 

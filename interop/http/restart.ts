@@ -1,6 +1,6 @@
 /** Kills a server between the calls of an HTTP client. What was answered must hold, and the rest is redelivered. */
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
-import { endOnSignals } from '../child.ts'
+import { endOnSignals } from '../../scripts/harness/child.ts'
 import { freePorts, ServerProcess, withDirectory } from '../server.ts'
 
 const [STREAM, GROUP] = ['/streams/shop/orders', '/groups/shop/billing']

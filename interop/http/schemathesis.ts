@@ -1,6 +1,6 @@
 /** Installs schemathesis, which generates requests from an OpenAPI document and checks the responses against it. */
 import { join } from 'node:path'
-import { needPythonPackages } from '../programs.ts'
+import { needPythonPackages } from '../../scripts/harness/programs.ts'
 
 export const SCHEMATHESIS: string = join(import.meta.dirname, 'target/venv/bin/schemathesis')
 

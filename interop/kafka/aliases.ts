@@ -1,6 +1,6 @@
 /** An idempotent producer and a group use an alias while it is switched. No client may report an error. */
 import assert from 'node:assert/strict'
-import { until } from '../suite.ts'
+import { until } from '../../scripts/harness/wait.ts'
 import { type Client, JAVA, KAFKAJS, type KafkaRecord, Program } from './clients.ts'
 import {
   expectConsumed,

@@ -1,7 +1,7 @@
 /** The same cases for each client, and those of kcat. */
 import assert from 'node:assert/strict'
-import { Child } from '../child.ts'
-import { until } from '../suite.ts'
+import { Child } from '../../scripts/harness/child.ts'
+import { until } from '../../scripts/harness/wait.ts'
 import {
   type Client,
   CLIENTS,

@@ -5,10 +5,10 @@
 import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { Child, type ChildOptions } from '../child.ts'
+import { Child, type ChildOptions } from '../../scripts/harness/child.ts'
+import { needNodePackages, needProgram, needPythonPackages } from '../../scripts/harness/programs.ts'
 import { needJava, startJava } from '../java.ts'
 import { Peer } from '../peer.ts'
-import { needNodePackages, needProgram, needPythonPackages } from '../programs.ts'
 
 export interface KafkaRecord {
   /** With -1, Java's producer chooses it by the key. */

@@ -1,6 +1,6 @@
 /** Processes fail under an idempotent producer, a transactional producer and a group. No client may report an error. */
 import assert from 'node:assert/strict'
-import { until } from '../suite.ts'
+import { until } from '../../scripts/harness/wait.ts'
 import { type Client, CONFLUENT, FRANZ_GO, JAVA, type KafkaRecord, kcat, Program } from './clients.ts'
 import {
   expectRecords,

@@ -1,8 +1,8 @@
 import { parseArgs } from 'node:util'
-import { endOnSignals } from '../child.ts'
-import { usePlainStreams } from '../server.ts'
+import { endOnSignals } from '../../scripts/harness/child.ts'
 import { startStorage } from '../cluster/nodes.ts'
 import { deployClustersOn } from '../deployment.ts'
+import { usePlainStreams } from '../server.ts'
 import { choose, runSuite } from '../suite.ts'
 import type { KafkaCase } from './scene.ts'
 

@@ -1,7 +1,7 @@
 /** A topic at two sites. Kafka's Java client writes and reads it, and kcat compares the sites. */
 import assert from 'node:assert/strict'
 import { isDeepStrictEqual } from 'node:util'
-import { until } from '../suite.ts'
+import { until } from '../../scripts/harness/wait.ts'
 import { type Consumed, JAVA, kcat, type KafkaRecord, Program } from './clients.ts'
 import {
   expectConsumed,

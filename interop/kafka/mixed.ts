@@ -1,11 +1,11 @@
 /** One stream through Kafka's, Pravega's and our own protocols, while it splits and merges. */
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { within } from '../child.ts'
+import { within } from '../../scripts/harness/child.ts'
+import { until } from '../../scripts/harness/wait.ts'
 import { needJava } from '../java.ts'
 import { decodeNumbered, encodeNumbered, keyName, type NumberedEvent, sizedStream } from '../numbered.ts'
 import { JavaPeer } from '../peer.ts'
-import { until } from '../suite.ts'
 import { CODECS, type Consumed, JAVA, type KafkaRecord, Program } from './clients.ts'
 import { type KafkaCase, onServer, type Scene, SCOPE } from './scene.ts'
 

@@ -1,6 +1,6 @@
 /** Clients of a scope with rate limits and quotas. */
 import assert from 'node:assert/strict'
-import { until } from '../suite.ts'
+import { until } from '../../scripts/harness/wait.ts'
 import { type Client, JAVA, KAFKAJS, type KafkaRecord, Program } from './clients.ts'
 import { expectConsumed, type KafkaCase, numberedRecords, onServer, type Scene, SCOPE } from './scene.ts'
 

@@ -2,9 +2,10 @@
 import assert from 'node:assert/strict'
 import { codecs, connect, type Store, type StreamPolicy } from 'millrace'
 import { readAll } from '../../packages/millrace/src/test-support/harness/values.ts'
+import { until } from '../../scripts/harness/wait.ts'
 import { deploy, type Deployment, showLastOutput } from '../deployment.ts'
 import { withDirectory } from '../server.ts'
-import { type Case, until } from '../suite.ts'
+import type { Case } from '../suite.ts'
 import {
   type Consumed,
   type Consumer,

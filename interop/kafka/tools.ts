@@ -3,10 +3,10 @@ import assert from 'node:assert/strict'
 import { appendFileSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { codecs } from 'millrace'
-import type { Child } from '../child.ts'
+import type { Child } from '../../scripts/harness/child.ts'
+import { until } from '../../scripts/harness/wait.ts'
 import { needJava, startJava } from '../java.ts'
 import { freePorts } from '../server.ts'
-import { until } from '../suite.ts'
 import { CONNECT_PROJECT, JAVA, JAVA_PROJECT, kcat, Program } from './clients.ts'
 import {
   type KafkaCase,

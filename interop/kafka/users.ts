@@ -5,11 +5,11 @@ import { join } from 'node:path'
 import { codecs, connect } from 'millrace'
 import { basic } from '../../packages/millrace/src/test-support/harness/users.ts'
 import { readAll } from '../../packages/millrace/src/test-support/harness/values.ts'
+import { eventually } from '../../scripts/harness/wait.ts'
 import { deploy, type Deployment } from '../deployment.ts'
 import { needJava } from '../java.ts'
 import { JavaPeer } from '../peer.ts'
 import { connectionsTo, withDirectory } from '../server.ts'
-import { eventually } from '../suite.ts'
 import { CONFLUENT, type Consumer, JAVA, KAFKAJS, type KafkaRecord, kcat, Program } from './clients.ts'
 import {
   expectConsumed,

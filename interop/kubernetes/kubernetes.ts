@@ -8,8 +8,8 @@ import {
   AUTHORITY,
   serverCertificate,
 } from '../../packages/millrace/src/test-support/harness/certificates.ts'
-import { Child } from '../child.ts'
-import { eventually } from '../suite.ts'
+import { Child } from '../../scripts/harness/child.ts'
+import { eventually } from '../../scripts/harness/wait.ts'
 import { PAUSE_IMAGE } from './image.ts'
 import { NODE_HOST } from './namespaces.ts'
 

@@ -1,8 +1,8 @@
 /** Installs the parts of Kubernetes. Debian's packages are only unpacked, so they start no service. */
 import { globSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { needHelm } from '../deploy/programs.ts'
-import { librariesOf, needDebianTree, needProgram } from '../programs.ts'
+import { needHelm } from '../../scripts/harness/deploy-programs.ts'
+import { librariesOf, needDebianTree, needProgram } from '../../scripts/harness/programs.ts'
 
 const KUBERNETES = ['server', 'node', 'client'].map((part) => `kubernetes-${part}=1.34.3`)
 const DEBIAN = ['containerd', 'runc', 'containernetworking-plugins', 'nftables', 'iproute2', 'busybox-static']

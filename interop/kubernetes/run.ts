@@ -6,7 +6,7 @@
  * - `--keep`: keeps the logs of Kubernetes and the lists of events.
  */
 import { parseArgs } from 'node:util'
-import { endOnSignals } from '../child.ts'
+import { endOnSignals } from '../../scripts/harness/child.ts'
 import { needJava } from '../java.ts'
 import { needMinio, type S3Server, startMinio } from '../object-stores/servers.ts'
 import { withDirectory } from '../server.ts'

@@ -2,7 +2,7 @@
  * `node interop/limits/run.ts [NAME...]`: sends forbidden and very large requests to a server with a heap of 512 MiB. The
  * server must stay below 1 GiB resident, and keep serving another user. With names, it runs only the cases that contain one.
  */
-import { endOnSignals } from '../child.ts'
+import { endOnSignals } from '../../scripts/harness/child.ts'
 import { type Case, choose, runSuite } from '../suite.ts'
 import { httpCases } from './http.ts'
 import { kafkaCases } from './kafka.ts'

@@ -4,11 +4,11 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from 'millrace'
-import { usageOf } from '../../bench/servers/process-usage.ts'
 import { nodeHost } from '../../packages/millrace/src/base/node/host.ts'
 import { KafkaClient, succeeded } from '../../packages/millrace/src/test-support/kafka/client.ts'
-import { within } from '../child.ts'
+import { within } from '../../scripts/harness/child.ts'
 import { runMillrace, ServerProcess, withDirectory } from '../server.ts'
+import { usageOf } from '../servers/process-usage.ts'
 
 const HEAP_MIB = 512
 const RESIDENT_MIB_MAX = 1024

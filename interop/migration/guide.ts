@@ -2,11 +2,11 @@
 import { strictEqual } from 'node:assert/strict'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { KAFKA_PROJECT } from '../../bench/servers/kafka.ts'
+import { Child, type ChildOptions } from '../../scripts/harness/child.ts'
 import { blocksOf } from '../../scripts/snippets.ts'
-import { Child, type ChildOptions } from '../child.ts'
 import { CONNECT_PROJECT } from '../kafka/clients.ts'
 import { MILLRACE } from '../server.ts'
+import { KAFKA_PROJECT } from '../servers/kafka.ts'
 import { needJq } from './source.ts'
 
 const COMMAND_MS_MAX = 600_000

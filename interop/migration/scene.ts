@@ -2,11 +2,11 @@
 import { deepStrictEqual } from 'node:assert/strict'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { writeLines } from '../../bench/servers/target.ts'
+import { until } from '../../scripts/harness/wait.ts'
 import { type Deployment, deploy, showLastOutput } from '../deployment.ts'
 import { type Consumed, JAVA, type KafkaRecord, Program } from '../kafka/clients.ts'
 import { withDirectory } from '../server.ts'
-import { until } from '../suite.ts'
+import { writeLines } from '../servers/target.ts'
 import { type Guide, openGuide } from './guide.ts'
 import { loginOf, passwordOf, startBroker } from './source.ts'
 

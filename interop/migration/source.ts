@@ -1,12 +1,13 @@
 /** What a migration starts from: Kafka's broker, and Apicurio Registry, which has Confluent's REST API. */
 import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { KAFKA_PROJECT } from '../../bench/servers/kafka.ts'
-import { untilOpen, writeLines } from '../../bench/servers/target.ts'
-import { Child } from '../child.ts'
-import { needJava, needMaven, startJava } from '../java.ts'
-import { needProgram } from '../programs.ts'
+import { Child } from '../../scripts/harness/child.ts'
+import { needMaven } from '../../scripts/harness/java.ts'
+import { needProgram } from '../../scripts/harness/programs.ts'
+import { needJava, startJava } from '../java.ts'
 import { freePorts } from '../server.ts'
+import { KAFKA_PROJECT } from '../servers/kafka.ts'
+import { untilOpen, writeLines } from '../servers/target.ts'
 
 const APICURIO = '2.3.1.Final'
 const START_MS_MAX = 300_000

@@ -2,7 +2,7 @@
 import { deepStrictEqual } from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { Child } from '../child.ts'
+import { Child } from '../../scripts/harness/child.ts'
 
 export const RULES: string = join(import.meta.dirname, '../../deploy/prometheus-alerts.yaml')
 

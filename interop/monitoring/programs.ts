@@ -1,7 +1,7 @@
 /** Installs the real receivers of metrics. Each function returns the path of an executable. */
 import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { needProgram } from '../programs.ts'
+import { needProgram } from '../../scripts/harness/programs.ts'
 
 export function needPrometheus(): Promise<string> {
   return needProgram('prometheus', { debian: ['prometheus'], conda: ['prometheus'] })

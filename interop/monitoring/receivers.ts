@@ -1,8 +1,8 @@
 /** Runs the real receivers of metrics, and reads back what they have received. */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { Child } from '../../scripts/harness/child.ts'
 import { blocksOf } from '../../scripts/snippets.ts'
-import { Child } from '../child.ts'
 import { freePorts } from '../server.ts'
 import { RULES } from './alerts.ts'
 import { needCollector, needPrometheus, needStatsdExporter } from './programs.ts'

@@ -8,8 +8,8 @@ import { promisify } from 'node:util'
 import { gzipSync } from 'node:zlib'
 import { basic } from '../../packages/millrace/src/test-support/harness/users.ts'
 import { range } from '../../packages/millrace/src/test-support/harness/values.ts'
+import { until } from '../../scripts/harness/wait.ts'
 import type { Cluster } from '../cluster/nodes.ts'
-import { until } from '../suite.ts'
 import type { Nginx } from './nginx.ts'
 
 export interface Scene {

@@ -1,9 +1,9 @@
 /** Runs nginx with the configuration of the guide. Only its addresses and paths are replaced. */
 import { mkdtempSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { Child } from '../../scripts/harness/child.ts'
+import { needProgram } from '../../scripts/harness/programs.ts'
 import { blocksOf } from '../../scripts/snippets.ts'
-import { Child } from '../child.ts'
-import { needProgram } from '../programs.ts'
 import { certify, freePorts } from '../server.ts'
 
 export interface Nginx extends AsyncDisposable {

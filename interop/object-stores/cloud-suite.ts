@@ -22,9 +22,9 @@ import {
 } from '../../packages/millrace/src/test-support/acceptance/object-store-suite.ts'
 import { decodeChunk } from '../../packages/millrace/src/test-support/archive/direct-reader.ts'
 import { millrace } from '../../packages/millrace/src/test-support/harness/command-line.ts'
+import { eventually } from '../../scripts/harness/wait.ts'
 import { Postgres } from '../postgres/server.ts'
 import { freePorts, ServerProcess, withDirectory } from '../server.ts'
-import { eventually } from '../suite.ts'
 import type { Emulator } from './emulators.ts'
 
 type Scenario = (store: ObjectStore) => Promise<void>

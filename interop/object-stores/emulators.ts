@@ -1,8 +1,8 @@
 /** Installs and runs the emulators of Azure Blob Storage and of Google Cloud Storage. They keep their objects in memory. */
 import { join } from 'node:path'
 import { BlobServiceClient } from '@azure/storage-blob'
-import { Child } from '../child.ts'
-import { needNodePackages, needProgram } from '../programs.ts'
+import { Child } from '../../scripts/harness/child.ts'
+import { needNodePackages, needProgram } from '../../scripts/harness/programs.ts'
 import { freePorts } from '../server.ts'
 
 const AZURITE = join(import.meta.dirname, 'azurite')

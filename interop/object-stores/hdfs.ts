@@ -9,7 +9,7 @@ import {
   objectStoreSuite,
 } from '../../packages/millrace/src/test-support/acceptance/object-store-suite.ts'
 import { millrace } from '../../packages/millrace/src/test-support/harness/command-line.ts'
-import { endOnSignals } from '../child.ts'
+import { endOnSignals } from '../../scripts/harness/child.ts'
 import { needHadoop, startHdfs } from '../hadoop/cluster.ts'
 import { freePorts } from '../server.ts'
 

@@ -2,7 +2,7 @@
 import { after } from 'node:test'
 import { openObjectStore } from '../../packages/millrace/src/base/node/objects/open.ts'
 import { objectStoreSuite } from '../../packages/millrace/src/test-support/acceptance/object-store-suite.ts'
-import { endOnSignals } from '../child.ts'
+import { endOnSignals } from '../../scripts/harness/child.ts'
 import { Postgres } from '../postgres/server.ts'
 
 endOnSignals()

@@ -15,7 +15,7 @@ import {
   serveProcess,
 } from '../../packages/millrace/src/test-support/harness/command-line.ts'
 import { issuerKey, webToken } from '../../packages/millrace/src/test-support/harness/issuer.ts'
-import { endOnSignals } from '../child.ts'
+import { endOnSignals } from '../../scripts/harness/child.ts'
 import { freePorts } from '../server.ts'
 import { startTinyproxy } from './servers.ts'
 

@@ -4,10 +4,10 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { decodeChunk } from '../../packages/millrace/src/test-support/archive/direct-reader.ts'
 import { millrace } from '../../packages/millrace/src/test-support/harness/command-line.ts'
-import { endOnSignals } from '../child.ts'
+import { endOnSignals } from '../../scripts/harness/child.ts'
+import { eventually } from '../../scripts/harness/wait.ts'
 import { startHdfs } from '../hadoop/cluster.ts'
 import { ServerProcess, usePlainStreams, withDirectory } from '../server.ts'
-import { eventually } from '../suite.ts'
 import { startMinio } from './servers.ts'
 
 endOnSignals()

@@ -14,10 +14,10 @@ import {
   objectStoreSuite,
 } from '../../packages/millrace/src/test-support/acceptance/object-store-suite.ts'
 import { millrace } from '../../packages/millrace/src/test-support/harness/command-line.ts'
-import { endOnSignals } from '../child.ts'
+import { endOnSignals } from '../../scripts/harness/child.ts'
+import { eventually } from '../../scripts/harness/wait.ts'
 import { Cluster } from '../cluster/nodes.ts'
 import { freePorts, withDirectory } from '../server.ts'
-import { eventually } from '../suite.ts'
 import { mc, startMinio, startSeaweedFs, startTinyproxy } from './servers.ts'
 
 type Env = Readonly<Record<string, string>>

@@ -8,19 +8,19 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { open } from 'millrace'
-import type { ObjectStore, ObjectStoreErrorCode } from '../../packages/millrace/src/base/object-store.ts'
 import { nodeHost } from '../../packages/millrace/src/base/node/host.ts'
 import { openObjectStore } from '../../packages/millrace/src/base/node/objects/open.ts'
+import type { ObjectStore, ObjectStoreErrorCode } from '../../packages/millrace/src/base/object-store.ts'
 import {
   namesOf,
   objectStoreSuite,
 } from '../../packages/millrace/src/test-support/acceptance/object-store-suite.ts'
 import { millrace } from '../../packages/millrace/src/test-support/harness/command-line.ts'
 import { embeddedStore } from '../../packages/millrace/src/test-support/stores/embedded-store.ts'
+import { endOnSignals } from '../../scripts/harness/child.ts'
+import { eventually } from '../../scripts/harness/wait.ts'
 import { blocksOf } from '../../scripts/snippets.ts'
-import { endOnSignals } from '../child.ts'
 import { freePorts, withDirectory } from '../server.ts'
-import { eventually } from '../suite.ts'
 import { mc, startMinio, startRclone } from './servers.ts'
 
 endOnSignals()

@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict'
 import { connect, type Store } from 'millrace'
 import { range } from '../../packages/millrace/src/test-support/harness/values.ts'
+import { eventually } from '../../scripts/harness/wait.ts'
 import { type Consumer, JAVA, Program } from '../kafka/clients.ts'
 import { JavaPeer } from '../peer.ts'
-import { eventually } from '../suite.ts'
 import { OrderService } from './service.ts'
 
 export const SCOPE = 'shop'

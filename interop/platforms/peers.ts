@@ -1,8 +1,8 @@
 /** The bundlers, and Node for Windows with Wine. */
 import { execFileSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
+import { aptOptions } from '../../scripts/harness/programs.ts'
 import { installCached } from '../../scripts/package/commands.ts'
-import { aptOptions } from '../programs.ts'
 
 export const BUNDLERS = { esbuild: '0.28.2', next: '16.5.3', react: '19.3.1', 'react-dom': '19.3.1' }
 

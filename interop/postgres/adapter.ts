@@ -1,5 +1,5 @@
 /** `node interop/postgres/adapter.ts [PATTERN...]`: `@millrace/postgres` against PostgreSQL and PgBouncer. */
-import { endOnSignals } from '../child.ts'
+import { endOnSignals } from '../../scripts/harness/child.ts'
 import { casesOf, choose, runSuite } from '../suite.ts'
 import { ACCESS } from './adapter/access.ts'
 import { CONNECTIONS } from './adapter/connections.ts'

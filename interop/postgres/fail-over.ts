@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
-import { endOnSignals } from '../child.ts'
+import { endOnSignals } from '../../scripts/harness/child.ts'
 import { needJava } from '../java.ts'
 import { startMinio } from '../object-stores/servers.ts'
 import { startProxy } from '../proxy.ts'

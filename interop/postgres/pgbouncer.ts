@@ -1,8 +1,8 @@
 /** Installs and runs a real PgBouncer in transaction mode. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { Child } from '../child.ts'
-import { findOnPath, librariesOf, needDebianTree } from '../programs.ts'
+import { Child } from '../../scripts/harness/child.ts'
+import { findOnPath, librariesOf, needDebianTree } from '../../scripts/harness/programs.ts'
 import { freePorts } from '../server.ts'
 import { type Postgres, type Settings, unprivileged } from './server.ts'
 

@@ -4,10 +4,10 @@ import { appendFileSync, globSync, mkdtempSync, readFileSync, rmSync, writeFileS
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
-import { Child } from '../child.ts'
-import { needProgram } from '../programs.ts'
+import { Child } from '../../scripts/harness/child.ts'
+import { needProgram } from '../../scripts/harness/programs.ts'
+import { eventually, until } from '../../scripts/harness/wait.ts'
 import { freePorts } from '../server.ts'
-import { eventually, until } from '../suite.ts'
 
 /** Returns the directory of PostgreSQL's programs. Debian keeps them off the PATH. */
 export async function needPostgres(): Promise<string> {

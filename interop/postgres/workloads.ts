@@ -4,12 +4,12 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { codecs, connect, type Store, type Stream } from 'millrace'
 import { partitionOfKey } from '../../packages/millrace/src/protocol/kafka/partitioner.ts'
 import { range, readAll } from '../../packages/millrace/src/test-support/harness/values.ts'
+import { until } from '../../scripts/harness/wait.ts'
 import type { Cluster } from '../cluster/nodes.ts'
 import { checkLoads, linesOf, type LoadOptions, startLoads } from '../crash/load.ts'
 import { JAVA, Program } from '../kafka/clients.ts'
 import { assertInOrder, keyName, nameOf, namesOf, parseName, sizedStream } from '../numbered.ts'
 import { JavaPeer } from '../peer.ts'
-import { until } from '../suite.ts'
 
 const PARTITIONS = 6
 const KEYS = 12

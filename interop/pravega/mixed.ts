@@ -4,12 +4,13 @@ import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { connect, type Group, type Reader, type Store, type Stream } from 'millrace'
 import type { Assignment } from '../../packages/millrace/src/protocol/admin/resource-views.ts'
-import { Child, within } from '../child.ts'
+import { Child, within } from '../../scripts/harness/child.ts'
+import { until } from '../../scripts/harness/wait.ts'
+import { deploy } from '../deployment.ts'
 import { encodeNumbered } from '../numbered.ts'
 import { JavaPeer } from '../peer.ts'
-import { deploy } from '../deployment.ts'
 import { runMillrace, withDirectory } from '../server.ts'
-import { type Case, until } from '../suite.ts'
+import type { Case } from '../suite.ts'
 
 export const mixedCases: readonly Case[] = [
   {

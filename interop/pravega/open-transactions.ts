@@ -1,9 +1,9 @@
 /** Keeps thousands of transactions open while the server is killed, measures their memory, and checks how each ends. */
 import assert from 'node:assert/strict'
-import { usageOf } from '../../bench/servers/process-usage.ts'
-import { JavaPeer } from '../peer.ts'
 import { deploy } from '../deployment.ts'
+import { JavaPeer } from '../peer.ts'
 import { withDirectory } from '../server.ts'
+import { usageOf } from '../servers/process-usage.ts'
 import type { Case } from '../suite.ts'
 
 const OPEN_SHORT = 1000

@@ -6,11 +6,12 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { codecs, connect, type Store, type Stream } from 'millrace'
 import { userLine } from '../../packages/millrace/src/test-support/harness/users.ts'
 import { readAll } from '../../packages/millrace/src/test-support/harness/values.ts'
+import { eventually, until } from '../../scripts/harness/wait.ts'
+import { deploy } from '../deployment.ts'
 import { namesOf, type SizedEvent, sizedStream } from '../numbered.ts'
 import { JavaPeer } from '../peer.ts'
-import { deploy } from '../deployment.ts'
 import { connectionsTo, withDirectory } from '../server.ts'
-import { type Case, eventually, until } from '../suite.ts'
+import type { Case } from '../suite.ts'
 
 export const permissionCases: readonly Case[] = [
   {

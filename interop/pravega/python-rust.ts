@@ -6,12 +6,12 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { connect, type Store } from 'millrace'
 import { userLine } from '../../packages/millrace/src/test-support/harness/users.ts'
 import { readAll } from '../../packages/millrace/src/test-support/harness/values.ts'
-import type { Case } from '../suite.ts'
-import type { Child, ChildOptions } from '../child.ts'
+import type { Child, ChildOptions } from '../../scripts/harness/child.ts'
 import { assertComplete, keyName, type SizedEvent, sizedStream } from '../numbered.ts'
-import type { ClientCase } from './own-client.ts'
 import { JavaPeer, Peer } from '../peer.ts'
 import { certify, ServerProcess, withDirectory } from '../server.ts'
+import type { Case } from '../suite.ts'
+import type { ClientCase } from './own-client.ts'
 
 export interface Language {
   /** The first word of its cases. */

@@ -6,11 +6,11 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { codecs, connect, isMillraceError, type Store } from 'millrace'
 import { connectGrpcController } from '../../packages/millrace/src/client/wire/grpc-controller.ts'
 import { range } from '../../packages/millrace/src/test-support/harness/values.ts'
-import type { PravegaCase } from './cases.ts'
-import { within } from '../child.ts'
+import { within } from '../../scripts/harness/child.ts'
 import { deploy } from '../deployment.ts'
 import { JavaPeer } from '../peer.ts'
 import { runMillrace, ServerProcess, withDirectory } from '../server.ts'
+import type { PravegaCase } from './cases.ts'
 
 const [IMPATIENT, PATIENT] = [1, 2]
 const BYTES = 200_000

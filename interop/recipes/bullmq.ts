@@ -1,6 +1,6 @@
 /** `node interop/recipes/bullmq.ts`: compiles examples/from-bullmq, and runs its tests with BullMQ on a real Redis. */
-import { startRedis } from '../../bench/servers/redis.ts'
-import { Child, endOnSignals } from '../child.ts'
+import { Child, endOnSignals } from '../../scripts/harness/child.ts'
+import { startRedis } from '../servers/redis.ts'
 import { runSuite } from '../suite.ts'
 import { checkTypes, installRecipe } from './install.ts'
 

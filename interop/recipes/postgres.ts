@@ -5,10 +5,11 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect, type Store } from '../../packages/millrace/src/index.ts'
-import { Child, endOnSignals } from '../child.ts'
+import { Child, endOnSignals } from '../../scripts/harness/child.ts'
+import { eventually, until } from '../../scripts/harness/wait.ts'
 import { Postgres } from '../postgres/server.ts'
 import { runMillrace, ServerProcess, withDirectory } from '../server.ts'
-import { casesOf, choose, eventually, runSuite, until } from '../suite.ts'
+import { casesOf, choose, runSuite } from '../suite.ts'
 import { checkTypes, installRecipe } from './install.ts'
 
 interface Order {

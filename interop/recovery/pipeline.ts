@@ -1,10 +1,10 @@
 /** Drives `Pipeline.java`, and checks what a restored store has of its topics. */
 import assert from 'node:assert/strict'
-import type { Child } from '../child.ts'
+import type { Child } from '../../scripts/harness/child.ts'
+import { eventually, until } from '../../scripts/harness/wait.ts'
 import { startJava } from '../java.ts'
 import { type Consumed, JAVA_PROJECT } from '../kafka/clients.ts'
 import { readTopic } from '../kafka/scene.ts'
-import { eventually, until } from '../suite.ts'
 
 export const PARTITIONS = 4
 const INPUT = 'orders'

@@ -3,10 +3,10 @@ import assert from 'node:assert/strict'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { connect, type Stream } from 'millrace'
+import { eventually } from '../../scripts/harness/wait.ts'
 import type { Load } from '../crash/load.ts'
 import { startJava } from '../java.ts'
 import { nameOf, type NumberedEvent, sizedStream } from '../numbered.ts'
-import { eventually } from '../suite.ts'
 
 export const WHERE = { scope: 'recovery', stream: 'events' } as const
 export const STREAM: string = `${WHERE.scope}/${WHERE.stream}`

@@ -7,9 +7,9 @@
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { connect } from 'millrace'
-import { endOnSignals } from '../child.ts'
+import { endOnSignals } from '../../scripts/harness/child.ts'
+import { until } from '../../scripts/harness/wait.ts'
 import { ServerProcess, usePlainStreams, withDirectory } from '../server.ts'
-import { until } from '../suite.ts'
 import { type Request, sendAll } from './requests.ts'
 import { type Running, startStandalone } from './standalone.ts'
 

@@ -1,10 +1,10 @@
-/** Runs Pravega 0.13 in one JVM, with everything in memory. It takes its jars from the benchmarks. */
+/** Runs Pravega 0.13 in one JVM, with everything in memory. */
 import { join } from 'node:path'
-import { jvm, settings, untilWorking } from '../../bench/servers/pravega.ts'
-import { LOCAL, writeLines } from '../../bench/servers/target.ts'
 import { basic, pravegaHash } from '../../packages/millrace/src/test-support/harness/users.ts'
-import { Child } from '../child.ts'
+import { Child } from '../../scripts/harness/child.ts'
 import { freePorts } from '../server.ts'
+import { jvm, settings, untilWorking } from '../servers/pravega.ts'
+import { LOCAL, writeLines } from '../servers/target.ts'
 
 export interface Running {
   readonly child: Child

@@ -1,11 +1,11 @@
 /** Starts the clients, and checks their history while it happens. */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
-import { Child, type ChildOptions } from '../child.ts'
+import { Child, type ChildOptions } from '../../scripts/harness/child.ts'
+import { eventually } from '../../scripts/harness/wait.ts'
 import { startJava } from '../java.ts'
 import { JAVA_PROJECT, PYTHON_PROJECT } from '../kafka/clients.ts'
 import { History, parseEvent } from '../soak/history.ts'
-import { eventually } from '../suite.ts'
 import { APPLICATION, type Site } from './site.ts'
 
 /** The readers without `mayRepeat` prove that no idempotent writer has stored a duplicate. kafkajs is not idempotent by default. */

@@ -7,8 +7,8 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from 'node:tls'
 import kafkajs from 'kafkajs'
+import { eventually } from '../../scripts/harness/wait.ts'
 import { certify, startMillrace } from '../server.ts'
-import { eventually } from '../suite.ts'
 import { APPLICATION, type Site } from './site.ts'
 
 /** Just below the silence after which the other nodes take over. */

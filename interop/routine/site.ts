@@ -8,9 +8,9 @@ import { setDefaultCACertificates } from 'node:tls'
 import { connect } from 'millrace'
 import { contextOf } from '../../packages/millrace/src/client/store.ts'
 import type { ClusterStatus } from '../../packages/millrace/src/protocol/admin/cluster-status.ts'
+import { eventually } from '../../scripts/harness/wait.ts'
 import { Cluster, type Storage } from '../cluster/nodes.ts'
 import { certify, startMillrace } from '../server.ts'
-import { eventually } from '../suite.ts'
 
 const ADMIN = { user: 'admin', password: 'password-of-admin' }
 export const APPLICATION = { user: 'application', password: 'password-of-application' } as const

@@ -1,7 +1,7 @@
 /** Installs and runs Pravega's schema registry server, which keeps all its state in table segments. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { Child } from '../child.ts'
+import { Child } from '../../scripts/harness/child.ts'
 import { needJava } from '../java.ts'
 import { freePorts } from '../server.ts'
 

@@ -1,8 +1,8 @@
 /** Installs and runs the programs whose verdicts on schemas ours are compared with. */
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
+import { needNodePackages } from '../../scripts/harness/programs.ts'
 import { needJava, startJava } from '../java.ts'
-import { needNodePackages } from '../programs.ts'
 
 const PROJECT = import.meta.dirname
 const RUN_MS_MAX = 300_000

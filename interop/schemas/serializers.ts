@@ -1,7 +1,7 @@
 /** Installs and runs the program that uses Confluent's serializers for Python. */
 import { join } from 'node:path'
-import { Child } from '../child.ts'
-import { needPythonPackages } from '../programs.ts'
+import { Child } from '../../scripts/harness/child.ts'
+import { needPythonPackages } from '../../scripts/harness/programs.ts'
 
 const PROJECT = join(import.meta.dirname, 'python')
 const CASE_MS_MAX = 180_000

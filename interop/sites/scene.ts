@@ -5,11 +5,11 @@ import { connect, type Store } from 'millrace'
 import { contextOf } from '../../packages/millrace/src/client/store.ts'
 import { listGroups } from '../../packages/millrace/src/mirrors/groups/groups.ts'
 import { valuesOf } from '../../packages/millrace/src/test-support/harness/values.ts'
+import { until } from '../../scripts/harness/wait.ts'
 import { nameOf, type NumberedEvent, sizedStream } from '../numbered.ts'
 import { JavaPeer } from '../peer.ts'
 import { type LinkProxy, startProxy } from '../proxy.ts'
 import { ServerProcess } from '../server.ts'
-import { until } from '../suite.ts'
 
 export const STREAM = 'shop/orders'
 export const KEYS = 20

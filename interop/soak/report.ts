@@ -1,7 +1,7 @@
 /** `node interop/soak/report.ts DIRECTORY`: plots the samples of a soak, finished or not, and prints what has grown. */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { svg, text, WIDTH } from '../../bench/plot.ts'
+import { svg, text, WIDTH } from '../svg.ts'
 
 export const SAMPLES = 'samples.ndjson'
 const GROWTH_MAX = 1.1

@@ -5,8 +5,8 @@
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from 'millrace'
+import { eventually } from '../../scripts/harness/wait.ts'
 import { OrderService } from '../orders/service.ts'
-import { eventually } from '../suite.ts'
 import { RETENTION_MS, SERVICE_SCOPE } from './plan.ts'
 import type { Addresses } from './sites.ts'
 

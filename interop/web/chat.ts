@@ -2,7 +2,7 @@
 import { deepStrictEqual } from 'node:assert/strict'
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { Child } from '../child.ts'
+import { Child } from '../../scripts/harness/child.ts'
 import { freePorts } from '../server.ts'
 import type { Page } from './chromium.ts'
 

@@ -1,8 +1,8 @@
 /** Installs and starts headless Chromium, which Playwright drives. */
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
+import { findOnPath, librariesOf, needDebianTree } from '../../scripts/harness/programs.ts'
 import { installCached } from '../../scripts/package/commands.ts'
-import { findOnPath, librariesOf, needDebianTree } from '../programs.ts'
 
 const NAMES = ['chromium-headless-shell', 'chromium', 'chromium-browser', 'google-chrome']
 

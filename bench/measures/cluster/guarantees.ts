@@ -1,6 +1,7 @@
 /** A guaranteed rate on three nodes beside a greedy tenant, also while nodes are killed and rejoin. */
 import { Cluster, type Node } from '../../../interop/cluster/nodes.ts'
 import { startMinio } from '../../../interop/object-stores/servers.ts'
+import { temporaryDirectory } from '../../../interop/servers/directories.ts'
 import { nodeHost } from '../../../packages/millrace/src/base/node/host.ts'
 import { connect, type Store } from '../../../packages/millrace/src/index.ts'
 import { range } from '../../../packages/millrace/src/test-support/harness/values.ts'
@@ -8,7 +9,6 @@ import { bytesOf } from '../../../packages/millrace/src/test-support/tenants/con
 import { Load, Loads } from '../../../packages/millrace/src/test-support/tenants/loads.ts'
 import { ownProgram } from '../../program.ts'
 import type { Figure, Results } from '../../results.ts'
-import { temporaryDirectory } from '../../servers/directories.ts'
 import { startSlowBucket } from '../../servers/slow-bucket.ts'
 
 /** Low enough that the links are the bottleneck, and not the processor that all programs share. */

@@ -1,17 +1,18 @@
 /** Measures the Kafka port with Kafka's own load tools, beside a real Kafka with and without fsync. */
 import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
-import { Child } from '../../../interop/child.ts'
-import { buildJava } from '../../../interop/java.ts'
 import { needKcat } from '../../../interop/kafka/clients.ts'
+import { CACHE } from '../../../interop/servers/directories.ts'
+import { KAFKA_PROJECT, startKafka } from '../../../interop/servers/kafka.ts'
+import { type Target, writeLines } from '../../../interop/servers/target.ts'
+import { Child } from '../../../scripts/harness/child.ts'
+import { buildJava } from '../../../scripts/harness/java.ts'
 import { type Activity, latency, ratioOf, type Sample, watchActivity } from '../../activity.ts'
+import { kafkaLoad, kafkaTool } from '../../clients/kafka.ts'
 import type { Options } from '../../options.ts'
 import { buildPackage } from '../../program.ts'
 import { type Results } from '../../results.ts'
-import { CACHE } from '../../servers/directories.ts'
-import { KAFKA_PROJECT, kafkaLoad, kafkaTool, startKafka } from '../../servers/kafka.ts'
 import { MillraceServer } from '../../servers/millrace.ts'
-import { type Target, writeLines } from '../../servers/target.ts'
 import { inPairs, withTarget } from '../runs.ts'
 
 const MIB = 1024 ** 2

@@ -2,17 +2,18 @@
 import { randomInt, randomUUID } from 'node:crypto'
 import { join } from 'node:path'
 import { connect, type Stream } from 'millrace'
-import { buildJava } from '../../../interop/java.ts'
 import { CODECS } from '../../../interop/kafka/clients.ts'
+import { CACHE } from '../../../interop/servers/directories.ts'
+import { KAFKA_PROJECT, startKafka } from '../../../interop/servers/kafka.ts'
+import { writeLines } from '../../../interop/servers/target.ts'
+import { buildJava } from '../../../scripts/harness/java.ts'
+import { kafkaTool } from '../../clients/kafka.ts'
 import { WORKLOADS } from '../../clients/workload.ts'
 import type { Options } from '../../options.ts'
 import type { Results } from '../../results.ts'
-import { CACHE } from '../../servers/directories.ts'
-import { KAFKA_PROJECT, kafkaTool, startKafka } from '../../servers/kafka.ts'
 import { MillraceServer } from '../../servers/millrace.ts'
-import { writeLines } from '../../servers/target.ts'
-import { output } from './kafka.ts'
 import { inPairs, runOnce, withTarget } from '../runs.ts'
+import { output } from './kafka.ts'
 
 const RECORDS = 200_000
 /** Many more than a batch holds, so that a codec rarely finds a record twice. */

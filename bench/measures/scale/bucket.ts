@@ -2,11 +2,11 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Cluster } from '../../../interop/cluster/nodes.ts'
 import { type S3Server, startMinio } from '../../../interop/object-stores/servers.ts'
+import { temporaryDirectory } from '../../../interop/servers/directories.ts'
 import { connect, type Store, type Stream } from '../../../packages/millrace/src/index.ts'
-import type { Options } from '../../options.ts'
 import { median } from '../../activity.ts'
+import type { Options } from '../../options.ts'
 import type { Figure, Results } from '../../results.ts'
-import { temporaryDirectory } from '../../servers/directories.ts'
 import { startSlowBucket } from '../../servers/slow-bucket.ts'
 
 const DELAY_MS = 60

@@ -1,18 +1,18 @@
 /** How a server's cost grows with the number of streams, partitions or reader groups, while the load stays the same. */
 import { setTimeout } from 'node:timers/promises'
 import { connect, type Store } from 'millrace'
+import { LOCAL } from '../../../interop/servers/target.ts'
 import { inParallel } from '../../../packages/millrace/src/base/concurrency/queues.ts'
 import { nodeHost } from '../../../packages/millrace/src/base/node/host.ts'
 import { range } from '../../../packages/millrace/src/test-support/harness/values.ts'
 import { recordsOf } from '../../../packages/millrace/src/test-support/kafka/batches.ts'
 import { KafkaClient, succeeded } from '../../../packages/millrace/src/test-support/kafka/client.ts'
-import { until } from '../../../interop/suite.ts'
+import { until } from '../../../scripts/harness/wait.ts'
 import { writeInTicks, writesIn } from '../../clients/ticks.ts'
 import { COSTS } from '../../curves/curves.ts'
 import type { Options } from '../../options.ts'
 import type { Results } from '../../results.ts'
 import { MillraceServer } from '../../servers/millrace.ts'
-import { LOCAL } from '../../servers/target.ts'
 
 const MIB = 1024 ** 2
 const EVENT = 'x'.repeat(1024)

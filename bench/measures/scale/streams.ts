@@ -1,11 +1,11 @@
 /** Thousands of streams: creating them and restarting the server (P7), and the cost of a write. */
+import { temporaryDirectory } from '../../../interop/servers/directories.ts'
 import { latency } from '../../activity.ts'
 import type { ManyStreamsResult } from '../../clients/many-streams.ts'
 import { toArguments } from '../../clients/workload.ts'
 import type { Options } from '../../options.ts'
 import { ownProgram } from '../../program.ts'
 import type { Figure, Results } from '../../results.ts'
-import { temporaryDirectory } from '../../servers/directories.ts'
 import { dropPageCache } from '../../servers/machine.ts'
 import { MillraceServer } from '../../servers/millrace.ts'
 import { check, inPairs, untilMeasured } from '../runs.ts'

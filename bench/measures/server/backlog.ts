@@ -1,10 +1,10 @@
 /** P9: a catch-up read of 1 GiB from disk, concurrent with a writer. */
+import { temporaryDirectory } from '../../../interop/servers/directories.ts'
 import type { DrainResult } from '../../clients/drain.ts'
 import { toArguments } from '../../clients/workload.ts'
 import type { Options } from '../../options.ts'
 import { ownProgram } from '../../program.ts'
 import type { Results } from '../../results.ts'
-import { temporaryDirectory } from '../../servers/directories.ts'
 import { dropPageCache } from '../../servers/machine.ts'
 import { MillraceServer } from '../../servers/millrace.ts'
 import { check, fill } from '../runs.ts'

@@ -1,12 +1,12 @@
 /** Kills a server under load and restarts it immediately. Measures the outage, and checks that no event is lost. */
 import { setTimeout } from 'node:timers/promises'
-import { ownProgram } from '../../program.ts'
-import { temporaryDirectory } from '../../servers/directories.ts'
-import { MillraceServer } from '../../servers/millrace.ts'
 import { freePorts } from '../../../interop/server.ts'
-import { type Results } from '../../results.ts'
-import { check } from '../runs.ts'
+import { temporaryDirectory } from '../../../interop/servers/directories.ts'
 import { toArguments } from '../../clients/workload.ts'
+import { ownProgram } from '../../program.ts'
+import { type Results } from '../../results.ts'
+import { MillraceServer } from '../../servers/millrace.ts'
+import { check } from '../runs.ts'
 
 const TIMES = 3
 const EVENT_BYTES = 1024

@@ -1,12 +1,12 @@
 /** Checks that `--memory` bounds the memory of a server, under full load and with readers that request data and never read it. */
 import { setTimeout } from 'node:timers/promises'
-import type { Child } from '../../../interop/child.ts'
-import { ownProgram } from '../../program.ts'
-import { MillraceServer } from '../../servers/millrace.ts'
-import type { Options } from '../../options.ts'
-import { usageOf } from '../../servers/process-usage.ts'
-import type { Results } from '../../results.ts'
+import { usageOf } from '../../../interop/servers/process-usage.ts'
+import type { Child } from '../../../scripts/harness/child.ts'
 import { toArguments, WORKLOADS } from '../../clients/workload.ts'
+import type { Options } from '../../options.ts'
+import { ownProgram } from '../../program.ts'
+import type { Results } from '../../results.ts'
+import { MillraceServer } from '../../servers/millrace.ts'
 
 const MIB = 1024 ** 2
 const MEMORY_MIB = 256

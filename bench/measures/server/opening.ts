@@ -1,11 +1,11 @@
 /** Measures what it takes to import the package, open a new store, write a value and read it. */
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
-import { Child, type ChildEvent } from '../../../interop/child.ts'
+import { temporaryDirectory } from '../../../interop/servers/directories.ts'
+import { Child, type ChildEvent } from '../../../scripts/harness/child.ts'
 import type { Options } from '../../options.ts'
 import { buildPackage } from '../../program.ts'
 import type { Results } from '../../results.ts'
-import { temporaryDirectory } from '../../servers/directories.ts'
 
 const TIMES = 10
 const MS_MAX = 60_000

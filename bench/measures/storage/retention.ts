@@ -1,11 +1,11 @@
 /** Measures how much disk space busy streams with a retention take. */
 import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
+import { temporaryDirectory } from '../../../interop/servers/directories.ts'
 import { toArguments } from '../../clients/workload.ts'
 import type { Options } from '../../options.ts'
 import { ownProgram } from '../../program.ts'
 import type { Results } from '../../results.ts'
-import { temporaryDirectory } from '../../servers/directories.ts'
 import { MillraceServer } from '../../servers/millrace.ts'
 
 const AGE_MS = 60_000

@@ -2,10 +2,10 @@
 import { strictEqual } from 'node:assert/strict'
 import { EventEmitter, once } from 'node:events'
 import { Cluster, type Node, startStorage } from '../../../interop/cluster/nodes.ts'
+import { temporaryDirectory } from '../../../interop/servers/directories.ts'
+import { type Usage, usageOf } from '../../../interop/servers/process-usage.ts'
 import { connect } from '../../../packages/millrace/src/index.ts'
 import type { Results } from '../../results.ts'
-import { temporaryDirectory } from '../../servers/directories.ts'
-import { type Usage, usageOf } from '../../servers/process-usage.ts'
 
 const JOBS = 1_000_000
 const VALUE = 'x'.repeat(98)

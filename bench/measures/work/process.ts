@@ -2,13 +2,13 @@
 import { strictEqual } from 'node:assert/strict'
 import kafkajs from 'kafkajs'
 import { connect } from 'millrace'
-import { buildJava } from '../../../interop/java.ts'
+import { KAFKA_PROJECT, startKafka } from '../../../interop/servers/kafka.ts'
+import type { Target } from '../../../interop/servers/target.ts'
+import { buildJava } from '../../../scripts/harness/java.ts'
 import { bill, type Order, ordersIn, PARTITIONS } from '../../clients/billing.ts'
 import type { Options } from '../../options.ts'
 import type { Results } from '../../results.ts'
-import { KAFKA_PROJECT, startKafka } from '../../servers/kafka.ts'
 import { MillraceServer } from '../../servers/millrace.ts'
-import type { Target } from '../../servers/target.ts'
 
 const ORDERS = 200_000
 /** The clock starts after these, so that joining the group and compiling the code count on neither side. */

@@ -1,12 +1,14 @@
 /** Measures `queue.consume()` over TCP: against BullMQ, with slow jobs, and beside delayed jobs. */
 import { strictEqual } from 'node:assert/strict'
+import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
+import { startRedis } from '../../../interop/servers/redis.ts'
 import { connect, type Store, type Stream } from '../../../packages/millrace/src/index.ts'
+import { needNodePackages } from '../../../scripts/harness/programs.ts'
 import type { Options } from '../../options.ts'
 import { ownProgram } from '../../program.ts'
 import type { Results } from '../../results.ts'
 import { MillraceServer } from '../../servers/millrace.ts'
-import { startRedis } from '../../servers/redis.ts'
 
 const CONCURRENCY = 50
 const VALUE = 'x'.repeat(98)
@@ -94,6 +96,7 @@ export async function drain(stream: Stream<string>, jobs: number, jobMs = 0): Pr
 }
 
 async function bullMqRate(jobs: number): Promise<number> {
+  await needNodePackages(join(import.meta.dirname, '../../bullmq'))
   await using redis = await startRedis()
   const child = ownProgram('bullmq/drain.js', [
     JSON.stringify({ uri: redis.uri, jobs, concurrency: CONCURRENCY, value: VALUE }),

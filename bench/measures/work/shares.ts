@@ -1,10 +1,11 @@
 /** Measures share groups with Kafka's `ShareConsumerPerformance`, beside a real Kafka with and without fsync. */
-import { buildJava } from '../../../interop/java.ts'
+import { KAFKA_PROJECT, startKafka } from '../../../interop/servers/kafka.ts'
+import type { Target } from '../../../interop/servers/target.ts'
+import { buildJava } from '../../../scripts/harness/java.ts'
+import { kafkaTool } from '../../clients/kafka.ts'
 import type { Options } from '../../options.ts'
 import type { Results } from '../../results.ts'
-import { KAFKA_PROJECT, kafkaTool, startKafka } from '../../servers/kafka.ts'
 import { MillraceServer } from '../../servers/millrace.ts'
-import type { Target } from '../../servers/target.ts'
 import { output } from '../protocols/kafka.ts'
 import { withTarget } from '../runs.ts'
 

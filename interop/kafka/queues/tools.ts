@@ -1,9 +1,9 @@
 /** Kafka's tools for share groups, and the tests that franz-go runs against Kafka. */
 import assert from 'node:assert/strict'
 import { range } from '../../../packages/millrace/src/test-support/harness/values.ts'
-import { Child } from '../../child.ts'
+import { Child } from '../../../scripts/harness/child.ts'
+import { eventually, until } from '../../../scripts/harness/wait.ts'
 import { startJava } from '../../java.ts'
-import { eventually, until } from '../../suite.ts'
 import { GO_PROJECT, JAVA, JAVA_PROJECT, needKafkaJava, Program } from '../clients.ts'
 import { type KafkaCase, numberedRecords, onServer, type Scene } from '../scene.ts'
 import { killEachServer } from './failures.ts'

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { range } from '../../../packages/millrace/src/test-support/harness/values.ts'
+import { until } from '../../../scripts/harness/wait.ts'
 import { startJava } from '../../java.ts'
-import { until } from '../../suite.ts'
 import { JAVA_PROJECT, needKafkaJava } from '../clients.ts'
 import { type KafkaCase, onServer, type Scene } from '../scene.ts'
 

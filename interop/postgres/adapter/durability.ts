@@ -1,6 +1,6 @@
 /** What counts as a commit, and which server may answer. */
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
-import { eventually } from '../../suite.ts'
+import { eventually } from '../../../scripts/harness/wait.ts'
 import { startPgBouncer } from '../pgbouncer.ts'
 import {
   allFail,

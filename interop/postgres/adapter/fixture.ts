@@ -8,8 +8,8 @@ import type {
   ObjectStore,
   ObjectStoreError,
 } from '../../../packages/millrace/src/base/object-store.ts'
-import { within } from '../../child.ts'
-import { until } from '../../suite.ts'
+import { within } from '../../../scripts/harness/child.ts'
+import { until } from '../../../scripts/harness/wait.ts'
 import { Postgres } from '../server.ts'
 
 export const PASSWORD = 'hunter2'

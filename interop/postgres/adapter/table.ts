@@ -2,7 +2,7 @@
 import { deepStrictEqual, notStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { join } from 'node:path'
-import { until } from '../../suite.ts'
+import { until } from '../../../scripts/harness/wait.ts'
 import { allFail, backends, BODY, type Cases, fails, times } from './fixture.ts'
 
 const SCHEMAS = `SELECT count(*) FROM pg_namespace WHERE nspname = 'millrace'`

@@ -2,18 +2,16 @@
  * `npm run peers -- NAME...`: installs the third-party software that tests run against. Each peer comes by package name
  * from its usual registry, into a directory that git ignores. A peer that is up to date is not installed again.
  */
-import { needNats } from '../bench/servers/nats.ts'
-import { needBullMq } from '../bench/servers/redis.ts'
-import { fetchPravega } from '../bench/servers/pravega.ts'
-import { endOnSignals } from '../interop/child.ts'
-import { needNetworkTools } from '../interop/cluster/network.ts'
-import { needEngines } from '../interop/connectors.ts'
-import { needActionlint, needCompose, needHelm, needShellcheck } from '../interop/deploy/programs.ts'
-import { needHdfsPython, needLibnfs, needLinux } from '../interop/gateway/peers.ts'
-import { needHadoop } from '../interop/hadoop/cluster.ts'
-import { needS3a } from '../interop/hadoop/jobs.ts'
-import { needSchemathesis } from '../interop/http/schemathesis.ts'
-import { needJava } from '../interop/java.ts'
+import { endOnSignals } from '../scripts/harness/child.ts'
+import { needActionlint, needCompose, needHelm, needShellcheck } from '../scripts/harness/deploy-programs.ts'
+import type { PeerName } from '../scripts/peer-names.ts'
+import { needNetworkTools } from './cluster/network.ts'
+import { needEngines } from './connectors.ts'
+import { needHdfsPython, needLibnfs, needLinux } from './gateway/peers.ts'
+import { needHadoop } from './hadoop/cluster.ts'
+import { needS3a } from './hadoop/jobs.ts'
+import { needSchemathesis } from './http/schemathesis.ts'
+import { needJava } from './java.ts'
 import {
   needFranzGo,
   needKafkaConnect,
@@ -21,76 +19,25 @@ import {
   needKafkaNode,
   needKafkaPython,
   needKcat,
-} from '../interop/kafka/clients.ts'
-import { needKubernetes } from '../interop/kubernetes/programs.ts'
-import { needApicurio, needJq, needKafkaBroker } from '../interop/migration/source.ts'
-import { needCollector, needPromtool, needStatsdExporter } from '../interop/monitoring/programs.ts'
-import { needNginx } from '../interop/nginx/nginx.ts'
-import { needPgBouncer } from '../interop/postgres/pgbouncer.ts'
-import { needPostgres } from '../interop/postgres/server.ts'
-import { needBundlers, needWine } from '../interop/platforms/peers.ts'
-import { needPython } from '../interop/python.ts'
-import { needRust } from '../interop/rust.ts'
-import { needSchemaRegistry } from '../interop/schema-registry/registry.ts'
-import { needAvro, needBuf } from '../interop/schemas/references.ts'
-import {
-  needMc,
-  needMinio,
-  needRclone,
-  needSeaweedFs,
-  needTinyproxy,
-} from '../interop/object-stores/servers.ts'
-import { needAzurite, needFakeGcs } from '../interop/object-stores/emulators.ts'
-import { needSerializers } from '../interop/schemas/serializers.ts'
-import { needChromium } from '../interop/web/chromium.ts'
-
-export type PeerName =
-  | 'actionlint'
-  | 'apicurio'
-  | 'avro'
-  | 'azurite'
-  | 'buf'
-  | 'bullmq'
-  | 'bundlers'
-  | 'chromium'
-  | 'compose'
-  | 'confluent-serializers'
-  | 'engines'
-  | 'fake-gcs-server'
-  | 'hadoop-s3a'
-  | 'hadoop'
-  | 'hdfs-python'
-  | 'helm'
-  | 'jq'
-  | 'kafka-broker'
-  | 'kafka-connect'
-  | 'kafka-go'
-  | 'kafka-java'
-  | 'kafka-node'
-  | 'kafka-python'
-  | 'kcat'
-  | 'kubernetes'
-  | 'libnfs'
-  | 'linux'
-  | 'minio'
-  | 'nats'
-  | 'nftables'
-  | 'nginx'
-  | 'pgbouncer'
-  | 'postgresql'
-  | 'rclone'
-  | 'seaweedfs'
-  | 'tinyproxy'
-  | 'pravega-java'
-  | 'pravega-python'
-  | 'pravega-rust'
-  | 'pravega-server'
-  | 'schema-registry'
-  | 'schemathesis'
-  | 'prometheus'
-  | 'statsd-exporter'
-  | 'otel-collector'
-  | 'wine'
+} from './kafka/clients.ts'
+import { needKubernetes } from './kubernetes/programs.ts'
+import { needApicurio, needJq, needKafkaBroker } from './migration/source.ts'
+import { needCollector, needPromtool, needStatsdExporter } from './monitoring/programs.ts'
+import { needNginx } from './nginx/nginx.ts'
+import { needAzurite, needFakeGcs } from './object-stores/emulators.ts'
+import { needMc, needMinio, needRclone, needSeaweedFs, needTinyproxy } from './object-stores/servers.ts'
+import { needBundlers, needWine } from './platforms/peers.ts'
+import { needPgBouncer } from './postgres/pgbouncer.ts'
+import { needPostgres } from './postgres/server.ts'
+import { needPython } from './python.ts'
+import { needRust } from './rust.ts'
+import { needSchemaRegistry } from './schema-registry/registry.ts'
+import { needAvro, needBuf } from './schemas/references.ts'
+import { needSerializers } from './schemas/serializers.ts'
+import { needNats } from './servers/nats.ts'
+import { fetchPravega } from './servers/pravega.ts'
+import { needRedis } from './servers/redis.ts'
+import { needChromium } from './web/chromium.ts'
 
 const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Promise<unknown> }>> = {
   actionlint: {
@@ -101,7 +48,6 @@ const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Prom
   avro: { needs: 'JDK 11 or newer, Maven', install: needAvro },
   azurite: { needs: 'npm', install: needAzurite },
   buf: { needs: 'npm', install: needBuf },
-  bullmq: { needs: 'npm, and micromamba or redis-server on the PATH', install: needBullMq },
   bundlers: { needs: 'npm', install: needBundlers },
   chromium: { needs: 'Chromium on the PATH, or apt-get', install: needChromium },
   compose: { needs: 'micromamba, or docker-compose on the PATH', install: needCompose },
@@ -124,12 +70,13 @@ const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Prom
   libnfs: { needs: 'apt-get', install: needLibnfs },
   linux: { needs: 'apt-get on x86-64, for QEMU and a kernel', install: needLinux },
   minio: { needs: 'micromamba, or minio and mc on the PATH', install: () => needMinio().then(needMc) },
-  nats: { needs: 'npm, and Go 1.26 or nats-server 2.15 on the PATH', install: needNats },
+  nats: { needs: 'Go 1.26, or nats-server 2.15 on the PATH', install: needNats },
   nftables: { needs: 'apt-get, or nft and ip on the PATH', install: needNetworkTools },
   nginx: { needs: 'apt-get or micromamba, or nginx on the PATH', install: needNginx },
   pgbouncer: { needs: 'apt-get, or pgbouncer on the PATH', install: needPgBouncer },
   postgresql: { needs: 'micromamba, or an installed PostgreSQL', install: needPostgres },
   rclone: { needs: 'micromamba', install: needRclone },
+  redis: { needs: 'micromamba, or redis-server on the PATH', install: needRedis },
   seaweedfs: { needs: 'micromamba, or weed on the PATH', install: needSeaweedFs },
   tinyproxy: { needs: 'apt-get, or tinyproxy on the PATH', install: needTinyproxy },
   'pravega-java': { needs: 'JDK 11 or newer, Maven', install: needJava },

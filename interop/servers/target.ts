@@ -1,14 +1,20 @@
 /** The interface of a server under test, and helpers to run third-party servers. */
 import { writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
-import type { Child } from '../../interop/child.ts'
-import type { Durability } from '../results.ts'
+import type { Child } from '../../scripts/harness/child.ts'
 import { removeDirectory } from './directories.ts'
 import { type Usage, usageOf } from './process-usage.ts'
-import type { Profiling } from './profile.ts'
 
 export const LOCAL = '127.0.0.1'
 export const START_MS_MAX = 240_000
+
+/** What an acknowledgement guarantees. D2: the event was synced. D1: it is in the page cache, which a power cut loses. D0: nothing. */
+export type Durability = 'D2' | 'D1' | 'D0'
+
+export interface Profiling {
+  /** Stops the profiler and writes the profile. */
+  save(path: string): Promise<void>
+}
 
 /** Metrics of a server. */
 export interface Counts {

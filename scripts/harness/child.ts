@@ -1,7 +1,7 @@
 /** Runs child processes, none of which outlives this process. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { createInterface } from 'node:readline'
-import { until } from './suite.ts'
+import { until } from './wait.ts'
 
 export interface ChildOptions {
   /** For error messages. */

@@ -4,7 +4,7 @@ import { existsSync, globSync, mkdirSync, readdirSync, readFileSync, rmSync, wri
 import { delimiter, join, relative } from 'node:path'
 import { Child } from './child.ts'
 
-const INSTALLED = join(import.meta.dirname, 'target/programs')
+const INSTALLED = join(import.meta.dirname, '../../.cache/programs')
 const INSTALL_MS_MAX = 1_200_000
 
 /** Where a program can come from. The first source that works is used, in this order. */

@@ -1,14 +1,13 @@
 /** Runs NATS JetStream for comparison: one server that fsyncs before it acknowledges, as Millrace does. */
 import { join } from 'node:path'
-import { Child } from '../../interop/child.ts'
-import { needNodePackages, needProgram } from '../../interop/programs.ts'
-import { freePorts } from '../../interop/server.ts'
+import { Child } from '../../scripts/harness/child.ts'
+import { needProgram } from '../../scripts/harness/programs.ts'
+import { freePorts } from '../server.ts'
 import { makeDirectory } from './directories.ts'
 import { LOCAL, plainTarget, type Target, untilOpen, writeLines } from './target.ts'
 
-/** Installs the client and the server, and returns the server's path. */
-export async function needNats(): Promise<string> {
-  await needNodePackages(join(import.meta.dirname, '../nats'))
+/** Installs the server, and returns its path. */
+export function needNats(): Promise<string> {
   // Debian 12 has version 2.9, which lacks `sync_interval`.
   return needProgram('nats-server', { go: 'github.com/nats-io/nats-server/v2@v2.15.3' })
 }

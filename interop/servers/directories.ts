@@ -1,9 +1,9 @@
-/** Directories for benchmarks. They are inside the checkout, since /tmp is often in memory, where a sync does nothing. */
+/** Directories for servers and benchmarks. They are inside the checkout, since /tmp is often in memory, where a sync does nothing. */
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 
 export const ROOT: string = join(import.meta.dirname, '../..')
-export const CACHE: string = join(import.meta.dirname, '../.cache')
+export const CACHE: string = join(ROOT, '.cache')
 
 const made = new Set<string>()
 

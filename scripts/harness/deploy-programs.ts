@@ -1,5 +1,5 @@
 /** The programs that read the files in deploy/ and .github/. */
-import { needProgram } from '../programs.ts'
+import { needProgram } from './programs.ts'
 
 export const needHelm = (): Promise<string> => needProgram('helm', { conda: ['kubernetes-helm=4.2.0'] })
 export const needCompose = (): Promise<string> =>

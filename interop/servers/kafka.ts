@@ -1,20 +1,17 @@
-/** Runs Kafka for comparison: one server, which is also its own controller, and the load generator that comes with it. */
-import { randomBytes } from 'node:crypto'
+/** Runs Kafka: one server, which is also its own controller. */
 import { join } from 'node:path'
-import { Child } from '../../interop/child.ts'
-import { freePorts } from '../../interop/server.ts'
-import { KEYS } from '../clients/events.ts'
-import type { RunSpec } from '../clients/workload.ts'
-import { CACHE, makeDirectory } from './directories.ts'
-import { type Command, javaIn, LOAD_HEAP } from './java.ts'
+import { Child } from '../../scripts/harness/child.ts'
+import { javaIn } from '../../scripts/harness/java.ts'
+import { freePorts } from '../server.ts'
+import { makeDirectory } from './directories.ts'
 import { LOCAL, plainTarget, START_MS_MAX, type Target, untilOpen, writeLines } from './target.ts'
 
-export const KAFKA_PROJECT: string = join(import.meta.dirname, '../kafka')
+export const KAFKA_PROJECT: string = join(import.meta.dirname, 'kafka')
 
 const MIB = 1024 ** 2
 /** Any 16 bytes. */
 const CLUSTER_ID = Buffer.from('millrace-bench-1').toString('base64url')
-const QUIET = '-Dorg.slf4j.simpleLogger.defaultLogLevel=warn'
+export const QUIET = '-Dorg.slf4j.simpleLogger.defaultLogLevel=warn'
 /** Those of Kafka's own start script. */
 const SERVER_OPTIONS = [
   '-Xms1g',
@@ -24,12 +21,6 @@ const SERVER_OPTIONS = [
   '-XX:InitiatingHeapOccupancyPercent=35',
   '-XX:+ExplicitGCInvokesConcurrent',
 ]
-/** The load writes one of these each time, since making a new one would take longer than sending it. */
-const PAYLOADS = 16
-
-/** Larger than by default, with which Kafka is slower. */
-const PRODUCER = [`batch.size=${MIB}`, `buffer.memory=${64 * MIB}`, `max.request.size=${2 * MIB}`]
-
 export interface KafkaOptions {
   /** For each topic. Topics are created by their first producer. */
   readonly partitions: number
@@ -82,45 +73,4 @@ export async function startKafka({ partitions, synced }: KafkaOptions): Promise<
     await server.stop()
     throw error
   }
-}
-
-/** One of Kafka's command-line tools, by the name of its class. */
-export function kafkaTool(name: string, args: readonly string[]): Command {
-  return javaIn(KAFKA_PROJECT, [
-    ...LOAD_HEAP,
-    QUIET,
-    '-Duser.language=en',
-    `org.apache.kafka.tools.${name}`,
-    ...args,
-  ])
-}
-
-/** The program that runs a load at full speed. Unless it is tuned, the producer has its default settings. */
-export function kafkaLoad(
-  spec: Pick<RunSpec, 'uri' | 'stream' | 'eventBytes' | 'writers' | 'warmupMs' | 'measureMs'>,
-  { isKeyed, isTuned }: { readonly isKeyed: boolean; readonly isTuned: boolean } = {
-    isKeyed: true,
-    isTuned: true,
-  },
-): Command {
-  const { uri, stream, eventBytes, writers, warmupMs, measureMs } = spec
-  const payloads = Array.from({ length: PAYLOADS }, () =>
-    randomBytes(eventBytes).toString('base64').slice(0, eventBytes),
-  )
-  const options = {
-    'bootstrap-server': uri,
-    topic: stream,
-    throughput: -1,
-    'payload-file': writeLines(join(CACHE, 'kafka-payloads'), payloads),
-    ...(isKeyed && { 'key-distribution': 'range', 'record-key-range': KEYS }),
-  }
-  return javaIn(KAFKA_PROJECT, [
-    ...LOAD_HEAP,
-    QUIET,
-    'millrace.bench.KafkaLoad',
-    ...[writers, warmupMs, measureMs, eventBytes].map(String),
-    ...Object.entries(options).flatMap(([name, value]) => [`--${name}`, `${value}`]),
-    '--command-property',
-    ...(isTuned ? PRODUCER : ['acks=all']),
-  ])
 }

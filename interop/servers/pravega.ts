@@ -1,16 +1,16 @@
 /**
- * Runs Pravega 0.13 for comparison, configured so that acknowledged events are on the disk: ZooKeeper, one bookie that syncs its journal, a
+ * Runs Pravega 0.13, configured so that acknowledged events are on the disk: ZooKeeper, one bookie that syncs its journal, a
  * segment store and a controller, each in a JVM of its own.
  */
 import { existsSync, mkdirSync, renameSync, rmSync, statSync } from 'node:fs'
 import { join } from 'node:path'
-import { Child } from '../../interop/child.ts'
-import { freePorts } from '../../interop/server.ts'
-import { until } from '../../interop/suite.ts'
+import { Child } from '../../scripts/harness/child.ts'
+import { until } from '../../scripts/harness/wait.ts'
+import { freePorts } from '../server.ts'
 import { CACHE, makeDirectory } from './directories.ts'
 import { LOCAL, plainTarget, START_MS_MAX, type Target, untilOpen, writeLines } from './target.ts'
 
-const HERE = join(import.meta.dirname, '../pravega')
+const HERE = join(import.meta.dirname, 'pravega')
 const POM = join(HERE, 'pom.xml')
 export const JARS: string = join(CACHE, 'pravega-jars')
 const FETCH_MS_MAX = 900_000

@@ -1,19 +1,18 @@
 /** Runs Redis for BullMQ: one server that fsyncs before it answers, as Millrace does. */
 import { join } from 'node:path'
-import { Child } from '../../interop/child.ts'
-import { needNodePackages, needProgram } from '../../interop/programs.ts'
-import { freePorts } from '../../interop/server.ts'
+import { Child } from '../../scripts/harness/child.ts'
+import { needProgram } from '../../scripts/harness/programs.ts'
+import { freePorts } from '../server.ts'
 import { makeDirectory } from './directories.ts'
 import { LOCAL, plainTarget, type Target, untilOpen, writeLines } from './target.ts'
 
-/** Installs BullMQ and Redis, and returns the server's path. */
-export async function needBullMq(): Promise<string> {
-  await needNodePackages(join(import.meta.dirname, '../bullmq'))
+/** Installs the server, and returns its path. */
+export function needRedis(): Promise<string> {
   return needProgram('redis-server', { conda: ['redis-server=8'] })
 }
 
 export async function startRedis(): Promise<Target> {
-  const command = await needBullMq()
+  const command = await needRedis()
   const directory = makeDirectory('redis')
   const [port = 0] = await freePorts(1)
   const config = writeLines(join(directory, 'redis.conf'), [

@@ -3,8 +3,8 @@ import { strictEqual } from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { freePorts } from '../interop/server.ts'
-import { ROOT } from './jobs.ts'
+import { ROOT } from '../../scripts/jobs.ts'
+import { freePorts } from '../server.ts'
 
 /** Runs `serve` in the background, after stopping the previous server. `gateway` or `serve --rescue` runs beside it, once. */
 const SHELL = `set -euo pipefail
