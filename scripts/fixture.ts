@@ -1,8 +1,9 @@
-/** `npm run fixture -- NAME`: writes a store and a deployment in the current formats to test-support/fixtures/NAME. Later versions must be able to open them. */
+/** `npm run fixture`: writes a store and a deployment in the newest format to test-support/fixtures/vN. See "Change a stored format" in CONTRIBUTING.md. */
 import { deepStrictEqual } from 'node:assert/strict'
-import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { nodeHost } from '../packages/millrace/src/base/node/host.ts'
+import { IDENTITY_NAME, readIdentity, VERSION } from '../packages/millrace/src/segment-store/identity.ts'
 import {
   PLACES,
   useDeployment,
@@ -19,18 +20,23 @@ import {
 /** Only what all these seeds agree on is frozen, so that a change of timing fails no test. */
 const SEEDS = 3
 
-const name = process.argv[2]
-const directory = join(import.meta.dirname, '../packages/millrace/src/test-support/fixtures', name ?? '')
-if (name === undefined || existsSync(directory)) {
+const directory = join(import.meta.dirname, `../packages/millrace/src/test-support/fixtures/v${VERSION}`)
+const store = join(directory, 'store')
+// The fixture's store has the revision that wrote it, so its identity is readable only until that is raised.
+const isCurrent = await readIdentity({ disk: nodeHost().disk, directory: store }, IDENTITY_NAME).then(
+  () => true,
+  () => false,
+)
+if (isCurrent) {
   console.error(
-    name === undefined
-      ? 'Usage: npm run fixture -- NAME'
-      : `${directory} exists; fixtures are never replaced`,
+    `The fixture already has this revision of format ${VERSION}. Raise it in REVISIONS of segment-store/identity.ts first`,
   )
   process.exitCode = 2
 } else {
-  const store = join(directory, 'store')
+  rmSync(directory, { recursive: true, force: true })
   mkdirSync(store, { recursive: true })
+  // The store comes last, so that a failed run can be repeated.
+  await saveDeployment()
   await writeFixture(nodeHost(), store)
   const opened = await openFixture(nodeHost(), store)
   writeFileSync(
@@ -39,7 +45,6 @@ if (name === undefined || existsSync(directory)) {
   )
   await opened.close()
   rmSync(join(store, 'lock'))
-  await saveDeployment()
 }
 
 async function saveDeployment(): Promise<void> {

@@ -11,6 +11,7 @@ import {
   STORE_NAME,
 } from '../segment-store/archive/ownership.ts'
 import { checkStorage } from '../segment-store/archive/probe.ts'
+import { refuseUnreleased, type StoredFormat, withRevision } from '../segment-store/identity.ts'
 import { CONTAINERS_DEFAULT } from '../segment-store/limits.ts'
 import { decodeChecked, encodeChecked } from '../segment-store/shared-log/checked-json.ts'
 import { Checkpoints } from '../segment-store/shared-log/checkpoints.ts'
@@ -31,25 +32,26 @@ export const NO_LOGINS =
   'The cluster requires authentication, but this node has none. Start it with `millrace serve`, which uses the stored users'
 const SAVES_MAX = 16
 
-export interface ClusterIdentity {
+/** Its format is that of the first roster. */
+export interface ClusterIdentity extends StoredFormat {
   /** The id in the archive's `store` object. */
   readonly store: string
   readonly containers: number
   readonly backend: 'archive' | 'bookkeeper'
   /** The cluster is in a database, but its chunks are in a bucket. */
   readonly hasBucket?: true | undefined
-  /** The format and the version of the first roster. The version exceeds the term of every earlier chunk. */
-  readonly format: number
+  /** The version of the first roster. It exceeds the term of every earlier chunk. */
   readonly firstVersion: number
   /** The cluster's secret. Nodes prove to each other that they can read it, by mutual TLS. */
   readonly peers: { readonly ca: string; readonly server: Certificate; readonly client: Certificate }
 }
 
-/** Undefined unless the archive is a cluster's. Rejects with `ClusterError` during a restore. */
+/** Undefined unless the archive is a cluster's. Rejects with `ClusterError` during a restore, and like `refuseUnreleased`. */
 export async function readIdentity(objects: Objects): Promise<ClusterIdentity | undefined> {
   const bytes = await objects.read(IDENTITY_NAME)
   if (bytes === undefined) await refuseUnfinishedRestore(objects)
   const identity = decodeChecked<ClusterIdentity>(bytes)
+  if (identity !== undefined) refuseUnreleased(`The cluster of ${objects.store.url}`, identity)
   if (identity !== undefined && objects.store.database !== undefined) await checkBucket(objects, identity)
   if (bytes === undefined || identity !== undefined) return identity
   throw new ClusterError(`${IDENTITY_NAME} in ${objects.store.url} is corrupt. ${REPAIR_FIRST}`)
@@ -132,7 +134,13 @@ export async function found(
     checkpoints.save({ container, term: 0, number: 0 }, { format: wanted.format, pins: [] }, []),
   )
   const store = random.bytes(8).toString('hex')
-  const identity = await createIdentity(objects, { ...wanted, containers, store, firstVersion: 1 })
+  const identity = await createIdentity(objects, {
+    ...wanted,
+    ...withRevision(wanted.format),
+    containers,
+    store,
+    firstVersion: 1,
+  })
   return { identity, isFounder: identity.store === store }
 }
 
@@ -188,6 +196,7 @@ export function firstRoster(
 export function noRoster({
   store,
   format,
+  revision,
   firstVersion,
   containers,
 }: Omit<ClusterIdentity, 'peers'>): Roster {
@@ -198,6 +207,7 @@ export function noRoster({
     instance: store,
     locations: [],
     format,
+    revision,
     lastMember: 0,
     members: [],
     owners,

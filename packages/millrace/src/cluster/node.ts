@@ -33,7 +33,7 @@ import { copyOfRunningError, isProofOfCopy, withLocation } from './copies/origin
 import { runObjectCollector } from './copies/run-objects.ts'
 import type { Dependency } from './liveness/dependencies.ts'
 import { PARTITION_CHECK_MS, Partitions } from './liveness/partitions.ts'
-import { type NodeOptions, type OpenedNode, openNode } from './open.ts'
+import { type NodeOptions, type OpenedNode, openNode, refuseNewerCluster } from './open.ts'
 import { ClusterError } from './options.ts'
 import type { NodeState, PeerCalls, ServerState } from './peer-calls.ts'
 import { isRefusal, type PeerConnection, PeerPort, type Purpose } from './peer-port.ts'
@@ -590,10 +590,7 @@ export class ClusterNode {
         throw new ClusterError(
           '`millrace cluster take-over` has run since this node started. Restart the node with the archive that was taken over',
         )
-      if (format > formatMax)
-        throw new ClusterError(
-          `The cluster uses format ${format}, but this node supports only up to ${formatMax}. Upgrade Millrace, or remove --cluster-format`,
-        )
+      refuseNewerCluster(format, formatMax)
     }
     for (let told = '', endMs = untilMs; ; ) {
       const errorsBefore = objects.errors

@@ -16,8 +16,8 @@ import { recheckStorage } from '../segment-store/archive/probe.ts'
 import {
   IDENTITY_NAME,
   MOVED_NAME,
+  refuseUnreleased,
   SCRATCH_NAME,
-  tooOld,
   VERSION,
   VERSION_MIN,
 } from '../segment-store/identity.ts'
@@ -34,7 +34,6 @@ import { type Dependency, RequestCounts } from './liveness/dependencies.ts'
 import { type OriginalParts, refuseCopy } from './copies/original.ts'
 import { RunObject } from './copies/run-objects.ts'
 import { NodeDatabase, type Restarts } from './database/node-database.ts'
-import { DATABASE_FORMAT_MIN } from './database/recovery.ts'
 import { openClusterStore, urlsOf } from './database/stores.ts'
 import { overdueChunksIn } from './database/unused-chunks.ts'
 import {
@@ -114,10 +113,6 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
       `--cluster-format is ${formatMax}, but this Millrace needs at least format ${VERSION_MIN}. Raise or remove it`,
     )
   const urls = urlsOf(cluster, url)
-  if (isDatabaseUrl(urls.main) && formatMax < DATABASE_FORMAT_MIN)
-    throw new ClusterError(
-      `A cluster on PostgreSQL needs format ${DATABASE_FORMAT_MIN}. Raise or remove --cluster-format`,
-    )
   if (options.archive?.takeOver === true)
     throw new ClusterError('--take-over does not apply to a cluster. Remove it')
   await host.disk.makeDirectory(directory)
@@ -174,8 +169,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
       onRequest: requests.count,
     })
     let roster = await backend.membership.read()
-    const format = (roster ?? known)?.format ?? formatMax
-    if (format < VERSION_MIN) throw new ClusterError(tooOld(`The cluster of ${bucket.url}`, format))
+    refuseNewerCluster((roster ?? known)?.format ?? formatMax, formatMax)
     const own = { disk: host.disk, directory }
     await refuseOtherCluster(own, { store: (known ?? roster)?.store, url: bucket.url })
     // Before the founding, so that a refused start leaves the archive empty.
@@ -349,6 +343,13 @@ async function refuseProvenCopy(parts: OriginalParts, roster: Roster, brief: Obj
   }
 }
 
+export function refuseNewerCluster(format: number, formatMax: number): void {
+  if (format > formatMax)
+    throw new ClusterError(
+      `The cluster uses format ${format}, but this node supports only up to ${formatMax}. Upgrade Millrace, or remove --cluster-format`,
+    )
+}
+
 function refuseOpenNode({ logins, hasAuthentication }: NodeOptions): void {
   if (logins?.isRequired === true && !hasAuthentication())
     throw new ClusterError(
@@ -391,7 +392,37 @@ export function kindOf({ backend }: Pick<ClusterOptions, 'backend'>): ClusterIde
   return backend === 'archive' || isDatabaseUrl(backend) ? 'archive' : 'bookkeeper'
 }
 
+/** Nodes and tools read every roster through this back end, which rejects like `refuseUnreleased`. */
 export async function openBackend(
+  ...args: Parameters<typeof connectBackend>
+): Promise<ClusterBackend<Roster>> {
+  const backend = await connectBackend(...args)
+  const { journals, membership } = backend
+  const check = (roster: Roster | undefined): void => {
+    if (roster !== undefined) refuseUnreleased(`The cluster of ${args[2].objects.store.url}`, roster)
+  }
+  return {
+    journals,
+    close: () => backend.close(),
+    membership: {
+      propose: (...proposed) => membership.propose(...proposed),
+      replace: (next) => membership.replace(next),
+      isAlive: (...member) => membership.isAlive(...member),
+      async read() {
+        const roster = await membership.read()
+        check(roster)
+        return roster
+      },
+      async lastIntact() {
+        const intact = await membership.lastIntact()
+        check(intact.roster)
+        return intact
+      },
+    },
+  }
+}
+
+async function connectBackend(
   host: Host,
   { backend, quorum = { write: 3, ack: 2 }, tls, intervalMs }: Omit<ClusterOptions, 'peer'>,
   { objects, ...parts }: { objects: Objects } & Pick<BookKeeperOptions, 'closing' | 'onRequest'>,

@@ -4,6 +4,7 @@
  */
 import { padded } from '../segment-store/archive/chunk-format.ts'
 import type { Objects } from '../segment-store/archive/objects.ts'
+import { refuseUnreleased } from '../segment-store/identity.ts'
 import type { Membership } from '../segment-store/shared-log/backend.ts'
 import { decodeChecked, encodeChecked } from '../segment-store/shared-log/checked-json.ts'
 import { rosterName, ROSTERS } from '../segment-store/shared-log/names.ts'
@@ -81,7 +82,9 @@ export class SpareKeeper {
 export async function readSpare(objects: Objects): Promise<Spare | undefined> {
   for (const name of (await listSpares(objects)).toReversed()) {
     const spare = decodeChecked<Spare>(await objects.read(name))
-    if (spare !== undefined) return spare
+    if (spare === undefined) continue
+    refuseUnreleased(`The cluster of ${objects.store.url}`, spare.roster)
+    return spare
   }
   return undefined
 }

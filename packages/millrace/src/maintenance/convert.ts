@@ -48,6 +48,7 @@ import {
   readIdentity as readStoreIdentity,
   readMoved,
   refuseOtherFormat,
+  withRevision,
   USERS_NAME,
 } from '../segment-store/identity.ts'
 import { replaceFile } from '../segment-store/log/files/files.ts'
@@ -206,7 +207,13 @@ async function move(parts: Parts): Promise<Moved> {
       cluster: withoutPassword(cluster.backend),
       ...(database && { location: url }),
       // The term after this directory's is that of the last roster of the single server.
-      identity: { store, containers, backend: kindOf(cluster), format, firstVersion: term + 2 },
+      identity: {
+        store,
+        containers,
+        backend: kindOf(cluster),
+        ...withRevision(format),
+        firstVersion: term + 2,
+      },
       instance: publicIdOf(identity),
       member,
       hasAuthentication: parts.hasAuthentication === true || users !== undefined,

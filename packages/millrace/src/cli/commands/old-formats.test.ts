@@ -1,10 +1,10 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
-import { globSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { cpSync, globSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { crc32 } from 'node:zlib'
 import { open } from '../../open.ts'
-import { VERSION_MIN } from '../../segment-store/identity.ts'
+import { type StoredFormat, VERSION, withRevision } from '../../segment-store/identity.ts'
 import { decodeChecked, encodeChecked } from '../../segment-store/shared-log/checked-json.ts'
 import { startServer } from '../../server/server.ts'
 import { CLUSTER_ARCHIVE, SimCluster } from '../../test-support/cluster/sim-cluster.ts'
@@ -12,34 +12,88 @@ import { millrace } from '../../test-support/harness/command-line.ts'
 import { directoryFor } from '../../test-support/harness/directories.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 
-const OLD = VERSION_MIN - 1
-const TOO_OLD = new RegExp(`has format ${OLD}, but this Millrace needs at least format ${VERSION_MIN}`)
+const { revision: REVISION } = withRevision(VERSION)
+/** Formats 9 and 10 have the layout of today's identity, with zeros in place of the revision. Their JSON has no such field. */
+const UNRELEASED: readonly (Partial<StoredFormat> & { format: number })[] = [
+  { format: 9 },
+  { format: 10 },
+  { format: VERSION, revision: REVISION - 1 },
+  { format: VERSION, revision: REVISION + 1 },
+]
+type Unreleased = (typeof UNRELEASED)[number]
+
+function refusalOf({ format }: Unreleased): RegExp {
+  return new RegExp(
+    `has format ${format}\\b.*No release had that format.*the build that wrote it.*millrace read STREAM --json.*millrace write STREAM --records.*leaves groups, queues and tables behind`,
+  )
+}
 
 /** Also corrupts the second copy, which opening a supported store would repair. */
-function makeOld(identityFile: string): void {
-  const bytes = readFileSync(identityFile)
-  bytes.writeUInt32BE(OLD, 8)
+function changeIdentity(path: string, { format, revision = 0 }: Unreleased): void {
+  const bytes = readFileSync(path)
+  bytes.writeUInt16BE(revision, 8)
+  bytes.writeUInt16BE(format, 10)
   bytes.writeUInt32BE(crc32(bytes.subarray(0, 32)), 32)
-  writeFileSync(identityFile, bytes.fill(0, 36))
+  writeFileSync(path, bytes.fill(0, 36))
+}
+
+function changeManifest(destination: string, { format, revision }: Unreleased): void {
+  const name = 'backups/0000000001'
+  const [, line] = readFileSync(join(destination, name), 'utf8').split('\n')
+  const text = `${JSON.stringify({ ...JSON.parse(line!), format, revision })}\n`
+  writeFileSync(join(destination, name), `${crc32(text, crc32(name)).toString(16).padStart(8, '0')}\n${text}`)
+}
+
+function changeObject(bytes: Buffer, { format, revision }: Unreleased): Buffer {
+  return encodeChecked({ ...decodeChecked<object>(bytes), format, revision })
 }
 
 function contentsOf(root: string): Map<string, Buffer | false> {
   return new Map(globSync(`${root}/**`).map((path) => [path, statSync(path).isFile() && readFileSync(path)]))
 }
 
-test('old formats: open() and the commands refuse a store and its backup, and change no byte', async (t) => {
-  const root = directoryFor(t)
-  const [data, backup, other] = [join(root, 'data'), join(root, 'backup'), join(root, 'other')]
+async function createStore(data: string): Promise<void> {
   const store = await open(data)
   await store.stream('shop/orders', { key: null }).write(1)
   await store.close()
-  strictEqual((await millrace(['backup', backup, '--data', data])).status, 0)
-  for (const path of globSync([`${data}/store`, `${backup}/files/*store*`])) makeOld(path)
+}
+
+async function succeed(args: readonly string[]): Promise<void> {
+  const { status, stderr } = await millrace(args)
+  strictEqual(status, 0, stderr)
+}
+
+/** Runs commands that must all be refused, and change no byte below `root`. */
+async function checkRefusals(root: string, old: Unreleased, commands: readonly string[][]): Promise<void> {
   // Taking a lock would create these again.
   for (const path of globSync(`${root}/*/lock*`)) rmSync(path)
   const before = contentsOf(root)
+  for (const args of commands) {
+    const { status, stderr } = await millrace(args)
+    match(stderr, refusalOf(old), `${args.join(' ')}: ${stderr}`)
+    ok(status > 0)
+    deepStrictEqual(contentsOf(root), before, args.join(' '))
+  }
+}
 
-  await rejects(open(data), { code: 'unsupported', message: TOO_OLD })
+/** What can be done with a backup. `current` is a store of this build. */
+function backupCommands(backup: string, current: string, other: string): string[][] {
+  return [
+    ['verify', backup],
+    ['inspect', 'segments', '--data', backup],
+    ['inspect', 'backups', backup],
+    ['restore', backup, '--data', other],
+    ['restore', backup, '--cluster', 'archive', '--archive', `file://${other}`],
+    ['backup', backup, '--data', current],
+  ]
+}
+
+test('old formats: open() and the commands refuse a store and its backup, and change no byte', async (t) => {
+  const [root, current] = [directoryFor(t), directoryFor(t)]
+  const [data, backup, other] = [join(root, 'data'), join(root, 'backup'), join(root, 'other')]
+  await createStore(data)
+  await succeed(['backup', backup, '--data', data])
+  cpSync(data, current, { recursive: true })
   const onStore = [
     ['serve', '--host', '0.0.0.0', '--controller-port', '0', '--segment-store-port', '0'],
     ['read', 'shop/orders'],
@@ -47,14 +101,59 @@ test('old formats: open() and the commands refuse a store and its backup, and ch
     ['upgrade', '--finish'],
     ['backup', other],
     ['verify'],
+    ['inspect', 'segments'],
+    ['inspect', 'files'],
+    ['repair', '--rolled-back'],
     ['cluster', 'convert', '--cluster', 'archive', '--archive', `file://${other}`],
   ].map((args) => [...args, '--data', data])
-  for (const args of [...onStore, ['verify', backup], ['restore', backup, '--data', other]]) {
-    const { status, stderr } = await millrace(args)
-    match(stderr, TOO_OLD, `${args.join(' ')}: ${stderr}`)
-    ok(status > 0)
+  for (const old of UNRELEASED) {
+    changeIdentity(join(data, 'store'), old)
+    changeManifest(backup, old)
+    await rejects(open(data), { code: 'unsupported', message: refusalOf(old) })
+    await checkRefusals(root, old, [...onStore, ...backupCommands(backup, current, other)])
   }
-  deepStrictEqual(contentsOf(root), before)
+})
+
+test('old formats: the commands refuse backups with a single manifest, and change no byte', async (t) => {
+  const [root, current] = [directoryFor(t), directoryFor(t)]
+  const backup = join(root, 'backup')
+  await createStore(current)
+  mkdirSync(backup)
+  writeFileSync(join(backup, 'manifest'), 'MILLRBAK')
+  await checkRefusals(root, { format: 9 }, backupCommands(backup, current, join(root, 'other')))
+})
+
+test('old formats: the commands refuse a cluster and its backup, also without its identity, and change no byte', async (t) => {
+  const [root, data, current] = [directoryFor(t), directoryFor(t), directoryFor(t)]
+  const [archive, backup, other] = [join(root, 'archive'), join(root, 'backup'), join(root, 'other')]
+  const flags = ['--cluster', 'archive', '--archive', `file://${archive}`]
+  await createStore(data)
+  await createStore(current)
+  await succeed(['cluster', 'convert', '--data', data, ...flags])
+  await succeed(['backup', backup, ...flags])
+  const onCluster = [
+    ['backup', other],
+    ['verify'],
+    ['inspect', 'segments'],
+    ['inspect', 'files'],
+    ['repair'],
+    ['repair', '--rebuild'],
+    ['repair', '--rolled-back'],
+    ['user', 'add', 'alice', '--generate'],
+    ['cluster', 'take-over', '--yes'],
+  ].map((args) => [...args, ...flags])
+  for (const old of UNRELEASED) {
+    for (const path of globSync([`${archive}/cluster/identity`, `${archive}/cluster/rosters/*`]))
+      writeFileSync(path, changeObject(readFileSync(path), old))
+    changeManifest(backup, old)
+    await checkRefusals(root, old, [...onCluster, ...backupCommands(backup, current, other)])
+  }
+  rmSync(`${archive}/cluster/identity`)
+  await checkRefusals(root, UNRELEASED.at(-1)!, [
+    ['verify', ...flags],
+    ['repair', '--rebuild', ...flags],
+    ['cluster', 'take-over', '--yes', ...flags],
+  ])
 })
 
 test('old formats: a node refuses a cluster, and changes no object', async () => {
@@ -63,20 +162,15 @@ test('old formats: a node refuses a cluster, and changes no object', async () =>
     await cluster.start('a')
     await cluster.stop('a')
     const { objects } = cluster.bucket
-    for (const [name, content] of objects)
-      if (/^cluster\/(identity|rosters)/.test(name))
-        objects.set(name, encodeChecked({ ...decodeChecked<object>(content), format: OLD }))
-    const before = new Map(objects)
-    await rejects(cluster.start('b'), TOO_OLD)
-    deepStrictEqual(objects, before)
-
-    // These objects had no checksum before format 7.
-    for (const [name, content] of objects)
-      if (/^cluster\/(identity|rosters)/.test(name))
-        objects.set(name, Buffer.from(JSON.stringify({ ...decodeChecked<object>(content), format: 6 })))
-    const unchecked = new Map(objects)
-    await rejects(cluster.start('b'), /has format 6, but this Millrace needs at least/)
-    deepStrictEqual(objects, unchecked)
+    const original = new Map(objects)
+    for (const old of UNRELEASED)
+      for (const prefix of ['cluster/identity', 'cluster/rosters/']) {
+        for (const [name, content] of original)
+          objects.set(name, name.startsWith(prefix) ? changeObject(content, old) : content)
+        const before = new Map(objects)
+        await rejects(cluster.start('b'), refusalOf(old))
+        deepStrictEqual(objects, before)
+      }
   })
 })
 

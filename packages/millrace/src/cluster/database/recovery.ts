@@ -8,6 +8,7 @@ import { type DatabaseServer, ObjectStoreError } from '../../base/object-store.t
 import { newEra } from '../../protocol/era.ts'
 import { historyOf, TERMS_PER_HISTORY } from '../../segment-store/archive/chunk-format.ts'
 import type { Objects } from '../../segment-store/archive/objects.ts'
+import { withRevision } from '../../segment-store/identity.ts'
 import type { ClusterBackend } from '../../segment-store/shared-log/backend.ts'
 import { bucketBackend } from '../../segment-store/shared-log/bucket.ts'
 import { encodeChecked } from '../../segment-store/shared-log/checked-json.ts'
@@ -17,8 +18,6 @@ import { createVersion, markCommitted, type UsersVersion } from '../users/versio
 import { BucketOwner } from './bucket-owner.ts'
 import type { Created } from './pinned.ts'
 
-/** A rollback needs eras. A converted or restored cluster may still have format 9 for its first minute. */
-export const DATABASE_FORMAT_MIN = 10
 const POLL_MS = 100
 /** How long the cluster waits for the check of a member. A starting node cannot tell which members answer. */
 const PATIENCE_MS = { answering: 20_000, silent: 3000, unknown: 8000 }
@@ -176,7 +175,7 @@ export class DatabaseRecovery {
     const hasNewerUsers = users !== undefined && numberOfUsers(users.name) > numberOfUsers(stored.users)
     if (hasNewerUsers) await createVersion(objects, users)
     await this.#propose(stored, {
-      format: Math.max(stored.format, own.format, DATABASE_FORMAT_MIN),
+      ...withRevision(Math.max(stored.format, own.format)),
       era: newEra(host),
       ...(hasNewerUsers && { users: users.name }),
       version,

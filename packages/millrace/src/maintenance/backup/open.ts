@@ -52,7 +52,7 @@ export function kindOfBackup(
     for await (const { number, manifest } of readManifests(objects)) {
       hasAny = true
       if (manifest === undefined) continue
-      const { kind = 'cluster' } = manifest
+      const { kind } = manifest
       if (number === (access.number ?? number)) return kind
       newest ??= kind
     }

@@ -1,10 +1,10 @@
 /** How a tool calls the running nodes, and makes sure that it does not work on a copy. */
 import { LocalCalls } from '../../client/wire/local-controller.ts'
-import { ObjectStoreError } from '../../base/object-store.ts'
 import { anyOf } from '../../base/concurrency/waiting.ts'
 import { refuseCopy } from '../../cluster/copies/original.ts'
 import { RunObject } from '../../cluster/copies/run-objects.ts'
 import { type ClusterIdentity, readIdentity } from '../../cluster/identity.ts'
+import { ClusterError } from '../../cluster/options.ts'
 import type { PeerCalls } from '../../cluster/peer-calls.ts'
 import { type Destination, outgoingPort } from '../../cluster/peer-port.ts'
 import type { Roster } from '../../cluster/roster.ts'
@@ -70,7 +70,7 @@ export async function requireOriginal(
 export function identityIfIntact({ objects }: Storage): Promise<ClusterIdentity | undefined> {
   return readIdentity(objects).catch((error: unknown) => {
     objects.wait.signal.throwIfAborted()
-    if (error instanceof ObjectStoreError) throw error
+    if (!(error instanceof ClusterError)) throw error
     return undefined
   })
 }

@@ -3,7 +3,7 @@ import { anyOf } from '../../base/concurrency/waiting.ts'
 import type { Host } from '../../base/host.ts'
 import { ObjectStoreError } from '../../base/object-store.ts'
 import { type Objects, openObjects } from '../../segment-store/archive/objects.ts'
-import { tooOld, VERSION, VERSION_MIN } from '../../segment-store/identity.ts'
+import { VERSION } from '../../segment-store/identity.ts'
 import type { ClusterBackend } from '../../segment-store/shared-log/backend.ts'
 import { Checkpoints } from '../../segment-store/shared-log/checkpoints.ts'
 import { tooNew } from '../../segment-store/shared-log/record.ts'
@@ -104,7 +104,6 @@ export async function readCluster(storage: Storage): Promise<{ identity: Cluster
     throw new ClusterError(
       `The back end does not have the roster of the cluster of ${url}. Check --cluster. If it is right, run \`millrace repair\``,
     )
-  if (roster.format < VERSION_MIN) throw new ClusterError(tooOld(`The cluster of ${url}`, roster.format))
   if (roster.format > VERSION) throw tooNew(`The cluster of ${url}`, roster.format, VERSION)
   return { identity, roster }
 }

@@ -10,7 +10,7 @@ import { isComplete } from '../../segment-store/archive/pieces.ts'
 import { STORE_NAME } from '../../segment-store/archive/ownership.ts'
 import { checkStorage } from '../../segment-store/archive/probe.ts'
 import { chunksOf } from '../backup/chunks.ts'
-import { VERSION, VERSION_MIN } from '../../segment-store/identity.ts'
+import { VERSION } from '../../segment-store/identity.ts'
 import { isDamage } from '../../segment-store/shared-log/record.ts'
 import type { Ended } from '../../segment-store/shared-log/replay.ts'
 import { findRunningMember, isListed, type OriginalParts } from '../../cluster/copies/original.ts'
@@ -122,7 +122,7 @@ async function readCopy(
 ): Promise<{ identity: ClusterIdentity | undefined; roster: Roster }> {
   if (storage.kind === 'archive' && (await identityIfIntact(storage)) === undefined) {
     const roster = await storage.backend.membership.read()
-    const isSupported = roster !== undefined && roster.format >= VERSION_MIN && roster.format <= VERSION
+    const isSupported = roster !== undefined && roster.format <= VERSION
     if (isSupported && !isListed(roster, storage.objects.store)) return { identity: undefined, roster }
   }
   return readCluster(storage)

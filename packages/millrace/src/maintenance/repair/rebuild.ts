@@ -73,7 +73,7 @@ export async function rebuildIdentity(storage: Storage): Promise<void> {
   const { objects, kind } = storage
   await refuseUnfinishedRestore(objects)
   const roster = await originalRoster(storage)
-  const { store, owners, format, version, members } = roster
+  const { store, owners, format, revision, version, members } = roster
   await requireStopped(
     storage,
     roster,
@@ -86,6 +86,7 @@ export async function rebuildIdentity(storage: Storage): Promise<void> {
     containers: owners.length,
     backend: kind,
     format,
+    revision,
     firstVersion: version,
   })
 }

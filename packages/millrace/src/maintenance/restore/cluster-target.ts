@@ -5,6 +5,7 @@
  * All attempts restore the same backup, and each writes under its own member. So any mix of their checkpoints is the same
  * state, and a late request of a killed attempt does no harm.
  */
+import { withRevision } from '../../segment-store/identity.ts'
 import { endRosters, markArchive } from '../../segment-store/archive/ownership.ts'
 import { checkStorage } from '../../segment-store/archive/probe.ts'
 import { firstTermAfter } from './server-target.ts'
@@ -42,7 +43,13 @@ export async function restoreIntoCluster<T>(
   const { host, kind, objects, checkpoints } = target
   const { journals } = target.backend
   const { store, number, atMs, containers, format, term, lastMember } = backup
-  const identity = { store, containers, backend: kind, format, firstVersion: firstTermAfter(term) }
+  const identity = {
+    store,
+    containers,
+    backend: kind,
+    ...withRevision(format),
+    firstVersion: firstTermAfter(term),
+  }
   const first = firstRoster(host, identity, objects.store.url)
   const { instance } = await mark(target, {
     store,

@@ -160,6 +160,8 @@ export interface HeldFiles extends HeldLog {
   readonly atMs: number
   /** In hexadecimal. */
   readonly storeId: string
+  /** The format of the store. */
+  readonly format: number
   /** The URL of the archive that holds the rest of the store, if it has one. */
   readonly archive?: string | undefined
   /** Like `release`, but the store still removes no chunks until that is called. It also adds `atMs` to its `BackupHistory`. */

@@ -14,7 +14,7 @@ import { Rosters } from '../../../cluster/rosters.ts'
 import { readUsers } from '../../cluster/users.ts'
 import { copyLog } from './copy-log.ts'
 import { Destination } from '../destination.ts'
-import { bytesOf, type ClusterManifest, SHARED_FORMAT } from '../manifest.ts'
+import { bytesOf, type ClusterManifest } from '../manifest.ts'
 import { openDestination } from '../objects.ts'
 import { withBackup } from '../../../segment-store/backup-history.ts'
 import { truncationError } from '../../../segment-store/shared-log/names.ts'
@@ -134,7 +134,8 @@ async function copy(
       const { placement } = destination
       const manifest: ClusterManifest = {
         kind: 'cluster',
-        format: Math.max(cut.roster.format, placement.prefix === undefined ? 0 : SHARED_FORMAT),
+        format: cut.roster.format,
+        revision: cut.roster.revision,
         ...placement,
         isRecorded: await record(rosters, cut),
         archive: objects.store.url,

@@ -3,12 +3,12 @@ import type { Lock } from '../../../base/host.ts'
 import type { Objects } from '../../../segment-store/archive/objects.ts'
 import { checkIdentity } from '../../../segment-store/archive/ownership.ts'
 import { readBackupHistory } from '../../../segment-store/backup-history.ts'
-import { USERS_NAME } from '../../../segment-store/identity.ts'
+import { USERS_NAME, withRevision } from '../../../segment-store/identity.ts'
 import type { HeldFiles } from '../../../segment-store/log/durable-log.ts'
 import { readWholeFile } from '../../../segment-store/log/files/files.ts'
 import { copyChunks, withObjects } from '../chunks.ts'
 import { Destination, overtakenError } from '../destination.ts'
-import { bytesOf, type ServerManifest, SHARED_FORMAT } from '../manifest.ts'
+import { bytesOf, type ServerManifest } from '../manifest.ts'
 import { type DestinationAccess, isUrl, withDestination } from '../objects.ts'
 import { Copies } from './copies.ts'
 import { type CopyFilesOptions, FileCopier } from './copy-files.ts'
@@ -155,7 +155,7 @@ async function copy(
   const { times = [] } = await readBackupHistory({ disk, directory: from })
   const manifest: ServerManifest = {
     kind: 'server',
-    format: SHARED_FORMAT,
+    ...withRevision(held.format),
     ...destination.placement,
     isRecorded: times.includes(atMs),
     atMs,

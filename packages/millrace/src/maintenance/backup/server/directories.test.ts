@@ -435,7 +435,7 @@ test('backup: restore refuses a corrupt, incomplete or newer backup, and leaves 
     const setVersion = (path: string, version: number, crcAt: number): void =>
       disk.damage(path, (bytes) => {
         for (const copy of [0, Math.ceil(bytes.length / 2 / 4096) * 4096]) {
-          bytes.writeUInt32BE(version, copy + 8)
+          bytes.writeUInt16BE(version, copy + 10)
           bytes.writeUInt32BE(crc32(bytes.subarray(copy, copy + crcAt)), copy + crcAt)
         }
       })

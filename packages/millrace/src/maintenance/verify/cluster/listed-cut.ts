@@ -1,5 +1,5 @@
 /** Stands in for `takeCut` where that cannot work: without an identity or a roster, and on a copy. It writes nothing. */
-import { VERSION } from '../../../segment-store/identity.ts'
+import { VERSION, withRevision } from '../../../segment-store/identity.ts'
 import {
   FILES_PER_MEMBER,
   isBefore,
@@ -46,7 +46,7 @@ export async function listCut(
     const end = (await readableEnd(storage, member)) ?? { file: member * FILES_PER_MEMBER, record: 0 }
     ended.push({ member, end, isOpen: kind !== 'archive' })
   }
-  const identity = { store, containers, backend: kind, format: VERSION, firstVersion: 1 }
+  const identity = { store, containers, backend: kind, ...withRevision(VERSION), firstVersion: 1 }
   const cut = {
     identity,
     roster: { ...(roster ?? firstRoster(host, identity, objects.store.url)), owners },
