@@ -196,7 +196,8 @@ let lastPort = randomInt(PORTS.from, PORTS.to)
 export async function freePorts(count: number): Promise<number[]> {
   const ports: number[] = []
   while (ports.length < count) {
-    const port = (lastPort = lastPort < PORTS.to ? lastPort + 1 : PORTS.from)
+    lastPort = lastPort < PORTS.to ? lastPort + 1 : PORTS.from
+    const port = lastPort
     const server = createServer().listen(port, '127.0.0.1')
     if (!(await once(server, 'listening').catch(() => false))) continue
     await new Promise((resolve) => server.close(resolve))

@@ -9,7 +9,8 @@ export const CHECKS: readonly Job[] = [
     args: ['-p', '.', '--incremental', '--tsBuildInfoFile', '.cache/types.tsbuildinfo'],
   },
   { names: ['console types'], command: 'tsc', args: ['-p', 'packages/console'] },
-  { names: ['format'], command: 'biome', args: ['format', '.'] },
+  // Biome also runs its one rule that oxlint lacks: no assignment inside an argument or another expression.
+  { names: ['format'], command: 'biome', args: ['check', '.'] },
   { names: ['tidy'], command: process.execPath, args: ['scripts/tidy.ts'] },
 ]
 

@@ -35,7 +35,10 @@ test('npm run cluster: its instructions work, and a signal stops all nodes', () 
     let output = ''
     try {
       await new Promise<void>((resolve, reject) => {
-        child.stdout.on('data', (data: Buffer) => (output += String(data)).includes('Ctrl-C') && resolve())
+        child.stdout.on('data', (data: Buffer) => {
+          output += String(data)
+          if (output.includes('Ctrl-C')) resolve()
+        })
         void closed.then(() => reject(new Error(output)))
       })
       const server = ['--server', /MILLRACE_SERVER=(\S+)/.exec(output)![1]!]

@@ -59,7 +59,8 @@ async function saveDeployment(): Promise<void> {
       await loadSnapshot(world, snapshot)
       return useDeployment(world)
     })
-    deepStrictEqual(seen, (expected ??= seen))
+    expected ??= seen
+    deepStrictEqual(seen, expected)
     const { value: written } = await simulate(seed, writeDeployment)
     fields = fields.filter((field) => written.includes(field))
   }

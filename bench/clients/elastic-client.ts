@@ -59,7 +59,12 @@ class SegmentWatch {
       const last = this.seen.at(-1)
       if (last?.segments === 1) return last.atMs
       if (timeout.aborted) return undefined
-      await Promise.race([late, new Promise<void>((resolve) => (this.#onChange = resolve))])
+      await Promise.race([
+        late,
+        new Promise<void>((resolve) => {
+          this.#onChange = resolve
+        }),
+      ])
     }
   }
 
@@ -106,7 +111,9 @@ class RampReader {
         this.checker.see(value)
         const dueMs = intendedMsOf(value) - beginMs
         if (dueMs >= endMs) continue
-        const window = (this.windows[Math.floor(dueMs / WINDOW_MS)] ??= createHistogram())
+        const nth = Math.floor(dueMs / WINDOW_MS)
+        this.windows[nth] ??= createHistogram()
+        const window = this.windows[nth]!
         const tookMs = now - beginMs - dueMs
         recordMs(window, tookMs)
       }

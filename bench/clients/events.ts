@@ -125,7 +125,8 @@ export class EventChecker {
     if (event.length !== this.#eventBytes) return this.#note(`an event has ${event.length} bytes`)
     const sequence = sequenceOf(event)
     const writer = event.readInt32LE(WRITER * 4)
-    const expected = (this.#expected[writer] ??= Float64Array.from({ length: KEYS }, (_, key) => key))
+    this.#expected[writer] ??= Float64Array.from({ length: KEYS }, (_, key) => key)
+    const expected = this.#expected[writer]
     const key = sequence % KEYS
     if (sequence !== expected[key])
       return this.#note(`event ${sequence} of writer ${writer} came where ${expected[key]} belongs`)
@@ -155,7 +156,10 @@ const bodiesBySize = new Map<number, readonly Buffer[]>()
 /** The parts of the events after the header, the same for all writers and readers. */
 function bodiesOf(eventBytes: number): readonly Buffer[] {
   let bodies = bodiesBySize.get(eventBytes)
-  if (bodies === undefined) bodiesBySize.set(eventBytes, (bodies = makeBodies(eventBytes)))
+  if (bodies === undefined) {
+    bodies = makeBodies(eventBytes)
+    bodiesBySize.set(eventBytes, bodies)
+  }
   return bodies
 }
 

@@ -33,7 +33,12 @@ const loads = new Loads(nodeHost())
 const senders = await Promise.all(range(0, CLIENTS).map(kind === 'kafkajs' ? kafka : ours))
 let bytes = 0
 loads.greedy(
-  senders.flat().map((send) => (event) => send(event).then(() => (bytes += event.length))),
+  senders.flat().map(
+    (send) => (event) =>
+      send(event).then(() => {
+        bytes += event.length
+      }),
+  ),
   EVENT_BYTES,
 )
 for (; ; bytes = 0) {

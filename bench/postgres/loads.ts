@@ -16,7 +16,8 @@ let used = 0
 
 export function nextBody(bytes: number): Buffer {
   if (used + bytes > NOISE.length) used = 0
-  return NOISE.subarray(used, (used += bytes))
+  used += bytes
+  return NOISE.subarray(used - bytes, used)
 }
 
 export async function medianMsOf(seconds: number, write: () => Promise<unknown>): Promise<number> {

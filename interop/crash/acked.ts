@@ -45,7 +45,9 @@ const readerStopping = new AbortController()
 /** The highest sequence of each writer and key. */
 const highest = { acked: new Map<number, number>(), read: new Map<number, number>() }
 createInterface({ input: process.stdin })
-  .on('line', (line) => (isJavaBehind = line === 'behind'))
+  .on('line', (line) => {
+    isJavaBehind = line === 'behind'
+  })
   .once('close', () => stopping.abort())
 
 const token = process.env['MILLRACE_TOKEN']

@@ -208,7 +208,10 @@ export class Program implements AsyncDisposable {
 
   private constructor(start: (options: Pick<ChildOptions, 'onLine'>) => Child) {
     this.#peer = new Peer(
-      (options) => (this.#child = start(options)),
+      (options) => {
+        this.#child = start(options)
+        return this.#child
+      },
       (words) => {
         const report = JSON.parse(words.join(' ')) as Report
         this.#reports.get(report.name)!.push(report)

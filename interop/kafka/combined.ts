@@ -159,7 +159,12 @@ class Load {
     }
     const third = this.#round + 3
     const acting = until('the writers make progress', () => this.#round >= third).then(action)
-    await Promise.all([keepWriting(), acting.finally(() => (isDone = true))])
+    await Promise.all([
+      keepWriting(),
+      acting.finally(() => {
+        isDone = true
+      }),
+    ])
   }
 }
 

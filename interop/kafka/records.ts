@@ -79,7 +79,9 @@ async function run(scene: Scene, { isTopic }: { isTopic: boolean }): Promise<voi
         writeOn(),
         sleep(200)
           .then(() => scene.server.crash())
-          .then(() => (isBack = true)),
+          .then(() => {
+            isBack = true
+          }),
       ])
     }
     for (const writer of Object.keys(writers)) await write(writer as keyof typeof writers)

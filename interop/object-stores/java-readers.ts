@@ -149,7 +149,9 @@ async function evict(uri: string): Promise<void> {
 /** The size of the stream's compressed chunks. */
 async function chunkBytes(minio: S3Server): Promise<number> {
   using cleanup = new DisposableStack()
-  cleanup.adopt(process.env, (env) => (process.env = env))
+  cleanup.adopt(process.env, (env) => {
+    process.env = env
+  })
   process.env = { ...process.env, ...minio.env }
   const objects = await openObjectStore(minio.url)
   const chunks = await Array.fromAsync(objects.list('streams/shop/orders/')).finally(() => objects.close())
@@ -164,7 +166,9 @@ async function startMeter(minio: S3Server): Promise<AsyncDisposable & { endpoint
   const { hostname, port } = new URL(minio.endpoint)
   const server = createServer((client) => {
     const upstream = connectTo(Number(port), hostname)
-    upstream.on('data', ({ length }) => (meter.bytes += length))
+    upstream.on('data', ({ length }) => {
+      meter.bytes += length
+    })
     pipeline(client, upstream, client, () => undefined)
   }).listen(0, hostname)
   await once(server, 'listening')

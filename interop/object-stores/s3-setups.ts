@@ -103,7 +103,9 @@ function checkCluster(env: Env, flags: string[], disturbances: (() => Promise<un
         await append()
         for (const disturb of [...disturbances, () => cluster.nodes[0]!.server.restart()]) {
           const state = { isOver: false }
-          const disturbing = disturb().finally(() => (state.isOver = true))
+          const disturbing = disturb().finally(() => {
+            state.isOver = true
+          })
           while (!state.isOver) await append()
           await disturbing
           await append()
@@ -185,7 +187,10 @@ test('s3: a data directory remembers its encryption for later starts and command
 test('s3: a cluster loses nothing while its credentials rotate, and the proxy and MinIO restart', () =>
   checkCluster(COMPANY, KMS, [
     () => mc(minio, 'admin', 'user', 'remove', 'minio', 'first').then(() => issueCredentials('second')),
-    () => proxy.kill().then(async () => (proxy = await startTinyproxy(files, proxyPort!))),
+    () =>
+      proxy.kill().then(async () => {
+        proxy = await startTinyproxy(files, proxyPort!)
+      }),
     () => minio.restart(),
   ]))
 

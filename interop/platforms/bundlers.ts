@@ -138,7 +138,9 @@ await using _server = new Child({
     '0',
   ],
   cwd: project,
-  onLine: (line) => (served.controller ||= (JSON.parse(line) as typeof served).controller),
+  onLine: (line) => {
+    served.controller ||= (JSON.parse(line) as typeof served).controller
+  },
 })
 await until('the server listens', () => served.controller !== '')
 await runSuite(cases)

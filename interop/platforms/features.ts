@@ -110,7 +110,9 @@ export interface Outcome {
 export async function useFeatures(directory: string, served: Served): Promise<Outcome> {
   const failures: Record<string, string> = {}
   for (const [name, use] of Object.entries(FEATURES))
-    await use(`${directory}/${name}`, served).catch((error: unknown) => (failures[name] = inspect(error)))
+    await use(`${directory}/${name}`, served).catch((error: unknown) => {
+      failures[name] = inspect(error)
+    })
   const listen = { controllerPort: 0, segmentStorePort: 0, kafkaPort: 0 }
   const { kafkaBrokers } = await open(`${directory}/kept`, { listen, archive: `${directory}/archive` })
   return { failures, kafkaBrokers }

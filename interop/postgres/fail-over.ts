@@ -173,7 +173,9 @@ async function play(
     primary,
     standby,
     storage: ['--cluster', url, ...(minio ? ['--archive', `${minio.url}/chunks`] : [])],
-    route: ({ port }) => void (address.target = port),
+    route: ({ port }) => {
+      address.target = port
+    },
   })
   const { cluster, workloads } = scene
   try {

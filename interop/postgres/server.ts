@@ -169,7 +169,8 @@ export class Postgres implements AsyncDisposable {
   async restart(launch: typeof unprivileged = unprivileged): Promise<void> {
     await this.crash()
     const program = launch(join(this.#programs, 'postgres'), ['-D', this.data])
-    const child = (this.#child = new Child({ name: 'PostgreSQL', ...program }))
+    this.#child = new Child({ name: 'PostgreSQL', ...program })
+    const child = this.#child
     await eventually(() => this.sql('SELECT 1')).catch(() => {
       throw child.failure('did not start')
     })

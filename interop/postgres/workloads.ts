@@ -103,7 +103,9 @@ export async function topicWorkload({ uri, brokers }: Cluster, by: 'kafka' | 'mi
   const writing = (async () => {
     for (let sequence = 0; isWriting && !signal.aborted; sequence++) {
       const events = range(0, KEYS).map((key) => nameOf({ writer: 0, key, sequence }))
-      await client.write(events, (event) => void (writer.acked = acked.push(event)))
+      await client.write(events, (event) => {
+        writer.acked = acked.push(event)
+      })
       await sleep(PAUSE_MS)
     }
   })()

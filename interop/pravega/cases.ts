@@ -49,7 +49,9 @@ async function secured(): Promise<void> {
     const deceived = new JavaPeer(uri, { args: [ca] })
     let isDeceived = false
     deceived.command('scope', 'other').then(
-      () => (isDeceived = true),
+      () => {
+        isDeceived = true
+      },
       () => undefined,
     )
     try {

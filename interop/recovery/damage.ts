@@ -256,7 +256,7 @@ function entryIn({ bookies, directory }: BookKeeperServers, { file }: Position, 
     await Promise.all(bookies.map((bookie) => bookie.kill()))
     for (const path of globSync(join(directory, '{journal,ledgers}-*/current/*.{txn,log}'))) {
       const bytes = readFileSync(path)
-      for (let at; (at = bytes.indexOf(from)) >= 0; ) to.copy(bytes, at)
+      for (let at = bytes.indexOf(from); at >= 0; at = bytes.indexOf(from)) to.copy(bytes, at)
       writeFileSync(path, bytes)
     }
     await Promise.all(bookies.map((bookie) => bookie.restart()))

@@ -63,7 +63,10 @@ async function record(
 /** Sorts sets and properties, drops the `ignored` properties, and replaces each time by its rank in the body. */
 function canonical({ answer }: Exchange, ignored: readonly string[] = []): string {
   const times = new Set<unknown>()
-  JSON.stringify(answer, (name, value: unknown) => (TIMES.includes(name) && times.add(value), value))
+  JSON.stringify(answer, (name, value: unknown) => {
+    if (TIMES.includes(name)) times.add(value)
+    return value
+  })
   const ranks = [...times].map(Number).toSorted((one, other) => one - other)
   const visit = (value: unknown, name = ''): unknown => {
     if (TIMES.includes(name)) return ranks.indexOf(Number(value))

@@ -65,7 +65,12 @@ export async function retentionAtTwoSites({ directory }: Scene): Promise<void> {
     await Promise.all([child.kill(), server.crash()])
     await cluster.nodes.find((node) => node.server.child === child)!.start()
   }
-  await Promise.all([load(), disturb().finally(() => (isDisturbed = false))])
+  await Promise.all([
+    load(),
+    disturb().finally(() => {
+      isDisturbed = false
+    }),
+  ])
   await expectExactly(sites, old, 'after the faults')
 
   const oldUntilMs = Date.now()

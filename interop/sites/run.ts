@@ -165,7 +165,11 @@ async function faults(scene: Scene): Promise<void> {
   for (const fault of ['reset', 'silent', us, eu] as const) {
     const heal = typeof fault === 'string' ? scene.cut(eu, us, fault) : () => fault.start()
     if (typeof fault !== 'string') await fault.kill()
-    if (fault !== eu) await scene.commit(committer, () => atSource.scale((segments = 6 - segments)))
+    if (fault !== eu)
+      await scene.commit(committer, () => {
+        segments = 6 - segments
+        return atSource.scale(segments)
+      })
     await sleep(1000)
     await Promise.resolve(heal())
     await scene.commit(committer)

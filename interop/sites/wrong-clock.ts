@@ -4,4 +4,6 @@ const now = Date.now.bind(Date)
 let aheadMs = 0
 
 Date.now = () => now() + aheadMs
-process.on('SIGUSR2', () => void (aheadMs = DAY_MS - aheadMs))
+process.on('SIGUSR2', () => {
+  aheadMs = DAY_MS - aheadMs
+})

@@ -43,7 +43,8 @@ export class Faults {
   constructor(sites: Sites, recorder: Recorder, controller: Node) {
     this.#sites = sites
     this.#recorder = recorder
-    this.survivor = this.#controller = controller
+    this.#controller = controller
+    this.survivor = controller
     recorder.write({ survivor: controller.name })
   }
 
@@ -72,7 +73,10 @@ export class Faults {
     victim.server.child.signal('SIGCONT')
     await this.settle()
     this.calmSinceMinute = recorder.minute
-    if (isFirst) recorder.write({ survivor: (this.survivor = this.#controller).name })
+    if (isFirst) {
+      this.survivor = this.#controller
+      recorder.write({ survivor: this.survivor.name })
+    }
     recorder.say(`all nodes serve, and ${this.#controller.name} has the controller`)
   }
 

@@ -104,7 +104,11 @@ export class Recorder {
     for (const child of children) {
       const [now, before] = [usageOf(child), this.#usages.get(child)]
       if (now === undefined) continue
-      const add = (measure: Measure, value: number): number => ((found[measure] ??= {})[child.name] = value)
+      const add = (measure: Measure, value: number): number => {
+        found[measure] ??= {}
+        found[measure][child.name] = value
+        return value
+      }
       this.#usages.set(child, now)
       add('rss', now.rssBytes / MIB)
       add('descriptors', now.descriptors)

@@ -119,7 +119,10 @@ function seriesOf(entries: readonly Entry[], wanted: Measure): [string, Point[]]
   const all: Record<string, Point[]> = {}
   for (const { minute, measure, values = {} } of entries)
     if (measure === wanted)
-      for (const [series, value] of Object.entries(values)) (all[series] ??= []).push([minute, value])
+      for (const [series, value] of Object.entries(values)) {
+        all[series] ??= []
+        all[series].push([minute, value])
+      }
   // Our processes come first, so each has the same colour in every panel.
   const order = (name: string): string => (/^(node|client|gateway|mirror$)/.test(name) ? `0${name}` : name)
   return Object.entries(all).toSorted(([one], [other]) => order(one).localeCompare(order(other)))

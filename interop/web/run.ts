@@ -151,7 +151,12 @@ const CASES: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
       const calls = { read: 0, write: 0 }
       const streamFor = (permission: 'read' | 'write'): Web.Stream<number> =>
         web
-          .connect(server, { token: () => (calls[permission]++, tokenFor(stream, permission, 2000)()) })
+          .connect(server, {
+            token: () => {
+              calls[permission]++
+              return tokenFor(stream, permission, 2000)()
+            },
+          })
           .stream<number>(stream, { key: () => 'one' })
       const source = new EventSource(
         `${server}/api/streams/${stream}/events?access_token=${await tokenFor(stream, 'read', 2000)()}`,

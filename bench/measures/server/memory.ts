@@ -41,7 +41,11 @@ export async function measureMemory(results: Results, options: Options): Promise
   const resident: number[] = []
   const watching = load.event('measured', LOAD_MS_MAX)
   let over = false
-  void watching.finally(() => (over = true)).catch(() => undefined)
+  void watching
+    .finally(() => {
+      over = true
+    })
+    .catch(() => undefined)
   while (!over) {
     resident.push(usageOf([server.child.pid]).residentBytes / MIB)
     await setTimeout(WATCH_MS)

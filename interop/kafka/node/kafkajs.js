@@ -38,7 +38,8 @@ await serve({
       heartbeatInterval: 500,
       maxWaitTimeInMs: 500,
     }
-    const consumer = (consumers[name] = kafka.consumer(options))
+    consumers[name] = kafka.consumer(options)
+    const consumer = consumers[name]
     consumer.on(consumer.events.CRASH, ({ payload }) => report(name, { error: explain(payload.error) }))
     if (offset !== undefined)
       consumer.on(consumer.events.GROUP_JOIN, () =>

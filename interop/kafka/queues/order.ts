@@ -42,7 +42,8 @@ async function keyOrder({ brokers, store, server }: Scene): Promise<void> {
         if (!mayRestart || error.type !== 'POLICY_VIOLATION') throw error
         mayRestart = false
         await producer.disconnect()
-        await (producer = newProducer()).connect()
+        producer = newProducer()
+        await producer.connect()
         await producer.send(record)
       })
     }

@@ -53,7 +53,11 @@ async function work({ server, store }: Scene): Promise<void> {
   await using cleanup = new AsyncDisposableStack()
   cleanup.defer(async () => void (await Promise.all(workers.map((one) => one.kill()))))
 
-  const write = (): Promise<void> => stream.writeAll(range(seen.written, (seen.written += 5 * KEYS)))
+  const write = (): Promise<void> => {
+    const from = seen.written
+    seen.written += 5 * KEYS
+    return stream.writeAll(range(from, seen.written))
+  }
   const killWorker = async (nth: number): Promise<void> => {
     assert(workers[nth]!.alive, `worker ${nth} has ended by itself`)
     victim = nth

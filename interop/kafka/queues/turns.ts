@@ -21,7 +21,9 @@ async function bothGetRecords({ brokers, store }: Scene): Promise<void> {
   const finished = [0, 0]
   await using cleanup = new AsyncDisposableStack()
   for (const nth of finished.keys()) {
-    const onLine = (line: string): void => void (finished[nth]! += Number(line.startsWith('confirmed')))
+    const onLine = (line: string): void => {
+      finished[nth]! += Number(line.startsWith('confirmed'))
+    }
     const options = { project: JAVA_PROJECT, onLine, hidesStdout: true }
     const child = startJava('ShareWorker', [brokers], options)
     cleanup.defer(() => child.kill())

@@ -74,7 +74,9 @@ function withNode(url: string, disturb: (node: Node) => Promise<void>): Promise<
     await using server = new ServerProcess({
       data: join(data, 'first'),
       args,
-      onLog: (line) => (log += `${line}\n`),
+      onLog: (line) => {
+        log += `${line}\n`
+      },
     })
     await using client = await connect(await server.ready)
     const stream = client.stream<[number, string]>('shop/orders', { key: () => '' })

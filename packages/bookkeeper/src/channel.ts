@@ -39,7 +39,9 @@ export class Channel<Answer> {
   /** The size of the requests that have no answer yet. */
   pendingBytes = 0
   #onClosed: () => void = () => undefined
-  readonly closed: Promise<void> = new Promise((resolve) => (this.#onClosed = resolve))
+  readonly closed: Promise<void> = new Promise((resolve) => {
+    this.#onClosed = resolve
+  })
   readonly #context: Context
   readonly #server: Server
   readonly #connection: Connection

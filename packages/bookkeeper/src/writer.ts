@@ -184,7 +184,9 @@ export class Writer implements JournalWriter {
           continue
         }
         if (!this.#isDue)
-          await this.#context.pause(isStarved ? STARVED_CHECK_MS : CHECK_MS, (end) => (this.#endPause = end))
+          await this.#context.pause(isStarved ? STARVED_CHECK_MS : CHECK_MS, (end) => {
+            this.#endPause = end
+          })
       }
     } finally {
       zooKeeper.write({ remove: alive }).catch(() => undefined)

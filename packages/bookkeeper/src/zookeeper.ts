@@ -183,7 +183,9 @@ export class ZooKeeper {
 
   async #connected(): Promise<Channel<Answer>> {
     if (this.#channel !== undefined && this.#channel.failure === undefined) return this.#channel
-    this.#connecting ??= this.#connect().finally(() => (this.#connecting = undefined))
+    this.#connecting ??= this.#connect().finally(() => {
+      this.#connecting = undefined
+    })
     return this.#connecting
   }
 
@@ -215,7 +217,10 @@ export class ZooKeeper {
       const { outcome, body } = await channel.request(CONNECT_ID, 'connect', [request])
       this.#context.throwIfStopped()
       this.#session = outcome === 'done' ? body.subarray(8, 8 + NO_SESSION.length) : NO_SESSION
-      if (outcome === 'done') return (this.#channel = channel)
+      if (outcome === 'done') {
+        this.#channel = channel
+        return channel
+      }
       const error = new Unavailable(`The session with ZooKeeper at ${server} has expired; a new one begins`)
       this.#context.report({ dependency: 'zookeeper', operation: 'connect', ms: 0, error })
       throw error

@@ -41,7 +41,10 @@ class Worker {
 
   async writes(more: number): Promise<void> {
     const wanted = this.#acknowledged + more
-    while (this.#acknowledged < wanted) await new Promise<void>((resolve) => (this.#waiting = resolve))
+    while (this.#acknowledged < wanted)
+      await new Promise<void>((resolve) => {
+        this.#waiting = resolve
+      })
   }
 
   async kill(): Promise<void> {

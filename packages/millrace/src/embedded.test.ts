@@ -167,7 +167,9 @@ test('embedded: a process that steps back does not take the directory meanwhile,
     await lock.release()
     await written
     let isHeld: boolean | undefined
-    await second.stepBack(() => (isHeld = two.held.some((what) => what.includes('lock'))))
+    await second.stepBack(() => {
+      isHeld = two.held.some((what) => what.includes('lock'))
+    })
     strictEqual(isHeld, false)
     await second.store.close()
   })

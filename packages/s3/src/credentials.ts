@@ -53,15 +53,21 @@ export class Credentials {
 
   #load(): Promise<Identity> {
     this.#loadedMs = Date.now()
-    return (this.#loading ??= Promise.race([this.#source(), timeOut()])
+    this.#loading ??= Promise.race([this.#source(), timeOut()])
       .then(
-        (identity) => (this.#current = identity),
+        (identity) => {
+          this.#current = identity
+          return identity
+        },
         (cause: Error) => {
           const error = new Error(`no credentials (${cause.message.trim()})`, { cause })
           throw Object.assign(error, { name: 'NoCredentials' })
         },
       )
-      .finally(() => (this.#loading = undefined)))
+      .finally(() => {
+        this.#loading = undefined
+      })
+    return this.#loading
   }
 }
 

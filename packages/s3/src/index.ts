@@ -59,7 +59,8 @@ export async function openS3(options: S3Options): Promise<S3Store> {
   function threadFor(wait: Wait | undefined): Worker | undefined {
     if (wait?.isBulk !== true || performance.now() - failedMs < RESTART_MS) return undefined
     try {
-      return (worker ??= start())
+      worker ??= start()
+      return worker
     } catch (error) {
       fail(error)
       return undefined

@@ -94,12 +94,15 @@ const PROBE_MS = 4000
 let probing: Promise<void> | undefined
 
 function probe(): Promise<void> {
-  return (probing ??= fetch('healthz', { signal: AbortSignal.timeout(PROBE_MS) })
+  probing ??= fetch('healthz', { signal: AbortSignal.timeout(PROBE_MS) })
     .then(
       ({ status }) => setAway(status === 502 || status === 504),
       () => setAway(true),
     )
-    .finally(() => (probing = undefined)))
+    .finally(() => {
+      probing = undefined
+    })
+  return probing
 }
 
 let awaySince: number | undefined

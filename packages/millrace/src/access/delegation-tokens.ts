@@ -394,7 +394,10 @@ export class DelegationTokens implements TokenCheck {
         if (isRevoked || generation !== this.#generation || this.#issuerMs() >= endsAtMs) return false
         return login !== undefined || !this.#missesRevocationOf(name)
       },
-      isOutdated: () => (review(), permissions !== undefined),
+      isOutdated: () => {
+        review()
+        return permissions !== undefined
+      },
       permissionNow: (resource) => permissions?.get(resource),
       hasSameLogin: () => findHolder() !== undefined,
     }

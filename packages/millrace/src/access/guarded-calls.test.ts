@@ -165,7 +165,9 @@ test('authorization: listing many hidden items does not block other clients', as
   })
   const tokens = new DelegationTokens(nodeHost(), () => true)
   const calls = guardCalls({ clock, service, tokens, onAudit: () => undefined })
-  setImmediate(() => (isOthersTurn = true))
+  setImmediate(() => {
+    isOthersTurn = true
+  })
   await calls.listScopes({}, { identity: PEOPLE['reader'] })
   equal(isOthersTurn, true)
 })

@@ -54,7 +54,9 @@ export class HashQueue {
           this.#settle((other) => other === dropped, 'busy')
         }
         void this.#run()
-        return () => (this.#queue = this.#queue.filter((other) => other !== queued))
+        return () => {
+          this.#queue = this.#queue.filter((other) => other !== queued)
+        }
       },
       [signal],
     )

@@ -27,7 +27,9 @@ class Client {
         this.resumes++
         this.onResume()
       },
-      evict: ({ message }: Error): void => void (this.evicted = message),
+      evict: ({ message }: Error): void => {
+        this.evicted = message
+      },
       isWaitingForServer: () => this.waitsForServer,
     }
     this.flow = principal === 'system' ? control.openSystem(handler) : control.open(handler)
@@ -405,7 +407,12 @@ test('time: light use never blocks a flow, and rarely costs a scheduling round',
 
 /** A stream of the client's connection. The caller closes it. */
 function streamOf({ flow }: Client, principal?: string): { flow: Flow; isEvicted: boolean } {
-  const handler = { resume: () => undefined, evict: () => void (stream.isEvicted = true) }
+  const handler = {
+    resume: () => undefined,
+    evict: () => {
+      stream.isEvicted = true
+    },
+  }
   const stream = { flow: flow.openStream(handler), isEvicted: false }
   if (principal !== undefined) strictEqual(stream.flow.assign(principal), undefined)
   return stream
@@ -425,9 +432,14 @@ test('streams: each is blocked and evicted alone, and a connection of two princi
         [true, false],
       )
       let hasRun = false
-      await new Promise<void>((resolve) => (connection.onResume = resolve))
+      await new Promise<void>((resolve) => {
+        connection.onResume = resolve
+      })
       ada.flow.spend(100)
-      connection.flow.run(() => !(hasRun = true))
+      connection.flow.run(() => {
+        hasRun = true
+        return false
+      })
       ok(hasRun)
       connection.flow.charge('session', 1)
       ada.flow.charge('session', 2 * MIB)

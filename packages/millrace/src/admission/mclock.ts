@@ -124,7 +124,7 @@ export class MClock {
   #dispatch(): void {
     const nowMs = this.#clock.monotonicMs()
     this.#isDispatchDue = false
-    for (let write; (write = this.#next(nowMs)) !== undefined; ) {
+    for (let write = this.#next(nowMs); write !== undefined; write = this.#next(nowMs)) {
       this.#dequeue(write)
       this.#admit(write, nowMs)
       write.resume()

@@ -254,7 +254,12 @@ export class Tenants {
     const turn = this.enter(segment, bytes, () => resume())
     if (turn?.isWaiting !== true) return turn
     try {
-      await untilAborted<void>((resolve) => void (resume = resolve), [signal])
+      await untilAborted<void>(
+        (resolve) => {
+          resume = resolve
+        },
+        [signal],
+      )
       return turn
     } catch (error) {
       turn.end()
@@ -323,7 +328,8 @@ export class Tenants {
     if (nowMs - this.#sweptMs > IDLE_MS) this.#sweep(nowMs)
     let tenant = this.#tenants.get(scope)
     if (tenant === undefined) {
-      this.#tenants.set(scope, (tenant = new Tenant(scope)))
+      tenant = new Tenant(scope)
+      this.#tenants.set(scope, tenant)
       tenant.setRules(this.#rules.get(scope))
     }
     tenant.usedMs = nowMs

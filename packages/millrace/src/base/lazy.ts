@@ -13,12 +13,14 @@ export function loading<M>(host: Loader, imported: Promise<M>): Promise<M> {
 /** Declares a module that is imported on first use. A cluster's node imports it at its start, because it takes over running work. */
 export function lazyModule<M>(load: () => Promise<M>): (host: Loader) => Promise<M> {
   let imported: Promise<M> | undefined
-  const once = (): Promise<M> =>
-    (imported ??= load().catch((error: unknown) => {
+  const once = (): Promise<M> => {
+    imported ??= load().catch((error: unknown) => {
       // The process may have been out of file descriptors.
       imported = undefined
       throw error
-    }))
+    })
+    return imported
+  }
   imports.push(once)
   return (host) => loading(host, once())
 }
@@ -48,8 +50,8 @@ export class Lazy<T> {
     return this.#loaded
   }
 
-  readonly get = (): Promise<T> =>
-    (this.#creating ??= this.#create().then(
+  readonly get = (): Promise<T> => {
+    this.#creating ??= this.#create().then(
       async (created) => {
         this.#loaded = created
         await this.#close?.(created)
@@ -59,7 +61,9 @@ export class Lazy<T> {
         this.#creating = undefined
         throw error
       },
-    ))
+    )
+    return this.#creating
+  }
 
   /** Calls `close` now if the object exists. Otherwise it calls it if a call in flight still creates the object. */
   async close(close: (created: T) => Promise<void> | void): Promise<void> {

@@ -521,9 +521,10 @@ for (const first of ['native', 'foreign', 'either'])
             .write(2, { key: 'tea' })
             .then(
               () => true,
-              ({ code, message }) => (
-                match(`${code} ${message}`, /^invalid-value .*another partitioner/), false
-              ),
+              ({ code, message }) => {
+                match(`${code} ${message}`, /^invalid-value .*another partitioner/)
+                return false
+              },
             )
         const both = (name: Name) => Promise.all([write(name), produce(name, 1 - own)])
         // Neither of these decides.

@@ -185,7 +185,9 @@ export class Mirrors implements MirroredTopics {
     const { log } = partition
     const { state } = log
     const end = async (): Promise<void> => {
-      for (let open; !log.isCopy && !log.isOver && (open = state.inherited()).length > 0; ) {
+      while (!log.isCopy && !log.isOver) {
+        const open = state.inherited()
+        if (open.length === 0) break
         const producers = open.map(([producerId]) => producerId)
         const others = await this.#atLeaders(log.topic, (leader, name) =>
           this.#parts.call(leader, 'lastCommits', { ...name, producers }),

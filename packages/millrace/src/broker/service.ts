@@ -164,7 +164,10 @@ class Service implements TopicService {
         for (const { key, value, headers } of decoded)
           for (const one of [{ key, value }, ...headers])
             bytes += 1 + (one.key?.length ?? 0) + (one.value?.length ?? 0)
-        if (bytes >= request.bytesMax && wanted.length > 0) return void (rest = wanted.at(-1)!.offset + 1)
+        if (bytes >= request.bytesMax && wanted.length > 0) {
+          rest = wanted.at(-1)!.offset + 1
+          return
+        }
       }
     }
     return { records: records(), next: () => rest, stable }

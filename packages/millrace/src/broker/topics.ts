@@ -157,7 +157,10 @@ export class Topics {
     let isSettled = false
     while (!cluster.isControllerFailing()) {
       if (fallback !== undefined && clock.monotonicMs() < this.#skipsUntilMs) break
-      const answer = (asking ??= ask().finally(() => (isSettled = true)))
+      asking ??= ask().finally(() => {
+        isSettled = true
+      })
+      const answer = asking
       await within(clock, CONTROLLER_MS.wait, () => answer)
       if (isSettled)
         return answer.catch((error: unknown) => {

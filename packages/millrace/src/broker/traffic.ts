@@ -33,7 +33,10 @@ export class PortTraffic {
   /** `response` is undefined if the request gets none. */
   answered(api: ApiName, response: object | undefined, ms: number): void {
     let counts = this.apis.get(api)
-    if (counts === undefined) this.apis.set(api, (counts = { durations: new Histogram(), errors: new Map() }))
+    if (counts === undefined) {
+      counts = { durations: new Histogram(), errors: new Map() }
+      this.apis.set(api, counts)
+    }
     counts.durations.record(ms)
     countErrors(response, counts.errors)
   }

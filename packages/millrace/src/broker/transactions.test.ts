@@ -239,7 +239,8 @@ test(
       .find(({ name }) => name.includes('#kafka.transactions'))!
     const key = Buffer.from('id')
     const record = JSON.parse(table.table!.get(key)!.value.toString()) as TransactionRecord
-    const last = (producer.id = { producerId: record.producerId, producerEpoch: 32_766 })
+    producer.id = { producerId: record.producerId, producerEpoch: 32_766 }
+    const last = producer.id
     const entries = [{ key, value: Buffer.from(JSON.stringify({ ...record, ...last })), version: LONG_MIN }]
     store.containerOf(table.name).submit({ kind: 'table-put', name: table.name, entries, tableOffset: -1 })
     await broker.world.sleep(100)

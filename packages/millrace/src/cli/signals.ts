@@ -53,7 +53,9 @@ export function onSuspend(prepare: (suspend: () => void) => void): () => void {
     isDue = true
     prepare(suspend)
   }
-  const onContinue = (): void => void (isDue = false)
+  const onContinue = (): void => {
+    isDue = false
+  }
   process.on('SIGTSTP', onStop).on('SIGCONT', onContinue)
   return () => void process.off('SIGTSTP', onStop).off('SIGCONT', onContinue)
 }

@@ -66,7 +66,9 @@ export async function connect(uri: string, options: ConnectOptions = {}): Promis
   const controller =
     credentials === undefined
       ? reached
-      : withCredentials(reached, credentials, (header) => (latestHeader = header))
+      : withCredentials(reached, credentials, (header) => {
+          latestHeader = header
+        })
   let identity: ServedIdentity | undefined
   try {
     const listing = controller.getControllerServerList({}, { signal, metadata: ASKS_IDENTITY })

@@ -106,7 +106,10 @@ export function rawStream(
     typeof name === 'string' ? parseSpelledName(name) : name,
     options,
     {
-      onMalformed: (payload) => (malformed.add(payload), payload),
+      onMalformed: (payload) => {
+        malformed.add(payload)
+        return payload
+      },
     },
   )
 }

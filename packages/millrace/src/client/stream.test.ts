@@ -66,7 +66,10 @@ test(
     // Through one store, neither is lost even if the controller takes longer for the second one.
     let delayMs = 0
     controller.before = async (rpc) => {
-      if (rpc === 'updateStream') await world.sleep((delayMs += 10))
+      if (rpc === 'updateStream') {
+        delayMs += 10
+        await world.sleep(delayMs)
+      }
     }
     const next = { scaling: { segments: 3 }, tags: { age: 'newer' } }
     await Promise.all([orders.update({ tags: next.tags }), orders.update({ scaling: next.scaling })])
@@ -336,7 +339,9 @@ test(
     // Never idle.
     const writing = (async () => {
       for (let id = 1; failure === undefined && id < 2000; id++) {
-        strict.write(order(id)).catch((error: unknown) => (failure ??= error))
+        strict.write(order(id)).catch((error: unknown) => {
+          failure ??= error
+        })
         await world.sleep(0.5)
       }
     })()

@@ -19,7 +19,7 @@ const keyOf = (n: number): string => `é${n % 20}`
 
 async function valuesIn(source: StreamSource): Promise<unknown[]> {
   const values: unknown[] = []
-  for (let batch; (batch = await source.next()) !== undefined; )
+  for (let batch = await source.next(); batch !== undefined; batch = await source.next())
     for (const walker = new EventWalker(batch); walker.next(); batch.claim?.ack(walker.endOffset))
       values.push(JSON.parse(batch.data.toString('utf8', walker.valueStart, walker.end)))
   await source.close()
@@ -103,7 +103,8 @@ test(
     for (const partitions of [3, 7]) {
       const growing = topic.update({ partitions }).then(() => true)
       for (let left = 3; left > 0; ) {
-        for (const n of range(count, (count += 20))) await writer.push(n, { key: keyOf(n) })
+        count += 20
+        for (const n of range(count - 20, count)) await writer.push(n, { key: keyOf(n) })
         if ((await Promise.race([growing, sleep(clock, 3)])) === true) left--
       }
     }

@@ -51,9 +51,14 @@ export class Preparation {
   }
 
   run(): Promise<void> {
-    if (this.#doneIn?.aborted === true) this.#attempt = this.#doneIn = undefined
+    if (this.#doneIn?.aborted === true) {
+      this.#doneIn = undefined
+      this.#attempt = undefined
+    }
     this.#attempt ??= this.#work().then(
-      () => void (this.#doneIn = this.#known?.era ?? { aborted: false }),
+      () => {
+        this.#doneIn = this.#known?.era ?? { aborted: false }
+      },
       (error: unknown) => {
         this.#attempt = undefined
         throw error

@@ -349,7 +349,8 @@ export class ClusterController {
     this.#active = undefined
     this.#parts.access?.tokens?.setIssuer(false)
     this.#parts.onEvent({ kind: 'controller', isHere: false })
-    return (this.#stopping = active.stop(isGraceful ? PATIENCE_MS : 0))
+    this.#stopping = active.stop(isGraceful ? PATIENCE_MS : 0)
+    return this.#stopping
   }
 
   /** The format waits for a period, so that the first node after a full stop does not lock older ones out. */

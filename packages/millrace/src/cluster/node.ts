@@ -449,7 +449,8 @@ export class ClusterNode {
 
   /** Hands all containers over, redirects clients for a while, and leaves. It takes a bounded time even in an outage. */
   drain(): Promise<void> {
-    return (this.#draining ??= this.#drain())
+    this.#draining ??= this.#drain()
+    return this.#draining
   }
 
   /** Ends all calls and all work. */
@@ -574,7 +575,8 @@ export class ClusterNode {
     const { rosters, selfCheck, formatMax, closing, objects, runObject } = this.#opened
     const { cluster, onEvent } = this.#options
     const { clock, processes } = this.#host
-    const tenure = (this.#tenure = { run: processes.begin(), ended: new AbortController() })
+    this.#tenure = { run: processes.begin(), ended: new AbortController() }
+    const tenure = this.#tenure
     const { addresses, kafkaAddress } = this.#started!.services
     const member = {
       ...addresses,
@@ -696,7 +698,9 @@ export class ClusterNode {
         isReading = true
         void this.#tasks
           .run({ name: 'cluster', part: 'roster' }, () => rosters.read())
-          .finally(() => (isReading = false))
+          .finally(() => {
+            isReading = false
+          })
       }
       await pause(this.#host.clock, POLL_MS, closing.signal, { weak: true })
     }

@@ -201,7 +201,9 @@ export class Peers {
     const isObsolete = (): boolean => peer.left.signal.aborted || peer.problem === undefined
     peer.judging ??= this.#parts.tasks
       .run({ name: 'cluster', part: `evict ${peer.member.id}`, isObsolete }, () => this.#judge(peer))
-      .then(() => (peer.judging = undefined))
+      .then(() => {
+        peer.judging = undefined
+      })
     return peer.judging
   }
 
@@ -213,7 +215,13 @@ export class Peers {
     // The member may exit while the storage is asked.
     const asking = backend.membership.isAlive(member.id, peer.state?.journal?.position)
     let isAlive: boolean | undefined
-    asking.then((answer) => (isAlive = answer)).catch(() => (isAlive = true))
+    asking
+      .then((answer) => {
+        isAlive = answer
+      })
+      .catch(() => {
+        isAlive = true
+      })
     do await sleep(host.clock, HEARTBEAT_MS / 5, closing, peer.left.signal)
     while (
       !this.#hasExited(peer) &&
@@ -287,7 +295,10 @@ export class Peers {
     if (end === 'alive' || memberOf(rosters.current, member.id) === undefined) return
     onEvent({ kind: 'evicted', node: member.name, reason })
     let proposed: Roster | undefined
-    await rosters.change((next) => (proposed = evicted(next, endedAt(member.id, end, state?.journal))))
+    await rosters.change((next) => {
+      proposed = evicted(next, endedAt(member.id, end, state?.journal))
+      return proposed
+    })
     if (proposed !== undefined) this.evictions++
     this.announce()
   }

@@ -56,7 +56,10 @@ export class Reports implements LoadSource, GrowthSource, Volume {
     const stop = parts.rosters.onChange(({ lastMember }, before) => {
       if (lastMember > before.lastMember) void this.ask()
     })
-    parts.signal.addEventListener('abort', () => (stop(), this.#soon?.cancel()))
+    parts.signal.addEventListener('abort', () => {
+      stop()
+      this.#soon?.cancel()
+    })
   }
 
   /** The next round delivers the rules. Returns whether they differ from the last ones. */
@@ -111,7 +114,8 @@ export class Reports implements LoadSource, GrowthSource, Volume {
     }
     if (report.growth.length === 0) return
     const callbacks = [this.#onGrown, this.#onAppended]
-    this.#onGrown = this.#onAppended = undefined
+    this.#onAppended = undefined
+    this.#onGrown = undefined
     for (const callback of callbacks) callback?.()
   }
 

@@ -61,7 +61,10 @@ export class SelfCheck {
 
   /** Waits for as long as the bucket is away. Rejects with `DiskError`. */
   run(): Promise<void> {
-    return (this.#running ??= this.#run().finally(() => (this.#running = undefined)))
+    this.#running ??= this.#run().finally(() => {
+      this.#running = undefined
+    })
+    return this.#running
   }
 
   async #run(): Promise<void> {

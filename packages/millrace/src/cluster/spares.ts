@@ -43,7 +43,10 @@ export class SpareKeeper {
 
   /** `bytes` is what the archive has as its identity. A call during another one joins it. */
   check(bytes: Buffer | undefined): Promise<void> {
-    return (this.#checking ??= this.#check(bytes).finally(() => (this.#checking = undefined)))
+    this.#checking ??= this.#check(bytes).finally(() => {
+      this.#checking = undefined
+    })
+    return this.#checking
   }
 
   async #check(bytes: Buffer | undefined): Promise<void> {

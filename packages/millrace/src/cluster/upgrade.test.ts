@@ -20,7 +20,9 @@ const LOOK_MS = 4500
 /** The newest format among the records and among the checkpoints. */
 function formatsIn({ bucket }: CheckedCluster): number[] {
   const newest = [0, 0]
-  const note = (kind: number, format: number): void => void (newest[kind] = Math.max(newest[kind]!, format))
+  const note = (kind: number, format: number): void => {
+    newest[kind] = Math.max(newest[kind]!, format)
+  }
   for (const [name, content] of bucket.objects) {
     if (positionOf(name) !== undefined) note(0, content[ENVELOPE_BYTES] ?? 0)
     if (name.startsWith('cluster/checkpoints/')) note(1, headerOf(content).format)

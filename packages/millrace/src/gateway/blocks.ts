@@ -81,7 +81,9 @@ export class Blocks {
     this.#loading++
     void block
       .then(
-        () => (entry.untilMs = source.monotonicMs() + BLOCK_TTL_MS),
+        () => {
+          entry.untilMs = source.monotonicMs() + BLOCK_TTL_MS
+        },
         () => this.#cache.delete(key),
       )
       .finally(() => this.#loading--)

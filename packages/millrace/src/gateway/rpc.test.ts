@@ -23,8 +23,12 @@ test('gateway: RPC closes connections of other hosts, and runs four calls of a c
       const connection = await world.node(name).host.network.connect(listener.address)
       const outcome = { bytes: 0, isClosed: false }
       connection.start({
-        data: (chunk) => (outcome.bytes += chunk.length),
-        closed: () => (outcome.isClosed = true),
+        data: (chunk) => {
+          outcome.bytes += chunk.length
+        },
+        closed: () => {
+          outcome.isClosed = true
+        },
       })
       for (let xid = 0; xid < 2000; xid++)
         connection.write(encode([2 ** 31 + 40, xid, 0, 2, 1, 1, 0, 0, '', 0, '']))

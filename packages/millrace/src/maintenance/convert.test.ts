@@ -47,7 +47,9 @@ test('convert: streams, groups, tables and open transactions move to the cluster
       let copiedBytes = 0
       await convert(world, {
         archive: undefined,
-        onProgress: (step, _, total) => step === 'journal' && (copiedBytes = total),
+        onProgress: (step, _, total) => {
+          if (step === 'journal') copiedBytes = total
+        },
       })
       ok(copiedBytes > 200_000 && copiedBytes < 400_000, `${copiedBytes} bytes`)
       deepStrictEqual(world.node('a').held, [])

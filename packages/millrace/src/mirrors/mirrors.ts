@@ -42,7 +42,8 @@ export class Mirrors implements Mirroring {
 
   constructor(parts: MirrorParts) {
     this.#parts = parts
-    const sites = (this.sites = new Sites(parts))
+    const sites = new Sites(parts)
+    this.sites = sites
     const laterRounds: LaterRounds = new LaterRounds({
       ...parts,
       sites,
@@ -70,8 +71,9 @@ export class Mirrors implements Mirroring {
       },
     })
     this.#failover = failover
-    const secondWriters = (this.#secondWriters = new SecondWriters({ ...parts, sites, failover }))
-    const copiers: Copiers = (this.copiers = new Copiers({
+    this.#secondWriters = new SecondWriters({ ...parts, sites, failover })
+    const secondWriters = this.#secondWriters
+    this.copiers = new Copiers({
       ...parts,
       sites,
       hooks: [
@@ -88,20 +90,22 @@ export class Mirrors implements Mirroring {
       isSelected: (...mirror) => this.#rules.covers(...mirror),
       sourceOf: ({ info, context, holder }, name) =>
         (info.kind === 'pravega' ? pravegaSourceOf : millraceSource)(context, name, holder),
-    }))
+    })
+    const copiers: Copiers = this.copiers
     const create = (rule: Rule, stream: string): Promise<'created' | 'exists'> =>
       copiers.create({ scope: rule.scope, table: rule.table }, stream, {
         site: rule.site,
         groups: rule.groups,
         isKept: followsExpiry(rule) ? undefined : true,
       })
-    const rules = (this.#rules = new Rules({
+    this.#rules = new Rules({
       ...parts,
       sites,
       create,
       followExpiry: (open, stream) => copiers.resume(open, stream),
       reviewExpired: (open) => copiers.reviewExpired(open),
-    }))
+    })
+    const rules = this.#rules
     const mirrors = (): Promise<MirrorStatus[]> => this.resume().then(() => this.statuses())
     this.calls = {
       ...new Rounds({ ...parts, isStalled: (name) => copiers.isStalled(name) }).calls,
@@ -171,7 +175,7 @@ export class Mirrors implements Mirroring {
 
   /** Continues the mirrors and rules of an earlier controller. After a failure, the next call tries again. */
   resume(): Promise<void> {
-    return (this.#resumed ??= Promise.all([
+    this.#resumed ??= Promise.all([
       this.#resumeStreams(),
       this.#rules.resume(),
       this.#secondWriters.resume(),
@@ -181,7 +185,8 @@ export class Mirrors implements Mirroring {
         this.#resumed = undefined
         throw error
       },
-    ))
+    )
+    return this.#resumed
   }
 
   /** Call after `closing` has aborted. */

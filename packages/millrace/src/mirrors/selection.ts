@@ -319,7 +319,10 @@ async function forEach<T>(
   const results = await mapInParallel(all, STREAMS_AT_ONCE, (stream) =>
     work(stream).then(
       (result) => [result],
-      (error: unknown) => (failures.push({ stream, error }), []),
+      (error: unknown) => {
+        failures.push({ stream, error })
+        return []
+      },
     ),
   )
   const [first] = failures

@@ -49,8 +49,10 @@ function pairAt(text: string, at: number): number {
 }
 
 function start(seed: number): void {
-  h1Low = h2Low = seed
-  h1High = h2High = seed >> 31
+  h2Low = seed
+  h1Low = seed
+  h2High = seed >> 31
+  h1High = h2High
 }
 
 function mixBlock(k1High: number, k1Low: number, k2High: number, k2Low: number): void {

@@ -67,7 +67,8 @@ export function parsePosition(text: string): ReadonlyMap<string, Offsets> {
   const cuts = new Map<string, Offsets>()
   let segments = 0
   const count = (added: number): void => {
-    if ((segments += added) > SEGMENTS_MAX)
+    segments += added
+    if (segments > SEGMENTS_MAX)
       throw new ProtocolError('too-large', `it has more than ${SEGMENTS_MAX} segments`)
   }
   for (const one of text.split(',')) {
@@ -81,9 +82,11 @@ export function parsePosition(text: string): ReadonlyMap<string, Offsets> {
     count(parts.length)
     let [offsets, tags, lastTag] = [new Map<bigint, number>(), new Map<bigint, Era>(), NO_ERA]
     for (const part of parts)
-      if (TAG.test(part))
-        cuts.set(part, tagged((offsets = new Map<bigint, number>()), (tags = new Map<bigint, Era>())))
-      else {
+      if (TAG.test(part)) {
+        offsets = new Map<bigint, number>()
+        tags = new Map<bigint, Era>()
+        cuts.set(part, tagged(offsets, tags))
+      } else {
         const { id, tag = lastTag } = addSegment(offsets, part)
         if (tag !== NO_ERA) tags.set(id, tag)
         lastTag = tag

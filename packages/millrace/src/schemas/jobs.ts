@@ -88,7 +88,8 @@ export function inlineEngine(): SchemaEngine {
         try {
           if (length > JSON_LENGTH_MAX) return tooLong
           const json = JSON.stringify(format.toJson(bufferOf(payload))) ?? 'null'
-          return (length += json.length) > JSON_LENGTH_MAX ? tooLong : { json }
+          length += json.length
+          return length > JSON_LENGTH_MAX ? tooLong : { json }
         } catch (error) {
           return { problem: problemOf(error) }
         }
@@ -105,8 +106,10 @@ export function inlineEngine(): SchemaEngine {
         const payload = buffer.subarray(ranges[at], ranges[at + 1])
         const isAny = ranges[at + 2] === ANY_JSON
         let problem = check((isAny ? tried[0] : all[ranges[at + 2]!])!, payload)
-        for (let nth = 1; problem !== undefined && nth < (isAny ? json.length : 0); nth++)
-          if (check((tried[nth] ??= await parsed(json[nth]!)), payload) === undefined) problem = undefined
+        for (let nth = 1; problem !== undefined && nth < (isAny ? json.length : 0); nth++) {
+          tried[nth] ??= await parsed(json[nth]!)
+          if (check(tried[nth]!, payload) === undefined) problem = undefined
+        }
         if (problem !== undefined) problems.push({ index: at / 3, ...plain(problem) })
       }
       return problems

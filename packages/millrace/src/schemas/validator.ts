@@ -164,7 +164,9 @@ export function createValidator(
         else {
           // The message indexes of Protobuf.
           pieces.push(header.subarray(from), data.subarray(at, at + length))
-          ranges.push(end, (end += size - from + length))
+          const start = end
+          end += size - from + length
+          ranges.push(start, end)
         }
         ranges.push(used.get(version)!)
       }

@@ -63,7 +63,9 @@ test('background work: a long step is followed by a longer pause, even if it thr
     }
     doInBackground(steps(fail, fail), 'checkpoint')
     doInBackground(
-      steps(() => void (nowMs += 5)),
+      steps(() => {
+        nowMs += 5
+      }),
       'checkpoint',
     )
     doInBackground(steps(resolve), 'checkpoint')

@@ -52,7 +52,9 @@ slowTest('large state: checkpoints write less than the log, and replay is bounde
 
     node.crash()
     let read = 0
-    const onProgress = ({ totalBytes }: { totalBytes: number }): void => void (read = totalBytes)
+    const onProgress = ({ totalBytes }: { totalBytes: number }): void => {
+      read = totalBytes
+    }
     const again = await openSegmentStore({ host: node.restart(), ...open, onProgress })
     ok(read < 5 * TABLE_BYTES, `A start reads ${read} bytes of the log`)
     await again.close()
@@ -89,7 +91,9 @@ test('large state: an idle store checkpoints once, so that a start replays littl
     strictEqual(await checkpointNumber(), before + 1)
     node.crash()
     let read = Infinity
-    const onProgress = ({ totalBytes }: { totalBytes: number }): void => void (read = totalBytes)
+    const onProgress = ({ totalBytes }: { totalBytes: number }): void => {
+      read = totalBytes
+    }
     await (await openSegmentStore({ host: node.restart(), ...open, onProgress })).close()
     ok(read <= 1024 * KB, `A start reads ${read} bytes of the log`)
   })

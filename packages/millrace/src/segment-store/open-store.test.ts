@@ -51,7 +51,9 @@ test('open: a store whose directory was deleted stops, and does not touch a new 
 
     let failure: Error | undefined
     for (let number = 2; failure === undefined && number < 200; number++)
-      await append(old, number, Buffer.alloc(20_000)).catch((error: Error) => (failure = error))
+      await append(old, number, Buffer.alloc(20_000)).catch((error: Error) => {
+        failure = error
+      })
     match(failure?.message ?? 'none', /srv\/data was deleted or replaced/)
     await old.close().catch(() => undefined)
     await next.close()

@@ -221,13 +221,14 @@ export class StoreTime {
   /** The record that containers log before any later operation. Its identity changes whenever its content does. */
   get record(): Buffer | undefined {
     if (this.#startedMs === undefined) return undefined
-    return (this.#record ??= writeRecord({
+    this.#record ??= writeRecord({
       knownMs: this.now(),
       wallMs: this.#clock.now(),
       machineMs: Math.round(this.#machineMs()),
       isAhead: Math.abs(this.#aheadMs) > JUMP_MS_MIN || this.now() < EARLIEST_MS,
       leaps: this.#steps,
-    }))
+    })
+    return this.#record
   }
 
   /** Starts a new record of the elapsed time. Returns the milliseconds until the next one is due. */
@@ -340,7 +341,8 @@ export class StoreTime {
     const { wallMs } = this.#compared
     const behindMs = expectedMs - wallMs
     const isBehind = behindMs > JUMP_MS_MIN
-    this.#aheadMs = this.#dateOffsetMs = isBehind ? behindMs : 0
+    this.#dateOffsetMs = isBehind ? behindMs : 0
+    this.#aheadMs = this.#dateOffsetMs
     this.#record = undefined
     if (isSeen || isBehind) this.#distrustSteps()
     else if (-behindMs > JUMP_MS_MIN) this.#steps = this.#steps.map(afterStart)

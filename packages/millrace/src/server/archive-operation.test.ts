@@ -201,12 +201,19 @@ test('verify: takes neither an outage nor a truncation for corruption', () =>
     }
     bucket.conditions.delayMs = 500
     for (const [disturb, error] of [
-      [() => (bucket.conditions.refusal = new ObjectStoreError('unavailable', 'down')), /^down$/],
+      [
+        () => {
+          bucket.conditions.refusal = new ObjectStoreError('unavailable', 'down')
+        },
+        /^down$/,
+      ],
       [() => bucket.objects.clear(), /Check the URL and any mount/],
       [truncate, /^none$/],
     ] as const) {
       let disturbing: unknown
-      const onArchiveProgress = (): void => void (disturbing ??= disturb() ?? true)
+      const onArchiveProgress = (): void => {
+        disturbing ??= disturb() ?? true
+      }
       const { problems, value } = await verify({ host, directory: 'data', onArchiveProgress })
       deepStrictEqual([problems, value!.lost], [[], []])
       match(value!.archive!.error ?? 'none', error)

@@ -87,7 +87,8 @@ export class Connection {
 
   async #run(): Promise<void> {
     while (this.#subscribers.size > 0) {
-      const { signal } = (this.#running = new AbortController())
+      this.#running = new AbortController()
+      const { signal } = this.#running
       const [first] = this.#subscribers
       // Reads that start together share the first request.
       await new Promise((resolve) => setTimeout(resolve))
@@ -107,7 +108,9 @@ export class Connection {
   async #makeRoom(full: Subscriber): Promise<void> {
     const isWaiting = (): boolean => full.isFull && full.connection === this
     while (isWaiting() && this.#subscribers.size === 1)
-      await new Promise<void>((resolve) => (this.#resume = resolve))
+      await new Promise<void>((resolve) => {
+        this.#resume = resolve
+      })
     // One fixed pause, in which the loop must take all: otherwise a steady slow loop would set the pace of the others.
     if (!isWaiting()) return
     await new Promise((resolve) => setTimeout(resolve, FULL_MS_MAX))

@@ -97,7 +97,9 @@ class Subscription implements Subscriber {
         if (this.#buffered.length > 0) continue
         if (this.#end !== undefined) break
         if (this.connection === undefined) connection.add(this)
-        await new Promise<void>((resolve) => (this.#wake = resolve))
+        await new Promise<void>((resolve) => {
+          this.#wake = resolve
+        })
       }
       if ('error' in this.#end) throw this.#end.error
     } finally {

@@ -98,7 +98,10 @@ export class Outbox {
           body,
           writes.every(({ spreads }) => spreads),
         )
-        for (const write of writes) if ((write.stored = write.taken) === write.lines.length) write.settle()
+        for (const write of writes) {
+          write.stored = write.taken
+          if (write.stored === write.lines.length) write.settle()
+        }
       } catch (error) {
         if (writes.length > 1 && isMillraceError(error) && OF_ONE_WRITE.includes(error.code))
           for (const write of writes) [write.taken, write.isAlone] = [write.stored, true]

@@ -98,7 +98,9 @@ export class Transport {
           answered(number, response.ok)
           retryAfterMs = retryAfterMsOf(response)
         })
-        const succeeded = (): void => void (delayMs = timing.delayMsFirst)
+        const succeeded = (): void => {
+          delayMs = timing.delayMsFirst
+        }
         return yield* work({ ...attempt, succeeded, answered, tokenNumber: () => tokenNumber })
       } catch (error) {
         signal.throwIfAborted()
@@ -187,7 +189,8 @@ export class Transport {
     const { token: source } = this.#options
     if (source === undefined) return Promise.resolve('')
     if (this.#token === undefined) this.#tokens++
-    return (this.#token ??= this.#fetchToken(source))
+    this.#token ??= this.#fetchToken(source)
+    return this.#token
   }
 
   async #fetchToken(source: TokenSource): Promise<string> {

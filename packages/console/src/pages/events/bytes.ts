@@ -59,8 +59,14 @@ export function indented(json: string): string {
   let depth = 0
   const line = () => `\n${'  '.repeat(Math.min(depth, 32))}`
   return json.replace(/"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[{}[\],:]|\s+/g, (token) => {
-    if (token === '{' || token === '[') return (depth++, token + line())
-    if (token === '}' || token === ']') return (depth--, line() + token)
+    if (token === '{' || token === '[') {
+      depth++
+      return token + line()
+    }
+    if (token === '}' || token === ']') {
+      depth--
+      return line() + token
+    }
     if (token === ',') return token + line()
     return token === ':' ? ': ' : token.trim()
   })

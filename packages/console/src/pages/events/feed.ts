@@ -59,9 +59,11 @@ class Run {
 
   async start(): Promise<void> {
     this.#running.abort()
-    const { signal } = (this.#running = new AbortController())
+    this.#running = new AbortController()
+    const { signal } = this.#running
     if (this.#isTail) [this.#feed, this.#reader, this.#skippedAt] = [EMPTY, undefined, 0]
-    const reader = (this.#reader ??= this.#open())
+    this.#reader ??= this.#open()
+    const reader = this.#reader
     if (this.#feed.state !== 'opening') this.#publish({ state: 'reading', error: undefined })
     for (; !signal.aborted; await sleep(1000))
       try {

@@ -203,7 +203,15 @@ export function eventSource(stream: string): Source {
         if (event === 'gap' || !data.startsWith('{"')) continue
         const item = itemOf(parseExactly(data))
         const { position } = item
-        items.push({ ...item, ack: position === undefined ? undefined : () => void (cursor.from = position) })
+        items.push({
+          ...item,
+          ack:
+            position === undefined
+              ? undefined
+              : () => {
+                  cursor.from = position
+                },
+        })
         count++
       }
       const complete = items.splice(0, items.findLastIndex(({ ack }) => ack) + 1)
@@ -222,7 +230,9 @@ export function eventSource(stream: string): Source {
           items.push(itemOf(line))
           continue
         }
-        yield* found(line.progress, items, () => void (cursor.from = line.position))
+        yield* found(line.progress, items, () => {
+          cursor.from = line.position
+        })
         return { count: items.length, done: line.progress.done }
       }
     throw new ApiError(0, 'away', 'The connection was lost.')

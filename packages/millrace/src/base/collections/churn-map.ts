@@ -41,7 +41,8 @@ export class ChurnMap<V extends object> {
     if (this.get(key) === undefined) return
     if (--this.#size < LARGE && this.#deleted === undefined) return void this.#values.delete(key)
     this.#values.set(key, undefined)
-    const deleted = (this.#deleted ??= new Map<string, string>())
+    this.#deleted ??= new Map<string, string>()
+    const deleted = this.#deleted
     if (!deleted.has(key)) this.#deletedBytes += ENTRY_BYTES + 3 * key.length
     deleted.set(key, key)
     if (deleted.size < DELETED_MAX && this.#deletedBytes < this.#size * DELETED_BYTES_PER_KEY) return

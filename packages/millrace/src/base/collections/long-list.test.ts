@@ -25,7 +25,10 @@ test('LongList: matches an array under random insertions and removals', () => {
         } else if (kind === 'splice') {
           const items = Array.from({ length: added }, () => next++)
           deepStrictEqual(list.splice(at, removed, items), array.splice(at, removed, ...items))
-        } else if (at < array.length) list.set(at, (array[at] = next++))
+        } else if (at < array.length) {
+          array[at] = next++
+          list.set(at, array[at])
+        }
       }
       strictEqual(list.length, array.length)
       deepStrictEqual(list.toArray(), array)

@@ -47,7 +47,8 @@ export class OffsetList<Item extends { readonly offset: number }> {
     const { offset } = item
     let block = this.#blockOf(offset)
     if (block === undefined) {
-      block = this.#recent = { first: firstOf(offset), slots: NO_ITEMS.slice(), size: 0 }
+      this.#recent = { first: firstOf(offset), slots: NO_ITEMS.slice(), size: 0 }
+      block = this.#recent
       this.#blocks.set(block)
     }
     const replaced = block.slots[offset - block.first]
@@ -96,7 +97,8 @@ export class OffsetList<Item extends { readonly offset: number }> {
 
   #blockOf(offset: number): Block<Item> | undefined {
     const first = firstOf(offset)
-    return this.#recent?.first === first ? this.#recent : (this.#recent = this.#blocks.get(first))
+    if (this.#recent?.first !== first) this.#recent = this.#blocks.get(first)
+    return this.#recent
   }
 }
 

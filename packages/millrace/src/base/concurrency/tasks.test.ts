@@ -44,7 +44,10 @@ play('a success clears only the failure of its own subject and part', async (roo
 
 play('periodic work goes on after a failure, and ends when it is obsolete', async (root, world) => {
   let [attempts, isGone] = [0, false]
-  root.every({ ...TASK, isObsolete: () => isGone }, 1000, () => (attempts++, broken()))
+  root.every({ ...TASK, isObsolete: () => isGone }, 1000, () => {
+    attempts++
+    return broken()
+  })
   await world.sleep(3500)
   strictEqual(root.failing()[0]?.attempts, 3)
   isGone = true
@@ -59,7 +62,12 @@ play(
     const tasks = root.child()
     let hasEnded = false
     const retrying = tasks.retry(TASK, PAUSES, broken)
-    void tasks.run({ name: 'sets' }, () => world.sleep(60_000).then(() => ((hasEnded = true), broken())))
+    void tasks.run({ name: 'sets' }, () =>
+      world.sleep(60_000).then(() => {
+        hasEnded = true
+        return broken()
+      }),
+    )
     await world.sleep(10)
     await Promise.all([tasks.close(), retrying])
     deepStrictEqual([hasEnded, root.failing(), events], [true, [], ['task-failed']])

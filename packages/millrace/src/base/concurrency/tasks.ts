@@ -192,7 +192,9 @@ function keyOf({ name, subject = '', part = '' }: Task): string {
 export class FirstError {
   #first: { readonly error: unknown } | undefined
 
-  readonly keep = (error: unknown): void => void (this.#first ??= { error })
+  readonly keep = (error: unknown): void => {
+    this.#first ??= { error }
+  }
 
   throwIfAny(): void {
     if (this.#first !== undefined) throw this.#first.error

@@ -103,7 +103,9 @@ export function orAborted<T>(promise: Promise<T>, ...signals: readonly MaybeSign
       (value) => waiter?.resolve(value),
       (error: unknown) => waiter?.reject(error),
     )
-    return () => (waiter = undefined)
+    return () => {
+      waiter = undefined
+    }
   }, signals)
 }
 

@@ -47,7 +47,8 @@ export function threadFor(program: () => Promise<WorkerProgram>): Offload {
     // Next.js takes the argument of an imported `Worker` for a file that it must bundle.
     const threads = process.getBuiltinModule('node:worker_threads')
     const options = { eval: typeof source === 'string', execArgv: [], env: {}, resourceLimits: HEAP_LIMITS }
-    const started = (worker = new threads.Worker(source, { ...options, name: 'chunks' }))
+    worker = new threads.Worker(source, { ...options, name: 'chunks' })
+    const started = worker
     const onEnd = (error: unknown): unknown => worker === started && fail(error)
     started.on('message', (message: JobReply) => reply?.resolve(message))
     started.on('error', onEnd).on('exit', (code) => onEnd(`it exited with ${code}`))

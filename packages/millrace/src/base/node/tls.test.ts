@@ -148,7 +148,9 @@ test('tls: a client cannot skip its certificate by resuming a session', async (t
   let session: Buffer | undefined
   for (const _ of ['first', 'again']) {
     const client = tls.connect({ port, host: '127.0.0.1', ca: AUTHORITY.cert, session })
-    client.on('session', (next) => (session = next))
+    client.on('session', (next) => {
+      session = next
+    })
     await once(client, 'secureConnect')
     strictEqual(client.isSessionReused(), false)
     strictEqual(await text(client), 'false')

@@ -76,7 +76,7 @@ export class BaseWriter {
       if (isApart) this.#flush()
       if (offset - this.#offset >= BATCH_OFFSETS_MAX) this.#skipTo(offset)
       const gap = this.#batch === undefined ? 0 : from - this.#tail.from
-      const batch = (this.#batch ??= {
+      this.#batch ??= {
         segment,
         from,
         records: [],
@@ -84,7 +84,8 @@ export class BaseWriter {
         isCompressed,
         bytes: 0,
         mark: 0,
-      })
+      }
+      const batch = this.#batch
       // A view would keep all that was read with it.
       const copy = (bytes: Buffer | null): Buffer | null => {
         batch.bytes += 8 + (bytes?.length ?? 0)

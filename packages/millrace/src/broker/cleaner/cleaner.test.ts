@@ -876,7 +876,10 @@ test('compaction: other work runs between batches of small records', (context) =
     const { cleaner, log } = await firstPartition(broker)
     let [keys, keysMax] = [0, 0]
     const { mock } = context.mock.method(KeyTable.prototype, 'set', () => {
-      if (keys === 0) void nextLoopIteration(log.env.host.clock).then(() => (keys = 0))
+      if (keys === 0)
+        void nextLoopIteration(log.env.host.clock).then(() => {
+          keys = 0
+        })
       keysMax = Math.max(keysMax, ++keys)
     })
     await cleaner.run()

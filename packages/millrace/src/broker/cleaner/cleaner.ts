@@ -198,7 +198,10 @@ export class Cleaner {
     if (!isEarlier) {
       const wanted = await this.#turns.run(() => this.#offsetKeeping(Math.max(bytes, 1)))
       const offset = Math.min(wanted, visible.stable, state.copiedTo)
-      if (offset <= this.#excessTo) return void (this.#checked.size = inputs)
+      if (offset <= this.#excessTo) {
+        this.#checked.size = inputs
+        return
+      }
       this.#excess = { bytes, offset, inputs, offsets: await this.whileTrimmed(() => cutBefore(log, offset)) }
     }
     const asked = this.#excess!

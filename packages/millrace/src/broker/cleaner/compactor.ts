@@ -187,7 +187,8 @@ export class Compactor {
         const records = placedRecords(entry, stored).filter((one) => one.from >= head)
         yield { entry, stored, records }
         for (const { record } of records) bytes += RECORD_BYTES + (record.key?.length ?? 0)
-        if ((bytes += length) < TURN_BYTES) continue
+        bytes += length
+        if (bytes < TURN_BYTES) continue
         bytes = 0
         await nextLoopIteration(log.env.host.clock)
       }

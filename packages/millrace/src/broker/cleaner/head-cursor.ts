@@ -51,7 +51,8 @@ export class HeadCursor {
     this.#first = undefined
     this.#position = Math.max(this.#position, start)
     const searched = new Set<bigint>()
-    for (let pages = entries.pages(this.#position), page; !(page = await pages.next()).done; ) {
+    let pages = entries.pages(this.#position)
+    for (let page = await pages.next(); !page.done; page = await pages.next()) {
       let passed: bigint | undefined
       for (const entry of page.value) {
         const { kind, offset, segment, from, length } = entry

@@ -135,7 +135,8 @@ export class Bases {
       const { bytes } = envelopesOf(batchIn(entry), gapsIn(entry))
       batches.push({ from, to, bytes })
       this.#last.set(home, { id, from, to, position })
-      if ((decoded += bytes.length) >= bytesMax) break
+      decoded += bytes.length
+      if (decoded >= bytesMax) break
     }
     read.spend?.(clock.monotonicMs() - startMs)
     return new Piece(batches, { from: offset, to, asRecords: true })

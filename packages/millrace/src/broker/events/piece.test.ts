@@ -23,8 +23,10 @@ test('computed events: gaps lead to the offset of each record, wherever a read b
       for (let offset: number = from; offset < to; ) {
         const { slices, next } = piece.take({ from: offset, to }, bytesMax)
         const bytes = Buffer.concat(slices)
-        for (let at = 0; at < bytes.length; at += 8 + bytes.readUInt32BE(at + 4), offset += 9)
-          offsets.push((offset += bytes.readUInt32BE(at)))
+        for (let at = 0; at < bytes.length; at += 8 + bytes.readUInt32BE(at + 4), offset += 9) {
+          offset += bytes.readUInt32BE(at)
+          offsets.push(offset)
+        }
         offset = next
       }
       deepStrictEqual(

@@ -84,7 +84,10 @@ class Scan {
     const { producerId, isTransactional, isControl } = headerOf(body)
     let transaction = isTransactional || isControl ? this.#open.get(producerId) : undefined
     if (!isControl) {
-      if (isTransactional) this.#open.set(producerId, (transaction ??= { id: `${producerId} ${mark}` }))
+      if (isTransactional) {
+        transaction ??= { id: `${producerId} ${mark}` }
+        this.#open.set(producerId, transaction)
+      }
       this.held.push({ position, offset, transaction })
     } else if (transaction !== undefined) {
       const [commits, isShared] = [isCommitMarker(body), position < this.log.sharedTo]

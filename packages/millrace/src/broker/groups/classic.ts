@@ -177,7 +177,8 @@ export class ClassicGroup implements Membership {
         return Promise.resolve(this.#joined(memberId))
     }
 
-    const { promise } = (member.joining = deferred())
+    member.joining = deferred()
+    const { promise } = member.joining
     if (state === 'Empty' || this.#initialDelay !== undefined) this.#delay()
     this.#rebalance([])
     return promise
@@ -198,7 +199,8 @@ export class ClassicGroup implements Membership {
     if (isLeader) this.#assign(assignments)
     // A member has given up its earlier request.
     member.syncing?.reject(rebalancing())
-    const { promise } = (member.syncing = deferred())
+    member.syncing = deferred()
+    const { promise } = member.syncing
     if (!isLeader) return promise
     this.#save({ state: 'Stable' }, [...this.#members.keys()])
     for (const one of this.#members.values()) {
@@ -419,7 +421,8 @@ export class ClassicGroup implements Membership {
 
   #endWaiting(member: Member): void {
     if ((member.joining ?? member.syncing) !== undefined) member.seenMs = this.#parts.clock.monotonicMs()
-    member.joining = member.syncing = undefined
+    member.syncing = undefined
+    member.joining = undefined
   }
 
   #newMemberId(prefix: string): string {

@@ -22,7 +22,10 @@ function readTopics(
   { hasPartitions }: { hasPartitions: boolean },
 ): TopicPartitions[] | undefined {
   let at = 2
-  const int = (width: number): number => bytes.readUIntBE((at += width) - width, width)
+  const int = (width: number): number => {
+    at += width
+    return bytes.readUIntBE(at - width, width)
+  }
   const list = <T>(read: () => T): T[] => {
     const length = int(4)
     if (length > ITEMS_MAX) throw new RangeError('The list is too long')
@@ -31,7 +34,8 @@ function readTopics(
   try {
     const topics = list(() => {
       const length = int(2)
-      const topic = bytes.toString('utf8', at, (at += length))
+      const topic = bytes.toString('utf8', at, at + length)
+      at += length
       return { topic, partitions: hasPartitions ? list(() => int(4)) : [] }
     })
     return at <= bytes.length ? topics : undefined

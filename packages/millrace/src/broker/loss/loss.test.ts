@@ -495,7 +495,9 @@ for (const [kind, policy, hasOffsets] of [
       }
       await own.lose(chunks[1]!)
       let seen = ''
-      const note = ({ value }: { value: string }): string => (seen += value.trim())
+      const note = ({ value }: { value: string }): void => {
+        seen += value.trim()
+      }
       await queue.consume(note, { until: 'tail', concurrency: 1 })
       await own.restart()
       deepStrictEqual([seen, (await queue.info()).lost], ['abf', 3])

@@ -170,9 +170,9 @@ test(
     await after.call(appendOf([Buffer.from('held')]), 'invalid-event-number')
     await topic.write('keyed', { idempotencyKey: 'once' })
     let isRefused = false
-    const conditional = topic
-      .write('no', { ifTail: (await topic.info()).tail })
-      .finally(() => (isRefused = true))
+    const conditional = topic.write('no', { ifTail: (await topic.info()).tail }).finally(() => {
+      isRefused = true
+    })
     const refused = rejects(conditional, failsWith('conflict'))
     await checkBoth(broker, [])
     await broker.world.sleep(5000)

@@ -352,7 +352,10 @@ export class EntryLog {
     // The search is repeated until it has read every entry that it looks at.
     for (;;) {
       let unread: number | undefined
-      const first = firstIndexWhere(positions.length, (nth) => isLate.get(nth) ?? ((unread ??= nth), true))
+      const first = firstIndexWhere(positions.length, (nth) => {
+        if (!isLate.has(nth)) unread ??= nth
+        return isLate.get(nth) ?? true
+      })
       if (unread === undefined) return positions[first - 1] ?? startOffset
       const [entry] = await this.read(positions[unread]!, 0)
       // A hole takes its numbers from the next entry. Without one, it is harmless to start too early.

@@ -99,7 +99,9 @@ export class Reads {
     if (bytes === 0 || this.#bytes < this.#bytesMax || read === this.#running.values().next().value)
       return take()
     this.#waiting.push(read)
-    return new Promise((resolve) => (read.grant = () => resolve(take())))
+    return new Promise((resolve) => {
+      read.grant = () => resolve(take())
+    })
   }
 
   /** In the next loop iteration, when the sockets have taken what was read. */

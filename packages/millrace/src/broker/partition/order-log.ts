@@ -90,11 +90,12 @@ export class OrderLog {
     const from = Math.max(snapshotAt, startOffset)
     let part = hasSnapshot ? 0 : -1
     log.position = from
-    if (!hasSnapshot && startOffset > 0)
-      state.start =
-        state.end =
-        state.copiedTo =
-          answerOfIndex(entries.segment, { about: 'offset', value: startOffset }, log.container.time) ?? 0
+    if (!hasSnapshot && startOffset > 0) {
+      state.copiedTo =
+        answerOfIndex(entries.segment, { about: 'offset', value: startOffset }, log.container.time) ?? 0
+      state.end = state.copiedTo
+      state.start = state.end
+    }
     let recovery: Recovery | undefined
     replaying: for await (const page of entries.pages(from))
       for (const entry of page) {

@@ -222,8 +222,11 @@ test(
     machine.disk.capacityBytes = machine.disk.usedBytes + 6 * MIB
     const value = 'x'.repeat(200_000)
     let stored = 0
-    for (let answer; (answer = await send(broker, [0, stored], [value])) !== -Code.KAFKA_STORAGE_ERROR; )
-      strictEqual(answer, stored++)
+    for (; ; stored++) {
+      const answer = await send(broker, [0, stored], [value])
+      if (answer === -Code.KAFKA_STORAGE_ERROR) break
+      strictEqual(answer, stored)
+    }
     ok(stored > 0)
     strictEqual((await client.values('t')).length, stored)
     machine.disk.capacityBytes = Infinity

@@ -61,7 +61,10 @@ export class Partitions {
     this.topics = new Topics(env, (topic) => {
       let limits: Limits | undefined
       for (const { log } of this.#open.get(`${topic.scope}/${topic.name}`)?.partitions.values() ?? [])
-        if (log.topic.id === topic.id) log.setTopic(topic, (limits ??= limitsOf(topic)))
+        if (log.topic.id === topic.id) {
+          limits ??= limitsOf(topic)
+          log.setTopic(topic, limits)
+        }
     })
     closing.addEventListener('abort', () => {
       for (const { log } of this.all()) log.close(notLeader())
@@ -220,7 +223,9 @@ export class Partitions {
 
   async #untilServed(topic: Topic, index: number): Promise<void> {
     const { store, host } = this.#env
-    for (let container; !isServed(store, (container = this.containerOf(topic, index))); ) {
+    for (;;) {
+      const container = this.containerOf(topic, index)
+      if (isServed(store, container)) return
       const { failure } = container
       if (failure?.code === 'damaged') throw new KafkaError(Code.KAFKA_STORAGE_ERROR, failure.message)
       if (failure !== undefined && !store.moving.has(container.id)) throw notLeader()

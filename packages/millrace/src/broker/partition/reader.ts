@@ -195,8 +195,11 @@ async function batchesOf(
   const spanOf = entries.map(({ kind, segment, from, length }) => {
     if ((kind !== Kind.run && kind !== Kind.split) || length > EVENT_BYTES_MAX) return undefined
     let span = lastSpans.get(segment)
-    if (span?.to !== from)
-      lastSpans.set(segment, spans[spans.push((span = { segment, from, to: from })) - 1]!)
+    if (span?.to !== from) {
+      span = { segment, from, to: from }
+      spans.push(span)
+      lastSpans.set(segment, span)
+    }
     span.to += length
     return span
   })
@@ -204,9 +207,10 @@ async function batchesOf(
   await reserve(2 * spans.reduce((sum, { from, to }) => sum + to - from, 0))
   await Promise.all(
     spans.map(async (span) => {
-      span.bytes = await log.source
-        .read(span.segment, span.from, span.to)
-        .catch((error: unknown) => void (span.lost = acceptedLoss(error)))
+      span.bytes = await log.source.read(span.segment, span.from, span.to).catch((error: unknown) => {
+        span.lost = acceptedLoss(error)
+        return undefined
+      })
     }),
   )
   // One allocation for each batch would cost more than joining it.

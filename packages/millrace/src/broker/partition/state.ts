@@ -154,7 +154,10 @@ export class PartitionState {
     if (kind === Kind.finished) {
       this.cursors.delete(segment)
       this.finished.set(segment, true)
-      if (this.#isTopic) (this.homeEnds ??= []).push([splitSegmentId(segment).epoch, offset])
+      if (this.#isTopic) {
+        this.homeEnds ??= []
+        this.homeEnds.push([splitSegmentId(segment).epoch, offset])
+      }
     } else if (kind === Kind.run || (kind === Kind.truncated && count === 0))
       advance(this.cursorOf(segment), from + length)
     else if (length > 0) {
@@ -200,7 +203,10 @@ export class PartitionState {
 
   cursorOf(segment: bigint): Cursor {
     let cursor = this.cursors.get(segment)
-    if (cursor === undefined) this.cursors.set(segment, (cursor = { at: 0, own: [] }))
+    if (cursor === undefined) {
+      cursor = { at: 0, own: [] }
+      this.cursors.set(segment, cursor)
+    }
     return cursor
   }
 

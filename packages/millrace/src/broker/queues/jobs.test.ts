@@ -43,7 +43,10 @@ class Model {
   /** Returns whether it has changed the job. */
   settle(offset: number, lease: string, { outcome, delayMs }: Verdict): boolean {
     const job = this.jobs.find((one) => one.offset === offset)
-    if (outcome === 'ack' && job?.expired?.includes(lease) && !job.isAcked) return (job.isAcked = true)
+    if (outcome === 'ack' && job?.expired?.includes(lease) && !job.isAcked) {
+      job.isAcked = true
+      return true
+    }
     if (job?.status !== 'active' || job.lease !== lease) return false
     if (outcome === 'ack') this.jobs = this.jobs.filter((one) => one !== job)
     else if (outcome === 'reject') job.status = 'failed'

@@ -18,7 +18,12 @@ test(
     const queue = stream.queue('work', { leaseMs: 100 })
     const startMs = world.nowMs
     let attempts = 0
-    await queue.consume(({ attempt }) => (attempts += attempt), { concurrency: JOBS, until: 'tail' })
+    await queue.consume(
+      ({ attempt }) => {
+        attempts += attempt
+      },
+      { concurrency: JOBS, until: 'tail' },
+    )
     const rate = (1000 * JOBS * BYTES) / (world.nowMs - startMs)
     ok(rate > 0.9 * RATE && rate < 1.1 * RATE, `${rate} B/s`)
     strictEqual(attempts, JOBS)

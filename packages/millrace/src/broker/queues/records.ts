@@ -60,7 +60,11 @@ export async function readCommitted(
     const isLarge =
       read && (read.bytes > SMALL_READ_BYTES || read.batches.some((one) => headerOf(one).isCompressed))
     if (isLarge)
-      for (let obstacle; (obstacle = decompressed.obstacle(log.signal)) !== undefined; ) await obstacle
+      for (;;) {
+        const obstacle = decompressed.obstacle(log.signal)
+        if (obstacle === undefined) break
+        await obstacle
+      }
     // The cleaner may have forgotten aborted transactions that these batches belong to.
     if (read === undefined || state.base !== base || state.start !== start) continue
     const committed = read.batches.filter((batch) => state.isCommitted(headerOf(batch)))
@@ -158,7 +162,8 @@ export class RecordCache {
     let id = this.#ids.get(read) ?? 0
     const known = this.#reads.get(id)
     if (known === undefined) {
-      this.#ids.set(read, (id = ++this.#lastId))
+      id = ++this.#lastId
+      this.#ids.set(read, id)
       this.#reads.set(id, { read, holders: holders.length }, read.bytes)
     } else known.holders += holders.length
     for (const holder of holders) holder.cachedIn = id

@@ -27,7 +27,10 @@ test(
           .process(
             async (_, step) => {
               // The first write waits for the limit, and the second must not overtake it.
-              void step.update('key', () => (step.write(stream, -1, late), 0))
+              void step.update('key', () => {
+                step.write(stream, -1, late)
+                return 0
+              })
               step.write(stream, 0)
             },
             { table: store.table('counts'), attempts: 1, ...TAIL },

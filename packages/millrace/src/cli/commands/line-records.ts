@@ -46,7 +46,10 @@ export async function lineParser(
       if (latest !== undefined || id === undefined) return encoded(record, latest, number)
       if (encoders.has(id)) return encoded(record, encoders.get(id), number)
       return jsonEncoder(store, stream, { id }).then(
-        (encode) => (encoders.set(id, encode), encoded(record, encode, number)),
+        (encode) => {
+          encoders.set(id, encode)
+          return encoded(record, encode, number)
+        },
         (cause: unknown) => Promise.reject(cannotEncode(number, cause)),
       )
     } catch (error) {

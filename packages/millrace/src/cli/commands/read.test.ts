@@ -8,7 +8,9 @@ test(
     await run(['write', 'shop/orders'], { input: '1\n2\n3\n4\n5\n' })
     strictEqual((await run(['read', 'shop/orders', '--last', '2'])).stdout, '4\n5\n')
     let writing: Promise<unknown> | undefined
-    const onOutput = (): void => void (writing ??= run(['write', 'shop/orders'], { input: '6\n' }))
+    const onOutput = (): void => {
+      writing ??= run(['write', 'shop/orders'], { input: '6\n' })
+    }
     const followed = await run(['read', 'shop/orders', '--last', '2', '-f', '--max', '3'], { onOutput })
     await writing
     strictEqual(followed.stdout, '4\n5\n6\n')

@@ -157,9 +157,9 @@ class LineWriter {
     const failed = (error: unknown): number => failures.push(error)
     // If a line fails, the lines before it are still written.
     await this.#pushAll().catch(failed)
-    await this.#writer
-      ?.flush({ signal: this.#timedOut.signal })
-      .then(() => (this.#durable = this.#events), failed)
+    await this.#writer?.flush({ signal: this.#timedOut.signal }).then(() => {
+      this.#durable = this.#events
+    }, failed)
     // After a timeout, closing the store discards the writer without waiting for the server.
     if (!this.#timedOut.signal.aborted) await this.#writer?.close().catch(failed)
     clearInterval(ticker)

@@ -162,7 +162,12 @@ for (const [kind, create] of Object.entries(KINDS)) {
         while (!state.isDone) await busy.write(0, { key: 'busy' })
       })
       const writes = Promise.all(range(0, 20).map((nth) => log.write(1, { key: `${nth}`, ifTail })))
-      await Promise.all([writes.finally(() => (state.isDone = true)), ...noise])
+      await Promise.all([
+        writes.finally(() => {
+          state.isDone = true
+        }),
+        ...noise,
+      ])
       for (const store of stores) await store.close()
       await server.stop()
     })

@@ -154,7 +154,9 @@ export async function consume<T>(
   }
   let letters: Awaited<ReturnType<typeof openDeadLetters>> | undefined
   let source: GroupSource | undefined
-  const onOpen = (opened: GroupSource): void => void (source = opened)
+  const onOpen = (opened: GroupSource): void => {
+    source = opened
+  }
   for await (const event of parts.read(undecoded, { until, tombstones, signal }, { onSkipped, onOpen })) {
     const failure = await new Promise<Failure | undefined>((resolve, reject) => {
       current = { event, abandon: resolve }

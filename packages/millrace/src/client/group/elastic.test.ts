@@ -41,9 +41,11 @@ test(
     const readers = ['a', 'b', 'c'].map((name) => run(ordersOf(name).group('billing').reader(), seen))
     let written = 0
     for (const count of [3, 2, 7, 1, 4, 6]) {
-      await orders.writeAll(numbered(written, (written += 40)))
+      written += 40
+      await orders.writeAll(numbered(written - 40, written))
       await orders.scale(count)
-      await orders.writeAll(numbered(written, (written += 40)))
+      written += 40
+      await orders.writeAll(numbered(written - 40, written))
       await world.sleep(count * 700)
     }
     await world.sleep(20_000)

@@ -36,8 +36,10 @@ test(
   'group segments: each run gets what is new up to the tail, once, and each key in order although the stream splits and merges',
   groupHarness(1, async ({ orders, world }) => {
     let written = 0
-    const write = async (count: number): Promise<void> =>
-      orders.writeAll(numbered(written, (written += count)))
+    const write = async (count: number): Promise<void> => {
+      written += count
+      await orders.writeAll(numbered(written - count, written))
+    }
     const pause = (): Promise<void> => world.sleep(world.random.integer(3000))
     let read = 0
     for (const counts of [[3, 2], [7, 1, 4], [], [2]]) {
@@ -74,7 +76,8 @@ test(
     let written = 30
     for (const count of [3, 2, 7, 1, 4]) {
       await orders.scale(count)
-      await orders.writeAll(numbered(written, (written += 30)))
+      written += 30
+      await orders.writeAll(numbered(written - 30, written))
       await world.sleep(world.random.integer(5000))
     }
     await orders.seal()
@@ -125,7 +128,8 @@ test(
     for (let life = 0; life < 12; life++) {
       live(`life ${life}`).catch(() => undefined)
       for (let step = random.integer(4); step >= 0; step--) {
-        await orders.writeAll(numbered(written, (written += 20)))
+        written += 20
+        await orders.writeAll(numbered(written - 20, written))
         if (random.chance(0.7)) await orders.scale(2 + random.integer(6))
         await world.sleep(random.integer(2000))
       }

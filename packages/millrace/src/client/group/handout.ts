@@ -48,7 +48,10 @@ export async function* handOut(
   const whole = new WholeSegments()
   let source: GroupSource | undefined
   let closed: Promise<void> | undefined
-  const close = async (): Promise<void> => (closed ??= source?.close())
+  const close = async (): Promise<void> => {
+    closed ??= source?.close()
+    return closed
+  }
   const closeable: Closeable = { close, [Symbol.asyncDispose]: close }
   context.open.add(closeable)
   try {

@@ -331,9 +331,13 @@ export class GroupOperations<T> {
         checkMs = Number.POSITIVE_INFINITY
         void catchUp(this.#identity, group)
           // `process()` may have begun after this reader.
-          .then(async () => (refusal = await findRefusal()))
+          .then(async () => {
+            refusal = await findRefusal()
+          })
           .catch(() => undefined)
-          .finally(() => (checkMs = clock.monotonicMs() + LATE_RESET_MS))
+          .finally(() => {
+            checkMs = clock.monotonicMs() + LATE_RESET_MS
+          })
       }
       if (!group.state.updatingConfig) {
         finishResetMs = undefined

@@ -27,7 +27,8 @@ export class RejoiningSource implements EventSource {
       } catch (error) {
         if (!this.#source.isOutdated || signal.aborted) throw error
       }
-      await (this.#rejoined = this.#rejoin())
+      this.#rejoined = this.#rejoin()
+      await this.#rejoined
     }
   }
 

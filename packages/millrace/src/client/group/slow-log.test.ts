@@ -35,7 +35,8 @@ for (const count of sized([6], [3, 6, 16]))
       let written = 0
       for (const stallMs of [5000, 8000, 15_000]) {
         stall(stallMs)
-        await orders.writeAll(numbered(written, (written += 50)))
+        written += 50
+        await orders.writeAll(numbered(written - 50, written))
         await world.sleep(8000)
       }
       deepStrictEqual(sorted(seen), idRange(0, written))

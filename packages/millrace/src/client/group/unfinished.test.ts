@@ -38,7 +38,11 @@ test(
     await orders.writeAll(numbered(0, 60))
     const seen: number[] = []
     const hung = orders.group('billing').reader({ id: 'hung' })[Symbol.asyncIterator]()
-    for (let id; (id = ((await hung.next()).value as { value: Order }).value.id) !== POISON; ) seen.push(id)
+    for (;;) {
+      const { id } = ((await hung.next()).value as { value: Order }).value
+      if (id === POISON) break
+      seen.push(id)
+    }
     await world.sleep(15_000)
     const { readers, unfinished } = await operatorOf(harness).assignment({})
     deepStrictEqual([readers[0]!.host, unfinished[0]!.worker], ['one', 'hung'])
@@ -90,8 +94,11 @@ for (const create of [{ scaling: { segments: 3 } }, { partitions: 3 }])
       for (const name of ['a', 'b', 'c', 'd']) {
         seen = []
         const events = ordersOf(name).group('billing').reader({ id: 'worker' })[Symbol.asyncIterator]()
-        for (let id; (id = ((await events.next()).value as { value: Order }).value.id) !== POISON; )
+        for (;;) {
+          const { id } = ((await events.next()).value as { value: Order }).value
+          if (id === POISON) break
           seen.push(id)
+        }
         client(name).node.crash()
       }
       await skipStuck(harness)

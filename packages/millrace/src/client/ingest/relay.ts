@@ -105,9 +105,9 @@ export class Relay<V> {
     const before = cursor?.value.subarray(WRITE_ID_BYTES)
     // Transactions begin only after `next`, so no lease limits its time.
     const effects = new Effects<V>(context, undefined, { signal })
-    const after = await orAborted(this.#collect(next, before, effects), signal).finally(
-      () => (effects.isClosed = true),
-    )
+    const after = await orAborted(this.#collect(next, before, effects), signal).finally(() => {
+      effects.isClosed = true
+    })
     if (after === undefined) return 'idle'
     const value = Buffer.concat([newWriteId(context.host.random), after])
     const puts = [{ key: this.#key, value, condition: cursor?.version ?? 'absent' } as const]

@@ -36,7 +36,10 @@ function expectedTicks(cron: string, minutes: readonly { ms: number; localMs: nu
   let reachedMs = minutes[0]!.localMs
   return minutes.slice(1).flatMap(({ ms, localMs }) => {
     let hasPassed = false
-    while (reachedMs < localMs) hasPassed = matches((reachedMs += MINUTE_MS)) || hasPassed
+    while (reachedMs < localMs) {
+      reachedMs += MINUTE_MS
+      hasPassed = matches(reachedMs) || hasPassed
+    }
     return (fields[1] === '*' ? matches(localMs) : hasPassed) ? ms : []
   })
 }

@@ -41,8 +41,15 @@ async function atEachAnswer(scenario: (scene: Scene) => Promise<void>): Promise<
         counted: counted!,
         async interrupt(call, change) {
           let changing: Promise<unknown> | undefined
-          onAnswer = () => (--left === 0 ? (changing = change()) : undefined)
-          const result = await call().finally(() => (onAnswer = undefined))
+          onAnswer = () => {
+            left--
+            if (left !== 0) return undefined
+            changing = change()
+            return changing
+          }
+          const result = await call().finally(() => {
+            onAnswer = undefined
+          })
           await (changing ?? change())
           return result
         },

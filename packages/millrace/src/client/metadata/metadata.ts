@@ -135,7 +135,8 @@ export class StreamMetadata {
     if (other === undefined) {
       const { scope, name } = parseScopedName(stream)
       other = new StreamMetadata(this.#controller, { scope, stream: name })
-      ;(this.#others ??= new Map()).set(stream, other)
+      this.#others ??= new Map()
+      this.#others.set(stream, other)
     }
     return other
   }

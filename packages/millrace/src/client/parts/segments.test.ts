@@ -87,9 +87,11 @@ test(
     let written = 0
     for (const count of [3, 2, 7, 1, 4]) {
       const scaling = orders.scale(count)
-      await orders.writeAll(numbered(written, (written += 30)))
+      written += 30
+      await orders.writeAll(numbered(written - 30, written))
       await scaling
-      await orders.writeAll(numbered(written, (written += 30)))
+      written += 30
+      await orders.writeAll(numbered(written - 30, written))
       cuts.push(await orders.cut('tail'))
     }
     const parts = cuts.slice(1).map((until, index) => ({ from: cuts[index]!, until }))

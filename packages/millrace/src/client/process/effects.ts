@@ -171,7 +171,9 @@ export class Effects<V> {
     const reading = table.segment
       .read([keyOf(key)], this.#wait)
       .then(([entry]) => this.#prefetched.set(key, entry))
-    reading.catch((error: unknown) => (this.failure ??= { error }))
+    reading.catch((error: unknown) => {
+      this.failure ??= { error }
+    })
     return this.#enqueue(apply, reading)
   }
 

@@ -249,7 +249,10 @@ test(
   withShop(async ({ store, group, bills, billed, pass }) => {
     let factor = 0
     const codec = {
-      prepareEncode: () => pass(10).then(() => void (factor = -1)),
+      prepareEncode: () =>
+        pass(10).then(() => {
+          factor = -1
+        }),
       encode: (value: number) => Buffer.from(`${factor * value}`),
       decode: Number,
     }
@@ -440,7 +443,10 @@ test(
         void step.update('deleted', () => 1)
         step.delete('deleted')
         early = step.get('put')
-        void step.update('put', () => (step.write(bills, 1), 1))
+        void step.update('put', () => {
+          step.write(bills, 1)
+          return 1
+        })
         step.put('put', 2)
         void step.update('put', (known) => known! * 10)
         step.write(bills, 2)

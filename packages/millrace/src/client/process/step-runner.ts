@@ -196,7 +196,9 @@ export class StepRunner<T, V> {
     const { context, handler, options, signal } = this.#parts
     const { clock } = context.host
     let resolve: (handled: Handled) => void
-    const promise = new Promise<Handled>((settle) => (resolve = settle))
+    const promise = new Promise<Handled>((settle) => {
+      resolve = settle
+    })
     const endMs = clock.monotonicMs() + HANDLING_MS
     let count = 0
     let isRunning = true
@@ -224,7 +226,9 @@ export class StepRunner<T, V> {
       }
     }
     handleAll()
-      .finally(() => (isRunning = false))
+      .finally(() => {
+        isRunning = false
+      })
       .then(
         () => resolve({ kind: 'done', count }),
         (error: unknown) => resolve({ kind: 'failed', count, error }),

@@ -254,7 +254,15 @@ export class Consumer<T> {
     return new Promise((resolve) => {
       let decide: (decision: Decision) => void = resolve
       const abandon: Slot['abandon'] = (why) =>
-        resolve(this.#abandon(leased, new Promise((late) => (decide = late)), why))
+        resolve(
+          this.#abandon(
+            leased,
+            new Promise((late) => {
+              decide = late
+            }),
+            why,
+          ),
+        )
       const slot = { lease, startMs, abandon }
       const finish = (): void => {
         this.#slots.free(slot)

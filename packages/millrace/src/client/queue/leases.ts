@@ -73,7 +73,8 @@ export class Lease {
   }
 
   get aborter(): AbortController {
-    return (this.#aborter ??= new AbortController())
+    this.#aborter ??= new AbortController()
+    return this.#aborter
   }
 
   extendTo(endMs: number): void {
@@ -139,7 +140,9 @@ export class Leases {
 
   /** After a failure the lease expires, which the job's signal reports. */
   renew(lease: Lease): void {
-    const onEnd = (): void => void (lease.renewal = undefined)
+    const onEnd = (): void => {
+      lease.renewal = undefined
+    }
     lease.renewal = this.settle(lease, { outcome: 'renew', error: lease.overdue }).then(onEnd, onEnd)
   }
 

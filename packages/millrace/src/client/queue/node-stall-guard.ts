@@ -45,7 +45,8 @@ export class StallGuard {
   /** Call before each receive, because a directory can change its owner. Never rejects. */
   ready(): Promise<void> | undefined {
     if (this.#options.isOwner?.()) return undefined
-    return (this.#started ??= this.#start().catch((error: unknown) => this.#fail(error)))
+    this.#started ??= this.#start().catch((error: unknown) => this.#fail(error))
+    return this.#started
   }
 
   /** Takes the leases of one receive. */

@@ -227,10 +227,16 @@ test(
     await queue.receive({ limit: 4 })
     await world.sleep(6000)
     let order = ''
-    await queue.consume(({ value }) => sleep(clock, 6000).then(() => (order += value)), {
-      concurrency: 2,
-      until: 'tail',
-    })
+    await queue.consume(
+      ({ value }) =>
+        sleep(clock, 6000).then(() => {
+          order += value
+        }),
+      {
+        concurrency: 2,
+        until: 'tail',
+      },
+    )
     match(order, /^a+b+a+b/)
   }),
 )

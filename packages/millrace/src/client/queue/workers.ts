@@ -60,7 +60,11 @@ export class QueueWorkers {
   startGuard(): Promise<void> | undefined {
     if (this.guard !== undefined) return this.guard.ready()
     this.#loading ??= this.#loadGuard?.()
-    return this.#loading?.then((guard) => (this.draining.aborted ? undefined : (this.guard = guard).ready()))
+    return this.#loading?.then((guard) => {
+      if (this.draining.aborted) return undefined
+      this.guard = guard
+      return guard.ready()
+    })
   }
 
   /** Undefined if no handler runs. Otherwise resolves when each has ended or has had its `graceMs`. */
@@ -94,7 +98,14 @@ export class QueueWorkers {
         this.#pause = resumed.promise
         const leftMs = Math.ceil(this.#startedMs + DRAIN_MS - this.#clock.monotonicMs())
         if (this.#handlers > 0 && leftMs > 0)
-          await within(this.#clock, leftMs, () => new Promise<void>((resolve) => (this.#onIdle = resolve)))
+          await within(
+            this.#clock,
+            leftMs,
+            () =>
+              new Promise<void>((resolve) => {
+                this.#onIdle = resolve
+              }),
+          )
         const result = work(this.#handlers > 0)
         await within(this.#clock, ISOLATION_MS_MAX, () => result)
         this.#pause = undefined

@@ -53,7 +53,10 @@ export function positionsIn(
   let [before, after, shownTag] = ['', '', -1]
   return (offset) => {
     const tag = eraAt(marks, offset)
-    if (tag !== shownTag) [before, after] = textAround(cuts, { stream, id, tag: (shownTag = tag) })
+    if (tag !== shownTag) {
+      shownTag = tag
+      ;[before, after] = textAround(cuts, { stream, id, tag: shownTag })
+    }
     return before + offset.toString(36) + after
   }
 }

@@ -50,7 +50,8 @@ export class EventWalker {
   next(): boolean {
     if (this.done) return false
     const length = this.#data.readUInt32BE(this.end + 4)
-    this.valueStart = this.start = this.end + EVENT_HEADER_BYTES
+    this.start = this.end + EVENT_HEADER_BYTES
+    this.valueStart = this.start
     this.end = this.start + length
     this.offset = this.endOffset
     this.endOffset += EVENT_HEADER_BYTES + length

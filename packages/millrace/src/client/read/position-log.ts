@@ -38,7 +38,10 @@ export class PositionLog {
   positionsIn(segment: string, marks: Marks | undefined): (offset: number) => StreamCut {
     const count = this.#changes.length
     let show: ((offset: number) => StreamCut) | undefined
-    return (offset) => (show ??= positionsIn(this.#after(count), segment, marks))(offset)
+    return (offset) => {
+      show ??= positionsIn(this.#after(count), segment, marks)
+      return show(offset)
+    }
   }
 
   #after(count: number): Cuts {

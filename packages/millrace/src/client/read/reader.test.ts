@@ -23,7 +23,13 @@ function batch(): Buffer {
 /** A reader whose application never yields. Only `work` advances its clock. */
 function bench(options: { signal?: AbortSignal; confirm?: (claim: { lost: boolean }) => void } = {}) {
   let nowMs = 0
-  const claim = { lost: false, ackedBytes: 0, ack: (offset: number) => void (claim.ackedBytes = offset) }
+  const claim = {
+    lost: false,
+    ackedBytes: 0,
+    ack: (offset: number) => {
+      claim.ackedBytes = offset
+    },
+  }
   const batches = [
     { segment: 'shop/orders/0.#epoch.0', offset: 0, data: batch(), claim: claim satisfies Claim },
   ]
@@ -52,7 +58,9 @@ function bench(options: { signal?: AbortSignal; confirm?: (claim: { lost: boolea
       reads: new Meter(),
     },
   })
-  const work = (ms: number): void => void (nowMs += ms)
+  const work = (ms: number): void => {
+    nowMs += ms
+  }
   return { reader, work, claim }
 }
 
@@ -77,7 +85,11 @@ test('reader: yields to the event loop every 50 ms, even if the application neve
 })
 
 test('reader: buffered events are not delivered once their segment may have been reassigned', async () => {
-  const { reader, work, claim } = bench({ confirm: (held) => void (held.lost = true) })
+  const { reader, work, claim } = bench({
+    confirm: (held) => {
+      held.lost = true
+    },
+  })
   const seen: number[] = []
   for await (const { value } of reader) {
     seen.push(value)

@@ -102,7 +102,8 @@ export class StreamSource implements EventSource {
 
   /** For front ends. Gaps are added to the returned array, and `next` returns empty batches until the caller has removed them. */
   collectGaps(): Gap[] {
-    return (this.#gaps ??= [])
+    this.#gaps ??= []
+    return this.#gaps
   }
 
   /** Checks the range, and begins to read. `next` does so too. */

@@ -323,9 +323,9 @@ test('event time: no event is late through scales and crashes, and the watermark
         }
       }
       let isWriting = true
-      const writing = Promise.all([write('fast', 300), write('slow', 2000)]).finally(
-        () => (isWriting = false),
-      )
+      const writing = Promise.all([write('fast', 300), write('slow', 2000)]).finally(() => {
+        isWriting = false
+      })
       await world.sleep(1000)
       const seen = new Set<number | undefined>()
       while (isWriting) {

@@ -99,7 +99,10 @@ export class WriterTime {
   holdFrom(ms: number): () => void {
     // Writes in flight will send the first note themselves.
     if (this.#running === undefined) {
-      if (this.#durableMs === Number.NEGATIVE_INFINITY) this.#latestMs = this.#durableMs = ms - 1
+      if (this.#durableMs === Number.NEGATIVE_INFINITY) {
+        this.#durableMs = ms - 1
+        this.#latestMs = this.#durableMs
+      }
       void this.#sends.run()
     }
     return this.hold()

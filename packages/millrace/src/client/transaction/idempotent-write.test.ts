@@ -187,7 +187,9 @@ test('idempotencyKey: racing clients store each write once, through lost replies
             await paymentsOf(store).writeAll([2 * n, 2 * n + 1], { idempotencyKey: `k${n}` })
           }
         }),
-      ).finally(() => (state.isDone = true))
+      ).finally(() => {
+        state.isDone = true
+      })
       const disturb = async (): Promise<void> => {
         for (let round = 0; round < 8 && !state.isDone; round++) {
           await world.sleep(random.integer(100))

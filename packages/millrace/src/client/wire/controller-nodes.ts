@@ -67,7 +67,10 @@ export class ControllerNodes<Channel extends NodeChannel> {
     this.#metadata = metadata
     const { discovers, seeds, open } = this.#options
     this.#closing.signal.throwIfAborted()
-    if (!discovers && seeds.length === 1) return (this.#current ??= open(seeds[0]!))
+    if (!discovers && seeds.length === 1) {
+      this.#current ??= open(seeds[0]!)
+      return this.#current
+    }
     if (this.#current === undefined) return this.#shareRace()
     if (discovers && this.#options.clock.monotonicMs() - this.#racedMs > LIST_AGE_MS_MAX) void this.check()
     return this.#current

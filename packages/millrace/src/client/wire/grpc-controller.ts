@@ -208,8 +208,10 @@ class Channel implements NodeChannel {
 
   async #sendWaiting(method: GrpcMethod, message: Buffer, context: CallContext): Promise<object> {
     if (this.#isClosed) throw closed()
-    if (this.#waiting >= WAITING_MAX)
-      return (this.#overflow ??= this.#openOverflow()).#sendWaiting(method, message, context)
+    if (this.#waiting >= WAITING_MAX) {
+      this.#overflow ??= this.#openOverflow()
+      return this.#overflow.#sendWaiting(method, message, context)
+    }
     this.#waiting++
     return this.#sendAlone(method, message, context).finally(() => this.#waiting--)
   }

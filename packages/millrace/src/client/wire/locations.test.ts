@@ -41,7 +41,10 @@ test('locations: other callers retry if the one that started the lookup aborts',
 
 test('locations: evicts a deleted segment, but keeps the parent of a finished transaction segment', async () => {
   let asked = 0
-  const locations = new Locations(async () => (asked++, HOME))
+  const locations = new Locations(async () => {
+    asked++
+    return HOME
+  })
   const part = transactionSegmentName(SEGMENT, uuidOfHex('0'.repeat(32)))
   await locations.find(SEGMENT)
   locations.drop(part)

@@ -355,7 +355,9 @@ async function lastsFor(
         if (data.length === KEEP_ALIVE.length && returned-- > 0) host.clock.defer(() => receive(KEEP_ALIVE))
         return true
       },
-      start: (handler: ConnectionHandler) => (receive = (chunk) => handler.data(chunk)),
+      start: (handler: ConnectionHandler) => {
+        receive = (chunk) => handler.data(chunk)
+      },
       isUnheard: async () => false,
       setKeepsAlive: () => undefined,
       destroy: () => undefined,

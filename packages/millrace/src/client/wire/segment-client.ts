@@ -68,7 +68,8 @@ function appendCalls(parts: ConnectionParts): Pick<SegmentCalls, 'appendAt'> {
   return {
     appendAt(segment, append) {
       const lane = containerOf(segment, APPEND_LANES)
-      const author = (authors[lane] ??= newAuthor(parts.host))
+      authors[lane] ??= newAuthor(parts.host)
+      const author = authors[lane]
       return queue.run(String(lane), async () => {
         // The store pauses a connection that has a writer while it waits for disk space. Other calls may free some.
         const pool = new StorePool(parts.host, { tokens: parts.pool.tokens })
@@ -88,7 +89,8 @@ function copyCalls(parts: ConnectionParts): Pick<SegmentCalls, 'copy'> {
   const call: Call = (segment, request, expected, options = {}) => {
     // Like a writer's connection, this one is paused while the store waits for disk space.
     if (pool === undefined && !parts.pool.closing.aborted) {
-      const own = (pool = new StorePool(parts.host, { tokens: parts.pool.tokens }))
+      pool = new StorePool(parts.host, { tokens: parts.pool.tokens })
+      const own = pool
       parts.pool.closing.addEventListener('abort', () => own.close(), { once: true })
     }
     return callUntilAnswered(

@@ -56,6 +56,7 @@ export class SmallAppends {
   #leaveSlab(): void {
     this.#slab?.unpin()
     this.#slab = undefined
-    this.#start = this.#end = 0
+    this.#end = 0
+    this.#start = 0
   }
 }

@@ -80,7 +80,9 @@ export class Completion {
     if (this.#pending > 0) return
     this.#onSettled?.()
     this.#resolve?.()
-    this.#done = this.#resolve = this.#reject = undefined
+    this.#reject = undefined
+    this.#resolve = undefined
+    this.#done = undefined
   }
 
   fail(error: Error, events: number): void {
@@ -102,9 +104,10 @@ export class Completion {
   done(): Promise<void> {
     if (this.#error !== undefined) return Promise.reject(this.#error)
     if (this.#pending === 0) return Promise.resolve()
-    return (this.#done ??= new Promise((resolve, reject) => {
+    this.#done ??= new Promise((resolve, reject) => {
       this.#resolve = resolve
       this.#reject = reject
-    }))
+    })
+    return this.#done
   }
 }

@@ -100,7 +100,10 @@ export class Batch {
     this.slab.unpin()
     if (!this.isForMany || spareEvents + this.hashes.length > SPARE_EVENTS_MAX) return
     const { hashes, completions, metadata } = this
-    for (let index = 0; index < this.eventCount; index++) completions[index] = metadata[index] = undefined
+    for (let index = 0; index < this.eventCount; index++) {
+      metadata[index] = undefined
+      completions[index] = undefined
+    }
     spareEvents += hashes.length
     spares.push({ hashes, completions, metadata })
   }
@@ -128,7 +131,9 @@ export class Batch {
     const { completions, hashes, metadata, slab } = this
     const after = (at: number): number => at + EVENT_HEADER_BYTES + slab.bytes.readInt32BE(at + 4)
     let [index, from] = [0, this.start]
-    for (let first: number; (first = completions.indexOf(completion, index)) >= 0; ) {
+    for (;;) {
+      const first = completions.indexOf(completion, index)
+      if (first < 0) return
       for (; index < first; index++) from = after(from)
       let [count, to] = [0, from]
       for (; completions[first + count] === completion; count++) to = after(to)
@@ -282,7 +287,9 @@ export class EventQueue {
       slab.unpin()
     }
     joined.lastEventNumber = this.#nextNumber - 1
-    this.#first = this.#firstUnsent = this.#last = joined
+    this.#last = joined
+    this.#firstUnsent = joined
+    this.#first = joined
   }
 
   /** Removes all events up to this number, since they are durable. Returns their size. */
@@ -440,7 +447,9 @@ export class EventQueue {
 
   /** Forgets all events. Their slabs have been unpinned. */
   #clear(): void {
-    this.#first = this.#firstUnsent = this.#last = undefined
+    this.#last = undefined
+    this.#firstUnsent = undefined
+    this.#first = undefined
     this.#sent = 0
     this.#bytes = 0
   }

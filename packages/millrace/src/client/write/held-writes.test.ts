@@ -39,7 +39,10 @@ test(
   withClient(async ({ store }) => {
     const ready = deferred<void>()
     let calls = 0
-    const codec = preparing(() => (calls++, ready.promise))
+    const codec = preparing(() => {
+      calls++
+      return ready.promise
+    })
     const [held, plain] = [store.stream('a/b', { key, codec }), store.stream<Item>('a/b', { key })]
     const [item, patience] = [{ n: 1 }, new AbortController()]
     const writes = [held.write(item)]

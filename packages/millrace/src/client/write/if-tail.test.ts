@@ -108,7 +108,9 @@ test('ifTail: a counter counts every success once, through lost replies, crashes
             }
           }
         }),
-      ).finally(() => (state.isDone = true))
+      ).finally(() => {
+        state.isDone = true
+      })
       const disturb = async (): Promise<void> => {
         for (let round = 0; round < 8 && !state.isDone; round++) {
           await world.sleep(world.random.integer(100))

@@ -206,7 +206,9 @@ export class SegmentWriter {
           connectionKey,
           expireAfterMs: this.#owner.expireAfterMs ?? Infinity,
           era: this.#owner.era,
-          onSetUp: () => (this.#isSetUp = true),
+          onSetUp: () => {
+            this.#isSetUp = true
+          },
           onDurable: this.#owner.onDurable,
           onEnd: (end) => {
             this.#session = undefined

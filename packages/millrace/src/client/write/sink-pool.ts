@@ -199,7 +199,10 @@ export class SinkPool<W extends PooledWriter> {
     const list = this.#lists[stateOf(entry)]
     assert(list[entry.index] === entry, 'An entry knows its place')
     const last = list.pop()!
-    if (last !== entry) list[(last.index = entry.index)] = last
+    if (last !== entry) {
+      last.index = entry.index
+      list[entry.index] = last
+    }
     this.#byName.delete(entry.name)
     this.#charge(entry, -1)
   }

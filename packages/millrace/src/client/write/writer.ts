@@ -106,7 +106,10 @@ export class EventWriter<T> implements Writer<T> {
 
   push(value: T, options?: EventOptions): undefined | Promise<void> {
     // Make `close` reject too, for callers that do not await each push.
-    if (this.#closed !== undefined) return (this.#closed = quietly(storeClosed()))
+    if (this.#closed !== undefined) {
+      this.#closed = quietly(storeClosed())
+      return this.#closed
+    }
     if (this.#failure !== undefined) return quietly(asMillraceError(this.#failure, this.#parts.stream))
     if (options !== undefined && !hasPlainKey(options)) checkOptions('push()', options, EVENT_OPTIONS)
     const { values, delayLimit } = this.#parts

@@ -51,7 +51,13 @@ export class BucketOwner {
     if (known !== undefined && (await objects.read(nameOf(known.number + 1))) === undefined)
       return known.record
     let name: string | undefined
-    await objects.list(OWNERS, (object) => (name = object.name), known && nameOf(known.number))
+    await objects.list(
+      OWNERS,
+      (object) => {
+        name = object.name
+      },
+      known && nameOf(known.number),
+    )
     if (name === undefined) return known?.record
     const record = decodeChecked<OwnerRecord>(await objects.read(name))
     if (record === undefined) throw this.#error(`has a corrupt object ${name}. Delete that object`)

@@ -43,9 +43,11 @@ test('database health: a table is bloated only while it is mostly dead, and has 
       const { clock, objectStores } = world.node('a').host
       const store = await objectStores.open(URL)
       let [tableBytes, liveBytes, growth, looks] = [10 * GIB, 9 * GIB, GIB / 10, 0]
-      const health = async () => (
-        looks++, { hasSynchronousStandby: true, tableBytes: (tableBytes += growth), liveBytes }
-      )
+      const health = async () => {
+        looks++
+        tableBytes += growth
+        return { hasSynchronousStandby: true, tableBytes, liveBytes }
+      }
       const watch = new DatabaseWatch()
       watch.start({ ...store, database: { ...store.database!, health } }, clock, new Tasks(clock), () => true)
       const after = (minutes: number) => world.sleep(minutes * MINUTE).then(() => watch.figures!.isBloated)

@@ -103,7 +103,8 @@ export class NodeDatabase {
 
   /** Call before the node joins. Until then, any restart of the database makes the node start again. */
   start(running: Running): void {
-    const { rosters, tasks } = (this.#running = running)
+    this.#running = running
+    const { rosters, tasks } = running
     rosters.onChange((roster, before) => this.#report(roster, before) && this.#restart())
     if (this.#owner === undefined) return
     const claim = (): unknown => rosters.current.members.length === 0 || this.#claims.run()

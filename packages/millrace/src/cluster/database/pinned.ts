@@ -104,7 +104,10 @@ export class PinnedDatabase {
   }
 
   #untilPinned(signal: AbortSignal | undefined): Promise<ObjectStore> {
-    return orAborted((this.#pinning ??= this.#pin().finally(() => (this.#pinning = undefined))), signal)
+    this.#pinning ??= this.#pin().finally(() => {
+      this.#pinning = undefined
+    })
+    return orAborted(this.#pinning, signal)
   }
 
   async #pin(): Promise<ObjectStore> {
@@ -113,7 +116,8 @@ export class PinnedDatabase {
     if (this.server !== undefined) requireSuccessor(url, server, this.server)
     this.server = server
     const store = database!.on(server.run)
-    const { signal } = (this.#verifying = new AbortController())
+    this.#verifying = new AbortController()
+    const { signal } = this.#verifying
     try {
       if (this.#isUsed) await this.#options.verify(server, store, signal)
       signal.throwIfAborted()
@@ -123,7 +127,8 @@ export class PinnedDatabase {
         : cause
     }
     this.#isUsed = server.table !== ''
-    return (this.#pinned = store)
+    this.#pinned = store
+    return store
   }
 
   #note(name: string, before: number, hasContent: boolean): void {

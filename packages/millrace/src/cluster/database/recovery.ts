@@ -240,7 +240,13 @@ export class DatabaseRecovery {
       return numberOfUsers(name) <= numberOfUsers((await this.#read()).users)
     let hasLater = false
     if (name.startsWith('cluster/checkpoints/'))
-      await this.#objects.list(name.slice(0, name.lastIndexOf('/') + 1), () => (hasLater = true), name)
+      await this.#objects.list(
+        name.slice(0, name.lastIndexOf('/') + 1),
+        () => {
+          hasLater = true
+        },
+        name,
+      )
     return hasLater
   }
 

@@ -213,8 +213,12 @@ test('cluster: on every node, a change of a user takes away only what it revokes
         controllerFor(as).receiveJobs({ ...demand, worker: { id: 'w', host: 'h' } })
       let outcome = 'waiting'
       receive(BOB).then(
-        () => (outcome = 'answered'),
-        ({ code }: { code: string }) => (outcome = code),
+        () => {
+          outcome = 'answered'
+        },
+        ({ code }: { code: string }) => {
+          outcome = code
+        },
       )
       await change('prn::*,READ_UPDATE')
       await world.sleep(3000)

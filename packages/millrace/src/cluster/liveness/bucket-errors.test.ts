@@ -30,12 +30,23 @@ async function failAtEachRequest(first: number, scenario: Start): Promise<void> 
             if (++requests !== nth) return
             hasFailed = true
             conditions.refusal = error
-            host.clock.setTimer(ms, () => (conditions.refusal = undefined))
+            host.clock.setTimer(ms, () => {
+              conditions.refusal = undefined
+            })
           }
           return onObjects(host, (store) => ({
-            create: (...args) => (count(), store.create(...args)),
-            read: (...args) => (count(), store.read(...args)),
-            list: (...args) => (count(), store.list(...args)),
+            create: (...args) => {
+              count()
+              return store.create(...args)
+            },
+            read: (...args) => {
+              count()
+              return store.read(...args)
+            },
+            list: (...args) => {
+              count()
+              return store.list(...args)
+            },
           }))
         })
       })

@@ -31,11 +31,10 @@ export class RequestCounts {
   readonly count = ({ dependency, operation, ms, bytes, error }: DependencyRequest): void => {
     const key = `${dependency} ${operation}`
     let counts = this.all.get(key)
-    if (counts === undefined)
-      this.all.set(
-        key,
-        (counts = { dependency, operation, durations: new Histogram(), errors: 0, bytes: undefined }),
-      )
+    if (counts === undefined) {
+      counts = { dependency, operation, durations: new Histogram(), errors: 0, bytes: undefined }
+      this.all.set(key, counts)
+    }
     counts.durations.record(ms)
     if (bytes !== undefined) counts.bytes = (counts.bytes ?? 0) + bytes
     if (error === undefined) return this.#onSuccess(dependency)

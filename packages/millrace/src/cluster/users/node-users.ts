@@ -88,7 +88,8 @@ export class NodeUsers implements UserStorage {
 
   /** `initial` is called, and its text stored, only if the cluster has never had stored users. */
   async start(parts: Parts, initial?: () => Promise<string>): Promise<void> {
-    const { rosters, objects, tasks } = (this.#parts = parts)
+    this.#parts = parts
+    const { rosters, objects, tasks } = parts
     if (rosters.current.users === undefined && initial !== undefined) {
       const first = await initial()
       await markCommitted(
@@ -242,7 +243,7 @@ export class NodeUsers implements UserStorage {
 
   #read(): Promise<void> {
     const { objects, rosters } = this.#parts
-    return (this.#reading ??= (async () => {
+    this.#reading ??= (async () => {
       try {
         this.#apply(await readVersion(objects, rosters, rosters.current.users!))
         this.#damaged = undefined
@@ -252,7 +253,8 @@ export class NodeUsers implements UserStorage {
       } finally {
         this.#reading = undefined
       }
-    })())
+    })()
+    return this.#reading
   }
 
   #has(name: string | undefined): boolean {

@@ -111,7 +111,9 @@ simTest(
 simTest('a starting node never rejects a valid user', 'a', async (cluster, world) => {
   let isStarted = false
   const answers = new Set<string>()
-  const starting = cluster.serve('b', { isWanted: () => true }).then(() => (isStarted = true))
+  const starting = cluster.serve('b', { isWanted: () => true }).then(() => {
+    isStarted = true
+  })
   const asked: Promise<unknown>[] = []
   for (; !isStarted; await world.sleep(20))
     asked.push(cluster.answerOf('b', 'ada').then((one) => answers.add(one)))
@@ -237,7 +239,9 @@ simTest(
   'a',
   async (cluster, world) => {
     let isDone = false
-    const backingUp = backUpTo(cluster.storage.host).finally(() => (isDone = true))
+    const backingUp = backUpTo(cluster.storage.host).finally(() => {
+      isDone = true
+    })
     for (let nth = 0; !isDone; nth++) await cluster.change('a', adding(`user${nth}`))
     await backingUp
     await restoreAs(world, 'cluster', 'new')

@@ -97,7 +97,9 @@ test('aliases: a switch gives the last segments successors in a fresh epoch of t
 test('aliases: a writer that opens during a switch gets open segments', async () => {
   await using fixture = closing(await givenAlias())
   let isOver = false
-  const switching = fixture.service.switchAlias({ ...alias, target: 'v2' }).finally(() => (isOver = true))
+  const switching = fixture.service.switchAlias({ ...alias, target: 'v2' }).finally(() => {
+    isOver = true
+  })
   const opening = async (open: () => Promise<readonly unknown[]>): Promise<void> => {
     for (let more = true; more; more = !isOver) ok((await open()).length > 0)
   }

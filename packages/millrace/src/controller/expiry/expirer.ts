@@ -186,7 +186,9 @@ export class Expirer implements ExpiryHooks {
     if (record?.expiry?.dueMs === check.dueMs) {
       const task = taskOf(at)
       let delay: Delay | undefined = { inMs: retryDelayMs(tasks.failureOf(task)?.attempts ?? 0) }
-      await tasks.run(task, async () => void (delay = await this.#expire(at, record)))
+      await tasks.run(task, async () => {
+        delay = await this.#expire(at, record)
+      })
       if (delay !== undefined) await this.#postpone(at, check, delay)
     }
     await this.#removeIfStale(at, check.dueMs)

@@ -396,7 +396,10 @@ test(
       let connections = 0
       const network: Network = {
         ...host.network,
-        connect: (...to) => (connections++, host.network.connect(...to)),
+        connect: (...to) => {
+          connections++
+          return host.network.connect(...to)
+        },
       }
       const watch = new ReaderWatch(host, new GroupReplicas({ ...host, network }, new Locations(store)))
       const line = { isAnswered: async () => true }

@@ -373,7 +373,9 @@ export class ReaderWatch {
     const alive = silent.filter(({ group }, index) => isAlive[index] && !group.isWritingHeartbeats)
     for (const [group, members] of Map.groupBy(alive, (member) => member.group)) {
       group.isWritingHeartbeats = true
-      void this.#writeHeartbeats(group, members, nowMs).finally(() => (group.isWritingHeartbeats = false))
+      void this.#writeHeartbeats(group, members, nowMs).finally(() => {
+        group.isWritingHeartbeats = false
+      })
     }
   }
 

@@ -48,7 +48,8 @@ export class GroupReplicas {
     if (entry === undefined) {
       const pool = new StorePool(this.#host)
       const connections = { host: this.#host, locations: this.#locations, pool }
-      const author = (this.#author ??= newAuthor(this.#host))
+      this.#author ??= newAuthor(this.#host)
+      const author = this.#author
       const parts = { ...connections, segments: segmentCalls(connections), changes: this.#changes, author }
       const log = new GroupLog(parts, { group: groupOfSegment(segment) ?? segment, segment })
       entry = { replica: new GroupReplica(this.#host, log, this.#memory), pool, references: 0 }

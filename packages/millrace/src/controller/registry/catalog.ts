@@ -91,11 +91,13 @@ export class Catalog {
 
   /** With the soft-deleted ones. Without `subject`, those of all subjects. */
   versions(subject?: string): readonly VersionInfo[] {
-    if (subject === undefined)
-      return (this.#all ??= [...this.subjects.values()]
+    if (subject === undefined) {
+      this.#all ??= [...this.subjects.values()]
         .map((one) => one.subject)
         .sort()
-        .flatMap((one) => this.versions(one)))
+        .flatMap((one) => this.versions(one))
+      return this.#all
+    }
     const record = this.subjects.get(keyOfSubject(subject))
     return (record?.versions ?? []).map((version) => {
       const { guid, schemaType } = this.schemas.get(version.id)!

@@ -224,7 +224,9 @@ async function shrinkTogether(
   // A failure on one stream must not stop the truncation of the others.
   const failures: unknown[] = []
   const truncate = async (stream: RetainedStream, cut: Cut): Promise<void> => {
-    const outcome = await stream.truncateAt(cut, 'limit').catch((error: unknown) => (failures[0] ??= error))
+    const outcome = await stream.truncateAt(cut, 'limit').catch((error: unknown) => {
+      failures[0] ??= error
+    })
     if (outcome === 'done') truncated = true
   }
   const shrink = async (): Promise<number> => {
@@ -275,7 +277,10 @@ class RetainedStream {
     this.#searched = {
       segments: controlled.segments,
       nameOf: (id) => segmentNameOfId(open.scope, stream, id),
-      successors: async (id) => (await (this.#successors ??= this.#ask(successorsAhead)))(id),
+      successors: async (id) => {
+        this.#successors ??= this.#ask(successorsAhead)
+        return (await this.#successors)(id)
+      },
     }
   }
 

@@ -207,7 +207,8 @@ export class Retainer {
         if (this.#watched.has(scopedName(scope, stream))) continue
         const watched = this.#watch({ scope, stream })
         watched.growth = ANY_GROWTH
-        this.#checkIn(watched, (delayMs += START_PAUSE_MS))
+        delayMs += START_PAUSE_MS
+        this.#checkIn(watched, delayMs)
       }
     }
   }

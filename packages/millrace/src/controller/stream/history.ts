@@ -69,9 +69,10 @@ export function scaledHistory(
     ...scale.began,
     epoch,
     seal: scale.seal,
-    segments: scale.into.map((range) =>
-      newSegment({ ...range, number: (number = numberOf(range, number + 1)), epoch }),
-    ),
+    segments: scale.into.map((range) => {
+      number = numberOf(range, number + 1)
+      return newSegment({ ...range, number, epoch })
+    }),
   })
 }
 

@@ -78,10 +78,11 @@ export class Ledger {
 
   /** Scans unless an earlier scan still holds. */
   load(): Promise<void> {
-    return (this.#loaded ??= this.#load().catch((error: unknown) => {
+    this.#loaded ??= this.#load().catch((error: unknown) => {
       this.invalidate()
       throw error
-    }))
+    })
+    return this.#loaded
   }
 
   /** Call it after a write whose outcome is unknown. */
@@ -90,7 +91,8 @@ export class Ledger {
   }
 
   async #load(): Promise<void> {
-    const changed = (this.#changed = new Set())
+    this.#changed = new Set()
+    const changed = this.#changed
     const found = new Map<string, Counts>()
     for await (const page of this.#scan())
       for (const { stream, record } of page) found.set(stream, countsOf(stream, record))

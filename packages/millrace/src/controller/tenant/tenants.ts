@@ -108,10 +108,11 @@ export class Tenants {
 
   /** Reads the tenants and publishes their rules, once. A grace period that has ended is enforced from the start. */
   load(): Promise<void> {
-    return (this.#loaded ??= this.#load().catch((error: unknown) => {
+    this.#loaded ??= this.#load().catch((error: unknown) => {
       this.#loaded = undefined
       throw error
-    }))
+    })
+    return this.#loaded
   }
 
   async #load(): Promise<void> {

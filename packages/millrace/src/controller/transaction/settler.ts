@@ -213,7 +213,10 @@ export class TransactionSettler {
   async #commitNext(stream: StreamTransactions, most?: number): Promise<void> {
     let batch: CommitBatch | undefined
     try {
-      await this.#commit(stream, () => (batch = stream.nextCommits(most)))
+      await this.#commit(stream, () => {
+        batch = stream.nextCommits(most)
+        return batch
+      })
     } catch (error) {
       // Sealing or deleting a stream skips corrupt segments, but cannot skip a corrupt stream record.
       if (!isSegmentError(error, 'data-loss') || batch === undefined || stream.isEnding) throw error

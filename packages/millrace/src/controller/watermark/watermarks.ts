@@ -303,7 +303,8 @@ export class Watermarks {
     if (held === undefined) return false
     // The events of a new writer may be held too.
     if (stream.waiting?.writers.length !== writers.length) stream.waiting = undefined
-    const awaited = (stream.waiting ??= { writers, held }).held
+    stream.waiting ??= { writers, held }
+    const awaited = stream.waiting.held
     if (awaited.some(({ to }, nth) => held[nth]!.from < Math.min(to, held[nth]!.to))) return false
     const latest = await this.#parts.streams.read(open, stream.stream)
     return latest !== undefined && currentEpoch(latest) === currentEpoch(record)

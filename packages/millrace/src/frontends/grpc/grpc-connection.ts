@@ -155,7 +155,9 @@ export class GrpcConnection implements CallConnection {
     // A principal that was removed must not keep its share of the connections.
     if (this.#pingsUnverified !== undefined && ++this.#pingsUnverified > 1) return this.close()
     // A session that is closing sends no pings, and calls back with an error.
-    this.#session.ping((error) => (this.#awaitsPong = error !== null))
+    this.#session.ping((error) => {
+      this.#awaitsPong = error !== null
+    })
   }
 }
 

@@ -552,7 +552,9 @@ for (const [what, nthOf] of Object.entries(FLOODS))
     t.after(() => socket.destroy())
     await once(socket, 'connect')
     let received = ''
-    socket.on('data', (chunk: Buffer) => (received += chunk.toString('hex')))
+    socket.on('data', (chunk: Buffer) => {
+      received += chunk.toString('hex')
+    })
     const ping = 'feedfacefeedface'
     const flood = Array.from({ length: what.startsWith('calls') ? 900 : 5000 }, (_, nth) => nthOf(nth))
     socket.write(Buffer.concat([PREFACE, begins(1), ...flood, frame(6, 0, ping, 0)]))
@@ -659,7 +661,9 @@ test('grpc: a client may begin a hundred calls before it knows how many the serv
     const stream = begin(session, 'checkScopeExists')
     stream.resume().end(framed(Buffer.alloc(0)))
     let status: unknown
-    stream.once('trailers', (trailers) => (status = trailers['grpc-status']))
+    stream.once('trailers', (trailers) => {
+      status = trailers['grpc-status']
+    })
     await once(stream, 'close')
     return status
   }

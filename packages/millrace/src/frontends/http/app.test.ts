@@ -81,7 +81,9 @@ test('http: senders wait while memory is full, and all their events are stored',
   const { call, server, store } = await serveHttp(t, { memoryBytes: 16 * 1024 * 1024 })
   const body = Buffer.alloc(3 * 1024 * 1024)
   let heldMax = 0
-  const sampler = setInterval(() => (heldMax = Math.max(heldMax, server.admission.stats().receive)), 1)
+  const sampler = setInterval(() => {
+    heldMax = Math.max(heldMax, server.admission.stats().receive)
+  }, 1)
   const responses = await Promise.all(Array.from({ length: 16 }, () => call(PATH, { method: 'POST', body })))
   clearInterval(sampler)
   deepStrictEqual(new Set(responses.map(({ status }) => status)), new Set([200]))

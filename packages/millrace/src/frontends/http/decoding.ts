@@ -78,12 +78,14 @@ export class Decoder {
         const { id, schemaType, schema, imports } = await this.#find(name, signal)
         const engine = (await import('../../schemas/engine.ts')).engineOf(this.#host)
         const payloads = some.map(({ payload }) => payload)
-        for (const [at, one] of (await engine.toJson({ schemaType, schema, imports }, payloads)).entries())
-          if ('json' in one && (length += one.json.length) <= JSON_LENGTH_MAX) {
-            const { part, member, result } = some[at]!
-            result[part] = one.json
-            result.members += `,"${member}":{"schemaId":${id},"value":${one.json}}`
-          }
+        for (const [at, one] of (await engine.toJson({ schemaType, schema, imports }, payloads)).entries()) {
+          if (!('json' in one)) continue
+          length += one.json.length
+          if (length > JSON_LENGTH_MAX) continue
+          const { part, member, result } = some[at]!
+          result[part] = one.json
+          result.members += `,"${member}":{"schemaId":${id},"value":${one.json}}`
+        }
       } catch (error) {
         // The schema is unknown or hidden, the controller is away, or the job has exceeded its limits.
         if (!(error instanceof ControllerError) && (error as Error).name !== 'SchemaError') throw error

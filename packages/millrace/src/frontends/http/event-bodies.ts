@@ -144,7 +144,9 @@ export function eventsOf(
       if (events.push(event) > EVENTS_MAX)
         throw tooLarge(`Nothing was stored. A batch has at most ${EVENTS_MAX} events`)
       // The request's own key and headers are stored with every event, so the size of the body does not bound them.
-      if ((metadataBytes += ownBytes) > BODY_BYTES_MAX || (headers += event.headers.length) > VALUES_MAX)
+      metadataBytes += ownBytes
+      headers += event.headers.length
+      if (metadataBytes > BODY_BYTES_MAX || headers > VALUES_MAX)
         throw tooLarge(
           `Nothing was stored. A batch has at most ${VALUES_MAX} headers, and ${BODY_BYTES_MAX} bytes of keys and headers`,
         )

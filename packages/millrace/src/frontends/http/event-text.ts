@@ -295,7 +295,8 @@ export class EventText {
       if (--this.#eventsLeft === 0 || text.length + content.length > SLICE_LENGTH) isLast = true
       if (omitsPositions && !isLast) text += isSse ? `data: {${content}}\n\n` : `{${content}}\n`
       else {
-        const position = (this.position = positionAt(end))
+        this.position = positionAt(end)
+        const position = this.position
         const json = `{${content},"position":"${position}"}`
         text += isSse ? `id: ${position}\ndata: ${json}\n\n` : `${json}\n`
       }
@@ -452,7 +453,10 @@ export class Sender implements Sink {
     const write = (text: Buffer | string): void => {
       if (text.length === 0) return
       ownBytes = Math.min(ownBytes, this.unsentBytes) + text.length
-      if (this.#label !== label) this.write((this.#label = label))
+      if (this.#label !== label) {
+        this.#label = label
+        this.write(this.#label)
+      }
       this.write(text)
     }
     return {

@@ -62,8 +62,14 @@ function join(
     const follower: Follower = {
       sender,
       feed: { followers: new Set(), unused: new AbortController() },
-      leave: (position) => (remove(), resolve(position)),
-      fail: (error) => (remove(), reject(error as Error)),
+      leave: (position) => {
+        remove()
+        resolve(position)
+      },
+      fail: (error) => {
+        remove()
+        reject(error as Error)
+      },
     }
     const onAbort = (): void => follower.fail(signal.reason)
     follower.feed.followers.add(follower)

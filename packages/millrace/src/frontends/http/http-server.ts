@@ -46,10 +46,18 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   let app: App | undefined
   let loading: Promise<App> | undefined
   let isClosing = false
-  const load = async (): Promise<App> => (app = await (await import('./app.ts')).createApp(options))
+  const load = async (): Promise<App> => {
+    app = await (await import('./app.ts')).createApp(options)
+    return app
+  }
   const preload = (): void => {
     // The next request tries again, and reports the failure.
-    if (!isClosing) (loading ??= load()).catch(() => (loading = undefined))
+    if (!isClosing) {
+      loading ??= load()
+      loading.catch(() => {
+        loading = undefined
+      })
+    }
   }
   const serve = (request: IncomingMessage, response: ServerResponse): void => {
     connections.get(request.socket)?.track(request, response)
@@ -65,7 +73,8 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
       return
     }
     if (app !== undefined) return app.serve(request, response)
-    ;(loading ??= load()).then(
+    loading ??= load()
+    loading.then(
       (loaded) => loaded.serve(request, response),
       (error: unknown) => {
         loading = undefined

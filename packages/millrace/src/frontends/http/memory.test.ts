@@ -45,7 +45,9 @@ test('http memory: tiny events count by their number, and their senders wait', a
     body: '1\n'.repeat(15_000),
   }
   let heldMax = 0
-  const sampler = setInterval(() => (heldMax = Math.max(heldMax, server.admission.stats().inFlight)), 1)
+  const sampler = setInterval(() => {
+    heldMax = Math.max(heldMax, server.admission.stats().inFlight)
+  }, 1)
   await Promise.all(Array.from({ length: 8 }, () => answer(call(EVENTS, batch)))).finally(() =>
     clearInterval(sampler),
   )
@@ -131,7 +133,15 @@ test('http memory: reads that wake together format nothing while their principal
   }))
   const woken = deferred<void>()
   let formatted = 0
-  const decoded = { members: { length: 0, toString: () => (formatted++, '') } }
+  const decoded = {
+    members: {
+      length: 0,
+      toString: () => {
+        formatted++
+        return ''
+      },
+    },
+  }
   const decode = t.mock.method(Decoder.prototype, 'decode', () => woken.promise.then(() => [decoded]))
   const response = await call('/api/follow', { json: { reads } })
   await until(() => decode.mock.callCount() === reads.length)

@@ -150,13 +150,17 @@ export class RequestMemory {
     const bytes = wanted ?? RESERVED_BYTES[this.#request.routeOptions.config.route!] ?? RESERVED_BYTES_DEFAULT
     if (bytes === 0) return undefined
     const { scope = '' } = this.#request.params as { scope?: string }
-    return this.#acquire(scope, bytes, (release) => (this.#unreserve = release))
+    return this.#acquire(scope, bytes, (release) => {
+      this.#unreserve = release
+    })
   }
 
   /** Runs one of several concurrent parts of a request, under a reservation of its own. */
   async runPart<T>(scope: string, bytes: number | undefined, work: () => Promise<T>): Promise<T> {
     let release!: () => void
-    await this.#acquire(scope, bytes ?? RESERVED_BYTES_DEFAULT, (given) => (release = given))
+    await this.#acquire(scope, bytes ?? RESERVED_BYTES_DEFAULT, (given) => {
+      release = given
+    })
     try {
       return await work()
     } finally {

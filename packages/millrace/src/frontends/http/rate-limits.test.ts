@@ -47,9 +47,10 @@ test('web: a write over the rate limit is sent again only after Retry-After', as
   const web = createStore(url, { onRetry: ({ message }) => retries.push(message) }, timing)
   t.after(() => web.close())
   let debtEndsMs: number | undefined
-  t.mock.method(tenants, 'delayMs', () =>
-    Math.max(0, Math.floor((debtEndsMs ??= performance.now() + 1900) - performance.now())),
-  )
+  t.mock.method(tenants, 'delayMs', () => {
+    debtEndsMs ??= performance.now() + 1900
+    return Math.max(0, Math.floor(debtEndsMs - performance.now()))
+  })
   await web.stream('shop/orders', { key: null }).write('late')
   deepStrictEqual(retries, ['The scope shop is over its write rate limit. Retry in 2 s'])
 })

@@ -60,7 +60,8 @@ export function addRightsHooks(app: FastifyInstance, backend: Backend): void {
     const { route, isPublic } = request.routeOptions.config
     if (route === undefined || isPublic === true) return
     const running = backend.requests.track(request.caller, route)
-    const { identity } = (request.caller = running.caller)
+    request.caller = running.caller
+    const { identity } = request.caller
     if (identity === undefined) return
     if (identity.isStreamToken === true && !STREAM_TOKEN_ROUTES.has(route)) {
       backend.audit(request.caller, { call: route, resource: '', outcome: 'refused' })
@@ -81,7 +82,8 @@ function convertNames(request: FastifyRequest): void {
   const params = request.params as Record<string, string | undefined>
   const key = ['stream', 'alias', 'set', 'group', 'table'].find((one) => params[one] !== undefined)
   if (key === undefined) return
-  const spelling = (request.spelling = params[key]!)
+  request.spelling = params[key]!
+  const spelling = request.spelling
   if (spelling.includes('_') && spellingProblem('stream', spelling) === undefined)
     params[key] = storedName(spelling)
 }

@@ -23,8 +23,12 @@ async function sendRaw({ world }: SimBroker, hex: string): Promise<{ received: B
   const socket = await world.node('client').host.network.connect(KAFKA_ADDRESS)
   const outcome = { received: Buffer.of(), isClosed: false }
   socket.start({
-    data: (chunk) => (outcome.received = Buffer.concat([outcome.received, chunk])),
-    closed: () => (outcome.isClosed = true),
+    data: (chunk) => {
+      outcome.received = Buffer.concat([outcome.received, chunk])
+    },
+    closed: () => {
+      outcome.isClosed = true
+    },
   })
   socket.write(Buffer.from(hex, 'hex'))
   await world.sleep(1000)
@@ -135,7 +139,9 @@ test(
     let [peak, isDone] = [0, false]
     const producing = client
       .request('Produce', 9, { acks: -1, timeoutMs: 30_000, topicData: [{ name: 'orders', partitionData }] })
-      .finally(() => (isDone = true))
+      .finally(() => {
+        isDone = true
+      })
     for (; !isDone; await world.sleep(0.1)) peak = Math.max(peak, server.store.inFlightBytes)
     ok(peak > 4 * MIB && peak < 40 * MIB, `${peak} bytes were in flight`)
     ok((await producing).responses[0]!.partitionResponses.every(({ errorCode }) => errorCode === Code.NONE))
@@ -158,7 +164,9 @@ test(
     let [bytes, batches, isDone] = [0, 0, false]
     const producing = client
       .request('Produce', 9, { acks: -1, timeoutMs: 30_000, topicData: [{ name: 'orders', partitionData }] })
-      .finally(() => (isDone = true))
+      .finally(() => {
+        isDone = true
+      })
     for (; !isDone; await world.sleep(0.1)) {
       bytes = Math.max(bytes, server.store.inFlightBytes)
       batches = Math.max(batches, opened.filter(({ log }) => log.state.end > log.visible.stable).length)
@@ -364,7 +372,8 @@ test('kafka memory: reads that grow stay near their limit, and all finish', () =
     const read = async (reserve: Reserve): Promise<void> => {
       for (const mib of [1, 8]) {
         await reserve(mib * MIB)
-        peak = Math.max(peak, (held += mib))
+        held += mib
+        peak = Math.max(peak, held)
         await world.sleep(1)
       }
       held -= 9

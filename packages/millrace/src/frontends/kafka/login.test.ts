@@ -63,15 +63,17 @@ async function serve(t: TestContext, users: Record<string, string> | undefined, 
       kafka: { address },
       tls: tls && (() => tls),
       logins: {
-        open: async (given) =>
-          (logins = await openLogins({
+        open: async (given) => {
+          logins = await openLogins({
             ...given,
             host,
             stored: file,
             provider,
             onEvent: (event) =>
               void (event.kind === 'refused' && refusals.push(`${event.user} ${event.reason}`)),
-          })),
+          })
+          return logins
+        },
       },
     },
   })

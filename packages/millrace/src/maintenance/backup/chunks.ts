@@ -208,7 +208,8 @@ export async function putBackChunks(
     await memory.acquire(bytes)
     try {
       const object = await from.read(name)
-      onProgress?.('Putting back chunks', (doneBytes += bytes), totalBytes)
+      doneBytes += bytes
+      onProgress?.('Putting back chunks', doneBytes, totalBytes)
       if (faultOfChunk(store, name, object) !== undefined) {
         if (await putBackEarlier({ from, to, store }, name)) onPartial?.(name)
         return

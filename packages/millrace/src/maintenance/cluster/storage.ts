@@ -57,7 +57,11 @@ export async function openStorage(options: StorageOptions): Promise<Storage> {
     const timer = host.clock.setTimer(CALL_MS_MAX, () => closing.abort(unreachable(problem)))
     return call.finally(() => timer.cancel())
   }
-  const onRequest = ({ error }: { error?: Error }): void => error && onRetry?.((problem = error))
+  const onRequest = ({ error }: { error?: Error }): void => {
+    if (error === undefined || onRetry === undefined) return
+    problem = error
+    onRetry(error)
+  }
   let backend: ClusterBackend<Roster> | undefined
   const close = async (): Promise<void> => {
     closing.abort(new ClusterError('The storage is closed'))
@@ -135,7 +139,11 @@ function limited(
       async *read(...args) {
         const records = journals.read(...args)[Symbol.asyncIterator]()
         try {
-          for (let next; (next = await limit(records.next())).done !== true; ) yield next.value
+          for (;;) {
+            const next = await limit(records.next())
+            if (next.done === true) return
+            yield next.value
+          }
         } finally {
           await records.return?.()
         }

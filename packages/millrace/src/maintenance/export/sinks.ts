@@ -142,6 +142,8 @@ export function fileLogSink(host: Host, directory: string, storeId: Buffer): Ope
 
 async function lastStateOf(container: Container): Promise<readonly Buffer[]> {
   let state: readonly Buffer[] = []
-  await container.handOver((last) => (state = last))
+  await container.handOver((last) => {
+    state = last
+  })
   return state
 }

@@ -54,7 +54,9 @@ export function journalBlocks(journals: Pick<Journals, 'read'>): Pick<ExportSour
       if (last?.file !== file) last = { file, find: loadFile(journals, file) }
       return (await last.find)({ container, extent, offset })
     },
-    close: async () => (last = undefined),
+    close: async () => {
+      last = undefined
+    },
   }
 }
 

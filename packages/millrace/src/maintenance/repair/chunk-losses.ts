@@ -252,7 +252,10 @@ function readerOf(owner: ChunkOwner, stored: StoredSegment, format: ChunkFormat)
   return async (from, to) => {
     const slices: Buffer[] = []
     let at = from
-    const add = (slice: Buffer): void => void (at += slices[slices.push(slice) - 1]!.length)
+    const add = (slice: Buffer): void => {
+      slices.push(slice)
+      at += slice.length
+    }
     for (const end = Math.min(to, segment.localFrom); at < end; )
       (await pieces.get(segment, at, () => format, { readsAhead: false })).slices(at, end - at).forEach(add)
     if (at < to)

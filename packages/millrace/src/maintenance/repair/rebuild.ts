@@ -108,7 +108,9 @@ export async function rebuildRoster(storage: Storage): Promise<void> {
     term: Math.max(term, listed.get(id)?.at(-1)?.term ?? 0),
   }))
   let used = Math.max(intact.version, roster.version + 1, ...owners.map(({ term }) => term))
-  await objects.list(STREAMS_PREFIX, ({ name }) => (used = Math.max(used, parseChunkName(name)?.term ?? 0)))
+  await objects.list(STREAMS_PREFIX, ({ name }) => {
+    used = Math.max(used, parseChunkName(name)?.term ?? 0)
+  })
   const open = openJournals(roster, writers)
   await requireStopped(storage, roster, open)
   // Another repair may have finished, and nodes may have started since.

@@ -28,7 +28,9 @@ export async function listStaged({ objects }: Storage): Promise<string[]> {
 export async function finishStaged({ objects }: Storage, name: string): Promise<void> {
   const staged = await objects.read(STAGED + name)
   if (staged === undefined) return
-  for (let stored; (stored = await objects.read(name))?.equals(staged) !== true; ) {
+  for (;;) {
+    const stored = await objects.read(name)
+    if (stored?.equals(staged) === true) break
     if (stored !== undefined) await objects.remove(name)
     await objects.create(name, [staged])
   }
@@ -77,7 +79,13 @@ async function replaceRecord(storage: Storage, { at, bytes }: ReadRecord): Promi
   const { host, objects } = storage
   const name = recordName(at)
   let isLast = true
-  await objects.list(`${fileName(at.file)}/`, () => (isLast = false), name)
+  await objects.list(
+    `${fileName(at.file)}/`,
+    () => {
+      isLast = false
+    },
+    name,
+  )
   await objects.create(STAGED + name, [encodeEnvelope(host, at, { isLast, durableThrough: at }), bytes])
   await finishStaged(storage, name)
 }

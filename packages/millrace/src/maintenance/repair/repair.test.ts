@@ -287,8 +287,14 @@ for (const [what, damage] of Object.entries(REBUILT))
       if (!key.includes('cluster/runs/') && seen.size < seen.add(key).size) throw killed
     }
     const host = onObjects(storage.host, (store) => ({
-      create: async (name, ...rest) => (step(`create ${name}`), store.create(name, ...rest)),
-      remove: async (name, wait) => (step(`remove ${name}`), store.remove(name, wait)),
+      create: async (name, ...rest) => {
+        step(`create ${name}`)
+        return store.create(name, ...rest)
+      },
+      remove: async (name, wait) => {
+        step(`remove ${name}`)
+        return store.remove(name, wait)
+      },
     }))
     while (
       (await repairCluster({ ...storage, host, rebuilds: true }).catch((error: unknown) => error)) === killed

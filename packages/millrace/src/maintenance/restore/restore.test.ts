@@ -101,9 +101,9 @@ for (const target of TARGETS) {
       destroy(cluster)
       const bucket = world.bucket('s3://new')
       const killAt = async (step: string): Promise<void> => {
-        const reached = new Promise(
-          (resolve) => (bucket.onChange = (name) => name.startsWith(step) && resolve(true)),
-        )
+        const reached = new Promise((resolve) => {
+          bucket.onChange = (name) => name.startsWith(step) && resolve(true)
+        })
         ok(
           await Promise.race([reached, restoreAs(world, target, 'new').then(() => false)]),
           `${step} was not reached`,

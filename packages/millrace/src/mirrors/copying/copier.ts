@@ -324,14 +324,16 @@ export class Copier {
       record.mirror.isRestore && given.continuedIn && !record.continuedIn
         ? { ...given, continuedIn: undefined, aliases: [] }
         : given
-    const takenMs = (this.#contactMs = this.#nowMs)
+    this.#contactMs = this.#nowMs
+    const takenMs = this.#contactMs
     await this.#check(context, round, lengths)
 
     const isTopic = record.settings.kind === 'topic'
     // The source is an incomplete mirror, so it has no entries to give yet.
     if (isTopic && round.topic === undefined) {
       this.#isIdle = false
-      return (this.#last = round)
+      this.#last = round
+      return round
     }
 
     const progress = new Map(lengths)

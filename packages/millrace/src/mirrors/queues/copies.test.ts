@@ -46,7 +46,9 @@ function following(sites: SimSites, { store }: SimSite): Promise<void> {
 /** Settles the jobs that are due, and resolves with their values. */
 async function run(site: SimSite, rejected: string[] = []): Promise<string[]> {
   const values: string[] = []
-  for (let jobs; (jobs = await queueAt(site).receive({ limit: 100, waitMs: 300 })).length > 0; ) {
+  for (;;) {
+    const jobs = await queueAt(site).receive({ limit: 100, waitMs: 300 })
+    if (jobs.length === 0) break
     values.push(...jobs.map(({ value }) => value))
     await Promise.all(jobs.map((job) => (rejected.includes(job.value) ? job.reject() : job.ack())))
   }

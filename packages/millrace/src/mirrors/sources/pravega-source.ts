@@ -89,7 +89,8 @@ class PravegaSource implements MirrorSource {
   async hold(cut: CutMap | 'head' | 'none', { signal }: Wait): Promise<void> {
     const { info, stream } = this.#metadata
     if (cut !== 'none') {
-      const { retentionPolicy } = (this.#config = await this.#metadata.config({ signal }))
+      this.#config = await this.#metadata.config({ signal })
+      const { retentionPolicy } = this.#config
       if ((retentionPolicy?.retentionType ?? RetentionType.UNKNOWN) === RetentionType.UNKNOWN) return
     }
     const subscriber = scopedName(info.scope, this.#group)
@@ -134,8 +135,8 @@ class PravegaSource implements MirrorSource {
     const metadata = this.#metadata
     const marks = await this.#marks(wait)
     const [current, first] = await Promise.all([metadata.current(wait), metadata.ofEpoch(0, wait)])
-    const { scalingPolicy, tags, timestampAggregationTimeout } = (this.#config ??=
-      await metadata.config(wait))
+    this.#config ??= await metadata.config(wait)
+    const { scalingPolicy, tags, timestampAggregationTimeout } = this.#config
     // A sealed stream has no current segments. Its epochs end with the first one that is not found.
     const last = current.length === 0 ? Number.POSITIVE_INFINITY : newestEpoch(current)
     const from = Math.min(sinceEpoch, last)

@@ -72,16 +72,46 @@ test('kafka batch: each defect has its error code', () => {
     truncated: [good.subarray(0, -1), INVALID_RECORD],
     'two batches': [Buffer.concat([good, good]), INVALID_RECORD],
     'wrong CRC': [Buffer.from(good).fill(7, good.length - 1), CORRUPT_MESSAGE],
-    'format 1': [changed(good, (copy) => (copy[16] = 1)), INVALID_RECORD],
-    'format 3': [changed(good, (copy) => (copy[16] = 3)), CORRUPT_MESSAGE],
-    'base offset': [changed(good, (copy) => (copy[7] = 1)), INVALID_RECORD],
+    'format 1': [
+      changed(good, (copy) => {
+        copy[16] = 1
+      }),
+      INVALID_RECORD,
+    ],
+    'format 3': [
+      changed(good, (copy) => {
+        copy[16] = 3
+      }),
+      CORRUPT_MESSAGE,
+    ],
+    'base offset': [
+      changed(good, (copy) => {
+        copy[7] = 1
+      }),
+      INVALID_RECORD,
+    ],
     'last offset delta': [changed(good, (copy) => copy.writeInt32BE(5, 23)), INVALID_RECORD],
     'no records': [withCount(0), INVALID_RECORD],
     'count too low': [withCount(1), INVALID_RECORD],
     'count too high': [withCount(2 ** 31 - 1), INVALID_RECORD],
-    'record length': [changed(good, (copy) => (copy[BATCH_HEADER_BYTES]! += 2)), INVALID_RECORD],
-    'control batch': [changed(good, (copy) => (copy[22] = 0x20)), INVALID_RECORD],
-    'append time': [changed(good, (copy) => (copy[22] = 0x08)), Code.INVALID_TIMESTAMP],
+    'record length': [
+      changed(good, (copy) => {
+        copy[BATCH_HEADER_BYTES]! += 2
+      }),
+      INVALID_RECORD,
+    ],
+    'control batch': [
+      changed(good, (copy) => {
+        copy[22] = 0x20
+      }),
+      INVALID_RECORD,
+    ],
+    'append time': [
+      changed(good, (copy) => {
+        copy[22] = 0x08
+      }),
+      Code.INVALID_TIMESTAMP,
+    ],
     'no sequence': [batchOf(['one'], { producerId: 1, producerEpoch: 0 }), INVALID_RECORD],
     'no producer': [batchOf(['one'], { isTransactional: true }), INVALID_RECORD],
     'codec 5': [compressed(good, 5, good), Code.UNSUPPORTED_COMPRESSION_TYPE],

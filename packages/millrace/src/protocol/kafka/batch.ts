@@ -39,7 +39,9 @@ const EMPTY = Buffer.alloc(0)
 
 let crc32c: IHasher
 /** Await it before the first call that makes or checks a batch. The CommonJS build cannot have a top-level await. */
-export const CRC_LOADED: Promise<void> = createCRC32(0x82f63b78).then((hasher) => void (crc32c = hasher))
+export const CRC_LOADED: Promise<void> = createCRC32(0x82f63b78).then((hasher) => {
+  crc32c = hasher
+})
 
 export interface BatchHeader {
   readonly baseOffset: number
@@ -137,7 +139,8 @@ const scratch: Buffer[] = []
 
 function scratchOf(which: number, bytes: number): Buffer {
   if (bytes > SCRATCH_BYTES) return Buffer.allocUnsafeSlow(bytes)
-  return (scratch[which] ??= Buffer.allocUnsafeSlow(SCRATCH_BYTES))
+  scratch[which] ??= Buffer.allocUnsafeSlow(SCRATCH_BYTES)
+  return scratch[which]
 }
 
 /** Checks every record of a batch that has passed `checkBatch`, and separates the values. */
@@ -205,7 +208,8 @@ export function batchOfEvents(events: Buffer, baseOffset: number, count: number,
     at = writeVarint(batch, nth, batch.writeInt16BE(0, at))
     at = writeVarint(batch, length, writeVarint(batch, -1, at))
     from += EVENT_HEADER_BYTES
-    at = writeVarint(batch, 0, copy(events, from, (from += length), batch, at))
+    at = writeVarint(batch, 0, copy(events, from, from + length, batch, at))
+    from += length
   }
   return withHeader(batch.subarray(0, at), {
     baseOffset,
@@ -357,7 +361,8 @@ export class Records {
     const codec = attributes & BIT.codec
     this.input = codec === 0 ? batch : decompress(codec, batch.subarray(BATCH_HEADER_BYTES))
     this.#at = codec === 0 ? BATCH_HEADER_BYTES : 0
-    this.#left = this.count = batch.readInt32BE(AT.records)
+    this.count = batch.readInt32BE(AT.records)
+    this.#left = this.count
     this.#hasValues = hasValues
     this.#baseTimestamp = readLong(batch, AT.baseTimestamp)
     this.#appendTime = attributes & BIT.appendTime ? readLong(batch, AT.maxTimestamp) : undefined
@@ -369,7 +374,8 @@ export class Records {
       if (this.#at === this.input.length) return false
       throw invalid('A batch has bytes after its last record')
     }
-    let end = (this.recordBytes = this.#varint())
+    this.recordBytes = this.#varint()
+    let end = this.recordBytes
     end += this.#at++
     const timestamp = this.#baseTimestamp + this.#varint()
     this.timestamp = this.#appendTime ?? timestamp
@@ -379,7 +385,8 @@ export class Records {
     this.valueLength = this.#length()
     this.valueAt = this.#skip(this.#hasValues ? this.valueLength : 0)
     if (!this.#hasValues && this.valueLength > 0) end -= this.valueLength
-    const count = (this.headerCount = this.#varint())
+    this.headerCount = this.#varint()
+    const count = this.headerCount
     this.elements += 1 + count
     this.metadataBytes = Math.max(0, this.keyLength)
     for (let field = 0; field < 2 * count; field++) {

@@ -133,7 +133,8 @@ class Reader {
   }
 
   int(bytes: number): number {
-    return this.#input.readIntBE((this.#at += bytes) - bytes, bytes)
+    this.#at += bytes
+    return this.#input.readIntBE(this.#at - bytes, bytes)
   }
 
   long(): number {
@@ -151,11 +152,14 @@ class Reader {
 
   bytes(length: number): Buffer {
     if (this.#at + length > this.#input.length) throw new RangeError('Too short')
-    return this.#input.subarray(this.#at, (this.#at += length))
+    this.#at += length
+    return this.#input.subarray(this.#at - length, this.#at)
   }
 
   count(elements: number, tags = 0): number {
-    if ((this.elements += elements) + (this.#tags += tags) <= ELEMENTS_MAX) return elements + tags
+    this.elements += elements
+    this.#tags += tags
+    if (this.elements + this.#tags <= ELEMENTS_MAX) return elements + tags
     throw new ProtocolError('malformed', `A Kafka message has more than ${ELEMENTS_MAX} elements`)
   }
 
@@ -216,11 +220,13 @@ class Writer {
     if (this.#at + bytes <= this.#buffer.length) return
     this.#cut()
     this.#buffer = Buffer.allocUnsafe(Math.max(bytes, Math.min(4 * this.#buffer.length, 64 * 1024)))
-    this.#start = this.#at = 0
+    this.#at = 0
+    this.#start = this.#at
   }
 
   #add(piece: Buffer): void {
-    if ((this.#length += piece.length) > MESSAGE_BYTES_MAX)
+    this.#length += piece.length
+    if (this.#length > MESSAGE_BYTES_MAX)
       throw new ProtocolError(
         'malformed',
         `A Kafka response has more than ${MESSAGE_BYTES_MAX} bytes. Ask for less at a time`,
@@ -249,8 +255,12 @@ const codecs = new Map<readonly FieldSchema[], Codec[]>()
 function codecOf(name: ApiName, part: 'request' | 'response', version: number): Codec {
   const { [part]: fields, flexibleFrom } = APIS[name]
   let versions = codecs.get(fields)
-  if (versions === undefined) codecs.set(fields, (versions = []))
-  return (versions[version] ??= structCodec(fields, { version, isFlexible: version >= flexibleFrom }))
+  if (versions === undefined) {
+    versions = []
+    codecs.set(fields, versions)
+  }
+  versions[version] ??= structCodec(fields, { version, isFlexible: version >= flexibleFrom })
+  return versions[version]
 }
 
 function structCodec(schemas: readonly FieldSchema[], format: Format): Codec {
@@ -355,7 +365,8 @@ export const STRING_BYTES_MAX: number = 2 ** 15 - 1
 const TEXT = {
   read(reader: Reader, length: number): string {
     if (length > STRING_BYTES_MAX) throw new ProtocolError('malformed', `A string has ${length} bytes`)
-    if ((reader.textBytesLeft -= length) < 0)
+    reader.textBytesLeft -= length
+    if (reader.textBytesLeft < 0)
       throw new ProtocolError(
         'malformed',
         `The strings of a Kafka request have more than ${TEXT_BYTES_MAX} bytes. Send less at a time`,

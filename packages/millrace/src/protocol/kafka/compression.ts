@@ -97,11 +97,14 @@ function unsnappy(input: Buffer): Buffer {
   const output = new Output(input)
   const isFramed = input.subarray(0, SNAPPY_JAVA.length).equals(SNAPPY_JAVA)
   for (let at = isFramed ? SNAPPY_JAVA.length + 8 : 0; at < input.length; ) {
-    const end = isFramed ? input.readUInt32BE(at) + (at += 4) : input.length
+    const end = isFramed ? at + 4 + input.readUInt32BE(at) : input.length
+    if (isFramed) at += 4
     if (end > input.length) throw new Error('A block exceeds the frame')
     let expected = output.length
-    for (let byte = 0x80, factor = 1; byte >= 0x80; factor *= 128)
-      expected += ((byte = input.readUInt8(at++)) & 0x7f) * factor
+    for (let byte = 0x80, factor = 1; byte >= 0x80; factor *= 128) {
+      byte = input.readUInt8(at++)
+      expected += (byte & 0x7f) * factor
+    }
     while (at < end) {
       const tag = input[at++]!
       const [kind, high] = [tag & 3, tag >> 2]
@@ -129,8 +132,11 @@ function unlz4(input: Buffer): Buffer {
     for (let byte = nibble === 15 ? 255 : 0; byte === 255; length += byte) byte = input.readUInt8(at++)
     return length
   }
-  for (let header; (header = input.readUInt32LE(at)) !== 0; at += flags & 0x10 ? 4 : 0) {
-    const end = (at += 4) + (header & 0x7fffffff)
+  for (; ; at += flags & 0x10 ? 4 : 0) {
+    const header = input.readUInt32LE(at)
+    if (header === 0) break
+    at += 4
+    const end = at + (header & 0x7fffffff)
     if (end > input.length) throw new Error('A block exceeds the frame')
     if (header >= 2 ** 31) at = output.literals(at, end - at, end)
     while (at < end) {
@@ -138,7 +144,8 @@ function unlz4(input: Buffer): Buffer {
       const literals = lengthOf(token >> 4)
       at = output.literals(at, literals, end)
       if (at === end) break
-      output.match(input.readUInt16LE((at += 2) - 2), 4 + lengthOf(token & 15))
+      at += 2
+      output.match(input.readUInt16LE(at - 2), 4 + lengthOf(token & 15))
       if (at > end) throw new Error('A match exceeds its block')
     }
   }

@@ -167,8 +167,11 @@ function noteCheckpoints({ checkpoints }: GroupState): unknown {
     for (const reader of readers) pending.set(reader, [...(pending.get(reader) ?? []), id].toSorted())
   for (const [reader, ids] of pending) ok(ids.includes(checkpoints.pendingFor(reader) ?? ''))
   const lastByStream: Record<string, Record<string, string>> = {}
-  for (const [segment, offset] of last)
-    (lastByStream[segment.slice(0, segment.lastIndexOf('/'))] ??= {})[segment] = String(offset)
+  for (const [segment, offset] of last) {
+    const stream = segment.slice(0, segment.lastIndexOf('/'))
+    lastByStream[stream] ??= {}
+    lastByStream[stream][segment] = String(offset)
+  }
   const outstanding = checkpoints.outstanding()
   return {
     ids: checkpoints.ids,

@@ -82,8 +82,12 @@ export function unpack(data: Buffer, start = 0, end: number = data.length): Enve
   if (valueStart < 0)
     throw new ProtocolError('malformed', 'The envelope with its key and headers is malformed')
   let at = start + ENVELOPE_BYTES
-  const take = (bytes: number): Buffer | null =>
-    bytes === ABSENT ? null : bytes === 0 ? EMPTY : data.subarray(at, (at += bytes))
+  const take = (bytes: number): Buffer | null => {
+    if (bytes === ABSENT) return null
+    if (bytes === 0) return EMPTY
+    at += bytes
+    return data.subarray(at - bytes, at)
+  }
   const key = take(keyBytesOf(data, start))
   const headers: Header[] = []
   while (at < valueStart) {

@@ -65,7 +65,8 @@ export class Acls {
     for (const directory of this.#directories.values()) {
       directory.isEmpty = !prefixes.has(directory.prefix) && directory.isRecent !== true
       if (directory.hasFailed === true) directory.applied = undefined
-      directory.isRecent = directory.hasFailed = false
+      directory.hasFailed = false
+      directory.isRecent = false
       if (directory.isEmpty && this.#readersOf === undefined) this.#directories.delete(directory.prefix)
     }
     this.#check(this.#directories.values())

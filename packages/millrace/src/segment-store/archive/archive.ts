@@ -159,7 +159,8 @@ export class Archive implements ContainerArchive {
   constructor(parts: ArchiveParts) {
     const { host, directory, store, containers, onEvent } = parts
     const { clock, offload } = host
-    const tasks = (this.#tasks = parts.tasks?.child() ?? new Tasks(clock))
+    this.#tasks = parts.tasks?.child() ?? new Tasks(clock)
+    const tasks = this.#tasks
     const closing = tasks.signal
     const objects = new Objects({ host, store, closing, onEvent })
     const onLost = (reason: string): void => {
@@ -408,7 +409,10 @@ export class Archive implements ContainerArchive {
     this.#lost = lost
     if (lost.length === 0) this.#tasks.clear(LOST)
     else if (!isReporting) {
-      const isObsolete = (): boolean => (this.#lost = this.#lost.filter(isNeeded)).length === 0
+      const isObsolete = (): boolean => {
+        this.#lost = this.#lost.filter(isNeeded)
+        return this.#lost.length === 0
+      }
       void this.#tasks.retry({ ...LOST, isObsolete }, RETRIES, () => this.#requireRepaired())
     }
     this.#tasks.clear(REPAIR)
@@ -420,7 +424,7 @@ export class Archive implements ContainerArchive {
     const { objects } = this
     const accepted = await listLosses(objects)
     this.#lost = this.#lost.filter((one) => !accepted.has(foldCase(this.#nameOf(one))))
-    for (let first; (first = this.#lost[0]) !== undefined; ) {
+    for (let first = this.#lost[0]; first !== undefined; first = this.#lost[0]) {
       if (!(await isComplete(objects, this.#nameOf(first)))) {
         const problem = `Chunks are missing from ${objects.store.url} or cut short: ${this.#lost.length}, such as ${this.#nameOf(first)}`
         throw new LogError('damaged', `${problem}. Run \`millrace repair\``)

@@ -198,7 +198,9 @@ export class Archiver {
     this.#isVisiting = true
     const isObsolete = (): boolean => this.#isVisiting
     void this.#parts.tasks.run({ name: 'archive', part: 'eviction', isObsolete }, () =>
-      this.#visitAll().finally(() => (this.#isVisiting = false)),
+      this.#visitAll().finally(() => {
+        this.#isVisiting = false
+      }),
     )
   }
 
@@ -417,7 +419,7 @@ export class Archiver {
 }
 
 function* inTurns<T>(...queues: Iterator<T>[]): Generator<T> {
-  for (let queue; (queue = queues.shift()) !== undefined; ) {
+  for (let queue = queues.shift(); queue !== undefined; queue = queues.shift()) {
     const next = queue.next()
     if (next.done === true) continue
     queues.push(queue)

@@ -216,7 +216,13 @@ export class Ownership implements Claim {
     for (let isOwn = false; !isOwn; ) {
       // An attempt that crashed may have left the file's term without a roster. Skipping it would not fence the owner.
       let newest = Math.max(this.#file.term - 1, 0)
-      await this.#parts.objects.list(ROSTERS, ({ name }) => (newest = termOf(name)), rosterName(newest))
+      await this.#parts.objects.list(
+        ROSTERS,
+        ({ name }) => {
+          newest = termOf(name)
+        },
+        rosterName(newest),
+      )
       if (await isLastRoster(this.#parts.objects, newest)) throw clusterError(this.#parts.objects.store)
       // However old the copy is, the chunks that it does not know get their grace period.
       const sweptMs = this.#parts.host.clock.now()
@@ -230,7 +236,9 @@ export class Ownership implements Claim {
   async confirm(): Promise<boolean> {
     const { clock } = this.#parts.host
     if (this.#isOwner && clock.monotonicMs() - this.#confirmedAtMs >= CONFIRMED_MS) {
-      this.#confirming ??= this.#lookForNewer().finally(() => (this.#confirming = undefined))
+      this.#confirming ??= this.#lookForNewer().finally(() => {
+        this.#confirming = undefined
+      })
       await this.#confirming
     }
     return this.#isOwner
@@ -247,7 +255,8 @@ export class Ownership implements Claim {
     this.#file = { ...this.#file, ...change }
     // One at a time, or a power cut could tear both copies in the file.
     const write = (): Promise<void> => updateArchiveFile({ disk: host.disk, directory }, this.#file)
-    await (this.#writing = this.#writing.then(write, write))
+    this.#writing = this.#writing.then(write, write)
+    await this.#writing
   }
 
   async #lookForNewer(): Promise<void> {

@@ -96,7 +96,9 @@ export class Removal {
     this.#isRunning = true
     const isObsolete = (): boolean => this.#isRunning
     void this.#parts.tasks.run({ name: 'archive', part: 'removal', isObsolete }, () =>
-      this.#removeWhenDue().finally(() => (this.#isRunning = false)),
+      this.#removeWhenDue().finally(() => {
+        this.#isRunning = false
+      }),
     )
   }
 
@@ -128,7 +130,8 @@ export class Removal {
       const named = segment?.chunks?.find(chunk.from)
       if (named !== undefined && isSame(chunk, named)) {
         if (bytes === named.bytes) missing.delete(keyOf(container, chunk.id, named))
-        return void (present = { segment: segment!, from: named.from })
+        present = { segment: segment!, from: named.from }
+        return
       }
       // After a restore, it may hold the bytes of a named chunk that is gone.
       const isNamedPresent =

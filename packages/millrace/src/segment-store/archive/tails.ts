@@ -50,7 +50,10 @@ export class TailSizes {
   /** The largest size such that all tails up to it take at most `budgetBytes` together. */
   largestWithin(budgetBytes: number): number {
     let total = 0
-    const over = this.#sums.findIndex((sum) => (total += sum) > budgetBytes)
+    const over = this.#sums.findIndex((sum) => {
+      total += sum
+      return total > budgetBytes
+    })
     return over < 0 ? Infinity : 2 ** (over - 1)
   }
 }

@@ -93,7 +93,8 @@ export class Ranges implements Iterable<Range> {
 
   /** Adds the last range to the earlier ones. */
   #listAll(): LongList<number> {
-    const all = (this.#earlier ??= new LongList<number>([]))
+    this.#earlier ??= new LongList<number>([])
+    const all = this.#earlier
     if (this.#length > 0) for (const number of [this.#from, this.#to, this.#file]) all.push(number)
     return all
   }

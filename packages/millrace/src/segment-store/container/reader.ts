@@ -577,7 +577,9 @@ function unlessEnded<T>(request: ReadRequest, work: Promise<T>): Promise<T | und
       if (refuseRead(request.segment, request.offset) === undefined) reject(error)
       else resolve(undefined)
     })
-  }).finally(() => (request.wake = undefined))
+  }).finally(() => {
+    request.wake = undefined
+  })
 }
 
 function refuseForm({ segment, asRecords, onlyWaits }: ReadRequest): Refusal | undefined {

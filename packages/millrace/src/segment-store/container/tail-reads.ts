@@ -24,7 +24,10 @@ export class TailReads {
 
   nextChange(read: TailRead): Promise<void> {
     let reads = this.#waiting.get(read.segment)
-    if (reads === undefined) this.#waiting.set(read.segment, (reads = new Set()))
+    if (reads === undefined) {
+      reads = new Set()
+      this.#waiting.set(read.segment, reads)
+    }
     reads.add(read)
     return new Promise((resolve) => {
       read.wake = resolve

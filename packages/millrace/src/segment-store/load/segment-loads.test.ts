@@ -53,7 +53,8 @@ class Scene {
   }
 
   append(name: string, events = 1, bytes = events * 100): void {
-    const eventNumber = (this.#eventNumber += events)
+    this.#eventNumber += events
+    const eventNumber = this.#eventNumber
     const event = { eventNumber, eventCount: events, data: Buffer.alloc(bytes) }
     strictEqual(appendTo(this.container, name, event), undefined)
   }

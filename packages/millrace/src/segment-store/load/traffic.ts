@@ -154,7 +154,10 @@ export class RecentTraffic {
 
   #of(segment: string): Volumes {
     let own = this.bySegment.get(segment)
-    if (own === undefined) this.bySegment.set(segment, (own = noTraffic()))
+    if (own === undefined) {
+      own = noTraffic()
+      this.bySegment.set(segment, own)
+    }
     return own
   }
 }

@@ -78,7 +78,8 @@ export class BlockSweep<LogFile extends { readonly bytes: number }> {
       entriesOf(file, index, request).map((entry) => ({ entry, request })),
     )
     const read: Read = (target, position) => this.#parts.read(file, target, position).catch(unlessStorage)
-    await pass(wanted, read, (this.#buffer ??= Buffer.allocUnsafeSlow(2 * STEP.bytes)), closing)
+    this.#buffer ??= Buffer.allocUnsafeSlow(2 * STEP.bytes)
+    await pass(wanted, read, this.#buffer, closing)
   }
 
   async #offload(file: LogFile, all: readonly PlacedRequest[]): Promise<void> {
@@ -165,7 +166,9 @@ export const READ_BLOCKS: Job<BlocksToRead, number[]> = {
     const ends = ranges.map(({ at }) => at)
     const requests = ranges.map((range, nth) => ({
       ...range,
-      use: (bytes: Buffer) => void (ends[nth]! += bytes.copy(memories[range.memory]!, ends[nth])),
+      use: (bytes: Buffer) => {
+        ends[nth]! += bytes.copy(memories[range.memory]!, ends[nth])
+      },
     }))
     const wanted = Array.from({ length: rows.length / ROW }, (_, nth) => {
       const at = nth * ROW

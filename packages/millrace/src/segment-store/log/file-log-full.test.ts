@@ -278,7 +278,9 @@ test('log on a full volume: under a quota, backs off from copying a checkpoint a
       await container.log.beginCheckpoint().save([Buffer.alloc(30_000)])
       saving = undefined
     }
-    container.onCheckpointDue = () => void (saving ??= save())
+    container.onCheckpointDue = () => {
+      saving ??= save()
+    }
     const isCopy = (name: string): boolean => /checkpoint.*\.copy/.test(name)
     const evictIdle = disk.inject({ action: 'write', path: isCopy, code: 'full' })
     container.onCheckpointDue()

@@ -266,7 +266,11 @@ test('log: checkpoints leave the reserve alone if a quota fits them one at a tim
     node.disk.hasQuota = true
     const store = new LogStore(8)
     let wasFull = false
-    await store.open(node.host, { onDiskSpace: () => (wasFull ||= store.log.isDiskFull) })
+    await store.open(node.host, {
+      onDiskSpace: () => {
+        wasFull ||= store.log.isDiskFull
+      },
+    })
     await Promise.all(store.containers.map((container) => putDurably(container)))
     const saveAll = (): Promise<unknown> =>
       Promise.all(store.containers.map(({ log }) => log.beginCheckpoint().save([Buffer.alloc(30_000)])))

@@ -348,7 +348,10 @@ class FileLog implements DurableLog {
     const manifest = this.#checkpoints.hold()
     const logFiles = this.#files.hold()
     let released: Promise<void> | undefined
-    const release = (): Promise<void> => (released ??= this.#release(manifest, logFiles))
+    const release = (): Promise<void> => {
+      released ??= this.#release(manifest, logFiles)
+      return released
+    }
     const files: HeldFile[] = [heldTwice(MANIFEST_NAME, encodeManifest(manifest, this.#run.storeId))]
     for (const { fileNumber, fixedBytes, sealed, writesRunning } of logFiles) {
       const file = { name: logName(fileNumber), bytes: fixedBytes, grows: !sealed || writesRunning > 0 }
@@ -493,7 +496,9 @@ class FileLog implements DurableLog {
     await this.#writer.settle()
     this.#files.stop()
     // Close the files even after a disk error.
-    await this.#preparer.stop().catch((error: unknown) => (failure ??= error))
+    await this.#preparer.stop().catch((error: unknown) => {
+      failure ??= error
+    })
     await this.#checkpoints.stop()
     await this.#reader.close(reason)
     await this.#files.close()

@@ -115,7 +115,8 @@ class BucketJournals implements Journals {
       if (acknowledged === undefined || isBefore(acknowledged, at)) found = await endAt(at)
       else {
         // An end in place of an acknowledged record would hide its loss.
-        found = await this.#envelope((at = acknowledged))
+        at = acknowledged
+        found = await this.#envelope(at)
         if (typeof found !== 'object') found = 'damaged'
       }
       if (found === 'end') {
@@ -284,7 +285,8 @@ class BucketWriter implements JournalWriter {
 
   constructor(options: BucketOptions, member: MemberId) {
     this.#options = options
-    this.#next = this.#durable = { file: member * FILES_PER_MEMBER, record: 0 }
+    this.#durable = { file: member * FILES_PER_MEMBER, record: 0 }
+    this.#next = this.#durable
   }
 
   append(record: Buffer, { isLast }: { readonly isLast: boolean }): Promise<Position> {
@@ -330,7 +332,13 @@ function bucketMembership<Roster extends { readonly version: number }>(
   async function readNewest(): Promise<Roster | undefined> {
     const before = known
     let name: string | undefined
-    await objects.list(ROSTERS, (object) => (name = object.name), before?.name)
+    await objects.list(
+      ROSTERS,
+      (object) => {
+        name = object.name
+      },
+      before?.name,
+    )
     if (name === undefined) return before?.roster
     const roster = decodeChecked<Roster>(await objects.read(name))
     if (roster === undefined)

@@ -209,7 +209,8 @@ export class LocalCopies {
   #copyOf(file: FileNumber): Copy {
     let copy = this.#copies.get(file)
     if (copy === undefined) {
-      const created = (copy = this.#create(file))
+      copy = this.#create(file)
+      const created = copy
       copy.downloaded = this.#downloads.run(() => this.#download(created))
     }
     this.#copies.delete(file)
@@ -256,7 +257,8 @@ export class LocalCopies {
     } catch (error) {
       note(error)
     }
-    if ((hole ??= firstHole) !== undefined) note(hole)
+    hole ??= firstHole
+    if (hole !== undefined) note(hole)
     copy.downloadedMs = host.clock.monotonicMs()
     if (!copy.isDropped) this.#complete(copy)
   }
@@ -296,7 +298,8 @@ export class LocalCopies {
   #write(copy: Copy, pieces: readonly Buffer[]): void {
     for (const { length } of pieces) this.#unwrittenBytes += length
     if (copy.queued !== undefined) return void copy.queued.push(...pieces)
-    const [queued, position] = [(copy.queued = [...pieces]), copy.bytes]
+    copy.queued = [...pieces]
+    const { queued, bytes: position } = copy
     copy.written = copy.written.then(async () => {
       copy.queued = undefined
       try {

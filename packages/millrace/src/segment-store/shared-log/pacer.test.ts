@@ -4,7 +4,10 @@ import { Pacer } from './pacer.ts'
 
 /** Starts each record as early as it may. Returns the start of the last. */
 function run(pacer: Pacer, records: number, isUrgent: boolean, nowMs = 0): number {
-  for (let nth = 0; nth < records; nth++) pacer.take((nowMs = Math.max(nowMs, pacer.nextMs(isUrgent))))
+  for (let nth = 0; nth < records; nth++) {
+    nowMs = Math.max(nowMs, pacer.nextMs(isUrgent))
+    pacer.take(nowMs)
+  }
   return nowMs
 }
 

@@ -196,7 +196,8 @@ export class RecordWriter {
     for (const { frame } of frames) this.#file.blocks += frame.blocks.length
     const isLast = endsFile || this.#file.cost >= fileCostMax || this.#file.blocks >= FILE_BLOCKS_MAX
     if (isLast) this.#file = { cost: 0, blocks: 0 }
-    const counts = (this.#sent = this.#countsAfter(frames, isLast))
+    this.#sent = this.#countsAfter(frames, isLast)
+    const counts = this.#sent
     this.#inFlight.records++
     this.#inFlight.bytes += record.length
     const position = await journal.append(record, { isLast }).catch((error: Error) => this.#onRefused(error))

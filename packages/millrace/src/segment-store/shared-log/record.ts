@@ -153,7 +153,9 @@ export async function* readRecords(
     }
   }
   try {
-    for await (const bytes of journals.read(from, until, (error) => (reported = error))) {
+    for await (const bytes of journals.read(from, until, (error) => {
+      reported = error
+    })) {
       yield decode(bytes)
       reported = undefined
       at = { file: at.file, record: at.record + 1 }
@@ -186,8 +188,9 @@ export function verifyBlocks({ frames, blocks }: StoredRecord, where: Position):
   for (const { container, table, position } of frames)
     for (let entry = 0, at = position; entry < table.length; entry += ENTRY_BYTES) {
       const { extent, offset, length, crc } = readEntry(table, entry)
-      if (blockCrc(container, { extent, offset, bytes: blocks.subarray(at, (at += length)) }) !== crc)
+      if (blockCrc(container, { extent, offset, bytes: blocks.subarray(at, at + length) }) !== crc)
         throw corrupt(where, 'has corrupt events')
+      at += length
     }
 }
 

@@ -72,7 +72,11 @@ export class Attributes implements Iterable<[id: string, value: Long]> {
 
   set(id: string, value: Long): void {
     const field = fieldOf(id)
-    if (field === undefined) return void (this.others ??= new Map()).set(id, value)
+    if (field === undefined) {
+      this.others ??= new Map()
+      this.others.set(id, value)
+      return
+    }
     if (this[field] === undefined) this.usualCount++
     this[field] = value
   }

@@ -282,7 +282,9 @@ export class ContainerState {
         return evict(effects, segment, operation.offset)
       case 'skip':
         this.#change(segment, { kind: 'truncate', segment: segment.id, offset: segment.length }, effects)
-        segment.length = segment.startOffset = segment.localFrom = operation.offset
+        segment.localFrom = operation.offset
+        segment.startOffset = operation.offset
+        segment.length = operation.offset
         segment.sparseIndex.restore([])
         segment.attributes.set(EVENT_COUNT, operation.events)
         return

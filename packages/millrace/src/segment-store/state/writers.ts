@@ -74,7 +74,8 @@ export class Writers {
   }
 
   #setRecent(writerId: string, eventNumber: Long): void {
-    const recent = (this.#recent ??= writerId)
+    this.#recent ??= writerId
+    const recent = this.#recent
     if (recent === writerId) this.#onlyNumber = eventNumber
     else if (typeof recent === 'object') recent.set(writerId, eventNumber)
     else this.#recent = new Map(this.recent).set(writerId, eventNumber)

@@ -45,8 +45,14 @@ export function lazyLeaders(load: () => Promise<Leaders>): Leaders {
   let loaded: Leaders | undefined
   return {
     find: (segment) => loaded?.find(segment),
-    prepare: async (...call) => (loaded ??= await load()).prepare(...call),
-    commit: async (home, sources) => (loaded ??= await load()).commit(home, sources),
+    prepare: async (...call) => {
+      loaded ??= await load()
+      return loaded.prepare(...call)
+    },
+    commit: async (home, sources) => {
+      loaded ??= await load()
+      return loaded.commit(home, sources)
+    },
   }
 }
 

@@ -194,7 +194,10 @@ export class Listing {
 
   #add(name: string): StreamRow {
     let row = this.#streams.get(name)
-    if (row === undefined) this.#streams.set(name, (row = emptyRow(name, this.#zeros)))
+    if (row === undefined) {
+      row = emptyRow(name, this.#zeros)
+      this.#streams.set(name, row)
+    }
     return row
   }
 

@@ -114,7 +114,10 @@ export class OwnActivity {
 
   /** Concurrent callers share one scan. */
   lists(): Promise<Lists> {
-    return (this.#listing ??= this.#list().finally(() => (this.#listing = undefined)))
+    this.#listing ??= this.#list().finally(() => {
+      this.#listing = undefined
+    })
+    return this.#listing
   }
 
   async close(): Promise<void> {
@@ -127,12 +130,13 @@ export class OwnActivity {
   #asked(): Promise<void> {
     const { clock } = this.#server.host
     this.#askedMs = clock.monotonicMs()
-    return (this.#started ??= (async () => {
+    this.#started ??= (async () => {
       this.#sample()
       await sleep(clock, FIRST_SAMPLE_MS)
       this.#history = []
       this.#tick()
-    })())
+    })()
+    return this.#started
   }
 
   #tick(): void {

@@ -48,9 +48,15 @@ class Periodic<T> {
     const tickMs = tickOf(nowMs)
     const ageMs = Math.abs(tickMs - (this.#last?.tickMs ?? Infinity))
     if (ageMs < this.intervalMs) return this.#last!.value
-    return (this.#running ??= this.#compute(ageMs < IDLE_MS ? this.#last?.value : undefined)
-      .then((value) => (this.#last = { tickMs, value }).value)
-      .finally(() => (this.#running = undefined)))
+    this.#running ??= this.#compute(ageMs < IDLE_MS ? this.#last?.value : undefined)
+      .then((value) => {
+        this.#last = { tickMs, value }
+        return this.#last.value
+      })
+      .finally(() => {
+        this.#running = undefined
+      })
+    return this.#running
   }
 }
 

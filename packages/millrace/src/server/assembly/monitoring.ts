@@ -18,15 +18,17 @@ export interface Activities {
 
 export function activitiesOf({ options: { listen }, modules, running, shutdown }: Context): Activities {
   let activity: Promise<ActivityService> | undefined
-  const loadActivity = (): Promise<ActivityService> =>
-    (activity ??= (async () => {
+  const loadActivity = (): Promise<ActivityService> => {
+    activity ??= (async () => {
       const { ActivityService } = modules.activity ?? (await import('../activity/service.ts'))
       const server = await running.promise
       shutdown.requireRunning()
       const service = new ActivityService(server, { keepsHistory: listen?.http !== undefined })
       shutdown.add('parts', () => service.close())
       return service
-    })())
+    })()
+    return activity
+  }
   return {
     loadActivity,
     async activityFor(query, caller, guard) {

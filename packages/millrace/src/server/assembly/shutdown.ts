@@ -41,7 +41,8 @@ export class Shutdown {
 
   /** Runs every step once, even if one fails. Rejects with the first failure. */
   run(): Promise<void> {
-    return (this.#done ??= this.#run())
+    this.#done ??= this.#run()
+    return this.#done
   }
 
   async #run(): Promise<void> {

@@ -147,7 +147,10 @@ export async function requestHold(
   const methods: Pick<HeldFiles, Call> = {
     releaseLog: () => call('releaseLog'),
     noteBackup: () => call('noteBackup'),
-    release: () => (released ??= call('release').finally(() => connection.end())),
+    release: () => {
+      released ??= call('release').finally(() => connection.end())
+      return released
+    },
   }
   let notedMs = clock.monotonicMs()
   const noteProgress = (): void => {

@@ -65,7 +65,8 @@ export class GroupLags {
     this.#track(names)
     if (names.length === 0 || this.#isClosed) return new Map()
     this.#idleTimer?.cancel()
-    const client = (this.#client ??= this.#open())
+    this.#client ??= this.#open()
+    const client = this.#client
     this.#hold(names.slice(0, HELD_MAX))
     await this.#refreshAll(client)
     if (this.#client === client)
@@ -157,7 +158,8 @@ export class GroupLags {
 function yieldingController({ host, controller }: Source): ControllerService {
   let previous = Promise.resolve()
   return serviceOf(async (rpc, request, context) => {
-    await (previous = previous.then(() => nextLoopIteration(host.clock)))
+    previous = previous.then(() => nextLoopIteration(host.clock))
+    await previous
     context?.signal?.throwIfAborted()
     return callByName(controller, { rpc, request, context })
   })

@@ -384,7 +384,10 @@ test(
     const lags = new GroupLags({
       ...server,
       controller: serviceOf((rpc, request, context) => {
-        if (isNew) server.host.clock.defer(() => (isNew = true))
+        if (isNew)
+          server.host.clock.defer(() => {
+            isNew = true
+          })
         inTurns.push(isNew ? 1 : inTurns.pop()! + 1)
         isNew = false
         return callByName(server.controller, { rpc, request, context })

@@ -33,14 +33,20 @@ export class Metrics {
 
   /** The current values of all metrics. Concurrent callers share one collection, which yields to the event loop. */
   collect(): Promise<readonly Family[]> {
-    return (this.#collecting ??= this.#collect().finally(() => (this.#collecting = undefined)))
+    this.#collecting ??= this.#collect().finally(() => {
+      this.#collecting = undefined
+    })
+    return this.#collecting
   }
 
   /** `collect()` in the Prometheus text format. */
   page(): Promise<Buffer> {
-    return (this.#rendering ??= this.collect()
+    this.#rendering ??= this.collect()
       .then((families) => prometheusPage(this.#server.host.clock, families))
-      .finally(() => (this.#rendering = undefined)))
+      .finally(() => {
+        this.#rendering = undefined
+      })
+    return this.#rendering
   }
 
   async close(): Promise<void> {

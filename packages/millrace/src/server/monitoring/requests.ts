@@ -15,10 +15,15 @@ export class Requests {
 
   count(method: string, route: string, status: number, ms: number | undefined): void {
     let methods = this.#routes.get(route)
-    if (methods === undefined) this.#routes.set(route, (methods = new Map()))
+    if (methods === undefined) {
+      methods = new Map()
+      this.#routes.set(route, methods)
+    }
     let counts = methods.get(method)
-    if (counts === undefined)
-      methods.set(method, (counts = { method, route, byStatus: new Map(), durations: new Histogram() }))
+    if (counts === undefined) {
+      counts = { method, route, byStatus: new Map(), durations: new Histogram() }
+      methods.set(method, counts)
+    }
     counts.byStatus.set(status, (counts.byStatus.get(status) ?? 0) + 1)
     if (ms !== undefined) counts.durations.record(ms)
   }

@@ -93,7 +93,9 @@ export async function scan(store: SegmentStore): Promise<Scan> {
   const { reusable } = scans
   const periods = reusable === undefined ? Infinity : (clock.monotonicMs() - reusable.atMs) / reusable.forMs
   if (periods < 1) return reusable!.scan
-  scans.running ??= renew().finally(() => (scans.running = undefined))
+  scans.running ??= renew().finally(() => {
+    scans.running = undefined
+  })
   if (periods >= 2) return scans.running
   // A scan of a million streams takes longer than a scrape may, so a regular caller does not wait for it.
   // If it keeps failing, a later caller waits for it and gets the error.
@@ -113,7 +115,10 @@ async function scanAll(store: SegmentStore): Promise<Scan> {
     const stream = owningStreamOf(name)
     if (stream !== undefined) {
       let size = sizes.get(stream)
-      if (size === undefined) sizes.set(stream, (size = nothing()))
+      if (size === undefined) {
+        size = nothing()
+        sizes.set(stream, size)
+      }
       return add(size, isBrokerSegment(name) ? { ...nothing(), ...bytesOf(segment) } : sizeOf(segment))
     }
     const group = groupOfSegment(name)

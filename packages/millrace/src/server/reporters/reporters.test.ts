@@ -43,7 +43,10 @@ test('reporters: a stalled receiver has one pending export, delays no other, and
     const answer = deferred<void>()
     const [stalled, healthy]: [unknown[], unknown[]] = [[], []]
     const { log, counts } = start(world, {
-      stalled: (delta) => (stalled.push(delta), answer.promise),
+      stalled: (delta) => {
+        stalled.push(delta)
+        return answer.promise
+      },
       healthy: async (delta) => healthy.push(delta),
     })
     await world.sleep(4500)

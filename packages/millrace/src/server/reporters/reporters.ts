@@ -98,7 +98,9 @@ export class Reporters {
       for (const channel of this.#channels) {
         if (channel.pending !== undefined)
           this.#lose(channel, new Error('The previous export is still pending'))
-        channel.pending ??= this.#export(channel).finally(() => (channel.pending = undefined))
+        channel.pending ??= this.#export(channel).finally(() => {
+          channel.pending = undefined
+        })
       }
     }
     this.#timer = clock.setTimer(intervalMs, tick, { weak: true })

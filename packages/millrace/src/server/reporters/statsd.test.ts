@@ -50,7 +50,9 @@ test('statsd: datagrams hold whole lines, and at most 1,400 bytes', () => {
 test('statsd: an embedded store without ports reports when it closes, and a closed port is noticed', async (t) => {
   const directory = directoryFor(t)
   let received = ''
-  const socket = createSocket('udp4', (datagram) => (received += `${datagram}\n`))
+  const socket = createSocket('udp4', (datagram) => {
+    received += `${datagram}\n`
+  })
     .bind(0, '127.0.0.1')
     .unref()
   await once(socket, 'listening')

@@ -26,7 +26,9 @@ export function statsdReporter(clock: Clock, { host, port }: Address): Reporter 
       const { address, family } = await lookup(host, { order: 'ipv4first' })
       const socket = createSocket(family === 6 ? 'udp6' : 'udp4')
       let failure: Error | undefined
-      const fail = (error: Error | null): void => void (failure ??= error ?? undefined)
+      const fail = (error: Error | null): void => {
+        failure ??= error ?? undefined
+      }
       socket.on('error', fail)
       try {
         // Only a connected socket learns that the port is closed.

@@ -269,7 +269,8 @@ export class AccessControl {
   guard(service: ControllerService): ControllerService {
     let guarded: ControllerService | undefined
     return serviceOf((rpc, request, context) => {
-      const called = callByName((guarded ??= this.#loaded?.guard(service)) ?? service, {
+      guarded ??= this.#loaded?.guard(service)
+      const called = callByName(guarded ?? service, {
         rpc,
         request,
         context,
@@ -363,7 +364,10 @@ export class AccessControl {
       this.#options.clusterUsers?.exist === true || this.#options.logins.isWanted?.() === true
     if (!this.#isRefusingAll) return
     try {
-      await (this.#loading ??= this.#load({ isLate: true }).finally(() => (this.#loading = undefined)))
+      this.#loading ??= this.#load({ isLate: true }).finally(() => {
+        this.#loading = undefined
+      })
+      await this.#loading
     } catch (error) {
       // The load may have failed because connections hold all file descriptors.
       this.#disconnectAll()

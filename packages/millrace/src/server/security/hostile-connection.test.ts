@@ -130,7 +130,9 @@ for (const [name, attack] of Object.entries(ATTACKS))
       })
       // After the deadline for authentication, any attack has ended.
       let hasEnded = false
-      const endGuard = server.admission.guard(() => (hasEnded = true))
+      const endGuard = server.admission.guard(() => {
+        hasEnded = true
+      })
       let connection: { destroy(): void } | undefined
       try {
         connection = await attack({ server, hashed: () => hashed })

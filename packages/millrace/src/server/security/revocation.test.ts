@@ -145,7 +145,9 @@ for (const [change, access, code] of [
     await controller.putQueue(QUEUE)
     let hasEnded = false
     const refused = rejects(
-      controller.receiveJobs(DEMAND).finally(() => (hasEnded = true)),
+      controller.receiveJobs(DEMAND).finally(() => {
+        hasEnded = true
+      }),
       { code },
     )
     await untilWorkerWaits()

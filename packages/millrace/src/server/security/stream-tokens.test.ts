@@ -61,14 +61,19 @@ function withSetup(
             segmentStore: SEGMENT_STORE,
             transport: 'local',
             logins: {
-              open: async (given) =>
-                (logins = await openLogins({ host, stored: 'data/users', provider, ...given })),
+              open: async (given) => {
+                logins = await openLogins({ host, stored: 'data/users', provider, ...given })
+                return logins
+              },
             },
           },
         })
       let server = await start()
       const stores: Store[] = []
-      const kept = (store: Store): Store => (stores.push(store), store)
+      const kept = (store: Store): Store => {
+        stores.push(store)
+        return store
+      }
       const local = (): Store =>
         kept(createStore({ host: server.host, controller: server.connectController() }))
       const connect = (credentials?: Credentials): Store => {

@@ -158,10 +158,9 @@ export function journalsSuite(name: string, run: ClusterRunner, sizes: SuiteSize
         const { journals } = await join()
         const writer = journals.open(1)
         let last = await writer.append(Buffer.from('a'), LAST)
-        const appends = Array.from(
-          { length: 10 },
-          async () => void (last = await writer.append(Buffer.from('b'), LAST)),
-        )
+        const appends = Array.from({ length: 10 }, async () => {
+          last = await writer.append(Buffer.from('b'), LAST)
+        })
         while (last.file < at(1, 10, 0).file) {
           const files = await journals.list()
           ok(last.file >= files.slice(-OPEN_FILES_MAX)[0]!, `${last.file} is before the last of ${files}`)

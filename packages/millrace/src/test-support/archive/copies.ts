@@ -151,7 +151,8 @@ class Directory {
     for (let batches = random.between(1, 4); batches > 0; batches--) {
       const cut = await orders.cut('tail')
       const offset = this.running.segment().length
-      const numbers = range(this.#next, (this.#next += random.pick([1, 1, 3, 12])))
+      const numbers = range(this.#next, this.#next + random.pick([1, 1, 3, 12]))
+      this.#next += numbers.length
       await orders.writeAll(numbers.map(eventOf))
       this.events.push(...numbers.map((number) => ({ number, cut, offset })))
       await this.#world.sleep(random.exponential(1000))
@@ -190,8 +191,14 @@ class Directory {
     const note = (name: string): void => void (name.startsWith('streams/') && this.changes.push(name))
     const host = (machine: Host): Host => {
       const noting = onObjects(change(this.#isHurried ? hurried(machine) : machine), (store) => ({
-        create: (name, ...rest) => (note(name), store.create(name, ...rest)),
-        remove: (name, ...rest) => (note(name), store.remove(name, ...rest)),
+        create: (name, ...rest) => {
+          note(name)
+          return store.create(name, ...rest)
+        },
+        remove: (name, ...rest) => {
+          note(name)
+          return store.remove(name, ...rest)
+        },
       }))
       return this.#planted.host?.(noting, { started: false }) ?? noting
     }
@@ -203,7 +210,9 @@ class Directory {
     const world = this.#world
     const { random } = world
     let onReached = (): void => undefined
-    const reached = new Promise<void>((resolve) => (onReached = resolve))
+    const reached = new Promise<void>((resolve) => {
+      onReached = resolve
+    })
     const chance = random.pick([0.03, 0.3])
     const step = <T>(call: () => Promise<T>): Promise<T> => {
       if (random.chance(chance))

@@ -58,7 +58,8 @@ export function decodeChunk(name: string, object: Buffer): DirectChunk {
   for (let offset = from; offset < to; offset += BLOCK_BYTES) {
     const entry = object.subarray(64 + 16 * blocks.length)
     strictEqual(entry.readUInt32BE(0), position)
-    const stored = object.subarray(position, (position += entry.readUInt32BE(4)))
+    const stored = object.subarray(position, position + entry.readUInt32BE(4))
+    position += entry.readUInt32BE(4)
     const salt = Buffer.concat([object.subarray(8, 32), entry.subarray(8, 12)])
     salt.writeBigUInt64BE(BigInt(offset), 16)
     strictEqual(entry.readUInt32BE(12), crc32(stored, crc32(salt)), `${name} is corrupt at ${offset}`)

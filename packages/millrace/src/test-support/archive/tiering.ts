@@ -76,7 +76,9 @@ class Tiering implements Extension {
     this.#isEager = random.chance(0.8)
     this.#chunkBytes = random.pick([8, 32, 160]) * KIB
     this.#localBytesMax = this.#isEager ? random.pick([undefined, 256 * KIB, 512 * KIB]) : undefined
-    this.failed = new Promise((_, reject) => (this.#fail = reject))
+    this.failed = new Promise((_, reject) => {
+      this.#fail = reject
+    })
     this.server = {
       archive: { url: URL, chunkBytes: this.#chunkBytes, localBytesMax: this.#localBytesMax },
       log: { fileBytesFirst: FILE_BYTES, fileBytesMax: FILE_BYTES },
@@ -286,7 +288,8 @@ class Tiering implements Extension {
       try {
         let count = 0
         for (let rounds = random.between(2, 20); rounds > 0 && world.nowMs < untilMs; rounds--) {
-          const ids = range(count, (count += random.pick([1, 1, 10])))
+          const ids = range(count, count + random.pick([1, 1, 10]))
+          count += ids.length
           await stream.writeAll(
             ids.map((id) => ({ id, key: `${generation}`, note: 'x'.repeat(random.integer(6000)) })),
           )

@@ -91,7 +91,9 @@ export class BucketMonitor {
       )
       this.#checkFormat(`The record ${show(position)}`, content[ENVELOPE_BYTES]!)
     }
-    for (let next; (next = journal.ahead.get(show(journal.head)))?.length; ) {
+    for (;;) {
+      const next = journal.ahead.get(show(journal.head))
+      if (!next?.length) break
       const { file, record } = journal.head
       for (const { container } of decodeRecord(next.subarray(ENVELOPE_BYTES), Infinity, journal.head)
         .frames) {

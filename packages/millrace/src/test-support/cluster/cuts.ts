@@ -115,7 +115,10 @@ function distant(host: Host): Host {
   const connect: typeof network.connect = async (...args) => {
     const connection = await network.connect(...args)
     const [write, delayMs] = [connection.write.bind(connection), [1, 50, 200][random.integer(3)]!]
-    connection.write = (data) => (clock.setTimer(delayMs, () => write(data)), true)
+    connection.write = (data) => {
+      clock.setTimer(delayMs, () => write(data))
+      return true
+    }
     return connection
   }
   return { ...host, network: { ...network, connect } }

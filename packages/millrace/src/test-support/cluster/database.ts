@@ -74,7 +74,9 @@ export async function playDatabase(world: World): Promise<number> {
         await transaction.commit()
       }
       await (isAtomic ? commit() : stream.write([number, 0])).then(
-        () => (write.doneMs = world.nowMs),
+        () => {
+          write.doneMs = world.nowMs
+        },
         () => undefined,
       )
       await world.sleep(random.exponential(600))

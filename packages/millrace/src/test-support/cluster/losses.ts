@@ -126,9 +126,10 @@ export async function playLoss(world: World): Promise<number> {
 
   const needsRepair = await cluster.start('d').then(
     () => name === 'store',
-    ({ message }: Error) => (
-      ok(message.includes(name) && message.includes('millrace repair'), message), true
-    ),
+    ({ message }: Error) => {
+      ok(message.includes(name) && message.includes('millrace repair'), message)
+      return true
+    },
   )
   if (needsRepair) deepStrictEqual((await cluster.repair({ rebuilds: true })).damage, [])
   if (cluster.servers.size === 0) await cluster.start('d')

@@ -71,7 +71,9 @@ export function patch<T, K extends keyof T>(
 ): () => void {
   const method = prototype[key]
   prototype[key] = change(method)
-  return () => void (prototype[key] = method)
+  return () => {
+    prototype[key] = method
+  }
 }
 
 function withoutChunkTerms(): () => void {

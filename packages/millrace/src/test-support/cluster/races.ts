@@ -25,7 +25,9 @@ export class Numbers {
   }
 
   write(): Promise<void> {
-    return this.stream.writeAll(range(this.#count, (this.#count += 4 * KEYS)))
+    const from = this.#count
+    this.#count += 4 * KEYS
+    return this.stream.writeAll(range(from, this.#count))
   }
 
   async truncate(tail: string): Promise<void> {
@@ -80,10 +82,11 @@ export const RACES: Readonly<Record<RaceName, Race>> = {
     const stream = cluster.client('other').stream<string>('shop/numbers', { key: (text) => text.slice(0, 2) })
     await stream.writeAll(range(0, 24).map((key) => `${key}`.padEnd(2)))
     let first: string | undefined
-    const slow = cluster.hold(
-      'b',
-      (request) => isRecord(request) && (first ??= request.name) === request.name,
-    )
+    const slow = cluster.hold('b', (request) => {
+      if (!isRecord(request)) return false
+      first ??= request.name
+      return first === request.name
+    })
     // A node sends records concurrently only if megabytes wait.
     const writing = stream.writeAll(range(0, 24).map((key) => `${key}`.padEnd(900 * KIB)))
     writing.catch(() => undefined)

@@ -191,7 +191,9 @@ export class Run {
   /** Polls until there is no problem any more. Fails with the last one. */
   async eventually(problemOf: () => Promise<string | undefined>): Promise<void> {
     const endMs = this.world.nowMs + PATIENCE_MS
-    for (let pauseMs = 100, problem; (problem = await problemOf()) !== undefined; pauseMs *= 1.5) {
+    for (let pauseMs = 100; ; pauseMs *= 1.5) {
+      const problem = await problemOf()
+      if (problem === undefined) return
       if (this.world.nowMs > endMs) fail(problem)
       await this.world.sleep(pauseMs)
     }

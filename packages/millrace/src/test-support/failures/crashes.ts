@@ -107,6 +107,9 @@ function follow(stream: Stream<Order>): { stop(count: number): Promise<Order[]> 
 
 function perKey(orders: readonly Order[]): Record<string, number[]> {
   const numbers: Record<string, number[]> = {}
-  for (const { key, number } of orders) (numbers[key] ??= []).push(number)
+  for (const { key, number } of orders) {
+    numbers[key] ??= []
+    numbers[key].push(number)
+  }
   return numbers
 }

@@ -118,8 +118,10 @@ export class FakeSegments {
         run('copy', name, () => {
           const segment = this.#segment(name)
           if (segment.sealed) throw new SegmentError('sealed', name, 'sealed')
-          if (skip !== undefined && segment.writeOffset < offset)
-            segment.startOffset = segment.writeOffset = offset
+          if (skip !== undefined && segment.writeOffset < offset) {
+            segment.writeOffset = offset
+            segment.startOffset = offset
+          }
           if (segment.writeOffset !== offset) return false
           for (const { data } of batches) segment.writeOffset += data.length
           return true

@@ -96,8 +96,12 @@ export class CommandProcess implements AsyncDisposable {
   constructor(args: readonly string[], env: Readonly<Record<string, string>> = {}) {
     this.child = spawn(process.execPath, [COMMAND, ...args], { env: { ...process.env, ...env } })
     this.#ended = once(this.child, 'close')
-    this.child.stdout?.on('data', (data: Buffer) => (this.#stdout += data.toString('latin1')))
-    this.child.stderr?.on('data', (data: Buffer) => (this.#stderr += data.toString()))
+    this.child.stdout?.on('data', (data: Buffer) => {
+      this.#stdout += data.toString('latin1')
+    })
+    this.child.stderr?.on('data', (data: Buffer) => {
+      this.#stderr += data.toString()
+    })
     // The process may end before it has read its input.
     this.child.stdin?.on('error', () => undefined)
   }

@@ -100,7 +100,12 @@ export async function serveHttp(t: TestContext, options: HttpTestOptions = {}): 
       http: { address, origins, trustProxy, consoleDirectory },
       kafka: kafka && { address, ...kafka },
       tls,
-      logins: { open: async (given) => (logins = await openLogins({ host, stored: file, ...given })) },
+      logins: {
+        open: async (given) => {
+          logins = await openLogins({ host, stored: file, ...given })
+          return logins
+        },
+      },
     },
   })
   const store = createStore({ host: server.host, controller: server.connectController() })

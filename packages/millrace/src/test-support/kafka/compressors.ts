@@ -61,7 +61,9 @@ function uint32(value: number): Buffer {
 /** A copy of an uncompressed batch, with this codec. `records` replaces the compressed records. */
 export function compressed(batch: Buffer, codec: number, records?: Buffer): Buffer {
   const body = records ?? COMPRESSORS.get(codec)!(batch.subarray(BATCH_HEADER_BYTES))
-  return changed(Buffer.concat([batch.subarray(0, BATCH_HEADER_BYTES), body]), (copy) => (copy[22]! |= codec))
+  return changed(Buffer.concat([batch.subarray(0, BATCH_HEADER_BYTES), body]), (copy) => {
+    copy[22]! |= codec
+  })
 }
 
 /** A changed copy, whose length and CRC are right again. */

@@ -128,7 +128,9 @@ class Scenario {
     const calm = Promise.all([
       ...range(0, random.between(1, 2)).map(() => this.#every(faultMs, () => this.#injectFault())),
       world.sleep(runMs),
-    ]).then(() => void (network.conditions.breakChance = 0))
+    ]).then(() => {
+      network.conditions.breakChance = 0
+    })
     const clients = Promise.all([
       ...range(0, 2).map((nth) => this.#produce(`idempotent-${nth}`)),
       ...range(0, 2).map((nth) =>

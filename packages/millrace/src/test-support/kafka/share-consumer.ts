@@ -50,13 +50,14 @@ export class ShareConsumer {
     for (const part of (await this.request(acks, more)).responses.flatMap(({ partitions }) => partitions)) {
       const { records, acquiredRecords, acknowledgeErrorCode } = succeeded(part)
       succeeded({ errorCode: acknowledgeErrorCode })
-      for (let at = 0; at < records.length; )
-        for (const { offset, value } of decodeRecords(
-          records.subarray(at, (at += 12 + records.readInt32BE(at + 8))),
-        )) {
+      for (let at = 0; at < records.length; ) {
+        const start = at
+        at += 12 + records.readInt32BE(at + 8)
+        for (const { offset, value } of decodeRecords(records.subarray(start, at))) {
           const range = acquiredRecords.find((one) => one.firstOffset <= offset && offset <= one.lastOffset)
           shown.push(`${String(value)}#${range?.deliveryCount}`)
         }
+      }
     }
     return shown
   }
@@ -68,7 +69,8 @@ export class ShareConsumer {
 
   /** Closes the session, and leaves the group. */
   async close(...acks: Acks): Promise<void> {
-    this.sessionEpoch = this.memberEpoch = -1
+    this.memberEpoch = -1
+    this.sessionEpoch = -1
     await this.acknowledge(...acks)
     await this.heartbeat()
   }

@@ -39,7 +39,8 @@ export class SimBroker {
   /** Our own client. The stream `default/orders` is the topic `orders`. */
   get store(): Store {
     const { host } = this.world.node('client')
-    return (this.#store ??= createStore({ host, controller: connectLocalController(host, CONTROLLER) }))
+    this.#store ??= createStore({ host, controller: connectLocalController(host, CONTROLLER) })
+    return this.#store
   }
 
   async start(): Promise<void> {

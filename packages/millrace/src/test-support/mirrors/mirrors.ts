@@ -82,7 +82,9 @@ export async function mirrors(
         await sites.until(() => succeeds(() => mirror.store.mirror(NAME).rejoin()))
         await options.afterRejoin?.(mirror)
       }
-    })().finally(() => (isOver = true)),
+    })().finally(() => {
+      isOver = true
+    }),
   ])
 
   const last = { key: 'last', id: ++lastId }

@@ -189,7 +189,10 @@ export class MemoryLog implements DurableLog {
   /** Files that the container still needs. */
   pinsOf(container: number): Set<number> {
     let pins = this.#pins.get(container)
-    if (pins === undefined) this.#pins.set(container, (pins = new Set()))
+    if (pins === undefined) {
+      pins = new Set()
+      this.#pins.set(container, pins)
+    }
     return pins
   }
 

@@ -51,7 +51,9 @@ export async function absence(world: World): Promise<number> {
     async () => {
       if (random.chance(0.6)) return
       const reader = orders.read({ from, until: 'tail' })
-      await byCut.take(reader, random.between(1, 12), () => (from = reader.cut()))
+      await byCut.take(reader, random.between(1, 12), () => {
+        from = reader.cut()
+      })
     },
     async () => {
       if (random.chance(0.6)) return

@@ -58,7 +58,9 @@ export async function withSlowLog<T>(
     })
   await newOrders().create()
   delayMs = writeMs
-  const stall = (forMs: number): void => void (stalledUntilMs = world.nowMs + forMs)
+  const stall = (forMs: number): void => {
+    stalledUntilMs = world.nowMs + forMs
+  }
   const result = await scenario({ world, diagnostics, newStore, newOrders, stall })
   delayMs = 0
   await Promise.all(stores.map((store) => store.close()))

@@ -113,7 +113,8 @@ export class Loads {
 
   async #write(send: Send, bytes: number, load: Load): Promise<void> {
     if (this.#noiseAt + bytes > NOISE_BYTES) this.#noiseAt = 0
-    const write = send(this.#noise.subarray(this.#noiseAt, (this.#noiseAt += bytes))).then(
+    this.#noiseAt += bytes
+    const write = send(this.#noise.subarray(this.#noiseAt - bytes, this.#noiseAt)).then(
       () => load.add(this.#clock.monotonicMs(), bytes),
       (error: unknown) => this.#failed.abort(error),
     )

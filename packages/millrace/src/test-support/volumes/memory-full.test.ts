@@ -452,7 +452,9 @@ test('state memory: creating a wide stream leaves memory for other streams', asy
     const store = connect(world.node('client').host)
     const creating = store.stream('greedy/orders', { key: null }).create({ scaling: { segments: 500 } })
     let isDone = false
-    void creating.then(() => (isDone = true))
+    void creating.then(() => {
+      isDone = true
+    })
     for (let number = 0; !isDone; number++) await store.stream(`modest/${number}`, { key: null }).create()
     await creating
     await store.close()

@@ -112,11 +112,13 @@ for (const [source, rotate] of Object.entries(SOURCES))
     }
     const store = await scene.open(rotate(scene, valid))
     strictEqual(await store.create('a', CONTENT), 'created')
-    rotate(scene, (valid = 'second'))
+    valid = 'second'
+    rotate(scene, valid)
     strictEqual(await store.create('a', CONTENT), 'created')
 
     // Signing gets no refusal, so it needs the reload by time.
-    rotate(scene, (valid = 'third'))
+    valid = 'third'
+    rotate(scene, valid)
     t.mock.timers.tick(57 * 60_000)
     while (!(await store.sign!('a', 1000)).includes('=third')) await setTimeout(5, undefined, t)
 

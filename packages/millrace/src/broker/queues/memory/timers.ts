@@ -32,12 +32,18 @@ export class Timers {
   #place(job: Job, free: number): void {
     const heap = this.#heap
     let at = free
-    for (let parent; at > 0 && this.#isBefore(job, heap[(parent = (at - 1) >> 1)]!); at = parent)
+    while (at > 0) {
+      const parent = (at - 1) >> 1
+      if (!this.#isBefore(job, heap[parent]!)) break
       this.#put(heap[parent]!, at)
-    for (let child; (child = 2 * at + 1) < heap.length; at = child) {
+      at = parent
+    }
+    while (2 * at + 1 < heap.length) {
+      let child = 2 * at + 1
       if (child + 1 < heap.length && this.#isBefore(heap[child + 1]!, heap[child]!)) child++
       if (!this.#isBefore(heap[child]!, job)) break
       this.#put(heap[child]!, at)
+      at = child
     }
     this.#put(job, at)
   }

@@ -52,7 +52,11 @@ export class TooLateJobs {
       const late = slice.filter((job) => this.#isTooLate(job))
       if (late.length > 0 && !isCurrent) {
         // The limit may have been raised for these jobs.
-        await within(clock, REFRESH_MS, () => partition.follower.refresh.run().then(() => (isCurrent = true)))
+        await within(clock, REFRESH_MS, () =>
+          partition.follower.refresh.run().then(() => {
+            isCurrent = true
+          }),
+        )
         if (isCurrent) continue
         return
       }

@@ -67,7 +67,9 @@ function cancelUnread(queue: PartitionQueue, key: Buffer, end: number): void {
 function linkKeys(queue: PartitionQueue, end: number): Promise<void> {
   const { jobs, log } = queue
   return queue.linking.run(async () => {
-    for (let some; (some = jobs.all.slice(jobs.linkedTo, end, QUEUE_LIMITS.batch)).length > 0; ) {
+    for (;;) {
+      const some = jobs.all.slice(jobs.linkedTo, end, QUEUE_LIMITS.batch)
+      if (some.length === 0) break
       // It moves before the read, because a redrive can lower it meanwhile.
       jobs.linkedTo = some.at(-1)!.offset + 1
       try {

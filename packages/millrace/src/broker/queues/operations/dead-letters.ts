@@ -55,7 +55,8 @@ export class DeadLetters {
     const { tasks, connect } = this.#parts.env
     tasks.signal.throwIfAborted()
     if (this.#store === undefined) tasks.signal.addEventListener('abort', () => void this.#store?.close())
-    return (this.#store ??= connect())
+    this.#store ??= connect()
+    return this.#store
   }
 
   /** Call after each change of a queue. */

@@ -96,8 +96,13 @@ export async function hasUnreadDelay(queue: PartitionQueue): Promise<boolean> {
   const { clock } = log.env.host
   const [end, untilMs, { next }] = [log.visible.stable, clock.monotonicMs() + SEARCH_MS, jobs.cursor]
   let range = searched.get(queue)
-  if (range === undefined || next < range.from) searched.set(queue, (range = { from: next, to: next }))
-  for (let from: number; (from = Math.max(range.to, next, log.state.start)) < end; ) {
+  if (range === undefined || next < range.from) {
+    range = { from: next, to: next }
+    searched.set(queue, range)
+  }
+  for (;;) {
+    const from = Math.max(range.to, next, log.state.start)
+    if (from >= end) break
     if (clock.monotonicMs() > untilMs)
       throw new KafkaError(
         Code.REQUEST_TIMED_OUT,

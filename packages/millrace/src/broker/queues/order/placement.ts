@@ -29,10 +29,14 @@ export async function firstMisplaced(
   const untilMs = clock.monotonicMs() + CALL_MS
   const partitions = log.topic.partitions.length
   let range = checked.get(partition)
-  if (range?.partitions !== partitions || from < range.from || from > range.to)
-    checked.set(partition, (range = { partitions, from, to: from }))
+  if (range?.partitions !== partitions || from < range.from || from > range.to) {
+    range = { partitions, from, to: from }
+    checked.set(partition, range)
+  }
   const ruleOf = rulesOf(partition)
-  for (let next: number; (next = Math.max(range.to, log.state.start)) < to; ) {
+  for (;;) {
+    const next = Math.max(range.to, log.state.start)
+    if (next >= to) break
     const read = await readBatches(log, {
       from: next,
       until: log.visible.end,
@@ -46,8 +50,10 @@ export async function firstMisplaced(
       const header = headerOf(batch)
       const belongs = ruleOf(read.entries[nth]!)
       let offset = 0
-      const isMisplaced = (key: Buffer, delta: number): boolean =>
-        (offset = header.baseOffset + delta) >= next && offset < to && !belongs(key)
+      const isMisplaced = (key: Buffer, delta: number): boolean => {
+        offset = header.baseOffset + delta
+        return offset >= next && offset < to && !belongs(key)
+      }
       if (log.state.isCommitted(header) && findKey(batch, isMisplaced) !== undefined) return offset
       range.to = Math.max(range.to, Math.min(to, header.baseOffset + header.count))
       // Bytes from the cache never make the loop wait.

@@ -30,11 +30,15 @@ export async function withProgress<T>(
   try {
     return await work({
       signal,
-      onRetry: ({ message }) => (problem = message),
+      onRetry: ({ message }) => {
+        problem = message
+      },
       onProgress(step, doneBytes, totalBytes) {
         const total = totalBytes === undefined ? '' : ` of ${showBytes(totalBytes)}`
         const text = doneBytes === 0 && total === '' ? step : `${step}: ${showBytes(doneBytes)}${total}`
-        if (text !== progress) terminal.progress((progress = text))
+        if (text === progress) return
+        progress = text
+        terminal.progress(text)
       },
     })
   } catch (cause) {

@@ -235,7 +235,9 @@ slowTest('serve: read exits with 0 on a closed pipe and on SIGINT', () =>
 
     await using stopped = new CommandProcess(['read', 'demo/pipe', '--follow', '--from', 'tail'], env)
     let seen = ''
-    void stopped.line().then((line) => (seen = line))
+    void stopped.line().then((line) => {
+      seen = line
+    })
     // The command may take a moment to find the tail, so write until it prints something.
     do {
       await millrace(['write', 'demo/pipe', '--server', ready.controller], { input: 'x\n' })

@@ -55,7 +55,9 @@ test('top: follows keys and size, outlasts a restart of the server, and restores
     })
     const stdout = Object.assign(new PassThrough(), { isTTY: true, columns: 80, rows: 24 })
     let output = ''
-    stdout.on('data', (text: Buffer) => (output += text.toString()))
+    stdout.on('data', (text: Buffer) => {
+      output += text.toString()
+    })
     const stop = new AbortController()
     const terminal = new Terminal({ stdin, stdout, stderr: stdout }, () => stop.signal)
     const shows = async (text: string): Promise<void> => {

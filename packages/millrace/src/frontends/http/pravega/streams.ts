@@ -130,7 +130,8 @@ export function streamRoutes(app: Router): void {
         const config = await unless(['not-found', 'data-loss'], reading)
         if (config === undefined) continue
         const json = JSON.stringify(show(config))
-        reply.request.memory.holdResponse((length += json.length))
+        length += json.length
+        reply.request.memory.holdResponse(length)
         // The controller answers from its cache without returning to the event loop.
         if (streams.push(json) % STREAMS_PER_TURN === 0) await setImmediate()
       }

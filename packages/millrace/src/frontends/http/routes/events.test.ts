@@ -45,7 +45,9 @@ async function follow({ url }: ServedHttp, query = '', headers = {}) {
   strictEqual(response.statusCode, 200)
   const seen = { id: '', events: [] as Line[], others: [] as [string, { status?: number; code?: string }][] }
   const parser = createParser({
-    onId: (id) => (seen.id = id),
+    onId: (id) => {
+      seen.id = id
+    },
     onEvent({ event, data }) {
       if (event === undefined) seen.events.push(JSON.parse(data) as Line)
       else seen.others.push([event, JSON.parse(data) as object])

@@ -55,8 +55,10 @@ test('http users: each change is in effect when it is answered, and disturbs no 
 
   await orders.write('last')
   let text = ''
-  for await (const piece of follower.body!)
-    if ((text += Buffer.from(piece as Uint8Array).toString()).includes('last')) break
+  for await (const piece of follower.body!) {
+    text += Buffer.from(piece as Uint8Array).toString()
+    if (text.includes('last')) break
+  }
   match(text, /last/)
 })
 

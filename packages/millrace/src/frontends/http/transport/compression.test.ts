@@ -32,7 +32,9 @@ test('http gzip: small bodies wait for the memory that they expand to', async (t
   const { call, server } = await serveHttp(t, { memoryBytes: 16 * MIB })
   const request = gzipped(gzipSync(Buffer.alloc(4 * MIB)), 'application/octet-stream')
   let heldMax = 0
-  const sampler = setInterval(() => (heldMax = Math.max(heldMax, server.admission.stats().inFlight)), 1)
+  const sampler = setInterval(() => {
+    heldMax = Math.max(heldMax, server.admission.stats().inFlight)
+  }, 1)
   t.after(() => clearInterval(sampler))
   await Promise.all(Array.from({ length: 16 }, () => answer(call(EVENTS, request))))
   ok(heldMax >= 4 * MIB && heldMax < 60 * MIB, `${heldMax} bytes were in flight`)

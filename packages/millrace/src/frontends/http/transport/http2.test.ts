@@ -228,10 +228,9 @@ test('http2: stalled followers are evicted, and the other callers of their conne
   const { client, server, store } = served
   const stalled = await Promise.all(range(0, 12).map(() => client.follow(PATH, as('ada'))))
   let received = 0
-  const healthy = (await client.follow(PATH, as('bob'))).on(
-    'data',
-    (piece: Buffer) => (received += piece.length),
-  )
+  const healthy = (await client.follow(PATH, as('bob'))).on('data', (piece: Buffer) => {
+    received += piece.length
+  })
   await store.stream('shop/orders', { key: null }).write('x'.repeat(7 * MIB))
   await until(() => received > 7 * MIB && stalled.some(({ closed }) => closed))
   strictEqual(stalled.find(({ closed }) => closed)!.rstCode, constants.NGHTTP2_INTERNAL_ERROR)

@@ -191,17 +191,19 @@ export class Call extends Rights {
   }
 
   #nextIteration(): Promise<void> {
-    return (this.#iteration ??= nextLoopIteration(this.broker.env.host.clock).then(() => {
+    this.#iteration ??= nextLoopIteration(this.broker.env.host.clock).then(() => {
       this.#iteration = undefined
       this.#begun = 0
-    }))
+    })
+    return this.#iteration
   }
 
   /** The fast path of `nameOf`, which needs no controller. */
   knownNameOf(id: string): string | undefined {
     const { scope, broker } = this
     const remembered = broker.topics.nameOfId(scope, id)
-    const name = remembered ?? (this.#cachedNames ??= broker.topics.cachedNames(scope)).get(id)
+    if (remembered === undefined) this.#cachedNames ??= broker.topics.cachedNames(scope)
+    const name = remembered ?? this.#cachedNames?.get(id)
     if (name === undefined || !this.may('topic', name, API_RIGHTS.Metadata)) return undefined
     if (remembered === undefined) broker.topics.rememberId(scope, id, name)
     return name

@@ -80,8 +80,12 @@ export const FETCH_APIS: Handlers = {
           return call.open(fetch.topic, fetch.index, signal, fetch.id)
         })
         .then(
-          (view) => (fetch.view = view),
-          (error: unknown) => (fetch.error = error),
+          (view) => {
+            fetch.view = view
+          },
+          (error: unknown) => {
+            fetch.error = error
+          },
         ),
     )
     call.charges.park()

@@ -115,9 +115,12 @@ function nameIn({ name, topicId }: AskedTopic): string | null {
 /** Undefined if an id is not cached. That takes a listing. */
 function namesOf({ broker, scope }: Call, asked: readonly AskedTopic[]): string[] | undefined {
   let cached: Map<string, string> | undefined
-  const names = asked.map(
-    (one) => nameIn(one) ?? (cached ??= broker.topics.cachedNames(scope)).get(one.topicId),
-  )
+  const names = asked.map((one) => {
+    const name = nameIn(one)
+    if (name !== null) return name
+    cached ??= broker.topics.cachedNames(scope)
+    return cached.get(one.topicId)
+  })
   return names.every((name) => name !== undefined) ? names : undefined
 }
 

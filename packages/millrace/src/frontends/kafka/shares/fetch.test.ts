@@ -229,12 +229,12 @@ test('share groups in a cluster: only the leader delivers, and its successor hon
     await rejects(member.fetch(), { code: Code.NOT_LEADER_OR_FOLLOWER })
     cluster.kill(leader)
     let fetched: string[] | undefined
-    for (
-      let tries = 0;
-      (fetched = await member.fetch().catch(() => undefined)) === undefined;
+    for (let tries = 1; ; tries++) {
+      fetched = await member.fetch().catch(() => undefined)
+      if (fetched !== undefined) break
+      ok(tries < 200)
       await world.sleep(500)
-    )
-      ok(++tries < 200)
+    }
     deepStrictEqual(fetched, ['c#1'])
     await member.acknowledge([1, 2, ACK.accept])
   })

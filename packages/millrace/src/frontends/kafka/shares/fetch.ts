@@ -140,7 +140,8 @@ class Exchange {
     const { topicId, index } = partition
     const known = partition.queue
     const open = async (signal?: AbortSignal): Promise<PartitionQueue> => {
-      const topic = (partition.topic = call.knownNameOf(topicId) ?? (await call.nameOf(topicId)))
+      partition.topic = call.knownNameOf(topicId) ?? (await call.nameOf(topicId))
+      const topic = partition.topic
       call.requireOnStream(topic, broker.topics.behind(scope, topic))
       return broker.queueLeader.open(
         { scope, topic, partition: index, queue: this.#session.name.group },
@@ -155,7 +156,8 @@ class Exchange {
       ? open()
       : call.withTimeout({ ms: OPEN_MS, code: Code.NOT_LEADER_OR_FOLLOWER }, open))
     if (queue.log.topic.id !== topicId) throw unknownTopicId(topicId)
-    part.queue = partition.queue = queue
+    partition.queue = queue
+    part.queue = queue
   }
 
   /** Ends with the first records. Waiting for `minBytes` would use up their leases. */
@@ -167,7 +169,10 @@ class Exchange {
     for (;;) {
       const demand = { worker: session.name.worker, limit, ...session.nextTurn(clock.monotonicMs()) }
       await this.#takeFromAll(parts, demand, request.maxBytes)
-      if (this.#records > 0) return void (session.deliveredMs = clock.monotonicMs())
+      if (this.#records > 0) {
+        session.deliveredMs = clock.monotonicMs()
+        return
+      }
       if (demand.skipsIsolated) continue
       const usable = parts.filter(({ error }) => error === undefined)
       const waitMs = Math.min(
@@ -203,9 +208,9 @@ class Exchange {
         limit: Math.min(limit, part.queue!.fairShare),
         isIdle: demand.isIdle && isFirst,
       }
-      await this.#take(part, own, Math.max(0, bytesMax - this.#bytes)).catch(
-        (error: unknown) => (part.error = error),
-      )
+      await this.#take(part, own, Math.max(0, bytesMax - this.#bytes)).catch((error: unknown) => {
+        part.error = error
+      })
     }
   }
 

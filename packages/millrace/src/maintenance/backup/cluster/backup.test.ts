@@ -50,13 +50,19 @@ class Scene {
     const [reached, released] = [deferred<void>(), deferred<void>()]
     const host = onObjects(this.world.node('slow').host, (store) => ({
       async [kind](name: string, ...rest: [never]) {
-        if (store.url === TO && name.startsWith(prefix)) await (reached.resolve(), released.promise)
+        if (store.url === TO && name.startsWith(prefix)) {
+          reached.resolve()
+          await released.promise
+        }
         return store[kind](name, ...rest)
       },
     }))
     const result = this.backUp({ host })
     await reached.promise
-    return () => (released.resolve(), result)
+    return () => {
+      released.resolve()
+      return result
+    }
   }
 
   open(number?: number) {

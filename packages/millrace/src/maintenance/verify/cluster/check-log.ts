@@ -74,7 +74,8 @@ export async function checkLog(
     checkContainer(source, container, findings)
     counts.files++
     counts.segments += segments.length
-    onProgress('Verifying checkpoints', (counts.bytes += checkpointBytes[id] ?? 0), totalBytes)
+    counts.bytes += checkpointBytes[id] ?? 0
+    onProgress('Verifying checkpoints', counts.bytes, totalBytes)
     chunks.push(chunksOf(segments))
     for (const file of [...replayedFiles(cut, container), ...pins.map((pin) => pin.file)])
       if (!live.has(file)) live.set(file, [])
@@ -106,7 +107,8 @@ export async function checkLog(
     for (const [{ error }, lost] of lossesIn(file, ranges ?? [], holes))
       findings.add({ ...damageOf('record', error), lost })
     counts.files++
-    onProgress('Verifying journals', (counts.bytes += file.bytes) - totalBytes)
+    counts.bytes += file.bytes
+    onProgress('Verifying journals', counts.bytes - totalBytes)
   })
   return { chunks: chunks.flat(), holes, unknown }
 }

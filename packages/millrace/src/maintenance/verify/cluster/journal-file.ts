@@ -124,7 +124,8 @@ export class JournalFile {
     for (const { container, table, position } of record!.frames)
       for (let entry = 0, start = position; entry < table.length; entry += ENTRY_BYTES) {
         const { extent, offset, length, crc } = readEntry(table, entry)
-        const bytes = record!.blocks.subarray(start, (start += length))
+        const bytes = record!.blocks.subarray(start, start + length)
+        start += length
         const isIntact = blockCrc(container, { extent, offset, bytes }) === crc
         if (!isIntact) {
           const path = recordName(at)

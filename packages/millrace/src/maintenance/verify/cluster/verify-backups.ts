@@ -159,8 +159,10 @@ class Verifier {
     let doneBytes = 0
     await inParallel(files, FILES_AT_ONCE, async ({ file }) => {
       try {
-        for await (const { length } of source.journals.read({ file, record: 0 }))
-          onProgress('Verifying journals', (doneBytes += length), totalBytes)
+        for await (const { length } of source.journals.read({ file, record: 0 })) {
+          doneBytes += length
+          onProgress('Verifying journals', doneBytes, totalBytes)
+        }
       } catch (error) {
         if (!isDamage(error)) throw error
         found.add(damageOf('record', error))

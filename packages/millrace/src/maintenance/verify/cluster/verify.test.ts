@@ -81,7 +81,10 @@ class Scene {
     let done: Promise<unknown> | undefined
     const host = onObjects(this.world.node('slow').host, (store) => ({
       async read(name, ...rest) {
-        if (name.startsWith(prefix)) await (done ??= action())
+        if (name.startsWith(prefix)) {
+          done ??= action()
+          await done
+        }
         return store.read(name, ...rest)
       },
     }))

@@ -109,7 +109,8 @@ export class CutView implements StoreView {
     for (const [number, use] of [...(await this.#neededFiles())].toSorted(([one], [other]) => one - other)) {
       const { bytes, records, faults } = await JournalFile.read(this.#source, number)
       for (const { part, error } of faults) if (part !== 'heartbeat') this.#problems.add(error.message)
-      this.#onProgress('Reading journals', (doneBytes += bytes))
+      doneBytes += bytes
+      this.#onProgress('Reading journals', doneBytes)
       rows.push({ file: fileName(number), bytes, ...use, records })
     }
     return rows

@@ -56,7 +56,10 @@ export async function checkChunks(
   const unchecked = new Map(chunks.map(({ name, bytes }) => [name, bytes]))
   const totalBytes = chunks.reduce((sum, { bytes }) => sum + bytes, 0)
   let doneBytes = 0
-  const count = (bytes: number): void => onProgress?.('Verifying chunks', (doneBytes += bytes), totalBytes)
+  const count = (bytes: number): void => {
+    doneBytes += bytes
+    onProgress?.('Verifying chunks', doneBytes, totalBytes)
+  }
   if (isQuick === true) {
     const losses = await listLosses(objects)
     await objects.list(STREAMS_PREFIX, ({ name, bytes }) => {
@@ -86,7 +89,8 @@ export async function loadChunk(
     const longer = await findSubstitute(objects, format, parseChunkName(name)!)
     // Storage that has lost an object's bytes may still list it.
     if (longer === undefined || format.nameOf(longer) === object) break
-    content = await objects.read((object = format.nameOf(longer)))
+    object = format.nameOf(longer)
+    content = await objects.read(object)
   }
   const chunk = parseChunkName(object)!
   const stored = content ?? Buffer.alloc(0)

@@ -86,7 +86,8 @@ class Verifier {
     let bytes = await read(0)
     for (const [index, file] of log.files.entries()) {
       ;[bytes] = await Promise.all([read(index + 1), this.#checkLogFile(file, bytes!)])
-      onProgress?.({ doneBytes: (doneBytes += file.bytes), totalBytes })
+      doneBytes += file.bytes
+      onProgress?.({ doneBytes, totalBytes })
     }
     for (const [file, ranges] of this.#live) {
       if (file !== undefined) this.#report(`${directory}/${logName(file)}`, 'is missing')
@@ -137,7 +138,11 @@ class Verifier {
       const shift = from - first
       for (let offset = first; offset + shift < to; ) {
         const key = { container, extent, offset }
-        const entry = stored?.find(key) ?? (scanned ??= await scan()).find(key)
+        let entry = stored?.find(key)
+        if (entry === undefined) {
+          scanned ??= await scan()
+          entry = scanned.find(key)
+        }
         const end = entry === undefined ? (scanned!.nextOffset(key) ?? Infinity) : entry.offset + entry.length
         if (entry === undefined || intactPages[Math.floor(entry.position / PAGE_BYTES)] !== 1) {
           // The index finds an intact block even if the header of its frame is corrupt.

@@ -18,7 +18,10 @@ async function largestStep(pauseMs: number): Promise<number> {
       let unsynced = 0
       return wrapFile(file, {
         write(pieces, position) {
-          if (position > 0) largest = Math.max(largest, (unsynced += pieces[0]!.length))
+          if (position > 0) {
+            unsynced += pieces[0]!.length
+            largest = Math.max(largest, unsynced)
+          }
           return file.write(pieces, position)
         },
         async sync() {

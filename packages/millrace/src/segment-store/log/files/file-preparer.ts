@@ -165,7 +165,9 @@ export class FilePreparer {
     this.#fileBytes = fileBytesFirst
     this.#expectedBytes = 0
     this.#making = this.#remove(file)
-    await this.#making.finally(() => (this.#making = undefined))
+    await this.#making.finally(() => {
+      this.#making = undefined
+    })
     this.prepare(0)
   }
 

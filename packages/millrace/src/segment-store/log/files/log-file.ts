@@ -103,7 +103,8 @@ export class LogFile {
   }
 
   async writeDurable(disk: Disk, slot: number, pieces: readonly Buffer[], position: number): Promise<void> {
-    const file = (this.slots[slot] ??= await disk.open(this.path, 'write'))
+    this.slots[slot] ??= await disk.open(this.path, 'write')
+    const file = this.slots[slot]
     try {
       await file.writeDurable(pieces, position)
     } catch (error) {

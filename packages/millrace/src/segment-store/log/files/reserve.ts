@@ -198,7 +198,8 @@ export class Reserve {
   }
 
   async #fill(file: File, end: number): Promise<void> {
-    const piece = (this.#piece ??= this.#random.bytes(PIECE_BYTES))
+    this.#piece ??= this.#random.bytes(PIECE_BYTES)
+    const piece = this.#piece
     const bulkBytes = BULK_PIECES * piece.length
     const bulk = Array.from({ length: BULK_PIECES }, () => piece)
     try {

@@ -55,7 +55,10 @@ export class MemoryIndex {
   add(container: number, table: Buffer, position: number): void {
     if (table.length === 0) return
     let extents = this.#last.get(container)
-    if (extents === undefined) this.#last.set(container, (extents = new Map<number, number>()))
+    if (extents === undefined) {
+      extents = new Map<number, number>()
+      this.#last.set(container, extents)
+    }
     let at = position
     for (let start = 0; start < table.length; start += ENTRY_BYTES) {
       if (this.#count === this.#offsets.length) this.#grow()

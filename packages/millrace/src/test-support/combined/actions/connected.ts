@@ -50,8 +50,12 @@ async function follow(run: Run, { name }: Feed): Promise<(firstId: number) => Pr
     for await (const event of reader) got.add(idOf(event))
   }
   read().then(
-    () => (end = {}),
-    (error: unknown) => (end = { error }),
+    () => {
+      end = {}
+    },
+    (error: unknown) => {
+      end = { error }
+    },
   )
   return async (firstId) => {
     await run.eventually(async () => {

@@ -83,7 +83,10 @@ export async function useNames(run: Run, random: SimRandom): Promise<void> {
       if (known !== undefined && known.name !== name) run.count('another spelling is refused')
     } else {
       ok(isAllowed, `rights: accepted when ${what}`)
-      if (writes) (known ??= { name, values: [] }).values.push(id)
+      if (writes) {
+        known ??= { name, values: [] }
+        known.values.push(id)
+      }
       if (use === 'delete') known = undefined
       if (outcome !== undefined) deepStrictEqual(outcome, known!.values, `rights: other events when ${what}`)
     }

@@ -207,7 +207,8 @@ class Writer {
   }
 
   async #produce(): Promise<void> {
-    const producer = (this.#producer ??= await this.#newProducer())
+    this.#producer ??= await this.#newProducer()
+    const producer = this.#producer
     const topic = this.#feed.name
     const partitions = await this.#site.kafka.partitionsOf(topic)
     const isMisplaced = this.#feed.kind !== 'topic' && partitions > 1
@@ -222,7 +223,10 @@ class Writer {
     await send(outcome)
     await send(outcome)
     // The producer dies, and leaves its transaction open.
-    if (this.#random.chance(0.1)) return void (this.#producer = undefined)
+    if (this.#random.chance(0.1)) {
+      this.#producer = undefined
+      return
+    }
     if (this.#random.chance(0.25)) return producer.end(false)
     outcome.status = 'unknown'
     await this.#commit(producer.end(true))

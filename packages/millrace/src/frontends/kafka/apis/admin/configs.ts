@@ -81,7 +81,10 @@ function changedList(present: Topic['configs'], name: string, operation: number,
 /** Resolves with the server's default of `retention.ms`. One request asks the controller at most once. */
 export function defaultsOf(call: Call): () => Promise<string> {
   let asked: Promise<{ retentionMs: string }> | undefined
-  return async () => (await (asked ??= call.broker.env.topics('defaults', {}))).retentionMs
+  return async () => {
+    asked ??= call.broker.env.topics('defaults', {})
+    return (await asked).retentionMs
+  }
 }
 
 /** All configs of a topic. `retentionMs` is the server's default. */

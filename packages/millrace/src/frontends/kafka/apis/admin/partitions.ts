@@ -62,7 +62,10 @@ export const PARTITION_APIS: Handlers = {
       const sizes = some.map(({ log, cleaner }) =>
         cleaner.size().then(
           (partitionSize) => [{ partitionIndex: log.index, partitionSize }],
-          (error: unknown) => (log.report('measuring', error), []),
+          (error: unknown) => {
+            log.report('measuring', error)
+            return []
+          },
         ),
       )
       return { name, partitions: (await Promise.all(sizes)).flat() }
