@@ -39,7 +39,7 @@ const LAYERS: Readonly<Record<string, string>> = {
 /** The parts of `controller/`. Each may import only those before it. */
 const CONTROLLER_ORDER =
   `limits.ts records stream transaction table watermark registry names group tenant scopes.ts
-  autoscale retention sets requests.ts topics.ts queue aliases expiry name-overview.ts mirroring.ts calls token-secret.ts features.ts controller.ts`.split(
+  autoscale retention sets requests.ts topics.ts queue aliases expiry name-overview.ts mirroring.ts calls token-secret.ts controller.ts`.split(
     /\s+/,
   )
 

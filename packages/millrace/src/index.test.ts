@@ -47,20 +47,13 @@ async function run<T>(code: string): Promise<T> {
 
 /** The code of each feature that is loaded on first use. */
 const FEATURES: Readonly<Record<string, RegExp>> = {
-  aliases: /^controller\/(aliases\/|names\/through-alias)/,
-  'auto-scaling': /^controller\/autoscale\/(?!settings)/,
   'conditional writes': /^client\/write\/if-tail/,
-  expiry: /^controller\/expiry\//,
   groups:
-    /^(client\/group\/(?!group\.ts|reader\/reader-id)|controller\/group\/(reader-watch|replicas)|protocol\/reader-group\/)/,
+    /^(client\/group\/(?!group\.ts|reader\/reader-id|state\/(configuration|streams))|controller\/group\/(reader-watch|replicas))/,
   ingest: /^client\/ingest\//,
-  'process()': /^(client\/process\/|controller\/calls\/processing)/,
-  queues: /^(client\/queue\/(consumer|worker\.ts)|controller\/queue\/)/,
-  retention: /^controller\/retention\/(retainer|retainable-streams|holds)/,
-  sets: /^controller\/sets\//,
-  topics: /^controller\/calls\/topics/,
-  transactions: /^(client\/transaction\/|controller\/transaction\/(?!lifecycle|record))/,
-  watermarks: /^controller\/watermark\//,
+  'process()': /^client\/process\//,
+  queues: /^client\/queue\/(consumer|worker\.ts)/,
+  transactions: /^client\/transaction\//,
 }
 
 function featuresIn(loaded: readonly string[]): string[] {
@@ -81,11 +74,7 @@ test('open: a store that is only written and read loads no other feature, also w
         await store.close()
       }
       console.log(JSON.stringify(loaded))`)
-    // It begins a second after the first write, which a slow machine may reach.
-    deepStrictEqual(
-      featuresIn(loaded).filter((name) => name !== 'auto-scaling'),
-      [],
-    )
+    deepStrictEqual(featuresIn(loaded), [])
   }))
 
 test('open: a new store creates its tables at once, and searches for nothing', () =>

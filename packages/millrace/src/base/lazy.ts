@@ -72,16 +72,3 @@ export class Lazy<T> {
     await this.#creating?.catch(() => undefined)
   }
 }
-
-type AsyncMethod = (...call: never[]) => Promise<unknown>
-type AsyncName<T> = { [K in keyof T]: T[K] extends AsyncMethod ? K : never }[keyof T]
-
-/** The named methods of an object that need not exist yet. Once it does, a call begins at once, so calls keep their order. */
-export function forwarded<T, const K extends AsyncName<T>>(lazy: Lazy<T>, names: readonly K[]): Pick<T, K> {
-  const methods = names.map((name) => [
-    name,
-    async (...call: never[]) =>
-      ((lazy.loaded ?? (await lazy.get())) as Record<K, AsyncMethod>)[name](...call),
-  ])
-  return Object.fromEntries(methods) as Pick<T, K>
-}

@@ -20,6 +20,8 @@ import { deferred } from '../base/concurrency/deferred.ts'
 import { FakeSegments } from '../test-support/fakes/segments.ts'
 import { AdmissionControl } from '../admission/control.ts'
 import { nodeClock } from '../base/node/clock.ts'
+import { nodeHost } from '../base/node/host.ts'
+import type { Clock } from '../base/host.ts'
 import { startGrpcServer } from '../frontends/grpc/grpc-server.ts'
 
 const orders = streamInfo('shop/orders')
@@ -61,6 +63,47 @@ test('controller: serves every call of the protocol', () => {
     RPC_NAMES.every((rpc) => typeof service[rpc] === 'function'),
     true,
   )
+})
+
+test('controller: an unused feature sends no request and starts no timer, also after a restart', async () => {
+  const fake = new FakeSegments()
+  for (const stream of ['shop/orders', 'shop/returns']) {
+    const timers = new Set<{ delayMs: number }>()
+    const clock: Clock = {
+      ...nodeClock,
+      setTimer(delayMs) {
+        const timer = { delayMs }
+        timers.add(timer)
+        return { cancel: () => void timers.delete(timer) }
+      },
+    }
+    const measured: string[] = []
+    const measure = (what: string): never[] => {
+      measured.push(what)
+      return []
+    }
+    const segments = fake.connect()
+    const controller = openController(fake, segments, {
+      host: { ...nodeHost(), clock },
+      hasTable: (table) => fake.tables.has(table),
+      mayHaveCorruption: () => false,
+      autoScaling: { loads: { loads: () => measure('loads'), onceAppended: () => undefined } },
+      retention: { growth: { take: () => measure('growth'), onceGrown: () => undefined } },
+    })
+    await controller.start()
+    await controller.service.createScope({ scope: 'shop' })
+    await controller.service.createStream(streamConfig(stream))
+    await controller.finishExpiry()
+    const ofEveryStore =
+      /\/(scopes|transactions|postponed-work|doubtful-tables|highest-number|deleted-streams|shop\/members\.\w+)(-\d)?$|^shop\//
+    deepStrictEqual([...timers], [])
+    deepStrictEqual(measured, [])
+    deepStrictEqual(
+      segments.calls.filter(({ segment }) => !ofEveryStore.test(segment)),
+      [],
+    )
+    await controller.close()
+  }
 })
 
 test('controller: a late retry does not re-create a deleted stream, however many commits came in between', async () => {

@@ -5,9 +5,9 @@
  * A store has one controller at a time. The lock on the data directory ensures that, and in a cluster the roster does.
  */
 import { AsyncLocalStorage } from 'node:async_hooks'
-import type { Clock } from '../base/host.ts'
+import type { Clock, Host } from '../base/host.ts'
 import { orAborted, pause } from '../base/concurrency/waiting.ts'
-import { isSegmentError } from '../client/wire/segment-calls.ts'
+import { isSegmentError, type SegmentCalls } from '../client/wire/segment-calls.ts'
 import { accountOf } from '../protocol/access/identity.ts'
 import { CALLS, subjectOf } from '../protocol/controller/calls.ts'
 import type { NodeService } from '../protocol/controller/admin.ts'
@@ -20,13 +20,27 @@ import {
   type RpcName,
   serviceOf,
 } from '../protocol/controller/service.ts'
-import type { TopicCall } from '../protocol/kafka/topics.ts'
+import type { RetentionPolicy } from '../protocol/controller/messages.ts'
+import type { HeldRange, TopicCall, TopicCalls, TopicLeaders } from '../protocol/kafka/topics.ts'
+import type { StreamName } from '../protocol/names.ts'
 import type { MirrorStatus } from '../protocol/admin/mirrors.ts'
 import type { ScopeUsage } from '../protocol/admin/tenants.ts'
 import type { DefaultKind } from '../protocol/admin/policy.ts'
 import { FormatGate } from '../protocol/store-format.ts'
-import type { LoadSource } from './autoscale/auto-scaler.ts'
+import { Aliases } from './aliases/aliases.ts'
+import { type AutoScaleEvent, AutoScaler, type LoadSource } from './autoscale/auto-scaler.ts'
+import { rememberedStreams, SCALED_STREAMS_TABLES } from './autoscale/remembered-streams.ts'
+import { scalableStreams } from './autoscale/scalable-streams.ts'
+import { type AutoScaleSettings, autoScaleSettings } from './autoscale/settings.ts'
+import { groupCalls } from './calls/groups.ts'
+import { processingCalls } from './calls/processing.ts'
+import { tableCalls } from './calls/tables.ts'
+import { topicCalls } from './calls/topics.ts'
+import { transactionCalls } from './calls/transactions.ts'
+import { watermarkCalls } from './calls/watermarks.ts'
 import { toControllerError } from './calls/failures.ts'
+import { Expirer } from './expiry/expirer.ts'
+import { MirrorLedger } from './expiry/mirror-ledger.ts'
 import { GROUP_CODEC } from './group/record.ts'
 import { creatingIfMissing } from './calls/create-if-missing.ts'
 import { ResponseCache } from './calls/response-cache.ts'
@@ -34,10 +48,14 @@ import { Groups } from './group/groups.ts'
 import { type Caller, KeyedQueue } from '../base/concurrency/queues.ts'
 import type { Tasks } from '../base/concurrency/tasks.ts'
 import { RECORD_CACHE_BYTES } from './limits.ts'
+import { lazyMirrors, type Mirroring, type SiteOptions } from './mirroring.ts'
 import { chainOf } from './names/chain.ts'
 import { Names, NAMES_CODEC } from './names/names.ts'
-import type { NameOverview } from './name-overview.ts'
+import { everyName, type NameOverview } from './name-overview.ts'
 import { type Call, type ResolverParts, resolving, streamsOf } from './names/resolver.ts'
+import { aliasKind } from './names/through-alias.ts'
+import { Catalog, QUEUE_CODEC } from './queue/catalog.ts'
+import { queueHolds } from './queue/holds.ts'
 import { StaleTables } from './records/stale-tables.ts'
 import { withBatching } from './records/batched-tables.ts'
 import { withThrottledWrites } from './records/throttled-writes.ts'
@@ -45,11 +63,17 @@ import { Records } from './records/records.ts'
 import { scopeCalls } from './calls/scopes.ts'
 import { withReplication } from './records/replicated-tables.ts'
 import { unlessCorrupt } from './records/fallback-tables.ts'
-import { type LazyRegistry, lazyRegistry } from './registry/lazy.ts'
-import type { GrowthSource } from './retention/retainer.ts'
+import { lazyRegistry } from './registry/lazy.ts'
+import { Holds } from './retention/holds.ts'
+import { retainableStreams } from './retention/retainable-streams.ts'
+import { RETAINED_STREAMS_TABLES, retainedStreams } from './retention/retained-streams.ts'
+import { type GrowthSource, Retainer, type RetentionEvent } from './retention/retainer.ts'
 import { isSharedTable, SCOPE_CODEC, Scopes, SCOPES_TABLE } from './scopes.ts'
 import { segmentQueries, type Endpoints } from './calls/segments.ts'
 import { streamCalls } from './calls/streams.ts'
+import { Sets } from './sets/sets.ts'
+import { setKind } from './sets/through-set.ts'
+import type { StreamRecord } from './stream/lifecycle.ts'
 import { PostponedWork } from './stream/postponed-work.ts'
 import { type HistoryLimits, StreamRecords } from './stream/records.ts'
 import type { ScopeMemory, Volume } from './stream/segment-budget.ts'
@@ -61,10 +85,61 @@ import { TABLE_CODEC } from './table/record.ts'
 import { Tables } from './table/tables.ts'
 import { type TenantOptions, Tenants, type TenantEnv } from './tenant/tenants.ts'
 import { checkingSpellings } from './names/spellings.ts'
-import { type FeatureOptions, Features, type StoreTime } from './features.ts'
 import { topicOf } from './topics.ts'
+import { type TransactionLimits, transactionLimits } from './transaction/lifecycle.ts'
+import { Transactions } from './transaction/transactions.ts'
+import { Watermarks } from './watermark/watermarks.ts'
 
-export interface ControllerOptions extends Endpoints, FeatureOptions {
+interface StoreTime {
+  now(): number
+  ageOf(ms: number): number
+  /** See `retainableStreams`. */
+  soonest(inMs: number): number
+}
+
+export interface ControllerOptions extends Endpoints {
+  readonly host: Host
+  /** Access to the segments and tables of the store. */
+  readonly segments: SegmentCalls
+  /** How many containers the store has. */
+  readonly containers: number
+  /** See `SegmentStore.era`. */
+  readonly era?: () => number
+  /** See `SegmentStore.mayHaveLostWrites`. */
+  readonly mayHaveLostWrites?: () => boolean
+  /** See `SegmentStore.rollbackVersion`. */
+  readonly rollbackVersion?: number | undefined
+  /** Returns false if no container is corrupt, which lets the controller skip its health probes. */
+  readonly mayHaveCorruption?: () => boolean
+  /** Whether a table exists, without a request. If absent, watermarks and the expiry of keys resume only with use. */
+  readonly hasTable?: (table: string) => boolean
+  /** Default: Pravega's limits. */
+  readonly transactions?: Partial<TransactionLimits>
+  /** How other sites know this store, and how it connects to them. */
+  readonly sites: SiteOptions
+  /** Loads the broker. If absent, no topic holds events. */
+  readonly leaders?: (() => Promise<TopicLeaders>) | undefined
+  /** If absent, streams scale only on request. */
+  readonly autoScaling?: {
+    readonly loads: LoadSource
+    readonly settings?: Partial<AutoScaleSettings> | undefined
+    readonly onEvent?: (event: AutoScaleEvent) => void
+  }
+  /** Called when `expireAfterMs` has deleted a stream. */
+  readonly onExpired?: (name: StreamName) => void
+  /** Retention, expiry and auto-scaling change nothing. They still record what a later controller needs. */
+  readonly isRescue?: boolean | undefined
+  /** If absent, retention policies are stored but not enforced. */
+  readonly retention?: {
+    readonly growth: GrowthSource
+    /** The default policy for new streams. */
+    readonly ofNew?: () => RetentionPolicy | undefined
+    /** Size limit in bytes, by scope. */
+    readonly scopeSizes?: ReadonlyMap<string, number> | undefined
+    /** See `RetainerParts`. */
+    readonly isScopeSizeShared?: (scope: string, bytes: number) => boolean
+    readonly onEvent?: (event: RetentionEvent) => void
+  }
   /** Default: the newest format. */
   readonly format?: FormatGate
   /** Default: `metadata`. */
@@ -179,26 +254,8 @@ export function createController(options: ControllerOptions): Controller {
   const callers = new AsyncLocalStorage<Caller>()
   const queue = new KeyedQueue(() => callers.getStore())
   const assembled = assemble(parts, queue)
-  const { scopes, streams, tenants, resolver, registry, features } = assembled
-  const calls: Omit<ControllerService, keyof NodeService | 'createStreamToken' | 'createPrefixToken'> = {
-    ...scopeCalls(scopes, streams),
-    ...features.calls,
-    ...registry.calls,
-    ...streamCalls(scopes, streams, {
-      aliases: features.aliases,
-      sets: features.sets,
-      tenants,
-      transactions: features.transactions,
-      clock: host.clock,
-      retentionOfNew: () => options.retention?.ofNew?.(),
-      defaultKind: options.defaultKind ?? 'metadata',
-      retainer: features.retention,
-      hasArchive: options.hasArchive === true,
-      isCluster: options.isCluster === true,
-    }),
-    ...segmentQueries(scopes, streams, options),
-    ...tenantCalls(tenants),
-  }
+  const { scopes, streams, transactions, watermarks, resolver, tenants } = assembled
+  const { autoScaler, retainer, sets, expirer, mirrors, calls, topics } = assembled
   const responses = new ResponseCache()
   /** A separate cache, because hundreds of commits per second would evict every other response. */
   const commitResponses = new ResponseCache()
@@ -232,10 +289,10 @@ export function createController(options: ControllerOptions): Controller {
     // Begun together, the tables of a new store share one write to the log.
     if (options.hasTable?.(SCOPES_TABLE) === false)
       tasks.track(assembled.tombstones.prepare()).catch(() => undefined)
-    const steps = [scopes.prepare(), catchUp(), tolerateCorruption(features.loadTransactions())]
+    const steps = [scopes.prepare(), catchUp(), tolerateCorruption(transactions.load())]
     const done = await Promise.allSettled(steps)
     for (const each of done) if (each.status === 'rejected') throw each.reason
-    features.resumeTransactions()
+    transactions.resume()
     void resume('scopes', () => unlessCorrupt(scopes.resume()))
   }
 
@@ -251,12 +308,19 @@ export function createController(options: ControllerOptions): Controller {
   }
 
   async function start(): Promise<void> {
-    void resume('auto-scaling', () => features.startAutoScaling())
+    if (!options.isRescue) autoScaler?.start({ isUnused: !mayHaveAny(SCALED_STREAMS_TABLES) })
     await resume('metadata', prepare)
-    await resume('retention and expiry', () => features.startDeleting())
-    void resume('sets', () => tolerateCorruption(features.resumeSets()))
-    void resume('mirrors', () => tolerateCorruption(features.mirrors.resume()))
-    await resume('watermarks', () => tolerateCorruption(features.resumeWatermarks()))
+    retainer?.start({ isUnused: !mayHaveAny(RETAINED_STREAMS_TABLES) })
+    if (!options.isRescue) expirer.start()
+    void resume('sets', () => tolerateCorruption(sets.resume()))
+    void resume('mirrors', () => tolerateCorruption(mirrors.resume()))
+    await resume('watermarks', () => tolerateCorruption(watermarks.resume()))
+  }
+
+  /** A corrupt container may have lost a table. */
+  function mayHaveAny(tables: readonly string[]): boolean {
+    if (options.mayHaveCorruption?.() !== false) return true
+    return tables.some((table) => options.hasTable?.(table) !== false)
   }
 
   /** A controller that is stopping leaves the work to the next one. */
@@ -324,17 +388,18 @@ export function createController(options: ControllerOptions): Controller {
     stats: () => ({
       calls: tasks.running,
       changes: queue.busy,
-      ...features.stats(),
+      watermarkWriters: watermarks.writers,
+      ...transactions.stats(),
     }),
     tenants: () => tenants.all(),
-    mirrors: () => features.mirrors.statuses(),
-    names: () => features.everyName(),
+    mirrors: () => mirrors.statuses(),
+    names: () => everyName({ scopes, streams, names: resolver.names }),
     start,
     catchUp,
     topics: (async (name, request) => {
       tasks.signal.throwIfAborted()
       // The broker shares one answer among its requests, so the mirror's call that has led here must not cancel it.
-      const call = async (): Promise<object> => (await features.topics.get())[name](request as never)
+      const call = (): Promise<object> => topics[name](request as never)
       return tasks
         .track(prepare().then(() => callers.run({ signal: undefined }, call)))
         .catch((error: unknown) => {
@@ -343,13 +408,15 @@ export function createController(options: ControllerOptions): Controller {
     }) as TopicCall,
     async createTransactionSegment(segment) {
       tasks.signal.throwIfAborted()
-      await tasks.track(prepare().then(() => features.transactions.createSegment(segment)))
+      await tasks.track(prepare().then(() => transactions.createSegment(segment)))
     },
-    finishExpiry: () => features.finishExpiry(),
+    finishExpiry: async () => (options.isRescue ? undefined : expirer.finishOverdue()),
     interrupt,
     async close() {
       interrupt()
-      await Promise.allSettled([tasks.close(interrupting.signal.reason), tenants.close(), features.close()])
+      const closed = tasks.close(interrupting.signal.reason)
+      const running = [transactions, watermarks, tenants, autoScaler, retainer, sets, expirer, mirrors]
+      await Promise.allSettled([closed, ...running.map(async (part) => part?.close())])
     },
   }
 }
@@ -374,6 +441,27 @@ const NEVER_FULL: Volume = {
   takesSmallChanges: true,
 }
 
+interface Assembly {
+  readonly tombstones: Tombstones
+  readonly streams: Streams
+  readonly transactions: Transactions
+  readonly watermarks: Watermarks
+  readonly scopes: Scopes
+  readonly resolver: ResolverParts
+  readonly tenants: Tenants
+  readonly autoScaler: AutoScaler | undefined
+  readonly retainer: Retainer | undefined
+  readonly sets: Sets
+  readonly expirer: Expirer
+  readonly mirrors: Mirroring
+  readonly calls: Omit<ControllerService, keyof NodeService | 'createStreamToken' | 'createPrefixToken'>
+  readonly topics: TopicCalls
+}
+
+/**
+ * Constructs the parts from the bottom up, in the order of their imports (`CONTROLLER_ORDER` in scripts/tidy.ts). A part reaches a
+ * later one through a callback. No constructor sends a request or starts a timer.
+ */
 function assemble(
   options: ControllerOptions & {
     onFailure: NonNullable<ControllerOptions['onFailure']>
@@ -381,16 +469,19 @@ function assemble(
     service: () => ControllerService
   },
   queue: KeyedQueue,
-): {
-  scopes: Scopes
-  streams: Streams
-  tenants: Tenants
-  resolver: ResolverParts
-  registry: LazyRegistry
-  features: Features
-  tombstones: Tombstones
-} {
-  const { host, containers, tasks, closing, memory = NO_LIMIT, volume = NEVER_FULL } = options
+): Assembly {
+  const {
+    host,
+    containers,
+    tasks,
+    closing,
+    hasTable,
+    service,
+    leaders,
+    memory = NO_LIMIT,
+    volume = NEVER_FULL,
+  } = options
+  const { sites, autoScaling, retention } = options
   const { random, clock } = host
   const format = options.format ?? new FormatGate(() => Infinity)
   const time = options.time ?? wallTime(clock)
@@ -400,10 +491,8 @@ function assemble(
   const stored = { segments, random, containers }
   const batched = { ...stored, segments: withBatching(segments) }
   const cacheBytesMax = RECORD_CACHE_BYTES
-  const features: Features = new Features(
-    { ...options, time, memory, volume, queue, stored, batched },
-    () => ({ scopes, streams, names, registry }),
-  )
+  const onFailure = ({ rpc, error }: { rpc: RpcName; error: unknown }): void =>
+    options.onFailure({ rpc, error: toControllerError(error) })
   const tombstones = new Tombstones({ ...batched, clock, tasks }, { cacheBytesMax: cacheBytesMax / 16 })
   const postponed = new PostponedWork({ ...stored, clock })
   const streams: Streams = new Streams({
@@ -430,27 +519,71 @@ function assemble(
     memory,
     isNameTaken: async (open, name) => (await names.find(open, name)) !== undefined,
     isOpen: async ({ scope, table }): Promise<boolean> => (await scopes.open(scope))?.table === table,
-    namedRoles: (...call) => features.rolesOf(...call),
-    removeQueues: (...call) => features.removeQueuesOf(...call),
+    namedRoles: async (...call) => ({
+      ...(await aliases.rolesOf(...call)),
+      ...(await sets.rolesOf(...call)),
+    }),
+    removeQueues: (...call) => queues.removeStream(...call),
     tenants: (): Tenants => tenants,
-    sets: features.sets,
+    sets: {
+      defaultExpiry: (...call) => sets.defaultExpiry(...call),
+      withPolicy: (...call) => sets.withPolicy(...call),
+      onChange: (...call) => sets.onChange(...call),
+    },
     topics: {
-      drain: async (name, record, how) =>
-        (await options.leaders?.())?.drain(topicOf(name, record), how) ?? true,
-      countJobs: async (name, record) => (await options.leaders?.())?.countJobs(topicOf(name, record)),
-      growthProblem: async (name, record) =>
-        (await options.leaders?.())?.growthProblem(topicOf(name, record)),
-      mayCommit: features.transactions.mayCommit,
-      pauseForGrowth: features.transactions.pauseForGrowth,
+      drain: async (name, record, how) => (await leaders?.())?.drain(topicOf(name, record), how) ?? true,
+      countJobs: async (name, record) => (await leaders?.())?.countJobs(topicOf(name, record)),
+      growthProblem: async (name, record) => (await leaders?.())?.growthProblem(topicOf(name, record)),
+      mayCommit: (name) => transactions.mayCommit(name),
+      pauseForGrowth: (name, grow) => transactions.pauseForGrowth(name, grow),
     },
     onScale: options.onScale,
-    expiry: () => features.expiry,
-    retention: options.retention && features.retention,
+    expiry: () => expirer,
+    retention: {
+      remember: async (name) => retainer?.remember(name),
+      onChange: (name, what) => retainer?.onChange(name, what),
+    },
   })
-  const names: Names = new Names({
-    records: new Records(stored, { codec: NAMES_CODEC, cacheBytesMax: cacheBytesMax / 16 }),
+  const findScope = (scope: string): Promise<ScopeTable | undefined> => scopes.find(scope)
+  const transactions: Transactions = new Transactions(
+    {
+      ...stored,
+      clock,
+      time,
+      queue,
+      streams,
+      memory,
+      findScope,
+      hasTable,
+      noteTimes: (name, times) => watermarks.noteCommits(name, times),
+      era: options.era,
+      closing,
+      tasks: tasks.child(),
+    },
+    transactionLimits(options.transactions),
+  )
+  // Clients read a table's record only when they open the table, so a cache would save little.
+  const tableRecords = new Records(stored, { codec: TABLE_CODEC, cacheBytesMax: 0 })
+  const tables = new Tables({
+    segments,
     queue,
+    tombstones,
+    postponed,
+    records: tableRecords,
+    capacity: streams,
+  })
+  const heldIn = async (name: StreamName, record: StreamRecord): Promise<HeldRange[]> =>
+    (await leaders?.())?.held(topicOf(name, record)) ?? []
+  const watermarks = new Watermarks({
+    segments,
+    tasks: tasks.child(),
     streams,
+    memory,
+    volume,
+    findScope,
+    hasTable,
+    heldIn,
+    onFailure,
   })
   const openScope = (scope: string): Promise<ScopeTable | undefined> => scopes.open(scope)
   const registry = lazyRegistry({
@@ -465,17 +598,19 @@ function assemble(
     async sourceOf(scope, stream) {
       const open = await openScope(scope)
       const site = open && (await streams.peek(open, stream))?.mirror?.site
-      return site && (await features.mirrors.ownsSchemas(open!, stream, site)) ? site : undefined
+      return site && (await mirrors.ownsSchemas(open!, stream, site)) ? site : undefined
     },
     async findSpelling({ scope, stream }) {
       const open = await openScope(scope)
       return open && (await streams.peek(open, stream))?.settings
     },
   })
-  const { transactions } = features
+  const names: Names = new Names({
+    records: new Records(stored, { codec: NAMES_CODEC, cacheBytesMax: cacheBytesMax / 16 }),
+    queue,
+    streams,
+  })
   const groupRecords = new Records(stored, { codec: GROUP_CODEC, cacheBytesMax: cacheBytesMax / 16 })
-  // Clients read a table's record only when they open the table, so a cache would save little.
-  const tableRecords = new Records(stored, { codec: TABLE_CODEC, cacheBytesMax: 0 })
   const scopes: Scopes = new Scopes(
     {
       segments,
@@ -483,18 +618,11 @@ function assemble(
       queue,
       streams,
       transactions,
-      tables: new Tables({
-        segments,
-        queue,
-        tombstones,
-        postponed,
-        records: tableRecords,
-        capacity: streams,
-      }),
+      tables,
       names,
       registry,
       closing,
-      removeQueues: (open) => features.removeUnusedQueues(open),
+      removeQueues: (open) => queues.removeUnused(open),
       clientTablesIn: options.tablesIn ?? (async () => []),
       onTenant: (scope, record) => tenants.onScope(scope, record),
       deleteRest: options.deleteAllIn ?? (async () => undefined),
@@ -516,7 +644,7 @@ function assemble(
     streams,
     scopes,
     names,
-    kindOf: (record) => features.kindOf(record),
+    kinds: { alias: aliasKind(streams), set: setKind(streams) },
     chainOf: (open, stream) => chainOf(streams, open, stream),
   }
   const tenants: Tenants = new Tenants({
@@ -527,7 +655,128 @@ function assemble(
     scopes,
     streams,
   })
-  return { scopes, streams, tenants, resolver, registry, features, tombstones }
+  const autoScaler =
+    autoScaling &&
+    new AutoScaler(
+      {
+        ...autoScaling,
+        clock,
+        tasks: tasks.child(),
+        streams: scalableStreams(
+          { scopes, streams, clock },
+          { withinMs: autoScaleSettings(autoScaling.settings).holdOffMs },
+        ),
+        remembered: rememberedStreams({ segments: options.segments, random }),
+      },
+      autoScaling.settings,
+    )
+  const holds: Holds = new Holds({
+    streams,
+    segments,
+    findQueueHold: queueHolds({ streams, segments, leaders }),
+    releaseFinished: (at, record) => sets.releaseFinished({ open: at, stream: at.stream, record }),
+    takesWritesOfSet: async (at) => (await sets.writingTo(at, at.stream)) !== undefined,
+    hasTransactions: async (at, record) =>
+      transactions.firstEpoch(at) !== Infinity ||
+      (record.topic?.layout !== undefined && (await heldIn(at, record)).some(({ from, to }) => from < to)),
+    mirrorsOfScope: (at) => ledger.holdersOf(at),
+  })
+  /** What the remaining parts work on. */
+  const core = { host, clock, segments, streams, transactions, names, scopes, holds }
+  const retainer =
+    retention &&
+    new Retainer({
+      ...retention,
+      isSuspended: options.isRescue,
+      clock,
+      tasks: tasks.child(),
+      streams: retainableStreams(core, (inMs) => time.soonest(inMs)),
+      retained: retainedStreams({ segments: options.segments, random, containers }),
+      scopeSizes: retention.scopeSizes ?? new Map(),
+      sizeOfSet: (name) => sets.sizeOf(name),
+    })
+  const sets: Sets = new Sets({
+    ...core,
+    tasks: tasks.child({ signal: closing }),
+    closing,
+    queue,
+    service,
+    watchSize: (name) => retainer?.watchSet(name),
+  })
+  const queueRecords = new Records(stored, { codec: QUEUE_CODEC, cacheBytesMax: 0 })
+  const queues: Catalog = new Catalog({ ...core, ...stored, records: queueRecords, locks: queue })
+  const aliases: Aliases = new Aliases({
+    ...core,
+    groupWithin: (open, stream) => sets.groupWithin(open, stream),
+  })
+  const ledger = new MirrorLedger(batched)
+  const expirer: Expirer = new Expirer({
+    ...core,
+    storeId: [sites.storeId, options.rollbackVersion].filter(Boolean).join('@'),
+    time,
+    aliases,
+    ledger,
+    hasTable,
+    onExpired: options.onExpired,
+    tasks: tasks.child({ signal: closing }),
+  })
+  const mirrors = lazyMirrors({
+    ...sites,
+    ...core,
+    containers,
+    watermarks,
+    registry,
+    queues,
+    aliases,
+    ledger,
+    scopeSizes: retention?.scopeSizes,
+    queue,
+    closing,
+    service,
+    hasTable,
+    tasks: tasks.child({ signal: closing }),
+    onFailure: (error) => onFailure({ rpc: 'createMirror', error }),
+  })
+  const retentionOfNew = (): RetentionPolicy | undefined => retention?.ofNew?.()
+  const calls = {
+    ...scopeCalls(scopes, streams),
+    ...streamCalls(scopes, streams, {
+      aliases,
+      sets,
+      tenants,
+      transactions,
+      clock,
+      retentionOfNew,
+      defaultKind: options.defaultKind ?? 'metadata',
+      retainer,
+      hasArchive: options.hasArchive === true,
+      isCluster: options.isCluster === true,
+    }),
+    ...segmentQueries(scopes, streams, options),
+    ...transactionCalls(scopes, transactions, expirer, clock),
+    ...tableCalls(scopes),
+    ...watermarkCalls(watermarks),
+    ...registry.calls,
+    ...groupCalls(scopes, sets, random),
+    ...processingCalls({ ...core, segments: options.segments, random }),
+    ...tenantCalls(tenants),
+    ...sets.calls,
+    ...aliases.calls,
+    ...mirrors.calls,
+  }
+  const topics = {
+    ...queues.calls,
+    ...topicCalls({
+      ...core,
+      segments: options.segments,
+      aliases,
+      containers,
+      retentionOfNew,
+      inUseSince: (stream) => transactions.firstEpoch(stream),
+    }),
+  }
+  const background = { watermarks, tenants, autoScaler, retainer, sets, expirer, mirrors }
+  return { tombstones, streams, transactions, scopes, resolver, ...background, calls, topics }
 }
 
 function wallTime(clock: Clock): StoreTime {

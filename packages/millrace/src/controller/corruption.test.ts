@@ -37,7 +37,7 @@ import {
   stateOf,
 } from '../test-support/harness/transaction.ts'
 import { sized } from '../test-support/size.ts'
-import { RETAINED_STREAMS_TABLES } from './records/feature-tables.ts'
+import { RETAINED_STREAMS_TABLES } from './retention/retained-streams.ts'
 import { secondCopyOf } from './records/replicated-tables.ts'
 import { TRANSACTIONS_TABLE } from './transaction/record.ts'
 import { POSTPONED_TABLES } from './stream/postponed-work.ts'

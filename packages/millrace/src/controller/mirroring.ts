@@ -84,11 +84,8 @@ export interface Mirroring {
   close(): Promise<void>
 }
 
-export function lazyMirrors(
-  parts: Pick<MirrorParts, 'segments' | 'hasTable'>,
-  open: () => Promise<Mirroring>,
-): Mirroring {
-  const mirroring = new Lazy(open)
+export function lazyMirrors(parts: MirrorParts): Mirroring {
+  const mirroring = new Lazy(() => parts.openMirrors(parts))
   const calls = (callsServedBy('mirrors') as MirrorRpcName[]).map((rpc) => [
     rpc,
     async (request: never, call?: CallContext) => (await mirroring.get()).calls[rpc](request, call),

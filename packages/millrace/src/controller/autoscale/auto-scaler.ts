@@ -138,9 +138,10 @@ export class AutoScaler {
     this.#rememberedPages = new RememberedPages(parts.remembered)
   }
 
-  /** The segment store need not be reachable yet. */
-  start(): void {
-    this.#wakeAt(this.#clock.monotonicMs())
+  /** The segment store need not be reachable yet. If no stream has been split before, there is nothing to do until an append. */
+  start({ isUnused = false }: { isUnused?: boolean } = {}): void {
+    if (isUnused) this.#wakeAfterAppend()
+    else this.#wakeAt(this.#clock.monotonicMs())
   }
 
   /** Waits for calls in flight. To end them early, close the segment calls first. */
@@ -168,6 +169,10 @@ export class AutoScaler {
       { weak: true },
     )
     this.#timer = { atMs, timer }
+  }
+
+  #wakeAfterAppend(): void {
+    this.#parts.loads.onceAppended(() => this.#wakeAt(this.#clock.monotonicMs() + this.#settings.pollMs))
   }
 
   #poll(): void {
@@ -202,7 +207,7 @@ export class AutoScaler {
     const { pollMs } = this.#settings
     const hasTraffic = loads.some(({ quietMs }) => quietMs < TRAFFIC_MS)
     if (hasTraffic || this.#running.size > 0) return this.#wakeAt(nowMs + pollMs)
-    this.#parts.loads.onceAppended(() => this.#wakeAt(this.#clock.monotonicMs() + pollMs))
+    this.#wakeAfterAppend()
     let nextMs = loads.length > 0 ? nowMs + FORGETTING_MS : Infinity
     nextMs = Math.min(nextMs, this.#rememberedPages.nextMs)
     for (const watched of this.#watched.values()) nextMs = Math.min(nextMs, dueMs(watched))

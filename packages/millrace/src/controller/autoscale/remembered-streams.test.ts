@@ -3,8 +3,7 @@ import { test } from 'node:test'
 import { SegmentError } from '../../client/wire/segment-calls.ts'
 import { FakeSegments } from '../../test-support/fakes/segments.ts'
 import { SimRandom } from '../../testing/sim/sim-random.ts'
-import { type RememberedStreams, rememberedStreams } from './remembered-streams.ts'
-import { SCALED_STREAMS_TABLES } from '../records/feature-tables.ts'
+import { type RememberedStreams, rememberedStreams, SCALED_STREAMS_TABLES } from './remembered-streams.ts'
 
 const [TABLE = ''] = SCALED_STREAMS_TABLES
 

@@ -8,9 +8,8 @@ import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-cal
 import { parseScopedName, scopedName, type StreamName } from '../../protocol/names.ts'
 import type { RecordCodec } from '../records/codec.ts'
 import { type RecordKey, Records } from '../records/records.ts'
-import { inHealthyTable, unlessCorrupt } from '../records/fallback-tables.ts'
+import { inHealthyTable, unlessCorrupt, withFallbacks } from '../records/fallback-tables.ts'
 import { retryDelayMs } from './settings.ts'
-import { SCALED_STREAMS_TABLES } from '../records/feature-tables.ts'
 
 export interface RememberedStreams {
   /** `add` and `remove` are idempotent. */
@@ -22,6 +21,8 @@ export interface RememberedStreams {
    */
   list(): AsyncIterable<readonly StreamName[]>
 }
+
+export const SCALED_STREAMS_TABLES: readonly string[] = withFallbacks('_system/_tables/scaled-streams')
 
 /** The records are empty: all that matters is in their keys. */
 const CODEC: RecordCodec<object> = {

@@ -18,11 +18,7 @@ type GroupCalls = Pick<
   'createReaderGroup' | 'getReaderGroupConfig' | 'updateReaderGroup' | 'deleteReaderGroup'
 >
 
-export function groupCalls(
-  scopes: Scopes,
-  sets: Pick<Sets, 'joinedAtStart' | 'refreshGroup'>,
-  random: Random,
-): GroupCalls {
+export function groupCalls(scopes: Scopes, sets: Sets, random: Random): GroupCalls {
   const { groups } = scopes
   return {
     async createReaderGroup(sent, call) {

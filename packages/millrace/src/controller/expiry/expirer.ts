@@ -62,7 +62,7 @@ interface Parts {
   readonly holds: Holds
   /** See `ControllerOptions`. */
   readonly hasTable?: ((table: string) => boolean) | undefined
-  readonly onExpired?: (name: StreamName) => void
+  readonly onExpired?: ((name: StreamName) => void) | undefined
 }
 
 /** When to check a stream again. */
@@ -117,6 +117,7 @@ export class Expirer implements ExpiryHooks {
   /** Asks for the state of a transaction. After the answer `committed`, its stream stays for at least half a period. */
   async keepIfCommitted<State>(name: StreamName, ask: () => Promise<State>): Promise<State> {
     const { scopes, streams, time } = this.#parts
+    if (this.#isUnused()) return ask()
     const state = await ask()
     const open = state === 'committed' ? await scopes.find(name.scope) : undefined
     if (open === undefined) return state

@@ -70,7 +70,7 @@ export async function processedOffsets(
 /** Afterwards, the run's progress is final. */
 export async function fenceRun(
   segments: SegmentCalls,
-  transactions: Pick<Transactions, 'endSteps'>,
+  transactions: Transactions,
   { id, segment }: Pick<ProcessingRun, 'id' | 'segment'>,
 ): Promise<void> {
   await remove(segments, segment, [runKey(id)])
@@ -89,7 +89,7 @@ function remove(segments: SegmentCalls, table: string, keys: readonly Buffer[]):
 /** Fences the run's workers, decides their transactions, and only then removes the progress that decides them. */
 export async function endRun(
   segments: SegmentCalls,
-  transactions: Pick<Transactions, 'endSteps'>,
+  transactions: Transactions,
   run: Pick<ProcessingRun, 'id' | 'segment'>,
 ): Promise<void> {
   const { id, segment } = run
@@ -113,7 +113,7 @@ export async function endRun(
 /** Ends every run that has entries in a table, so that no transaction depends on the table any more. */
 export async function endRunsIn(
   segments: SegmentCalls,
-  transactions: Pick<Transactions, 'endSteps'>,
+  transactions: Transactions,
   segment: string,
 ): Promise<void> {
   const ids = new Set<string>()

@@ -59,7 +59,7 @@ export interface ResolverParts {
   }
   readonly streams: Pick<Streams, 'peek'>
   readonly names: Names
-  kindOf(record: NameRecord): Promise<NameKind<NameRecord>>
+  readonly kinds: { readonly [K in NameRecord['kind']]: NameKind<Extract<NameRecord, { kind: K }>> }
   /** A stream, and those that continue it. */
   chainOf(open: ScopeTable, stream: string): AsyncIterable<string>
 }
@@ -78,8 +78,12 @@ export async function* streamsOf(
 ): AsyncGenerator<string> {
   const { byName, targets } = await parts.names.all(open)
   const record = byName.get(name)
-  if (record !== undefined) yield* (await parts.kindOf(record)).streamsOf(open, record)
+  if (record !== undefined) yield* kindOf(parts, record).streamsOf(open, record)
   else yield* targets.includes(name) ? parts.chainOf(open, name) : [name]
+}
+
+function kindOf({ kinds }: ResolverParts, { kind }: NameRecord): NameKind<NameRecord> {
+  return kinds[kind]
 }
 
 /** `read` is that of `NamedCall`. */
@@ -107,7 +111,7 @@ export function resolving(
       const record = byName.get(name)
       const isVisible = (streams: readonly string[]): boolean =>
         [name, ...streams].some((stream) => sees(call.context.identity, { scope, stream }))
-      const few = record && (await (await parts.kindOf(record)).streamsFor?.(call.rpc, open, record))
+      const few = record && (await kindOf(parts, record).streamsFor?.(call.rpc, open, record))
       if (few !== undefined && isVisible(few)) return { open, record, streams: few }
       const streams = await toArray(streamsOf(parts, open, name))
       return isVisible(streams) ? { open, record, streams } : undefined
@@ -153,7 +157,7 @@ export function resolving(
       requireVisible: (stream) => service.checkStreamExists({ scope: open.scope, stream }, context),
       read: (work) => read(call, work),
     }
-    return hidingStreams((await parts.kindOf(record)).answer(named, record, streams), () => info)
+    return hidingStreams(kindOf(parts, record).answer(named, record, streams), () => info)
   }
 
   /** The group keeps the name, because the streams behind it change. */

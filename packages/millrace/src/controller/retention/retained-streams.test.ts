@@ -4,8 +4,7 @@ import { SegmentError } from '../../client/wire/segment-calls.ts'
 import { containerOf } from '../../protocol/hash.ts'
 import { FakeSegments } from '../../test-support/fakes/segments.ts'
 import { SimRandom } from '../../testing/sim/sim-random.ts'
-import { type RetainedStreams, retainedStreams } from './retained-streams.ts'
-import { RETAINED_STREAMS_TABLES } from '../records/feature-tables.ts'
+import { RETAINED_STREAMS_TABLES, type RetainedStreams, retainedStreams } from './retained-streams.ts'
 
 function open(fake: FakeSegments, containers = 16, corrupt?: number): RetainedStreams {
   const segments = fake.connect(({ segment }) =>

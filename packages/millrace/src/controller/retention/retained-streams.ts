@@ -7,8 +7,7 @@ import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-cal
 import { parseScopedName, scopedName, type StreamName } from '../../protocol/names.ts'
 import { plainCodec } from '../records/codec.ts'
 import { Records } from '../records/records.ts'
-import { inTwoHealthyTables, unlessCorrupt } from '../records/fallback-tables.ts'
-import { RETAINED_STREAMS_TABLES } from '../records/feature-tables.ts'
+import { inTwoHealthyTables, unlessCorrupt, withFallbacks } from '../records/fallback-tables.ts'
 
 export interface RetainedStreams {
   add(name: StreamName): Promise<void>
@@ -16,6 +15,8 @@ export interface RetainedStreams {
   /** Pages in no order. A stream can be listed twice. */
   list(): AsyncIterable<readonly StreamName[]>
 }
+
+export const RETAINED_STREAMS_TABLES: readonly string[] = withFallbacks('_system/_tables/retained-streams')
 
 /** Enough for a few hundred names. */
 const CACHE_BYTES_MAX = 100_000

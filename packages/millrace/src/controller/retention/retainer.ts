@@ -128,6 +128,7 @@ export class Retainer {
   readonly #deadlines: Deadlines<Watched>
   /** Due, but waiting for a concurrency slot. */
   readonly #due = new Set<Watched>()
+  #isStarted = false
   #checksInFlight = 0
   #timer: Timer | undefined
   /** When the growth that is taken next began. */
@@ -143,8 +144,13 @@ export class Retainer {
     })
   }
 
-  start(): void {
-    if (!this.#parts.tasks.signal.aborted && !this.#parts.isSuspended) void this.#load()
+  /** If no stream has had a policy, it starts with the first limit instead, so that appends are not tracked before. */
+  start({ isUnused = false }: { isUnused?: boolean } = {}): void {
+    const { tasks, isSuspended, scopeSizes } = this.#parts
+    if (this.#isStarted || tasks.signal.aborted || isSuspended) return
+    if (isUnused && scopeSizes.size === 0) return
+    this.#isStarted = true
+    void this.#load()
   }
 
   /** Waits for work in flight. To end it early, close the segment calls first. */
@@ -160,6 +166,7 @@ export class Retainer {
    * Call before a stream gets a new policy. Indexing it first ensures that a crash cannot leave the policy unenforced.
    */
   async remember({ scope, stream }: StreamName): Promise<void> {
+    this.start()
     await this.#parts.retained.add({ scope, stream })
     this.#checkSoon(this.#watch({ scope, stream }))
   }
@@ -176,6 +183,7 @@ export class Retainer {
 
   /** Call when a set with a size limit, or one of its members, has changed. */
   watchSet({ scope, set }: SetName): void {
+    this.start()
     this.#sets.set(scope, (this.#sets.get(scope) ?? new Set<string>()).add(set))
     this.#checkSoon(this.#watch({ scope, set }))
   }

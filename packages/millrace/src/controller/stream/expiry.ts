@@ -39,8 +39,3 @@ export function periodInForce(record: StreamRecord): number | undefined {
     mirror !== undefined || settings.isProtected || isSharedState(record) || state.kind === 'deleting'
   return isSuspended || settings.expireAfterMs === undefined ? undefined : Number(settings.expireAfterMs)
 }
-
-/** False if `ExpiryHooks.prepare` would return `next` as it is. */
-export function concernsExpiry(next: StreamRecord): boolean {
-  return periodInForce(next) !== undefined || next.expiry !== undefined || next.state.kind === 'truncating'
-}

@@ -27,7 +27,7 @@ import {
 } from '../limits.ts'
 import { decodeRecord, encodeRecord, plainCodec, type RecordCodec } from '../records/codec.ts'
 import { pagesOf, untilKnown } from '../records/records.ts'
-import { inHealthyTable, unlessCorrupt } from '../records/fallback-tables.ts'
+import { inHealthyTable, unlessCorrupt, withFallbacks } from '../records/fallback-tables.ts'
 import type { FinishedState } from './lifecycle.ts'
 import {
   incarnationKey,
@@ -36,7 +36,6 @@ import {
   type StreamIncarnation,
   transactionId,
 } from './numbers.ts'
-import { SLICES_TABLES } from '../records/feature-tables.ts'
 
 export interface FinishedTransaction {
   /** Sixteen characters. */
@@ -98,7 +97,8 @@ const PAGE_TRANSACTIONS = 50
 /** One more page than a listing needs, because the newest may hold a single transaction. */
 const PAGES = Math.ceil(FINISHED_LISTED_MAX / PAGE_TRANSACTIONS) + 1
 
-const SLICES_TABLE = SLICES_TABLES[0]!
+const SLICES_TABLE = '_system/_tables/finished-transactions'
+export const SLICE_LISTS: readonly string[] = withFallbacks(SLICES_TABLE)
 
 /** Part of the stored format. It does not depend on the retention period, which can change with each start. */
 const SLICE_MS = 6 * 3_600_000
@@ -328,7 +328,7 @@ export class FinishedTransactions {
   async #begin(slice: number, slices: Slices): Promise<void> {
     const entry = { key: sliceKey(slice), value: EMPTY_VALUE, condition: 'any' } as const
     // Add it to the index before creating it, so that a crash cannot leak the table.
-    const list = await inHealthyTable(SLICES_TABLES, async (table) => {
+    const list = await inHealthyTable(SLICE_LISTS, async (table) => {
       await this.#segments.createTable(table)
       await untilKnown(() => this.#segments.updateTable(table, [entry]))
       return table
@@ -371,7 +371,7 @@ export class FinishedTransactions {
 
   async #listSlices(): Promise<Slices> {
     const slices: Slices = new Map()
-    for (const list of SLICES_TABLES)
+    for (const list of SLICE_LISTS)
       try {
         for await (const entries of pagesOf(this.#segments, list))
           for (const { key } of entries) slices.set(Number(key.toString('utf8')), list)

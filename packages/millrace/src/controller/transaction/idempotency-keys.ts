@@ -21,7 +21,6 @@ import type { Time } from './finished.ts'
 import type { TransactionLimits } from './lifecycle.ts'
 import type { StreamIncarnation } from './numbers.ts'
 import type { KeyCursor, KeyPage } from '../../protocol/admin/mirror-progress.ts'
-import { KEY_INDEX_TABLE } from '../records/feature-tables.ts'
 
 interface StoredKey {
   readonly digest: string
@@ -36,6 +35,7 @@ type NewKey = Idempotency & { readonly ageMs?: number }
 const KEY_CODEC: RecordCodec<StoredKey> = plainCodec('idempotency key')
 const COUNT_CODEC: RecordCodec<number> = plainCodec('idempotency key count')
 
+const INDEX = '_system/_tables/idempotency-key-tables'
 /** The entry with the number of the next key. It is rewritten with every key, and so is listed after all of them. */
 const COUNT = Buffer.from('count')
 const SWEEP_MS = 3_600_000
@@ -67,7 +67,7 @@ export class IdempotencyKeys {
 
   /** Expires the keys that an earlier controller left, in the background. */
   resume(): void {
-    if (this.#parts.hasTable?.(KEY_INDEX_TABLE) === true) void this.#sweepIn(0)
+    if (this.#parts.hasTable?.(INDEX) === true) void this.#sweepIn(0)
   }
 
   /** Undefined if the key is unknown or has expired. */
@@ -136,18 +136,14 @@ export class IdempotencyKeys {
   async #create(table: string): Promise<void> {
     const { segments } = this.#parts
     const entry = { key: Buffer.from(table), value: Buffer.from('{}'), condition: 'any' } as const
-    await unlessCorrupt(
-      segments.createTable(KEY_INDEX_TABLE).then(() => segments.updateTable(KEY_INDEX_TABLE, [entry])),
-    )
+    await unlessCorrupt(segments.createTable(INDEX).then(() => segments.updateTable(INDEX, [entry])))
     await segments.createTable(table)
   }
 
   async #delete(table: string): Promise<void> {
     const { segments } = this.#parts
     await segments.deleteTable(table)
-    await unlessMissing(
-      segments.removeFromTable(KEY_INDEX_TABLE, [{ key: Buffer.from(table), condition: 'any' }]),
-    )
+    await unlessMissing(segments.removeFromTable(INDEX, [{ key: Buffer.from(table), condition: 'any' }]))
   }
 
   /** Removes the oldest keys while they are beyond a limit. Resolves with whether any key is left. */
@@ -195,7 +191,7 @@ export class IdempotencyKeys {
 
   async #sweep(): Promise<void> {
     const errors = new FirstError()
-    for await (const page of pagesOf(this.#parts.segments, KEY_INDEX_TABLE))
+    for await (const page of pagesOf(this.#parts.segments, INDEX))
       for (const { key } of page) {
         if (this.#parts.tasks.signal.aborted) return
         const table = key.toString()

@@ -9,8 +9,7 @@ import { type Era, NO_ERA } from '../../protocol/era.ts'
 import { murmur3OfText } from '../../protocol/murmur3.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 import { Records } from '../records/records.ts'
-import { inHealthyTable } from '../records/fallback-tables.ts'
-import { NUMBER_TABLES } from '../records/feature-tables.ts'
+import { inHealthyTable, withFallbacks } from '../records/fallback-tables.ts'
 
 /** Identifies one incarnation of a stream. Incarnations of the same name have different segment numbers. */
 export interface StreamIncarnation {
@@ -22,6 +21,8 @@ export interface StreamIncarnation {
 
 /** Numbers are reserved in blocks, and outcomes are stored in blocks of the same size. */
 export const NUMBERS_PER_BLOCK = 1024
+
+const TABLES = withFallbacks('_system/_tables/transaction-numbers')
 
 /** Each fallback table allocates from its own range, which is far larger than a store will ever need. */
 const BLOCKS_PER_TABLE = 2 ** 34
@@ -53,9 +54,9 @@ export class TransactionNumbers {
 
   async #takeBlock(): Promise<void> {
     let block = 0
-    await inHealthyTable(NUMBER_TABLES, (table) =>
+    await inHealthyTable(TABLES, (table) =>
       this.#records.update({ table, key: 'blocks' }, (found) => {
-        const first = NUMBER_TABLES.indexOf(table) * BLOCKS_PER_TABLE
+        const first = TABLES.indexOf(table) * BLOCKS_PER_TABLE
         let taken = found?.taken ?? first
         // A restore sets the counter back, so each era uses another part of the range.
         do block = first + ((taken++ + this.#era()) % BLOCKS_PER_TABLE)

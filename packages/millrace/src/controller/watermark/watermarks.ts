@@ -19,8 +19,13 @@ import type { ScopeMemory, Volume } from '../stream/segment-budget.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import { cutCovering, decideWatermark, isInvalidPosition, positionOf } from './decide.ts'
 import { MarkLog } from './mark-log.ts'
-import { type Incarnation, keyOfIncarnation, type WriterRecord, WriterRecords } from './writer-records.ts'
-import { WRITER_TABLES } from '../records/feature-tables.ts'
+import {
+  type Incarnation,
+  keyOfIncarnation,
+  WRITER_TABLES,
+  type WriterRecord,
+  WriterRecords,
+} from './writer-records.ts'
 
 /** Also the time that writers which start together have for their first notes. */
 const ROUND_MS = 3000

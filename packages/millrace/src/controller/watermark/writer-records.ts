@@ -5,9 +5,8 @@ import type { CutMap } from '../../protocol/controller/messages.ts'
 import type { StreamName } from '../../protocol/names.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import { decodeRecord, encodeRecord, plainCodec } from '../records/codec.ts'
-import { inHealthyTable } from '../records/fallback-tables.ts'
+import { inHealthyTable, withFallbacks } from '../records/fallback-tables.ts'
 import { pagesOf, untilKnown } from '../records/records.ts'
-import { WRITER_TABLES } from '../records/feature-tables.ts'
 
 export interface Incarnation extends StreamName {
   /** The number of the stream's first segment. */
@@ -23,6 +22,8 @@ export interface WriterRecord extends Incarnation {
   /** The stream's term at the note. The note ends with that term, because a rejoin may remove its events. */
   readonly term?: number | undefined
 }
+
+export const WRITER_TABLES: readonly string[] = withFallbacks('_system/_tables/writer-times')
 
 const CODEC = plainCodec<WriterRecord>('writer')
 
