@@ -226,10 +226,17 @@ export type NetworkErrorCode = 'in-use' | 'refused' | 'unreachable' | 'closed'
 export class NetworkError extends Error {
   override readonly name = 'NetworkError'
   readonly code: NetworkErrorCode
+  /** The port on which listening has failed. */
+  readonly port: number | undefined
 
-  constructor(code: NetworkErrorCode, message: string, options?: { cause?: unknown }) {
+  constructor(
+    code: NetworkErrorCode,
+    message: string,
+    options?: { cause?: unknown; port?: number | undefined },
+  ) {
     super(message, options)
     this.code = code
+    this.port = options?.port
   }
 }
 

@@ -90,7 +90,9 @@ export function overlayNetwork(memory: Network, real: Network): Network {
 }
 
 export function inUse(address: Address): NetworkError {
-  return new NetworkError('in-use', `Cannot listen on ${showAddress(address)}: the address is in use`)
+  return new NetworkError('in-use', `Cannot listen on ${showAddress(address)}: the address is in use`, {
+    port: address.port,
+  })
 }
 
 export function refused(address: Address): NetworkError {

@@ -39,8 +39,8 @@ export async function lostRoster(
   const path = rosterName(version + 1)
   return new LogError(
     'not-found',
-    `The roster ${path} of ${objects.store.url} is missing: ${newer} is newer than all stored rosters. ${REPAIR_FIRST}`,
-    { path },
+    `The roster ${path} of ${objects.store.url} is missing: ${newer} is newer than all stored rosters`,
+    { path, remedy: REPAIR_FIRST },
   )
 }
 
@@ -50,7 +50,7 @@ export async function requireStoredRoster({ backend, objects }: Parts, known: nu
   const path = rosterName(known)
   throw new LogError(
     'not-found',
-    `The roster ${path} of ${objects.store.url} is missing, but a node uses it. ${REPAIR_FIRST}`,
-    { path },
+    `The roster ${path} of ${objects.store.url} is missing, but a node uses it`,
+    { path, remedy: REPAIR_FIRST },
   )
 }

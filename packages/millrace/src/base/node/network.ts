@@ -188,7 +188,8 @@ function listen(
 
 export function listenError(address: Address, error: NodeJS.ErrnoException): NetworkError {
   const reason = error.code === 'EADDRINUSE' ? 'the address is in use' : error.message
-  return networkError(`Cannot listen on ${showAddress(address)}: ${reason}`, error)
+  const message = `Cannot listen on ${showAddress(address)}: ${reason}`
+  return new NetworkError(codeOf(error), message, { cause: error, port: address.port })
 }
 
 async function connect(address: Address, options: ConnectOptions = {}): Promise<Connection> {
@@ -475,7 +476,11 @@ function merge(queue: readonly Queued[], copyBytesMax: number): Uint8Array[] {
 }
 
 function networkError(message: string, error: NodeJS.ErrnoException, code?: NetworkErrorCode): NetworkError {
-  return new NetworkError(code ?? CODES[error.code ?? ''] ?? 'closed', message, { cause: error })
+  return new NetworkError(code ?? codeOf(error), message, { cause: error })
+}
+
+function codeOf(error: NodeJS.ErrnoException): NetworkErrorCode {
+  return CODES[error.code ?? ''] ?? 'closed'
 }
 
 function plain(host: string | undefined): string {

@@ -18,6 +18,7 @@ import {
   identityIn,
   isOtherEra,
   KNOWN_ERA,
+  OTHER_ERA,
   type ServedIdentity,
 } from '../../protocol/controller/store-identity.ts'
 import type { Era } from '../../protocol/era.ts'
@@ -105,7 +106,7 @@ export class KnownStore {
         if (!isOtherEra(cause)) throw cause
         if (!era.aborted) await orAborted(this.#identify.run(), given.signal)
         if (!era.aborted || CALLS_OF_ONE_ERA.has(rpc))
-          throw new ControllerError('unavailable', (cause as Error).message, { cause })
+          throw new ControllerError('unavailable', OTHER_ERA, { cause })
         given.signal?.throwIfAborted()
       }
     }

@@ -55,8 +55,8 @@ export async function readVersion(
   if (numberOfUsers(newest) > numberOfUsers(name)) return readVersion(objects, rosters, newest!)
   throw new LogError(
     bytes === undefined ? 'not-found' : 'damaged',
-    `${name} in ${objects.store.url}, which has the cluster's users, is ${bytes === undefined ? 'missing' : 'corrupt'}. ${REPAIR_FIRST}`,
-    { path: name },
+    `${name} in ${objects.store.url}, which has the cluster's users, is ${bytes === undefined ? 'missing' : 'corrupt'}`,
+    { path: name, remedy: REPAIR_FIRST },
   )
 }
 

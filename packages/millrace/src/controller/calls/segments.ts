@@ -8,6 +8,7 @@ import type {
   StreamInfo,
   SuccessorResponse,
 } from '../../protocol/controller/messages.ts'
+import { rejection } from '../../protocol/controller/rejection.ts'
 import {
   type CallContext,
   ControllerError,
@@ -248,6 +249,6 @@ export function rangeOf({ scope, stream }: StreamInfo, { id, low, high }: Stream
 }
 
 function toFrontier(frontier: Frontier | Refused): Frontier {
-  if ('refused' in frontier) throw new ControllerError('invalid-argument', frontier.refused.reason)
+  if ('refused' in frontier) throw rejection('invalid-argument', frontier.refused.reason, 'invalid-cut')
   return frontier
 }

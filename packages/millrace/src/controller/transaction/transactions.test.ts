@@ -116,7 +116,8 @@ test('transactions: a lease out of bounds, a sealed stream and a missing stream 
   for (const leaseMs of [9_999, 43_200_001, 0, -5])
     await rejects(begin(fixture, { leaseMs }), {
       code: 'invalid-argument',
-      message: `The lease of a transaction is 10000 to 43200000 ms, not ${leaseMs}`,
+      // The connectors read the limits from the prefix.
+      message: `invalid-argument/lease-10000-43200000: The lease of a transaction is 10000 to 43200000 ms, not ${leaseMs}`,
     })
   await rejects(begin(fixture, { stream: 'none' }), { code: 'not-found' })
   const nowhere = { streamInfo: streamInfo('none/orders'), lease: 10_000n, scaleGracePeriod: 0n }

@@ -129,7 +129,10 @@ export async function listenWebHdfs(options: WebHdfsOptions): Promise<Listener> 
   await once(server.listen(address.port, address.host), 'listening').catch(
     (cause: Error & { code?: string }) => {
       const code = cause.code === 'EADDRINUSE' ? 'in-use' : 'unreachable'
-      throw new NetworkError(code, `Cannot listen on ${showAddress(address)}: ${cause.message}`, { cause })
+      throw new NetworkError(code, `Cannot listen on ${showAddress(address)}: ${cause.message}`, {
+        cause,
+        port: address.port,
+      })
     },
   )
   return {

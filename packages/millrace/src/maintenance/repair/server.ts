@@ -1,5 +1,5 @@
 /** Repairs the archive of a single server, which may be running. */
-import { DiskError } from '../../base/host.ts'
+import { type Disk, DiskError } from '../../base/host.ts'
 import { ObjectStoreError } from '../../base/object-store.ts'
 import type { Damage } from '../verify/cluster/findings.ts'
 import type { Repaired, RepairOptions } from './repair.ts'
@@ -38,17 +38,19 @@ export async function repairStore(options: Options): Promise<Repaired> {
     )
   const archive = value?.archive
   if (archive?.error !== undefined) throw new ObjectStoreError('unavailable', archive.error)
-  const damage = problems.map(({ path = directory, message, lost = [] }): Damage => {
+  const damage: Damage[] = []
+  for (const { path = directory, message, lost = [], isMissing } of problems) {
     const isChunk = archive !== undefined && path.startsWith(`${archive.url}/`)
     const object = isChunk ? path.slice(archive.url.length + 1) : path
-    return {
+    const isAbsent = isMissing ?? !(await exists(options.host.disk, path))
+    damage.push({
       object,
       kind: isChunk ? 'chunk' : 'record',
-      problem: message.includes(' is missing') ? 'missing' : 'corrupt',
+      problem: isAbsent ? 'missing' : 'corrupt',
       message,
       lost,
-    }
-  })
+    })
+  }
   const unchecked =
     value === undefined ? ['The archive was not checked, because the store cannot be opened'] : []
   const done = new Set(backup && archive && (await putBack(options, backup.manifest, damage)))
@@ -80,4 +82,14 @@ async function putBack(options: Options, backup: Manifest, damage: readonly Dama
       ),
     )
   })
+}
+
+async function exists(disk: Disk, path: string): Promise<boolean> {
+  try {
+    const file = await disk.open(path, 'read')
+    await file.close()
+    return true
+  } catch (error) {
+    return !(error instanceof DiskError && error.code === 'not-found')
+  }
 }

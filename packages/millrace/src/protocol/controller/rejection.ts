@@ -1,5 +1,8 @@
-/** Errors of the controller that gRPC has no code for. Our client gives them the code with which their text begins. */
-import { ControllerError } from './service.ts'
+/**
+ * Errors of the controller that gRPC has no code for. Pravega's status has only gRPC's code and a message, so the message
+ * begins with our code: `CODE: text`, or `CODE/REASON: text`. Callers decide by that prefix, never by the text after it.
+ */
+import { ControllerError, type ControllerErrorCode } from './service.ts'
 
 const CODES = [
   'not-found',
@@ -10,20 +13,41 @@ const CODES = [
   'unavailable',
   'read-only',
   'unsupported',
+  'invalid-argument',
 ] as const
 
 export type RejectionCode = (typeof CODES)[number]
 
-/** `out-of-range` is one of the codes that Pravega's clients do not retry (pravega.md 38). */
-export function rejection(code: RejectionCode, text: string): ControllerError {
-  return new ControllerError('out-of-range', `${code}: ${text}`)
+/** Tells an error from others with its code. The connectors read the last two. The lease's limits are in milliseconds. */
+export type RejectionReason =
+  | 'other-era'
+  | 'reserved-for-mirror'
+  | 'invalid-cut'
+  | `lease-${number}-${number}`
+
+export interface Rejection {
+  readonly code: RejectionCode
+  readonly reason?: RejectionReason
+  readonly text: string
+}
+
+export function rejection(code: RejectionCode, text: string, reason?: RejectionReason): ControllerError {
+  const prefix = reason === undefined ? code : `${code}/${reason}`
+  return new ControllerError(statusOf(code), `${prefix}: ${text}`)
 }
 
 /** Undefined for any other error. */
-export function parseRejection(error: unknown): { code: RejectionCode; text: string } | undefined {
-  if (!(error instanceof ControllerError) || error.code !== 'out-of-range') return undefined
-  const code = CODES.find((one) => error.message.startsWith(`${one}: `))
-  return code && { code, text: error.message.slice(code.length + 2) }
+export function parseRejection(error: unknown): Rejection | undefined {
+  if (!(error instanceof ControllerError)) return undefined
+  const [, name, reason, text = ''] = /^([a-z-]+)(?:\/([\w-]+))?: (.*)$/s.exec(error.message) ?? []
+  const code = CODES.find((one) => one === name)
+  if (code === undefined || error.code !== statusOf(code)) return undefined
+  return reason === undefined ? { code, text } : { code, reason: reason as RejectionReason, text }
+}
+
+/** Pravega's clients retry neither of these (pravega.md 38). */
+function statusOf(code: RejectionCode): ControllerErrorCode {
+  return code === 'invalid-argument' ? code : 'out-of-range'
 }
 
 /** Whether a delete with `WITHOUT_SEAL` may succeed after this error of `sealStream`. It checks the rules of a seal again. */

@@ -5,14 +5,15 @@
  */
 import type { Era } from '../era.ts'
 import type { ServerResponse } from './messages.ts'
-import { ControllerError } from './service.ts'
+import { parseRejection, rejection } from './rejection.ts'
+import type { ControllerError } from './service.ts'
 
 /** Metadata key: the era that the client knows, in decimal. */
 export const KNOWN_ERA = 'millrace-era'
 /** The metadata with which a client asks for the identity. */
 export const ASKS_IDENTITY: Readonly<Record<string, string>> = { [KNOWN_ERA]: '0' }
 
-const OTHER_ERA = 'The store was restored, rolled back or replaced before this call'
+export const OTHER_ERA = 'The store was restored, rolled back or replaced before this call'
 
 export interface ServedIdentity {
   readonly storeId: string
@@ -32,9 +33,9 @@ export function identityIn({ nodeURI }: ServerResponse): ServedIdentity | undefi
 }
 
 export function otherEra(): ControllerError {
-  return new ControllerError('out-of-range', OTHER_ERA)
+  return rejection('unavailable', OTHER_ERA, 'other-era')
 }
 
 export function isOtherEra(error: unknown): boolean {
-  return error instanceof ControllerError && error.message === OTHER_ERA
+  return parseRejection(error)?.reason === 'other-era'
 }

@@ -299,6 +299,3 @@ export const RETENTION_CONFIG = 'retention.ms'
 
 /** The configs that each site sets for itself. A mirror copies all others from its source. */
 export const OWN_CONFIGS: ReadonlySet<string> = new Set(['retention.ms', 'retention.bytes'])
-
-/** In the message that refuses to create such a stream. */
-export const RESERVED_FOR_MIRROR = 'is reserved for a mirror'

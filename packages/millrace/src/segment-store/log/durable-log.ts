@@ -308,13 +308,24 @@ export class LogError extends Error {
   readonly position: number | undefined
   /** With `damaged`, if an operator has accepted the loss. */
   readonly lost: LostRange | undefined
+  /** The message without the `remedy`, which is otherwise its last sentence. */
+  readonly problem: string
 
   constructor(
     code: LogErrorCode,
-    message: string,
-    options?: { path?: string; position?: number; lost?: LostRange | undefined; cause?: unknown },
+    problem: string,
+    options?: {
+      path?: string
+      position?: number
+      lost?: LostRange | undefined
+      remedy?: string
+      cause?: unknown
+    },
   ) {
-    super(message, { cause: options?.cause })
+    super(options?.remedy === undefined ? problem : `${problem}. ${options.remedy}`, {
+      cause: options?.cause,
+    })
+    this.problem = problem
     this.code = code
     this.path = options?.path
     this.position = options?.position

@@ -242,8 +242,9 @@ class BucketJournals implements Journals {
     const [path, { url }] = [recordName(at), this.#objects.store]
     if (!object?.length) return lossError('not-found', path, `${path} is missing from ${url}`)
     if (object.length <= ENVELOPE_BYTES) return lossError('damaged', path, `${path} in ${url} is corrupt`)
-    return new LogError('damaged', `The envelope of ${path} in ${url} is corrupt. ${REPAIR_FIRST}`, {
+    return new LogError('damaged', `The envelope of ${path} in ${url} is corrupt`, {
       path,
+      remedy: REPAIR_FIRST,
     })
   }
 }
@@ -342,11 +343,10 @@ function bucketMembership<Roster extends { readonly version: number }>(
     if (name === undefined) return before?.roster
     const roster = decodeChecked<Roster>(await objects.read(name))
     if (roster === undefined)
-      throw new LogError(
-        'damaged',
-        `The roster ${name} in ${objects.store.url} is corrupt. ${REPAIR_FIRST}`,
-        { path: name },
-      )
+      throw new LogError('damaged', `The roster ${name} in ${objects.store.url} is corrupt`, {
+        path: name,
+        remedy: REPAIR_FIRST,
+      })
     known = { name, roster }
     return roster
   }

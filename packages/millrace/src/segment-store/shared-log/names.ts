@@ -38,7 +38,7 @@ export function rosterName(version: number): string {
 
 /** For a checkpoint or a record. `what` must name the object. */
 export function lossError(code: 'not-found' | 'damaged', object: string, what: string): LogError {
-  return new LogError(code, `${what}. ${REPAIR_FIRST}`, { path: object })
+  return new LogError(code, what, { path: object, remedy: REPAIR_FIRST })
 }
 
 /** `witness` is the object that proves a later end. */
@@ -46,7 +46,7 @@ export function truncationError(end: Position, witness: string): LogError {
   const path = recordName(end)
   return new LogError(
     'not-found',
-    `The journal records from ${path} on are missing: ${witness} shows that the journal was longer. Put back all of them before any node starts, or restore a backup`,
-    { path },
+    `The journal records from ${path} on are missing: ${witness} shows that the journal was longer`,
+    { path, remedy: 'Put back all of them before any node starts, or restore a backup' },
   )
 }

@@ -2,12 +2,11 @@
 import { Command } from 'commander'
 import { grantOfEntry, showGrant } from '../../../access/grants.ts'
 import { parseUsers } from '../../../access/users.ts'
-import { checkUserName } from '../../../access/users/changes.ts'
+import { checkUserName, UnknownUserError } from '../../../access/users/changes.ts'
 import { nodeRandom } from '../../../base/node/random.ts'
 import { commonNameOf } from '../../../base/parsing/subject.ts'
 import { parseAccessList } from '../../../protocol/access/access-list.ts'
 import type { Grant, Permissions, UserChange } from '../../../protocol/admin/users.ts'
-import { ControllerError } from '../../../protocol/controller/service.ts'
 import { ProtocolError } from '../../../protocol/protocol-error.ts'
 import { CommandError, Exit } from '../../exit.ts'
 import { readSecret } from '../../secrets.ts'
@@ -155,8 +154,7 @@ function noteAuthEnabled({ terminal, options, target: { file } }: Run): void {
 async function replacePassword(run: Run<PasswordOptions>, name: string): Promise<void> {
   const { terminal, options, target } = run
   const { server, scram } = options
-  if ((await target.list(name))?.length !== 1)
-    throw new ControllerError('not-found', `User ${name} not found`)
+  if ((await target.list(name))?.length !== 1) throw new UnknownUserError(name)
   const password = (await newPassword(terminal, options))!
   const login = options.data === undefined ? (options.credentials ?? credentialsFor(server)) : undefined
   const oldPassword =

@@ -215,7 +215,7 @@ const PORTS = ['controllerPort', 'segmentStorePort', 'httpPort', 'kafkaPort', 'p
 
 function nameThePort(error: unknown, config: ServerConfig): unknown {
   if (!(error instanceof NetworkError) || error.code !== 'in-use') return error
-  const isTaken = (port: number | undefined): boolean => new RegExp(`(Port |:)${port}\\b`).test(error.message)
+  const isTaken = (port: number | undefined): boolean => port !== undefined && port === error.port
   if (config.kafkaListeners.some(({ port }) => isTaken(port)))
     return new CommandError(Exit.failed, `${error.message}; choose another port for --kafka-listener`, {
       cause: error,

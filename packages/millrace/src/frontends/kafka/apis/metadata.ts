@@ -1,15 +1,11 @@
 /** The APIs by which clients find brokers, leaders and coordinators. */
 import { dependsOnSpelling } from '../../../protocol/access/identity.ts'
 import { streamResource } from '../../../protocol/access/resources.ts'
+import { parseRejection } from '../../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../../protocol/controller/service.ts'
 import { NO_UUID, type RequestOf } from '../../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
-import {
-  RESERVED_FOR_MIRROR,
-  streamOfTopic,
-  type Topic,
-  topicNameProblem,
-} from '../../../protocol/kafka/topics.ts'
+import { streamOfTopic, type Topic, topicNameProblem } from '../../../protocol/kafka/topics.ts'
 import { type BrokerAddress, collision, isMoving, unknownTopic, unknownTopicId } from '../../../broker/env.ts'
 import { noController } from '../../../broker/topics.ts'
 import { soleLeaderOf } from '../relay/relay.ts'
@@ -55,7 +51,7 @@ export const METADATA_APIS: Handlers = {
         configs: {},
       }).catch((error: Error) => {
         // The topic will appear, so a consumer should keep asking.
-        throw error.message.includes(RESERVED_FOR_MIRROR) ? unknownTopic(name) : error
+        throw parseRejection(error)?.reason === 'reserved-for-mirror' ? unknownTopic(name) : error
       })
       return created ?? (await broker.topics.find(scope, name)) ?? Promise.reject(collision(name))
     }

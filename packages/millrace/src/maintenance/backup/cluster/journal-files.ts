@@ -30,11 +30,10 @@ export async function* readFile(
 ): AsyncGenerator<Buffer> {
   const path = fileName(from.file)
   const failure = (code: 'not-found' | 'damaged', problem: string): LogError =>
-    new LogError(
-      code,
-      `${path} ${problem} the backup ${objects.store.url}. Put back an intact copy, or use another backup`,
-      { path },
-    )
+    new LogError(code, `${path} ${problem} the backup ${objects.store.url}`, {
+      path,
+      remedy: 'Put back an intact copy, or use another backup',
+    })
   const read = async (position: number, bytes: number): Promise<Buffer> => {
     const content = await objects.read(path, { from: position, to: position + bytes })
     if (content === undefined) throw failure('not-found', 'is missing from')

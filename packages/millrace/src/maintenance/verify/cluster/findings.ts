@@ -104,12 +104,11 @@ export async function reportOf(url: string, check: (findings: Findings) => Promi
 
 export function damageOf(
   kind: Damage['kind'],
-  { code, path, message }: LogError,
+  { code, path, problem }: LogError,
   object: string = path!,
 ): Damage {
   // The commands print one remedy for all objects.
-  const what = message.replace(/\. (Keep all|Put back|Put it back|Run `|Stop ).*/s, '')
-  return { object, kind, problem: code === 'not-found' ? 'missing' : 'corrupt', message: what }
+  return { object, kind, problem: code === 'not-found' ? 'missing' : 'corrupt', message: problem }
 }
 
 export function damaged(

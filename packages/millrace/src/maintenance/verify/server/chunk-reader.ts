@@ -24,6 +24,7 @@ export interface ChunkProblem {
   readonly chunk: NamedChunk
   readonly path: string
   readonly isAccepted: boolean
+  readonly isMissing: boolean
   readonly message: string
   /** The offsets that neither the chunk nor the log can serve. */
   readonly lost: readonly ByteRange[]
@@ -119,7 +120,14 @@ export class ChunkReader {
     // In a directory that is not mounted, every chunk seems to be missing.
     if (problem === 'missing') await this.#checkIdentity()
     const path = `${this.#objects.store.url}/${object}`
-    return { stored, chunk: parseChunkName(name)!, path, isAccepted, ...costOfFault(fault, stored.segment) }
+    return {
+      stored,
+      chunk: parseChunkName(name)!,
+      path,
+      isAccepted,
+      isMissing: problem === 'missing',
+      ...costOfFault(fault, stored.segment),
+    }
   }
 
   async #checkIdentity(): Promise<void> {

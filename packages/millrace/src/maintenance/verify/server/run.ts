@@ -45,6 +45,8 @@ export interface Problem {
   readonly message: string
   /** Only for a chunk. */
   readonly lost?: readonly LostRange[]
+  /** Only for a chunk. */
+  readonly isMissing?: boolean
 }
 
 export interface Inspected<T> {
@@ -239,6 +241,7 @@ export async function verify(options: VerifyOptions): Promise<Inspected<Verified
         position: undefined,
         message,
         lost: lostRangesOf(one.stored.segment, one.lost),
+        isMissing: one.isMissing,
       })),
     ],
     value: {

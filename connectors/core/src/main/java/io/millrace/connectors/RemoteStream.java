@@ -29,11 +29,16 @@ import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.stream.Collectors;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /** One name on the server, with its tokens and its error messages. {@link Chain} finds the streams behind an alias. */
 final class RemoteStream {
+  /** See protocol/controller/rejection.ts. */
+  private static final Pattern REASON = Pattern.compile("[a-z-]+/([\\w-]+): ");
+
   static final Logger LOG = LoggerFactory.getLogger(StreamClient.class);
 
   final Options options;
@@ -167,7 +172,7 @@ final class RemoteStream {
     if (code == Status.Code.PERMISSION_DENIED || root instanceof AuthenticationException)
       return detail + ". Grant the permission with `millrace user grant`, or change the option 'username'";
     if (code == Status.Code.OUT_OF_RANGE) return detail + ". Run the job without its state, from a new 'start'";
-    if (code == Status.Code.INVALID_ARGUMENT && detail.contains("has no segment"))
+    if (reason(error).equals("invalid-cut"))
       return detail + ". If it was recreated, run the job without its state, from a new 'start'";
     if (detail.contains("frame was not SETTINGS"))
       return options.uri() + " does not speak gRPC. Set the option 'uri' to the controller's port, by default 9090";
@@ -179,6 +184,13 @@ final class RemoteStream {
   /** The gRPC status among the causes, or UNKNOWN. */
   static Status.Code code(Throwable error) {
     return Status.fromThrowable(error).getCode();
+  }
+
+  /** The REASON of a gRPC status among the causes whose description begins with {@code CODE/REASON: }, or "". */
+  static String reason(Throwable error) {
+    String description = Status.fromThrowable(error).getDescription();
+    Matcher prefix = REASON.matcher(description == null ? "" : description);
+    return prefix.lookingAt() ? prefix.group(1) : "";
   }
 
   /** Throws, unless the user has chosen to skip lost events. */

@@ -26,7 +26,8 @@ import java.util.regex.Pattern;
 
 /** Begins and ends transactions, and renews their leases. {@link StreamClient} documents the methods. */
 final class Transactions {
-  private static final Pattern LEASE_LIMITS = Pattern.compile("lease .* (\\d+) to (\\d+) ms");
+  /** The reason with which Millrace refuses a lease. It has the limits in milliseconds. */
+  private static final Pattern LEASE_LIMITS = Pattern.compile("lease-(\\d+)-(\\d+)");
   /** The field {@code prepare} of PingTxnRequest in Millrace's Controller.proto. */
   private static final UnknownFieldSet PREPARE =
       UnknownFieldSet.newBuilder().addField(1001, UnknownFieldSet.Field.newBuilder().addVarint(1).build()).build();
@@ -49,8 +50,8 @@ final class Transactions {
     try {
       begun = stream.await("begin a transaction in", stream.controller.createTransaction(stream.name, lease));
     } catch (MillraceException error) {
-      Matcher limits = LEASE_LIMITS.matcher(error.getMessage());
-      if (!limits.find()) throw error;
+      Matcher limits = LEASE_LIMITS.matcher(RemoteStream.reason(error));
+      if (!limits.matches()) throw error;
       long longest = Long.parseLong(limits.group(2));
       if (lease <= longest)
         throw stream.options.invalid(Options.TRANSACTION_LEASE, "at least " + limits.group(1) + "ms");
