@@ -32,7 +32,6 @@ export const OPTIONAL_PACKAGES: readonly { readonly folder: string; readonly bui
 /** Entry points, by the file of `dist/` that each becomes. Everything that they import is published. */
 const LIBRARIES = {
   index: 'index',
-  'server/index': 'server/index',
   'testing/index': 'testing/index',
   // `web/` has the ES module for browsers.
   'web-commonjs': 'web/index',
@@ -193,7 +192,6 @@ function publishedManifest(): object {
     types: './dist/index.d.ts',
     typesVersions: {
       '*': {
-        server: ['dist/server/index.d.ts'],
         testing: ['dist/testing/index.d.ts'],
         web: ['dist/web-commonjs.d.ts'],
       },

@@ -32,18 +32,6 @@ const TYPESCRIPT_OLDEST = '5.9.3'
 /** Valid as TypeScript and as JavaScript. */
 const WEB_PROGRAM = `import { connect } from 'millrace/web'\nconsole.log(connect('http://localhost').stream('orders', { key: null }).name)`
 
-/**
- * Compiles only if the public `Server` consists of plain data, and of functions without parameters that return such data.
- * An instance of a class has methods, and is not plain data.
- */
-const SERVER_PROGRAM = `import type { Server, startServer } from 'millrace/server'
-type Data<T> = T extends Function ? never : T extends readonly (infer E)[] ? readonly Data<E>[] : { [K in keyof T]: Data<T[K]> }
-type Member<T> = T extends () => infer R ? () => Data<Awaited<R>> | Promise<Data<Awaited<R>>> : Data<T>
-type WithoutClasses<T> = { [K in keyof T]: Member<T[K]> }
-type Started = Awaited<ReturnType<typeof startServer>>
-export const named = (server: Server): WithoutClasses<Server> => server
-export const started = (server: Started): WithoutClasses<Started> => server`
-
 /** The README's first code block in the given language. */
 function readmeBlock(language: string): string {
   const readme = readFileSync(join(ROOT, 'README.md'), 'utf8')
@@ -139,7 +127,6 @@ function compileFirstProgram(directory: string): void {
   writeFileSync(join(directory, 'first.ts'), readmeBlock('ts'))
   const options = ['--strict', '--target', 'es2022', '--module', 'nodenext', '--types', 'node']
   writeFileSync(join(directory, 'page.ts'), WEB_PROGRAM)
-  writeFileSync(join(directory, 'server.ts'), SERVER_PROGRAM)
   const forPage = {
     strict: true,
     target: 'es2022',
@@ -160,8 +147,6 @@ function compileFirstProgram(directory: string): void {
   for (const [version, compiler] of compilers) {
     run(process.execPath, [compiler, ...options, 'first.ts'], { cwd: directory })
     console.log(`ok   the README's first program compiles under TypeScript ${version}`)
-    run(process.execPath, [compiler, ...options, '--noEmit', 'server.ts'], { cwd: directory })
-    console.log(`ok   the Server of millrace/server names no internal class, under TypeScript ${version}`)
     run(process.execPath, [compiler, '-p', 'page.json'], { cwd: directory })
     console.log(`ok   millrace/web compiles under TypeScript ${version}, without Node's types`)
   }

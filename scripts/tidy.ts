@@ -159,8 +159,8 @@ function importProblem(file: string, specifier: string, isType: boolean): string
   if (file.startsWith('packages/console/src/api/') && target.startsWith(`${SOURCE}protocol/`))
     return undefined
   // An optional package is published without declarations, so nothing remains of such an import.
-  if (isType && !/^packages\/(millrace|console)\//.test(file) && target.startsWith(`${SOURCE}base/`))
-    return undefined
+  const isContract = target.startsWith(`${SOURCE}base/`) || target === `${SOURCE}server/reporters/reporter.ts`
+  if (isType && isContract && !/^packages\/(millrace|console)\//.test(file)) return undefined
   const home = /^packages\/[^/]+\//.exec(file)?.[0]
   if (
     home !== undefined &&

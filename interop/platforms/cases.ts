@@ -3,14 +3,13 @@
  * run on Node 22. It runs the case that its argument names, or lists the cases.
  */
 import { deepStrictEqual, equal, ok, rejects } from 'node:assert/strict'
-import { type ChildProcess, execFile, fork } from 'node:child_process'
+import { type ChildProcess, execFile, fork, type PromiseWithChild } from 'node:child_process'
 import { once } from 'node:events'
-import { closeSync, existsSync, mkdtempSync, openSync, writeFileSync } from 'node:fs'
+import { closeSync, existsSync, mkdtempSync, openSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { open, registryCodec, type Store, type Stream } from 'millrace'
-import { nodeHost } from 'millrace/server'
 
 type Play = (data: string) => Promise<void>
 
@@ -99,9 +98,14 @@ const CASES: Readonly<Record<string, Play>> = {
   },
 
   async 'disk: a rename replaces a file that another program has open for a moment'(data) {
-    for (const path of [data, `${data}.new`]) writeFileSync(path, '')
-    setTimeout(closeSync, 500, openSync(data, 'r'))
-    await nodeHost().disk.rename(`${data}.new`, data)
+    writeFileSync(data, '')
+    const held = openSync(data, 'r')
+    const adding = millrace('user', 'add', 'alice', '--generate', '--users', data)
+    // The command writes this file, and then renames it.
+    while (!existsSync(`${data}.new`) && adding.child.exitCode === null) await sleep(5)
+    setTimeout(closeSync, 500, held)
+    await adding
+    ok(readFileSync(data, 'utf8').includes('alice'))
   },
 }
 
@@ -139,6 +143,10 @@ async function kill(child: ChildProcess): Promise<void> {
   await once(child, 'exit')
 }
 
+function millrace(...args: string[]): PromiseWithChild<unknown> {
+  return promisify(execFile)(process.execPath, ['node_modules/millrace/bin/millrace.js', ...args])
+}
+
 /** The second backup removes what it does not need of the first. */
 async function restoredCopy(data: string, ...flags: string[]): Promise<Store> {
   const [backups, restored] = [`${data}-backups`, `${data}-restored`]
@@ -149,7 +157,7 @@ async function restoredCopy(data: string, ...flags: string[]): Promise<Store> {
     ['verify', backups],
     ['restore', backups, '--data', restored, ...flags],
   ]) {
-    await promisify(execFile)(process.execPath, ['node_modules/millrace/bin/millrace.js', ...args])
+    await millrace(...args)
   }
   return open(restored)
 }

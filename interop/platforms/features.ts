@@ -4,7 +4,6 @@ import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
 import { inspect } from 'node:util'
 import { connect, open, registryCodec, type Store, type Stream } from 'millrace'
-import { nodeHost, startServer } from 'millrace/server'
 import { crashTest, testStore } from 'millrace/testing'
 
 /** A server in another process. */
@@ -79,10 +78,6 @@ const FEATURES: Readonly<Record<string, (data: string, served: Served) => Promis
       prepare: (one) => one.stream('in').write(21),
       check: async (one) => deepStrictEqual(await valuesOf(one.stream('out')), [42]),
     })
-  },
-
-  async server(data) {
-    await (await startServer({ host: nodeHost(), data })).close()
   },
 
   async http(data) {

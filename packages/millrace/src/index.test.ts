@@ -111,7 +111,8 @@ test('open: a new store creates its tables at once, and searches for nothing', (
 test('cluster: a node loads every feature at its start, so that no import delays a fail-over', () =>
   inDirectory(async (directory) => {
     const loaded = await run<string[]>(`
-      const { nodeHost, startServer } = await import(source + 'server/index.ts')
+      const { nodeHost } = await import(source + 'base/node/host.ts')
+      const { startServer } = await import(source + 'server/server.ts')
       const address = { host: '127.0.0.1', port: 0 }
       const listen = { controller: address, segmentStore: address, http: { address, origins: [] } }
       const directory = ${JSON.stringify(directory)}
@@ -128,7 +129,8 @@ test('a server that uses no schemas loads neither the registry, nor a format, no
       import { registerHooks } from 'node:module'
       const loaded = []
       registerHooks({ load: (url, context, next) => { loaded.push(url); return next(url, context) } })
-      const { nodeHost, startServer } = await import(${JSON.stringify(`${SOURCE}server/index.ts`)})
+      const { nodeHost } = await import(${JSON.stringify(`${SOURCE}base/node/host.ts`)})
+      const { startServer } = await import(${JSON.stringify(`${SOURCE}server/server.ts`)})
       const address = { host: '127.0.0.1', port: 0 }
       const listen = { controller: address, segmentStore: address, http: { address, origins: [] } }
       const server = await startServer({ host: nodeHost(), data: ${JSON.stringify(join(directory, 'data'))}, listen })

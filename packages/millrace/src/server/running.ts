@@ -1,7 +1,7 @@
 /** What a running server shows to its owner and to its monitoring. */
 import type { AdmissionControl } from '../admission/control.ts'
 import type { TaskFailure, Tasks } from '../base/concurrency/tasks.ts'
-import type { Host } from '../base/host.ts'
+import type { Address, Host } from '../base/host.ts'
 import type { ClusterNode } from '../cluster/node.ts'
 import type { ControllerStats } from '../controller/controller.ts'
 import type { NameOverview } from '../controller/name-overview.ts'
@@ -13,12 +13,21 @@ import type { ScopeUsage } from '../protocol/admin/tenants.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { ConnectionStats } from '../segment-store/wire/segment-server.ts'
 import type { WriterSession } from '../segment-store/wire/writer-session.ts'
-import type { ServerHandle } from './handle.ts'
 import type { LoopDelay } from './monitoring/loop-delay.ts'
 import type { ExportCounts } from './reporters/reporter.ts'
 
-/** A running server with its parts. */
-export interface Server extends ServerHandle, Measures {
+/** A running server with its parts. Its addresses have the actual ports, and are undefined unless `listen` has asked for them. */
+export interface Server extends Measures {
+  /** The gRPC port, which `connect()` and Pravega's clients use. */
+  readonly controllerAddress: Address | undefined
+  /** The port for appends and reads. Clients learn it from the controller. */
+  readonly segmentStoreAddress: Address | undefined
+  /** The port of the HTTP API and the console. */
+  readonly httpAddress: Address | undefined
+  /** All HTTP ports. The first is `httpAddress`. */
+  readonly httpAddresses: readonly Address[]
+  /** The port for Kafka's clients. */
+  readonly kafkaAddress: Address | undefined
   /** The host, with the in-memory network added for names that end in `.millrace`. */
   readonly host: Host
   readonly store: SegmentStore
@@ -50,6 +59,8 @@ export interface Server extends ServerHandle, Measures {
   /** For background work of the server's owner, such as the audit log. */
   readonly tasks: Pick<Tasks, 'run'>
   groupReplicas(): Promise<GroupReplicas>
+  /** Finishes running requests, makes their results durable, and releases the directory. */
+  close(): Promise<void>
 }
 
 /** What the server keeps for its metrics. */

@@ -6,7 +6,7 @@ export interface ExportedSample {
   readonly value: number | HistogramValue
 }
 
-/** The metrics at one moment. It is plain data, so that it can be posted to a worker thread. @internal */
+/** The metrics at one moment. It is plain data, so that it can be posted to a worker thread. */
 export interface MetricsExport {
   /** Names include the prefix `millrace_`. All values are finite. */
   readonly families: readonly (Omit<Family, 'samples'> & { readonly samples: readonly ExportedSample[] })[]
@@ -34,7 +34,7 @@ export interface ExportCounts {
   readonly lostInOutage: number
 }
 
-/** What `@millrace/otlp` exports. Without a URL, the standard `OTEL_` variables name the receiver. @internal */
+/** What `@millrace/otlp` exports. Without a URL, the standard `OTEL_` variables name the receiver. */
 export interface OtlpPackage {
   createReporter(url: string | undefined): Reporter
 }
