@@ -265,7 +265,7 @@ function checkSchemas(node: string, directory: string): void {
     const store = await open(require('node:fs').mkdtempSync('schemas-'))
     const orders = store.stream('orders', { key: null })
     await orders.create({ validate: 'full' })
-    await store.schemas('orders').add({ schemaType: 'JSON', schema: '{"type":"integer"}' })
+    await store.subject('orders-value').add({ schemaType: 'JSON', schema: '{"type":"integer"}' })
     await orders.write(42)
     await orders.write('text').catch(({ code, message }) => console.log(code, message.split(': ').at(-1)))
     await store.close()

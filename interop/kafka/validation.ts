@@ -12,7 +12,7 @@ const schemaCases: readonly KafkaCase[] = [KAFKAJS, JAVA].map((client) => ({
       const orders = store.stream(`${SCOPE}/${topic}`, { key: null })
       await orders.create({ scaling: { segments: 1 }, validate: 'full' })
       const { id } = await store
-        .schemas(orders.name)
+        .subject(`${orders.name}-value`)
         .add({ schemaType: 'JSON', schema: '{"type":"integer"}' })
       await using program = await Program.start(client, brokers)
       await program.call('producer', { name: 'producer' })

@@ -47,7 +47,7 @@ async function embedded(data: string): Promise<void> {
 async function registered(store: Store): Promise<void> {
   const counts = store.stream('counts', { key: null })
   await counts.create({ validate: 'full' })
-  await store.schemas('counts').add({ schemaType: 'JSON', schema: '{"type":"integer"}' })
+  await store.subject('counts-value').add({ schemaType: 'JSON', schema: '{"type":"integer"}' })
   await counts.write(42)
   await rejects(counts.write('text'), { code: 'invalid-value' })
 }

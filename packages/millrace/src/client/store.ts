@@ -3,7 +3,7 @@ import type { Host } from '../base/host.ts'
 import { KeyedQueue } from '../base/concurrency/queues.ts'
 import { sleep } from '../base/concurrency/waiting.ts'
 import type { AliasInfo } from '../protocol/admin/aliases.ts'
-import { type ControllerClient, withSpelling } from '../protocol/controller/service.ts'
+import type { ControllerClient } from '../protocol/controller/service.ts'
 import type { MirrorStatus, SiteInfo } from '../protocol/admin/mirrors.ts'
 import { parseSegmentName, segmentIdOf } from '../protocol/names.ts'
 import type { Report } from './diagnostics.ts'
@@ -34,7 +34,7 @@ import { KeyOrder } from './write/key-order.ts'
 import { Tokens } from './wire/tokens.ts'
 import { SlabPool } from './write/slabs.ts'
 import { type Closeable, openPool, type StoreContext } from './store-context.ts'
-import { type Subject, streamSubject, subjectNamed } from './registry/subject.ts'
+import { type Subject, subjectNamed } from './registry/subject.ts'
 import { type Scope, scopeHandle } from './scope.ts'
 import { SetHandle, type SetOptions, type StreamSet } from './set/set.ts'
 import { type State, StateHandle, type StateOptions } from './state/state.ts'
@@ -102,21 +102,15 @@ export interface Store extends Closeable {
    */
   set<T = Json>(name: string, options?: SetOptions<T>): StreamSet<T>
   /**
-   * Returns a handle to the versions of a stream's schema, which are the subject `STREAM-value` in the scope's registry.
-   * An alias stands for its present target. This does no I/O, and the stream need not exist.
-   *
-   * @throws `invalid-argument` for an invalid name.
-   * @example
-   * ```ts
-   * const problems = await store.schemas('shop/orders').check(Order)
-   * ```
-   */
-  schemas(stream: string): Subject
-  /**
-   * Returns a handle to any subject of a scope's registry, such as one that other schemas refer to. This does no I/O.
+   * Returns a handle to the versions of a subject in a scope's registry. The subject of a stream is `STREAM-value`, where an
+   * alias stands for its present target. This does no I/O, and the stream need not exist.
    *
    * @param name `scope/subject`. The subject may contain further slashes.
    * @throws `invalid-argument` for an invalid name.
+   * @example
+   * ```ts
+   * const problems = await store.subject('shop/orders-value').check(Order)
+   * ```
    */
   subject(name: string): Subject
   /**
@@ -384,12 +378,6 @@ class StoreHandle implements Store {
   set<T = Json>(name: string, options: SetOptions<T> = {}): StreamSet<T> {
     this.#closing.signal.throwIfAborted()
     return new SetHandle(this.#context, parseSpelledName(name), options)
-  }
-
-  schemas(stream: string): Subject {
-    this.#closing.signal.throwIfAborted()
-    const name = parseSpelledName(stream)
-    return streamSubject(withSpelling(this.#context.controller, name), name)
   }
 
   subject(name: string): Subject {

@@ -83,7 +83,9 @@ test(
   "mirrored schemas: a mirror's subjects take only the schemas that they have, until the promotion",
   withMirror(async (eu, us) => {
     strictEqual(await register(us, '"int"'), 1)
-    await rejects(us.store.schemas(NAME).add({ schemaType: 'AVRO', schema: '"long"' }), { code: 'read-only' })
+    await rejects(us.store.subject(`${NAME}-value`).add({ schemaType: 'AVRO', schema: '"long"' }), {
+      code: 'read-only',
+    })
     await rejects(register(us, '"long"', 'orders-key'), /mirror of site eu.*42205/)
     await us.store.mirror(NAME).promote()
     strictEqual(await register(us, '"long"'), 2)

@@ -5,7 +5,7 @@ import type { RawEvent } from '../../client/records.ts'
 import { SchemaCache } from '../../client/registry/schema-cache.ts'
 import { contextOf, type Store } from '../../client/store.ts'
 import { parseStreamName } from '../../client/metadata/stream-name.ts'
-import { SCHEMA_ID_HEADER } from '../../protocol/admin/schemas.ts'
+import { SCHEMA_ID_HEADER, subjectOf } from '../../protocol/admin/schemas.ts'
 import { framed, payloadOf, schemaNameOf } from '../../protocol/schema-ids.ts'
 import type { Terminal } from '../terminal.ts'
 
@@ -79,7 +79,7 @@ export async function jsonEncoder(
   { id: given, message }: { readonly id?: number; readonly message?: string | undefined },
 ): Promise<Encode> {
   const { id, schemaType } = await (given === undefined
-    ? store.schemas(stream).show()
+    ? store.subject(subjectOf(stream)).show()
     : contextOf(store).controller.getSchema({ scope: parseStreamName(stream).scope, id: given }))
   // JSON does not tell which message of the file it was decoded from.
   if (given !== undefined && schemaType === 'PROTOBUF')

@@ -3,9 +3,15 @@ import { readFile } from 'node:fs/promises'
 import { extname } from 'node:path'
 import { Command, InvalidArgumentError, Option } from 'commander'
 import { withoutByteOrderMark } from '../../base/parsing/text.ts'
+import { parseStreamName } from '../../client/metadata/stream-name.ts'
 import type { Subject } from '../../client/registry/subject.ts'
 import { COMPATIBILITY_LEVELS, type CompatibilityLevel } from '../../protocol/controller/registry.ts'
-import type { Schema, SchemaReference, SchemaType } from '../../protocol/admin/schemas.ts'
+import {
+  type Schema,
+  type SchemaReference,
+  type SchemaType,
+  subjectOf,
+} from '../../protocol/admin/schemas.ts'
 import { CommandError, Exit } from '../exit.ts'
 import { withStore } from '../session.ts'
 import { showTable } from '../show.ts'
@@ -150,7 +156,8 @@ async function readSchema(file: string, { type, reference = [] }: Options): Prom
 }
 
 function withSubject<R>(name: string, options: Options, use: (subject: Subject) => Promise<R>): Promise<R> {
-  return withStore(options, (store) =>
-    use(options.subject === true ? store.subject(name) : store.schemas(name)),
-  )
+  // A subject can have names that a stream cannot.
+  if (options.subject !== true) parseStreamName(name)
+  const subject = options.subject === true ? name : subjectOf(name)
+  return withStore(options, (store) => use(store.subject(subject)))
 }

@@ -50,7 +50,7 @@ test(
     await using other = await broken.transaction()
     await rejects(other.write(value), isRefused)
 
-    const subject = store.schemas('shop/orders')
+    const subject = store.subject('shop/orders-value')
     deepStrictEqual(
       (await subject.list()).map(({ version }) => version),
       [1, 2],
@@ -73,7 +73,7 @@ test(
     await store.stream('a/other', { key }).create()
     const missing = store.stream('a/b', { ...options, schema: Order, create: false })
     await rejects(missing.write(ORDER), failsWith('stream-not-found'))
-    deepStrictEqual(await store.schemas('a/b').list(), [])
+    deepStrictEqual(await store.subject('a/b-value').list(), [])
   }),
 )
 
@@ -105,7 +105,7 @@ test(
     for (const [index, { payload, ...options }] of writers.entries()) {
       const name = `scope${index}/orders`
       await store.stream<unknown>(name, { key, ...options }).write({ id: 7 })
-      const { id } = await store.schemas(name).show()
+      const { id } = await store.subject(`${name}-value`).show()
       const [bytes] = await valuesOf(store.stream(name, { key, codec: codecs.bytes }).read(TAIL))
       strictEqual(Buffer.from(bytes!).toString('hex'), `${id.toString(16).padStart(10, '0')}${payload}`)
       strictEqual((await valuesOf(store.stream(name, { key, codec }).read(TAIL)))[0]?.id, 7)
@@ -125,7 +125,7 @@ test(
       .add({ schemaType: 'AVRO', schema: { type: 'enum', name: 'Size', symbols: ['S', 'L'] } })
     const references = [{ name: 'Size', subject: 'a/b', version: 1 }]
     await store
-      .schemas('shop/orders')
+      .subject('shop/orders-value')
       .add({ ...avro(ID, { name: 'size', type: 'Size', default: 'S' }), references })
     await store.alias('shop/current').point('orders')
     await store.stream('shop/current', { key, codec: registryCodec() }).write({ id: 3, size: 'L' })
@@ -157,7 +157,7 @@ test(
   withStore(async (store) => {
     const raw = store.stream('shop/orders', { key: null, codec: codecs.bytes })
     await raw.create({ metadata: true })
-    const { id, guid } = await store.schemas('shop/orders').add(avro(ID))
+    const { id, guid } = await store.subject('shop/orders-value').add(avro(ID))
     for (const prefix of [Buffer.of(0, 0, 0, 0, id), Buffer.from(`01${guid.replaceAll('-', '')}`, 'hex')])
       await raw.write(Buffer.of(14), { headers: { __value_schema_id: prefix } })
     const orders = store.stream('shop/orders', {

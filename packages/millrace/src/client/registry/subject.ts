@@ -1,4 +1,4 @@
-/** `store.schemas()` and `store.subject()`. */
+/** `store.subject()`. */
 import { mapInParallel } from '../../base/concurrency/queues.ts'
 import type { CompatibilityLevel, SchemaRequest, SubjectName } from '../../protocol/controller/registry.ts'
 import { parseRegistryError } from '../../protocol/controller/rejection.ts'

@@ -138,7 +138,6 @@ export class SimServer {
       mirrors: (options) => store.mirrors(options),
       alias: (name) => store.alias(name),
       aliases: (options) => store.aliases(options),
-      schemas: (stream) => store.schemas(stream),
       subject: (name) => store.subject(name),
       token: (options) => store.token(options),
       stats: () => store.stats(),

@@ -148,7 +148,7 @@ export async function openShop(store: Store, parts: Parts): Promise<Jobs> {
     checkout: () => produce(orders, newOrder, (ms) => 10 + 230 * demandAt(ms)),
     website: () => produce(views, newView, (ms) => 100 + 40 * demandAt(ms)),
     schema: async () =>
-      void (await store.schemas(orders.name).add({ schemaType: 'JSON', schema: ORDER_SCHEMA })),
+      void (await store.subject(`${orders.name}-value`).add({ schemaType: 'JSON', schema: ORDER_SCHEMA })),
     inventory: () => every(2000, parts, () => restock(pick(PRODUCTS))),
 
     // The first write of each handle registers its version.

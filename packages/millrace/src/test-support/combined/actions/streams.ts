@@ -260,6 +260,6 @@ async function createStream(run: Run, feed: Feed, name: string): Promise<number>
     await primary.stream(name).update(policy)
   }
   if (run.has('validation'))
-    await primary.store.schemas(scoped(name)).add({ schemaType: 'JSON', schema: SCHEMA })
+    await primary.store.subject(`${scoped(name)}-value`).add({ schemaType: 'JSON', schema: SCHEMA })
   return partitions
 }
