@@ -16,6 +16,7 @@ export const SYNONYMS: ReadonlyMap<string, readonly string[]> = new Map(
     info: ['describe', 'status'],
     ls: ['list'],
     alter: ['update'],
+    '--kafka-advertise-port': ['--kafka-listener'],
     '--limit': ['--max'],
     '--retain-for': ['--retention'],
     '--retain-bytes': ['--retention'],

@@ -237,7 +237,7 @@ function* problemsOfBrokers({ members, owners }: Roster): Generator<string> {
     })
     for (const [address, alike] of Map.groupBy(advertised, (one) => showAddress(one)))
       if (alike.length > 1)
-        yield `${alike.map(({ name }) => name).join(' and ')} advertise the same Kafka address, ${address}, so clients reach only one of them. Give each its own ${listener === 0 ? '--advertise or --kafka-advertise-port' : 'address in --kafka-listener'}`
+        yield `${alike.map(({ name }) => name).join(' and ')} advertise the same Kafka address, ${address}, so clients reach only one of them. Give each its own ${listener === 0 ? '--advertise or --kafka-listener' : 'address in --kafka-listener'}`
     const local = advertised.filter(({ host }) => isLoopback(host))
     for (const one of local.length < advertised.length ? local : [])
       yield `${one.name} advertises the Kafka address ${showAddress(one)}, which clients on other machines cannot reach. Start it with ${listener === 0 ? '--advertise' : 'another host in --kafka-listener'}`

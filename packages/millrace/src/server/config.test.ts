@@ -23,7 +23,6 @@ test('config: by default a server listens on loopback, on the ports of Pravega',
     httpHosts: [],
     trustProxy: [],
     kafkaPort: undefined,
-    kafkaAdvertisePort: undefined,
     kafkaListeners: [],
     kafkaScope: 'default',
     kafkaPartitions: 1,
@@ -206,6 +205,7 @@ test('config: a Kafka listener needs a port of its own, and an address that clie
     throws(() => read(text), /MILLRACE_KAFKA_LISTENER .* must be PORT=HOST:PORT/)
   for (const text of ['0=a:1', '9093=a:65536']) throws(() => read(text), /from 1 to 65535/)
   for (const text of ['9093=0.0.0.0:1', '9093=[::]:1']) throws(() => read(text), /clients can connect to/)
-  for (const text of ['9092=a:1', '9093=a:1,9093=b:1']) throws(() => read(text), /port of its own/)
+  strictEqual(read('9092=a:1').length, 1)
+  for (const text of ['9092=a:1,9092=b:1', '9093=a:1,9093=b:1']) throws(() => read(text), /port of its own/)
   throws(() => read('9093=a:1', ''), /needs --kafka-port/)
 })

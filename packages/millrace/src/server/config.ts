@@ -35,8 +35,7 @@ export interface ServerConfig extends ClusterConfig, S3Config {
   readonly trustProxy: readonly string[]
   /** Undefined: no Kafka port. */
   readonly kafkaPort: number | undefined
-  /** The Kafka port that clients are given. Undefined: `kafkaPort`. */
-  readonly kafkaAdvertisePort: number | undefined
+  /** One of them can be for `kafkaPort`. */
   readonly kafkaListeners: readonly MappedPort[]
   /** See `KafkaSettings`. */
   readonly kafkaScope: string
@@ -228,21 +227,12 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     fallback: undefined,
     parse: parsePort,
   },
-  kafkaAdvertisePort: {
-    flag: '--kafka-advertise-port',
-    env: 'MILLRACE_KAFKA_ADVERTISE_PORT',
-    key: 'kafkaAdvertisePort',
-    argument: 'N',
-    help: 'Kafka port to give to clients, if a port mapping changes it; by default --kafka-port',
-    fallback: undefined,
-    parse: (text) => parseInteger(text, 1, 65_535),
-  },
   kafkaListeners: {
     flag: '--kafka-listener',
     env: 'MILLRACE_KAFKA_LISTENER',
     key: 'kafkaListeners',
     argument: 'PORT=HOST:PORT',
-    help: 'further Kafka port, and the address to give to its clients; can be repeated',
+    help: 'address to give to the clients of --kafka-port, or of a further port; can be repeated',
     fallback: [],
     isList: true,
     parse: parseMappedPorts,
@@ -749,9 +739,9 @@ export function readConfig(sources: Sources): ServerConfig {
     throw new ConfigError('--bookkeeper-tls-cert and --bookkeeper-tls-key must be set together')
   const [kafkaPort, kafkaListeners] = [value('kafkaPort'), value('kafkaListeners')]
   if (kafkaListeners.length > 0 && kafkaPort === undefined)
-    throw new ConfigError('--kafka-listener adds a further port, so it needs --kafka-port')
-  if (new Set([kafkaPort, ...kafkaListeners.map(({ port }) => port)]).size <= kafkaListeners.length)
-    throw new ConfigError('Each --kafka-listener needs a port of its own, other than --kafka-port')
+    throw new ConfigError('--kafka-listener needs --kafka-port')
+  if (new Set(kafkaListeners.map(({ port }) => port)).size < kafkaListeners.length)
+    throw new ConfigError('Each --kafka-listener needs a port of its own')
   return {
     data: value('data'),
     host: value('host'),
@@ -763,7 +753,6 @@ export function readConfig(sources: Sources): ServerConfig {
     kafkaPort,
     kafkaListeners,
     trustProxy: value('trustProxy'),
-    kafkaAdvertisePort: value('kafkaAdvertisePort'),
     kafkaScope: value('kafkaScope'),
     kafkaPartitions: value('kafkaPartitions'),
     kafkaAutoCreate: value('kafkaAutoCreate'),

@@ -38,6 +38,13 @@ test(
   ),
 )
 
+test(
+  'kafka listeners: the first port can have a mapped address, too',
+  withBroker(({ client }) => expectBrokers(client, ['outside:29092']), {
+    kafka: { advertised: { host: 'outside', port: 29092 } },
+  }),
+)
+
 test('kafka listeners: a port that is in use fails the start, and leaves no other open', async () => {
   await simulate(1, async (world) => {
     const listeners = parseMappedPorts('9093=outside:1,9090=outside:2')

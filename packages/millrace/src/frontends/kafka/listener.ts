@@ -19,8 +19,8 @@ export interface KafkaOptions
   extends Partial<{ readonly [K in keyof KafkaSettings]: KafkaSettings[K] | undefined }> {
   /** Port 0 picks a free one. */
   readonly address: Address
-  /** The port to give to clients, if a mapping makes it another. */
-  readonly advertisedPort?: number | undefined
+  /** The address to give to its clients. Default: the server's advertised host, and this port. */
+  readonly advertised?: Address | undefined
   /** Further ports on the same host. The nodes of a cluster match theirs by position. */
   readonly listeners?: readonly MappedPort[] | undefined
 }
@@ -68,15 +68,15 @@ export async function listenForKafka(
   backend.watchUsers((names) => {
     for (const { login } of connections) login.onUsersChanged(names)
   })
-  const ports: { port: number; readonly advertised?: Address; open?: Listener | undefined }[] = [
-    { port: options.address.port },
+  const ports: { port: number; readonly advertised: Address | undefined; open?: Listener | undefined }[] = [
+    { port: options.address.port, advertised: options.advertised },
     ...(options.listeners ?? []).map(({ port, advertised }) => ({ port, advertised })),
   ]
   const accept = (socket: Connection, listener: number): void => {
     if (backend.isIsolated()) return socket.destroy()
     const address = ports[listener]!.advertised ?? {
       host: advertisedHost ?? socket.local.host.replace(/^::ffff:(?=\d+\.)/, ''),
-      port: options.advertisedPort ?? socket.local.port,
+      port: socket.local.port,
     }
     broker.traffic.connections++
     connections.add(new KafkaConnection(socket, { ...shared, listener, address }))

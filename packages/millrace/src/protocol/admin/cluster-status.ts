@@ -48,7 +48,7 @@ export interface NodeStatus {
   readonly http?: string | undefined
   /** `HOST:PORT` for Kafka's clients. */
   readonly kafka?: string | undefined
-  /** The advertised `HOST:PORT` of each `--kafka-listener`. */
+  /** The advertised `HOST:PORT` of each further port of `--kafka-listener`. */
   readonly kafkaListeners?: readonly string[] | undefined
   /** Its id for Kafka's clients. A node keeps it through restarts. */
   readonly brokerId?: number | undefined

@@ -103,7 +103,9 @@ function banner({ config, recovery, server }: Started, facts: Facts): string {
     `  clients           ${facts.controller}  (segment store ${facts.segmentStore})`,
     ...(http === undefined ? [] : [`  HTTP              ${http}  (/api/openapi.json, /metrics, /readyz)`]),
     ...(http === undefined ? [] : [`  console           ${facts.console ?? noConsole}`]),
-    ...(kafka === undefined ? [] : [`  Kafka             ${kafka}`]),
+    ...(kafka === undefined || config.kafkaListeners.some(({ port }) => port === config.kafkaPort)
+      ? []
+      : [`  Kafka             ${kafka}`]),
     ...config.kafkaListeners.map(
       ({ port, advertised }) =>
         `  Kafka             ${showAddress({ host: config.host, port })}  (advertised as ${showAddress(advertised)})`,

@@ -195,8 +195,8 @@ async function start(
           ? undefined
           : {
               address: { host, port: kafkaPort },
-              advertisedPort: config.kafkaAdvertisePort,
-              listeners: config.kafkaListeners,
+              advertised: config.kafkaListeners.find(({ port }) => port === kafkaPort)?.advertised,
+              listeners: config.kafkaListeners.filter(({ port }) => port !== kafkaPort),
               scope: config.kafkaScope,
               partitions: config.kafkaPartitions,
               createsTopics: config.kafkaAutoCreate,
@@ -216,7 +216,7 @@ const PORTS = ['controllerPort', 'segmentStorePort', 'httpPort', 'kafkaPort', 'p
 function nameThePort(error: unknown, config: ServerConfig): unknown {
   if (!(error instanceof NetworkError) || error.code !== 'in-use') return error
   const isTaken = (port: number | undefined): boolean => port !== undefined && port === error.port
-  if (config.kafkaListeners.some(({ port }) => isTaken(port)))
+  if (config.kafkaListeners.some(({ port }) => port !== config.kafkaPort && isTaken(port)))
     return new CommandError(Exit.failed, `${error.message}; choose another port for --kafka-listener`, {
       cause: error,
     })

@@ -38,7 +38,10 @@ const NODE = object(
     peer: TEXT,
     http: TEXT,
     kafka: { ...TEXT, description: "`HOST:PORT` for Kafka's clients" },
-    kafkaListeners: { ...arrayOf(TEXT), description: 'The advertised address of each `--kafka-listener`' },
+    kafkaListeners: {
+      ...arrayOf(TEXT),
+      description: 'The advertised address of each further port of `--kafka-listener`',
+    },
     brokerId: { ...INTEGER, description: "Its id for Kafka's clients" },
     containers: arrayOf(INTEGER),
     quarantined: arrayOf(INTEGER),

@@ -51,7 +51,7 @@ export interface Session {
   readonly flow: Flow
   /** Aborts when the connection has closed. */
   readonly signal: AbortSignal
-  /** The port that the client has connected to: 0 for `--kafka-port`, then each `--kafka-listener`. */
+  /** The port that the client has connected to: 0 for `--kafka-port`, then each further port of `--kafka-listener`. */
   readonly listener: number
   /** Where that port's clients reach a single server. */
   readonly address: Address
