@@ -212,6 +212,8 @@ function Edit({ usage, onClose }: { usage: ScopeUsage; onClose(): void }) {
     (name) => usage[name] > (quota[name] ?? Infinity),
   )
   const graceMs = quota.graceMs ?? undefined
+  const retained = quota.retentionBytesMax ?? Infinity
+  const deletesMore = retained < (usage.quota.retentionBytesMax ?? Infinity)
   return (
     <ActionDialog
       title={`Edit ${scope}`}
@@ -222,7 +224,11 @@ function Edit({ usage, onClose }: { usage: ScopeUsage; onClose(): void }) {
       }
       onClose={onClose}
       preview={
-        over.length === 0 ? (
+        deletesMore ? (
+          <Notice tone="warning" title={`The scope keeps only about ${format.bytes(retained)} of events.`}>
+            The oldest events beyond that are deleted at once, even unread ones. This cannot be undone.
+          </Notice>
+        ) : over.length === 0 ? (
           <p>The scope is within these limits.</p>
         ) : (
           <Notice
@@ -257,6 +263,9 @@ function Edit({ usage, onClose }: { usage: ScopeUsage; onClose(): void }) {
           value={usage.weight}
           onChange={(value) => setWeight(value ?? null)}
         />
+      </div>
+      <div className="fields">
+        {field('retentionBytesMax', 'Delete the oldest events beyond', SIZES, 'Never')}
       </div>
     </ActionDialog>
   )

@@ -11,6 +11,7 @@ import { batchOf } from '../test-support/kafka/batches.ts'
 import { type KafkaClient, succeeded } from '../test-support/kafka/client.ts'
 import { type SimBroker, withBroker } from '../test-support/kafka/sim-broker.ts'
 import { HANDLERS } from '../frontends/kafka/apis/all.ts'
+import { limitScope } from '../test-support/tenants/scope-size.ts'
 
 const RESOURCES = {
   root: 'prn::/',
@@ -478,23 +479,21 @@ test(
 
 test(
   "kafka rights: a scope's size limit deletes what producers wrote, except in compacted topics",
-  withBroker(
-    async (broker) => {
-      const { client, world } = broker
-      await broker.createTopic('orders')
-      await broker.createTopic('prices', 1, { 'cleanup.policy': 'compact' })
-      succeeded(await client.produce('prices', [{ key: 'tea', value: '2' }]))
-      for (let nth = 0; nth < 40; nth++) {
-        succeeded(await client.produce('orders', ['x'.repeat(10_000)]))
-        await world.sleep(2000)
-      }
-      await world.sleep(60_000)
-      const { length } = await client.values('orders')
-      ok(length > 0 && length <= 15, `${length} records are left`)
-      deepStrictEqual(await client.values('prices'), ['2'])
-    },
-    { scopeSizes: new Map([['default', 100_000]]) },
-  ),
+  withBroker(async (broker) => {
+    const { client, world } = broker
+    await broker.createTopic('orders')
+    await broker.createTopic('prices', 1, { 'cleanup.policy': 'compact' })
+    await limitScope(broker.store, 'default', 100_000)
+    succeeded(await client.produce('prices', [{ key: 'tea', value: '2' }]))
+    for (let nth = 0; nth < 40; nth++) {
+      succeeded(await client.produce('orders', ['x'.repeat(10_000)]))
+      await world.sleep(2000)
+    }
+    await world.sleep(60_000)
+    const { length } = await client.values('orders')
+    ok(length > 0 && length <= 15, `${length} records are left`)
+    deepStrictEqual(await client.values('prices'), ['2'])
+  }),
 )
 
 test(

@@ -13,8 +13,9 @@ import type { Wait } from './wire/segment-calls.ts'
 export interface Scope {
   readonly name: string
   /**
-   * Changes the given fields of the quota, and the weight. `null` removes a field, or the whole quota. A quota below the
-   * present use deletes nothing, and starts the grace period. Resolves with all settings, once they are in force.
+   * Changes the given fields of the quota, and the weight. `null` removes a field, or the whole quota. A soft limit below the
+   * present use deletes nothing, and starts the grace period. Only `retentionBytesMax` deletes events. Resolves with all
+   * settings, once they are in force.
    *
    * @throws `unauthorized` unless the client is an administrator.
    * @throws `conflict` if the guarantees of the scope's streams exceed the new rates.

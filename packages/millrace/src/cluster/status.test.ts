@@ -46,9 +46,9 @@ test('cluster status: it shows the load, and names a silent node, a wrong clock 
     await world.sleep(60_000)
     strictEqual(await problems(), '')
 
-    await cluster.start('c', { scopeSizes: new Map([['shop', 2 ** 30]]) })
+    await cluster.start('c', { retention: { bytes: 2 ** 30 } })
     await world.sleep(1000)
-    match(await problems(), /^The nodes differ in --scope-size: a, b against c\.|: b, a against c\./)
+    match(await problems(), /^The nodes differ in --retention: a, b against c\.|: b, a against c\./)
   })
 })
 
@@ -69,16 +69,16 @@ test('cluster status: it names brokers that serve different scopes', async () =>
 test('cluster: a smaller limit deletes nothing until all running nodes have it', async () => {
   await simulate(1, async (world) => {
     const cluster = new SimCluster(world, { containers: 4 })
-    const small = { scopeSizes: new Map([['shop', 10_000]]), retention: { ageMs: 10_000 } }
+    const small = { retention: { ageMs: 10_000 } }
     await cluster.start('a', small)
-    await cluster.start('b', { scopeSizes: new Map([['shop', 2 ** 30]]), retention: { ageMs: 3_600_000 } })
+    await cluster.start('b', { retention: { ageMs: 3_600_000 } })
     await world.sleep(3000)
     strictEqual(cluster.controllerNode, 'a')
     const store = cluster.client('client')
-    const streams = ['shop/orders', 'other/orders'].map((name) => store.stream<string>(name, { key: null }))
-    for (const stream of streams) for (let nth = 0; nth < 50; nth++) await stream.write('x'.repeat(1000))
+    const stream = store.stream<string>('shop/orders', { key: null })
+    for (let nth = 0; nth < 50; nth++) await stream.write('x'.repeat(1000))
     await world.sleep(60_000)
-    for (const stream of streams) strictEqual((await stream.info()).events, 50)
+    strictEqual((await stream.info()).events, 50)
 
     await cluster.stop('b')
     await cluster.start('b', small)
@@ -86,7 +86,7 @@ test('cluster: a smaller limit deletes nothing until all running nodes have it',
     await world.sleep(3000)
     await later.write('x')
     await world.sleep(60_000)
-    ok((await streams[0]!.info()).bytes < 20_000)
+
     strictEqual((await later.info()).bytes, 0)
   })
 })

@@ -134,10 +134,6 @@ export interface ControllerOptions extends Endpoints {
     readonly growth: GrowthSource
     /** The default policy for new streams. */
     readonly ofNew?: () => RetentionPolicy | undefined
-    /** Size limit in bytes, by scope. */
-    readonly scopeSizes?: ReadonlyMap<string, number> | undefined
-    /** See `RetainerParts`. */
-    readonly isScopeSizeShared?: (scope: string, bytes: number) => boolean
     readonly onEvent?: (event: RetentionEvent) => void
   }
   /** Default: the newest format. */
@@ -654,6 +650,7 @@ function assemble(
     now: () => time.now(),
     scopes,
     streams,
+    watchSize: (scope) => retainer?.watchScope(scope),
   })
   const autoScaler =
     autoScaling &&
@@ -692,7 +689,7 @@ function assemble(
       tasks: tasks.child(),
       streams: retainableStreams(core, (inMs) => time.soonest(inMs)),
       retained: retainedStreams({ segments: options.segments, random, containers }),
-      scopeSizes: retention.scopeSizes ?? new Map(),
+      sizeOfScope: (scope) => tenants.sizeOf(scope),
       sizeOfSet: (name) => sets.sizeOf(name),
     })
   const sets: Sets = new Sets({
@@ -729,7 +726,7 @@ function assemble(
     queues,
     aliases,
     ledger,
-    scopeSizes: retention?.scopeSizes,
+    sizeOfScope: (scope) => tenants.sizeOf(scope),
     queue,
     closing,
     service,

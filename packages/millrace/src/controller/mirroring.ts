@@ -57,8 +57,8 @@ export interface MirrorParts extends SiteOptions {
   readonly holds: Holds
   readonly queues: Catalog
   readonly names: Names
-  /** The most bytes of each limited scope. */
-  readonly scopeSizes: ReadonlyMap<string, number> | undefined
+  /** The size limit of a scope in bytes, if it has one. */
+  readonly sizeOfScope: (scope: string) => Promise<number | undefined>
   readonly ledger: MirrorLedger
   readonly aliases: Aliases
   readonly registry: LazyRegistry

@@ -55,7 +55,6 @@ test('config: by default a server listens on loopback, on the ports of Pravega',
     rescue: false,
     retention: undefined,
     defaultKind: 'metadata',
-    scopeSizes: new Map(),
     capacity: undefined,
     transactionLeaseMaxMs: 12 * 3_600_000,
     transactionRetentionMs: 7 * 24 * 3_600_000,
@@ -107,13 +106,6 @@ test('config: sizes, ports and addresses are parsed in their usual forms', () =>
   deepStrictEqual(read({ retention: '7d' }).retention, { ageMs: 7 * 86_400_000 })
   deepStrictEqual(read({ retention: '1GiB, 10m' }).retention, { ageMs: 600_000, bytes: 1024 ** 3 })
   deepStrictEqual(read({ retention: '10GiB' }).retention, { bytes: 10 * 1024 ** 3 })
-  deepStrictEqual(
-    read({ scopeSizes: 'logs=1GiB, shop=4KiB' }).scopeSizes,
-    new Map([
-      ['logs', 1024 ** 3],
-      ['shop', 4096],
-    ]),
-  )
 })
 
 test('config: the error for a wrong setting says where it came from and what is allowed', (t) => {
@@ -137,13 +129,6 @@ test('config: the error for a wrong setting says where it came from and what is 
   wrong({ flags: { retention: '6M' }, env: {} }, /such as 7d or 10GiB/)
   wrong({ flags: { retention: '7d,8d' }, env: {} }, /one of each/)
   wrong({ flags: { retention: 'some' }, env: {} }, /--retention is 'some', but .* such as 7d or 10GiB/)
-  for (const [scopeSizes, words] of [
-    ['logs=50', /a scope and a size/],
-    ['10GiB', /--scope-size .* a scope and a size, such as logs=50GiB/],
-    ['logs=1GiB,logs=2GiB', /the scope logs is listed twice/],
-    ['_system=1GiB', /_system/],
-  ] as const)
-    wrong({ flags: { scopeSizes }, env: {} }, words)
   wrong({ flags: { logLevel: 'loud' }, env: {} }, /one of fatal/)
   wrong({ flags: { advertise: 'a:b:c' }, env: {} }, /HOST or HOST:PORT/)
   wrong({ flags: {}, env: {}, file: configFile(t, '{"colour": 1}') }, /Unknown setting colour/)

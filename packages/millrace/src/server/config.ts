@@ -66,8 +66,6 @@ export interface ServerConfig extends ClusterConfig, S3Config {
   /** The retention policy of new streams that have none of their own. Undefined: keep everything. */
   readonly retention: Retention | undefined
   readonly defaultKind: DefaultKind
-  /** Size limits in bytes, by scope. */
-  readonly scopeSizes: ReadonlyMap<string, number>
   /** The write rate that this process sustains, in bytes per second. Undefined: no weights or guarantees. */
   readonly capacity: number | undefined
   /** The longest lease that a transaction may ask for. */
@@ -504,16 +502,6 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     fallback: 'metadata',
     parse: parseDefaultKind,
   },
-  scopeSizes: {
-    flag: '--scope-size',
-    env: 'MILLRACE_SCOPE_SIZE',
-    key: 'scopeSizes',
-    argument: 'SCOPE=SIZE',
-    help: 'size limit of a scope, above which its oldest events are deleted, such as logs=50GiB,shop=10GiB',
-    fallback: new Map(),
-    isList: true,
-    parse: parseScopeSizes,
-  },
   capacity: {
     flag: '--capacity',
     env: 'MILLRACE_CAPACITY',
@@ -784,7 +772,6 @@ export function readConfig(sources: Sources): ServerConfig {
     rescue: value('rescue'),
     retention: value('retention'),
     defaultKind: value('defaultKind'),
-    scopeSizes: value('scopeSizes'),
     capacity: value('capacity'),
     transactionLeaseMaxMs: value('transactionLeaseMaxMs'),
     transactionRetentionMs: value('transactionRetentionMs'),
@@ -929,10 +916,6 @@ function parseMemory(text: string): number {
 }
 
 /** A bare number is refused: it may be meant as days, and a wrong guess deletes events. */
-function readSizeWithUnit(text: string): number {
-  return /[a-z]/i.test(text) ? readSize(text) : Number.NaN
-}
-
 function parseRetention(text: string): Retention {
   const { ageMs, bytes } = readAgeAndSize(text.split(',')) ?? {}
   if (ageMs !== undefined) return { ageMs, ...(bytes !== undefined && { bytes }) }
@@ -944,18 +927,6 @@ function parseScope(text: string): string {
   const problem = userNameProblem('scope', text)
   if (problem !== undefined) throw new Error(problem)
   return text
-}
-
-function parseScopeSizes(text: string): ReadonlyMap<string, number> {
-  const sizes = new Map<string, number>()
-  for (const part of text.split(',')) {
-    const [scope = '', size = ''] = part.split('=').map((side) => side.trim())
-    const bytes = readSizeWithUnit(size)
-    if (!(bytes >= 1)) throw new Error(`'${part}' must be a scope and a size, such as logs=50GiB`)
-    if (sizes.has(parseScope(scope))) throw new Error(`the scope ${scope} is listed twice`)
-    sizes.set(scope, bytes)
-  }
-  return sizes
 }
 
 function parseDefaultKind(text: string): DefaultKind {

@@ -22,7 +22,7 @@ import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { ServerEvent } from './logging/events.ts'
 import type { Listeners } from './listeners.ts'
 import { CONTROLLER_ADDRESS, locator, STORE_ADDRESS } from './locate.ts'
-import { isScopeSizeShared, longestRetention, type PeerSettings } from './shared-limits.ts'
+import { longestRetention, type PeerSettings } from './shared-limits.ts'
 
 /** In a cluster, those of the controller's node apply, except for the limits in shared-limits.ts. */
 export interface ControllerSettings {
@@ -32,8 +32,6 @@ export interface ControllerSettings {
   readonly defaultKind?: DefaultKind | undefined
   /** Suspends retention, compaction, auto-scaling and the expiry of streams and offsets, so that an old backup stays whole. */
   readonly rescue?: boolean | undefined
-  /** Size limits in bytes, by scope. The oldest events of a scope over its limit are deleted. */
-  readonly scopeSizes?: ReadonlyMap<string, number> | undefined
   /** Overrides the default settings of auto-scaling. */
   readonly autoScaling?: Partial<AutoScaleSettings> | undefined
   /** For tests. */
@@ -151,8 +149,6 @@ export function startController(parts: {
     defaultKind: settings.defaultKind,
     retention: {
       ofNew: () => retentionPolicyOf(longestRetention(settings.retention, parts.peers())),
-      scopeSizes: settings.scopeSizes,
-      isScopeSizeShared: (scope, bytes) => isScopeSizeShared(scope, bytes, parts.peers()),
       growth,
       onEvent: (event) => onEvent({ kind: 'retention', event }),
     },

@@ -17,6 +17,7 @@ import { failsWith } from '../test-support/harness/client.ts'
 import { cutOf, groupConfig, streamConfig, streamInfo } from '../test-support/harness/controller.ts'
 import { valuesOf } from '../test-support/harness/values.ts'
 import { embeddedStore } from '../test-support/stores/embedded-store.ts'
+import { limitScope } from '../test-support/tenants/scope-size.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import type { SimNode } from '../testing/sim/world.ts'
 
@@ -225,8 +226,8 @@ test('retention: new streams without a policy get the server default, and any po
 
 test('retention: a scope size limit deletes the oldest events across streams', async () => {
   await simulate('scope', async (world) => {
-    const scopeSizes = new Map([['shop', 100_000]])
-    const { store, close } = await embeddedStore(world.node('a').host, { scopeSizes })
+    const { store, close } = await embeddedStore(world.node('a').host)
+    await limitScope(store, 'shop', 100_000)
     const streamOf = (name: string, segments = 1): Stream<string> =>
       store.stream<string>(name, {
         key: (value) => value,
@@ -259,8 +260,34 @@ test('retention: a scope size limit deletes the oldest events across streams', a
   })
 })
 
+test('retention: a scope size limit outlasts a restart, and follows each change of the quota', async () => {
+  await simulate('stored size', async (world) => {
+    const { host } = world.node('a')
+    const before = await embeddedStore(host)
+    await limitScope(before.store, 'shop', 100_000)
+    await before.close()
+    const { store, close } = await embeddedStore(host)
+    const stream = store.stream<string>('shop/orders', SINGLE)
+    const keptAfterWriting = async (): Promise<number> => {
+      for (let nth = 0; nth < 20; nth++) {
+        await stream.write('x'.repeat(10_000))
+        await world.sleep(10_000)
+      }
+      await world.sleep(MINUTE)
+      return (await stream.info()).events
+    }
+    const limited = await keptAfterWriting()
+    ok(limited >= 10 && limited <= 13, `${limited} events`)
+    await store.scope('shop').update({ quota: { retentionBytesMax: null } })
+    strictEqual(await keptAfterWriting(), limited + 20)
+    await limitScope(store, 'shop', 20_000)
+    await world.sleep(MINUTE)
+    ok((await stream.info()).events <= 3)
+    await close()
+  })
+})
+
 const SINGLE = { key: null, create: { metadata: false, scaling: { segments: 1 } } }
-const SIZED = { scopeSizes: new Map([['shop', 100_000]]) }
 
 /** Creates a store with a stream that has 2 MB of events after a corrupt segment. */
 async function writeBehindDamage(node: SimNode): Promise<void> {
@@ -291,7 +318,8 @@ test('retention: a new scope size limit deletes the oldest events first, even wi
       await world.sleep(10_000)
     }
     await before.close()
-    const { store, close } = await embeddedStore(node.host, SIZED)
+    const { store, close } = await embeddedStore(node.host)
+    await limitScope(store, 'shop', 100_000)
     await world.sleep(2 * MINUTE)
     strictEqual((await kept(store.stream<string>('shop/fresh', SINGLE))).length, 60)
     await close()
@@ -302,7 +330,8 @@ test('retention: events stuck after a corrupt segment do not cause deletions in 
   await simulate('behind damage', async (world) => {
     const node = world.node('a')
     await writeBehindDamage(node)
-    const { store, close } = await embeddedStore(node.host, SIZED)
+    const { store, close } = await embeddedStore(node.host)
+    await limitScope(store, 'shop', 100_000)
     const other = store.stream<string>('shop/other', SINGLE)
     for (let n = 1; n <= 20; n++) {
       await other.writeAll(eventsOf(n, 10))

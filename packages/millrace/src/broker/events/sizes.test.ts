@@ -6,6 +6,7 @@ import { range } from '../../test-support/harness/values.ts'
 import { batchOf } from '../../test-support/kafka/batches.ts'
 import { succeeded } from '../../test-support/kafka/client.ts'
 import { type SimBroker, withBroker } from '../../test-support/kafka/sim-broker.ts'
+import { limitScope } from '../../test-support/tenants/scope-size.ts'
 import { readLocal } from '../partition/entries.ts'
 
 const HOME = 'default/t/0.#epoch.0'
@@ -61,26 +62,24 @@ test(
 for (const limit of ['retention', 'scope size'])
   test(
     `topic sizes: ${limit} keeps about its bytes of batches, whatever their compression`,
-    withBroker(
-      async (broker) => {
-        await topicOf(broker).create({
-          partitions: 1,
-          ...(limit === 'retention' && { retention: { bytes: 50_000 } }),
-        })
-        await produce(broker, 20, true)
-        await broker.world.sleep(30_000)
-        strictEqual((await topicOf(broker).info()).events, 200)
-        await produce(broker, 10, false)
-        await produce(broker, 20, true)
-        await broker.world.sleep(60_000)
-        const { bytes, events } = await topicOf(broker).info()
-        ok(
-          events >= 240 && events <= 250 && bytes >= 50_000 && bytes < 65_000,
-          `${events} events, ${bytes} bytes`,
-        )
-      },
-      limit === 'retention' ? {} : { scopeSizes: new Map([['default', 50_000]]) },
-    ),
+    withBroker(async (broker) => {
+      await topicOf(broker).create({
+        partitions: 1,
+        ...(limit === 'retention' && { retention: { bytes: 50_000 } }),
+      })
+      if (limit === 'scope size') await limitScope(broker.store, 'default', 50_000)
+      await produce(broker, 20, true)
+      await broker.world.sleep(30_000)
+      strictEqual((await topicOf(broker).info()).events, 200)
+      await produce(broker, 10, false)
+      await produce(broker, 20, true)
+      await broker.world.sleep(60_000)
+      const { bytes, events } = await topicOf(broker).info()
+      ok(
+        events >= 240 && events <= 250 && bytes >= 50_000 && bytes < 65_000,
+        `${events} events, ${bytes} bytes`,
+      )
+    }),
   )
 
 test(
@@ -104,24 +103,22 @@ test(
 
 test(
   'topic sizes: a limit counts what compaction has left',
-  withBroker(
-    async (broker) => {
-      const { client, world } = broker
-      await broker.createTopic('t', 1, {
-        'cleanup.policy': 'compact,delete',
-        'max.compaction.lag.ms': '1000',
-      })
-      const send = async (key: string): Promise<void> => {
-        succeeded(await client.produce('t', [{ key, value: ' '.repeat(10_000) }]))
-        await world.sleep(10_000)
-      }
-      for (const key of 'abbbbbbbbbbbbbbb') await send(key)
-      strictEqual((await client.readAll('t'))[0]!.key, 'a')
-      for (const key of 'cdefghijklmnopq') await send(key)
-      await world.sleep(30_000)
-      const { length } = await client.readAll('t')
-      ok(length >= 7 && length <= 11, `${length} records`)
-    },
-    { scopeSizes: new Map([['default', 80_000]]) },
-  ),
+  withBroker(async (broker) => {
+    const { client, world } = broker
+    await broker.createTopic('t', 1, {
+      'cleanup.policy': 'compact,delete',
+      'max.compaction.lag.ms': '1000',
+    })
+    await limitScope(broker.store, 'default', 80_000)
+    const send = async (key: string): Promise<void> => {
+      succeeded(await client.produce('t', [{ key, value: ' '.repeat(10_000) }]))
+      await world.sleep(10_000)
+    }
+    for (const key of 'abbbbbbbbbbbbbbb') await send(key)
+    strictEqual((await client.readAll('t'))[0]!.key, 'a')
+    for (const key of 'cdefghijklmnopq') await send(key)
+    await world.sleep(30_000)
+    const { length } = await client.readAll('t')
+    ok(length >= 7 && length <= 11, `${length} records`)
+  }),
 )

@@ -15,8 +15,10 @@ test(
       weight: 2,
     })
     match((await run(['scope', 'usage', 'shop'])).stdout, /segments +2 +1 +exceeded; growth is refused in/)
-    for (const flags of [[], ['--write', 'fast'], ['--weight', '0']])
+    for (const flags of [[], ['--write', 'fast'], ['--weight', '0'], ['--retention-max', '50']])
       strictEqual((await quota(...flags)).status, 2)
+    await quota('--retention-max', '50GiB')
+    match((await run(['scope', 'usage', 'shop'])).stdout, /retention +50(\.0)? GiB/)
     match(
       (await run(['stream', 'update', 'shop/orders', '--guarantee', '2MB/s'])).stderr,
       /2097152 bytes.*--capacity/,

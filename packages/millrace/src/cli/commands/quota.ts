@@ -1,5 +1,5 @@
 /** `millrace scope quota` and `millrace scope usage`. */
-import { type Command, InvalidArgumentError } from 'commander'
+import { type Command, InvalidArgumentError, Option } from 'commander'
 import { readRate, readSize, readSpan } from '../../base/parsing/units.ts'
 import type { Quota, ScopeUsage, SoftLimit } from '../../protocol/admin/tenants.ts'
 import { CommandError, Exit } from '../exit.ts'
@@ -11,7 +11,7 @@ import { addVerb, type VerbOptions } from './verbs.ts'
 const QUOTA_HELP = `
 Settings that you omit are unchanged, and none removes one. A scope above its size, streams or segments is only reported,
 unless it has a grace period: after that, it cannot grow. Rate limits delay clients. Only administrators can set a quota.
-A quota outlives the deletion of its scope, until you remove it.
+Only --retention-max deletes events. A quota outlives the deletion of its scope, until you remove it.
 
 Examples:
   millrace scope quota shop --size 1TiB --write 50MB/s --grace 1d
@@ -19,6 +19,8 @@ Examples:
 
 const count = (text: string): number => (/^\d+$/.test(text) ? Number(text) : Number.NaN)
 const span = (text: string): number => (text === '0' ? 0 : readSpan(text))
+/** A forgotten unit would delete almost everything. */
+const sizeWithUnit = (text: string): number => (/[a-z]/i.test(text) ? readSize(text) : Number.NaN)
 
 // biome-ignore format: one row per flag
 const FLAGS: readonly (readonly [flag: string, field: keyof Quota | 'weight', value: string, read: (text: string) => number, help: string])[] = [
@@ -29,6 +31,7 @@ const FLAGS: readonly (readonly [flag: string, field: keyof Quota | 'weight', va
   ['write', 'writeBytesPerSecond', 'rate', readRate, 'limit on the write rate, such as 50MB/s'],
   ['read', 'readBytesPerSecond', 'rate', readRate, 'limit on the read rate'],
   ['guaranteed', 'guaranteedBytesPerSecond', 'rate', readRate, 'the most that the guarantees of all segments may add up to'],
+  ['retention-max', 'retentionBytesMax', 'size', sizeWithUnit, 'delete the oldest events of all streams beyond this total, even unread ones, such as 50GiB'],
   ['weight', 'weight', 'n', count, 'share of a saturated server, relative to other scopes; 1 to 1000'],
 ]
 
@@ -41,7 +44,9 @@ export function addQuotaVerbs(command: Command, terminal: Terminal): void {
     quota.option(`--${flag} <${value}>`, help, (text: string) => {
       if (text === 'none') return text
       if (Number.isSafeInteger(read(text))) return read(text)
-      throw new InvalidArgumentError(`It must be a ${value === 'n' ? 'number' : value}, or none.`)
+      throw new InvalidArgumentError(
+        `It must be a ${value === 'n' ? 'number' : value}${read === sizeWithUnit ? ' with a unit' : ''}, or none.`,
+      )
     })
   addVerb(command, 'usage', ['<scope>'], 'show what a scope uses, and its limits').action(
     async (scope: string, options: VerbOptions) => {
@@ -57,10 +62,8 @@ async function setQuota(
   options: VerbOptions & { readonly remove?: boolean },
 ): Promise<void> {
   const given = FLAGS.flatMap(([flag, field]) => {
-    const value = (Reflect.get(options, flag) ?? (options.remove === true ? 'none' : undefined)) as
-      | number
-      | 'none'
-      | undefined
+    const value = (Reflect.get(options, new Option(`--${flag}`).attributeName()) ??
+      (options.remove === true ? 'none' : undefined)) as number | 'none' | undefined
     return value === undefined ? [] : [[field, value === 'none' ? null : value] as const]
   })
   if (given.length === 0)
@@ -92,6 +95,7 @@ function showUsage(usage: ScopeUsage): string {
     ],
     ['write', '', limited(quota.writeBytesPerSecond, showRate)],
     ['read', '', limited(quota.readBytesPerSecond, showRate)],
+    ['retention', '', limited(quota.retentionBytesMax, showBytes)],
   ]
   const grace = quota.graceMs === 0 ? '0s' : limited(quota.graceMs, showDuration)
   return `${usage.scope}${usage.isDeleted ? ' (deleted)' : ''}: weight ${usage.weight}, grace period ${grace}\n${showTable(rows, { indent: '  ' })}`

@@ -4,6 +4,7 @@ import type { Stream } from '../../client/stream.ts'
 import { FAILOVERS, withThreeNodes } from '../../test-support/cluster/failovers.ts'
 import { failsWith } from '../../test-support/harness/client.ts'
 import { readAll } from '../../test-support/harness/values.ts'
+import { limitScope } from '../../test-support/tenants/scope-size.ts'
 
 const MIB = 1024 * 1024
 const WIDE = { key: String, create: { scaling: { segments: 6 } } }
@@ -113,30 +114,28 @@ test('cluster: tables on all nodes are listed, and deleted with their scope', ()
   }))
 
 test('cluster: retention by size, age and scope covers what grew under an earlier controller', () =>
-  withThreeNodes(
-    async ({ world, store, replaceController }) => {
-      const streamOf = (name: string, retention?: { bytes: number } | { ageMs: number }): Stream<string> =>
-        store.stream<string>(name, { key: (value) => value, create: { ...WIDE.create, retention } })
-      const [sized, aged] = [
-        streamOf('shop/sized', { bytes: 20_000 }),
-        streamOf('shop/aged', { ageMs: 30_000 }),
-      ]
-      const scoped = streamOf('small/orders')
-      const bytesOf = async (stream: Stream<string>): Promise<number> => (await stream.info()).bytes
-      await aged.write('first')
-      for (const how of [undefined, ...FAILOVERS]) {
-        for (let round = 0; round < 5; round++)
-          for (const stream of [sized, scoped])
-            await stream.writeAll(range(0, 12).map((nth) => String(nth).padEnd(1000)))
-        if (how !== undefined) await replaceController(how)
-        if (how === 'kill') strictEqual((await aged.info()).events, 1)
-        while ((await bytesOf(sized)) > 40_000 || (await bytesOf(scoped)) > 40_000) await world.sleep(2000)
-        ok((await bytesOf(sized)) >= 20_000)
-      }
-      while ((await bytesOf(aged)) > 0) await world.sleep(5000)
-    },
-    () => ({ scopeSizes: new Map([['small', 30_000]]) }),
-  ))
+  withThreeNodes(async ({ world, store, replaceController }) => {
+    const streamOf = (name: string, retention?: { bytes: number } | { ageMs: number }): Stream<string> =>
+      store.stream<string>(name, { key: (value) => value, create: { ...WIDE.create, retention } })
+    const [sized, aged] = [
+      streamOf('shop/sized', { bytes: 20_000 }),
+      streamOf('shop/aged', { ageMs: 30_000 }),
+    ]
+    const scoped = streamOf('small/orders')
+    await limitScope(store, 'small', 30_000)
+    const bytesOf = async (stream: Stream<string>): Promise<number> => (await stream.info()).bytes
+    await aged.write('first')
+    for (const how of [undefined, ...FAILOVERS]) {
+      for (let round = 0; round < 5; round++)
+        for (const stream of [sized, scoped])
+          await stream.writeAll(range(0, 12).map((nth) => String(nth).padEnd(1000)))
+      if (how !== undefined) await replaceController(how)
+      if (how === 'kill') strictEqual((await aged.info()).events, 1)
+      while ((await bytesOf(sized)) > 40_000 || (await bytesOf(scoped)) > 40_000) await world.sleep(2000)
+      ok((await bytesOf(sized)) >= 20_000)
+    }
+    while ((await bytesOf(aged)) > 0) await world.sleep(5000)
+  }))
 
 test('cluster: every stream is archived and evicted by its policy, and none can opt out', () =>
   withThreeNodes(async ({ world, cluster, store, replaceController }) => {

@@ -2,6 +2,7 @@ import { deepStrictEqual, ok } from 'node:assert/strict'
 import { test } from 'node:test'
 import { toArray } from '../../base/concurrency/queues.ts'
 import { range } from '../../test-support/harness/values.ts'
+import { limitScope } from '../../test-support/tenants/scope-size.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { embeddedStore } from '../../test-support/stores/embedded-store.ts'
 
@@ -10,9 +11,8 @@ const EVENT = 'x'.repeat(990)
 
 test('retention: the size limit of a scope with many streams deletes the oldest events, also among simultaneous ones', async () => {
   await simulate(1, async (world) => {
-    const { store, close } = await embeddedStore(world.node('a').host, {
-      scopeSizes: new Map([['shop', 525_000]]),
-    })
+    const { store, close } = await embeddedStore(world.node('a').host)
+    await limitScope(store, 'shop', 525_000)
     const write = async (prefix: string, count: number): Promise<void> => {
       await Promise.all(
         range(0, count).map((nth) =>

@@ -129,7 +129,7 @@ test('retention: a scope size limit truncates the other streams when one fails',
           ? Promise.reject(new Error('Refused'))
           : world.sleep(10).then(() => calls.truncateSegment(name, ...rest)),
     }
-    const retention = { growth: new GrownSegments(), scopeSizes: new Map([['shop', 1]]) }
+    const retention = { growth: new GrownSegments() }
     const { service, start, close } = openController(fake, segments, {
       host: world.node('a').host,
       retention,
@@ -140,6 +140,7 @@ test('retention: a scope size limit truncates the other streams when one fails',
       await service.createStream(streamConfig(stream))
       fake.append(`${stream}/0.#epoch.0`, 100)
     }
+    await service.updateScope({ scope: 'shop', quota: { retentionBytesMax: 1 } })
     await start()
     // Until the second check.
     await world.sleep(1900)
@@ -161,7 +162,7 @@ test('retention: limits concurrent index queries within a scope', async () => {
       open--
       return calls.ask(...question)
     }
-    const retention = { growth: new GrownSegments(), scopeSizes: new Map([['shop', 50_000]]) }
+    const retention = { growth: new GrownSegments() }
     const { service, start, close } = openController(
       fake,
       { ...calls, ask },
@@ -170,6 +171,7 @@ test('retention: limits concurrent index queries within a scope', async () => {
     await service.createScope({ scope: 'shop' })
     await service.createStream(streamConfig('shop/orders', { scalingPolicy: fixed(1000) }))
     for (let number = 0; number < 1000; number++) fake.append(`shop/orders/${number}.#epoch.0`, 100)
+    await service.updateScope({ scope: 'shop', quota: { retentionBytesMax: 50_000 } })
     await start()
     await world.sleep(5000)
     strictEqual(fake.segments.get(SEGMENT)?.startOffset, 50)

@@ -29,7 +29,7 @@ class Scene {
   readonly remembered = new Map<string, StreamName>()
   growth = new GrownSegments()
   retainer!: Retainer
-  scopeSizes: ReadonlyMap<string, number> = new Map()
+  readonly scopeSizes = new Map<string, number>()
   wakeUps = 0
   readonly #segments = new Map<string, Segment>()
 
@@ -60,7 +60,7 @@ class Scene {
       growth: this.growth,
       tasks: new Tasks(clock, { onEvent }),
       onEvent,
-      scopeSizes: this.scopeSizes,
+      sizeOfScope: async (scope) => this.scopeSizes.get(scope),
       streams: {
         enforce: async (name, { bytesPerMs }) => {
           this.rates.set(name.stream, bytesPerMs)
@@ -85,6 +85,7 @@ class Scene {
         }.bind(this),
       },
     })
+    for (const scope of this.scopeSizes.keys()) this.retainer.watchScope(scope)
     this.retainer.start()
   }
 
@@ -196,7 +197,7 @@ play('a check receives the growth rate of its stream', async (scene) => {
 })
 
 play('a scope with a size limit is checked when its streams have grown enough in total', async (scene) => {
-  scene.scopeSizes = new Map([['shop', 1000]])
+  scene.scopeSizes.set('shop', 1000)
   scene.start()
   await scene.world.sleep(10 * SECOND)
   strictEqual(scene.checksAt('shop 1000').length, 1)

@@ -56,10 +56,8 @@ export interface RetainerParts {
   readonly growth: GrowthSource
   readonly streams: RetainableStreams
   readonly retained: RetainedStreams
-  /** Size limit in bytes, by scope. */
-  readonly scopeSizes: ReadonlyMap<string, number>
-  /** While it returns false, another node has a larger limit for the scope, and this one is not enforced. */
-  readonly isScopeSizeShared?: ((scope: string, bytes: number) => boolean) | undefined
+  /** In bytes. Undefined if the scope has no size limit. */
+  readonly sizeOfScope: (scope: string) => Promise<number | undefined>
   /** New policies are indexed, but none is enforced. */
   readonly isSuspended?: boolean | undefined
   /** Undefined if the set has no size limit, or is gone. */
@@ -129,6 +127,8 @@ export class Retainer {
   /** Due, but waiting for a concurrency slot. */
   readonly #due = new Set<Watched>()
   #isStarted = false
+  /** `start` has found nothing to enforce, so the first limit starts the retainer. */
+  #isIdle = false
   #checksInFlight = 0
   #timer: Timer | undefined
   /** When the growth that is taken next began. */
@@ -146,9 +146,10 @@ export class Retainer {
 
   /** If no stream has had a policy, it starts with the first limit instead, so that appends are not tracked before. */
   start({ isUnused = false }: { isUnused?: boolean } = {}): void {
-    const { tasks, isSuspended, scopeSizes } = this.#parts
+    const { tasks, isSuspended } = this.#parts
     if (this.#isStarted || tasks.signal.aborted || isSuspended) return
-    if (isUnused && scopeSizes.size === 0) return
+    this.#isIdle = isUnused && this.#watched.size === 0
+    if (this.#isIdle) return
     this.#isStarted = true
     void this.#load()
   }
@@ -181,6 +182,13 @@ export class Retainer {
     else if (watched.isHeld) this.#checkIn(watched, afterReportsMs(watched))
   }
 
+  /** Call when the size limit of a scope has changed. A limit that is loaded before `start` waits for it. */
+  watchScope(scope: string): void {
+    const watched = this.#watch({ scope })
+    if (this.#isStarted) this.#checkSoon(watched)
+    else if (this.#isIdle) this.start()
+  }
+
   /** Call when a set with a size limit, or one of its members, has changed. */
   watchSet({ scope, set }: SetName): void {
     this.start()
@@ -199,7 +207,7 @@ export class Retainer {
     const { growth } = this.#parts
     // The first call starts growth tracking.
     growth.take()
-    for (const scope of this.#parts.scopeSizes.keys()) this.#checkSoon(this.#watch({ scope }))
+    for (const watched of this.#watched.values()) this.#checkSoon(watched)
     await this.#parts.tasks.retry({ name: 'retention' }, INDEX_RETRIES, () => this.#watchRemembered())
     this.#awaitGrowth()
   }
@@ -351,20 +359,16 @@ export class Retainer {
 
   /** Resolves with the delay until the next check. */
   async #enforce(watched: Watched): Promise<number> {
-    const { streams, scopeSizes } = this.#parts
+    const { streams } = this.#parts
     const { name } = watched
     let result: EnforcementResult | undefined
     if (name.stream !== undefined) result = await streams.enforce(name, watched)
-    else if (name.set === undefined) {
-      const bytes = scopeSizes.get(name.scope)!
-      if (this.#parts.isScopeSizeShared?.(name.scope, bytes) === false) return SOON_MS
-      result = await streams.enforceScope(name.scope, bytes)
-    } else {
-      const size = await this.#parts.sizeOfSet?.({ scope: name.scope, set: name.set })
+    else {
+      const size = await this.#sizeOf(name.scope, name.set)
       if (size !== undefined) result = await streams.enforceScope(name.scope, size.bytes, size.members)
       else if (!watched.isOutdated) {
         this.#watched.delete(keyOf(name))
-        this.#sets.get(name.scope)?.delete(name.set)
+        if (name.set !== undefined) this.#sets.get(name.scope)?.delete(name.set)
         return Infinity
       }
     }
@@ -384,6 +388,15 @@ export class Retainer {
     if (watched.grownBytes > bytes) return Math.max(inMs, SOON_MS)
     watched.growth = { bytes, inMs }
     return Math.min(latestMs, pollMs)
+  }
+
+  async #sizeOf(
+    scope: string,
+    set: string | undefined,
+  ): Promise<{ bytes: number; members?: Selection } | undefined> {
+    if (set !== undefined) return this.#parts.sizeOfSet?.({ scope, set })
+    const bytes = await this.#parts.sizeOfScope(scope)
+    return bytes === undefined ? undefined : { bytes }
   }
 
   /** False if the stream has been given a new policy meanwhile. */

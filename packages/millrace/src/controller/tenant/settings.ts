@@ -38,6 +38,7 @@ const QUOTA_MIN: Readonly<Record<keyof Quota, number>> = {
   writeBytesPerSecond: 1,
   readBytesPerSecond: 1,
   guaranteedBytesPerSecond: 0,
+  retentionBytesMax: 1,
 }
 
 /** Throws `invalid-argument`. */

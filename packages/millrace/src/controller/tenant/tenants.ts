@@ -77,6 +77,8 @@ interface Parts extends TenantOptions {
   readonly now: () => number
   readonly scopes: TenantScopes
   readonly streams: Pick<Streams, 'everyRecord'>
+  /** Called when the size limit of a scope is loaded, set or removed. */
+  readonly watchSize: (scope: string) => void
 }
 
 interface Tenant {
@@ -129,6 +131,7 @@ export class Tenants {
 
   /** Call it after each write of a scope's record. */
   onScope(scope: string, stored: TenantScope | undefined): void {
+    const sizeBefore = this.#tenants.get(scope)?.record.quota.retentionBytesMax
     if (stored?.tenant === undefined) {
       if (this.#tenants.delete(scope)) void this.#publish()
     } else {
@@ -138,6 +141,13 @@ export class Tenants {
       this.#tenants.set(scope, tenant)
       if (!this.#isChecking) void this.#keepChecking()
     }
+    if (stored?.tenant?.quota.retentionBytesMax !== sizeBefore) this.#parts.watchSize(scope)
+  }
+
+  /** The bytes of events beyond which the scope's oldest are deleted. Undefined if there is no limit. */
+  async sizeOf(scope: string): Promise<number | undefined> {
+    await this.load()
+    return this.#tenants.get(scope)?.record.quota.retentionBytesMax
   }
 
   /** Call it after each write of a stream's record. */

@@ -56,8 +56,12 @@ export async function requireWithinLimits(parts: MirrorParts, copy: Member): Pro
       check(bytes, `the size of the set ${setName}`, how)
     }
   }
-  const bytesMax = parts.scopeSizes?.get(open.scope)
+  const bytesMax = await parts.sizeOfScope(open.scope)
   if (bytesMax === undefined) return
   const bytes = await beyondSize(await membersOf(parts.streams, open, {}), bytesMax)
-  check(bytes, `the size of the scope ${open.scope}`, '--scope-size')
+  check(
+    bytes,
+    `the size of the scope ${open.scope}`,
+    `\`millrace scope quota ${open.scope} --retention-max\``,
+  )
 }

@@ -11,6 +11,7 @@ import { Kafka } from '../../test-support/combined/kafka.ts'
 import { advisedPosition } from '../../test-support/harness/steps.ts'
 import { range } from '../../test-support/harness/values.ts'
 import { type SimSite, SimSites } from '../../test-support/mirrors/sim-sites.ts'
+import { limitScope } from '../../test-support/tenants/scope-size.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { slowTest } from '../../test-support/size.ts'
@@ -93,13 +94,9 @@ class Scene {
   }
 }
 
-async function play(
-  scenario: (scene: Scene) => Promise<void>,
-  seed = 1,
-  scopeSizes?: Map<string, number>,
-): Promise<void> {
+async function play(scenario: (scene: Scene) => Promise<void>, seed = 1): Promise<void> {
   await simulate(seed, async (world) => {
-    const settings = () => ({ scopeSizes, listen: { kafka: { address: { host: '0.0.0.0', port: 9092 } } } })
+    const settings = () => ({ listen: { kafka: { address: { host: '0.0.0.0', port: 9092 } } } })
     const sites = await SimSites.start(world, ['live'], { cluster: 'live', settings })
     await scenario(new Scene(world, sites.at('live')))
     await sites.close()
@@ -377,22 +374,19 @@ for (const [kind, limit] of Object.entries({
     }))
 
 test('stream restore: waits until the size of the scope would delete nothing', () =>
-  play(
-    async (scene) => {
-      for (const name of ['s', 'other']) await scene.stream(name).create()
-      await scene.write(0, 100)
-      await scene.backUp()
-      await scene.stream().delete()
-      await scene.write(0, 100, 'other')
-      await rejects(scene.restore(), /the scope default would delete about \d+ bytes.*--scope-size/)
-      await scene.world.sleep(90_000)
-      await scene.stream('other').delete()
-      await scene.restore()
-      deepStrictEqual(await scene.read('g'), range(0, 100))
-    },
-    1,
-    new Map([['default', 6000]]),
-  ))
+  play(async (scene) => {
+    for (const name of ['s', 'other']) await scene.stream(name).create()
+    await limitScope(scene.live.store, 'default', 6000)
+    await scene.write(0, 100)
+    await scene.backUp()
+    await scene.stream().delete()
+    await scene.write(0, 100, 'other')
+    await rejects(scene.restore(), /the scope default would delete about \d+ bytes.*--retention-max/)
+    await scene.world.sleep(90_000)
+    await scene.stream('other').delete()
+    await scene.restore()
+    deepStrictEqual(await scene.read('g'), range(0, 100))
+  }))
 
 test('stream restore: a name that was created again is refused, and its groups return to the backup', () =>
   play(async (scene) => {

@@ -16,6 +16,11 @@ export interface Quota {
   readonly readBytesPerSecond?: number
   /** The most that the guarantees of all the scope's segments may add up to. */
   readonly guaranteedBytesPerSecond?: number
+  /**
+   * The total bytes of the scope's streams beyond which its oldest events are deleted, even unread ones. It is the only field
+   * that deletes, and has no grace period.
+   */
+  readonly retentionBytesMax?: number
 }
 
 /** What an administrator has set for a scope. */

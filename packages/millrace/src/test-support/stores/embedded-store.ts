@@ -21,11 +21,10 @@ export interface EmbeddedOptions {
   readonly autoScaling?: ServerOptions['autoScaling']
   readonly retention?: ServerOptions['retention']
   readonly archive?: ServerOptions['archive']
-  readonly scopeSizes?: ServerOptions['scopeSizes']
 }
 
 export async function embeddedStore(host: Host, options: EmbeddedOptions = {}): Promise<EmbeddedStore> {
-  const { data = 'data', listen = false, report, autoScaling, retention, scopeSizes } = options
+  const { data = 'data', listen = false, report, autoScaling, retention } = options
   const loopback = { host: '127.0.0.1', port: 0 }
   const embedded = await embed(
     {
@@ -34,7 +33,6 @@ export async function embeddedStore(host: Host, options: EmbeddedOptions = {}): 
       containers: 4,
       autoScaling,
       retention,
-      scopeSizes,
       archive: options.archive,
       log: { fileBytesFirst: 256 * 1024, fileBytesMax: 1024 * 1024 },
       ...(listen ? { listen: { controller: loopback, segmentStore: loopback } } : {}),

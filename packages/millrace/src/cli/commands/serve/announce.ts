@@ -58,9 +58,7 @@ export async function announce(started: Started): Promise<void> {
   if (recovery?.shutdown === 'clean') log.write('info', recovery, 'recovered after a clean shutdown')
   if (recovery?.shutdown === 'unclean') log.write('warn', recovery, 'recovered after an unclean shutdown')
   if (config.rescue) log.write('warn', {}, '--rescue suspends retention, expiry, compaction and auto-scaling')
-  const { retention, scopeSizes } = config
-  const sizes = scopeSizes.size === 0 ? {} : { scopeSizes: Object.fromEntries(scopeSizes) }
-  log.write('info', { ...facts, retention, ...sizes }, 'serving')
+  log.write('info', { ...facts, retention: config.retention }, 'serving')
 }
 
 function factsOf({ config, server }: Started): Facts {
@@ -125,9 +123,6 @@ function banner({ config, recovery, server }: Started, facts: Facts): string {
     ...(config.retention === undefined
       ? []
       : [`  retention         ${showRetention(config.retention)} (default for new streams)`]),
-    ...[...config.scopeSizes].map(
-      ([scope, bytes]) => `  size limit        ${showBytes(bytes)} for scope ${scope}`,
-    ),
     `  version           ${facts.version}`,
     ...suggestions(facts),
     'Press Ctrl-C to stop.',

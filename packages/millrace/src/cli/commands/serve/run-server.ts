@@ -164,7 +164,6 @@ async function start(
     retention: config.retention,
     defaultKind: config.defaultKind,
     rescue: config.rescue,
-    scopeSizes: config.scopeSizes,
     capacity: config.capacity,
     transactions: { leaseMsMax: config.transactionLeaseMaxMs, keptMs: config.transactionRetentionMs },
     autoScaling: {

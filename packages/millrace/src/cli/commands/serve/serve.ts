@@ -28,7 +28,7 @@ const GROUPS: readonly (readonly [heading: string, flags: RegExp])[] = [
   ['Kafka:', /^--kafka-/],
   ['Tiered storage:', /^--(archive|s3-|local-size|take-over)/],
   ['Cluster:', /^--(cluster|peer-|node-name|drain-time|journal-|bookkeeper-)/],
-  ['Streams:', /^--(default-kind|merge-|segments-max|rescue|retention|scope-size|transaction-)/],
+  ['Streams:', /^--(default-kind|merge-|segments-max|rescue|retention|transaction-)/],
   ['Security:', /^--(tls-|users|admin-|oidc-|insecure|audit-log)/],
   ['Monitoring:', /^--(log-level|report)/],
 ]

@@ -28,6 +28,10 @@ const quotaOf = (amount: Schema): Schema =>
     writeBytesPerSecond: amount,
     readBytesPerSecond: amount,
     guaranteedBytesPerSecond: { ...amount, description: 'The most that all guarantees may add up to' },
+    retentionBytesMax: {
+      ...amount,
+      description: 'The size beyond which the oldest events are deleted, even unread ones',
+    },
   })
 const SETTINGS = { scope: TEXT, quota: quotaOf(COUNT), weight: COUNT }
 
