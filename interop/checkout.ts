@@ -12,6 +12,7 @@ import {
 } from 'node:fs'
 import { join } from 'node:path'
 import { Child } from '../scripts/harness/child.ts'
+import { NO_PREVIOUS_VERSION, previousVersion } from '../scripts/release/previous-version.ts'
 
 const ROOT = join(import.meta.dirname, '..')
 /** Inside the checkout, so that Node finds the checkout's packages from there. */
@@ -50,10 +51,11 @@ export async function checkOut(revision: string): Promise<string> {
   return directory
 }
 
-/** Resolves with the `millrace` command of the previous version. Exits with status 2 if git does not have it. */
+/** Resolves with the `millrace` command of the previous version. Exits with status 2 if there is none, or git does not have it. */
 export async function checkOutPreviousVersion(): Promise<string> {
-  const revision = readFileSync(join(import.meta.dirname, 'crash/previous-version'), 'utf8').trim()
+  const revision = previousVersion()
   try {
+    if (revision === undefined) throw new Error(NO_PREVIOUS_VERSION)
     return join(await checkOut(revision), 'packages/millrace/bin/millrace.js')
   } catch (error) {
     console.error(`Cannot build the previous version. ${(error as Error).message}`)

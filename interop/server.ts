@@ -39,7 +39,6 @@ export interface ServerOptions {
 
 /**
  * Gives all later servers `--default-kind plain`, for a suite that reads with Pravega's clients or counts stored bytes.
- * Earlier versions ignore the variable.
  */
 export function usePlainStreams(): void {
   process.env['MILLRACE_DEFAULT_KIND'] = 'plain'

@@ -1,10 +1,10 @@
 /**
  * `node interop/cluster/run-upgrade.ts [--keep]`: rolls three nodes on MinIO from the previous version to this checkout, back,
- * forward again, and then to the new format, as docs/guide/cluster.md describes. A second site, with mirrors in both directions, follows.
+ * forward again, and then to the newest format, as docs/guide/cluster.md describes. A second site, with mirrors in both directions, follows.
  * Pravega's Java client, KafkaJS, our client and a queue's workers of both versions log in as a stored user. They must make progress after
  * each step, which also scales their stream. At the end their histories are checked, and a backup of the previous version is restored.
  */
-import { ok, rejects, strictEqual } from 'node:assert/strict'
+import { rejects, strictEqual } from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { appendFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -12,6 +12,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs, promisify } from 'node:util'
 import { connect, type Store } from 'millrace'
 import { contextOf } from '../../packages/millrace/src/client/store.ts'
+import { VERSION } from '../../packages/millrace/src/segment-store/identity.ts'
 import { endOnSignals, within } from '../../scripts/harness/child.ts'
 import { eventually } from '../../scripts/harness/wait.ts'
 import { checkOutPreviousVersion } from '../checkout.ts'
@@ -19,7 +20,7 @@ import { checkLoads, startLoads } from '../crash/load.ts'
 import { needJava } from '../java.ts'
 import { MILLRACE, usePlainStreams, withDirectory } from '../server.ts'
 import { Cluster, type ClusterOptions, startStorage } from './nodes.ts'
-import { checkRestoredTopic, QUEUE, startTopicLoad, TOPIC } from './topic-load.ts'
+import { checkRestoredTopic, startTopicLoad, TOPIC } from './topic-load.ts'
 import { forgetSecondSite, startSecondSite } from './upgrade-site.ts'
 
 /** Java's client retries only every 30 s in the end. */
@@ -124,25 +125,23 @@ async function upgrade(cluster: Cluster, directory: string, backUp: () => Promis
   const backedUp = topic.acked
   await backUp()
   const held = ['--cluster-format', `${format}`]
-  const queue = admin.stream(TOPIC).queue(QUEUE)
   await roll('this checkout', MILLRACE, held)
-  await rejects(queue.pause(), { code: 'unsupported' })
   await roll('the previous version', previous, held)
   await roll('this checkout again', MILLRACE, held)
   await roll('without --cluster-format', MILLRACE, [])
   const patience = { everyMs: 1000, timeoutMs: WAIT_MS_MAX }
-  await eventually(async () => ok((await formatWhenHealthy(cluster, MILLRACE)) > format), patience)
-  await queue.pause()
-  await queue.resume()
+  await eventually(async () => strictEqual(await formatWhenHealthy(cluster, MILLRACE), VERSION), patience)
   await untilProgress()
-  console.log('ok   the cluster has the new format')
+  console.log('ok   the cluster has the newest format')
 
-  const [node] = cluster.nodes
-  await node!.server.stop()
-  await rejects(node!.start({ millrace: previous }), /format/)
-  await node!.start({ millrace: MILLRACE })
-  await untilProgress()
-  console.log('ok   the previous version can no longer join')
+  if (format < VERSION) {
+    const [node] = cluster.nodes
+    await node!.server.stop()
+    await rejects(node!.start({ millrace: previous }), /format/)
+    await node!.start({ millrace: MILLRACE })
+    await untilProgress()
+    console.log('ok   the previous version can no longer join')
+  }
 
   await within(
     WAIT_MS_MAX,

@@ -8,7 +8,7 @@ import { range, valuesOf } from '../../packages/millrace/src/test-support/harnes
 import type { Cluster } from './nodes.ts'
 
 export const TOPIC = 'numbers'
-export const QUEUE = 'workers'
+const QUEUE = 'workers'
 const PARTITIONS = 6
 /** One for each partition. */
 const KEYS = range(0, PARTITIONS).map((partition) =>

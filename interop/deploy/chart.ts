@@ -122,7 +122,7 @@ export const CHART_CASES: Readonly<Record<string, () => Promise<void>>> = {
   "chart: a cluster's backup finds its storage, has its own credentials, and gets no clients": async () => {
     const { objects } = await render(
       `${BUCKET},${DAILY},backup.bucket=s3://events-backups,s3.secret=keys,backup.secret=own,podMonitor.enabled=true`,
-      'extraArgs={--retention,7d,--cluster,zk://zk/ledgers,--cluster-format=9,--bookkeeper-tls-ca=/ca}',
+      'extraArgs={--retention,7d,--cluster,zk://zk/ledgers,--cluster-format=11,--bookkeeper-tls-ca=/ca}',
     )
     const { schedule, concurrencyPolicy, jobTemplate } = objects['CronJob/millrace-backup']!.spec
     deepStrictEqual([schedule, concurrencyPolicy], ['0 3 * * *', 'Forbid'])

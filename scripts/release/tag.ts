@@ -6,10 +6,10 @@ import { spawnSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { ROOT } from '../jobs.ts'
+import { PREVIOUS_VERSION_FILE } from './previous-version.ts'
 import { setVersion } from './versions.ts'
 
 const CHANGELOG = join(ROOT, 'CHANGELOG.md')
-const PREVIOUS_VERSION = join(ROOT, 'interop/crash/previous-version')
 
 function release(version: string): void {
   if (run('git', 'status', '--porcelain') !== '') throw new Error('Commit or stash your changes first')
@@ -23,7 +23,7 @@ function release(version: string): void {
   for (const step of ['release:build', 'test', 'test -- --long', 'test:full'])
     run('npm', 'run', ...step.split(' '))
   // From now on, upgrades and downgrades are tested against this release.
-  writeFileSync(PREVIOUS_VERSION, `v${version}\n`)
+  writeFileSync(PREVIOUS_VERSION_FILE, `v${version}\n`)
   run('git', 'commit', '--all', '--message', `Version ${version}`)
   run('git', 'tag', '--annotate', `v${version}`, '--message', `Version ${version}`)
   console.log(`To publish it: git push --atomic origin HEAD v${version}`)
