@@ -34,7 +34,7 @@ export interface OpenLogins extends Logins {
   /** The users of the users file, without API tokens and OIDC groups. */
   users(): readonly Identity[]
   /** Absent if these users cannot be managed. */
-  openAdmin?(options: Pick<UserAdminOptions, 'identify' | 'onAudit' | 'format'>): UserAdmin
+  openAdmin?(options: Pick<UserAdminOptions, 'identify' | 'onAudit'>): UserAdmin
   /** Reports a failed login, and throws the error for the client. */
   refuse(refusal: Omit<Refusal, 'kind'>): never
   close(): void

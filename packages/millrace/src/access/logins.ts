@@ -112,7 +112,7 @@ class StoredLogins implements OpenLogins {
     for (const { storage } of this.#sources) await storage.refresh()
   }
 
-  openAdmin(options: Pick<UserAdminOptions, 'identify' | 'onAudit' | 'format'>): UserAdmin {
+  openAdmin(options: Pick<UserAdminOptions, 'identify' | 'onAudit'>): UserAdmin {
     const [{ storage }] = this.#sources
     return new UserAdmin({ ...options, host: this.#options.host, storage, users: () => this.#users })
   }

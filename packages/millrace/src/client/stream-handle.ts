@@ -379,7 +379,7 @@ export class StreamHandle<T> implements Stream<T> {
     const source = sharedSinks.takeSource()
     const meter = new Meter(this.#context.writes)
     const guard = this.#newGuard()
-    const creation = { create: this.#create, guard, isFor: 'write' } as const
+    const creation = { create: this.#create, guard, isForWrite: true }
     const { sink } = new CreatingWriter(this.#context, this.#metadata, { bytesMax, source, meter, creation })
     const pusher = this.#newPusher((ms) => made.advanceTime(ms))
     const timeKey = Symbol('writer')
@@ -548,7 +548,7 @@ export class StreamHandle<T> implements Stream<T> {
     checkedGroupName(this.#metadata.info.scope, name)
     const { info, spelling } = this.#metadata
     const source = { ...info, ...spellingField(info.stream, spelling), queue: name }
-    const ensureStream = (wait: Wait) => this.#orCreate(() => this.#metadata.config(wait), wait, 'queue')
+    const ensureStream = (wait: Wait) => this.#orCreate(() => this.#metadata.config(wait), wait)
     return new QueueHandle({ context: this.#context, form: this.#form, source, ensureStream }, options)
   }
 
@@ -729,7 +729,7 @@ export class StreamHandle<T> implements Stream<T> {
   #sharedSink(completion: Completion): EventSink {
     this.#context.closing.throwIfAborted()
     const { sharedSinks, writes: meter } = this.#context
-    const creation = { create: this.#create, guard: this.#guard, isFor: 'write' } as const
+    const creation = { create: this.#create, guard: this.#guard, isForWrite: true }
     const writer = sharedSinks.get(
       this.name,
       (opening) =>
@@ -866,8 +866,8 @@ export class StreamHandle<T> implements Stream<T> {
     return call()
   }
 
-  #orCreate<R>(call: () => Promise<R>, wait: Wait, isFor?: Creation['isFor']): Promise<R> {
-    const creation = { create: this.#create, guard: this.#guard, isFor }
+  #orCreate<R>(call: () => Promise<R>, wait: Wait): Promise<R> {
+    const creation = { create: this.#create, guard: this.#guard }
     return orCreate({ controller: this.#context.controller, metadata: this.#metadata, creation }, call, wait)
   }
 

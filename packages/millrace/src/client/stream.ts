@@ -139,7 +139,7 @@ export interface Stream<T = Json> {
    * @throws `invalid-argument` at once for a bad name, cron expression or time zone, and for a stream with `sites`.
    * @throws The error of `value`. That tick then counts as missed.
    * @throws `conflict` if the last tick is more than an hour ahead of the server's clock.
-   * @throws `unsupported` on a server of an earlier release, and the codes of {@link Stream.write}.
+   * @throws `unsupported` on a Pravega server, and the codes of {@link Stream.write}.
    * @example
    * ```ts
    * await reports.schedule('daily', { cron: '0 6 * * *', value: (tick) => ({ at: tick.toISOString() }), signal })
@@ -204,7 +204,6 @@ export interface Stream<T = Json> {
    *   and mirrors those of the others. Call it at each site, as an administrator. The one name that is not among
    *   {@link Store.sites} is this site's. The retention applies to each member, also to the mirrors. A repeated call only adds sites.
    * @throws `invalid-argument` for `sites` with `compact` or `expireAfterMs`.
-   * @throws `unsupported` for a new name with `sites` in a store of format 9.
    */
   create(policy?: StreamPolicy & { readonly sites?: readonly string[] | undefined }): Promise<boolean>
   /**

@@ -8,7 +8,6 @@
 import type { DelegationTokens } from '../access/delegation-tokens.ts'
 import type { Host } from '../base/host.ts'
 import { Backoff, orAborted, within } from '../base/concurrency/waiting.ts'
-import { forwardedPeer, forwardPeer } from '../base/parsing/subject.ts'
 import type { Tasks } from '../base/concurrency/tasks.ts'
 import { createSegmentCalls } from '../client/wire/segment-client.ts'
 import type { Controller, ControllerEnv, ControllerStats } from '../controller/controller.ts'
@@ -112,9 +111,7 @@ export class ClusterController {
       serviceOf(async (rpc, request, context) => {
         if (CALLS[rpc].servedBy === 'roster') return callByName(local, { rpc, request, context })
         const { metadata, authorization, peer, remoteAddress, hasCredentials, signal } = context
-        const caller = isTrusted
-          ? {}
-          : { caller: { authorization, ...forwardPeer(peer), remoteAddress, hasCredentials } }
+        const caller = isTrusted ? {} : { caller: { authorization, peer, remoteAddress, hasCredentials } }
         const call = { rpc, request, metadata, ...caller }
         return (
           await routes.forward(
@@ -201,11 +198,10 @@ export class ClusterController {
     controller: async ({ rpc, request, metadata, caller }, { signal }) => {
       const active = await this.#ready(signal)
       if (active === undefined) return { isElsewhere: true }
-      const peer = caller && forwardedPeer(caller)
       const identity =
         caller &&
-        (await this.#parts.access?.identify(caller.authorization, caller.remoteAddress, peer, signal))
-      const context: CallContext = { ...caller, peer, identity, metadata, signal }
+        (await this.#parts.access?.identify(caller.authorization, caller.remoteAddress, caller.peer, signal))
+      const context: CallContext = { ...caller, identity, metadata, signal }
       return {
         response: await callByName(caller ? active.forNetwork : active.forLocal, { rpc, request, context }),
       }

@@ -1,7 +1,6 @@
 /** The calls between nodes. Two releases run side by side, so a field may be added but never changed. */
 import type { DatabaseServer } from '../base/object-store.ts'
 import type { ByteRange } from '../base/object-store.ts'
-import type { ForwardedPeer } from '../base/parsing/subject.ts'
 import type { TokenFeed } from '../access/delegation-tokens.ts'
 import type { ArchivedChunk } from '../protocol/segment/archived-chunk.ts'
 import type { NodeHealth } from '../protocol/admin/cluster-status.ts'
@@ -91,7 +90,7 @@ export interface PeerCalls extends CutCalls {
   }): Promise<{ containers: number[]; bytes: Map<number, Map<string, StoredBytes>> }>
 }
 
-export type Caller = Pick<CallContext, 'authorization' | 'remoteAddress' | 'hasCredentials'> & ForwardedPeer
+export type Caller = Pick<CallContext, 'authorization' | 'peer' | 'remoteAddress' | 'hasCredentials'>
 
 /** The node does not have the controller or the container, and has done nothing. */
 export interface Elsewhere {
@@ -115,7 +114,7 @@ export interface NodeState extends ServerState {
   /** See `NodeUsers.number`. Only nodes that agree in it can compare their `users`. */
   readonly usersNumber: number
   readonly wallMs: number
-  /** See `StoreTime`. Absent until the node has the cluster's time, and in releases before format 10. */
+  /** See `StoreTime`. Absent until the node has the cluster's time. */
   readonly time?:
     | { readonly nowMs: number; readonly aheadMs: number; readonly dateOffsetMs: number }
     | undefined

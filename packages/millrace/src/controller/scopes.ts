@@ -45,7 +45,7 @@ export const SCOPE_CODEC: RecordCodec<ScopeRecord> = plainCodec('scope')
 
 export const SCOPES_TABLE = '_system/_tables/scopes'
 
-/** It always exists and is always empty, so it needs no record and no table. Earlier versions stored both. */
+/** It always exists and is always empty, so it needs no record and no table. */
 const SYSTEM: ScopeTable = { scope: SYSTEM_SCOPE, table: `_system/_tables/${SYSTEM_SCOPE}/members` }
 
 /** Kept low, because deleting a stream takes a dozen calls and shutdown waits for those in flight. */

@@ -41,8 +41,6 @@ export async function warningOf(
   const { name } = set
   const own = await streams.peek(open, set.settings.writesTo!)
   if (own === undefined || own.mirror !== undefined) return undefined
-  if (set.settings.prefix === `${name}.`)
-    return 'Its set selects by prefix, and may include unrelated streams. Finish the upgrade, and repeat `millrace stream create --sites`'
   if (localMemberOf(name, set.settings) === undefined) return undefined
   if (!selects(set.settings, stream, record.settings))
     return 'Its set does not list it in this spelling, so readers of the set miss its events. List it with `millrace set update --members`'

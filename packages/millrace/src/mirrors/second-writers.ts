@@ -26,8 +26,8 @@ interface Comparison {
 
 export class SecondWriters {
   readonly #parts: Parts
-  /** By site. `compared` stands in for the stored value in format 9. */
-  readonly #watches = new Map<string, { compared?: string }>()
+  /** By site. Each object identifies the watch that is current. */
+  readonly #watches = new Map<string, object>()
 
   constructor(parts: Parts) {
     this.#parts = parts

@@ -6,7 +6,7 @@ import type { Host } from '../base/host.ts'
 
 export type Era = number
 
-/** The era of Pravega's bytes, and of those from before format 10. */
+/** The era of Pravega's bytes. */
 export const NO_ERA: Era = 0
 
 /** The era with which a store begins. `publicId` is its random id in hex. */
@@ -37,7 +37,7 @@ export function areSameMarks(one: Marks, other: Marks): boolean {
   return one.length === other.length && one.every((number, at) => number === other[at])
 }
 
-/** Whether two tags prove different histories. A missing tag proves nothing: a mirror of format 9 drops its source's. */
+/** Whether two tags prove different histories. A missing tag proves nothing, because Pravega's positions and pointers have none. */
 export function tagsDiffer(one: Era, other: Era): boolean {
   return one !== other && one !== NO_ERA && other !== NO_ERA
 }

@@ -77,4 +77,6 @@ export interface ServerOptions extends ControllerSettings {
   readonly keepAliveMs?: number | undefined
   /** For tests. */
   readonly mergeCopyBytesMax?: number | undefined
+  /** For tests: a single server stands in for a later release, whose newest format this is. */
+  readonly formatNewest?: number | undefined
 }

@@ -394,7 +394,7 @@ test('retention: with limits by age and size, each deletes what is beyond it', a
 })
 
 test('retention: two limits fail with unsupported on a server that drops one', async () => {
-  await simulate('older server', async (world) => {
+  await simulate('dropped limit', async (world) => {
     const { server, close } = await embeddedStore(world.node('a').host)
     const calls = server.connectController()
     const dropped = (config: StreamConfig): StreamConfig => ({

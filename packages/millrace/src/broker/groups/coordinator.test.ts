@@ -37,7 +37,7 @@ async function separate(broker: SimBroker) {
     host: env.host,
     time,
     topics,
-    era: () => undefined,
+    era: () => 1,
   })
   const commits = [{ topic: 't', topicId, partition: 0, offset: 1, leaderEpoch: -1, metadata: '' }]
   return { coordinator, time, commits }

@@ -71,15 +71,14 @@ export interface GroupParts {
   readonly host: Pick<Host, 'clock' | 'random'>
   readonly time: Pick<StoreTime, 'now' | 'ageOf'>
   readonly topics: Pick<Topics, 'describe' | 'cached' | 'promptly'>
-  /** See `SegmentStore.storedEra`. */
-  readonly era: () => Era | undefined
+  readonly era: () => Era
 }
 
 /** `atMs` is the store time of the last change. For an empty group, that is when its last member left. */
 type GroupRecord = (ClassicRecord | ConsumerRecord | ShareRecord) & {
   readonly atMs: number
   readonly joinedMs?: number
-  readonly era?: Era
+  readonly era: Era
 }
 /** Every group is charged for one entry of the kind `memory`, which is never written. */
 type Kind = 'group' | 'member' | 'offset' | 'memory'
@@ -92,9 +91,7 @@ interface Group {
   /** The wall-clock time at which its first member joined at this site, or 0. */
   joinedMs: number
   /** The era in which its members have joined. */
-  era: Era | undefined
-  /** Its stored record, while that has no era. */
-  unstamped?: object | undefined
+  era: Era
 }
 
 /** The methods reject with `KafkaError`. They settle only when all that they have changed or seen is durable. */
@@ -126,8 +123,7 @@ export class GroupCoordinator {
         offsets: this.#offsetsOf(id, recordsOf('offset')),
         atMs: record?.atMs ?? 0,
         joinedMs: record?.joinedMs ?? 0,
-        era: record?.era,
-        unstamped: record?.era === undefined ? record : undefined,
+        era: record?.era ?? parts.era(),
       })
     }
     this.#followEra()
@@ -377,13 +373,10 @@ export class GroupCoordinator {
   /** A member from before a restore may be at an offset that now belongs to a new record. A client drops its positions once it is unknown. */
   #followEra(): void {
     const era = this.#parts.era()
-    for (const [id, group] of this.#groups) {
+    for (const group of this.#groups.values()) {
       if (group.era === era) continue
-      const { membership, unstamped } = group
-      const members = membership.describeMembers()
-      if (group.era !== undefined) for (const member of members) membership.leave(member)
-      else if (unstamped !== undefined && members.length > 0)
-        this.#shard.write([entryOf(id, 'group', '', { ...unstamped, era })])
+      const { membership } = group
+      for (const member of membership.describeMembers()) membership.leave(member)
       group.era = era
     }
   }
@@ -483,8 +476,7 @@ export class GroupCoordinator {
       const group = this.#groups.get(id)
       const era = group?.era ?? this.#parts.era()
       const stored = { ...record, atMs, joinedMs: group?.joinedMs || host.clock.now(), era }
-      if (group !== undefined)
-        Object.assign(group, { atMs, era, unstamped: era === undefined ? stored : undefined })
+      if (group !== undefined) group.atMs = atMs
       this.#shard.write([
         entryOf(id, 'group', '', stored),
         ...members.map(([memberId, member]) => entryOf(id, 'member', memberId, member)),

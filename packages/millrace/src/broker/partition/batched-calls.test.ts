@@ -38,15 +38,6 @@ test('batched calls: a partition fails alone', async () => {
   )
 })
 
-test('batched calls: an older controller is asked for each partition', async () => {
-  const { calls, open } = opener(() => ({}))
-  await Promise.all([open(0), open(1), open(2)])
-  deepStrictEqual(
-    calls.map(([first]) => first),
-    [0, 1, 2],
-  )
-})
-
 test('batched calls: a partition does not wait for another that needs the lock of the stream', async () => {
   const { calls, open } = opener((asked) =>
     asked.includes(1) ? { opened: [1] } : new Promise(() => undefined),

@@ -18,7 +18,7 @@ type RequestOf<N extends keyof TopicCalls> = Parameters<TopicCalls[N]>[0]
 export function batchedCalls(call: TopicCall, clock: Pick<Clock, 'defer'>): TopicCall {
   const open = batching<RequestOf<'open'>>(clock, async (requests) => {
     const [first, ...others] = requests
-    const { topic, opened = [first!.partition] } = await call('open', {
+    const { topic, opened } = await call('open', {
       ...first!,
       others: others.map(({ partition }) => partition),
     })
@@ -26,7 +26,7 @@ export function batchedCalls(call: TopicCall, clock: Pick<Clock, 'defer'>): Topi
     return requests.map(({ partition }) => (answered.has(partition) ? { topic } : undefined))
   })
   const segments = batching<RequestOf<'segments'>>(clock, async ([first, ...others]) => {
-    const { others: lists = [], ...answer } = await call('segments', {
+    const { others: lists, ...answer } = await call('segments', {
       ...first!,
       others: others.map(({ partition, afterEpoch }) => ({ partition, afterEpoch })),
     })

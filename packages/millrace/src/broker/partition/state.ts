@@ -114,7 +114,7 @@ export class PartitionState {
   /** The offsets that forced promotions and rollbacks have skipped. */
   gaps: (readonly [from: number, to: number])[] = []
   losses: Loss[] = []
-  /** In a topic: the epoch of each finished home, and the offset after its records. An earlier release has not noted its own. */
+  /** In a topic: the epoch of each finished home, and the offset after its records. */
   homeEnds: (readonly [epoch: number, offset: number])[] | undefined
 
   // The cleaner changes `start` and the following without an entry, and then writes a snapshot.

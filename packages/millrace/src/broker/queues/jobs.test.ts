@@ -52,7 +52,11 @@ class Model {
     else if (outcome === 'reject') job.status = 'failed'
     else if (outcome === 'renew') job.dueMs = this.nowMs + POLICY.leaseMs
     else if (outcome === 'release' || outcome === 'postpone')
-      Object.assign(job, { status: 'delayed', attempt: job.attempt - 1, dueMs: this.nowMs + (delayMs ?? 0) })
+      Object.assign(job, {
+        status: 'delayed',
+        attempt: job.attempt - 1,
+        dueMs: this.nowMs + (outcome === 'postpone' ? (delayMs ?? 0) : 0),
+      })
     else retry(job, this.nowMs, delayMs)
     return true
   }

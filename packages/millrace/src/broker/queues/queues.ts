@@ -119,8 +119,6 @@ export class Queues {
         stream: topic.stream,
         ...(await this.call('reportQueue', topic, { queue, partition, ...how }, signal)),
       }
-      // A leader of the previous release does not report it.
-      report.blocked ||= 0
       if (mayRead === undefined || report.start >= report.end) return report
       const query = {
         queue,
@@ -235,7 +233,7 @@ export class Queues {
     const { queue } = source
     const valid = jobs.flatMap((verdict, nth) => {
       const receipt = parseReceipt(source, verdict.receipt)
-      return receipt === undefined ? [] : [{ ...receipt, verdict: forLeader(verdict), nth }]
+      return receipt === undefined ? [] : [{ ...receipt, verdict, nth }]
     })
     const topic = await this.topicOf(source, Math.max(0, ...valid.map(({ partition }) => partition)))
     const results = jobs.map((): SettleResult | 'unavailable' => 'invalid')
@@ -439,13 +437,6 @@ function nameOf({ scope, name, queues }: Topic): {
   version: number | undefined
 } {
   return { scope, topic: name, version: queues?.version }
-}
-
-/** A leader of the previous release knows no `postpone`. So it travels as a `release` with a delay, which no other `release` has. */
-function forLeader(verdict: Verdict): Verdict {
-  const { outcome, delayMs } = verdict
-  if (outcome === 'postpone') return { outcome: 'release', delayMs }
-  return outcome === 'release' ? { outcome } : verdict
 }
 
 interface Receipt {

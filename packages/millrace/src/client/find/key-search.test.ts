@@ -242,7 +242,7 @@ test('ifTail: a write that other keys keep overtaking reports contention', async
   await using store = await testStore()
   const log = store.stream<number>(NAME, { create: KINDS.stream })
   const ifTail = await log.cut('tail')
-  // As a server of the previous version does.
+  // The client then has to compare the key itself.
   t.mock.method(KeyCondition, 'of', () => undefined)
   const inSegment: KeySearch<number>['inSegment'] = Reflect.get(KeySearch.prototype, 'inSegment')
   const overtake = (): Promise<void> => log.write(0, { key: 'bob' })

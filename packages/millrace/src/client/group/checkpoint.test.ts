@@ -417,7 +417,7 @@ test(
     deepStrictEqual(await idsOf(billing.reader()), [])
     await billing.reset('head')
     deepStrictEqual(sorted(await idsOf(billing.reader())), idRange(0, 6))
-    // Checkpoints of earlier versions named no segment then. A group takes that for the head.
+    // A group takes a cut without segments for the head.
     await billing.reset({
       name: 'old',
       cuts: { 'shop/orders': showCut({ scope: 'shop', stream: 'orders' }, new Map()) },

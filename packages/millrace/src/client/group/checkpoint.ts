@@ -322,7 +322,7 @@ async function release(identity: GroupIdentity, state: GroupState, cut: Cut): Pr
   const { SUCCESS, STREAM_CUT_NOT_VALID, SUBSCRIBER_NOT_FOUND, GENERATION_MISMATCH } = UpdateSubscriberStatus
   if (status === SUBSCRIBER_NOT_FOUND) {
     if ((await configOf(identity))?.groupId !== state.config.groupId) throw groupNotFound(identity.name)
-    // Pravega's server, and older Millrace versions, drop a stream's subscribers when it is deleted.
+    // Pravega's server drops a stream's subscribers when it is deleted.
     throw groupOfDeletedStream(identity.name, identity.metadata.stream)
   }
   if (status === UpdateSubscriberStatus.STREAM_NOT_FOUND) throw streamNotFound(identity.metadata.stream)

@@ -78,22 +78,21 @@ test('ingest: a scale, a truncation, a switch and an expiry are no conflict', as
   deepStrictEqual(await stored(store, 'shop/chat'), [4])
 })
 
-for (const format of [9, undefined])
-  test(
-    `ingest: each promotion needs a cursor, in ${format ? 'format 9' : 'a new store'}`,
-    withSites({ settings: () => ({ format }) }, async ({ eu, us, moveTo }) => {
-      await copyRows(eu.store, 1)
-      for (const [at, site] of [us, eu, us].entries()) {
-        if (at === 2) await setCursor(site.store, 0)
-        await moveTo(site)
-        await rejects(copyRows((site === us ? eu : us).store, 9), { code: 'read-only' })
-        await Promise.all([1, 2].map(() => rejects(copyRows(site.store, 9), CONFLICT)))
-        await setCursor(site.store, at + 1)
-        await copyRows(site.store, at + 2)
-      }
-      deepStrictEqual(await stored(us.store), range(0, 4))
-    }),
-  )
+test(
+  'ingest: each promotion needs a cursor',
+  withSites({}, async ({ eu, us, moveTo }) => {
+    await copyRows(eu.store, 1)
+    for (const [at, site] of [us, eu, us].entries()) {
+      if (at === 2) await setCursor(site.store, 0)
+      await moveTo(site)
+      await rejects(copyRows((site === us ? eu : us).store, 9), { code: 'read-only' })
+      await Promise.all([1, 2].map(() => rejects(copyRows(site.store, 9), CONFLICT)))
+      await setCursor(site.store, at + 1)
+      await copyRows(site.store, at + 2)
+    }
+    deepStrictEqual(await stored(us.store), range(0, 4))
+  }),
+)
 
 test(
   'ingest: one put accepts all earlier promotions, and no later one',

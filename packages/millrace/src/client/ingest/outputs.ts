@@ -26,7 +26,7 @@ export function outputsOf(transactions: readonly Begun[]): readonly Output[] {
   for (const { requested, calls, segments, output } of transactions) {
     const { stream } = calls.name
     if (output === undefined) {
-      const problem = `Cannot write to ${stream}: ingest() and schedule() need a newer server. Upgrade it, or all nodes of the cluster`
+      const problem = `Cannot write to ${stream}: ingest() and schedule() need a Millrace server`
       throw new MillraceError('unsupported', problem, { stream })
     }
     // A stream that expires is meant to be created again.

@@ -152,19 +152,18 @@ test(
   }),
 )
 
-for (const format of [9, undefined])
-  test(
-    `schedule: repeats no tick of another site, in ${format ? 'format 9' : 'a new store'}`,
-    withSites({ settings: () => ({ format }) }, async ({ world, eu, us, moveTo }) => {
-      for (const [at, site] of [eu, us, eu].entries()) {
-        if (at > 0) await moveTo(site)
-        await tick(site.store, '*/20 * * * * *', world.sleep(20_000 * at + 21_000 - world.nowMs))
-      }
-      await world.sleep(55_000)
-      await tick(eu.store, '*/20 * * * * *', world.sleep(1000))
-      deepStrictEqual(await stored(eu.store), [20, 40, 60, 100])
-    }),
-  )
+test(
+  'schedule: repeats no tick of another site',
+  withSites({}, async ({ world, eu, us, moveTo }) => {
+    for (const [at, site] of [eu, us, eu].entries()) {
+      if (at > 0) await moveTo(site)
+      await tick(site.store, '*/20 * * * * *', world.sleep(20_000 * at + 21_000 - world.nowMs))
+    }
+    await world.sleep(55_000)
+    await tick(eu.store, '*/20 * * * * *', world.sleep(1000))
+    deepStrictEqual(await stored(eu.store), [20, 40, 60, 100])
+  }),
+)
 
 test('schedule: repeats no tick in crashTest', async () => {
   let count = 0

@@ -214,8 +214,8 @@ class Scheduler<T> {
   }
 
   #onChanged({ isPromoted, sinceMs, nowMs }: Output): 'commit' | 'again' {
-    // Format 9 lacks the time of a promotion, and a wrong clock may have put it in the future.
-    if (isPromoted) this.#promotedMs = sinceMs > 0 && sinceMs <= nowMs ? sinceMs : this.#startedMs!
+    // A wrong clock may have put the promotion in the future.
+    if (isPromoted) this.#promotedMs = sinceMs <= nowMs ? sinceMs : this.#startedMs!
     return this.#firstMs > this.#promotedMs ? 'commit' : 'again'
   }
 }

@@ -3,7 +3,6 @@ import { type Deferred, deferred } from '../../base/concurrency/deferred.ts'
 import { Backoff, nextLoopIteration, orAborted, pause } from '../../base/concurrency/waiting.ts'
 import { errorText, stackText } from '../../protocol/admin/queue-operations.ts'
 import {
-  idOfJob,
   QUEUE_LIMITS,
   type QueueSource,
   type Received,
@@ -65,7 +64,7 @@ export class Lease {
     this.id = id
     this.era = era
     this.receipt = receipt
-    this.jobId = idOfJob(job)
+    this.jobId = job.id
     this.attempt = attempt
     this.isLastAttempt = attempt >= attempts
     this.lengthMs = leaseMs

@@ -161,7 +161,7 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
         blocked: count('blocked') || 0,
         paused: policy.paused === true,
         lost: count('lost'),
-        completed: partitions.reduce((sum, { completed = 0 }) => sum + completed, 0),
+        completed: partitions.reduce((sum, { completed }) => sum + completed, 0),
         problems: partitions.flatMap(({ problem }) => problem ?? []),
       }
     })

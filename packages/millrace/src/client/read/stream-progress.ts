@@ -148,7 +148,7 @@ export class StreamProgress {
       )
       return to === undefined ? [] : [to >= limits.get(one)!]
     })
-    // A node that has just taken over, or one of an earlier release, cannot tell.
+    // A node that has just taken over cannot tell.
     return answers.flat().length === 0 || answers.flat().includes(true)
   }
 

@@ -45,7 +45,6 @@ export interface StreamSet<T = Json> {
    * Creates the set, and its scope if needed. If the set exists, it is left as it is and `created` is false.
    *
    * @throws `invalid-argument` without a prefix, a tag or `members`, or if `writesTo` is no member.
-   * @throws `unsupported` for `members` in a store of format 9.
    * @throws `conflict` if a stream or alias has the name, or if a stream would be in two sets with a policy.
    * @example
    * ```ts

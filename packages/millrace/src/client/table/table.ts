@@ -123,7 +123,7 @@ export interface Table<V = Json> {
    * @throws The error of `next`. Nothing of that batch is stored.
    * @throws `conflict` if an output was recreated, restored alone or promoted. Set the cursor with `put` after that error.
    * @throws `table-not-found` if the table is deleted during the call.
-   * @throws `unsupported` on a server of an earlier release, and the codes of `stream.write()` and {@link Table.put}.
+   * @throws `unsupported` on a Pravega server, and the codes of `stream.write()` and {@link Table.put}.
    * @example
    * ```ts
    * await cursors.ingest('import', async (page = 0, step) => {

@@ -90,7 +90,7 @@ test('addresses: no call reaches the segment store of another store', async () =
     await transaction.abort()
     deepStrictEqual([mapped.failures[0]?.address, mapped.failures[0]?.retrying], ['mapped:12345', false])
 
-    // Pravega's server and the previous version send no store id.
+    // Pravega's server sends no store id.
     const { address } = await new FakeStore().listen(world.node('old').host.network, { host: 'old', port: 1 })
     mapped.route = address
     await rejects(numbers.write(4), isRefused)
@@ -114,7 +114,7 @@ test('addresses: a segment store adds its id to hello only for a client that sen
       connection.start({ data: (chunk) => void chunks.push(Buffer.from(chunk)), closed: () => undefined })
       connection.write(encodeHello(sent))
       await world.sleep(100)
-      deepStrictEqual(Buffer.concat(chunks), encodeHello(expected))
+      deepStrictEqual(Buffer.concat(chunks), encodeHello(expected, server.store.era))
       connection.destroy()
     }
     await server.close()

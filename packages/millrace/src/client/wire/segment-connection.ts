@@ -55,7 +55,7 @@ export async function connectTo(
           { cause: error },
         )
       if (!(error instanceof WrongStoreError)) throw error
-      // The location may be stale: a restored store has a new id, and the previous version has none.
+      // The location may be stale: a restored store has a new id.
       locations.forget(segment)
       if (refused?.storeId === location.storeId) throw pool.reachability?.wrongStore(location) ?? error
       refused = location

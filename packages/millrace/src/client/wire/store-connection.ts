@@ -17,7 +17,7 @@ import {
   type Timer,
 } from '../../base/host.ts'
 import { orAborted, untilAborted } from '../../base/concurrency/waiting.ts'
-import { type Era, NO_ERA } from '../../protocol/era.ts'
+import type { Era } from '../../protocol/era.ts'
 import { ProtocolError } from '../../protocol/protocol-error.ts'
 import { type AppendHead, encodeAppendBlockEnd, readDataAppended } from '../../protocol/wire/bulk.ts'
 import { decodeMessage, encodeMessage } from '../../protocol/wire/codec.ts'
@@ -249,7 +249,7 @@ export class StoreConnection {
       data: (chunk) => this.#receive(chunk),
       closed: (error) => this.#end(error),
     })
-    connection.write(encodeHello(storeId, NO_ERA))
+    connection.write(encodeHello(storeId))
   }
 
   /** The command that reads events. Pravega's server would close the connection at `read-records`. */
@@ -257,7 +257,7 @@ export class StoreConnection {
     return this.#peerStoreId === undefined ? 'read-segment' : 'read-records'
   }
 
-  /** The era in the segment store's hello. Undefined for Pravega and for earlier versions of Millrace. */
+  /** The era in the segment store's hello. Undefined for Pravega. */
   get era(): Era | undefined {
     return this.#era
   }

@@ -189,10 +189,6 @@ simTest(
   },
 )
 
-simTest('a node cannot keep a format without eras', DATABASE, (cluster) =>
-  rejects(cluster.start('c', { cluster: { formatMax: 9 } }), /PostgreSQL needs format 10/),
-)
-
 simTest(
   'archived events leave it, however much scratch space the nodes have',
   CHUNKS,

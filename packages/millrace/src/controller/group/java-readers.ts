@@ -30,7 +30,7 @@ interface JavaAppend {
 interface Parts {
   readonly replicas: GroupReplicas
   readonly segments: () => Pick<SegmentCalls, 'updateAttribute'>
-  readonly era: () => Era | undefined
+  readonly era: () => Era
 }
 
 export class JavaReaders {
@@ -47,7 +47,6 @@ export class JavaReaders {
   /** See `CheckJavaAppend`. */
   check({ segment, writerId, expectedOffset }: JavaAppend): 'overtaken' | 'stale' | undefined {
     const era = this.#parts.era()
-    if (era === undefined) return undefined
     const { name, length, attributes } = segment
     const stored = attributes.get(READERS_ERA)
     const isRestored = stored !== undefined && stored !== era

@@ -27,7 +27,7 @@ export interface GroupRecord {
   readonly joined?: Joined | undefined
   /** The latest run of `group.process()`. It has ended if it is of an earlier generation. */
   readonly run?: ProcessingRun | undefined
-  /** The outputs of all runs, also at other sites, because a reset can keep the position that they have reached. */
+  /** The outputs of all runs, also at other sites, because a reset can keep the position that they have reached. Absent until the first run. */
   readonly results?: Results
   readonly createdIn?: GroupProgress['createdIn']
 }
@@ -82,14 +82,9 @@ export function updateGroup(record: GroupRecord, config: ReaderGroupConfiguratio
   }
 }
 
-/** Undefined if the group has never used `process()`. A run from before format 10 has not recorded its outputs. */
-export function resultsOf({ run, results }: GroupRecord): Results | undefined {
-  return results ?? (run && { outputs: [], isPartial: true })
-}
-
 /** Returns the same record if it has these results already. */
 export function withResults(record: GroupRecord, added: Results): GroupRecord {
-  const known = resultsOf(record)
+  const known = record.results
   const all = [...new Set([...(known?.outputs ?? []), ...added.outputs])]
   const outputs = all.slice(0, OUTPUTS_MAX)
   const isPartial = known?.isPartial || added.isPartial || all.length > OUTPUTS_MAX || undefined

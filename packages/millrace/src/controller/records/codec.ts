@@ -14,7 +14,7 @@ export interface RecordCodec<T> {
   /** The kind of record, such as `stream`, for error messages. */
   readonly what: string
   /**
-   * The version to write. Increment it, and `VERSION` in identity.ts, for any change an older release would misread.
+   * The version to write. A new one changes the stored format. See "Change a stored format" in CONTRIBUTING.md.
    */
   readonly version: number
   /** Bytes to keep free below the size limit, so that later updates of the record still fit. */

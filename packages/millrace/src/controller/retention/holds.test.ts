@@ -140,12 +140,9 @@ function notesAt({ store }: SimSite): Stream<string> {
 }
 
 /** us mirrors the scope of eu, and has copied the event `a`. */
-async function withMirror(
-  play: (sites: SimSites, eu: SimSite, us: SimSite) => Promise<void>,
-  format?: number,
-): Promise<void> {
+async function withMirror(play: (sites: SimSites, eu: SimSite, us: SimSite) => Promise<void>): Promise<void> {
   await simulate(1, async (world) => {
-    const sites = await SimSites.start(world, ['eu', 'us'], { settings: () => ({ format }) })
+    const sites = await SimSites.start(world, ['eu', 'us'])
     const [eu, us] = [sites.at('eu'), sites.at('us')]
     await us.store.site('eu').add({ uri: eu.uri })
     await eu.store.site('us').add({ uri: us.uri })
@@ -219,22 +216,21 @@ function corruptSubscribers(t: TestContext): { restore(): void } {
   ).mock
 }
 
-for (const format of [9, undefined])
-  test(`holds: a mirror whose hold cannot be read keeps everything, and the status says so${format ? `, in format ${format}` : ''}`, (t) =>
-    withMirror(async (sites, eu) => {
-      const corruption = corruptSubscribers(t)
-      await notesAt(eu).update({ retention: { ageMs: 1000 } })
-      await sites.world.sleep(30_000)
-      strictEqual(await kept(notesAt(eu)), 'a')
-      ok(
-        eu.events.some(
-          (one) =>
-            one.kind === 'task-failed' && String(one.error).includes('default/notes keeps all its events'),
-        ),
-      )
-      corruption.restore()
-      await sites.until(async () => (await kept(notesAt(eu))) === '', MINUTE_MS, 1000)
-    }, format))
+test('holds: a mirror whose hold cannot be read keeps everything, and the status says so', (t) =>
+  withMirror(async (sites, eu) => {
+    const corruption = corruptSubscribers(t)
+    await notesAt(eu).update({ retention: { ageMs: 1000 } })
+    await sites.world.sleep(30_000)
+    strictEqual(await kept(notesAt(eu)), 'a')
+    ok(
+      eu.events.some(
+        (one) =>
+          one.kind === 'task-failed' && String(one.error).includes('default/notes keeps all its events'),
+      ),
+    )
+    corruption.restore()
+    await sites.until(async () => (await kept(notesAt(eu))) === '', MINUTE_MS, 1000)
+  }))
 
 test('holds: retention.bytes deletes nothing by a limit that is raised after the decision', (t) =>
   withBroker(async (broker) => {

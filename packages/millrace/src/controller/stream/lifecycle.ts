@@ -93,7 +93,7 @@ export interface StreamSettings {
   readonly validate?: 'id' | 'full'
   /** Fixed at creation. Absent for a plain stream. */
   readonly kind?: StreamKind
-  /** Only for the kind `metadata`. It is the opposite of `exposeEnvelopes`, so that streams of format 9 refuse no reader. */
+  /** Only for the kind `metadata`. It is the opposite of `exposeEnvelopes`. */
   readonly hidesEnvelopes?: true
   /** Set once a topic has `compact`, and never removed, because its homes may have gaps from then on. */
   readonly wasCompacted?: true

@@ -10,7 +10,7 @@ import type { DecidedBy } from '../../protocol/steps.ts'
 export interface TransactionRecord {
   readonly state: UnfinishedState
   readonly createdAtMs: number
-  /** The era in which it began. Absent in format 9. */
+  /** The era in which it began. */
   readonly era?: Era | undefined
   /** The longest lease that was requested. A restart grants it again. */
   readonly leaseMs: number

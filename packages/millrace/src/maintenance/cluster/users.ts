@@ -2,7 +2,6 @@
 import type { UserStorage } from '../../access/users/storage.ts'
 import { within } from '../../base/concurrency/waiting.ts'
 import { ObjectStoreError } from '../../base/object-store.ts'
-import { FormatGate } from '../../protocol/store-format.ts'
 import { isDamage } from '../../segment-store/shared-log/record.ts'
 import { lostRoster, requireStoredRoster } from '../../cluster/lost-roster.ts'
 import { connectPeers, requireOriginal, type ToolPeers } from './peers.ts'
@@ -34,7 +33,6 @@ export interface ClusterUsersOptions extends StorageOptions {
 export interface ClusterUsers extends Pick<UserStorage, 'name' | 'update'> {
   /** Undefined if the cluster has never had stored users. Writes nothing. */
   read(): Promise<string | undefined>
-  format(): Promise<FormatGate>
 }
 
 export function clusterUsers(options: ClusterUsersOptions): ClusterUsers {
@@ -60,7 +58,6 @@ export function clusterUsers(options: ClusterUsersOptions): ClusterUsers {
           throw error
         }
       }),
-    format: () => withCluster(async (_storage, { roster }) => new FormatGate(() => roster.format)),
     update: (edit) => withCluster((storage, cluster) => update(storage, cluster, edit, options)),
   }
 }

@@ -148,7 +148,7 @@ export class GroupCopies implements CopierHooks {
 
   async #read(context: CopyContext, name: string, handedOver?: string): Promise<Group | undefined> {
     const group = await this.#copyingOf(context).copier.fetch(name, copyOf(context))
-    return group && { ...group, ...(await progressOf(context, name, group, handedOver)) }
+    return group && { ...group, ...(await progressOf(context, name, handedOver)) }
   }
 
   async #warningsOf(context: CopyContext): Promise<string[]> {
@@ -259,18 +259,12 @@ async function eachGroup(context: CopyContext, work: (name: string) => Promise<v
 }
 
 async function progressOf(
-  { connection, fullRound, signal }: CopyContext,
+  { connection, signal }: CopyContext,
   name: string,
-  { config }: Group,
   handedOver: string | undefined,
 ): Promise<GroupProgress> {
   const { controller } = connection.context
   const { scope, name: readerGroup } = parseScopedName(name)
   if (connection.info.kind === 'pravega') return {}
-  if (fullRound?.tellsProgress)
-    return controller.getGroupProgress({ scope, readerGroup, handedOver }, { signal })
-  // An older release tells only whether the group has a run, which has an offset for every name.
-  const request = { scope, readerGroup, generation: Number(config.generation), inputs: [name] }
-  const { offsets } = await controller.getProcessedOffsets(request, { signal })
-  return offsets.length === 0 ? {} : { results: { outputs: [], isPartial: true } }
+  return controller.getGroupProgress({ scope, readerGroup, handedOver }, { signal })
 }

@@ -4,7 +4,6 @@ import { StreamMetadata } from '../../client/metadata/metadata.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { scopedName } from '../../protocol/names.ts'
 import { showUuid } from '../../protocol/uuid.ts'
-import { resultsOf } from '../../controller/group/record.ts'
 import { CALL_CONCURRENCY, CONFLICTS_MAX } from '../../controller/limits.ts'
 import { chainOf, streamsBefore } from '../../controller/names/chain.ts'
 import type { ScopeTable } from '../../controller/stream/streams.ts'
@@ -69,7 +68,7 @@ export async function rewindProcessing(parts: MirrorParts, open: ScopeTable, str
   const wasSource = (await streams.peek(open, stream))?.wasSource === true
   await eachGroup(parts, open, async (group, scoped) => {
     const record = await scopes.groups.record(open, group)
-    const results = record && resultsOf(record)
+    const results = record?.results
     if (!record || !results || (results.outputs.length === 0 && !results.isPartial)) return
     if (!(await toArray(scopes.groups.streamsOf(record.config))).includes(metadata.stream)) return
     // A run that began on a mirror has its outputs at this site.

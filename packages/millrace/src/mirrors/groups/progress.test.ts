@@ -83,20 +83,16 @@ async function restore(sites: SimSites, at: string, stream: string): Promise<voi
   await sites.until(async () => (await sites.at(at).controller.restoreStream(request)).state !== 'copying')
 }
 
-for (const format of [10, 9])
-  test(
-    `mirrored progress: a position waits for its outputs, in format ${format}`,
-    withSites(
-      async (eu, us, sites) => {
-        await work(eu, 1)
-        await mirror(sites)
-        await sites.world.sleep(COPIED_MS)
-        await failOver(sites, OUT, () => work(eu, 2, 3))
-        deepStrictEqual(await resume(us), [1, 2, 3])
-      },
-      { settings: () => ({ format }) },
-    ),
-  )
+test(
+  'mirrored progress: a position waits for its outputs',
+  withSites(async (eu, us, sites) => {
+    await work(eu, 1)
+    await mirror(sites)
+    await sites.world.sleep(COPIED_MS)
+    await failOver(sites, OUT, () => work(eu, 2, 3))
+    deepStrictEqual(await resume(us), [1, 2, 3])
+  }),
+)
 
 test(
   'mirrored progress: a position does not pass an output that was promoted by force',

@@ -10,7 +10,7 @@ import { parseSpelledName } from '../../client/metadata/stream-name.ts'
 import type { Round } from '../../protocol/admin/mirror-rounds.ts'
 import type { Promotion } from '../../protocol/admin/mirrors.ts'
 import type { QueueListing, QueueRead, QueueState } from '../../protocol/admin/queue-copies.ts'
-import { type DormantQueue, incarnationOf } from '../../protocol/admin/queues.ts'
+import type { DormantQueue } from '../../protocol/admin/queues.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import type { CallContext } from '../../protocol/controller/service.ts'
 import type { MirroredTopics } from '../../protocol/kafka/mirrors.ts'
@@ -43,7 +43,7 @@ interface Parts extends MirrorParts {
 /** Begins the keys in `LaterRounds`. */
 const KEY = 'queue\0'
 const NOT_COPIED =
-  "Some queues are not copied, so retention here can delete their jobs. Both sites need format 10, and the site's credentials need `read` on the queues' groups"
+  "Some queues are not copied, so retention here can delete their jobs. The site's credentials need `read` on the queues' groups"
 
 export class QueueCopies implements CopierHooks {
   readonly #parts: Parts
@@ -83,7 +83,7 @@ export class QueueCopies implements CopierHooks {
     const { laterRounds } = this.#parts
     const { record, replica } = context
     if (record.mirror.successor !== undefined || record.mirror.isRestore) return
-    // Rights and formats change without a new version.
+    // Rights change without a new version.
     this.#listed.delete(replica)
     const keys = new Map(dormantOf(record).map((queue) => [KEY + queue.id, queue]))
     laterRounds.forget(context, (key) => key.startsWith(KEY) && !keys.has(key))
@@ -248,7 +248,7 @@ export class QueueCopies implements CopierHooks {
   }
 
   #read(context: CopyContext, queue: DormantQueue, read: Omit<QueueRead, 'id'>): Promise<QueueState> {
-    const request = { ...context.name, ...read, uid: queue.uid! }
+    const request = { ...context.name, ...read, uid: queue.uid }
     const { site } = context.record.mirror
     const reading = this.#parts.sites.ask(site, (at, signal) => at.readSourceQueue(request, { signal }))
     return orAborted(reading, context.signal)
@@ -262,9 +262,8 @@ export class QueueCopies implements CopierHooks {
     await replica.change((record) => {
       const known = dormantOf(record)
       let version = nextQueuesVersion(record)
-      const listed = listing.queues
-      const dormant = listed.map(({ subscription }): DormantQueue => {
-        const id = known.find((one) => incarnationOf(topicId, one) === subscription.uid)?.id ?? ++version
+      const dormant = listing.queues.map(({ subscription }): DormantQueue => {
+        const id = known.find((one) => one.uid === subscription.uid)?.id ?? ++version
         return { ...subscription, id, from: 'head' }
       })
       if (context.signal.aborted || isDeepStrictEqual(dormant, known)) return record

@@ -3,7 +3,7 @@ import { parseSpelledName } from '../../client/metadata/stream-name.ts'
 import { groupResource, includes } from '../../protocol/access/resources.ts'
 import type { MirrorSourceService, StepDownRequest } from '../../protocol/admin/mirror-rounds.ts'
 import type { SourceQueue } from '../../protocol/admin/queue-copies.ts'
-import { allQueuesOf, incarnationOf, type Subscription } from '../../protocol/admin/queues.ts'
+import { allQueuesOf, type Subscription } from '../../protocol/admin/queues.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { type CallContext, ControllerError } from '../../protocol/controller/service.ts'
 import { readerGroupOfId } from '../../protocol/kafka/group-name.ts'
@@ -40,7 +40,7 @@ export function queueSourceCalls(
       for (const one of readable) {
         const flags = one.flags ?? (await parts.queues.flagsOf(open, one.queue))
         queues.push({
-          subscription: { ...one, uid: incarnationOf(topic.id, one), flags },
+          subscription: { ...one, flags },
           deadLetterId: (await findDeadLetters(parts, one))?.id,
         })
       }
@@ -56,7 +56,7 @@ export function queueSourceCalls(
       if (![partition, fromPage ?? 0].every((one) => Number.isSafeInteger(one) && one >= 0))
         throw new ControllerError('invalid-argument', '`partition` and `fromPage` must be integers from 0')
       const { topic, readable } = await find(name, call)
-      const found = readable.find((one) => incarnationOf(topic.id, one) === uid)
+      const found = readable.find((one) => one.uid === uid)
       if (found === undefined || partition >= topic.partitions.length)
         throw rejection(
           'not-found',
@@ -85,7 +85,5 @@ export async function findDeadLetters(
 export function stepDownProblem(record: StreamRecord, queues: StepDownRequest['queues']): string | undefined {
   if (subscriptionsOf(record).length === 0 || queues === 'delete' || queues === record.queues!.version)
     return undefined
-  return queues === undefined
-    ? "it has queues, which the mirror's release cannot copy. Upgrade the mirror's site, or delete the queues"
-    : 'its queues were changed meanwhile. Promote again'
+  return 'its queues were changed meanwhile. Promote again'
 }

@@ -22,7 +22,6 @@ import type { GroupCopies } from '../groups/group-copies.ts'
 import { fetchGroup, type Group, listGroups, type Part, partOf, withPart } from '../groups/groups.ts'
 import type { MirrorParts } from '../../controller/mirroring.ts'
 import type { Results } from '../../protocol/admin/mirror-progress.ts'
-import { resultsOf } from '../../controller/group/record.ts'
 import { afterSteps } from '../groups/processed.ts'
 import { peekStream } from '../sources/progress.ts'
 
@@ -105,7 +104,7 @@ class GroupRestore {
     const name = scopedName(open.scope, group)
     const stored = await this.#parts.scopes.groups.record(open, group)
     const { config, joined } = stored ?? {}
-    const results = stored && resultsOf(stored)
+    const results = stored?.results
     const { name: own, record } = this.#context
     if (!config?.startingStreamCuts.some(({ streamInfo }) => streamInfo.scope === own.scope)) return false
     const hasJoined = open.scope === own.scope && joined?.get(own.stream) === firstNumber(record)

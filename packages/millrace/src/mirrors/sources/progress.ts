@@ -7,7 +7,7 @@ import type {
 } from '../../protocol/admin/mirror-progress.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { parseScopedName, scopedName, streamOfSegment } from '../../protocol/names.ts'
-import { type GroupRecord, promotionOf, resultsOf } from '../../controller/group/record.ts'
+import { type GroupRecord, promotionOf } from '../../controller/group/record.ts'
 import { fenceRun, processedOffsets, requireNames } from '../../controller/group/runs.ts'
 import { CALL_CONCURRENCY } from '../../controller/limits.ts'
 import { unlessCorrupt } from '../../controller/records/fallback-tables.ts'
@@ -51,7 +51,7 @@ async function progressOf(
   if (handedOver !== undefined) await fenceIfHandedOver(parts, before, handedOver)
   const offsets = await offsetsOf(parts, before, inputs)
   // A step may have added an output meanwhile.
-  const results = resultsOf((await scopes.groups.record(open, readerGroup)) ?? before)
+  const { results } = (await scopes.groups.record(open, readerGroup)) ?? before
   const records = await mapInParallel(results?.outputs ?? [], CALL_CONCURRENCY, (one) =>
     peekStream(parts, one),
   )

@@ -107,15 +107,15 @@ export interface Round {
   readonly run?: string | undefined
   /** Changes with every commit of a transaction, and with `run`. Absent if the source cannot cut between commits. */
   readonly commits?: string | undefined
-  /** The source answers the calls of `ProgressSourceService`. Pravega and older releases do not. */
+  /** The source answers the calls of `ProgressSourceService`. Pravega does not. */
   readonly tellsProgress?: true | undefined
   /** Changes with any other field. Without it, the mirror pauses between rounds that bring nothing. */
   readonly digest?: string | undefined
   /** Present if the stream has order logs, unless it is an incomplete mirror. Only a topic has it in a partial round. */
   readonly topic?: TopicRound | undefined
-  /** The version and the number of the stream's queues. Pravega and older releases omit it. */
+  /** The version and the number of the stream's queues. Pravega omits it. */
   readonly queues?: { readonly version: number; readonly count: number } | undefined
-  /** The retention in force, or null for none. A mirror only compares it. Pravega and older releases omit it. */
+  /** The retention in force, or null for none. A mirror only compares it. Pravega omits it. */
   readonly retention?: Retention | null | undefined
   /** What a new mirror takes over. The scaling policy applies once it is promoted. */
   readonly settings: {
@@ -198,7 +198,7 @@ export interface StepDownRequest extends StreamName {
         readonly continuedIn?: Continuation | undefined
       }
     | undefined
-  /** Without `forced`: the version of the queues that the successor can take over. Older releases omit it. */
+  /** Without `forced`: the version of the queues that the successor can take over. Absent if it has seen none. */
   readonly queues?: number | 'delete' | undefined
   /** Without `forced`: changes nothing, and only waits for prepared transactions. */
   readonly dryRun?: boolean | undefined

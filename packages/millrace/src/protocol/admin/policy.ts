@@ -43,14 +43,14 @@ export interface StreamPolicy {
    * Whether the stream stores the key, the headers and the time of each event. It is fixed at creation. Pass false for a
    * plain stream, which stores only values, and which Pravega's readers can read. A topic always has metadata.
    *
-   * The default is true. It is false on a server with `--default-kind plain`, in a store of format 9, and on a Pravega
+   * The default is true. It is false on a server with `--default-kind plain`, and on a Pravega
    * server, which rejects true with `unsupported`. If you omit it, an existing stream of any kind is accepted.
    */
   readonly metadata?: boolean | undefined
   /**
    * Lets Pravega's readers read a stream with metadata. They get each event inside its envelope, so they need Millrace's
    * `Serializer`, unless only Pravega's clients write to the stream. By default they get an error. True implies
-   * `metadata: true`. An update can change it, and mirrors follow their source. In a store of format 9 it is always true.
+   * `metadata: true`. An update can change it, and mirrors follow their source.
    */
   readonly exposeEnvelopes?: boolean | undefined
   /**

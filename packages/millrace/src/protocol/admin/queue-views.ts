@@ -4,7 +4,6 @@ import { type QueueSample, queueSamples } from './queue-history.ts'
 import type { ListedJob, ShownJob } from './queue-operations.ts'
 import {
   fullPolicy,
-  idOfJob,
   type JobStatus,
   type QueueDefinition,
   type QueuePolicy,
@@ -80,11 +79,12 @@ export function queueSummary(definition: QueueDefinition): QueueSummary {
 
 export function jobView(
   source: { scope: string; stream: string; spelling?: string | undefined },
-  job: Omit<ShownJob, 'id'>,
+  job: Omit<ShownJob, 'id'> & { readonly id?: string },
 ): JobView {
   const { status, attempt, worker, error, key, preview } = job
   return {
-    id: idOfJob(job),
+    // A report lacks the tag of a job whose event it has not read.
+    id: job.id ?? `${job.partition}:${job.offset}`,
     stream: `${source.scope}/${source.spelling ?? source.stream}`,
     status,
     attempt,
@@ -125,7 +125,7 @@ export function queueView(report: QueueReport): QueueView {
     blocked: total('blocked'),
     discarded: total('discarded'),
     lost: total('lost'),
-    completed: partitions.reduce((sum, { completed = 0 }) => sum + completed, 0),
+    completed: partitions.reduce((sum, { completed }) => sum + completed, 0),
     history: histories.length > 0 ? queueSamples(histories) : undefined,
     problems: [...new Set(partitions.flatMap(({ problem }) => problem ?? []))],
     oldest: first && jobView({ scope, stream: first.stream }, first),
@@ -163,10 +163,8 @@ function workersOf({ scope, partitions }: QueueReport): WorkerView[] {
       host: own[0]!.host,
       lastSeen: timeOf(own.reduce((max, { seenMs }) => Math.max(max, seenMs), 0))!,
       active: own.reduce((sum, { active }) => sum + active, 0),
-      positions: own.flatMap(({ stream, partition, offset, job: id }) =>
-        offset === undefined
-          ? []
-          : [{ stream: `${scope}/${stream}`, job: idOfJob({ id, partition, offset }) }],
+      positions: own.flatMap(({ stream, job }) =>
+        job === undefined ? [] : [{ stream: `${scope}/${stream}`, job }],
       ),
     }))
 }

@@ -153,19 +153,14 @@ export interface Subscription {
   readonly queue: string
   /** The `version` that added it. A queue that is created again gets another one. */
   readonly id: number
-  /** Random, because `id` can repeat after a restore. A copy of the queue keeps it. Absent if the queue was created in format 9. */
-  readonly uid?: string
+  /** Names the queue in its dead letters and at mirrors. It is random, because `id` can repeat after a restore. A copy of the queue keeps it. */
+  readonly uid: string
   readonly policy: QueuePolicy
   readonly from: QueueStart
   /** `from` applies to this many partitions. Those that are added later start at their head. */
   readonly partitions: number
   /** Only Kafka's clients have subscribed. It stops holding back retention after 7 days without a worker. */
   readonly isShareGroup?: true
-}
-
-/** Names a queue in its dead letters, because a new queue does not know what an earlier one has sent back. */
-export function incarnationOf(topicId: string, { id, uid }: Pick<Subscription, 'id' | 'uid'>): string {
-  return uid ?? `${topicId}/${id}`
 }
 
 /** The part of a queue's definition that its subscriptions lack. */
@@ -299,13 +294,8 @@ export interface ReceiveRequest extends QueueSource {
   readonly until?: readonly number[] | undefined
 }
 
-/** A leader of the previous release sends no `id`. */
-export function idOfJob({ id, partition, offset }: Pick<ReceivedJob, 'id' | 'partition' | 'offset'>): string {
-  return id ?? `${partition}:${offset}`
-}
-
 export interface ReceivedJob {
-  readonly id?: string | undefined
+  readonly id: string
   readonly receipt: string
   readonly partition: number
   readonly offset: number
@@ -372,8 +362,8 @@ export interface PartitionReport extends Readonly<Record<JobStatus, number>> {
   /** Failed jobs that were not kept, and offsets that were deleted before they were finished. */
   readonly discarded: number
   readonly lost: number
-  /** Acknowledged jobs. A leader of the previous release omits it. */
-  readonly completed?: number
+  /** Acknowledged jobs. */
+  readonly completed: number
   readonly history?: PartitionHistory | undefined
   /** The first job that is due or was attempted. Without one, the first unfinished job. */
   readonly oldest?: JobReport | undefined

@@ -107,7 +107,7 @@ export const OR_FIRST_KNOWN = 'millrace-or-first-known'
 /**
  * Metadata key: `getCurrentSegments` creates a missing stream, and gives the address of an only segment. The value is
  * `{ policy, spelling }` in JSON, and the call needs a `CALL_ID`. A stream with many segments is answered with none, so ask
- * again without it. Pravega's server and earlier versions ignore it.
+ * again without it. Pravega's server ignores it.
  */
 export const CREATE_IF_MISSING = 'millrace-create-if-missing'
 

@@ -1,7 +1,7 @@
 /**
  * How our client learns that its address leads to a restored store, or to another one. It names the era that it knows in each
  * call, and a node of another era refuses the call before it has an effect. `getControllerServerList` is never refused. It gives
- * such a client the identity, as the `storeId` of each node. Pravega and earlier versions of Millrace ignore all this.
+ * such a client the identity, as the `storeId` of each node. Pravega ignores all this.
  */
 import type { Era } from '../era.ts'
 import type { ServerResponse } from './messages.ts'

@@ -64,8 +64,8 @@ export interface Topic extends StreamName {
   readonly isUnspelled?: true
   /** Differs from that of every earlier stream of the name. */
   readonly id: string
-  /** Unlike `id`, it is the same in a copy under another name. A controller of the previous release omits it. */
-  readonly createdAtMs?: number
+  /** Unlike `id`, it is the same in a copy under another name. */
+  readonly createdAtMs: number
   /** Absent for a plain stream. */
   readonly kind?: StreamKind
   /** False for a stream that nothing has used as a topic yet. */
@@ -159,8 +159,8 @@ export interface ConfigChange {
 export interface TopicCalls extends QueueCatalog {
   /**
    * Leaves out the streams that do not exist. Without `streams`, it describes all that are not internal, and all aliases.
-   * `withSets` adds the sets that take writes. An older broker never asks for them, and would serve them to consumers.
-   * `ids` limits a listing to those topics, so it works in a scope of any size. An older controller ignores it.
+   * `withSets` adds the sets that take writes.
+   * `ids` limits a listing to those topics, so it works in a scope of any size.
    */
   describe(request: {
     scope: string
@@ -189,11 +189,11 @@ export interface TopicCalls extends QueueCatalog {
   addPartitions(request: TopicKey & { count: number }): Promise<{ topic: Topic }>
   /**
    * Fixes the topic's partitions, and creates the order logs of this one and of `others`. `opened` has at least one of them.
-   * Ask again for the rest. An older controller omits it, and opens only `partition`.
+   * Ask again for the rest.
    */
   open(
     request: TopicKey & { partition: number; others?: readonly number[] },
-  ): Promise<{ topic: Topic; opened?: readonly number[] }>
+  ): Promise<{ topic: Topic; opened: readonly number[] }>
   /** Resolves when the changes that have begun are complete. It waits for the stream's lock. */
   settle(request: TopicKey): Promise<object>
   /** The partition's segments that are not truncated away and were not sealed by `afterEpoch`, oldest first. */
@@ -204,16 +204,15 @@ export interface TopicCalls extends QueueCatalog {
     /** The stream to which a switch has led from this one. */
     continuedIn?: string | undefined
     segments: PartitionSegment[]
-    /** The segments for each of the request's `others`. An older controller omits it. */
-    others?: PartitionSegment[][]
+    /** The segments for each of the request's `others`. */
+    others: PartitionSegment[][]
   }>
   /**
    * Moves the stream's head in these segments. -1 is a segment's end. A segment waits for a mirror's hold, and for a predecessor
    * that still has events, such as those of the partition from which this one was split. The stream's record then keeps the
    * request, and `isDone` is false. Each later call continues it, also one without offsets.
    *
-   * `excess` instead has what is beyond a `retention.bytes` of `bytes`. That waits for groups and queues too, and is not kept. An
-   * older controller ignores it, and omits it from the response.
+   * `excess` instead has what is beyond a `retention.bytes` of `bytes`. That waits for groups and queues too, and is not kept.
    */
   truncate(
     request: TopicKey & { offsets: ReadonlyMap<bigint, number>; excess?: Excess },

@@ -1,14 +1,11 @@
 /**
  * Millrace's extension of hello, with which a client checks that a segment store belongs to its controller's store.
  *
- *     int32 highest version | int32 lowest version | "MILL" | public store id, as ASCII | optional: "@" and the era in base 36
+ *     int32 highest version | int32 lowest version | "MILL" | public store id, as ASCII | from a segment store: "@" and the era in base 36
  *
  * A client adds the id only if its controller gave it one (`NodeUri.storeId`). A segment store answers with its own id
  * only if the client sent one, or if no other client can reach it that way. Our client then knows that it may send
  * Millrace's own commands. Pravega's clients and servers never see the extension when they talk to Millrace.
- *
- * Older clients compare the whole extension with the id. So a client that sends an id gets the era only if it sends one too,
- * which is `NO_ERA`.
  */
 import type { Era } from '../era.ts'
 import { encodeMessage, type WireFrame } from './codec.ts'
@@ -32,7 +29,7 @@ export function storeIdOfHello(frame: WireFrame): string | undefined {
   return fieldsOf(frame)[0]
 }
 
-/** Undefined for Pravega and for earlier versions of Millrace. */
+/** Undefined for Pravega's hello, and for a client's. */
 export function eraOfHello(frame: WireFrame): Era | undefined {
   const [, era = ''] = fieldsOf(frame)
   return /^[\da-z]{1,10}$/.test(era) ? Number.parseInt(era, 36) : undefined

@@ -2,7 +2,7 @@
  * Millrace's extension by which a segment store tells our client which writers may share a connection. A connection waits as
  * a whole, so a delayed scope must not share one with another scope, nor a guaranteed stream with another stream.
  *
- * The advice is a `wrong-host` with the request id 0, which no request has, so older clients ignore it. `correctHost` names
+ * The advice is a `wrong-host` with the request id 0, which no request has. `correctHost` names
  * the connection key: the scope, or `scope/stream`. Pravega's clients never get it, and neither does anyone on a server without tenants.
  */
 import type { AnyMessage, Message } from './commands.ts'

@@ -103,7 +103,7 @@ export interface ContainerOptions {
   readonly cache: BlockCache
   /** Memory held by operations that are not yet durable, summed over all containers. */
   readonly inFlight: { bytes: number }
-  /** The era of new bytes, for all containers. It is `NO_ERA` while the store's format has no marks. */
+  /** The era of new bytes, for all containers. */
   readonly marking?: { readonly era: Era }
   /** Called when `inFlight` has decreased. */
   readonly onMemoryReleased?: () => void

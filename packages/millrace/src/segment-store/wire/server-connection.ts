@@ -24,7 +24,7 @@ import {
   WIRE_VERSION_OLDEST,
 } from '../../protocol/wire/commands.ts'
 import { FrameReader } from '../../protocol/wire/frame-reader.ts'
-import { encodeHello, eraOfHello, storeIdOfHello } from '../../protocol/wire/hello.ts'
+import { encodeHello, storeIdOfHello } from '../../protocol/wire/hello.ts'
 import type { Container } from '../container/container.ts'
 import { ITEM_BYTES, OPERATION_BYTES, TRANSIENTS_MAX, WRITER_SESSION_BYTES } from '../limits.ts'
 import type { SegmentStore } from '../segment-store.ts'
@@ -127,7 +127,6 @@ export class ServerConnection implements ClientConnection {
   #isGreeted = false
   #isRust = false
   #wantsStoreId = false
-  #takesEra = false
   #closed = false
   /** Set when the connection will close after its last replies. Further requests are ignored. */
   #ending = false
@@ -448,10 +447,7 @@ export class ServerConnection implements ClientConnection {
     this.#requestBytes = totalLength(frame.payload) + totalLength(frame.block ?? [])
     const append = decodeAppend(frame)
     if (append !== undefined) return append
-    if (frame.kind === 'hello') {
-      this.#wantsStoreId = storeIdOfHello(frame) !== undefined
-      this.#takesEra = !this.#wantsStoreId || eraOfHello(frame) !== undefined
-    }
+    if (frame.kind === 'hello') this.#wantsStoreId = storeIdOfHello(frame) !== undefined
     const refused = this.#refusedHead(frame)
     if (refused !== undefined) return refused
     const { kind } = frame
@@ -543,7 +539,7 @@ export class ServerConnection implements ClientConnection {
     this.#isGreeted = true
     this.#isRust = message.highVersion === RUST_VERSION
     const storeId = this.#wantsStoreId || this.#isOurs ? this.store.publicId : undefined
-    this.reply(encodeHello(storeId, this.#takesEra ? this.store.era : undefined))
+    this.reply(encodeHello(storeId, this.store.era))
     if (message.lowVersion <= WIRE_VERSION && message.highVersion >= WIRE_VERSION_OLDEST) return
     this.#connection.end()
   }

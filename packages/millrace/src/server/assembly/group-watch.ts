@@ -23,7 +23,7 @@ const loadJavaReaders = lazyModule(() => import('../../controller/group/java-rea
 interface Parts {
   readonly host: Host
   readonly segments: () => SegmentCalls
-  readonly era: () => Era | undefined
+  readonly era: () => Era
   /** See `ReaderWatch`. */
   readonly isBatched: boolean
 }

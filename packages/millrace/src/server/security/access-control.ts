@@ -32,7 +32,6 @@ import {
   type Identify,
   serviceOf,
 } from '../../protocol/controller/service.ts'
-import type { FormatGate } from '../../protocol/store-format.ts'
 import type { ReadersOf } from '../../segment-store/archive/acls.ts'
 import type { SegmentServer, TakeOptions } from '../../segment-store/wire/segment-server.ts'
 import type { Listeners } from '../listeners.ts'
@@ -64,8 +63,6 @@ export interface AccessControlOptions {
   readonly logins: LoginSource
   readonly clusterUsers?: NodeUsers | undefined
   readonly streamTokens: StreamTokens
-  /** The gate of the store, which opens later. */
-  readonly format: () => FormatGate | undefined
   readonly onAudit: (event: AuditEvent) => void
   /** Returns the listeners once they are open. */
   readonly listeners: () => Pick<Listeners, 'disconnectCallers' | 'onRightsChanged'> | undefined
@@ -377,7 +374,7 @@ export class AccessControl {
   }
 
   async #load({ isLate }: { readonly isLate: boolean }): Promise<void> {
-    const { host, logins: source, format, onAudit } = this.#options
+    const { host, logins: source, onAudit } = this.#options
     const { DelegationTokens } = await import('../../access/delegation-tokens.ts')
     const { admitCallers, checkRight, guardCalls } = await import('../../access/guarded-calls.ts')
     const logins = await source.open({
@@ -390,7 +387,7 @@ export class AccessControl {
     this.#loaded = {
       logins,
       tokens,
-      userAdmin: logins.openAdmin?.({ identify: this.identify, format, onAudit }),
+      userAdmin: logins.openAdmin?.({ identify: this.identify, onAudit }),
       admit: admitCallers({ tokens, onAudit }),
       checkRight,
       guard: (service) => guardCalls({ clock: host.clock, service, tokens, onAudit }),

@@ -27,11 +27,7 @@ export class SecuredSite extends SimSite {
   readonly #world: World
   readonly #stores = new Map<string, Store>()
 
-  constructor(
-    world: World,
-    users: Users,
-    { isCluster = false, format }: { isCluster?: boolean; format?: number | undefined } = {},
-  ) {
+  constructor(world: World, users: Users, { isCluster = false }: { isCluster?: boolean } = {}) {
     const all: Users = { admin: { access: 'prn::*,READ_UPDATE' }, ...users }
     const known = Object.entries(all).map(([name, { access = '', acls = [] }]) => ({
       identity: identityOf({ name, access: parseAccessList(access), acls } as User),
@@ -41,7 +37,7 @@ export class SecuredSite extends SimSite {
       ...loginsWith(async (header) => known.find(({ credential }) => credential === header)?.identity),
       find: (name: string) => known.find(({ identity }) => identity.name === name),
     }
-    super(world, 'secured', { format, listen: { logins: { open: async () => logins } } }, isCluster)
+    super(world, 'secured', { listen: { logins: { open: async () => logins } } }, isCluster)
     this.#world = world
   }
 

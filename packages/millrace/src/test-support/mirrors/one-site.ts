@@ -12,18 +12,16 @@ export function withSite(
   {
     isCluster = false,
     keepsClient = true,
-    format,
     database,
   }: {
     readonly keepsClient?: boolean
     readonly isCluster?: boolean
-    readonly format?: number
     readonly database?: string
   } = {},
 ): () => Promise<void> {
   const listen = { kafka: { address: { host: '0.0.0.0', port: KAFKA_PORT } } }
   const options = {
-    settings: () => ({ keepsClient, listen, format, database }),
+    settings: () => ({ keepsClient, listen, database }),
     ...(isCluster && { cluster: 'eu' }),
   }
   return async () => {

@@ -11,11 +11,9 @@ import {
   withCluster,
   withDirectory,
 } from '../../maintenance/repair/chunk-losses.ts'
-import { upgradeStore } from '../../maintenance/upgrade.ts'
 import type { ControllerClient } from '../../protocol/controller/service.ts'
 import { copyStore } from '../../maintenance/backup/server/copy-store.ts'
 import { restoreStore } from '../../maintenance/restore/restore-store.ts'
-import { VERSION, writeIdentity } from '../../segment-store/identity.ts'
 import { type Server, type ServerEvent, type ServerOptions, startServer } from '../../server/server.ts'
 import { backUpTo } from '../cluster/backups.ts'
 import { CLUSTER_ARCHIVE, SimCluster } from '../cluster/sim-cluster.ts'
@@ -28,8 +26,6 @@ const POLL_MS = 50
 
 type Settings = Partial<Omit<ServerOptions, 'cluster' | 'listen'>> & {
   readonly listen?: Partial<ServerOptions['listen']>
-  /** The format of the new store, until `finishUpgrade`. Default: the newest. */
-  readonly format?: number | undefined
   /** `store` stays connected through a restore, and checks its store as `connect()` does. */
   readonly keepsClient?: boolean
   /** The URL of a cluster's database. It also has the chunks, unless `archive` names a bucket. */
@@ -114,11 +110,8 @@ export class SimSite {
   #restarted: Promise<void> = Promise.resolve()
   #data = 'data'
   #restores = 0
-  #isNew = true
-  #format: number | undefined
 
-  constructor(world: World, name: string, { format, ...settings }: Settings, isCluster: boolean) {
-    this.#format = format
+  constructor(world: World, name: string, settings: Settings, isCluster: boolean) {
     this.name = name
     this.uri = `tcp://${name}:${PORTS.controller}`
     this.machines = isCluster ? [name, `${name}-2`] : [name]
@@ -147,23 +140,7 @@ export class SimSite {
   async start(): Promise<void> {
     for (const machine of this.machines)
       if (!this.#servers.has(machine))
-        this.#servers.set(
-          machine,
-          await (this.#cluster?.start(machine, { cluster: { formatMax: this.#format } }) ?? this.#serve()),
-        )
-  }
-
-  /** Restarts the servers in the newest format. */
-  async finishUpgrade(): Promise<void> {
-    this.#format = undefined
-    for (const machine of this.machines) {
-      await this.stop(machine)
-      if (this.#cluster === undefined)
-        await upgradeStore({ host: this.#world.node(machine).host, directory: this.#data, finish: true })
-      await this.start()
-    }
-    while (this.servers.some(({ node }) => node !== undefined && node.roster.format < VERSION))
-      await this.#world.sleep(POLL_MS)
+        this.#servers.set(machine, await (this.#cluster?.start(machine) ?? this.#serve()))
   }
 
   /** Stops one server in the ordinary way. A node hands its containers over. */
@@ -332,16 +309,6 @@ export class SimSite {
   async #serve(own: Settings = {}): Promise<Server> {
     const node = this.#world.node(this.name)
     const host = node.running ? node.host : node.restart()
-    if (this.#isNew && this.#format !== undefined) {
-      const identity = {
-        storeId: host.random.bytes(16),
-        containers: this.#settings.containers!,
-        version: this.#format,
-      }
-      await host.disk.makeDirectory(this.#data)
-      await writeIdentity({ disk: host.disk, directory: this.#data }, identity)
-    }
-    this.#isNew = false
     return startServer({
       host,
       data: this.#data,

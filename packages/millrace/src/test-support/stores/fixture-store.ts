@@ -1,5 +1,5 @@
 /**
- * Stores checked into the repository, which every later version must be able to open. `npm run fixture` adds one when a
+ * Stores checked into the repository, which every later version must be able to open. `npm run fixture` writes one when a
  * format version changes.
  */
 import type { Host } from '../../base/host.ts'

@@ -9,7 +9,7 @@ import {
   type Redriven,
   type RedriveRequest,
 } from '../../../protocol/admin/queue-operations.ts'
-import { incarnationOf, QUEUE_LIMITS, type Subscription } from '../../../protocol/admin/queues.ts'
+import { QUEUE_LIMITS, type Subscription } from '../../../protocol/admin/queues.ts'
 import { rejection } from '../../../protocol/controller/rejection.ts'
 import type { KafkaRecord } from '../../../protocol/kafka/batch.ts'
 import type { Topic } from '../../../protocol/kafka/topics.ts'
@@ -195,7 +195,7 @@ function letterOf({ topic, subscription }: Parts, record: KafkaRecord): Letter |
   const incarnation = header(DEAD_LETTER_HEADERS.incarnation)
   if (job === undefined || incarnation === undefined) return undefined
   if (header(DEAD_LETTER_HEADERS.queue) !== `${topic.scope}/${subscription.queue}`) return undefined
-  if (incarnation === incarnationOf(topic.id, subscription))
+  if (incarnation === subscription.uid)
     return job.partition < topic.partitions.length ? { ...job, record } : undefined
   const hasSameName = header(DEAD_LETTER_HEADERS.stream) === `${topic.scope}/${topic.name}`
   return hasSameName ? { ...OF_EARLIER_QUEUE, record } : undefined

@@ -5,9 +5,7 @@ import { FileUserStorage } from '../../../access/users/file-storage.ts'
 import { nodeHost } from '../../../base/node/host.ts'
 import { textOfFile } from '../../../base/parsing/text.ts'
 import { connectLocalController } from '../../../client/wire/local-controller.ts'
-import { upgradeStore } from '../../../maintenance/upgrade.ts'
 import { AUTHORIZATION } from '../../../protocol/controller/service.ts'
-import { FormatGate } from '../../../protocol/store-format.ts'
 import { socketFiles } from '../../../server/directory/socket-files.ts'
 import { CommandError, Exit } from '../../exit.ts'
 
@@ -17,19 +15,11 @@ interface Paths {
 }
 
 /** An update resolves once it is in effect on the server that uses `data`. */
-export function usersFile({ data, users }: Paths): Pick<FileUserStorage, 'name' | 'read' | 'update'> & {
-  /** Undefined unless `data` has a store that this release can read. */
-  format(): Promise<FormatGate | undefined>
-} {
+export function usersFile({ data, users }: Paths): Pick<FileUserStorage, 'name' | 'read' | 'update'> {
   const file = new FileUserStorage(nodeHost(), resolve(users ?? join(data, 'users')))
   return {
     name: file.name,
     read: () => file.read(),
-    format: () =>
-      upgradeStore({ host: nodeHost(), directory: data, finish: false }).then(
-        ({ format }) => new FormatGate(() => format),
-        () => undefined,
-      ),
     update: (edit) => file.update(edit).then(() => tellServer(data)),
   }
 }

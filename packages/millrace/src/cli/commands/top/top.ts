@@ -151,7 +151,7 @@ async function ask(
     if (codeOf(error) !== 'unimplemented') throw error
     throw new CommandError(
       Exit.failed,
-      'This server does not report its activity. It is Pravega, or an older Millrace.',
+      'This server does not report its activity. Only a Millrace server does.',
     )
   })
 }

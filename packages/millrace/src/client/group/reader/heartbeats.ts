@@ -78,7 +78,7 @@ interface Signs {
   seenMs: number
   /** A lower bound on when that update was written. */
   afterMs: number
-  /** Its last heartbeat value. A server of an earlier version repeats the value, while the reader always changes it. */
+  /** Its last heartbeat value. The server's heartbeats leave it unchanged, while the reader always changes it. */
   beat: Long | undefined
 }
 

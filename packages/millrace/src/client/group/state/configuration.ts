@@ -79,7 +79,7 @@ export function startingAt(
   const cuts = new Map<string, StreamCut | undefined>(names.map((name) => [name, undefined]))
   for (const [stream, positions] of from ?? []) {
     const { scope, name } = parseScopedName(stream)
-    // Checkpoints of earlier versions name no segment if the group had finished its stream.
+    // A cut without segments stands for the head.
     if (positions.size > 0) cuts.set(stream, { scope, stream: name, positions })
   }
   // Java expects an entry for each stream, even if it has no end.

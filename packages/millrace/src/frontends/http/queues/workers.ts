@@ -2,7 +2,6 @@
 import type { FastifyRequest } from 'fastify'
 import { anyOf } from '../../../base/concurrency/waiting.ts'
 import {
-  idOfJob,
   JOB_OUTCOMES,
   QUEUE_LIMITS,
   type QueueSource,
@@ -180,7 +179,7 @@ export function addWorkerRoutes(route: AddRoute, context: RouteContext): void {
     const startMs = performance.now()
     const texts = jobs.map((job, nth) => {
       const members = recordMembers(records[nth]!, query) + (decoded[nth]?.members ?? '')
-      return `{"id":"${idOfJob(job)}","receipt":"${job.receipt}","attempt":${job.attempt},${members}}`
+      return `{"id":"${job.id}","receipt":"${job.receipt}","attempt":${job.attempt},${members}}`
     })
     transportOf(request).flow.spend(performance.now() - startMs)
     return `{"jobs":[${texts.join(',')}],"leaseMs":${leaseMs}${isAlone ? ',"alone":true' : ''}}`

@@ -3,7 +3,6 @@
  * other nodes forward its calls. A reader moves by joining its group on another node, which replaces the one with the same name.
  */
 import type { Caller } from '../../../access/caller.ts'
-import { type ForwardedPeer, forwardedPeer, forwardPeer } from '../../../base/parsing/subject.ts'
 import { readerReplaced } from '../../../client/errors.ts'
 import type { GroupHandle } from '../../../client/group/group.ts'
 import { rawStream, recordOf } from '../../../client/records.ts'
@@ -44,7 +43,7 @@ type Call = { [K in keyof Calls]: { readonly kind: K } & Parameters<Calls[K]>[0]
 interface Forwarded {
   readonly name: ReaderName
   readonly call: Call
-  readonly credentials: Omit<Caller, 'identity' | 'peer'> & ForwardedPeer
+  readonly credentials: Omit<Caller, 'identity'>
 }
 
 interface Reply {
@@ -87,7 +86,7 @@ export class PolledReaders {
     const request: Forwarded = {
       name,
       call,
-      credentials: { authorization, ...forwardPeer(peer), remoteAddress },
+      credentials: { authorization, peer, remoteAddress },
     }
     const { result, problem }: Reply = await nodes!.forward(node, request, signal).catch(() => {
       signal.throwIfAborted()
@@ -101,8 +100,7 @@ export class PolledReaders {
     const { backend } = this.#parts
     const { name, call, credentials } = request as Forwarded
     try {
-      const { authorization, remoteAddress } = credentials
-      const peer = forwardedPeer(credentials)
+      const { authorization, peer, remoteAddress } = credentials
       const identity = await backend.identify(authorization, remoteAddress, peer, signal)
       return {
         result: await this.#serve(name, call, { authorization, peer, remoteAddress, identity }, signal),

@@ -258,10 +258,3 @@ scenario("a leader charges the time of each request to the client's principal", 
   succeeded(await client.produce(far, ['y']))
   strictEqual(takeTurn.mock.callCount(), 1)
 })
-
-test('kafka relay: a cluster that may have nodes of the previous version names the real leaders', async () => {
-  await simulate(1, async (world) => {
-    const { leadersAt, leaders, client } = await prepare(world, { cluster: { formatMax: 9 } })
-    deepStrictEqual(await leadersAt(client), leaders)
-  })
-})

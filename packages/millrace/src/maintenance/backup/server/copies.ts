@@ -60,21 +60,19 @@ export class Copies {
             ...file.pieces.slice(0, file.pieces.indexOf(lost)),
             { ...lost, bytes: this.#sizes.get(lost.name) ?? 0 },
           ]
-    // An object of the earlier layout has a whole file, and is read like several pieces.
-    const parts: (ByteRange & { name: string; start: number })[] = []
+    const placed: (ListedObject & { start: number })[] = []
     let size = 0
-    for (const { name, bytes } of pieces) {
-      for (let from = 0; from < bytes; from += PIECE_BYTES)
-        parts.push({ name, start: size, from, to: Math.min(bytes, from + PIECE_BYTES) })
-      size += bytes
+    for (const piece of pieces) {
+      placed.push({ ...piece, start: size })
+      size += piece.bytes
     }
     const read: File['read'] = async (target, position) => {
       const end = Math.min(size, position + target.length)
       if (end <= position) return 0
-      const needed = parts.filter(({ start, from, to }) => start + from < end && start + to > position)
-      await inParallel(needed, READS_AT_ONCE, async ({ name, start, ...part }) => {
-        const range = { from: Math.max(part.from, position - start), to: Math.min(part.to, end - start) }
-        target.set(await this.#read(name, part, range), start + range.from - position)
+      const needed = placed.filter(({ start, bytes }) => start < end && start + bytes > position)
+      await inParallel(needed, READS_AT_ONCE, async ({ start, ...piece }) => {
+        const range = { from: Math.max(0, position - start), to: Math.min(piece.bytes, end - start) }
+        target.set(await this.#read(piece, range), start + range.from - position)
       })
       return end - position
     }
@@ -116,19 +114,16 @@ export class Copies {
     if (this.#failure !== undefined) throw this.#failure.error
   }
 
-  async #read(name: string, part: ByteRange, range: ByteRange): Promise<Buffer> {
-    const key = `${name} ${part.from} ${part.to}`
+  async #read({ name, bytes }: ListedObject, range: ByteRange): Promise<Buffer> {
+    const key = `${name} ${bytes}`
     const cached = this.#cache.get(key) ?? { reads: 0 }
-    if (cached.reads++ === 0) this.#cache.set(key, cached, part.to - part.from)
+    if (cached.reads++ === 0) this.#cache.set(key, cached, bytes)
     if (cached.reads > SMALL_READS_MAX)
-      cached.content ??= this.#download(name, part).catch((error: unknown) => {
+      cached.content ??= this.#download(name, { from: 0, to: bytes }).catch((error: unknown) => {
         if (!isBadSector(error)) throw error
         return undefined
       })
-    return (
-      (await cached.content)?.subarray(range.from - part.from, range.to - part.from) ??
-      this.#download(name, range)
-    )
+    return (await cached.content)?.subarray(range.from, range.to) ?? this.#download(name, range)
   }
 
   async #download(name: string, range: ByteRange): Promise<Buffer> {

@@ -693,18 +693,11 @@ export declare type StreamConfig = Message<"io.pravega.controller.stream.api.grp
   hasDefaultKind?: boolean | undefined;
 
   /**
-   * Ours, only for the kind metadata. An update without it keeps the setting. A store of format 9 omits it in responses.
+   * Ours, only for the kind metadata. An update without it keeps the setting.
    *
    * @generated from field: optional bool exposeEnvelopes = 1021;
    */
   exposeEnvelopes?: boolean | undefined;
-
-  /**
-   * Ours, only with hasDefaultKind: a queue creates the stream. It never changes the kind.
-   *
-   * @generated from field: optional bool isForQueue = 1022;
-   */
-  isForQueue?: boolean | undefined;
 };
 
 /**

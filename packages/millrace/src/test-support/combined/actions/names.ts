@@ -54,7 +54,6 @@ export async function useNames(run: Run, random: SimRandom): Promise<void> {
   const site = new SecuredSite(run.world, users, {
     // All clusters of one world would share a bucket.
     isCluster: random.fork('cluster').chance(0.2) && !run.has('cluster'),
-    format: random.fork('format').chance(0.3) ? 9 : undefined,
   })
   await site.start()
   const admin = site.as('admin')

@@ -99,14 +99,3 @@ for (const [change, before, after] of [
       await (await initProducer(await connect(TEAM_A)))()
       if (TEAM_B in after) await rejects(initProducer(await connect(TEAM_B)), REFUSED)
     }))
-
-test('kafka subjects: a transactional id that was stored without a subject passes to the user of a subject', (t) =>
-  withUsers({ svc: WRITE }, async ({ broker, setUsers, connect }) => {
-    const { format } = (await broker.server.broker()).env.store
-    const allows = t.mock.method(format, 'allows', (addition: string) => addition !== 'subjectUsers')
-    const commit = await initProducer(await connect(TEAM_A))
-    allows.mock.restore()
-    setUsers({ svc: WRITE, [TEAM_A]: '', 'CN=other': WRITE })
-    await rejects(initProducer(await connect('CN=other')), REFUSED)
-    await commit()
-  }))
