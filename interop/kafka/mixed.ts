@@ -145,7 +145,7 @@ async function fromKafka(scene: Scene): Promise<void> {
 async function onTopic(scene: Scene): Promise<void> {
   await using pravega = await withPravega(scene)
   await using kafka = await Program.start(JAVA, scene.brokers)
-  const [name, stream] = ['user_events', 'user.events']
+  const [name, stream] = ['user_events', 'user.--events']
   await kafka.call('create', { topic: name, partitions: 2, retention: '-1' })
   const consumer = await kafka.consume({ topic: name })
   const produce = async (): Promise<void> => {

@@ -113,7 +113,7 @@ async function tools(server: Deployment, directory: string): Promise<void> {
   const peer = new JavaPeer(await node.ready, { login: `${TILL.user}:${TILL.password}` })
   await using pravega = Object.assign(peer, { [Symbol.asyncDispose]: () => peer.kill() })
   const writeByPravega = (topic: string) =>
-    pravega.command('write', 'shop', topic.replace('_', '.'), 0, 1, 1, 100, 0)
+    pravega.command('write', 'shop', topic.replace('_', '.--'), 0, 1, 1, 100, 0)
   const flags = flagsOf(librdkafkaLogin(TILL))
 
   await assert.rejects(stream('sales_us').create(), DENIED)

@@ -5,7 +5,7 @@ import type { ExpiryObstacle, StreamPolicy } from '../../../millrace/src/protoco
 export type * from '../../../millrace/src/protocol/admin/activity.ts'
 export type * from '../../../millrace/src/protocol/admin/aliases.ts'
 export type * from '../../../millrace/src/protocol/admin/cluster-status.ts'
-export { readerGroupOfId } from '../../../millrace/src/protocol/kafka/group-name.ts'
+export { grantNameOfId } from '../../../millrace/src/protocol/kafka/group-name.ts'
 export { withSegmentNumbers } from '../../../millrace/src/protocol/admin/segment-numbers.ts'
 export { healthOf } from '../../../millrace/src/protocol/admin/mirror-health.ts'
 export type * from '../../../millrace/src/protocol/admin/mirror-health.ts'

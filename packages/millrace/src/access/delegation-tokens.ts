@@ -10,13 +10,7 @@
 import { createHmac, timingSafeEqual } from 'node:crypto'
 import { HeapCache } from '../base/collections/lru.ts'
 import type { Host } from '../base/host.ts'
-import {
-  type Identity,
-  isConcerned,
-  parentOf,
-  permissionOnAnySpelling,
-  withGroupsOn,
-} from '../protocol/access/identity.ts'
+import { type Identity, isConcerned, parentOf, withGroupsOn } from '../protocol/access/identity.ts'
 import type { Claim, TokenCheck } from '../protocol/access/claims.ts'
 import { showPermission } from '../protocol/access/access-list.ts'
 import type { Permission, Right } from '../protocol/access/resources.ts'
@@ -64,8 +58,6 @@ interface Payload {
 interface TokenLogin extends Pick<UserReference, 'oidc' | 'subject'> {
   /** A keyed digest of the stored password or API token. */
   readonly credential: string
-  /** By resource, the spellings on which the principal's ACLs depend. */
-  readonly spellings: Readonly<Record<string, string>> | undefined
 }
 
 /** Undefined if the user was removed. An OIDC user has no credential. */
@@ -215,8 +207,8 @@ export class DelegationTokens implements TokenCheck {
       /** See `Claim`. */
       readonly also?: Right | undefined
       readonly related?: Claim['related'] | undefined
-      /** The caller, and the spellings that its rights were checked with. With it, the token outlasts changes that keep those rights. */
-      readonly caller?: { readonly identity: Identity; readonly spellings: TokenLogin['spellings'] }
+      /** With it, the token outlasts changes of its caller that keep these rights. */
+      readonly caller?: Identity
       /** States an early expiry, for a client that renews a token only then. The token stays valid as long as any other. */
       readonly seemsBrief?: boolean
     },
@@ -253,16 +245,12 @@ export class DelegationTokens implements TokenCheck {
     return `${signed}.${sign(key, signed)}`
   }
 
-  #loginOf(
-    { identity, spellings }: { identity: Identity; spellings: TokenLogin['spellings'] },
-    resources: readonly string[],
-    key: Key,
-  ): TokenLogin | undefined {
+  #loginOf(identity: Identity, resources: readonly string[], key: Key): TokenLogin | undefined {
     // The password may have been replaced during the call.
     const found = identity.current?.() && this.#findLogin(identity)
     if (found === undefined) return undefined
     const { oidc } = withGroupsOn(identity, resources, (user) => this.#findLogin(user)?.identity)
-    return { oidc, subject: identity.subject, credential: digestOf(key, found.credential), spellings }
+    return { oidc, subject: identity.subject, credential: digestOf(key, found.credential) }
   }
 
   #keyAt(nowMs: number): Key {
@@ -386,7 +374,7 @@ export class DelegationTokens implements TokenCheck {
       if (isRevoked || !hasChanged) return
       const holder = findHolder()
       isRevoked = holder === undefined
-      permissions = holder && new Map(resources.map((one) => [one, permissionOf(holder, one, login!)]))
+      permissions = holder && new Map(resources.map((one) => [one, holder.permissionOn(one)]))
     }
     return {
       isGood: () => {
@@ -420,13 +408,6 @@ function resourcesOf({
   related,
 }: Pick<Payload, 'right'> & Partial<Pick<Payload, 'also' | 'related'>>): string[] {
   return [right.resource, ...(also === undefined ? [] : [also.resource]), ...Object.keys(related ?? {})]
-}
-
-function permissionOf(holder: Identity, resource: string, { spellings }: TokenLogin): Permission | undefined {
-  const spelling = spellings?.[resource]
-  return spelling === undefined
-    ? permissionOnAnySpelling(holder, resource)
-    : holder.permissionOn(resource, spelling)
 }
 
 /** Keyed, because the client can read its token. No signed part of a token has a space, so this is never a signature. */

@@ -12,6 +12,7 @@ import type { Stream } from '../client/stream.ts'
 import { securedServer } from '../test-support/harness/secured-server.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import { entriesFor, grant, revoke, showGrants, shadowedEntries } from './grants.ts'
+import { streamOfTopic } from '../protocol/kafka/topics.ts'
 
 const ORDERS = 'prn::/scope:shop/stream:orders'
 const TEAM = 'prn::/scope:shop/reader-group:team'
@@ -39,7 +40,7 @@ test('grants: a reader can use only the reader groups granted to it', () => {
 test('grants: a scope covers itself and its contents', () => {
   equal(showAccessList(granted('update shop')), 'prn::/scope:shop,READ_UPDATE;prn::/scope:shop/*,READ_UPDATE')
   equal(showAccessList(granted('update *')), 'prn::*,READ_UPDATE')
-  for (const wrong of ['', 'a.*', 'a/b.*', 'a/b/c', 'a,b', 'a;b', 'a:b', 'prn::a,READ', 'prn::a;b'])
+  for (const wrong of ['', 'a.*', 'a/.*', 'a/b/c', 'a,b', 'a;b', 'a:b', 'prn::a,READ', 'prn::a;b'])
     throws(() => entriesFor(wrong, 'read'), { code: 'malformed' })
 })
 
@@ -220,4 +221,26 @@ test('grants: suffice to read in a group, write, and create streams', async () =
     await rejects(stream('writer', 'shop/others').write('three'), { code: 'unauthorized' })
     await locked.close()
   })
+})
+
+test('grants: a name or a prefix with _ covers none with a dot, and the reverse', () => {
+  const topics = ['a.b', 'a_b', 'a.-b', 'ab', '_a', '.a']
+  const streams = [...topics.map(streamOfTopic), '_a']
+  const coveredBy = (list: AccessList): string[] =>
+    streams.filter((stream) => permissionOn(list, `prn::/scope:shop/stream:${stream}`))
+  for (const name of [...topics, 'a.*', 'a_*', 'a.-*', 'a*', '_*']) {
+    const list = granted(`read shop/${name}`)
+    const covered = topics.filter((one) =>
+      name.endsWith('*') ? one.startsWith(name.slice(0, -1)) : one === name,
+    )
+    deepEqual(coveredBy(list), covered.map(streamOfTopic), name)
+    deepEqual(showGrants(list), [`read shop/${name}`])
+    deepEqual(revoke(list, `shop/${name}`), [])
+  }
+  deepEqual(coveredBy(granted('read shop/.--a')), ['.--a'])
+  throws(() => granted('read shop/a.--b'), /Write 'shop\/a_b'/)
+  // Pravega's own lists have `.*` for `*`, and internal names. An operator may also write `_` there.
+  const entries = { 'a.*': ['a.b', 'a.--b', 'a.-b', 'ab'], _a: ['_a'], a_b: ['a.--b'], 'a.--b': ['a.--b'] }
+  for (const [name, covered] of Object.entries(entries))
+    deepEqual(coveredBy(parseAccessList(`prn::/scope:shop/stream:${name},READ`)), covered, name)
 })

@@ -7,6 +7,7 @@ import {
   type AccessEntry,
   type AccessList,
   mayOverlap,
+  patternOfGlob,
   permissionOf,
   permissionOn,
   showPermission,
@@ -20,33 +21,34 @@ import {
 } from '../protocol/access/resources.ts'
 import type { Grant } from '../protocol/admin/users.ts'
 import { ProtocolError } from '../protocol/protocol-error.ts'
-import { storedName } from '../protocol/names.ts'
+import { ESCAPE, escaped, writtenName } from '../protocol/names.ts'
 
 /** Throws a `malformed` `ProtocolError` for an invalid resource. */
 export function entriesFor(resource: string, permission: Grantable): AccessList {
   if (resource === '*') return [{ pattern: 'prn::*', permission }]
   if (/^prn::[^,;]+$/.test(resource)) return [{ pattern: resource, permission }]
   const [, scope, kind = 'stream', name] =
-    /^([\w.*-]+)(?:\/(?:(group|table):)?([\w.*-]+))?$/.exec(resource) ?? []
+    /^([\w.*-]+)(?:\/(?:(group|table):)?([\w.*%-]+))?$/.exec(resource) ?? []
   if (scope === undefined)
     throw new ProtocolError(
       'malformed',
       `Invalid resource '${resource}'. Use scope/stream, scope/group:name, scope (with all its contents) or '*'`,
     )
-  const problem = wildcardProblem(resource)
+  const problem = resourceProblem(resource)
   if (problem !== undefined) throw new ProtocolError('malformed', `Cannot grant '${resource}': ${problem}`)
   const within = `prn::/scope:${scope}`
   if (name === undefined) return [within, `${within}/*`].map((pattern) => ({ pattern, permission }))
-  // An access list would read '.*' as '*', and so grant more.
-  const stored = storedName(name).replaceAll('.*', '_*')
+  const stored = patternOfGlob(escaped(name))
   const entries: AccessList = [{ pattern: `${within}/${KINDS[kind]}:${stored}`, permission }]
   // Also make the scope visible, unless it has a wildcard, which would match everything inside the scope too.
   return scope.includes('*') ? entries : [...entries, { pattern: within, permission: 'read' }]
 }
 
 /** In an access list, `*` matches any characters, including the separator between a scope and its contents. */
-function wildcardProblem(resource: string): string | undefined {
-  if (resource.includes('.*')) return "access lists treat '.*' as '*'"
+function resourceProblem(resource: string): string | undefined {
+  if (writtenName(resource) !== resource)
+    return `a name cannot contain '${ESCAPE}', which stands for '_' in stored names. Write '${writtenName(resource)}'`
+  if (/^[^/]*\.\*|[/:]\.\*/.test(resource)) return "it is no regular expression. Write '*' in place of '.*'"
   if (/^[^/]*\w_\*/.test(resource)) return "no scope contains '_'. Leave it out before the '*'"
   if (resource.includes('/') || !/\*[^*]/.test(resource)) return undefined
   return `it would also match stream names in other scopes. Use '${resource}/*' for the streams of the matching scopes`
@@ -152,6 +154,8 @@ function permissionIn(list: AccessList, entry: AccessEntry): Permission | undefi
 /** All entries of the grant that would have produced this entry. */
 function entriesWith({ pattern, permission }: AccessEntry): AccessList {
   const resource = shorthandOf(pattern)
-  if (resource === undefined || wildcardProblem(resource) !== undefined) return []
-  return permission === undefined ? [] : entriesFor(resource, permission)
+  if (resource === undefined || permission === undefined || resourceProblem(resource) !== undefined) return []
+  const entries = entriesFor(resource, permission)
+  // An imported pattern can have `.*` for `*`, or `_` for its escape.
+  return entries.some((entry) => entry.pattern === pattern) ? entries : []
 }

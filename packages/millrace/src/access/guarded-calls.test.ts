@@ -9,7 +9,6 @@ import { AccessOperation } from '../protocol/controller/messages.ts'
 import {
   callByName,
   type CallContext,
-  ControllerError,
   type ControllerService,
   type RpcName,
   serviceOf,
@@ -17,7 +16,6 @@ import {
 import { ADMIN_RPC_NAMES, CALLS, RPC_NAMES } from '../protocol/controller/calls.ts'
 import { DelegationTokens } from './delegation-tokens.ts'
 import { type AuditEvent, guardCalls } from './guarded-calls.ts'
-import { identityOf, parseUsers } from './users.ts'
 
 const { clock } = nodeHost()
 
@@ -294,19 +292,4 @@ test('authorization: an extra field in a JSON request cannot name the stream who
         rpc,
       )
   }
-})
-
-test('authorization: an ACL gives no token to read a missing stream, which may get the other spelling', async () => {
-  const tokens = new DelegationTokens(nodeHost(), () => true)
-  const service = serviceOf(async (rpc) => {
-    if (rpc === 'getStreamConfiguration') throw new ControllerError('not-found', 'No such stream')
-    return { delegationToken: '' }
-  })
-  const calls = guardCalls({ clock, service, tokens, onAudit: () => undefined })
-  const { byName } = parseUsers('ann:$none:prn::acl=shop/ALLOW/ALL/TOPIC/PREFIXED/pay.', 'users')
-  const [name, context] = [{ scope: 'shop', stream: 'pay.x' }, { identity: identityOf(byName.get('ann')!) }]
-  await rejects(calls.getDelegationToken(name, context), { code: 'permission-denied' })
-  // This call succeeds if the stream is created right after the check.
-  const { delegationToken } = await calls.getCurrentSegments(name, context)
-  equal((tokens.check(delegationToken) as Claim).permission, 'describe')
 })

@@ -14,7 +14,6 @@ import {
   tableResource,
 } from '../protocol/access/resources.ts'
 import { isTable } from '../protocol/access/rights.ts'
-import { type FindSpelling, withSpellings } from '../protocol/access/spellings.ts'
 import { STREAM_TOKEN_CALLS, streamTokenRefusal } from '../protocol/access/stream-token-rights.ts'
 import { CALLS, isForAnybody, rightsOf, subjectOf } from '../protocol/controller/calls.ts'
 import {
@@ -69,13 +68,11 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
   const admit = admitCallers({ tokens, onAudit })
   return serviceOf(async (rpc, request, context) => {
     const call = (what = request): Promise<object> => callByName(service, { rpc, request: what, context })
-    let identity = admit(rpc, context)
+    const identity = admit(rpc, context)
     const isAudited = CALLS[rpc].audit
     if (identity === undefined && !isAudited) return call()
     const seq = tokens.nextSeq()
     const { remoteAddress } = context
-    const spellings: Record<string, string> = {}
-    const findSpelling = spellingsIn(service, spellings)
     const onTable =
       identity !== undefined && rpc === 'getDelegationToken'
         ? await rightOnJavaTable(service, request as StreamInfo, identity)
@@ -85,17 +82,6 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
     ).flatMap(
       (right) => context.standsFor?.get(right.resource)?.map((resource) => ({ ...right, resource })) ?? right,
     )
-    // A misspelled name is authorized like a missing one.
-    if (identity?.hasAcls === true && context.misspelled === undefined && CALLS[rpc].servedBy !== 'roster') {
-      const forToken = rpc === 'getDelegationToken'
-      const { scope, stream } = request as StreamInfo
-      const inToken = forToken ? [stream, ...(context.alsoInToken ?? [])] : []
-      const resources = [
-        ...needed.map(({ resource }) => resource),
-        ...inToken.map((one) => streamResource(scope, one)),
-      ]
-      identity = await withSpellings(findSpelling, identity, resources, { forToken })
-    }
     // Changing an alias or a set needs no permission on its name, but a denial counts.
     if (isAudited && identity?.hasDenial?.(subjectOf(rpc, request)))
       needed.push({ resource: subjectOf(rpc, request), permission: 'update' })
@@ -117,17 +103,12 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
       const list = LISTS[rpc]
       const response = await (list === undefined || identity === undefined
         ? call()
-        : visiblePart(list, { clock, service, request, call, identity }))
+        : visiblePart(list, { clock, request, call, identity }))
       if (isAudited) audit('status' in response && response.status !== SUCCESS ? 'failed' : 'done')
       if (identity === undefined || !('delegationToken' in response)) return response
       const holder = `${identity.name} ${remoteAddress?.host ?? ''}`
       const asked = streamOfToken(rpc, request)
       if (isTable(asked.stream)) await requireScope(service, asked.scope)
-      // A stream that was missing at the check may have been created since, in the other spelling.
-      if (identity.hasAcls === true)
-        identity = await withSpellings(findSpelling, identity, [streamResource(asked.scope, asked.stream)], {
-          forToken: true,
-        })
       const right = rightInToken(rpc, asked, identity)
       return {
         ...response,
@@ -138,7 +119,7 @@ export function guardCalls({ clock, service, tokens, onAudit }: GuardOptions): C
           holder,
           untilMs: identity.untilMs,
           seq,
-          caller: { identity, spellings: identity.hasAcls === true ? spellings : undefined },
+          caller: identity,
           also: onTable !== undefined && isAllowed(identity, right) ? right : undefined,
           related:
             rpc === 'getDelegationToken' ? relatedRights(asked, context.alsoInToken, identity) : undefined,
@@ -189,18 +170,6 @@ function refuseStreamToken(
     outcome: 'refused',
   })
   throw streamTokenRefusal()
-}
-
-/** `found` gets the spelling of each stream that exists, by resource. */
-function spellingsIn(service: ControllerService, found: Record<string, string> = {}): FindSpelling {
-  return async (name) => {
-    const config = await service.getStreamConfiguration(name).catch((error: unknown) => {
-      if (error instanceof ControllerError && error.code === 'not-found') return undefined
-      throw error
-    })
-    if (config !== undefined) found[streamResource(name.scope, name.stream)!] = config.spelling ?? name.stream
-    return config
-  }
 }
 
 /** Memory is limited per scope. Tables in nonexistent scopes would evade that limit, and no listing would show them. */
@@ -318,13 +287,11 @@ async function visiblePart(
   { items, resourceOf, nameOf }: List,
   {
     clock,
-    service,
     request,
     call,
     identity,
   }: {
     clock: GuardOptions['clock']
-    service: ControllerService
     request: object
     call: (request: object) => Promise<object>
     identity: Identity
@@ -333,14 +300,9 @@ async function visiblePart(
   for (let page = request; ; ) {
     const response = (await call(page)) as Record<string, unknown>
     const all = response[items] as readonly never[]
-    const viewer = await withSpellings(
-      spellingsIn(service),
-      identity,
-      all.map((item) => resourceOf(item, identity)),
-    )
     const visible = all.filter((item) => {
       const resource = resourceOf(item, identity)
-      return resource !== undefined && isAllowed(viewer, { resource, permission: 'describe' })
+      return resource !== undefined && isAllowed(identity, { resource, permission: 'describe' })
     })
     const { continuationToken } = response
     if (continuationToken === undefined) return { ...response, [items]: visible }

@@ -213,15 +213,12 @@ export function identityOfToken({ name, key, access }: Token, owner: User): Iden
       permissionOn(access, `${scopeResource(scope)}/*`) !== undefined &&
       access.every(({ permission }) => permission !== undefined),
     patterns: () => [...patternsOf(access), ...ofOwner.patterns!()],
-    permissionOn: (resource, spelling) =>
-      intersection(permissionOn(access, resource), ofOwner.permissionOn(resource, spelling)),
-    operationsOn: (resource, spelling) =>
-      (ofOwner.operationsOn?.(resource, spelling) ?? []).filter((operation) =>
+    permissionOn: (resource) => intersection(permissionOn(access, resource), ofOwner.permissionOn(resource)),
+    operationsOn: (resource) =>
+      (ofOwner.operationsOn?.(resource) ?? []).filter((operation) =>
         includes(permissionOn(access, resource), operation === 'DESCRIBE_CONFIGS' ? 'describe' : 'update'),
       ),
-    mayCreate:
-      mayCreate &&
-      ((resource, spelling) => grantsCreation(access, resource) && mayCreate(resource, spelling)),
+    mayCreate: mayCreate && ((resource) => grantsCreation(access, resource) && mayCreate(resource)),
   }
 }
 

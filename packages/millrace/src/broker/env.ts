@@ -136,13 +136,6 @@ export function unknownTopicId(id: string): KafkaError {
   return new KafkaError(Code.UNKNOWN_TOPIC_ID, `No topic has the id ${id}`)
 }
 
-export function collision(name: string): KafkaError {
-  return new KafkaError(
-    Code.INVALID_TOPIC_EXCEPTION,
-    `The topic ${name} differs from an existing one only in '.' and '_'`,
-  )
-}
-
 /** Wakes those who wait for the next change of something. */
 export class Changes {
   readonly #listeners = new Set<() => void>()

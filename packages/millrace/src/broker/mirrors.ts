@@ -7,7 +7,6 @@ import type { GroupOffsets, MirroredTopics, PartitionCut } from '../protocol/kaf
 import type { Topic } from '../protocol/kafka/topics.ts'
 import { planRescue } from './events/rescue.ts'
 import type { GroupCoordinator } from './groups/coordinator.ts'
-import { groupResource } from './groups/names.ts'
 import type { Commit, SourceCommit } from './groups/offsets.ts'
 import type { Partition } from './partition/partition.ts'
 import type { PartitionName, Partitions } from './partition/partitions.ts'
@@ -16,6 +15,7 @@ import type { CopyCalls } from './queues/copies/calls.ts'
 import type { QueueCalls } from './queues/leader.ts'
 import type { Shards } from './shards.ts'
 import { type BrokerEnv, withTimeout, unlessMoving } from './env.ts'
+import { kafkaGroupResource } from '../protocol/access/resources.ts'
 
 const READY = { ms: 10_000, code: Code.REQUEST_TIMED_OUT }
 /** How long a cut waits for offsets. The first use of a long stream can take much longer. */
@@ -121,7 +121,7 @@ export class Mirrors implements MirroredTopics {
     )
     return lists
       .flatMap(({ groups }) => groups)
-      .map((one) => ({ ...one, resource: groupResource(scope, one.group)! }))
+      .map((one) => ({ ...one, resource: kafkaGroupResource(scope, one.group)! }))
   }
 
   async copyOffsets(

@@ -1,6 +1,8 @@
 import { deepStrictEqual, doesNotMatch, equal, ok, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
+import { entriesFor } from '../access/grants.ts'
 import { identityOf, parseUsers } from '../access/users.ts'
+import { showAccessList } from '../protocol/access/access-list.ts'
 import type { Identity } from '../protocol/access/identity.ts'
 import type { Permission } from '../protocol/access/resources.ts'
 import type { ApiName, Draft, RequestOf } from '../protocol/kafka/codec.ts'
@@ -190,12 +192,21 @@ function auditOf({ events }: SimBroker): string[] {
   )
 }
 
-function rows(): [ApiName, Row<ApiName>[0], (client: KafkaClient) => Promise<unknown>][] {
+function renamed(value: unknown, rename: (text: string) => string): unknown {
+  if (typeof value === 'string') return rename(value)
+  if (Array.isArray(value)) return value.map((one) => renamed(one, rename))
+  if (value?.constructor !== Object) return value
+  return Object.fromEntries(Object.entries(value).map(([key, one]) => [key, renamed(one, rename)]))
+}
+
+function rows(
+  rename = (text: string): string => text,
+): [ApiName, Row<ApiName>[0], (client: KafkaClient) => Promise<unknown>][] {
   return Object.entries(ROWS).map(([key, [needs, request]]) => {
     const api = key as ApiName
     // The row of Fetch has a name. A test below has the rights on ids.
     const version = api === 'Fetch' ? 12 : APIS[api].versions[1]
-    return [api, needs, (client) => client.request(api, version, request as never)]
+    return [api, needs, (client) => client.request(api, version, renamed(request, rename) as never)]
   })
 }
 
@@ -604,5 +615,47 @@ test(
     const writer = await logIn('writer', only({ topic: 'write' }))
     equal((await fetch(writer, orders)).errorCode, Code.TOPIC_AUTHORIZATION_FAILED)
     deepStrictEqual(auditOf(broker), ['reader kafka Fetch refused', 'writer kafka Fetch refused'])
+  }),
+)
+
+test(
+  'kafka rights: no API confuses a_b and a.b, or their prefixes',
+  withUsers(async (broker, logIn, admin) => {
+    const names = ['a_b', 'a.b']
+    for (const topic of names) await broker.createTopic(topic)
+    const users = names.flatMap((own) => {
+      const prefix = own.slice(0, 2)
+      const grants = (given: string): string =>
+        showAccessList([given, `group:${given}`].flatMap((one) => entriesFor(`default/${one}`, 'update')))
+      const acls = (given: string): string =>
+        ['TOPIC', 'GROUP'].map((kind) => `prn::acl=default/ALLOW/ALL/${kind}/${given}`).join(';')
+      const lists = [grants(own), grants(`${prefix}*`), acls(`LITERAL/${own}`), acls(`PREFIXED/${prefix}`)]
+      return lists.map((list) => ({ own, list: `${list};prn::/scope:default,READ` }))
+    })
+    for (const { own, list } of users) {
+      const client = await logIn(
+        'ann',
+        identityOf(parseUsers(`ann:$none:${list}`, 'users').byName.get('ann')!),
+      )
+      for (const kind of ['topic', 'group'] as const)
+        for (const asked of names) {
+          const given: Record<string, string> = { [name]: own, [groupId]: own }
+          given[kind === 'topic' ? name : groupId] = asked
+          for (const [api, needs, ask] of rows((text) => given[text] ?? text))
+            if (typeof needs === 'object' && needs[kind] !== undefined) {
+              // An earlier request may have deleted them.
+              await broker.createTopic(own).catch(() => undefined)
+              await admin.request('OffsetCommit', 9, {
+                groupId: own,
+                topics: [{ name: own, partitions: [{}] }],
+              })
+              equal(
+                isRefusal(await ask(client)),
+                asked !== own,
+                `${api} on the ${kind} ${asked} with ${list}`,
+              )
+            }
+        }
+    }
   }),
 )

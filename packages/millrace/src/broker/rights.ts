@@ -5,13 +5,18 @@ import { creation } from '../protocol/access/call-rights.ts'
 import { accountOf, isAllowed } from '../protocol/access/identity.ts'
 import type { IdOperation } from '../protocol/access/kafka-acls.ts'
 import type { KafkaPermissions, KafkaRights } from '../protocol/access/kafka-rights.ts'
-import { EVERYTHING, type Right, scopeResource, streamResource } from '../protocol/access/resources.ts'
+import {
+  EVERYTHING,
+  kafkaGroupResource,
+  type Right,
+  scopeResource,
+  streamResource,
+} from '../protocol/access/resources.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import { Code, KafkaError } from '../protocol/kafka/errors.ts'
-import { streamOfTopic, topicNameProblem } from '../protocol/kafka/topics.ts'
+import { streamOfTopic, topicNameProblem, topicOfStream } from '../protocol/kafka/topics.ts'
 import { unknownTopic } from './env.ts'
-import { groupResource } from './groups/names.ts'
-import type { ResolvedStream, Topics } from './topics.ts'
+import type { Topics } from './topics.ts'
 import type { Requester } from './transactions.ts'
 
 type Kind = keyof KafkaPermissions
@@ -88,23 +93,20 @@ export class Rights {
     if (topicNameProblem(name) !== undefined) throw unknownTopic(name)
     if (this.#isOpen) return
     await this.#topics.resolve(this.scope, name)
-    this.requireOnStream(name, this.#topics.behind(this.scope, name))
+    this.requireOnStream(name, this.#topics.streamOf(this.scope, name))
   }
 
   /**
    * Call it with each stream that a request for the topic `name` really uses, because an alias may have changed since
-   * `requireOnTopic`. A refusal mentions only `name`. A missing stream is authorized as `name` spells it.
+   * `requireOnTopic`. A refusal mentions only `name`.
    */
-  requireOnStream(name: string, found: ResolvedStream | undefined): void {
+  requireOnStream(name: string, stream: string = streamOfTopic(name)): void {
     if (this.#isOpen) return
     const need = this.#needed('topic')
-    const right = this.#rightOnStream(name, found, need)
+    const right = this.#rightOnStream(name, stream, need)
     if (this.#has(right)) return this.#request?.relyOn(right)
     // Without the permission on the name itself, an alias looks like any other name.
-    this.#authorize(
-      'topic',
-      streamOfTopic(name) === found?.stream ? right : this.#rightOnStream(name, undefined, need),
-    )
+    this.#authorize('topic', this.#rightOnStream(name, streamOfTopic(name), need))
     const { backend, caller } = this.#client
     backend.audit(caller, { call: this.#call, resource: right.resource, outcome: 'refused' })
     const needs = `${need.permission === 'describe' ? 'read or write' : need.permission} on the streams of the alias ${this.scope}/${name}`
@@ -115,9 +117,16 @@ export class Rights {
     throw new DeniedError(CODES.topic, cause.message, { cause })
   }
 
-  /** Whether `requireOnStream` would pass. It does not audit. */
-  mayOnStream(name: string, found: ResolvedStream | undefined): boolean {
-    return this.#isOpen || this.#has(this.#rightOnStream(name, found, this.#needed('topic')))
+  /** Like `requireOnStream`, for a request that has the stored name of a stream, and follows no alias. */
+  requireOnStored(stream: string): void {
+    this.requireOnStream(topicOfStream(stream))
+  }
+
+  /** Whether `requireOnStored` would pass. It does not audit. */
+  mayOnStored(stream: string): boolean {
+    return (
+      this.#isOpen || this.#has(this.#rightOnStream(topicOfStream(stream), stream, this.#needed('topic')))
+    )
   }
 
   /** Whether the caller has an ACL that allows or implies `Describe` on the cluster. */
@@ -189,24 +198,21 @@ export class Rights {
   /** The resource is empty for a name that nothing can have. */
   #rightOn(kind: Kind, name: string, { permission, orAcl }: Need): Right {
     const { scope } = this
-    if (kind === 'group')
-      return { permission, orAcl, resource: groupResource(scope, name) ?? '', spelling: name }
-    if (kind === 'newTopic') return creation({ scope, stream: streamOfTopic(name) }, name)
+    if (kind === 'group') return { permission, orAcl, resource: kafkaGroupResource(scope, name) ?? '' }
+    if (kind === 'newTopic') return creation({ scope, stream: streamOfTopic(name) })
     if (kind !== 'topic')
       return { permission, resource: kind === 'otherUsers' ? EVERYTHING : (scopeResource(scope) ?? '') }
     if (topicNameProblem(name) !== undefined) return { permission, resource: '' }
-    return this.#rightOnStream(name, this.#topics.behind(scope, name), { permission, orAcl })
+    return this.#rightOnStream(name, this.#topics.streamOf(scope, name), { permission, orAcl })
   }
 
-  #rightOnStream(name: string, found: ResolvedStream | undefined, { permission, orAcl }: Need): Right {
-    const stream = found?.stream ?? streamOfTopic(name)
+  #rightOnStream(name: string, stream: string, { permission, orAcl }: Need): Right {
     const { identity } = this.#client.caller
-    if (name !== stream && identity?.hasDenial !== undefined) {
+    if (identity?.hasDenial !== undefined && stream !== streamOfTopic(name)) {
       const resource = streamResource(this.scope, streamOfTopic(name)) ?? ''
-      if (identity.hasDenial(resource)) return { permission, resource, spelling: name }
+      if (identity.hasDenial(resource)) return { permission, resource }
     }
-    const spelling = found === undefined ? name : (found.alias?.topic ?? found.name)
-    return { permission, orAcl, resource: streamResource(this.scope, stream) ?? '', spelling }
+    return { permission, orAcl, resource: streamResource(this.scope, stream) ?? '' }
   }
 
   #has(right: Right): boolean {

@@ -3,7 +3,7 @@ import type { Caller, CallerBackend } from '../access/caller.ts'
 import { mapInParallel } from '../base/concurrency/queues.ts'
 import { type ErrorCode, MillraceError } from '../client/errors.ts'
 import { TOPIC_SERVICE_RIGHTS } from '../protocol/access/kafka-rights.ts'
-import { scopeResource } from '../protocol/access/resources.ts'
+import { kafkaGroupResource, scopeResource } from '../protocol/access/resources.ts'
 import { decodeRecords, encodeBatch, type KafkaRecord } from '../protocol/kafka/batch.ts'
 import { Code, isKafkaError, KafkaError } from '../protocol/kafka/errors.ts'
 import type {
@@ -20,12 +20,13 @@ import { mirrorProblem, streamOfTopic, type Topic, topicNameProblem } from '../p
 import type { KafkaReset, OpenTransaction } from '../protocol/admin/resource-views.ts'
 import type { Envelope } from '../protocol/segment/envelope.ts'
 import type { Broker } from './broker.ts'
-import { checkGroupId, groupResource } from './groups/names.ts'
+import { checkGroupId } from './groups/names.ts'
 import { firstRecord, parseRecordName, unfinishedOf } from './groups/unfinished.ts'
 import type { Commit } from './groups/offsets.ts'
 import { limitsOf } from './partition/limits.ts'
-import { collision, type KafkaSettings, unknownTopic } from './env.ts'
+import { type KafkaSettings, unknownTopic } from './env.ts'
 import { DeniedError, Rights } from './rights.ts'
+import { writtenScopedName } from '../protocol/names.ts'
 
 const CALLS_AT_ONCE = 32
 
@@ -83,13 +84,13 @@ class Service implements TopicService {
   async topicOfStream({ scope, stream }: { scope: string; stream: string }): Promise<TopicInfo | undefined> {
     const rights = this.#rights('topicOfStream', { scope })
     const [topic] = (await this.#broker.env.topics('describe', { scope, streams: [stream] })).topics
-    rights.requireOnStream(stream, topic && { stream, name: topic.name })
+    rights.requireOnStored(stream)
     return topic?.isUsed === true && topic.alias === undefined ? this.#infoOf(topic) : undefined
   }
 
   async describeTopic(name: TopicName): Promise<TopicInfo> {
     const topic = await this.#broker.topics.current(name.scope, name.topic)
-    this.#rights('describeTopic', name).requireOnStream(name.topic, topic)
+    this.#rights('describeTopic', name).requireOnStream(name.topic, topic?.stream)
     if (topic === undefined) throw unknownTopic(name.topic)
     return this.#infoOf(topic)
   }
@@ -99,7 +100,7 @@ class Service implements TopicService {
     const { partition } = name
     const found = await broker.topics.find(name.scope, name.topic, partition)
     const rights = this.#rights('append', name)
-    rights.requireOnStream(name.topic, found)
+    rights.requireOnStream(name.topic, found?.stream)
     const refusal = broker.env.tenants.refusalOf(name.scope)
     if (refusal !== undefined) throw new MillraceError('quota-exceeded', refusal)
     const topic = found ?? (await this.#create(rights, name))
@@ -127,7 +128,7 @@ class Service implements TopicService {
     const { id } = broker.partitions.containerOf(topic, partition)
     let answer = await broker.call(id, 'appendBatch', { ...request, stream: topic.stream })
     while ('stream' in answer) {
-      rights.requireOnStream(name.topic, broker.topics.behind(name.scope, name.topic, answer.stream))
+      rights.requireOnStream(name.topic, answer.stream)
       answer = await broker.call(id, 'appendBatch', { ...request, stream: answer.stream })
     }
     return answer.offset
@@ -137,9 +138,9 @@ class Service implements TopicService {
     const broker = this.#broker
     const topic = await broker.topics.find(request.scope, request.topic, request.partition)
     const rights = this.#rights('read', request)
-    rights.requireOnStream(request.topic, topic)
+    rights.requireOnStream(request.topic, topic?.stream)
     // The leader's errors can name the earlier streams of an alias.
-    for (const stream of topic?.continues?.earlier.slice(0, topic.alias?.switches ?? 0) ?? [])
+    for (const { stream } of topic?.continues?.earlier.slice(0, topic.alias?.switches ?? 0) ?? [])
       rights.requireOnStream(request.topic, stream)
     const asked = { ...request, ifFixed: !rights.mayFixPartitions(request.topic) }
     if (topic?.partitions[request.partition] === undefined)
@@ -147,8 +148,7 @@ class Service implements TopicService {
     const { id } = broker.partitions.containerOf(topic, request.partition)
     const { batches, from, next, stable, streams } = await broker.call(id, 'readCommitted', asked)
     // Only the leader knows where an alias leads at this moment.
-    for (const stream of streams)
-      rights.requireOnStream(request.topic, broker.topics.behind(request.scope, request.topic, stream))
+    for (const stream of streams) rights.requireOnStream(request.topic, stream)
     broker.env.tenants.chargeRead(
       request.scope,
       batches.reduce((sum, one) => sum + Buffer.byteLength(one, 'base64'), 0),
@@ -223,7 +223,7 @@ class Service implements TopicService {
     const rights = this.#rights('skipRecord', { scope, group: id, topic: place.topic })
     rights.require('group', id)
     const topic = await broker.topics.current(scope, place.topic)
-    rights.requireOnStream(place.topic, topic)
+    rights.requireOnStream(place.topic, topic?.stream)
     const container = broker.groups.containerOf(scope, id)
     const group = await broker.call(container, 'describeGroup', { scope, id }).catch(unlessNoGroup)
     if (group === undefined) return false
@@ -263,7 +263,7 @@ class Service implements TopicService {
     const rights = this.#rights('createGroup', request)
     rights.require('group', id)
     const topic = await broker.topics.current(scope, name)
-    rights.requireOnStream(name, topic)
+    rights.requireOnStream(name, topic?.stream)
     const container = broker.groups.containerOf(scope, id)
     if (await broker.call(container, 'describeGroup', { scope, id }).catch(unlessNoGroup)) return false
     if (topic === undefined) throw unknownTopic(name)
@@ -289,7 +289,7 @@ class Service implements TopicService {
     const moves = []
     for (const name of new Set(names.toSorted())) {
       const topic = await broker.topics.current(scope, name)
-      rights.requireOnStream(name, topic)
+      rights.requireOnStream(name, topic?.stream)
       // Finding offsets would fix the partitions of a plain stream.
       if (topic?.isUsed !== true) throw unknownTopic(name)
       const ifFixed = request.isDryRun || !rights.mayFixPartitions(name)
@@ -315,7 +315,7 @@ class Service implements TopicService {
   async listTransactions({ scope, stream }: { scope: string; stream: string }): Promise<OpenTransaction[]> {
     const broker = this.#broker
     const rights = this.#rights('listTransactions', { scope })
-    rights.requireOnStream(stream, await broker.topics.resolveStored(scope, stream))
+    rights.requireOnStored(stream)
     const lists = await Promise.all(
       Array.from(broker.transactions.containersOf(scope), (container) =>
         broker.call(container, 'listTransactions', { scope, container }),
@@ -332,7 +332,7 @@ class Service implements TopicService {
   async abortTransaction({ scope, topic, id }: TopicName & { id: string }): Promise<boolean> {
     const broker = this.#broker
     const rights = this.#rights('abortTransaction', { scope, topic })
-    rights.requireOnStream(topic, await broker.topics.resolveStored(scope, topic))
+    rights.requireOnStream(topic)
     const all = await this.listTransactions({ scope, stream: streamOfTopic(topic) })
     const topics = all.find((one) => one.id === id && one.status === 'open')?.topics
     if (topics === undefined) return false
@@ -365,7 +365,7 @@ class Service implements TopicService {
 
   async #infoOf(topic: Topic): Promise<TopicInfo> {
     const { scope, stream, name, id, configs } = topic
-    const info = { topic: name, stream: `${scope}/${stream}`, id, configs }
+    const info = { topic: name, stream: writtenScopedName({ scope, stream }), id, configs }
     if (!topic.isFixed) return { ...info, partitions: [], pendingPartitions: topic.partitions.length }
     const partitions = await mapInParallel([...topic.partitions.keys()], CALLS_AT_ONCE, (partition) =>
       this.#broker.call(this.#broker.partitions.containerOf(topic, partition).id, 'offsetsOf', {
@@ -388,7 +388,7 @@ class Service implements TopicService {
       this.#client,
     )
     if (topic !== undefined) rights.audit('topic', name, 'done', 'createTopic')
-    return (await topics.find(scope, name)) ?? Promise.reject(collision(name))
+    return (await topics.find(scope, name)) ?? Promise.reject(unknownTopic(name))
   }
 
   /** Throws for a name that nothing can have. */
@@ -396,7 +396,7 @@ class Service implements TopicService {
     method: keyof TopicService,
     { scope, topic, group }: { scope: string; topic?: string | undefined; group?: string },
   ): Rights {
-    const resource = group === undefined ? scopeResource(scope) : groupResource(scope, group)
+    const resource = group === undefined ? scopeResource(scope) : kafkaGroupResource(scope, group)
     if (resource === undefined || (topic !== undefined && topicNameProblem(topic) !== undefined))
       throw new KafkaError(Code.INVALID_REQUEST, 'The name is not valid')
     const entry = TOPIC_SERVICE_RIGHTS[method]

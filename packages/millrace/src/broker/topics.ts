@@ -10,7 +10,7 @@ import { HeapCache, RecentCalls } from '../base/collections/lru.ts'
 import { KeyedQueue } from '../base/concurrency/queues.ts'
 import { within } from '../base/concurrency/waiting.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
-import { streamOfTopic, type Topic, topicNameProblem } from '../protocol/kafka/topics.ts'
+import { streamOfTopic, type Topic, topicNameProblem, topicOfStream } from '../protocol/kafka/topics.ts'
 import { isGone, isMoving, type BrokerEnv } from './env.ts'
 
 /** A change that was made through another node or protocol takes effect within this time. */
@@ -28,12 +28,6 @@ interface Cached {
   readonly topic: Topic
   readonly atMs: number
   usedMs: number
-}
-
-/** A stream that a lookup has found. Its own spelling decides the rights, so text from a request cannot take its place. */
-export interface ResolvedStream extends Pick<Topic, 'stream' | 'alias'> {
-  /** Undefined only if an alias has moved on since it was cached. */
-  readonly name: string | undefined
 }
 
 interface Creator {
@@ -84,6 +78,11 @@ export class Topics {
     this.#skipsUntilMs = -Infinity
     for (const name of names ?? []) this.forget(scope, name)
     return new Map(topics.map((topic) => [topic.name, this.learn(topic)]))
+  }
+
+  /** Like `describe`, for stored names. */
+  async describeStreams(scope: string, streams: readonly string[]): Promise<Topic[]> {
+    return [...(await this.describe(scope, streams.map(topicOfStream))).values()]
   }
 
   /** Up to `FRESH_MS` old while the controller answers. It waits for the controller unless `cached` has the partition. */
@@ -223,21 +222,6 @@ export class Topics {
     return this.#byName.get(`${scope}/${name}`)?.topic.stream ?? streamOfTopic(name)
   }
 
-  /** A stream that a request for the topic with exactly this `name` uses. For an alias, it is known only as long as `streamOf` is right. */
-  behind(scope: string, name: string, stream: string = this.streamOf(scope, name)): ResolvedStream {
-    if (stream === streamOfTopic(name)) return { stream, name }
-    const topic = this.#byName.get(`${scope}/${name}`)?.topic
-    if (topic?.stream === stream) return topic
-    return topic?.continues?.earlier.find((one) => one.stream === stream) ?? { stream, name: undefined }
-  }
-
-  /** Asks the controller for a stream in any spelling. A name without `.` and `_` has only one, and needs no lookup. */
-  async resolveStored(scope: string, stream: string): Promise<ResolvedStream | undefined> {
-    if (!/[._]/.test(stream)) return { stream, name: stream }
-    const [topic] = (await this.describe(scope, [stream])).values()
-    return topic && { stream: streamOfTopic(stream), name: topic.name }
-  }
-
   /** Prepares `streamOf`. A name that is known as a topic's own needs no controller. */
   async resolve(scope: string, name: string): Promise<void> {
     const known = this.#byName.get(`${scope}/${name}`)?.topic
@@ -257,20 +241,10 @@ export class Topics {
     return topic && this.learn(topic)
   }
 
-  /** Undefined if another client has chosen another spelling first. The caller has checked the rights. */
-  async spell({ scope, stream, id }: Topic, name: string): Promise<Topic | undefined> {
-    const { topic } = await this.#env.topics('spell', { scope, stream, id, name })
-    this.forget(scope, stream)
-    return this.learn(topic).name === name ? topic : undefined
-  }
-
   /** Call with what the controller has returned for a change. */
   learn(topic: Topic): Topic {
     const atMs = this.#env.host.clock.monotonicMs()
     this.#byName.set(`${topic.scope}/${topic.name}`, { topic, atMs, usedMs: atMs })
-    // `spell` changes a topic's name, but not its id.
-    if (this.#namesById.peek(`${topic.scope}/${topic.id}`) !== undefined)
-      this.rememberId(topic.scope, topic.id, topic.name)
     this.#onLearned(topic)
     return topic
   }

@@ -2,7 +2,7 @@
 import {
   type NamedThing,
   type ScopedName,
-  spellingProblem,
+  writtenNameProblem,
   storedName,
   userNameProblem,
 } from '../protocol/names.ts'
@@ -16,7 +16,7 @@ export function parseName(text: string): ScopedName {
   return { scope, name: storedName(name) }
 }
 
-/** Keeps the spelling, for the client and for messages. */
+/** Keeps the written name, for the client and for messages. */
 export function splitName(text: string): ScopedName {
   const parts = text.split('/')
   if (parts.length > 2 || parts.includes(''))
@@ -37,6 +37,6 @@ export function parseNewName(thing: NamedThing, text: string): ScopedName {
 }
 
 export function checkNewName(thing: NamedThing, name: string): void {
-  const problem = thing === 'scope' ? userNameProblem(thing, name) : spellingProblem(thing, name)
+  const problem = thing === 'scope' ? userNameProblem(thing, name) : writtenNameProblem(thing, name)
   if (problem !== undefined) throw new CommandError(Exit.usage, problem)
 }

@@ -5,6 +5,7 @@ import type { ReadStream, WriteStream } from 'node:tty'
 import { redact } from '../base/parsing/redact.ts'
 import { CommandError, codeOf, Exit } from './exit.ts'
 import { showSafely } from './show.ts'
+import { withWrittenNames } from '../protocol/names.ts'
 
 interface MaybeTerminal {
   readonly isTTY?: boolean | undefined
@@ -108,7 +109,7 @@ export class Terminal {
   /** Prints to stderr, without credentials, because that often goes to a log. */
   note(text: string): void {
     this.endProgress()
-    this.#streams.stderr.write(`${showSafely(redact(text))}\n`)
+    this.#streams.stderr.write(`${showSafely(withWrittenNames(redact(text)))}\n`)
   }
 
   /** Shows a line that the next one replaces. Does nothing unless stderr is a terminal. */

@@ -35,8 +35,8 @@ export function eventTooLarge(stream: string, bytes: number): MillraceError {
   )
 }
 
-export function streamNotFound(stream: string, hint = ''): MillraceError {
-  return new MillraceError('stream-not-found', `Stream ${stream} does not exist${hint}`, { stream })
+export function streamNotFound(stream: string): MillraceError {
+  return new MillraceError('stream-not-found', `Stream ${stream} does not exist`, { stream })
 }
 
 export function streamReplaced(stream: string): MillraceError {

@@ -2,6 +2,7 @@
  * `MillraceError`, and the constructors that `millrace/web` shares. It imports nothing, so that browsers can load it.
  * Every code has a section in docs/errors.md, which a test checks.
  */
+import { withWrittenNames, writtenName } from '../protocol/stored-names.ts'
 
 /** For each code, whether an unchanged retry can succeed. */
 const RETRYABLE = {
@@ -122,11 +123,12 @@ export class MillraceError extends Error {
 
   /** @internal */
   constructor(code: ErrorCode, message: string, details: ErrorDetails = {}) {
-    super(message, details.cause === undefined ? undefined : { cause: details.cause })
+    // The client works with stored names, and so do the messages of servers.
+    super(withWrittenNames(message), details.cause === undefined ? undefined : { cause: details.cause })
     this.code = code
     this.retryable = RETRYABLE[code] && details.written === undefined && details.isFinal !== true
-    if (details.stream !== undefined) this.stream = details.stream
-    if (details.group !== undefined) this.group = details.group
+    if (details.stream !== undefined) this.stream = writtenName(details.stream)
+    if (details.group !== undefined) this.group = writtenName(details.group)
     if (details.segment !== undefined) this.segment = details.segment
     if (details.transaction !== undefined) this.transaction = details.transaction
     if (details.pointer !== undefined) this.pointer = details.pointer

@@ -1,12 +1,12 @@
 import { strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import { spellingProblem } from '../protocol/names.ts'
+import { writtenNameProblem } from '../protocol/names.ts'
 import { idOfName, nameFor } from './name-for.ts'
 
 test('nameFor: every id has one valid name, and each name one id', () => {
   strictEqual(nameFor('order:42'), 'order-3a42')
   for (const id of ['john.doe', 'john_doe', 'john-2edoe', '_a/b', '\uFEFFé😀\0', '%41']) {
-    strictEqual(spellingProblem('stream', nameFor(id)), undefined)
+    strictEqual(writtenNameProblem('stream', nameFor(id)), undefined)
     strictEqual(idOfName(nameFor(id)), id)
   }
   for (const id of ['', '\uD800', 42]) throws(() => nameFor(id as string), { code: 'invalid-argument' })

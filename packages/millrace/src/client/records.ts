@@ -4,13 +4,13 @@ import type { DelayHeader } from '../protocol/record-json.ts'
 import type { Envelope } from '../protocol/segment/envelope.ts'
 import { codecs } from './codecs.ts'
 import { isMillraceError } from './errors.ts'
-import { parseSpelledName } from './metadata/stream-name.ts'
+import { parseStreamName } from './metadata/stream-name.ts'
 import type { Event } from './read/events.ts'
 import { contextOf, type Store } from './store.ts'
 import { StreamHandle } from './stream-handle.ts'
 import type { Codec } from './values.ts'
 import type { Wait } from './wire/segment-calls.ts'
-import { type SpelledName } from '../protocol/names.ts'
+import { type StreamName } from '../protocol/names.ts'
 
 /** A key that is already text stays text, which is what routing needs. */
 export interface NewRecord extends Omit<Envelope, 'key'> {
@@ -51,7 +51,7 @@ export function recordStream(
     key: spreads ? null : undefined,
     create: mustExist === true ? false : undefined,
   } as const
-  return new StreamHandle(contextOf(store), parseSpelledName(name), options, {
+  return new StreamHandle(contextOf(store), parseStreamName(name), options, {
     optionsOf: ({ key, headers, timestamp, value }) => ({
       key,
       headers:
@@ -66,7 +66,7 @@ export function recordStream(
 /** For writing dead letters, and for sending them back. It never creates the stream. */
 export function deadLetterStream(store: Store, name: string): StreamHandle<Uint8Array> {
   const options = { codec: codecs.bytes, create: false } as const
-  return new StreamHandle(contextOf(store), parseSpelledName(name), options, { writesDeadLetters: true })
+  return new StreamHandle(contextOf(store), parseStreamName(name), options, { writesDeadLetters: true })
 }
 
 /** Whether writes go to a plain stream. Only the server knows the kind of a missing one, so `creates` creates it as a write would. */
@@ -93,7 +93,7 @@ export interface RawKeys extends Pick<Codec<Uint8Array>, 'prepareDecode'> {
 /** For reading. It never creates the stream, and its readers also deliver malformed envelopes. */
 export function rawStream(
   store: Store,
-  name: string | SpelledName,
+  name: string | StreamName,
   { keyOf, ...steps }: RawKeys = {},
 ): StreamHandle<Uint8Array> {
   const options = {
@@ -103,7 +103,7 @@ export function rawStream(
   } as const
   return new StreamHandle(
     contextOf(store),
-    typeof name === 'string' ? parseSpelledName(name) : name,
+    typeof name === 'string' ? parseStreamName(name) : name,
     options,
     {
       onMalformed: (payload) => {

@@ -1,7 +1,7 @@
 /** State shared by all streams, readers, writers and transactions of one store. */
 import type { Host } from '../base/host.ts'
 import type { KeyedQueue } from '../base/concurrency/queues.ts'
-import { type ControllerService, withSpelling } from '../protocol/controller/service.ts'
+import type { ControllerService } from '../protocol/controller/service.ts'
 import type { Report } from './diagnostics.ts'
 import type { QueueWorkers } from './queue/workers.ts'
 import type { Meter } from './stats.ts'
@@ -21,7 +21,6 @@ import type { Tokens } from './wire/tokens.ts'
 import type { WriterTime } from './time/writer-time.ts'
 import type { CreatingWriter } from './write/creating-writer.ts'
 import type { SinkPool } from './write/sink-pool.ts'
-import { type SpelledName } from '../protocol/names.ts'
 
 /** A resource to release with `close()` or `await using`. */
 export interface Closeable extends AsyncDisposable {
@@ -99,11 +98,4 @@ export function openPool(
   pools.add(pool)
   pool.closing.addEventListener('abort', () => pools.delete(pool))
   return pool
-}
-
-/** The context of a handle. See `withSpelling`. */
-export function contextFor(context: StoreContext, name: SpelledName): StoreContext {
-  const controller = withSpelling(context.controller, name)
-  if (controller === context.controller) return context
-  return { ...context, controller, controllerOnce: withSpelling(context.controllerOnce, name) }
 }

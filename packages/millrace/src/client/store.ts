@@ -1,11 +1,12 @@
 /** The `Store` that `open` and `connect` return. */
+import { withWrittenFields } from '../protocol/names.ts'
 import type { Host } from '../base/host.ts'
 import { KeyedQueue } from '../base/concurrency/queues.ts'
 import { sleep } from '../base/concurrency/waiting.ts'
 import type { AliasInfo } from '../protocol/admin/aliases.ts'
 import type { ControllerClient } from '../protocol/controller/service.ts'
 import type { MirrorStatus, SiteInfo } from '../protocol/admin/mirrors.ts'
-import { parseSegmentName, segmentIdOf } from '../protocol/names.ts'
+import { parseSegmentName, segmentIdOf, writtenName } from '../protocol/names.ts'
 import type { Report } from './diagnostics.ts'
 import { storeClosed } from './errors.ts'
 import { type Alias, aliasHandle, listAliases } from './metadata/alias.ts'
@@ -17,7 +18,7 @@ import {
   type Site,
   siteHandle,
 } from './metadata/mirror.ts'
-import { parseSpelledName } from './metadata/stream-name.ts'
+import { parseStreamName } from './metadata/stream-name.ts'
 import { type LoadStallGuard, QueueWorkers } from './queue/workers.ts'
 import { checkOptions } from './options.ts'
 import { listStreams, resolvePrefix } from './metadata/listing.ts'
@@ -286,7 +287,8 @@ class StoreHandle implements Store {
   #closed: Promise<void> | undefined
 
   constructor(parts: StoreParts) {
-    const { host, keepAliveMs, report = () => undefined } = parts
+    const { host, keepAliveMs } = parts
+    const report: Report = (diagnostic) => parts.report?.(withWrittenFields(diagnostic))
     const closing = this.#closing.signal
     const known = new KnownStore(parts.controller, report, parts.remote)
     const controller = retryingController({ host, controller: known.controller, closing, known })
@@ -354,7 +356,7 @@ class StoreHandle implements Store {
 
   stream<T = Json>(name: string, options: StreamOptions<T> = {}): Stream<T> {
     this.#closing.signal.throwIfAborted()
-    return new StreamHandle(this.#context, parseSpelledName(name), options)
+    return new StreamHandle(this.#context, parseStreamName(name), options)
   }
 
   streams(options: ListOptions = {}): AsyncIterable<StreamInfo> {
@@ -377,7 +379,7 @@ class StoreHandle implements Store {
 
   set<T = Json>(name: string, options: SetOptions<T> = {}): StreamSet<T> {
     this.#closing.signal.throwIfAborted()
-    return new SetHandle(this.#context, parseSpelledName(name), options)
+    return new SetHandle(this.#context, parseStreamName(name), options)
   }
 
   subject(name: string): Subject {
@@ -387,13 +389,13 @@ class StoreHandle implements Store {
 
   table<V = Json>(name: string, options: TableOptions<V> = {}): Table<V> {
     this.#closing.signal.throwIfAborted()
-    const { scope, stream, spelling = stream } = parseSpelledName(name, 'key-value table')
-    return new TableHandle(this.#context, { scope, name: spelling }, options)
+    const { scope, stream } = parseStreamName(name, 'key-value table')
+    return new TableHandle(this.#context, { scope, name: writtenName(stream) }, options)
   }
 
   state<S, C>(name: string, options: StateOptions<S, C>): State<S, C> {
     this.#closing.signal.throwIfAborted()
-    return new StateHandle(this.#context, parseSpelledName(name), options)
+    return new StateHandle(this.#context, parseStreamName(name), options)
   }
 
   scope(name: string): Scope {

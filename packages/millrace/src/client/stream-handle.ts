@@ -2,14 +2,7 @@
 import { lazyModule } from '../base/lazy.ts'
 import { Backoff, isSignal, orAborted, UNTIL_DONE } from '../base/concurrency/waiting.ts'
 import type { EventPointer } from '../protocol/event-pointer.ts'
-import {
-  groupStreamOf,
-  scopedName,
-  type SpelledName,
-  spellingField,
-  storedName,
-  streamOfSegment,
-} from '../protocol/names.ts'
+import { type StreamName, streamOfSegment, writtenScopedName } from '../protocol/names.ts'
 import type { IndexQuery } from '../protocol/segment/segment-index.ts'
 import { StreamChanges } from './metadata/changes.ts'
 import type { Stream } from './stream.ts'
@@ -56,14 +49,14 @@ import type { StreamOptions } from './stream-options.ts'
 import { unlessMissing, type Wait } from './wire/segment-calls.ts'
 import type { ConnectionParts, OnHeld } from './wire/segment-connection.ts'
 import { Meter } from './stats.ts'
-import { contextFor, openPool, type StoreContext } from './store-context.ts'
+import { openPool, type StoreContext } from './store-context.ts'
 import { describeStream, type StreamInfo } from './metadata/info.ts'
 import { listSegments, PARTS_MAX, type SegmentInfo, type SegmentsOptions } from './parts/segments.ts'
 import { findSplits, parseParts } from './parts/splits.ts'
 import { type Gap, StreamSource } from './read/stream-source.ts'
 import type { EventSink } from './write/event-sink.ts'
 import { CreatingWriter } from './write/creating-writer.ts'
-import { type Creation, orCreate, refuseMisspelled } from './metadata/creation.ts'
+import { type Creation, orCreate } from './metadata/creation.ts'
 import { type Cut, type Cuts, StreamMetadata } from './metadata/metadata.ts'
 import { createAtSites } from './metadata/mirror.ts'
 import { laterStreams, resolve } from './metadata/resolve.ts'
@@ -126,7 +119,7 @@ export class StreamHandle<T> implements Stream<T> {
     this.#context.report({ kind: 'events-missed', stream: streamOfSegment(gap.segment), ...gap })
 
   /** `hooks` are for front ends. See records.ts. */
-  constructor(shared: StoreContext, name: SpelledName, options: StreamOptions<T>, hooks: Hooks<T> = {}) {
+  constructor(context: StoreContext, name: StreamName, options: StreamOptions<T>, hooks: Hooks<T> = {}) {
     checkOptions('stream()', options, {
       key: true,
       schema: true,
@@ -140,11 +133,9 @@ export class StreamHandle<T> implements Stream<T> {
         'The `key` option must be a function that returns the routing key of a value, or null',
       )
     if (options.create !== undefined && options.create !== false) checkPolicy(options.create)
-    const context = contextFor(shared, name)
     this.#context = context
     this.#metadata = new StreamMetadata(context.controller, name)
-    // Writers are shared by this name, so each spelling gets its own.
-    this.name = scopedName(name.scope, name.spelling ?? name.stream)
+    this.name = writtenScopedName(name)
     const ensureStream = (): Promise<unknown> =>
       this.#call(() => this.#orCreate(() => this.#metadata.writable({}), {}))
     const bound = withRegistry(
@@ -316,10 +307,7 @@ export class StreamHandle<T> implements Stream<T> {
       }
       const { writeIfTail } = await loadIfTail(context.host)
       const parts = { context, metadata, guard: this.#guard, form: this.#form }
-      await writeIfTail(parts, events, ifTail!, sending).catch((error: unknown) => {
-        refuseMisspelled(metadata, error)
-        throw error
-      })
+      await writeIfTail(parts, events, ifTail!, sending)
     }
     try {
       // The abort of an unfinished transaction may wait for the server, and continues in the background.
@@ -524,7 +512,7 @@ export class StreamHandle<T> implements Stream<T> {
     const { scope } = this.#metadata.info
     const identity = {
       name: checkedGroupName(scope, name),
-      context: contextFor(this.#context, { scope, stream: groupStreamOf(storedName(name)), spelling: name }),
+      context: this.#context,
       metadata: this.#metadata,
     }
     return new GroupHandle({
@@ -546,8 +534,7 @@ export class StreamHandle<T> implements Stream<T> {
   queue(name: string, options: QueueOptions = {}): Queue<T> {
     this.#context.closing.throwIfAborted()
     checkedGroupName(this.#metadata.info.scope, name)
-    const { info, spelling } = this.#metadata
-    const source = { ...info, ...spellingField(info.stream, spelling), queue: name }
+    const source = { ...this.#metadata.info, queue: name }
     const ensureStream = (wait: Wait) => this.#orCreate(() => this.#metadata.config(wait), wait)
     return new QueueHandle({ context: this.#context, form: this.#form, source, ensureStream }, options)
   }
@@ -614,11 +601,8 @@ export class StreamHandle<T> implements Stream<T> {
       if (policy?.sites !== undefined) {
         const { sites, ...own } = policy
         checkPolicy(own)
-        return createAtSites(
-          this.#context.controller,
-          { ...this.#metadata.info, spelling: this.#metadata.spelling },
-          { ...own, sites },
-          (name) => new StreamHandle(this.#context, name, { key: null }).create(own),
+        return createAtSites(this.#context.controller, this.#metadata.info, { ...own, sites }, (name) =>
+          new StreamHandle(this.#context, name, { key: null }).create(own),
         )
       }
       checkPolicy(policy)

@@ -1,10 +1,11 @@
 /** `store.token()`. */
 import { termsProblem } from '../protocol/access/stream-token.ts'
-import { ControllerError, type ControllerService, withSpelling } from '../protocol/controller/service.ts'
+import { ControllerError, type ControllerService } from '../protocol/controller/service.ts'
 import { asMillraceError, invalidArgument, MillraceError } from './errors.ts'
-import { parseSpelledName } from './metadata/stream-name.ts'
+import { parseStreamName } from './metadata/stream-name.ts'
 import { checkOptions } from './options.ts'
 import type { Wait } from './wire/segment-calls.ts'
+import { writtenScopedName } from '../protocol/names.ts'
 
 /** Options of `store.token()`. */
 export interface TokenOptions extends Wait {
@@ -37,16 +38,15 @@ export async function issueToken(controller: ControllerService, options: TokenOp
     throw invalidArgument(
       "The prefix of a token must have the start of a stream's name and no '*', such as chat/42-",
     )
-  const name = parseSpelledName(prefix ?? options.stream!)
-  const stream = `${name.scope}/${name.spelling}`
+  const name = parseStreamName(prefix ?? options.stream!)
+  const stream = writtenScopedName(name)
   const problem = termsProblem(permission, ttlMs)
   if (problem !== undefined) throw invalidArgument(problem)
   try {
-    const spelled = withSpelling(controller, name)
     const terms = { scope: name.scope, permission, ttlMs }
     const { token } = await (prefix === undefined
-      ? spelled.createStreamToken({ ...terms, stream: name.stream }, { signal })
-      : spelled.createPrefixToken({ ...terms, prefix: name.stream }, { signal }))
+      ? controller.createStreamToken({ ...terms, stream: name.stream }, { signal })
+      : controller.createPrefixToken({ ...terms, prefix: name.stream }, { signal }))
     return token
   } catch (error) {
     if (!(error instanceof ControllerError) || error.code !== 'unimplemented')

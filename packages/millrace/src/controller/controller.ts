@@ -84,7 +84,6 @@ import { tenantCalls } from './calls/tenants.ts'
 import { TABLE_CODEC } from './table/record.ts'
 import { Tables } from './table/tables.ts'
 import { type TenantOptions, Tenants, type TenantEnv } from './tenant/tenants.ts'
-import { checkingSpellings } from './names/spellings.ts'
 import { topicOf } from './topics.ts'
 import { type TransactionLimits, transactionLimits } from './transaction/lifecycle.ts'
 import { Transactions } from './transaction/transactions.ts'
@@ -353,7 +352,6 @@ export function createController(options: ControllerOptions): Controller {
   const unresolved = serviceOf(async (rpc, request, context) => {
     tasks.signal.throwIfAborted()
     if (context.signal?.aborted === true) throw cancelled(context.signal)
-    if (context.misspelled !== undefined) return context.misspelled()
     const cache = rpc === 'commitTransaction' ? commitResponses : responses
     // Deduplicate only non-idempotent calls. A listing may reuse its id, and would get the first page forever.
     const id = CALLS[rpc].retry === 'with-id' ? context.metadata?.[CALL_ID] : undefined
@@ -373,9 +371,7 @@ export function createController(options: ControllerOptions): Controller {
   }
 
   const withNames: Controller['resolving'] = (guarded) =>
-    creatingIfMissing(
-      checkingSpellings({ guarded, resolved: resolving(guarded, resolver, readNames) }, resolver, readNames),
-    )
+    creatingIfMissing(resolving(guarded, resolver, readNames))
 
   return {
     service: withNames(unresolved),
@@ -595,10 +591,6 @@ function assemble(
       const open = await openScope(scope)
       const site = open && (await streams.peek(open, stream))?.mirror?.site
       return site && (await mirrors.ownsSchemas(open!, stream, site)) ? site : undefined
-    },
-    async findSpelling({ scope, stream }) {
-      const open = await openScope(scope)
-      return open && (await streams.peek(open, stream))?.settings
     },
   })
   const names: Names = new Names({

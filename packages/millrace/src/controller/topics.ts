@@ -4,7 +4,12 @@ import { retentionOf } from '../client/metadata/policy.ts'
 import { type SegmentCalls, unlessMissing } from '../client/wire/segment-calls.ts'
 import { DEAD_LETTER_TAG } from '../protocol/admin/queues.ts'
 import { ScaleType } from '../protocol/controller/messages.ts'
-import type { PartitionRange, PartitionSegment, Topic } from '../protocol/kafka/topics.ts'
+import {
+  type PartitionRange,
+  type PartitionSegment,
+  type Topic,
+  topicOfStream,
+} from '../protocol/kafka/topics.ts'
 import type { KeyRange } from '../protocol/key-range.ts'
 import { murmur3OfText } from '../protocol/murmur3.ts'
 import { scopedName, segmentNameOfId, splitSegmentId, type StreamName } from '../protocol/names.ts'
@@ -199,8 +204,7 @@ export function continuingTopic(
 export function aliasOf(target: Topic, name: string, switchesSincePoint: number): Topic {
   const earlier = target.continues?.earlier.slice(0, switchesSincePoint) ?? []
   const id = hashedId(`${name}/${(earlier.at(-1) ?? target).id}`)
-  const { isUnspelled: _, ...shared } = target
-  return { ...shared, name, id, alias: { topic: target.name, id: target.id, switches: earlier.length } }
+  return { ...target, name, id, alias: { topic: target.name, id: target.id, switches: earlier.length } }
 }
 
 export function topicOf({ scope, stream }: StreamName, record: StreamRecord): Topic {
@@ -209,8 +213,7 @@ export function topicOf({ scope, stream }: StreamName, record: StreamRecord): To
   return {
     scope,
     stream,
-    name: record.settings.spelling ?? stream,
-    ...(isUnspelled(stream, record) && { isUnspelled: true }),
+    name: topicOfStream(stream),
     id: idOf({ scope, stream }, record),
     createdAtMs: record.createdAtMs,
     ...(record.settings.kind && { kind: record.settings.kind }),
@@ -234,11 +237,6 @@ export function topicOf({ scope, stream }: StreamName, record: StreamRecord): To
       forkEpoch: record.forks?.at(-1)?.epoch,
     }),
   }
-}
-
-/** Offsets and transactions refer to a used topic by its name, and a mirror has its source's. */
-export function isUnspelled(stream: string, { settings, topic, mirror }: StreamRecord): boolean {
-  return stream.includes('.') && (settings.spelling ?? topic ?? mirror) === undefined
 }
 
 /** Derived, so that a stream has it before it is ever used as a topic. */

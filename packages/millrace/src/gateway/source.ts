@@ -16,7 +16,7 @@ import {
 } from '../client/wire/segment-calls.ts'
 import type { StorePool } from '../client/wire/store-pool.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
-import { type StreamName, scopedName } from '../protocol/names.ts'
+import { scopedName, storedName, type StreamName, writtenName } from '../protocol/names.ts'
 import { asFileError, FileError } from './errors.ts'
 
 /** How long lists, lengths and refusals are reused. */
@@ -66,7 +66,7 @@ export class Source {
       const context = this.#context
       const all = scope === undefined ? scopesOf(context, wait) : namesIn(context, scope, wait)
       const names: string[] = []
-      for await (const name of all) names.push(name)
+      for await (const name of all) names.push(writtenName(name))
       return names.toSorted()
     })
   }
@@ -76,7 +76,7 @@ export class Source {
     return this.#recent(`aliases of ${scope}`, async (wait) => {
       try {
         const { aliases } = await this.#context.controller.listAliases({ scope }, wait)
-        return new Map(aliases.map(({ name, target }) => [name, target]))
+        return new Map(aliases.map(({ name, target }) => [writtenName(name), writtenName(target)]))
       } catch (error) {
         if (error instanceof ControllerError && error.code === 'unimplemented') return new Map()
         throw error
@@ -88,7 +88,9 @@ export class Source {
   sets(scope: string): Promise<readonly string[]> {
     return this.#recent(`sets of ${scope}`, async (wait) => {
       try {
-        return (await this.#context.controller.listSets({ scope }, wait)).sets.map(withoutScope)
+        return (await this.#context.controller.listSets({ scope }, wait)).sets
+          .map(writtenName)
+          .map(withoutScope)
       } catch (error) {
         if (error instanceof ControllerError && error.code === 'unimplemented') return []
         throw error
@@ -99,7 +101,10 @@ export class Source {
   /** The streams of a set, sorted. Rejects unless the client has a permission on each, so that none is skipped. */
   members(scope: string, set: string): Promise<readonly string[]> {
     return this.#recent(`members of ${scopedName(scope, set)}`, async (wait) =>
-      (await this.#context.controller.describeSet({ scope, set }, wait)).streams.map(withoutScope),
+      (await this.#context.controller.describeSet({ scope, set: storedName(set) }, wait)).streams
+        .map(writtenName)
+        .map(withoutScope)
+        .toSorted(),
     )
   }
 

@@ -1,5 +1,6 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { toArray } from '../base/concurrency/queues.ts'
 import { deadLetterStream } from '../client/records.ts'
 import { codecs } from '../client/codecs.ts'
 import type { Store } from '../client/store.ts'
@@ -269,5 +270,31 @@ test(
     deepStrictEqual(texts, [numbered(0, 4), numbered(4, 3), [...numbered(7, 2), 'null']].map(linesOf))
     await store.stream('shop/latest').create({ compact: true })
     await rejects(filesIn(tree, ['shop', 'latest']), { code: 'io', message: /compacted topic/ })
+  }),
+)
+
+test(
+  'gateway: directories and links have written names',
+  withOrders(async ({ store }) => {
+    for (const name of ['a_b', 'a.b']) await store.stream(`lake/${name}`, { codec: codecs.text }).write(name)
+    await store.alias('lake/my_alias').point('a_b')
+    await store.set('lake/my_set').create({ prefix: 'a_' })
+    const tree = new Tree(store, new Caches())
+    const entries = await toArray(tree.list(await tree.stat(['lake'])))
+    deepStrictEqual(
+      entries.map(({ path, link }) => [path[1], link]),
+      [
+        ['a.b', undefined],
+        ['a_b', undefined],
+        ['my_alias', 'a_b'],
+        ['my_set', '_my_set'],
+      ],
+    )
+    for (const path of [['a_b'], ['_my_set', 'a_b']]) {
+      const [file] = await filesIn(tree, ['_jsonl', 'lake', ...path])
+      ok((await textOf(tree, await tree.stat(file!.path))).includes('a_b'))
+    }
+    strictEqual((await tree.stat(['lake', 'my_alias'])).link, 'a_b')
+    await rejects(tree.stat(['lake', 'a.--b']), { code: 'not-found' })
   }),
 )

@@ -10,11 +10,13 @@ import { HeapCache, RecentCalls } from '../base/collections/lru.ts'
 import type { Store } from '../client/store.ts'
 import { INT32_MAX } from '../protocol/limits.ts'
 import {
-  type StreamName,
   segmentIdOf,
   segmentNameOfId,
   splitSegmentId,
-  userNameProblem,
+  storedName,
+  type StreamName,
+  writtenName,
+  writtenNameProblem,
 } from '../protocol/names.ts'
 import { Blocks, type Content } from './blocks.ts'
 import { FileError } from './errors.ts'
@@ -22,7 +24,7 @@ import { type Extent, FRESH_MS, Source } from './source.ts'
 
 /** No scope has an underscore in its name. */
 export const JSONL = '_jsonl'
-/** Nor has a stream that is shown. */
+/** No stream that is shown begins with one. */
 const SET_PREFIX = '_'
 export const FILE_BYTES: number = 64 * 1024 * 1024
 const KNOWN_BYTES = 32 * 1024 * 1024
@@ -108,8 +110,9 @@ export class Tree {
           if (isShown(name)) yield this.#link([...path, name], target)
       return
     }
-    for (const id of (await this.#source.segments({ scope, stream })).keys()) {
-      const segment = await this.#segment(path, { scope, stream }, id)
+    const stored = { scope, stream: storedName(stream) }
+    for (const id of (await this.#source.segments(stored)).keys()) {
+      const segment = await this.#segment(path, stored, id)
       if (segment === undefined) continue
       for (let from = segment.from; from < endOf(segment); ) {
         const file = await this.#file(segment, from)
@@ -132,7 +135,7 @@ export class Tree {
       rest: [name, ...more],
     } = partsOf(path)
     if (scope === undefined) return this.#directory(path)
-    if (!isShown(scope) || more.length > 0) return undefined
+    if (!isShown(scope) || scope.includes('_') || more.length > 0) return undefined
     if (set !== undefined) {
       if (!(await this.#source.sets(scope)).includes(set)) return undefined
       const members = await this.#source.members(scope, set)
@@ -142,9 +145,10 @@ export class Tree {
     if (stream === undefined)
       return (await this.#source.names()).includes(scope) ? this.#directory(path) : undefined
     if (!isShown(stream)) return undefined
-    if (name === undefined) return this.#streamOrLink(path, { scope, stream })
+    const stored = { scope, stream: storedName(stream) }
+    if (name === undefined) return this.#streamOrLink(path, stored)
     const place = parseFileName(path)
-    const segment = place && (await this.#segment(path.slice(0, -1), { scope, stream }, place.id))
+    const segment = place && (await this.#segment(path.slice(0, -1), stored, place.id))
     if (place === undefined || segment === undefined) return undefined
     const { from } = place
     if (from < segment.from || from >= endOf(segment)) return undefined
@@ -158,7 +162,7 @@ export class Tree {
       return this.#directory(path)
     } catch (error) {
       if (error instanceof FileError && error.code === 'unavailable') throw error
-      const target = (await this.#links(name.scope)).get(name.stream)
+      const target = (await this.#links(name.scope)).get(writtenName(name.stream))
       if (target === undefined) throw error
       return this.#link(path, target)
     }
@@ -226,7 +230,7 @@ function endOf({ until, isCorrupt }: Extent): number {
 }
 
 function isShown(name: string): boolean {
-  return name !== '.' && name !== '..' && userNameProblem('scope', name) === undefined
+  return name !== '.' && name !== '..' && writtenNameProblem('stream', name) === undefined
 }
 
 /** As far as the path has them. `rest` is the name of a file, if the path is valid. */

@@ -110,17 +110,16 @@ test(
 )
 
 test(
-  'active-active: the list of members matches spellings, and the status names a site with another one',
+  'active-active: a name with _ is one set at both sites, and the status names a member that the set lacks',
   withSites(async (eu, us, { world }) => {
-    await at(eu, '_new').create(BOTH)
-    await at(us, '.new').create(BOTH)
+    for (const site of [eu, us]) await at(site, '_new').create(BOTH)
     await world.sleep(10_000)
     const set = eu.store.set(`${NAME}_new`)
-    deepStrictEqual(await set.streams(), [`${NAME}_new.eu`])
-    match((await eu.store.mirror(set.name).status())[0]!.warning!, /in this spelling/)
-    await set.update({ members: ['orders_new.eu', 'orders.new.us'] })
+    deepStrictEqual(await set.streams(), [`${NAME}_new.eu`, `${NAME}_new.us`])
     strictEqual(await at(eu, '_new').create(BOTH), false)
-    strictEqual((await set.streams()).length, 2)
+    await set.update({ members: ['orders_new.eu', 'orders.new.us'] })
+    await world.sleep(10_000)
+    match((await eu.store.mirror(`${NAME}_new.us`).status())[0]!.warning!, /does not list it/)
   }),
 )
 

@@ -43,7 +43,7 @@ export async function warningOf(
   if (own === undefined || own.mirror !== undefined) return undefined
   if (localMemberOf(name, set.settings) === undefined) return undefined
   if (!selects(set.settings, stream, record.settings))
-    return 'Its set does not list it in this spelling, so readers of the set miss its events. List it with `millrace set update --members`'
+    return 'Its set does not list it, so readers of the set miss its events. List it with `millrace set update --members`'
   const differences: string[] = []
   if (
     retention !== undefined &&

@@ -385,7 +385,7 @@ test(
 )
 
 test(
-  'mirrors: a stream and its alias keep their spellings',
+  'mirrors: a stream and its alias can have _ in their names',
   withSites(async (eu, us, sites) => {
     await eu.stream('user_events').write('a')
     await eu.store.alias('my_alias').point('user_events')

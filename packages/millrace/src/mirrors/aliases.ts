@@ -39,9 +39,8 @@ export async function describeSwitches(
   const hasNext =
     continuedIn && leadsInto(continuedIn, continuedIn.stream, await streams.peek(open, continuedIn.stream))
   return {
-    aliases: (await names.aliasesOf(open, stream)).map(({ name, switches, former, spelling }) => ({
+    aliases: (await names.aliasesOf(open, stream)).map(({ name, switches, former }) => ({
       name,
-      spelling,
       switches,
       former,
     })),

@@ -6,7 +6,7 @@ import { inParallel, toArray } from '../base/concurrency/queues.ts'
 import { anyOf, orAborted, pause } from '../base/concurrency/waiting.ts'
 import { namesIn } from '../client/metadata/listing.ts'
 import { parseRejection } from '../protocol/controller/rejection.ts'
-import { ControllerError, withSpelling } from '../protocol/controller/service.ts'
+import { ControllerError } from '../protocol/controller/service.ts'
 import type { MirrorName, MirrorStatus } from '../protocol/admin/mirrors.ts'
 import { isInternalName, parseScopedName, scopedName } from '../protocol/names.ts'
 import { RECORD_CACHE_BYTES } from '../controller/limits.ts'
@@ -19,7 +19,6 @@ import type { ScopeTable } from '../controller/stream/streams.ts'
 import type { MirroredRecord } from './copying/replica.ts'
 import { type MirrorParts, SITES_TABLE, STREAMS_AT_ONCE } from '../controller/mirroring.ts'
 import type { Sites } from './sites.ts'
-import { findSpelling } from '../client/metadata/stream-name.ts'
 
 export interface Rule extends ScopeTable, MirrorName {
   /** A rule for one stream ends when its mirror exists. */
@@ -213,21 +212,13 @@ export class Rules {
         : []
     for (const set of kind === 'set' ? [stream!] : listed) {
       if ((await names.find(rule, set)) ?? (await streams.peek(rule, set))) continue
-      const spelling = await sites.ask(site, (at, signal) =>
-        findSpelling(at, { scope, stream: set }, { signal }),
-      )
-      const { prefix, prefixSpelling, tags, members, writesTo } = await sites.ask(site, (at, signal) =>
+      const { prefix, tags, members, writesTo } = await sites.ask(site, (at, signal) =>
         at.describeSet({ scope, set }, { signal }),
       )
-      const { created, streams: present } = await withSpelling(service(), {
-        scope,
-        stream: set,
-        spelling,
-      }).createSet({
+      const { created, streams: present } = await service().createSet({
         scope,
         set,
         settings: { prefix, tags, members },
-        prefixSpelling,
       })
       if (created && present.some((member) => bareName(member) === writesTo))
         await service().updateSet({ scope, set, settings: { writesTo } })

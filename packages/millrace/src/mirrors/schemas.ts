@@ -7,6 +7,7 @@ import type { CopierHooks } from './copying/copier.ts'
 import type { Replica } from './copying/replica.ts'
 import type { MirrorParts } from '../controller/mirroring.ts'
 import type { Sites } from './sites.ts'
+import { topicOfStream } from '../protocol/kafka/topics.ts'
 
 /**
  * A writer registers a schema before it uses it. The hook runs after a round was cut and before its events are stored,
@@ -36,7 +37,7 @@ export function schemaHooks({ registry }: MirrorParts, sites: Sites): CopierHook
           .listSchemas({ scope, deleted: true, unlessTag: known?.tag ?? '' }, { signal })
           .catch(async (error: unknown) => {
             if (!(error instanceof ControllerError) || error.code !== 'permission-denied') throw error
-            const request = { scope, subject: subjectOf(stream), deleted: true, unlessTag: '' }
+            const request = { scope, subject: subjectOf(topicOfStream(stream)), deleted: true, unlessTag: '' }
             return { ...(await source.listSchemas(request, { signal })), tag: undefined }
           }),
       )

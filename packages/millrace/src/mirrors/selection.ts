@@ -12,6 +12,7 @@ import type {
   RejoinOptions,
 } from '../protocol/admin/mirrors.ts'
 import {
+  hasPrefix,
   isInternalName,
   parseScopedName,
   scopedName,
@@ -24,7 +25,7 @@ import { membersOf, setsOf } from '../controller/sets/members.ts'
 import type { ScopeTable } from '../controller/stream/streams.ts'
 import { type MirrorParts, STREAMS_AT_ONCE } from '../controller/mirroring.ts'
 import { bareName, followsExpiry, reasonOf, type Rule, type Rules } from './rules.ts'
-import { requireSpellingAt, type Sites } from './sites.ts'
+import type { Sites } from './sites.ts'
 
 const GROUP_NAME = /^([A-Za-z0-9.-]{1,255}\/)?(?!_)[\w.-]{1,255}$/
 const GROUPS_MAX = 100
@@ -103,17 +104,12 @@ export function selectionCalls(parts: Parts): Calls {
   }
 
   /** What the name stands for at the site. */
-  async function kindAt(
-    site: string,
-    { scope, stream }: MirrorName,
-    call: CallContext | undefined,
-  ): Promise<Rule['kind']> {
+  async function kindAt(site: string, { scope, stream }: MirrorName): Promise<Rule['kind']> {
     if (stream === undefined) {
       const { exists } = await sites.ask(site, (at, signal) => at.checkScopeExists({ scope }, { signal }))
       if (exists) return 'scope'
       throw rejection('not-found', `Site ${site} has no scope ${scope}`)
     }
-    await requireSpellingAt(sites, site, { scope, stream }, call)
     if ((await sites.connect(site)).info.kind === 'pravega') return 'stream'
     return (await sites.ask(site, (at, signal) => at.describeName({ scope, stream }, { signal }))).kind
   }
@@ -159,10 +155,10 @@ export function selectionCalls(parts: Parts): Calls {
   }
 
   const calls: Calls = {
-    async createMirror({ from: site, groups, wait, ...name }, call) {
+    async createMirror({ from: site, groups, wait, ...name }) {
       const { scope, stream } = checked(name)
       await sites.connect(site)
-      const kind = wait === true && stream !== undefined ? 'stream' : await kindAt(site, name, call)
+      const kind = wait === true && stream !== undefined ? 'stream' : await kindAt(site, name)
       await scopes.create(scope)
       const rule = { ...(await scopes.open(scope))!, stream, kind, site, groups: checkGroups(groups) }
       if (kind === 'stream' && wait !== true) {
@@ -197,12 +193,12 @@ export function selectionCalls(parts: Parts): Calls {
     async listMirrors({ scope, stream }, call) {
       const open = scope === undefined || stream === undefined ? undefined : await scopes.open(scope)
       const set = open && (await setsOf(names, open)).get(stream!)
-      const members = set?.members?.map(storedName) ?? (open && (await streamsNamed(open, stream!)).all)
+      const members = set?.members ?? (open && (await streamsNamed(open, stream!)).all)
       const mirrors = (await parts.mirrors()).filter((status) => {
         const { scope: within, name } = parseScopedName(status.name)
         // A member that does not exist yet has no tags.
         const isAwaited =
-          status.state === 'waiting' && set?.prefix !== undefined && name.startsWith(set.prefix)
+          status.state === 'waiting' && set?.prefix !== undefined && hasPrefix(name, set.prefix)
         const isNamed =
           stream === undefined || name === stream || members?.includes(name) === true || isAwaited
         const resource = streamResource(within, name) ?? scopeResource(within)!

@@ -10,19 +10,12 @@ import { parseControllerUri } from '../client/wire/controller-uri.ts'
 import { withCredentials } from '../client/wire/credentials.ts'
 import { connectLocalController } from '../client/wire/local-controller.ts'
 import { rejection } from '../protocol/controller/rejection.ts'
-import {
-  type CallContext,
-  ControllerError,
-  type ControllerService,
-  spellingIn,
-} from '../protocol/controller/service.ts'
+import { ControllerError, type ControllerService } from '../protocol/controller/service.ts'
 import { type SiteInfo, siteNameProblem, type SiteSettings } from '../protocol/admin/mirrors.ts'
 import { RECORD_CACHE_BYTES } from '../controller/limits.ts'
 import { plainCodec } from '../controller/records/codec.ts'
 import { Records } from '../controller/records/records.ts'
 import { type MirrorParts, SITES_TABLE } from '../controller/mirroring.ts'
-import { type StreamName, isSpelledAs, shownName, scopedName, spellingHint } from '../protocol/names.ts'
-import { findSpelling } from '../client/metadata/stream-name.ts'
 
 /** A client of another site. It is shared, so only `Sites` closes it. */
 export interface SiteConnection {
@@ -232,22 +225,4 @@ export class Sites {
 
 function infoOf({ name, uri, kind, storeId }: SiteRecord): SiteInfo {
   return { name, uri, kind, ...(storeId === undefined ? {} : { storeId }) }
-}
-
-/** Rejects with `not-found` if the site spells the name differently from the caller. A copy would get the site's spelling. */
-export async function requireSpellingAt(
-  sites: Sites,
-  site: string,
-  name: StreamName,
-  call: CallContext | undefined,
-): Promise<void> {
-  const given = spellingIn(call, name)
-  if (given === undefined) return
-  const own =
-    (await sites.connect(site)).info.kind === 'pravega'
-      ? name.stream
-      : await sites.ask(site, (at, signal) => findSpelling(at, name, { signal }))
-  if (own === undefined || isSpelledAs(given, own)) return
-  const hint = spellingHint(scopedName(name.scope, shownName(name.stream, own)))
-  throw rejection('not-found', `Site ${site} has no stream ${scopedName(name.scope, given)}${hint}`)
 }

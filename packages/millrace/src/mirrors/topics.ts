@@ -20,9 +20,10 @@ import {
   PARTITION_SEGMENTS,
   partitionSegmentName,
   type Topic,
+  topicOfStream,
 } from '../protocol/kafka/topics.ts'
 import type { Round } from '../protocol/admin/mirror-rounds.ts'
-import { scopedName, shownName, type StreamName } from '../protocol/names.ts'
+import { scopedName, type StreamName } from '../protocol/names.ts'
 import { CALL_CONCURRENCY } from '../controller/limits.ts'
 import { currentEpoch, currentSegments } from '../controller/stream/history.ts'
 import {
@@ -89,10 +90,7 @@ export class SourceTopics {
         await broker.finishSwitch(named)
         topicIds.push(named.id)
         for (const { resource, ...group } of await broker.committedOffsets(named))
-          if (
-            call?.identity === undefined ||
-            includes(call.identity.permissionOn(resource, group.group), 'read')
-          )
+          if (call?.identity === undefined || includes(call.identity.permissionOn(resource), 'read'))
             groups.push(group)
       }
     }
@@ -335,10 +333,7 @@ export function withHomesInPlace(record: StreamRecord, nowMs: number): StreamRec
 export async function withAliases({ scopes, names }: MirrorParts, topic: Topic): Promise<Topic[]> {
   const open = await scopes.open(topic.scope)
   const aliases = open === undefined ? [] : await names.aliasesOf(open, topic.stream)
-  return [
-    topic,
-    ...aliases.map(({ name, spelling, switches }) => aliasOf(topic, shownName(name, spelling), switches)),
-  ]
+  return [topic, ...aliases.map(({ name, switches }) => aliasOf(topic, topicOfStream(name), switches))]
 }
 
 export async function withTopic(

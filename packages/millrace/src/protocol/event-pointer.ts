@@ -1,6 +1,6 @@
 /** An event pointer says where an event is stored, so that it can be read again. */
 import { type Era, eraAt, type Marks, NO_ERA, showTag } from './era.ts'
-import { parseSegmentName, segmentName, storedName } from './names.ts'
+import { escaped, isInternalName, parseSegmentName, segmentName } from './names.ts'
 import { ProtocolError } from './protocol-error.ts'
 
 export interface EventPointer {
@@ -82,7 +82,10 @@ export function parseEventPointer(text: string): EventPointer {
     )
   const name = parseSegmentName(match[1]!)
   return {
-    segment: segmentName({ ...name, stream: storedName(name.stream) }),
+    segment: segmentName({
+      ...name,
+      stream: isInternalName(name.stream) ? name.stream : escaped(name.stream),
+    }),
     offset,
     lengthBytes,
     ...(match[4] !== undefined && { era: Number.parseInt(match[4], 36) }),

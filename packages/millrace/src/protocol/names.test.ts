@@ -5,8 +5,10 @@ import fc from 'fast-check'
 import {
   anyNameProblem,
   epochOfTransaction,
+  escaped,
   groupOfStream,
   groupStreamOf,
+  hasPrefix,
   isInternalName,
   isMarkStream,
   isTransactionSegment,
@@ -21,9 +23,14 @@ import {
   segmentName,
   segmentNameOfId,
   splitSegmentId,
+  storedName,
   transactionSegmentName,
   transientSegmentName,
+  unescaped,
   userNameProblem,
+  withWrittenNames,
+  writtenName,
+  writtenNameProblem,
 } from './names.ts'
 import { parseUuid } from './uuid.ts'
 
@@ -188,5 +195,60 @@ test('names: the primary name strips all parent suffixes, for any input', () => 
       strictEqual(primarySegmentName(name), epochAt < 0 ? last : last.slice(0, epochAt))
     }),
     { seed: 1, numRuns: 2000 },
+  )
+})
+
+const tricky = (...units: string[]) =>
+  fc.string({ unit: fc.constantFrom(...units), minLength: 1, maxLength: 8 })
+const WRITTEN = tricky('a', '.', '-', '_').filter((name) => writtenNameProblem('stream', name) === undefined)
+
+test('names: written and stored names correspond one to one', () => {
+  strictEqual(storedName('shop/user_events'), 'shop/user.--events')
+  fc.assert(
+    fc.property(WRITTEN, (name) => {
+      strictEqual(userNameProblem('stream', storedName(name)), undefined)
+      strictEqual(writtenName(storedName(name)), name)
+    }),
+  )
+  fc.assert(
+    fc.property(tricky('a', '.', '-', '.--'), (stored) => {
+      strictEqual(writtenNameProblem('stream', writtenName(stored)), undefined)
+      strictEqual(storedName(writtenName(stored)), stored)
+    }),
+  )
+})
+
+test('names: a stored name has a prefix if its written name has', () => {
+  strictEqual(hasPrefix('user.--x', 'user.'), false)
+  strictEqual(hasPrefix('_RGx', '.--'), false)
+  fc.assert(
+    fc.property(WRITTEN, WRITTEN, (start, rest) => {
+      const name = unescaped(start + rest)
+      for (const prefix of [start, `${start}.`, `${start}.-`, `${start}_`].map(unescaped))
+        strictEqual(hasPrefix(escaped(name), escaped(prefix)), name.startsWith(prefix), `${name} ${prefix}`)
+    }),
+    { numRuns: 1000 },
+  )
+})
+
+test('names: a name with the escape, or too long with it, is refused', () => {
+  strictEqual(
+    writtenNameProblem('stream', 'a.--b'),
+    "A name cannot contain '.--', which stands for '_' in stored names. Write 'a_b'",
+  )
+  throws(() => storedName('shop/a.--b'), { code: 'invalid-argument' })
+  strictEqual(writtenNameProblem('stream', `a${'_'.repeat(83)}`), undefined)
+  strictEqual(
+    writtenNameProblem('stream', `ab${'_'.repeat(83)}`),
+    "The name of a stream has 251 characters, at most 250 are allowed. Each '_' counts as 3",
+  )
+  notStrictEqual(userNameProblem('scope', 'a.--b'), undefined)
+})
+
+test('names: a message shows written names, but keeps paths and segments', () => {
+  const kept = "shop/a.--b/0.#epoch.0, streams/shop/a.--b/chunk, shop/.--a.--b and '.--'"
+  strictEqual(
+    withWrittenNames(`Stream shop/a.--b, group c.--d: ${kept}`),
+    `Stream shop/a_b, group c_d: ${kept}`,
   )
 })

@@ -6,7 +6,10 @@ import { assert } from '../base/assert.ts'
 import { redact } from '../base/parsing/redact.ts'
 import { INT32_MAX } from './limits.ts'
 import { ProtocolError } from './protocol-error.ts'
+import { containsEscape, ESCAPE, escaped, isInternalName } from './stored-names.ts'
 import { uuidHex, uuidOfHex } from './uuid.ts'
+
+export * from './stored-names.ts'
 
 /** The scope of the server's internal streams. */
 export const SYSTEM_SCOPE = '_system'
@@ -30,19 +33,15 @@ const NAME_LENGTH_MAX = 255
 /** Leaves room for the prefixes `_RG` and `_MARK`. */
 const GIVEN_NAME_LENGTH_MAX = NAME_LENGTH_MAX - 5
 
+/** With stored names. */
 export interface StreamName {
   readonly scope: string
   readonly stream: string
 }
 
-export interface SpelledName extends StreamName {
-  /** `stream` as the user wrote it. Without it, the name reaches a stream of any spelling. */
-  readonly spelling?: string | undefined
-}
-
 export type NamedThing = 'scope' | 'stream' | 'key-value table' | 'reader group' | 'reader' | 'writer'
 
-/** Says why a user may not choose this name; undefined if it is allowed. */
+/** Says why a user may not choose this stored name; undefined if it is allowed. */
 export function userNameProblem(thing: NamedThing, name: string): string | undefined {
   const lengthMax = thing === 'scope' ? NAME_LENGTH_MAX : GIVEN_NAME_LENGTH_MAX
   return nameProblem({ thing, name, lengthMax, characters: name })
@@ -62,6 +61,8 @@ function nameProblem(name: {
 }): string | undefined {
   if (name.name.length > name.lengthMax)
     return `The name of a ${name.thing} has ${name.name.length} characters, at most ${name.lengthMax} are allowed`
+  if (name.thing === 'scope' && name.name.includes(ESCAPE))
+    return `The name of a scope cannot contain '${ESCAPE}'`
   if (/^[A-Za-z0-9.-]+$/.test(name.characters)) return undefined
   const shown = redact(name.name)
   const problem = `Invalid ${name.thing} name '${shown}': use only letters, digits, '.' and '-'`
@@ -70,72 +71,24 @@ function nameProblem(name: {
   return `${problem}, as in '${name.name.replaceAll('_', '-')}'`
 }
 
-/**
- * Two streams, aliases, sets, groups or tables cannot differ only in `_` and `.`. Storage, rights and Pravega's
- * protocols have only `.`, because `_` marks internal names there. The scope of a `scope/name`, and an internal name, stay as they are.
- */
-export function storedName(spelling: string): string {
-  const start = spelling.indexOf('/') + 1
-  const name = spelling.slice(start)
-  return isInternalName(name) ? spelling : spelling.slice(0, start) + name.replaceAll('_', '.')
-}
-
-/** Like `userNameProblem`, for a name that `storedName` has yet to convert. */
-export function spellingProblem(thing: NamedThing, spelling: string): string | undefined {
-  const shown = redact(spelling)
+/** Says why a user may not write this name; undefined if `storedName` makes a valid name of it. */
+export function writtenNameProblem(thing: NamedThing, name: string): string | undefined {
+  const shown = redact(name)
   // A token that was pasted in the wrong place must not become a name.
-  if (shown !== spelling) return `Invalid ${thing} name '${shown}': it looks like a secret`
-  if (spelling.length > GIVEN_NAME_LENGTH_MAX) return userNameProblem(thing, spelling)
-  if (/^(?!_)[\w.-]+$/.test(spelling)) return undefined
-  const problem = `Invalid ${thing} name '${shown}': use only letters, digits, '.', '-' and '_', and do not begin with '_'`
-  if (thing !== 'stream' || !/^[\w.-]+$/.test(spelling))
-    return `${problem}. nameFor(id) makes a name from any id`
-  return `${problem}. For the Kafka topic of this name, use '.${shown.slice(1)}'`
+  if (shown !== name) return `Invalid ${thing} name '${shown}': it looks like a secret`
+  if (name.length > GIVEN_NAME_LENGTH_MAX || name.startsWith(ESCAPE)) return userNameProblem(thing, name)
+  if (/^(?!_)[\w.-]+$/.test(name)) return escapeProblem(thing, name)
+  const problem = `Invalid ${thing} name '${name}': use only letters, digits, '.', '-' and '_', and do not begin with '_'`
+  if (thing !== 'stream' || !/^[\w.-]+$/.test(name)) return `${problem}. nameFor(id) makes a name from any id`
+  return `${problem}. For the Kafka topic of this name, use '${escaped(name)}'`
 }
 
-/** The spelling if our clients take it for this name, and otherwise the name. Only Kafka's topics can begin with `_`. */
-export function shownName(stored: string, spelling: string | undefined): string {
-  return typeof spelling === 'string' && storedName(spelling) === stored ? spelling : stored
-}
-
-/** How our clients write a name that was created as `own`. They cannot write the leading `_` of a Kafka topic. */
-function writtenAs(own: string): readonly string[] {
-  return isInternalName(own) ? [own, `.${own.slice(1)}`, own.replaceAll('_', '.')] : [own]
-}
-
-/** Whether `given` names what was created as `own`. */
-export function isSpelledAs(given: string, own: string): boolean {
-  return writtenAs(own).includes(given)
-}
-
-export function startsAs(prefix: string, own: string): boolean {
-  return writtenAs(own).some((one) => one.startsWith(prefix))
-}
-
-const HINT = '. The existing name is spelled '
-
-/** Ends an error's message, for a caller who may see `own`. */
-export function spellingHint(own: string): string {
-  return HINT + own
-}
-
-/** The `spellingHint` in a message, or empty. */
-export function spellingHintIn(message: string): string {
-  return message.includes(HINT) ? message.slice(message.indexOf(HINT)) : ''
-}
-
-export function spellingConflict(asked: string, hint = ''): string {
-  return `Cannot use ${asked}: two names cannot differ only in '_' and '.'. Choose another name, or make one with nameFor(id)${hint}`
-}
-
-/** The field for the record of a new stream or alias. A name without a dot has only one spelling. */
-export function spellingField(stored: string, spelling: string | undefined): { readonly spelling?: string } {
-  return spelling !== undefined && stored.includes('.') ? { spelling } : {}
-}
-
-/** Whether the name is reserved for internal use. User-facing listings omit such names. */
-export function isInternalName(name: string): boolean {
-  return name.startsWith('_')
+/** Says why `escaped` makes no valid stored name of this one, which has only allowed characters. */
+export function escapeProblem(thing: string, name: string): string | undefined {
+  if (name.includes(ESCAPE)) return containsEscape(name)
+  const { length } = escaped(name)
+  if (length <= GIVEN_NAME_LENGTH_MAX) return undefined
+  return `The name of a ${thing} has ${length} characters, at most ${GIVEN_NAME_LENGTH_MAX} are allowed. Each '_' counts as ${ESCAPE.length}`
 }
 
 /** These would map to a group, stream or table with an empty name, for which no rights can be granted. */

@@ -8,7 +8,7 @@
  */
 import { type Era, NO_ERA, showTag } from './era.ts'
 import { murmur3OfText } from './murmur3.ts'
-import { scopedName, segmentIdOf, splitSegmentId } from './names.ts'
+import { scopedName, segmentIdOf, splitSegmentId, unescaped } from './names.ts'
 import { ProtocolError } from './protocol-error.ts'
 import { looksLikeStreamCut, parseStreamCut } from './stream-cut.ts'
 
@@ -28,9 +28,9 @@ const TAG = /^p[\da-z]{1,10}$/
 const BEGINNING = /^p([\da-z]{1,10}_|[\da-z]{10}$)/
 const SEGMENT = /^([\da-z]{1,6})\.([\da-z]{1,6})\.(-1|[\da-z]{1,10})(?:\.(0|[\da-z]{10}))?$/
 
-/** Takes `scope/stream` in either spelling. With a weaker hash, similar names would accept each other's positions. */
+/** Takes `scope/stream`, written or stored. With a weaker hash, similar names would accept each other's positions. */
 export function tagOf(stream: string): string {
-  const { firstHigh, firstLow } = murmur3OfText(stream.replaceAll('_', '.'), 0)
+  const { firstHigh, firstLow } = murmur3OfText(unescaped(stream), 0)
   const highest48Bits = (firstHigh >>> 0) * 2 ** 16 + (firstLow >>> 16)
   return `p${highest48Bits.toString(36).padStart(10, '0')}`
 }

@@ -11,7 +11,7 @@ import { readAgeAndSize, readRate, readSize, readSpan } from '../base/parsing/un
 import type { Retention } from '../client/metadata/policy.ts'
 import { TRANSACTION_LIMITS } from '../controller/transaction/lifecycle.ts'
 import type { DefaultKind } from '../protocol/admin/policy.ts'
-import { spellingProblem, userNameProblem } from '../protocol/names.ts'
+import { writtenNameProblem, userNameProblem } from '../protocol/names.ts'
 import { isLoopback } from '../base/host.ts'
 import { parseSubnet } from '../base/node/subnets.ts'
 import { parseHostName, parseOrigin } from '../base/parsing/origin.ts'
@@ -846,7 +846,7 @@ function parseAuditLog(text: string): string {
   const name = text.startsWith('stream:') ? text.slice('stream:'.length) : undefined
   const [scope = '', stream = '', ...more] = name?.split('/') ?? ['a', 'a']
   const problem = more.length > 0 ? 'it has more than one /' : undefined
-  const wrong = problem ?? userNameProblem('scope', scope) ?? spellingProblem('stream', stream)
+  const wrong = problem ?? userNameProblem('scope', scope) ?? writtenNameProblem('stream', stream)
   if (wrong !== undefined) throw new Error(`must be a file, or stream:SCOPE/STREAM: ${wrong}`)
   return text
 }

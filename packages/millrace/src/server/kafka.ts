@@ -10,7 +10,6 @@ import { CONTROLLER_ADDRESS } from './locate.ts'
 
 export { CRC_LOADED }
 export { figuresOf, groupFigures } from '../broker/figures.ts'
-export { groupResource } from '../broker/groups/names.ts'
 export { listenForKafka, settingsOf } from '../frontends/kafka/listener.ts'
 export { stuckJobs } from '../broker/queues/monitoring/stuck.ts'
 export { queueService } from '../broker/queues/service.ts'

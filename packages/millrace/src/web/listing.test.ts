@@ -9,10 +9,10 @@ const namesOf = async (streams: AsyncIterable<{ name: string }>): Promise<string
 
 test('listing: a prefix selects streams, and a token lists only what it can read', async (t) => {
   const { url, store } = await serveHttp(t, { users: { admin: 'prn::*,READ_UPDATE' } })
-  const own = ['chat/ada.1', 'chat/ada.10', 'chat/ada_2']
+  const own = ['chat/ada_2', 'chat/ada.1', 'chat/ada.10']
   await Promise.all([...own, 'chat/adam', 'ada.3'].map((name) => store.stream(name).write(1)))
-  deepStrictEqual(await namesOf(store.streams({ prefix: 'chat/ada_' })), own.slice(2))
-  deepStrictEqual(await namesOf(store.streams({ scope: 'chat', prefix: 'ada.' })), own.slice(0, 2))
+  deepStrictEqual(await namesOf(store.streams({ prefix: 'chat/ada_' })), own.slice(0, 1))
+  deepStrictEqual(await namesOf(store.streams({ scope: 'chat', prefix: 'ada.' })), own.slice(1))
   deepStrictEqual(await namesOf(store.streams({ prefix: 'ada' })), ['default/ada.3'])
   deepStrictEqual(await namesOf(store.streams({ prefix: 'chat/' })), [...own, 'chat/adam'])
   for (const options of [{ prefix: 'chat/a*' }, { prefix: 'a/b/c' }, { scope: 'shop', prefix: 'chat/a' }])
@@ -42,7 +42,7 @@ test('listing: a prefix selects streams, and a token lists only what it can read
   await rejects(list('chat/*', { prefix }), { code: 'invalid-argument' })
 })
 
-test('listing: a token covers only its own spelling, also of streams that are created later', async (t) => {
+test('listing: a token covers `ada.` or `ada_`, never both', async (t) => {
   const { url, store } = await serveHttp(t, { users: { admin: 'prn::*,READ_UPDATE' } })
   const open = async (terms: { prefix: string } | { stream: string }) =>
     connect(url, { token: await store.token({ permission: 'read', ttlMs: 600_000, ...terms }) })
@@ -53,15 +53,10 @@ test('listing: a token covers only its own spelling, also of streams that are cr
   ])
   for (const name of ['chat/ada.1', 'chat/ada_smith.1']) await store.stream(name).write(1)
   deepStrictEqual(await namesOf(dot.streams({ prefix: 'chat/ada.' })), ['chat/ada.1'])
-  deepStrictEqual(await namesOf(dot.streams({ prefix: 'chat/ada_' })), [])
+  await rejects(namesOf(dot.streams({ prefix: 'chat/ada_' })), { code: 'unauthorized' })
   deepStrictEqual(await namesOf(underscore.streams({ prefix: 'chat/ada_' })), ['chat/ada_smith.1'])
   deepStrictEqual((await toArray(underscore.stream('chat/ada_smith.1').read({ until: 'tail' }))).length, 1)
-  for (const web of [dot, early]) {
+  for (const web of [dot, early])
     await rejects(toArray(web.stream('chat/ada_smith.1').read({ until: 'tail' })), { code: 'unauthorized' })
-    await rejects(toArray(web.stream('chat/ada.smith.1').read({ until: 'tail' })), {
-      code: 'stream-not-found',
-      message: /exist$/,
-    })
-  }
-  await rejects(open({ stream: 'chat/ada_1' }), { code: 'stream-not-found' })
+  await rejects(toArray(underscore.stream('chat/ada.1').read({ until: 'tail' })), { code: 'unauthorized' })
 })

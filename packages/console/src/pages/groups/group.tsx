@@ -6,7 +6,7 @@ import {
   type Assignment,
   type GroupActivity,
   type GroupInfo,
-  readerGroupOfId,
+  grantNameOfId,
 } from '../../api/types.ts'
 import {
   Ago,
@@ -36,7 +36,7 @@ export function GroupPage({ type, name }: Group) {
   const [scope, id] = [name.slice(0, name.indexOf('/')), name.slice(name.indexOf('/') + 1)]
   const isKafka = type === 'kafka'
   const path = `${isKafka ? 'kafka-groups' : 'groups'}/${scope}/${encodeURIComponent(id)}`
-  const may = useMay(`${scope}/group:${readerGroupOfId(id)}`)
+  const may = useMay(`${scope}/group:${isKafka ? grantNameOfId(id) : id}`)
   const query = useGet<Assignment | GroupInfo>(
     isKafka ? path : `${path}/assignment`,
     isKafka ? { unfinished: true } : {},

@@ -5,7 +5,7 @@ import {
   type JobStatus,
   type PartitionView,
   type QueueView,
-  readerGroupOfId,
+  grantNameOfId,
   type WorkerView,
 } from '../../api/types.ts'
 import {
@@ -52,7 +52,7 @@ export function QueuePage({ scope, id }: { scope: string; id: string }) {
   const { data } = query
   const [stream, setStream] = useParam('stream', data?.streams[0] ?? '')
   const [, setAfter] = useParam('after', '')
-  const may = useMay(`${scope}/group:${readerGroupOfId(id)}`)
+  const may = useMay(`${scope}/group:${grantNameOfId(id)}`)
   const mayChange = useMay(stream || scope).read && may.read
   // The dialog keeps the job that was clicked, while the page behind it moves on.
   const [action, setAction] = useState<JobAction>()

@@ -120,7 +120,7 @@ function Summary({ stream }: { stream: StreamInfo }) {
   return (
     <>
       {activity?.problems
-        .filter(({ task }) => task?.subject === name.replaceAll('_', '.'))
+        .filter(({ task }) => task?.subject === name)
         .map((problem) => (
           <ProblemNotice key={problem.summary} problem={problem} />
         ))}

@@ -328,7 +328,7 @@ test("user admin: a denial for a subject reaches the certificate's login and its
   const identity = (await s.logins.identify(undefined, undefined, subject))!
   const token = tokens.issue(
     { resource, permission: 'read' },
-    { name: identity.name, holder: '', caller: { identity, spellings: undefined } },
+    { name: identity.name, holder: '', caller: identity },
   )
   const claim = tokens.check(token) as Claim
   const after = async (change: Parameters<typeof s.as>[1]): Promise<unknown[]> => {

@@ -6,7 +6,6 @@ import { succeeded } from '../../test-support/kafka/client.ts'
 import { type SimBroker, withBroker } from '../../test-support/kafka/sim-broker.ts'
 import { Shard } from '../shards.ts'
 import { GroupCoordinator, RETENTION_MS } from './coordinator.ts'
-import { groupResource } from './names.ts'
 
 const OUTSIDER = { memberId: '', instanceId: null, generation: -1 }
 const JOIN = { groupId: 'g', sessionTimeoutMs: 60_000, protocolType: 'connect', protocols: [{ name: 'p' }] }
@@ -195,7 +194,3 @@ test(
     deepStrictEqual(await leftAfter(1), [])
   }),
 )
-
-test("groups: an id cannot escape from its reader group's resource", () => {
-  strictEqual(groupResource('shop', 'my_app:1/é'), 'prn::/scope:shop/reader-group:my.app-3a1-2f-c3-a9')
-})

@@ -1,6 +1,5 @@
 /** Whole queues, for a caller on any node. It combines the controller's definitions and the partitions' leaders, and checks no rights. */
 import { crc32 } from 'node:zlib'
-import { LruCache } from '../../base/collections/lru.ts'
 import { inParallel, mapInParallel } from '../../base/concurrency/queues.ts'
 import { deferred } from '../../base/concurrency/deferred.ts'
 import { Backoff, pause, sleep, within } from '../../base/concurrency/waiting.ts'
@@ -18,7 +17,7 @@ import {
   type Verdict,
 } from '../../protocol/admin/queues.ts'
 import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
-import { mirrorProblem, type Topic } from '../../protocol/kafka/topics.ts'
+import { mirrorProblem, type Topic, topicOfStream } from '../../protocol/kafka/topics.ts'
 import type { Partitions } from '../partition/partitions.ts'
 import type { Topics } from '../topics.ts'
 import { type BrokerEnv, isMoving, unknownTopic, unlessMoving } from '../env.ts'
@@ -26,7 +25,6 @@ import { hasJobs, type PartitionOffer, type QueueCalls as WorkerCalls } from './
 import { type Leader, Leaders, SLOW_MS } from './leaders.ts'
 import { shortened } from './memory/sizes.ts'
 import type { OperationCalls } from './operations/leader-calls.ts'
-import { isSpelledAs } from '../../protocol/names.ts'
 import type { OrderCalls } from './order/calls.ts'
 
 const CALLS_AT_ONCE = 64
@@ -63,8 +61,6 @@ interface Round {
 
 export class Queues {
   readonly #parts: Parts
-  /** By `scope/stream`. The cache of topics knows only their spelled names. */
-  readonly #topicNames = new LruCache<string, string>(10_000)
   #releasing = 0
   #leaders: Leaders | undefined
 
@@ -282,42 +278,23 @@ export class Queues {
 
   /** Usually from the cache. Rejects with UNKNOWN_TOPIC_OR_PARTITION, also for an alias, and with GROUP_ID_NOT_FOUND. */
   async topicOf(
-    { scope, stream, queue, streamId, spelling }: QueueSource & Pick<ReceiveRequest, 'streamId'>,
+    { scope, stream, queue, streamId }: QueueSource & Pick<ReceiveRequest, 'streamId'>,
     partition = 0,
   ): Promise<Topic> {
     const { topics } = this.#parts
     const key = `${scope}/${stream}`
-    const isMeant = ({ name }: Topic): boolean => name === (spelling ?? name)
     const hasQueue = ({ id, alias, queues }: Topic): boolean =>
       id === (streamId ?? id) &&
       alias === undefined &&
       queues?.all.some((one) => one.queue === queue) === true
-    const cached = await topics.find(scope, this.#topicNames.get(key) ?? stream, partition)
-    if (cached !== undefined && isMeant(cached) && hasQueue(cached)) return cached
-    const [topic] = (await topics.describe(scope, [stream])).values()
-    if (topic === undefined || topic.alias !== undefined || !isMeant(topic)) throw unknownTopic(key)
-    this.#topicNames.set(key, topic.name)
+    const cached = await topics.find(scope, topicOfStream(stream), partition)
+    if (cached !== undefined && hasQueue(cached)) return cached
+    const [topic] = await topics.describeStreams(scope, [stream])
+    if (topic === undefined || topic.alias !== undefined) throw unknownTopic(key)
     if (hasQueue(topic)) return topic
     if (topic.mirrorOf !== undefined)
       throw new KafkaError(Code.POLICY_VIOLATION, mirrorProblem(key, topic.mirrorOf))
     throw new KafkaError(Code.GROUP_ID_NOT_FOUND, `The stream ${key} has no queue ${queue}`)
-  }
-
-  /** The topic name of a stored stream. Undefined if the stream is missing, or is not spelled like `spelling`. */
-  async topicNameOf(
-    scope: string,
-    stream: string,
-    spelling: string | undefined,
-  ): Promise<string | undefined> {
-    const { topics } = this.#parts
-    const fits = (name: string | undefined): name is string =>
-      name !== undefined && isSpelledAs(spelling ?? name, name)
-    if (!stream.includes('.')) return stream
-    const key = `${scope}/${stream}`
-    const cached = (await topics.find(scope, this.#topicNames.get(key) ?? spelling ?? stream))?.name
-    const name = fits(cached) ? cached : (await topics.resolveStored(scope, stream))?.name
-    if (name !== undefined) this.#topicNames.set(key, name)
-    return fits(name) ? name : undefined
   }
 
   /** Calls the leader of one partition, once. */
@@ -337,7 +314,7 @@ export class Queues {
     { scope, streams }: QueueDefinition,
     work: (topic: Topic, partition: number) => Promise<T>,
   ): Promise<T[]> {
-    const topics = [...(await this.#parts.topics.describe(scope, streams)).values()]
+    const topics = await this.#parts.topics.describeStreams(scope, streams)
     const all = topics.flatMap((topic) => topic.partitions.map((_, partition) => ({ topic, partition })))
     return mapInParallel(all, CALLS_AT_ONCE, ({ topic, partition }) => work(topic, partition))
   }

@@ -4,12 +4,10 @@ import { QUEUE_SERVICE_RIGHTS, STREAM_OWNER_RIGHTS } from '../../protocol/access
 import {
   JOB_OUTCOMES,
   QUEUE_LIMITS,
-  type QueueDefinition,
   type QueueName,
   queuePolicyProblem,
 } from '../../protocol/admin/queues.ts'
 import type { QueueService } from '../../protocol/controller/queues.ts'
-import { shownName, storedName } from '../../protocol/names.ts'
 import type { Broker } from '../broker.ts'
 import { checkGroupId } from '../groups/names.ts'
 import { Rights } from '../rights.ts'
@@ -17,8 +15,7 @@ import type { Client } from '../service.ts'
 import { changeQueue } from './operations/policy.ts'
 import { queueOperations } from './operations/service.ts'
 import { check, isInteger, translating } from './requests.ts'
-import { streamOfTopic } from '../../protocol/kafka/topics.ts'
-import { unknownTopic } from '../env.ts'
+import { userNameProblem } from '../../protocol/names.ts'
 
 const WORKER_LENGTH_MAX = 255
 /** What a waiting receive keeps for each partition. */
@@ -35,74 +32,43 @@ export function queueService(broker: Broker, client: Client): QueueService {
     return rights
   }
 
-  /** Resolves with the topic name that was authorized. Later lookups must require it, because the stream may be replaced. */
-  async function authorized(
-    call: keyof QueueService,
-    source: QueueName & { stream?: string | undefined; spelling?: string | undefined },
-  ): Promise<{ rights: Rights; spelling: string | undefined }> {
+  function authorized(call: keyof QueueService, source: QueueName & { stream?: string | undefined }): Rights {
     const rights = onQueue(call, source)
-    if (source.stream === undefined) return { rights, spelling: undefined }
-    check(typeof source.stream === 'string', 'stream must be the name of a stream')
-    const stream = streamOfTopic(source.stream)
-    const { scope, spelling: given = stream === source.stream ? undefined : source.stream } = source
+    const { stream } = source
+    if (stream === undefined) return rights
     check(
-      given === undefined || (typeof given === 'string' && streamOfTopic(given) === stream),
-      'spelling must be a spelling of stream',
+      typeof stream === 'string' && userNameProblem('stream', stream) === undefined,
+      'stream must be the stored name of a stream',
     )
-    const name = await queues.topicNameOf(scope, stream, given)
-    rights.requireOnStream(given ?? stream, name === undefined ? undefined : { stream, name })
-    return { rights, spelling: name ?? given ?? stream }
-  }
-
-  const isMisspelled = async ({
-    scope,
-    stream,
-    spelling,
-  }: {
-    scope: string
-    stream?: string | undefined
-    spelling?: string | undefined
-  }): Promise<boolean> =>
-    typeof spelling === 'string' &&
-    streamOfTopic(spelling) === stream &&
-    (await queues.topicNameOf(scope, stream, spelling)) === undefined
-
-  async function spelled<D extends QueueDefinition>(definition: D): Promise<D> {
-    const { scope, streams } = definition
-    const names = await Promise.all(
-      streams.map(async (one) => shownName(one, await queues.topicNameOf(scope, one, undefined))),
-    )
-    const spellings = names.filter((name) => name.includes('_'))
-    return spellings.length === 0 ? definition : { ...definition, spellings }
+    rights.requireOnStored(stream)
+    return rights
   }
 
   return {
     ...queueOperations(broker, client, authorized),
 
-    putQueue: ({ scope, queue, stream, spelling: given, policy, from, term, knownStreamId }) =>
+    putQueue: ({ scope, queue, stream, policy, from, term, knownStreamId }) =>
       translating(async () => {
-        const { rights, spelling } = await authorized('putQueue', { scope, queue, stream, spelling: given })
+        const rights = authorized('putQueue', { scope, queue, stream })
         const problem = queuePolicyProblem(policy ?? {})
         check(problem === undefined, problem ?? '')
         check(
           from === undefined || from === 'head' || from === 'tail' || isInteger(from?.ms, 0),
           "from must be 'head', 'tail' or a time",
         )
-        const source =
-          stream === undefined ? undefined : { scope, queue, stream: storedName(stream), spelling }
+        const source = stream === undefined ? undefined : { scope, queue, stream }
         if (source !== undefined && knownStreamId !== undefined) {
-          const [topic] = (await broker.topics.describe(scope, [source.stream])).values()
+          const [topic] = await broker.topics.describeStreams(scope, [source.stream])
           if (topic === undefined || topic.id === knownStreamId) {
             await queues.topicOf({ ...source, streamId: knownStreamId })
             return { definition: await queues.definitionOf(source), created: false, streamId: knownStreamId }
           }
         }
-        const change = { scope, queue, stream: source?.stream, spelling, policy, from, term }
+        const change = { scope, queue, stream, policy, from, term }
         const { isUpdate, ...result } = await changeQueue(broker, client, change)
         if (result.created || isUpdate) rights.audit('group', queue, 'done')
         return {
           ...result,
-          definition: await spelled(result.definition),
           ...(source && { streamId: (await queues.topicOf(source)).id }),
         }
       }),
@@ -113,21 +79,15 @@ export function queueService(broker: Broker, client: Client): QueueService {
         if (only === undefined) rights.require('scope')
         else onQueue('listQueues', { scope, queue: only })
         const { definitions } = await broker.env.topics('listQueues', { scope, ...(only && { queue: only }) })
-        return {
-          definitions: await Promise.all(
-            definitions.filter(({ queue }) => rights.may('group', queue)).map(spelled),
-          ),
-        }
+        return { definitions: definitions.filter(({ queue }) => rights.may('group', queue)) }
       }),
 
     describeQueue: (name, call) =>
       translating(async () => {
-        const { rights } = await authorized('describeQueue', name)
-        if (await isMisspelled(name)) throw unknownTopic(`${name.scope}/${name.spelling}`)
+        const rights = authorized('describeQueue', name)
         const definition = await queues.definitionOf(name)
-        for (const stream of definition.streams)
-          rights.requireOnStream(stream, await broker.topics.resolveStored(name.scope, stream))
-        return queues.report(await spelled(definition), {
+        for (const stream of definition.streams) rights.requireOnStored(stream)
+        return queues.report(definition, {
           catchUp: true,
           readAhead: true,
           withHistory: name.withHistory === true,
@@ -138,7 +98,7 @@ export function queueService(broker: Broker, client: Client): QueueService {
         })
       }),
 
-    deleteQueue: ({ scope, queue, stream, spelling }) =>
+    deleteQueue: ({ scope, queue, stream }) =>
       translating(async () => {
         const rights = rightsOf('deleteQueue', scope)
         checkGroupId(queue)
@@ -149,13 +109,10 @@ export function queueService(broker: Broker, client: Client): QueueService {
         const isOwner =
           !rights.may('group', queue) &&
           streams.includes(only!) &&
-          new Rights(broker.topics, { ...client, scope }, 'deleteQueue', STREAM_OWNER_RIGHTS).mayOnStream(
+          new Rights(broker.topics, { ...client, scope }, 'deleteQueue', STREAM_OWNER_RIGHTS).mayOnStored(
             only!,
-            await broker.topics.resolveStored(scope, only!),
           )
         if (!isOwner) rights.require('group', queue)
-        if (streams.includes(stream!) && (await isMisspelled({ scope, stream, spelling })))
-          return { wasDeleted: false }
         const readsOthers = stream !== undefined && streams.some((one) => one !== stream)
         if (readsOthers && !streams.includes(stream)) return { wasDeleted: false }
         const wasDeleted = await queues.delete({
@@ -171,7 +128,7 @@ export function queueService(broker: Broker, client: Client): QueueService {
       translating(async () => {
         const { scope, queue, stream, streamId, worker, limit, waitMs, catchUp, until, lease, ...state } =
           request
-        const { spelling } = await authorized('receiveJobs', request)
+        authorized('receiveJobs', request)
         check(
           isInteger(limit, 1, QUEUE_LIMITS.batch),
           `limit must be an integer from 1 to ${QUEUE_LIMITS.batch}`,
@@ -190,7 +147,7 @@ export function queueService(broker: Broker, client: Client): QueueService {
           `worker must have an id and a host of up to ${WORKER_LENGTH_MAX} characters`,
         )
         check(lease === undefined || isLease(lease), 'lease must be 12 characters of base64url')
-        const topic = await queues.topicOf({ scope, queue, stream, spelling })
+        const topic = await queues.topicOf({ scope, queue, stream })
         call?.hold?.(WAITER_BYTES * topic.partitions.length)
         // Kafka's defaults end with the first native worker, and one that uses HTTP never calls `putQueue`.
         if (topic.queues?.all.some((one) => one.queue === queue && one.isShareGroup))
@@ -200,7 +157,6 @@ export function queueService(broker: Broker, client: Client): QueueService {
             scope,
             queue,
             stream,
-            spelling,
             streamId,
             worker: { id, host },
             limit,
@@ -221,18 +177,18 @@ export function queueService(broker: Broker, client: Client): QueueService {
 
     cancelReceives: ({ leases, ...source }) =>
       translating(async () => {
-        const { spelling } = await authorized('cancelReceives', source)
+        authorized('cancelReceives', source)
         check(
           Array.isArray(leases) && leases.length <= QUEUE_LIMITS.cancels && leases.every(isLease),
           `leases must be a list of up to ${QUEUE_LIMITS.cancels} names of leases`,
         )
-        await queues.cancel({ ...source, spelling }, leases)
+        await queues.cancel(source, leases)
         return {}
       }),
 
     settleJobs: ({ jobs, ...source }) =>
       translating(async () => {
-        const { spelling } = await authorized('settleJobs', source)
+        authorized('settleJobs', source)
         check(
           Array.isArray(jobs) && jobs.length <= QUEUE_LIMITS.batch,
           `jobs must be a list of up to ${QUEUE_LIMITS.batch}`,
@@ -251,7 +207,7 @@ export function queueService(broker: Broker, client: Client): QueueService {
             `delayMs must be an integer from 0 to ${QUEUE_LIMITS.delayMs}`,
           )
         }
-        return { results: await queues.settle({ ...source, spelling }, jobs) }
+        return { results: await queues.settle(source, jobs) }
       }),
   }
 }

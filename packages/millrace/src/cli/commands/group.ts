@@ -11,14 +11,16 @@ import {
   ReaderGroupConfigResponse,
   type ReaderGroupConfiguration,
 } from '../../protocol/controller/messages.ts'
-import { type ControllerService, withGroupSpelling } from '../../protocol/controller/service.ts'
+import type { ControllerService } from '../../protocol/controller/service.ts'
 import type { GroupInfo } from '../../protocol/kafka/service.ts'
 import {
   isInternalName,
   scopedName,
   type ScopedName,
-  spellingProblem,
   storedName,
+  writtenName,
+  writtenNameProblem,
+  writtenScopedName,
 } from '../../protocol/names.ts'
 import { isJobGroup } from '../../protocol/reader-group/group-config.ts'
 import { CommandError, Exit, unlessUnimplemented } from '../exit.ts'
@@ -32,7 +34,6 @@ import type { Terminal } from '../terminal.ts'
 import { parsePosition, POSITIONS } from '../units.ts'
 import { addVerb, type VerbOptions } from './verbs.ts'
 import { withSegmentNumbers } from '../../protocol/admin/segment-numbers.ts'
-import { spelledNames } from '../../client/metadata/stream-name.ts'
 
 const GROUP = '<group>'
 
@@ -156,7 +157,7 @@ async function createKafkaGroup(group: string, topic: ScopedName, options: Creat
 
 async function exists(controller: ControllerService, { scope, name }: ScopedName): Promise<boolean> {
   const request = { scope, readerGroup: storedName(name), readerGroupId: '', generation: 0n }
-  const { status } = await withGroupSpelling(controller, scope, name).getReaderGroupConfig(request)
+  const { status } = await controller.getReaderGroupConfig(request)
   return status === ReaderGroupConfigResponse.SUCCESS
 }
 
@@ -166,7 +167,7 @@ async function list(terminal: Terminal, only: string | undefined, options: KindO
       if (only === undefined && isInternalName(scope)) continue
       for await (const names of options.kafka === true ? [] : groupPages(controller, { scope, noScope })) {
         const groups = names.map((name) => scopedName(scope, name))
-        await terminal.names(options, 'group', await spelledNames(controller, groups, {}, 'group'))
+        await terminal.names(options, 'group', groups.map(writtenName))
         if (terminal.outputClosed.aborted) return
       }
       const listing = controller.listKafkaGroups({ scope }).catch(unlessUnimplemented)
@@ -242,7 +243,7 @@ async function skip(terminal: Terminal, text: string, event: string, options: Sk
 
 async function streamToMove(group: ScopedName, verb: string, options: VerbOptions): Promise<string> {
   const streams = await withController(options, async (controller) =>
-    streamsOf(controller, await configOf(controller, group)),
+    streamsOf(await configOf(controller, group)),
   )
   const stream = ownStream(streams, group.scope)
   if (stream !== undefined) return stream
@@ -260,7 +261,7 @@ async function kafkaGroup(
 ): Promise<GroupInfo | undefined> {
   const name = parseGroupName(text)
   const { scope, group } = name
-  const mayBeReaderGroup = spellingProblem('reader group', group) === undefined
+  const mayBeReaderGroup = writtenNameProblem('reader group', group) === undefined
   return withController(options, async (controller) => {
     const isReaderGroup = async (): Promise<boolean> =>
       mayBeReaderGroup && exists(controller, { scope, name: group })
@@ -279,7 +280,7 @@ async function describe(terminal: Terminal, text: string, options: KindOptions):
     return terminal.result(options, { ...kafka, kafka: true }, showGroup(kafka) + showUnfinished(kafka))
   const { scope, name } = splitName(text)
   const config = await withController(options, (controller) => configOf(controller, { scope, name }))
-  const streams = await withController(options, (controller) => streamsOf(controller, config))
+  const streams = streamsOf(config)
   const stream = ownStream(streams, scope)
   const { lag, assignment } =
     stream === undefined
@@ -354,18 +355,15 @@ function showReaders(readers: Lag['readers']): string {
   return shown.length === 0 ? 'none' : shown.join(', ')
 }
 
-function streamsOf(controller: ControllerService, config: ReaderGroupConfiguration): Promise<string[]> {
-  return spelledNames(
-    controller,
-    config.startingStreamCuts.map(({ streamInfo }) => scopedName(streamInfo.scope, streamInfo.stream)),
-  )
+function streamsOf(config: ReaderGroupConfiguration): string[] {
+  return config.startingStreamCuts.map(({ streamInfo }) => writtenScopedName(streamInfo))
 }
 
 async function configOf(
   controller: ControllerService,
   { scope, name }: ScopedName,
 ): Promise<ReaderGroupConfiguration> {
-  const response = await withGroupSpelling(controller, scope, name).getReaderGroupConfig({
+  const response = await controller.getReaderGroupConfig({
     scope,
     readerGroup: storedName(name),
     readerGroupId: '',

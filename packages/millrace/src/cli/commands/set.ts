@@ -1,7 +1,7 @@
 /** `millrace set`: named selections of streams. */
 import { Command } from 'commander'
 import type { StreamSet } from '../../client/set/set.ts'
-import { scopedName } from '../../protocol/names.ts'
+import { scopedName, writtenName } from '../../protocol/names.ts'
 import type { SetChange, SetInfo, SetSettings, SetPatch } from '../../protocol/admin/sets.ts'
 import type { PolicyPatch } from '../../client/metadata/policy-patch.ts'
 import { CommandError, Exit } from '../exit.ts'
@@ -22,7 +22,6 @@ import {
   showRetention,
 } from './policy-options.ts'
 import { addVerb, type VerbOptions } from './verbs.ts'
-import { spelledNames } from '../../client/metadata/stream-name.ts'
 
 interface Options extends VerbOptions, PolicyOptions {
   readonly prefix?: string | false
@@ -58,11 +57,7 @@ export function setCommand(terminal: Terminal): Command {
   addVerb(command, 'list', ['<scope>'], 'list the sets of a scope').action(
     (scope: string, options: Options) =>
       withController(options, async (controller) =>
-        terminal.names(
-          options,
-          'set',
-          await spelledNames(controller, (await controller.listSets({ scope })).sets),
-        ),
+        terminal.names(options, 'set', (await controller.listSets({ scope })).sets.map(writtenName)),
       ),
   )
   addVerb(command, 'describe', [SET], 'show the settings of a set').action(run(describe))

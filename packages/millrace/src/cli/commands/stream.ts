@@ -4,10 +4,10 @@ import { lastEpochs } from '../../client/metadata/epochs.ts'
 import type { StreamInfo, Tiers } from '../../client/metadata/info.ts'
 import { tagsOf } from '../../client/metadata/policy.ts'
 import type { Position } from '../../client/read/positions.ts'
-import { hasPrefix, resolvePrefix } from '../../client/metadata/listing.ts'
+import { resolvePrefix } from '../../client/metadata/listing.ts'
 import { namePages } from '../../protocol/controller/listing.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
-import { isInternalName, scopedName, showSegmentId } from '../../protocol/names.ts'
+import { isInternalName, scopedName, showSegmentId, writtenScopedName } from '../../protocol/names.ts'
 import { offsetsOf } from '../../protocol/position.ts'
 import type { FailingTask } from '../../protocol/admin/activity.ts'
 import { showEpochs } from './epochs.ts'
@@ -36,7 +36,6 @@ import type { Terminal } from '../terminal.ts'
 import { parsePosition, parsePositiveInteger, POSITIONS } from '../units.ts'
 import { addVerb, type VerbOptions } from './verbs.ts'
 import { showTask } from '../../base/concurrency/task-names.ts'
-import { spelledNames } from '../../client/metadata/stream-name.ts'
 import { withSegmentNumbers } from '../../protocol/admin/segment-numbers.ts'
 
 const STREAM = '<stream>'
@@ -205,12 +204,7 @@ async function* pages(
   for await (const scope of scopesOf(controller, only)) {
     if (only === undefined && !all && isInternalName(scope)) continue
     for await (const names of namePages(controller, { scope, tag, prefix, withoutInternal: !all, noScope }))
-      yield (
-        await spelledNames(
-          controller,
-          names.map((name) => scopedName(scope, name)),
-        )
-      ).filter((name) => hasPrefix(name, prefix))
+      yield names.map((stream) => writtenScopedName({ scope, stream }))
   }
 }
 

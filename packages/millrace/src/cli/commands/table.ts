@@ -5,16 +5,13 @@ import { withoutByteOrderMark } from '../../base/parsing/text.ts'
 import { codecs } from '../../client/codecs.ts'
 import type { Entry, Table } from '../../client/table/table.ts'
 import { namePages } from '../../protocol/controller/listing.ts'
-import { scopedName } from '../../protocol/names.ts'
+import { scopedName, writtenName } from '../../protocol/names.ts'
 import { CommandError, Exit, unlessUnimplemented } from '../exit.ts'
 import { withController, withStore } from '../session.ts'
 import type { Terminal } from '../terminal.ts'
 import { noScope, scopesOf } from './listing.ts'
 import { contentOf } from './raw-events.ts'
 import { addVerb, type VerbOptions } from './verbs.ts'
-import { spelledTable } from '../../client/table/table-segment.ts'
-import { contextOf } from '../../client/store.ts'
-import { mapInParallel } from '../../base/concurrency/queues.ts'
 
 interface Options extends VerbOptions {
   readonly ifVersion?: string
@@ -140,8 +137,6 @@ async function watch(terminal: Terminal, table: RawTable, options: Options): Pro
   }
 }
 
-const LOOKUPS_AT_ONCE = 16
-
 function list(terminal: Terminal, only: string | undefined, options: Options): Promise<void> {
   return withController(options, async (controller) => {
     for await (const scope of scopesOf(controller, only))
@@ -149,11 +144,7 @@ function list(terminal: Terminal, only: string | undefined, options: Options): P
         await terminal.names(
           options,
           'table',
-          await withStore(options, (store) =>
-            mapInParallel(names, LOOKUPS_AT_ONCE, (name) =>
-              spelledTable(contextOf(store), scopedName(scope, name)),
-            ),
-          ),
+          names.map((name) => scopedName(scope, writtenName(name))),
         )
   }).catch((error: unknown) => {
     unlessUnimplemented(error)

@@ -2,9 +2,9 @@
 import { Backoff, orAborted, throwIfAborted } from '../../base/concurrency/waiting.ts'
 import { errorText, withDeadLetterHeaders } from '../../protocol/admin/queue-operations.ts'
 import { DEAD_LETTER_TAG, untaggedProblem } from '../../protocol/admin/queues.ts'
-import { scopedName, storedName, type StreamName } from '../../protocol/names.ts'
+import { scopedName, type StreamName, writtenScopedName } from '../../protocol/names.ts'
 import { decodeFailed, invalidArgument, isMillraceError, MillraceError } from '../errors.ts'
-import { parseSpelledName } from '../metadata/stream-name.ts'
+import { parseStreamName } from '../metadata/stream-name.ts'
 import { checkOptions } from '../options.ts'
 import { type Event, type EventForm, keyOfValue } from '../read/events.ts'
 import type { Position } from '../read/positions.ts'
@@ -101,9 +101,9 @@ export async function consume<T>(
   const target =
     options.deadLetter === undefined || options.deadLetter === null
       ? undefined
-      : parseSpelledName(options.deadLetter)
-  const deadLetter = target === undefined ? '' : scopedName(target.scope, target.spelling!)
-  if (storedName(deadLetter) === storedName(stream))
+      : parseStreamName(options.deadLetter)
+  const deadLetter = target === undefined ? '' : writtenScopedName(target)
+  if (deadLetter === stream)
     throw invalidArgument(
       `deadLetter must be another stream than ${stream}, or failed events would loop forever`,
     )

@@ -2,7 +2,7 @@
 import { elapsedClock } from '../../base/elapsed-clock.ts'
 import { Lazy, lazyModule } from '../../base/lazy.ts'
 import { untilLeft } from '../../base/concurrency/waiting.ts'
-import { scopedName, spellingProblem, storedName } from '../../protocol/names.ts'
+import { scopedName, writtenNameProblem, storedName } from '../../protocol/names.ts'
 import type { Assignment, ResetPreview } from '../../protocol/admin/resource-views.ts'
 import { invalidArgument } from '../errors.ts'
 import type { Position } from '../read/positions.ts'
@@ -299,7 +299,7 @@ export class GroupHandle<T> implements Group<T> {
 /** Returns `scope/group`. Throws `invalid-argument` if no group can have this name. */
 export function checkedGroupName(scope: string, group: string): string {
   if (typeof group !== 'string') throw invalidArgument(`A group name must be a string, not ${typeof group}`)
-  const problem = spellingProblem('reader group', group)
+  const problem = writtenNameProblem('reader group', group)
   if (problem !== undefined) throw invalidArgument(problem)
   return scopedName(scope, storedName(group))
 }

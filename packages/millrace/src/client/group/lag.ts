@@ -2,7 +2,7 @@
 import { dateOf } from '../../base/date.ts'
 import { greatestOf } from '../../base/collections/extremes.ts'
 import { inParallel, mapInParallel } from '../../base/concurrency/queues.ts'
-import { segmentIdOfName, showSegmentId, streamOfSegment } from '../../protocol/names.ts'
+import { segmentIdOfName, showSegmentId, streamOfSegment, writtenName } from '../../protocol/names.ts'
 import type { KeyRange } from '../../protocol/key-range.ts'
 import type { Offsets } from '../../protocol/reader-group/group-checkpoints.ts'
 import { ASSUMED_LAG_MS, type GroupState } from '../../protocol/reader-group/group-state.ts'
@@ -113,7 +113,13 @@ export async function assignmentOf(
     segments: take(state.segmentsOf(reader)?.keys() ?? []),
   }))
   const unassigned = take(state.unassigned.keys())
-  return { stream: metadata.stream, lag: sumOf(unread), readers, unassigned, waiting: take(left.keys()) }
+  return {
+    stream: writtenName(metadata.stream),
+    lag: sumOf(unread),
+    readers,
+    unassigned,
+    waiting: take(left.keys()),
+  }
 }
 
 /** A segment of another stream than the one that was asked for needs its full name. */

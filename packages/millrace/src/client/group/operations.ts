@@ -48,7 +48,6 @@ import type { Meter } from '../stats.ts'
 import { refusalOfReader } from '../process/offsets.ts'
 import type { Step } from '../process/step.ts'
 import type { ProcessOptions } from '../process/types.ts'
-import { findSpelling } from '../metadata/stream-name.ts'
 
 const loadProcess = lazyModule(() => import('../process/process.ts'))
 
@@ -440,9 +439,6 @@ export class GroupOperations<T> {
     const { controller } = context
     const { scope, name: readerGroup } = parseScopedName(name)
     const info = { scope, stream: groupStreamOf(readerGroup) }
-    // The state may belong to a registered group of another spelling.
-    if ((await findSpelling(controller, info)) !== undefined)
-      return (await configOf(this.#identity)) ?? Promise.reject(groupNotFound(name))
     const meant = await new StreamMetadata(controller, info).presentStream().catch((error: unknown) => {
       throw isMillraceError(error) && error.code === 'stream-not-found' ? groupNotFound(name) : error
     })

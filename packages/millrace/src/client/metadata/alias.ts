@@ -1,18 +1,12 @@
 /** `store.alias()` and `store.aliases()`. */
-import type { AliasInfo, StoredAlias } from '../../protocol/admin/aliases.ts'
-import { type ControllerService, withSpelling } from '../../protocol/controller/service.ts'
-import {
-  isInternalName,
-  scopedName,
-  shownName,
-  type SpelledName,
-  spellingField,
-} from '../../protocol/names.ts'
+import type { AliasInfo } from '../../protocol/admin/aliases.ts'
+import type { ControllerService } from '../../protocol/controller/service.ts'
+import { isInternalName, type StreamName, writtenScopedName } from '../../protocol/names.ts'
 import { asMillraceError, called, invalidArgument, MillraceError } from '../errors.ts'
 import { checkOptions } from '../options.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import { scopesOf } from './listing.ts'
-import { parseSpelledName, spelledNames } from './stream-name.ts'
+import { parseStreamName } from './stream-name.ts'
 
 /**
  * A second name for a stream of the same scope. This handle manages it. To write or read through it, pass its name to
@@ -54,14 +48,13 @@ export interface AliasOptions extends Wait {
   readonly ifTarget?: string | null | undefined
 }
 
-export function aliasHandle(shared: ControllerService, text: string): Alias {
-  const { scope, stream: alias, spelling = alias } = parseSpelledName(text)
-  const name = scopedName(scope, spelling)
-  const controller = withSpelling(shared, { scope, stream: alias, spelling })
+export function aliasHandle(controller: ControllerService, text: string): Alias {
+  const { scope, stream: alias } = parseStreamName(text)
+  const name = writtenScopedName({ scope, stream: alias })
   const call = <T>(work: () => Promise<T>): Promise<T> => called(name, work)
 
-  function streamOf(given: string): SpelledName {
-    const named = parseSpelledName(
+  function streamOf(given: string): StreamName {
+    const named = parseStreamName(
       typeof given === 'string' && !given.includes('/') ? `${scope}/${given}` : given,
     )
     if (named.scope === scope) return named
@@ -81,10 +74,8 @@ export function aliasHandle(shared: ControllerService, text: string): Alias {
           alias,
           target: streamOf(target).stream,
           ...expected,
-          ...spellingField(alias, spelling),
         }
-        const spelled = [target, ifTarget ?? target].map(streamOf).reduce(withSpelling, controller)
-        return shown(controller, scope, await spelled[`${verb}Alias`](request, { signal }), { signal })
+        return shown(scope, await controller[`${verb}Alias`](request, { signal }))
       })
 
   return {
@@ -95,7 +86,7 @@ export function aliasHandle(shared: ControllerService, text: string): Alias {
       call(async () => {
         const [found] = (await controller.listAliases({ scope, alias }, { signal })).aliases
         if (found === undefined) throw new MillraceError('not-found', `There is no alias ${name}`)
-        return shown(controller, scope, found, { signal })
+        return shown(scope, found)
       }),
     delete: ({ signal } = {}) =>
       call(async () => (await controller.deleteAlias({ scope, alias }, { signal })).wasDeleted),
@@ -111,23 +102,14 @@ export async function* listAliases(
     for await (const scope of only === undefined ? scopesOf({ controller }, { signal }) : [only]) {
       if (isInternalName(scope)) continue
       const { aliases } = await controller.listAliases({ scope }, { signal })
-      for (const alias of aliases) yield await shown(controller, scope, alias, { signal })
+      for (const alias of aliases) yield shown(scope, alias)
     }
   } catch (error) {
     throw asMillraceError(error, only ?? 'any scope')
   }
 }
 
-async function shown(
-  controller: ControllerService,
-  scope: string,
-  alias: StoredAlias,
-  wait: Wait,
-): Promise<AliasInfo> {
-  const streams = await spelledNames(
-    controller,
-    alias.streams.map((one) => scopedName(scope, one)),
-    wait,
-  )
-  return { name: scopedName(scope, shownName(alias.name, alias.spelling)), target: streams.at(-1)!, streams }
+function shown(scope: string, alias: AliasInfo): AliasInfo {
+  const streams = alias.streams.map((stream) => writtenScopedName({ scope, stream }))
+  return { name: writtenScopedName({ scope, stream: alias.name }), target: streams.at(-1)!, streams }
 }

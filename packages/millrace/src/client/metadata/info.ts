@@ -1,10 +1,11 @@
 /** Describes a stream: its policy, segments, head, tail and size. */
+import { withWrittenMirror } from '../../protocol/admin/mirrors.ts'
 import { dateOf } from '../../base/date.ts'
 import { greatestOf, leastOf } from '../../base/collections/extremes.ts'
 import type { MirrorStatus } from '../../protocol/admin/mirrors.ts'
 import type { ExpiryObstacle } from '../../protocol/admin/policy.ts'
 import { PARTITION_SEGMENTS, partitionSegmentName } from '../../protocol/kafka/topics.ts'
-import { scopedName, shownName, showSegmentId } from '../../protocol/names.ts'
+import { showSegmentId, writtenName } from '../../protocol/names.ts'
 import { ORDER_LOG } from '../../protocol/segment/segment-attributes.ts'
 import { showCut, type StreamCut, taggedBy, tailOf } from '../read/cuts.ts'
 import { type Counted, countEvents, type Part } from './counts.ts'
@@ -22,7 +23,7 @@ import { type Topology, topologyOf } from './topology.ts'
 
 /** A description of a stream, from `stream.info()` or `store.streams()`. */
 export interface StreamInfo {
-  /** The full name, `scope/stream`, with `_` and `.` as the stream's creator wrote them. */
+  /** The full name, `scope/stream`. */
   readonly name: string
   /** Whether the stream is sealed, and so accepts no more events. */
   readonly sealed: boolean
@@ -128,10 +129,10 @@ async function describeOnce(
   const [next] = last === undefined ? [] : await metadata.continuation(last, wait)
   const mirror = config.isMirror === true ? await metadata.mirror(wait) : undefined
   return {
-    name: scopedName(metadata.info.scope, shownName(metadata.info.stream, config.spelling)),
+    name: writtenName(metadata.stream),
     sealed: current.length === 0,
-    ...(next && { continuedIn: metadata.ofSegment(next.name).stream }),
-    ...(mirror && { mirror }),
+    ...(next && { continuedIn: writtenName(metadata.ofSegment(next.name).stream) }),
+    ...(mirror && { mirror: withWrittenMirror(mirror) }),
     head: showCut(metadata.info, taggedBy(head, new Map(found.map(({ id, state }) => [id, state])))),
     tail: showCut(metadata.info, tail),
     bytes,

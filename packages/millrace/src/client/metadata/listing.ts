@@ -1,6 +1,6 @@
 /** Lists the streams of a store, page by page. */
 import { namePages, scopePages } from '../../protocol/controller/listing.ts'
-import { isInternalName, scopedName } from '../../protocol/names.ts'
+import { isInternalName, scopedName, storedName, writtenNameProblem } from '../../protocol/names.ts'
 import { asMillraceError, MillraceError } from '../errors.ts'
 import { invalidArgument } from '../millrace-error.ts'
 import { DEFAULT_SCOPE } from './stream-name.ts'
@@ -15,7 +15,7 @@ interface Selection extends Wait {
   readonly prefix: string | undefined
 }
 
-/** Resolves the `prefix` of `store.streams()` to a scope and the start of names. Throws `invalid-argument`. */
+/** Resolves the `prefix` of `store.streams()` to a scope and a stored prefix. Throws `invalid-argument`. */
 export function resolvePrefix({
   scope,
   prefix,
@@ -28,12 +28,9 @@ export function resolvePrefix({
     )
   const [, own = scope ?? DEFAULT_SCOPE, start] = parts
   if (own !== (scope ?? own)) throw invalidArgument(`The prefix '${prefix}' is not in the scope ${scope}`)
-  return { scope: own, prefix: start! }
-}
-
-/** The controller lists all spellings of a prefix. `name` is a spelled `scope/stream`. */
-export function hasPrefix(name: string, prefix = ''): boolean {
-  return name.startsWith(prefix, name.indexOf('/') + 1)
+  const problem = start === '' ? undefined : writtenNameProblem('stream', start!)
+  if (problem !== undefined) throw invalidArgument(problem)
+  return { scope: own, prefix: storedName(start!) }
 }
 
 const PREFIX = /^(?:([a-z\d.-]{1,255})\/)?((?!_)[\w.-]{0,255})$/i
@@ -51,7 +48,7 @@ export async function* listStreams(context: StoreContext, selection: Selection):
         describeOrSkip(context, scope, name, { signal })
       for await (const info of describeEach(namesIn(context, scope, selection), describe)) {
         signal?.throwIfAborted()
-        if (hasPrefix(info.name, selection.prefix)) yield info
+        yield info
       }
     }
   } catch (error) {

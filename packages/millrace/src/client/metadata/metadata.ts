@@ -18,10 +18,8 @@ import {
   parseScopedName,
   scopedName,
   segmentNameOfId,
-  type SpelledName,
-  spellingHintIn,
-  splitSegmentId,
   type StreamName,
+  splitSegmentId,
   streamOfSegment,
 } from '../../protocol/names.ts'
 import type { Offsets } from '../../protocol/position.ts'
@@ -92,11 +90,9 @@ interface LookupOptions extends Pick<CallContext, 'metadata'> {
 }
 
 export class StreamMetadata {
-  /** `scope/stream` */
+  /** The stored `scope/stream`. */
   readonly stream: string
   readonly info: StreamName
-  /** See `SpelledName`. */
-  readonly spelling: string | undefined
   readonly #controller: ControllerService
   #others: Map<string, StreamMetadata> | undefined
   #isStream = false
@@ -116,10 +112,9 @@ export class StreamMetadata {
     return { id: last, segments, isForgotten: (id) => splitSegmentId(id).epoch < epoch && !ids.has(id) }
   })
 
-  constructor(controller: ControllerService, { spelling, ...name }: SpelledName) {
+  constructor(controller: ControllerService, name: StreamName) {
     this.#controller = controller
-    this.info = name
-    this.spelling = spelling
+    this.info = { scope: name.scope, stream: name.stream }
     this.stream = scopedName(name.scope, name.stream)
   }
 
@@ -443,11 +438,7 @@ export class StreamMetadata {
     try {
       return await response
     } catch (error) {
-      if (error instanceof ControllerError && error.code === 'not-found')
-        throw streamNotFound(
-          scopedName(this.info.scope, this.spelling ?? this.info.stream),
-          spellingHintIn(error.message),
-        )
+      if (error instanceof ControllerError && error.code === 'not-found') throw streamNotFound(this.stream)
       throw error
     }
   }

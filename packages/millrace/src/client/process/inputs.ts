@@ -100,13 +100,13 @@ export class Inputs {
   /** Decodes the first events. Each attempt gets its own copy, because a handler may modify values. */
   decode<T>(form: EventForm<T>, most: number, options: Partial<TombstonesOption>): readonly Input<T>[] {
     const inputs: Input<T>[] = []
-    for (const { segment, stream, offset, data, form: stored, marks } of this.#batches) {
+    for (const { segment, offset, data, form: stored, marks } of this.#batches) {
       if (inputs.length === most) break
       // Without the claim, `event.ack()` cannot move the group past the table.
       const claim = { lost: false, ack: () => undefined }
       const cursor = new EventCursor(
         form,
-        { segment, stream, offset, data: Buffer.from(data), form: stored, marks, claim },
+        { segment, offset, data: Buffer.from(data), form: stored, marks, claim },
         new Meter(),
         options,
       )

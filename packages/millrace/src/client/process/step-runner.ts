@@ -12,7 +12,6 @@ import type { GroupSource } from '../group/reader/source.ts'
 import type { Retries } from '../group/retries.ts'
 import type { Claim, Event, EventForm } from '../read/events.ts'
 import type { TombstonesOption } from '../read/reader.ts'
-import { StreamNames } from '../read/stream-names.ts'
 import type { StoreContext } from '../store-context.ts'
 import type { Snapshot } from './commit.ts'
 import type { GroupCommitter } from './group-commit.ts'
@@ -73,7 +72,6 @@ type Handled = { readonly count: number } & (
 export class StepRunner<T, V> {
   readonly #parts: StepRunnerParts<T, V>
   readonly #search: CrashSearch
-  readonly #names: StreamNames
   readonly #checked = new WeakSet<Claim>()
   /** The most events in the next step. */
   #limit = 1
@@ -85,7 +83,6 @@ export class StepRunner<T, V> {
 
   constructor(parts: StepRunnerParts<T, V>) {
     this.#parts = parts
-    this.#names = new StreamNames(parts.context.controller, parts.form.stream)
     this.#search = new CrashSearch(parts.source.stalls)
   }
 
@@ -123,12 +120,8 @@ export class StepRunner<T, V> {
       batches.push(batch)
       bytes += batch.data.length
     }
-    const named = []
-    for (const batch of batches) {
-      await form.values.prepareBatch?.(batch, signal)
-      named.push({ ...batch, stream: await this.#names.find(batch.segment, signal) })
-    }
-    return new Inputs(named, context)
+    for (const batch of batches) await form.values.prepareBatch?.(batch, signal)
+    return new Inputs(batches, context)
   }
 
   async #step(inputs: Inputs, snapshot: Snapshot): Promise<void> {

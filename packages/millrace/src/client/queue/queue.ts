@@ -13,9 +13,8 @@ import {
 } from '../../protocol/admin/queues.ts'
 import { parseRejection, rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
-import { scopedName } from '../../protocol/names.ts'
 import { called, invalidArgument, isMillraceError, MillraceError } from '../errors.ts'
-import { parseSpelledName } from '../metadata/stream-name.ts'
+import { parseStreamName } from '../metadata/stream-name.ts'
 import { TailStart } from '../metadata/tail-start.ts'
 import { checkOptions, untilStopped } from '../options.ts'
 import { checkedTime } from '../time/writer-time.ts'
@@ -23,6 +22,7 @@ import type { Wait } from '../wire/segment-calls.ts'
 import { explainOutage, QueueAdmin } from './operations.ts'
 import type { Job, Queue, QueueConsumeOptions, QueueInfo, QueueOptions, ReceiveOptions } from './types.ts'
 import type { QueueWorker, WorkerParts } from './worker.ts'
+import { writtenScopedName } from '../../protocol/names.ts'
 
 const loadConsumer = lazyModule(() => import('./consumer.ts'))
 const loadWorker = lazyModule(() => import('./worker.ts'))
@@ -269,12 +269,11 @@ function settingsOf(options: QueueOptions): Pick<QueueChange, 'policy' | 'from'>
     from: true,
   })
   const { from, attempts, deadLetter, ...rest } = options
-  const target = typeof deadLetter === 'string' ? parseSpelledName(deadLetter) : undefined
+  const target = typeof deadLetter === 'string' ? parseStreamName(deadLetter) : undefined
   const given = {
     ...rest,
     attempts: attempts === Infinity ? Number.MAX_SAFE_INTEGER : attempts,
-    deadLetter:
-      target === undefined ? deadLetter : scopedName(target.scope, target.spelling ?? target.stream),
+    deadLetter: target === undefined ? deadLetter : writtenScopedName(target),
   }
   const policy = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined))
   const problem = queuePolicyProblem(policy)

@@ -1,4 +1,5 @@
 /** Decodes events one at a time from the batches that segment readers deliver. */
+import { streamOfSegment, writtenName } from '../../protocol/names.ts'
 import { dateOf } from '../../base/date.ts'
 import type { Marks } from '../../protocol/era.ts'
 import {
@@ -79,8 +80,6 @@ export interface Claim {
 export interface EventBatch extends StoredEvents {
   readonly segment: string
   readonly marks?: Marks | undefined
-  /** See `StreamNames`. The default is the name that the application reads. */
-  readonly stream?: string | undefined
   /** Only for readers of a group. */
   readonly claim?: Claim | undefined
   /** The reader's position at an offset of this batch. Absent for readers of a group or of `segments`. */
@@ -144,7 +143,7 @@ export class EventCursor<T> {
     this.#walker = new EventWalker(batch)
     this.#hasTombstones = options.tombstones === true
     this.data = batch.data
-    this.stream = batch.stream ?? form.stream
+    this.stream = writtenName(streamOfSegment(batch.segment))
     this.#pointers = new EventPointers(batch.segment, batch.marks)
   }
 

@@ -20,7 +20,6 @@ import type { TimeContext } from '../time/writer-time.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import type { WantedKey } from '../find/key.ts'
 import { storedName } from '../../protocol/names.ts'
-import { StreamNames } from './stream-names.ts'
 
 /**
  * An async iterable of events, in order per key. A reader supports one loop, and closes when that loop ends. A second
@@ -191,7 +190,6 @@ export class EventReader<T, E extends Event<T> = Event<T>> implements Reader<T, 
   readonly #parts: EventReaderParts<T>
   readonly #clock: Clock
   readonly #meter: Meter
-  readonly #names: StreamNames
   /** Aborted when the reader or the store closes, or the caller's signal aborts. */
   readonly #ended: AbortController = new AbortController()
   readonly #onAbort = (): void => this.#ended.abort(this.#parts.options.signal?.reason)
@@ -217,7 +215,6 @@ export class EventReader<T, E extends Event<T> = Event<T>> implements Reader<T, 
     this.#parts = parts
     this.#clock = context.host.clock
     this.#meter = new Meter(context.reads)
-    this.#names = new StreamNames(context.controller, parts.form.stream)
     this.#yieldedMs = this.#clock.now()
     if (options.signal?.aborted === true) this.#onAbort()
     if (context.closing.aborted) this.#onStoreClosing()
@@ -391,15 +388,12 @@ export class EventReader<T, E extends Event<T> = Event<T>> implements Reader<T, 
     }
     const { form, options, key } = this.#parts
     const { prepareBatch } = form.values
-    let stream = this.#names.peek(batch.segment)
-    if (prepareBatch !== undefined || stream === undefined) {
-      stream ??= await this.#names.find(batch.segment, signal)
-      await prepareBatch?.(batch, signal)
+    if (prepareBatch !== undefined) {
+      await prepareBatch(batch, signal)
       // The group may have reassigned the segment meanwhile.
       if (this.#isYieldDue) await source.confirm?.(signal)
     }
-    const named = stream === form.stream ? batch : { ...batch, stream }
-    this.#cursor = new EventCursor(form, named, this.#meter, options, key)
+    this.#cursor = new EventCursor(form, batch, this.#meter, options, key)
     return true
   }
 

@@ -3,7 +3,7 @@ import { mapInParallel } from '../../base/concurrency/queues.ts'
 import type { CompatibilityLevel, SchemaRequest, SubjectName } from '../../protocol/controller/registry.ts'
 import { parseRegistryError } from '../../protocol/controller/rejection.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
-import { type SpelledName, userNameProblem } from '../../protocol/names.ts'
+import { type StreamName, userNameProblem } from '../../protocol/names.ts'
 import {
   type Schema,
   type SchemaProblem,
@@ -16,6 +16,7 @@ import { asMillraceError, called, invalidArgument, isMillraceError, schemaIncomp
 import { checkOptions } from '../options.ts'
 import type { StandardSchemaV1 } from '../schema.ts'
 import type { Wait } from '../wire/segment-calls.ts'
+import { topicOfStream } from '../../protocol/kafka/topics.ts'
 
 /** A schema in one of the registry's formats. */
 export interface SchemaSource {
@@ -70,11 +71,8 @@ export interface Subject {
 
 const VERSIONS_AT_ONCE = 8
 
-export function streamSubject(
-  controller: ControllerService,
-  { scope, stream, spelling = stream }: SpelledName,
-): Subject {
-  return subjectHandle(controller, { scope, subject: subjectOf(spelling) }, `${scope}/${stream}`)
+export function streamSubject(controller: ControllerService, { scope, stream }: StreamName): Subject {
+  return subjectHandle(controller, { scope, subject: subjectOf(topicOfStream(stream)) }, `${scope}/${stream}`)
 }
 
 export function subjectNamed(controller: ControllerService, name: string): Subject {

@@ -1,6 +1,6 @@
 /** The handle that `store.set` returns. It does no I/O until it is used. */
 import { inParallel } from '../../base/concurrency/queues.ts'
-import { type SpelledName, storedName } from '../../protocol/names.ts'
+import { type StreamName, writtenName } from '../../protocol/names.ts'
 import type {
   SetChange,
   SetInfo,
@@ -15,13 +15,12 @@ import type { Group, GroupOptions } from '../group/group.ts'
 import { checkFinite } from '../metadata/policy-patch.ts'
 import { checkOptions } from '../options.ts'
 import type { ReadOptions, StreamReader, TombstonesOption } from '../read/reader.ts'
-import { contextFor, type StoreContext } from '../store-context.ts'
+import type { StoreContext } from '../store-context.ts'
 import { StreamHandle } from '../stream-handle.ts'
 import type { Stream, StreamOptions } from '../stream.ts'
 import type { Json } from '../values.ts'
 import type { Wait } from '../wire/segment-calls.ts'
-import { parseStreamName, spelledNames } from '../metadata/stream-name.ts'
-import { withSpelling, type ControllerService } from '../../protocol/controller/service.ts'
+import { parseStreamName } from '../metadata/stream-name.ts'
 
 /** Options of `store.set()`. They say how to decode the events of the members, as in {@link StreamOptions}. */
 export type SetOptions<T> = Partial<Pick<StreamOptions<T>, 'key' | 'schema' | 'codec'>>
@@ -103,9 +102,9 @@ export class SetHandle<T> implements StreamSet<T> {
   readonly #set: SetName
   readonly #stream: Stream<T>
 
-  constructor(context: StoreContext, name: SpelledName, options: SetOptions<T>) {
+  constructor(context: StoreContext, name: StreamName, options: SetOptions<T>) {
     checkOptions('set()', options, { key: true, schema: true, codec: true })
-    this.#context = contextFor(context, name)
+    this.#context = context
     this.#set = { scope: name.scope, set: name.stream }
     this.#stream = new StreamHandle(context, name, { ...options, key: options.key ?? null, create: false })
     this.name = this.#stream.name
@@ -121,7 +120,7 @@ export class SetHandle<T> implements StreamSet<T> {
       const wait = { signal: options.signal }
       if (!request.dryRun && !(await controller.checkScopeExists({ scope }, wait)).exists)
         await controller.createScope({ scope }, wait)
-      return this.#spelled(this.#controllerFor(settings).createSet(request, wait), wait)
+      return withWrittenStreams(await controller.createSet(request, wait))
     })
   }
 
@@ -129,30 +128,17 @@ export class SetHandle<T> implements StreamSet<T> {
     settings: SetPatch,
     { merge, ...options }: SetChangeOptions & { readonly merge?: boolean } = {},
   ): Promise<SetChange> {
-    return this.#call(async () => {
+    return this.#call(async ({ controller }) => {
       checkFinite(settings)
-      const wait = { signal: options.signal }
-      return this.#spelled(
-        this.#controllerFor(settings).updateSet({ ...this.#request(settings, options), merge }, wait),
-        wait,
-      )
+      const request = { ...this.#request(settings, options), merge }
+      return withWrittenStreams(await controller.updateSet(request, { signal: options.signal }))
     })
   }
 
   info({ signal }: Wait = {}): Promise<SetInfo> {
     return this.#call(async ({ controller }) => {
-      const { prefixSpelling, ...info } = await this.#spelled(controller.describeSet(this.#set, { signal }), {
-        signal,
-      })
-      const target = info.streams
-        .map((one) => one.split('/')[1]!)
-        .find((one) => storedName(one) === info.writesTo)
-      return {
-        ...info,
-        name: this.name,
-        ...(prefixSpelling !== undefined && { prefix: prefixSpelling }),
-        ...(target !== undefined && { writesTo: target }),
-      }
+      const info = await controller.describeSet(this.#set, { signal })
+      return { ...withWrittenStreams(withNames(info, writtenName)), name: this.name }
     })
   }
 
@@ -182,35 +168,35 @@ export class SetHandle<T> implements StreamSet<T> {
     return this.#call(async ({ controller }) => void (await controller.deleteSet(this.#set)))
   }
 
-  #controllerFor({ writesTo: spelling }: SetPatch): ControllerService {
-    const { controller } = this.#context
-    if (typeof spelling !== 'string') return controller
-    return withSpelling(controller, { scope: this.#set.scope, stream: storedName(spelling), spelling })
-  }
-
   #request(settings: SetPatch, options: SetChangeOptions): SetRequest {
     checkOptions('a set', settings, SETTINGS)
     checkOptions('a change of a set', options, { dryRun: true, signal: true })
-    const { prefix, writesTo } = settings
-    const stored = {
-      ...settings,
-      ...(typeof prefix === 'string' && { prefix: storedName(prefix) }),
-      ...(typeof writesTo === 'string' && { writesTo: storedName(writesTo) }),
-    }
-    return {
-      ...this.#set,
-      settings: stored,
-      ...(typeof prefix === 'string' && { prefixSpelling: prefix }),
-      dryRun: options.dryRun ?? false,
-    }
-  }
-
-  async #spelled<R extends Pick<SetInfo, 'streams'>>(response: Promise<R>, wait: Wait): Promise<R> {
-    const result = await response
-    return { ...result, streams: await spelledNames(this.#context.controller, result.streams, wait) }
+    return { ...this.#set, settings: withNames(settings, checkedName), dryRun: options.dryRun ?? false }
   }
 
   #call<R>(call: (context: StoreContext) => Promise<R>): Promise<R> {
     return called(this.name, () => call(this.#context))
   }
+}
+
+/** Converts the names in the settings. The controller refuses values of another type. */
+function withNames<S extends SetPatch>(settings: S, convert: (name: string) => string): S {
+  const { prefix, writesTo, members } = settings
+  return {
+    ...settings,
+    ...(typeof prefix === 'string' && { prefix: convert(prefix) }),
+    ...(typeof writesTo === 'string' && { writesTo: convert(writesTo) }),
+    ...(Array.isArray(members) && {
+      members: members.map((one: unknown) => (typeof one === 'string' ? convert(one) : one)),
+    }),
+  }
+}
+
+/** The controller knows only the stored name, so it could not explain these problems. */
+function checkedName(name: string): string {
+  return /^(?!_)[\w.-]+$/.test(name) ? parseStreamName(name).stream : name
+}
+
+function withWrittenStreams<R extends Pick<SetInfo, 'streams'>>(result: R): R {
+  return { ...result, streams: result.streams.map(writtenName) }
 }

@@ -2,12 +2,9 @@
 import type { Random } from '../../base/host.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import {
-  parseScopedName,
   type ScopedName,
   scopedName,
   segmentNameOfId,
-  spellingConflict,
-  spellingHint,
   storedName,
   tableStreamOf,
 } from '../../protocol/names.ts'
@@ -17,7 +14,7 @@ import {
   encodeChangeToken,
   FIRST_CHANGE_TOKEN,
 } from '../../protocol/segment/change-token.ts'
-import { TABLE_ID, TABLE_SPELLING } from '../../protocol/segment/segment-attributes.ts'
+import { TABLE_ID } from '../../protocol/segment/segment-attributes.ts'
 import type { Long } from '../../protocol/wire/commands.ts'
 import { invalidArgument, MillraceError, type Sending, tableNotFound } from '../errors.ts'
 import type { StoreContext } from '../store-context.ts'
@@ -61,42 +58,18 @@ export interface KeyChange {
   readonly entry: TableEntry | undefined
 }
 
-/** The greatest prime below 2^53. */
-const SPELLING_CODES = 2n ** 53n - 111n
-
-/**
- * 0 for a name that has only one spelling. Otherwise 1 plus a number with a bit for each `.` or `_`, from which listings restore
- * the name. Above 52 such characters, it is only a hash.
- */
-function spellingCode(name: string): number {
-  const bits = name.match(/[._]/g)?.reduceRight((sum, one) => 2n * sum + (one === '_' ? 1n : 0n), 0n)
-  return bits === undefined ? 0 : Number(bits % SPELLING_CODES) + 1
-}
-
-/** Turns a stored `scope/table` into its creator's spelling. A corrupt or unreadable table must not fail a listing. */
-export async function spelledTable(context: StoreContext, name: string): Promise<string> {
-  try {
-    return (await new TableSegment(context, parseScopedName(name)).otherSpelling({})) ?? name
-  } catch (error) {
-    if (isSegmentError(error, 'data-loss') || isSegmentError(error, 'unauthorized')) return name
-    throw error
-  }
-}
-
 export class TableSegment {
   /** `scope/table` */
   readonly table: string
   readonly name: string
   readonly #context: StoreContext
   readonly #scoped: ScopedName
-  readonly #spelling: number
   /** Whether the segment has been seen, and is of the right kind. */
   #isKnown = false
 
   constructor(context: StoreContext, scoped: ScopedName) {
     this.#context = context
     this.#scoped = { scope: scoped.scope, name: storedName(scoped.name) }
-    this.#spelling = spellingCode(scoped.name)
     this.table = scopedName(scoped.scope, scoped.name)
     this.name = segmentNameOfId(scoped.scope, tableStreamOf(this.#scoped.name), 0n)
   }
@@ -109,27 +82,14 @@ export class TableSegment {
     )
     if (id === 'other') throw this.#taken("a table or reader group of one of Pravega's clients")
     if (id !== undefined) {
-      this.#isKnown = (await this.otherSpelling(wait)) === undefined
-      return this.#isKnown ? id : undefined
+      this.#isKnown = true
+      return id
     }
     const { scope, name: kvtName } = this.#scoped
     const { config } = await controller.getKeyValueTableConfiguration({ scope, kvtName }, wait)
     if (config !== undefined)
       throw this.#taken("one of Java's KeyValueTables, which have keys of a fixed length")
     return undefined
-  }
-
-  /** The `scope/table` of a table that has this name in another spelling. A table without a spelling answers to all. */
-  async otherSpelling(wait: Wait): Promise<string | undefined> {
-    if (this.#spelling === 0) return undefined
-    const code = await this.#unlessMissing(this.#context.segments.attribute(this.name, TABLE_SPELLING, wait))
-    if (code === undefined || Number(code) === this.#spelling) return undefined
-    const bits = BigInt(code) - 1n
-    let nth = 0n
-    return scopedName(
-      this.#scoped.scope,
-      this.#scoped.name.replaceAll('.', () => ((bits >> nth++) & 1n ? '_' : '.')),
-    )
   }
 
   /** Grows with every change. */
@@ -275,12 +235,7 @@ export class TableSegment {
         'unsupported',
         `Cannot create table ${this.table}: store.table() needs a Millrace server`,
       )
-    await segments.createTable(this.name, { ...wait, sorted: true, spelling: this.#spelling })
-    const other = await this.otherSpelling(wait)
-    if (other !== undefined)
-      throw new MillraceError('conflict', spellingConflict(this.table, spellingHint(other)), {
-        stream: this.table,
-      })
+    await segments.createTable(this.name, { ...wait, sorted: true })
     // The scope may have been deleted while it was still empty.
     await ensureScope()
   }

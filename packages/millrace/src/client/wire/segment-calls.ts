@@ -170,10 +170,10 @@ export interface SegmentCalls {
     options?: Wait,
   ): Promise<boolean>
 
-  /** With `keyLength`, every key must have so many bytes. `sorted` makes it a table of `store.table()`, with `spelling` as its `TABLE_SPELLING`. */
+  /** With `keyLength`, every key must have so many bytes. `sorted` makes it a table of `store.table()`. */
   createTable(
     table: string,
-    options?: Wait & { keyLength?: number; sorted?: boolean; spelling?: number },
+    options?: Wait & { keyLength?: number; sorted?: boolean },
   ): Promise<'created' | 'exists'>
   deleteTable(table: string, options?: Wait & { mustBeEmpty?: boolean }): Promise<'deleted' | 'missing'>
   /**

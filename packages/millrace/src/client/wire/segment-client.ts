@@ -427,8 +427,8 @@ type TableCalls = Pick<
 
 function tableCalls(call: Call): TableCalls {
   return {
-    async createTable(segment, { signal, keyLength = 0, sorted = false, spelling = 0 } = {}) {
-      const plain = { sortedDeprecated: sorted, keyLength, rolloverBytes: spelling }
+    async createTable(segment, { signal, keyLength = 0, sorted = false } = {}) {
+      const plain = { sortedDeprecated: sorted, keyLength, rolloverBytes: 0 }
       const request = { kind: 'create-table-segment', segment, delegationToken, ...plain } as const
       const reply = await call(segment, request, ['segment-created', 'segment-already-exists'], { signal })
       return reply.kind === 'segment-created' ? 'created' : 'exists'

@@ -7,7 +7,6 @@ import { AccessOperation, type StreamInfo } from '../../protocol/controller/mess
 import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
 import { segmentsOf } from '../../protocol/access/rights.ts'
 import type { AnyMessage, Message } from '../../protocol/wire/commands.ts'
-import { SegmentError } from './segment-calls.ts'
 
 /**
  * An older token is renewed before use on a new connection. Tokens last at least ten minutes, unless the client's own
@@ -95,17 +94,9 @@ export class Tokens {
       const asked = { scope, stream, accessOperation }
       return (await this.#controller.getDelegationToken(asked)).delegationToken
     }
-    try {
-      return await ask().catch((error: unknown) =>
-        isDenial(error) ? ask(AccessOperation.READ) : Promise.reject(error),
-      )
-    } catch (error) {
-      // An ACL on one spelling of a name gives no token while its stream is missing.
-      if (!isDenial(error) || !stream.includes('.')) throw error
-      const found = await this.#controller.checkStreamExists({ scope, stream }).catch(() => undefined)
-      if (found?.exists !== false) throw error
-      throw new SegmentError('no-such-segment', segment, `Segment ${segment} does not exist`)
-    }
+    return ask().catch((error: unknown) =>
+      isDenial(error) ? ask(AccessOperation.READ) : Promise.reject(error),
+    )
   }
 }
 

@@ -15,13 +15,7 @@ import type { AliasChange, AliasInfo, Continuation } from '../../protocol/admin/
 import type { RoundAlias } from '../../protocol/admin/mirror-rounds.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
-import {
-  scopedName,
-  shownName,
-  spellingConflict,
-  spellingField,
-  userNameProblem,
-} from '../../protocol/names.ts'
+import { scopedName, userNameProblem } from '../../protocol/names.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import { CALL_CONCURRENCY, CONFLICTS_MAX, PREPARED_WAIT_MS } from '../limits.ts'
 import type { Scopes } from '../scopes.ts'
@@ -94,12 +88,11 @@ export class Aliases {
       const open = await this.#parts.scopes.open(scope)
       const all = open === undefined ? [] : await this.list(open, alias)
       return {
-        aliases: all.map(({ name, target, streams, spelling }) => ({
+        aliases: all.map(({ name, target, streams }) => ({
           scope,
           name,
           target,
           streams,
-          ...spellingField(name, spelling),
         })),
       }
     },
@@ -198,14 +191,13 @@ export class Aliases {
       for (const { name } of await names.aliasesOf(open, stream))
         if (!kept.includes(name)) changes.set(name, undefined)
       const chain = [stream, ...(await streamsBefore(streams, open, stream))]
-      for (const { name, switches, former, spelling } of wanted) {
+      for (const { name, switches, former } of wanted) {
         const here = Math.min(switches, chain.length - 1)
         const record = {
           kind: 'alias',
           first: chain[here]!,
           deleted: switches - here,
           former,
-          ...spellingField(name, spelling),
         } as const
         const found = await names.find(open, name)
         changes.delete(name)
@@ -292,7 +284,6 @@ export class Aliases {
         name: alias,
         target: after.target,
         streams: after.streams,
-        ...spellingField(alias, after.spelling),
       }
     })
   }
@@ -309,11 +300,7 @@ export class Aliases {
     await this.#requireUsable(open, target, 'point')
     const earlier = new Set([...(before?.streams.toReversed() ?? []), ...(before?.former ?? [])])
     const former = [...earlier].filter((stream) => stream !== target).slice(0, FORMER_MAX)
-    // Two clients may have passed the check of spellings while the alias was missing.
-    if (before?.spelling !== undefined && before.spelling !== (change.spelling ?? before.spelling))
-      throw rejection('conflict', spellingConflict(scopedName(change.scope, change.spelling!)))
-    const spelled = spellingField(alias, shownName(alias, (before ?? change).spelling))
-    const record = { kind: 'alias', first: target, deleted: 0, former, ...spelled } as const
+    const record = { kind: 'alias', first: target, deleted: 0, former } as const
     await this.#parts.names.put(open, alias, record, await this.#targetsWith(open, target))
   }
 

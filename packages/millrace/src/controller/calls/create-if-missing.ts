@@ -13,7 +13,6 @@ import {
   type ControllerService,
   CREATE_IF_MISSING,
 } from '../../protocol/controller/service.ts'
-import { spellingHintIn } from '../../protocol/names.ts'
 
 /** Transports reserve memory in advance for a longer list, which a call must not hold while it waits for the disk. */
 const SEGMENTS_MAX = 32
@@ -33,8 +32,7 @@ export function creatingIfMissing(service: ControllerService): ControllerService
       return found
     } catch (error) {
       const isMissing = error instanceof ControllerError && error.code === 'not-found'
-      if (!isMissing || spellingHintIn(error.message) !== '' || id === undefined || answered.peek(id))
-        throw error
+      if (!isMissing || id === undefined || answered.peek(id)) throw error
       const config = configIn(asked, info)
       if (config === undefined) throw error
       await createWithScope(service, config, { ...call, wasMissing: true })
@@ -57,13 +55,9 @@ export function creatingIfMissing(service: ControllerService): ControllerService
 /** Undefined if this version does not understand the policy. The client's own `createStream` then decides. */
 function configIn(asked: string, { scope, stream }: StreamInfo): ReturnType<typeof configOfNew> | undefined {
   try {
-    const { policy, spelling } = JSON.parse(asked) as { policy: StreamPolicy; spelling?: unknown }
+    const policy = JSON.parse(asked) as StreamPolicy
     checkPolicy(policy)
-    return configOfNew(policy, {
-      scope,
-      stream,
-      spelling: typeof spelling === 'string' ? spelling : undefined,
-    })
+    return configOfNew(policy, { scope, stream })
   } catch {
     return undefined
   }

@@ -6,8 +6,8 @@ import {
   ReaderGroupConfigResponse,
   UpdateReaderGroupResponse,
 } from '../../protocol/controller/messages.ts'
-import { type ControllerService, spellingIn } from '../../protocol/controller/service.ts'
-import { groupStreamOf, SYSTEM_SCOPE, userNameProblem } from '../../protocol/names.ts'
+import type { ControllerService } from '../../protocol/controller/service.ts'
+import { SYSTEM_SCOPE, userNameProblem } from '../../protocol/names.ts'
 import { NoTableError } from '../records/records.ts'
 import { checkGroupUpdate, newGroupConfig } from '../requests.ts'
 import type { Scopes } from '../scopes.ts'
@@ -21,7 +21,7 @@ type GroupCalls = Pick<
 export function groupCalls(scopes: Scopes, sets: Sets, random: Random): GroupCalls {
   const { groups } = scopes
   return {
-    async createReaderGroup(sent, call) {
+    async createReaderGroup(sent) {
       const config = newGroupConfig(sent, random)
       if (
         userNameProblem('reader group', config.readerGroupName) !== undefined ||
@@ -31,16 +31,7 @@ export function groupCalls(scopes: Scopes, sets: Sets, random: Random): GroupCal
       const open = await scopes.open(config.scope)
       if (open === undefined) return { status: CreateReaderGroupResponse.SCOPE_NOT_FOUND }
       try {
-        const spelling = spellingIn(call, {
-          scope: config.scope,
-          stream: groupStreamOf(config.readerGroupName),
-        })
-        const outcome = await groups.create(
-          open,
-          config,
-          await sets.joinedAtStart(open, config, 'create'),
-          spelling,
-        )
+        const outcome = await groups.create(open, config, await sets.joinedAtStart(open, config, 'create'))
         if ('refused' in outcome) return { status: CreateReaderGroupResponse.FAILURE }
         await sets.refreshGroup(open, config.readerGroupName)
         return { status: CreateReaderGroupResponse.SUCCESS, config: outcome }

@@ -21,8 +21,6 @@ export interface GroupRecord {
   readonly state: GroupState
   /** As the client sent it, except for id and generation. */
   readonly config: ReaderGroupConfiguration
-  /** The name as its creator wrote it. A group without one answers to every spelling. */
-  readonly spelling?: string
   /** Only for the group of a set. */
   readonly joined?: Joined | undefined
   /** The latest run of `group.process()`. It has ended if it is of an earlier generation. */
@@ -75,7 +73,6 @@ export function updateGroup(record: GroupRecord, config: ReaderGroupConfiguratio
   return {
     state: { kind: 'updating', left: [...left, ...subscribedMembers(record)] },
     config: next,
-    ...(record.spelling !== undefined && { spelling: record.spelling }),
     ...(record.run && { run: record.run }),
     ...(record.results && { results: record.results }),
     ...(record.createdIn !== undefined && { createdIn: record.createdIn }),

@@ -6,7 +6,7 @@ import type { KeyedQueue } from '../../base/concurrency/queues.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { SYSTEM_SCOPE, userNameProblem } from '../../protocol/names.ts'
-import type { StoredSet } from '../../protocol/admin/sets.ts'
+import type { SetSettings } from '../../protocol/admin/sets.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 import { idOf, type RecordKey, type Records } from '../records/records.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
@@ -14,8 +14,6 @@ import { streamsBefore } from './chain.ts'
 
 export interface AliasRecord {
   readonly kind: 'alias'
-  /** As in `StreamSettings`. */
-  readonly spelling?: string
   /** The oldest stream of the alias. A switch does not change it: the stream's own record names the next one. */
   readonly first: string
   /** How many streams before `first` the alias has had since the last `point`. They are deleted. */
@@ -26,9 +24,7 @@ export interface AliasRecord {
 
 export interface SetRecord {
   readonly kind: 'set'
-  /** The name as its creator wrote it. A set without one answers to every spelling. */
-  readonly spelling?: string
-  readonly settings: StoredSet
+  readonly settings: SetSettings
   /** Earlier values of `writesTo`, newest first. Writers that were open then still use them. */
   readonly former?: readonly string[]
 }

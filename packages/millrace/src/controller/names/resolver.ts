@@ -21,6 +21,7 @@ import { markStreamOf, type StreamName, streamOfMarks, scopedName } from '../../
 import type { SetName, SetRequest } from '../../protocol/admin/sets.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import type { NameRecord, Names } from './names.ts'
+import { topicOfStream } from '../../protocol/kafka/topics.ts'
 
 /** A call whose request names an alias or a set where a stream belongs. */
 export interface NamedCall {
@@ -53,9 +54,6 @@ export interface NameKind<R> {
 export interface ResolverParts {
   readonly scopes: {
     open(scope: string): Promise<ScopeTable | undefined>
-    readonly groups: {
-      record(open: ScopeTable, group: string): Promise<{ readonly spelling?: string } | undefined>
-    }
   }
   readonly streams: Pick<Streams, 'peek'>
   readonly names: Names
@@ -202,7 +200,7 @@ export function resolving(
     // The guard passes this call, and the registry's "not found" would name the target.
     if (call.rpc === 'getSchema' && !sees(call.context.identity, { scope, stream: target }))
       return callByName(service, call)
-    const change = isOnStream ? { stream: target } : { subject: target + owner!.suffix }
+    const change = isOnStream ? { stream: target } : { subject: topicOfStream(target) + owner!.suffix }
     return hidingStreams(callByName(service, { ...call, request: { ...request, ...change } }), (resource) =>
       resource === streamResource(scope, target) ? { scope, stream: stream! } : undefined,
     )

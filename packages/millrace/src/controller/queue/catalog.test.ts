@@ -30,7 +30,7 @@ test(
       compacted: /compacted topic/,
       alias: /an alias or a set/,
       set: /an alias or a set/,
-      _RGreaders: /internal/,
+      _RGreaders: /stored name of a stream/,
       missing: /no stream/,
     }
     for (const [stream, reason] of Object.entries(reasons))
@@ -48,16 +48,17 @@ test(
 )
 
 test(
-  'queue catalog: a stream accepts both its spellings, one spelling of a queue, and a limited number of queues',
+  'queue catalog: a stream has a limited number of queues, and `a_b` and `a.b` are two',
   withBroker(async ({ store, server }) => {
     const controller = server.connectController()
     await store.stream('shop/my_jobs').create()
-    const put = (queue: string, stream = 'my_jobs') => controller.putQueue({ ...NAME, queue, stream })
+    const put = (queue: string, stream = 'my.--jobs') => controller.putQueue({ ...NAME, queue, stream })
     ok((await put('a_b')).created)
-    ok(!(await put('a_b', 'my.jobs')).created)
-    await rejects(put('a.b'), /it has the queue a_b/)
+    ok((await put('a.b')).created)
+    await rejects(put('a.--b'), /cannot contain/)
+    await rejects(put('c', 'my.jobs'), /not-found/)
     const results = await Promise.allSettled(
-      Array.from({ length: QUEUE_LIMITS.perStream }, (_, nth) => put(`q${nth}`)),
+      Array.from({ length: QUEUE_LIMITS.perStream - 1 }, (_, nth) => put(`q${nth}`)),
     )
     const errors = results.flatMap((one) => (one.status === 'rejected' ? String(one.reason) : []))
     match(errors.join('\n'), /^.*limit of 100 queues.*$/)

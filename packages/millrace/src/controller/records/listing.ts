@@ -13,12 +13,15 @@ interface Listed {
 export async function firstNames(
   pages: AsyncIterable<readonly Listed[]>,
   keyPrefix: string,
+  isSelected: (name: string) => boolean = () => true,
 ): Promise<readonly string[]> {
   const names: string[] = []
   for await (const page of pages)
     for (const { key, record } of page) {
       if (record.state.kind === 'deleting' || record.state.kind === 'deleted') continue
-      if (names.push(key.slice(keyPrefix.length)) === PAGE_NAMES) return names
+      const name = key.slice(keyPrefix.length)
+      if (isSelected(name)) names.push(name)
+      if (names.length === PAGE_NAMES) return names
     }
   return names
 }

@@ -8,12 +8,7 @@
 import type { Host } from '../../base/host.ts'
 import type { KeyedQueue } from '../../base/concurrency/queues.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
-import {
-  type ImportDetails,
-  ownerOfSubject,
-  type SchemaSettings,
-  type VersionInfo,
-} from '../../protocol/controller/registry.ts'
+import type { ImportDetails, SchemaSettings, VersionInfo } from '../../protocol/controller/registry.ts'
 import { registryError } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { INT32_MAX } from '../../protocol/limits.ts'
@@ -38,7 +33,6 @@ interface HeadRecord {
 }
 
 export interface SubjectRecord {
-  /** As it was first spelled. */
   readonly subject: string
   /** Ascending. */
   readonly versions: readonly { readonly version: number; readonly id: number; readonly isDeleted?: true }[]
@@ -60,14 +54,8 @@ export interface CatalogParts {
   readonly streams: Pick<Streams, 'reserveWhile' | 'format'>
 }
 
-/** A topic's `_` is its stream's `.`, so both spellings name one subject. */
-export function keyOfSubject(subject: string): string {
-  const owner = ownerOfSubject(subject)
-  return owner === undefined ? subject : owner.stream + owner.suffix
-}
-
 export function refersTo(reference: SchemaReference, { subject, version }: VersionInfo): boolean {
-  return reference.version === version && keyOfSubject(reference.subject) === keyOfSubject(subject)
+  return reference.version === version && reference.subject === subject
 }
 
 /** The registry of one scope. Write only inside `Catalogs.change`. */
@@ -98,7 +86,7 @@ export class Catalog {
         .flatMap((one) => this.versions(one))
       return this.#all
     }
-    const record = this.subjects.get(keyOfSubject(subject))
+    const record = this.subjects.get(subject)
     return (record?.versions ?? []).map((version) => {
       const { guid, schemaType } = this.schemas.get(version.id)!
       return { subject: record!.subject, ...version, guid, schemaType }
@@ -142,7 +130,7 @@ export class Catalog {
 
   /** Removes a subject that is left with neither versions nor settings. */
   async putSubject(subject: string, change: Partial<SubjectRecord>): Promise<void> {
-    const key = keyOfSubject(subject)
+    const key = subject
     const next = { subject, versions: [], settings: {}, ...this.subjects.get(key), ...change }
     const isEmpty = next.versions.length + Object.keys(next.settings).length === 0
     if (!this.#entryVersions.has(HEAD_KEY)) await this.putHead({})

@@ -9,7 +9,7 @@ import {
   type VersionInfo,
 } from '../../protocol/controller/registry.ts'
 import type { ScopeTable } from '../stream/streams.ts'
-import { type Catalog, type Catalogs, keyOfSubject, refersTo } from './catalog.ts'
+import { type Catalog, type Catalogs, refersTo } from './catalog.ts'
 
 /** Leaves room for the suffixes in the name of a subject. */
 const STEM_LENGTH_MAX = 230
@@ -69,10 +69,10 @@ export async function copySettings(
   source: RegistrySettings,
 ): Promise<void> {
   for (const name of [`${stream}-key`, `${stream}-value`]) {
-    const key = keyOfSubject(name)
+    const key = name
     const { head, subjects } = await catalogs.read(open)
     const local = subjects.get(key)
-    const theirs = source.subjects.find(({ subject }) => keyOfSubject(subject) === key)
+    const theirs = source.subjects.find(({ subject }) => subject === key)
     // Streams without schemas must not use up the scope's subjects.
     const inherited = local?.versions.length ? source.scope : {}
     const wanted = {
@@ -102,7 +102,7 @@ function compare(
   const held = catalog.schemas.get(id)?.guid ?? guid
   const holder = held === guid ? undefined : catalog.versions().find((one) => one.id === id)
   if (holder !== undefined) return { rival: holder }
-  const local = catalog.subjects.get(keyOfSubject(subject))?.versions.find((one) => one.version === version)
+  const local = catalog.subjects.get(subject)?.versions.find((one) => one.version === version)
   if (local === undefined) return { isMissing: true }
   if (local.id === id) return { isMissing: isDeleted === true && !local.isDeleted }
   // After a permanent deletion, the other site can give the number to a new schema.
@@ -113,7 +113,8 @@ function compare(
 
 /** Keeps a version's id for the events that a rejoin saves. The id is also its new number, so all sites agree on that. */
 async function rescue(catalog: Catalog, lost: VersionInfo): Promise<void> {
-  const { topic = lost.subject, suffix = '' } = ownerOfSubject(lost.subject) ?? {}
+  const { suffix = '' } = ownerOfSubject(lost.subject) ?? {}
+  const topic = lost.subject.slice(0, lost.subject.length - suffix.length)
   const subject = topic.slice(0, STEM_LENGTH_MAX) + UNREPLICATED_SUFFIX + suffix
   await putVersion(catalog, { ...lost, subject, version: lost.id })
   for (const [id, record] of catalog.schemas) {
@@ -138,9 +139,7 @@ function store(catalog: Catalog, details: SchemaDetails): Promise<void> {
 }
 
 function putVersion(catalog: Catalog, { subject, version, id, isDeleted }: VersionInfo): Promise<void> {
-  const others = catalog.subjects
-    .get(keyOfSubject(subject))
-    ?.versions.filter((one) => one.version !== version)
+  const others = catalog.subjects.get(subject)?.versions.filter((one) => one.version !== version)
   const versions = [...(others ?? []), { version, id, ...(isDeleted && { isDeleted }) }]
   return catalog.putSubject(subject, { versions: versions.sort((a, b) => a.version - b.version) })
 }

@@ -103,17 +103,17 @@ test('registry: concurrent registrations get one version for each schema, and id
   strictEqual((await next.service.registerSchema(avro('a'))).id, 4)
 })
 
-test("registry: an alias and a topic's spelling name the subject of the stream", async () => {
+test('registry: an alias and a topic name the subject of the stream', async () => {
   await using fixture = await givenScope()
   const { service } = fixture
-  await service.createStream(streamConfig('shop/orders.v1'))
-  await service.pointAlias({ ...shop, alias: 'orders', target: 'orders.v1' })
+  await service.createStream(streamConfig('shop/orders.--v1'))
+  await service.pointAlias({ ...shop, alias: 'orders', target: 'orders.--v1' })
   await service.registerSchema(avro('a', 'orders_v1-value'))
-  const { tag } = await service.getStreamSchemas({ ...shop, stream: 'orders.v1' })
+  const { tag } = await service.getStreamSchemas({ ...shop, stream: 'orders.--v1' })
   deepStrictEqual(await service.getStreamSchemas({ ...shop, stream: 'orders', unlessTag: tag }), { tag })
   await rejects(service.registerSchema(avro('b')), /incompatible.*version 1.*409/)
   await service.registerSchema(avro('a b?'))
-  const { versions } = await service.getStreamSchemas({ ...shop, stream: 'orders.v1', unlessTag: tag })
+  const { versions } = await service.getStreamSchemas({ ...shop, stream: 'orders.--v1', unlessTag: tag })
   deepStrictEqual(
     versions?.map(({ version }) => version),
     [2, 1],

@@ -1,19 +1,14 @@
 /** What one caller sees of a registry: versions, their imports, and settings. */
 import { type Identity, isAllowed } from '../../protocol/access/identity.ts'
 import { subjectResource } from '../../protocol/access/call-rights.ts'
-import { MissingRightError } from '../../protocol/access/refusal.ts'
-import type { Permission } from '../../protocol/access/resources.ts'
-import { right } from '../../protocol/access/rights.ts'
-import { type FindSpelling, withSpellings } from '../../protocol/access/spellings.ts'
 import {
-  ownerOfSubject,
   REFERENCES_MAX,
   type SchemaSettingsInfo,
   type VersionInfo,
 } from '../../protocol/controller/registry.ts'
 import { registryError } from '../../protocol/controller/rejection.ts'
 import type { ResolvedSchema, Schema, SchemaReference } from '../../protocol/admin/schemas.ts'
-import { type Catalog, keyOfSubject, refersTo } from './catalog.ts'
+import { type Catalog, refersTo } from './catalog.ts'
 import { checkVersion, invalidSchema } from './requests.ts'
 
 const DEFAULTS = {
@@ -29,57 +24,30 @@ export class View {
   readonly catalog: Catalog
   readonly #scope: string
   readonly #identity: Identity | undefined
-  readonly #findSpelling: FindSpelling
-  readonly #seen = new Map<string, boolean>()
 
-  constructor(catalog: Catalog, scope: string, identity: Identity | undefined, findSpelling: FindSpelling) {
+  constructor(catalog: Catalog, scope: string, identity: Identity | undefined) {
     this.catalog = catalog
     this.#scope = scope
     this.#identity = identity
-    this.#findSpelling = findSpelling
-  }
-
-  /** Completes the check of the call's rights, which cannot know the spelling of a subject that has no stream. */
-  async require(permission: Permission, subject: string | undefined): Promise<void> {
-    const identity = this.#identity
-    if (
-      identity?.hasAcls === true &&
-      subject !== undefined &&
-      !(await this.#has(identity, permission, subject))
-    )
-      throw new MissingRightError(identity, right(permission, subjectResource(this.#scope, subject)))
   }
 
   /** Whether the caller has a right on the subject. */
-  async sees(subject: string): Promise<boolean> {
+  sees(subject: string): boolean {
     if (this.#identity === undefined) return true
-    if (!this.#seen.has(subject))
-      this.#seen.set(subject, await this.#has(this.#identity, 'describe', subject))
-    return this.#seen.get(subject)!
-  }
-
-  /** Kafka's ACLs apply to the spelling of the stream, or else of the stored subject, or else of the request. */
-  async #has(identity: Identity, permission: Permission, subject: string): Promise<boolean> {
     const resource = subjectResource(this.#scope, subject)
-    if (resource === undefined) return false
-    const find: FindSpelling = async (name) =>
-      (await this.#findSpelling(name)) ?? {
-        spelling: ownerOfSubject(this.catalog.subjects.get(keyOfSubject(subject))?.subject ?? subject)?.topic,
-      }
-    return isAllowed(await withSpellings(find, identity, [resource]), { resource, permission })
+    return resource !== undefined && isAllowed(this.#identity, { resource, permission: 'describe' })
   }
 
   /** The versions of the caller's subjects. */
-  async own<T extends { readonly subject: string }>(versions: readonly T[]): Promise<readonly T[]> {
-    return this.#identity === undefined ? versions : filter(versions, ({ subject }) => this.sees(subject))
+  own<T extends { readonly subject: string }>(versions: readonly T[]): readonly T[] {
+    return this.#identity === undefined ? versions : versions.filter(({ subject }) => this.sees(subject))
   }
 
   /** The versions of the caller's subjects. If there are none, the versions that its subjects refer to. */
-  async visible(versions: readonly VersionInfo[]): Promise<readonly VersionInfo[]> {
-    const own = await this.own(versions)
+  visible(versions: readonly VersionInfo[]): readonly VersionInfo[] {
+    const own = this.own(versions)
     if (own.length > 0 || versions.length === 0) return own
-    const nameOf = ({ subject, version }: VersionInfo | SchemaReference): string =>
-      `${version} ${keyOfSubject(subject)}`
+    const nameOf = ({ subject, version }: VersionInfo | SchemaReference): string => `${version} ${subject}`
     const { catalog } = this
     const references = Map.groupBy(
       catalog
@@ -88,17 +56,16 @@ export class View {
       ({ to }) => nameOf(to),
     )
     const reached = new Map<string, boolean>()
-    // It follows references backwards, because `sees` may have to look up a stream for each subject.
-    const isReached = async (version: VersionInfo): Promise<boolean> => {
+    const isReached = (version: VersionInfo): boolean => {
       const name = nameOf(version)
       if (!reached.has(name)) {
-        reached.set(name, await this.sees(version.subject))
+        reached.set(name, this.sees(version.subject))
         for (const { from } of references.get(name) ?? [])
-          if (!reached.get(name)) reached.set(name, await isReached(from))
+          if (!reached.get(name)) reached.set(name, isReached(from))
       }
       return reached.get(name)!
     }
-    return filter(versions, isReached)
+    return versions.filter(isReached)
   }
 
   /** Rejects if there are none. */
@@ -129,15 +96,13 @@ export class View {
   }
 
   /** Checks the references of a new schema, and replaces -1 by the latest version. `deleted` allows soft-deleted ones. */
-  async pin({ schemaType, references }: Schema, deleted: boolean): Promise<SchemaReference[]> {
+  pin({ schemaType, references }: Schema, deleted: boolean): SchemaReference[] {
     const pinned = []
     for (const { name, subject, version } of references) {
       const usable = this.catalog
         .versions(subject)
         .filter((one) => isLive(one) || (deleted && version !== -1))
-      const target = (
-        await this.visible(usable.filter((one) => version === -1 || one.version === version))
-      ).at(-1)
+      const target = this.visible(usable.filter((one) => version === -1 || one.version === version)).at(-1)
       if (target?.schemaType !== schemaType)
         throw invalidSchema(
           `the reference '${name}' needs a ${schemaType} schema as version ${version} of '${subject}'`,
@@ -171,7 +136,7 @@ export class View {
 
   settings(subject: string | undefined): SchemaSettingsInfo {
     const { head, subjects } = this.catalog
-    const own = subject === undefined ? head.settings : (subjects.get(keyOfSubject(subject))?.settings ?? {})
+    const own = subject === undefined ? head.settings : (subjects.get(subject)?.settings ?? {})
     const override = head.settings.mode === 'READONLY_OVERRIDE' ? { mode: head.settings.mode } : {}
     return { own, effective: { ...DEFAULTS, ...head.settings, ...own, ...override } }
   }
@@ -181,10 +146,4 @@ export class View {
     const what = subject === undefined ? `The registry of scope ${this.#scope}` : `Subject '${subject}'`
     if (mode.startsWith('READONLY')) throw registryError(42205, `${what} is in the mode ${mode}`)
   }
-}
-
-async function filter<T>(items: readonly T[], keeps: (item: T) => Promise<boolean>): Promise<T[]> {
-  const kept = []
-  for (const item of items) if (await keeps(item)) kept.push(item)
-  return kept
 }

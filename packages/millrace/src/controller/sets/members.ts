@@ -5,7 +5,6 @@ import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { DEAD_LETTER_TAG } from '../../protocol/admin/queues.ts'
 import { SET_MEMBERS_MAX, type SetSettings } from '../../protocol/admin/sets.ts'
-import { storedName } from '../../protocol/names.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import type { Names } from '../names/names.ts'
 import { withTag } from '../stream/indexes.ts'
@@ -29,7 +28,7 @@ export async function setsOf(names: Names, open: ScopeTable): Promise<ReadonlyMa
 /** Sorted by name. It takes no lock, and does not wait for a member that is being created. */
 export async function membersOf(streams: Streams, open: ScopeTable, set: SetSettings): Promise<Member[]> {
   if (set.members !== undefined)
-    return membersAmong(streams, open, { set, candidates: set.members.map(storedName).sort() })
+    return membersAmong(streams, open, { set, candidates: set.members.toSorted() })
   const members: Member[] = []
   for await (const page of streams.everyRecord(open, candidatesOf(set)))
     for (const { stream, record } of page)
@@ -40,8 +39,7 @@ export async function membersOf(streams: Streams, open: ScopeTable, set: SetSett
 
 /** Includes all members. */
 export function candidatesOf({ prefix, tags = {}, members }: SetSettings): StreamSelection {
-  if (members !== undefined)
-    return { prefix: members.map(storedName).reduce(commonPrefix), withoutInternal: true }
+  if (members !== undefined) return { prefix: members.reduce(commonPrefix), withoutInternal: true }
   const [tag] = tagsOf(tags)
   return { prefix, index: tag === undefined ? undefined : withTag(tag), withoutInternal: true }
 }

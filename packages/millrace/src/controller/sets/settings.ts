@@ -11,33 +11,25 @@ import { merged, mergedRetention } from '../../client/metadata/policy-patch.ts'
 import { checkOptions } from '../../client/options.ts'
 import type { RetentionPolicy } from '../../protocol/controller/messages.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
-import { isInternalName, isSpelledAs, startsAs, storedName, userNameProblem } from '../../protocol/names.ts'
+import { hasPrefix, isInternalName, userNameProblem } from '../../protocol/names.ts'
 import {
   SET_MEMBERS_MAX,
   type SetPatch,
   type SetPolicy,
   type SetSettings,
-  type StoredSet,
 } from '../../protocol/admin/sets.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import { TAG_LENGTH_MAX, TAGS_MAX } from '../limits.ts'
 
-/** The settings of a stream on which its membership depends. A stream without a spelling matches by its stored name. */
-export interface Candidate {
-  readonly tags: readonly string[]
-  readonly spelling?: string | undefined
-}
-
 /** Internal streams and shared states are never members, because they hold no events of an application. */
-export function selects(set: StoredSet, stream: string, { tags, spelling }: Candidate): boolean {
-  if (spelling !== undefined && !startsAs(set.prefixSpelling ?? '', spelling)) return false
+export function selects(
+  set: SetSettings,
+  stream: string,
+  { tags }: { readonly tags: readonly string[] },
+): boolean {
   if (isInternalName(stream) || tags.includes(STATE_TAG)) return false
-  if (set.members !== undefined)
-    return (
-      set.members.includes(spelling ?? stream) ||
-      set.members.some((one) => storedName(one) === stream && isSpelledAs(one, spelling ?? one))
-    )
-  return stream.startsWith(set.prefix ?? '') && tagsOf(set.tags ?? {}).every((tag) => tags.includes(tag))
+  if (set.members !== undefined) return set.members.includes(stream)
+  return hasPrefix(stream, set.prefix ?? '') && tagsOf(set.tags ?? {}).every((tag) => tags.includes(tag))
 }
 
 /** The limits of a policy besides its age. */
@@ -97,8 +89,8 @@ function validate(set: SetSettings): void {
       Array.isArray(members) &&
         members.length > 0 &&
         members.length <= SET_MEMBERS_MAX &&
-        members.every((one: unknown) => typeof one === 'string' && isName(storedName(one))) &&
-        new Set(members.map(storedName)).size === members.length,
+        members.every(isName) &&
+        new Set(members).size === members.length,
       `members must list 1 to ${SET_MEMBERS_MAX} different streams, without their scope`,
     )
   }

@@ -73,11 +73,6 @@ import {
 import { type EpochCause, newSegment, type StreamSegment } from './segment.ts'
 
 export interface StreamSettings {
-  /**
-   * The name with `_` and `.` as its creator wrote them, and the only name of its topic. Once set, it never changes. Pravega's
-   * clients cannot write `_`, so their streams have none until Kafka's first use.
-   */
-  readonly spelling?: string | undefined
   readonly scalingPolicy: ScalingPolicy
   /** See `retentionInForce`. */
   readonly retentionPolicy: RetentionPolicy | undefined

@@ -39,7 +39,7 @@ const PAGES_REMOVED = 500
 export const STREAM_PREFIX = 's/'
 
 export interface StreamSelection {
-  /** The start of the names. */
+  /** The start of the stored names. */
   readonly prefix?: string | undefined
   /** Continues after this name. */
   readonly after?: string | undefined

@@ -82,8 +82,6 @@ declare module 'fastify' {
     caller: Caller
     /** Acts with the caller's rights. It is held until the handler settles. Absent on public routes. */
     session: Session
-    /** The path's stream, alias, set, group or table as it was sent. `params` has the stored names. */
-    spelling: string
   }
   interface FastifyContextConfig {
     /** The key in the table of rights. Absent if no route matches the request. */

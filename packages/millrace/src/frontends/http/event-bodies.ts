@@ -13,7 +13,6 @@ import {
 import type { StreamHandle } from '../../client/stream-handle.ts'
 import { metadataUnsupported } from '../../client/write/event-metadata.ts'
 import { EVENT_BYTES_MAX } from '../../protocol/limits.ts'
-import { scopedName } from '../../protocol/names.ts'
 import {
   InvalidRecordError,
   malformedMembers,
@@ -40,6 +39,7 @@ import {
 } from './openapi.ts'
 import { HttpError } from './problems.ts'
 import type { Router } from './rights.ts'
+import { writtenScopedName } from '../../protocol/names.ts'
 
 export const NDJSON = 'application/x-ndjson'
 
@@ -227,7 +227,7 @@ export async function writeEvents(
   const { spread } = request.query as WriteQuery
   const params = request.params as StreamParams
   const isNeeded = events.some(needsMetadata)
-  const stream = recordStream(request.session.store, scopedName(params.scope, request.spelling), {
+  const stream = recordStream(request.session.store, writtenScopedName(params), {
     spreads: spread === true,
     // A stream token cannot create streams, and its holder must learn that this one is missing.
     mustExist: request.caller?.identity?.isStreamToken === true,

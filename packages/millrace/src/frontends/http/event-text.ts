@@ -8,7 +8,6 @@ import { asMillraceError } from '../../client/errors.ts'
 import { MillraceError } from '../../client/millrace-error.ts'
 import type { EventBatch } from '../../client/read/events.ts'
 import type { Position } from '../../client/read/positions.ts'
-import { StreamNames } from '../../client/read/stream-names.ts'
 import type { Gap, StreamSource } from '../../client/read/stream-source.ts'
 import { EventWalker } from '../../client/read/event-walker.ts'
 import { bareRecord, type EventRecord, rawStream } from '../../client/records.ts'
@@ -16,7 +15,7 @@ import { contextOf, type Store } from '../../client/store.ts'
 import type { StreamHandle } from '../../client/stream-handle.ts'
 import { showEventPointer } from '../../protocol/event-pointer.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
-import { streamOfSegment } from '../../protocol/names.ts'
+import { streamOfSegment, writtenName } from '../../protocol/names.ts'
 import { looksLikePosition } from '../../protocol/position.ts'
 import { unpack } from '../../protocol/segment/envelope.ts'
 import { Form } from '../../protocol/segment/segment-attributes.ts'
@@ -94,7 +93,6 @@ export class EventText {
   /** Those that are not sent yet. Only server-sent events have a message for them. */
   readonly #gaps: Gap[]
   readonly #stream: StreamHandle<Uint8Array>
-  readonly #names: StreamNames
   readonly #source: StreamSource
   #eventsLeft: number
   #scannedBytes = 0
@@ -120,7 +118,7 @@ export class EventText {
       READ_AHEAD_BYTES,
       (bytes) => text.#hold(bytes),
     )
-    const text: EventText = new EventText(store, range, stream, source)
+    const text: EventText = new EventText(range, stream, source)
     return text
   }
 
@@ -140,8 +138,7 @@ export class EventText {
     }
   }
 
-  private constructor(store: Store, range: Range, stream: StreamHandle<Uint8Array>, source: StreamSource) {
-    this.#names = new StreamNames(contextOf(store).controller, range.stream)
+  private constructor(range: Range, stream: StreamHandle<Uint8Array>, source: StreamSource) {
     this.#stream = stream
     this.range = range
     this.#source = source
@@ -184,7 +181,6 @@ export class EventText {
       if (this.range.format === 'sse') return this.#gapText()
       this.#noteGaps()
     }
-    await this.#names.find(this.#batch.segment, signal)
     const arrival = this.range.details === true ? await this.#arrival(this.#batch, signal) : undefined
     if (this.range.decoder !== undefined && this.#decoded.length === 0)
       this.#decoded = (await this.range.decoder.decode(this.#upcoming(this.#batch), signal)).toReversed()
@@ -219,7 +215,7 @@ export class EventText {
   #gapText(): Buffer {
     this.position = showCuts(this.#source.position)
     const messages = this.#gaps.splice(0).map(({ segment, from, to }) => {
-      const stream = this.#names.peek(segment) ?? streamOfSegment(segment)
+      const stream = writtenName(streamOfSegment(segment))
       return `event: gap\ndata: ${JSON.stringify({ stream, segment, from, to })}\n`
     })
     return Buffer.from(`${messages.join('\n')}id: ${this.position}\n\n`)
@@ -265,7 +261,7 @@ export class EventText {
     const cuts = this.#source.position
     const positionAt = positionsIn(cuts, segment, marks)
     const segments = [...cuts.values()].reduce((sum, { size }) => sum + size, 0)
-    const stream = streamMember(this.range.stream, this.#names.peek(segment)!)
+    const stream = streamMember(this.range.stream, writtenName(streamOfSegment(segment)))
     const isSse = this.range.format === 'sse'
     const arrivedAt = arrival?.time === undefined ? '' : `,"arrivedAt":"${arrival.time}"`
     const skipsTombstones = tombstones === false && form !== Form.compacted

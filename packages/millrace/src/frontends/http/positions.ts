@@ -2,7 +2,7 @@
 import { mapInParallel } from '../../base/concurrency/queues.ts'
 import { invalidArgument, streamReplaced } from '../../client/errors.ts'
 import { type Cuts, StreamMetadata } from '../../client/metadata/metadata.ts'
-import { parseSpelledName } from '../../client/metadata/stream-name.ts'
+import { parseStreamName } from '../../client/metadata/stream-name.ts'
 import { eventBytesAt } from '../../client/read/corruption.ts'
 import { stateUnlessLost } from '../../client/read/cuts.ts'
 import type { Position } from '../../client/read/positions.ts'
@@ -33,7 +33,7 @@ export async function checkStart(
   cuts: Cuts,
   { checksEvents, ...wait }: { readonly checksEvents: boolean; readonly signal: AbortSignal },
 ): Promise<boolean> {
-  const named = new StreamMetadata(controller, parseSpelledName(name))
+  const named = new StreamMetadata(controller, parseStreamName(name))
   const places = [...cuts].flatMap(([stream, cut]) =>
     Array.from(cut, ([id, offset]) => ({ metadata: named.of(stream), id, offset })),
   )

@@ -2,6 +2,7 @@
 import { redact } from '../../base/parsing/redact.ts'
 import { asMillraceError, type ErrorCode, isMillraceError } from '../../client/errors.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
+import { withWrittenNames } from '../../protocol/names.ts'
 
 const { STATUS_CODES } = process.getBuiltinModule('node:http')
 
@@ -105,5 +106,11 @@ export function rawProblem(status: number, detail: string): string {
 }
 
 function problem(status: number, detail: string, code: ErrorCode): Problem {
-  return { type: 'about:blank', title: STATUS_CODES[status] ?? '', status, detail: redact(detail), code }
+  return {
+    type: 'about:blank',
+    title: STATUS_CODES[status] ?? '',
+    status,
+    detail: withWrittenNames(redact(detail)),
+    code,
+  }
 }

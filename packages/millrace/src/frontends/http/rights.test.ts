@@ -1,9 +1,12 @@
 import { deepStrictEqual, doesNotMatch, match, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { entriesFor } from '../../access/grants.ts'
+import { showAccessList } from '../../protocol/access/access-list.ts'
 import { codecs } from '../../client/codecs.ts'
 import { ROUTE_RIGHTS } from '../../protocol/access/route-rights.ts'
 import { answer, refusal, serveHttp } from '../../test-support/harness/http.ts'
 import { pathOf, sendHead, servedRoutes } from '../../test-support/harness/http-routes.ts'
+import { storedName } from '../../protocol/names.ts'
 
 const ADMIN = 'prn::*,READ_UPDATE'
 const onStream = (name: string, permission: string): string => `prn::/scope:shop/stream:${name},${permission}`
@@ -91,4 +94,44 @@ test('http rights: a made-up pointer is refused, also on an alias or a set', asy
     await refusal(get(name, '0-16', 'reader'), 403)
   }
   for (const range of ['8-8', '13-3']) await refusal(get('v1', range, 'reader'), 422)
+})
+
+test('http rights: no route confuses a_b and a.b, or their prefixes', async (t) => {
+  const grants = (name: string): string =>
+    showAccessList(['', 'group:', 'table:'].flatMap((kind) => entriesFor(`shop/${kind}${name}`, 'update')))
+  const acls = (name: string): string =>
+    ['TOPIC', 'GROUP'].map((kind) => `prn::acl=shop/ALLOW/ALL/${kind}/${name}`).join(';')
+  const names = ['a_b', 'a.b']
+  const listsOf = (own: string): string[] => [
+    grants(own),
+    grants(`${own.slice(0, 2)}*`),
+    acls(`LITERAL/${own}`),
+    acls(`PREFIXED/${own.slice(0, 2)}`),
+  ]
+  const users = names.flatMap((own) => listsOf(own).map((list, nth) => ({ own, list, user: `${own}${nth}` })))
+  const { url, call, store } = await serveHttp(t, {
+    users: Object.fromEntries(users.map(({ user, list }) => [user, list])),
+  })
+  const lineOf = (route: string, name: string): string => {
+    const written = ['stream', 'alias', 'set', 'group', 'table', 'queue', 'topic', 'groupId'].map((key) => [
+      key,
+      name,
+    ])
+    const stored = ['streamName', 'readerGroupName'].map((key) => [key, storedName(name)])
+    return pathOf(route, { ...Object.fromEntries([...written, ...stored]), subject: `${name}-value` })
+  }
+  for (const name of names) await store.stream(`shop/${name}`).create()
+  // Aliases and mirrors are listings, which the controller filters by their streams. The broker checks a queue's deletion.
+  const routes = Object.keys(ROUTE_RIGHTS).filter(
+    (route) =>
+      !/^GET .*(alias|mirror)|^DELETE .*queue/.test(route) && lineOf(route, 'a_b') !== lineOf(route, 'a.b'),
+  )
+  for (const { own, list, user } of users) {
+    const other = names.find((name) => name !== own)!
+    for (const route of routes)
+      strictEqual(await sendHead(url, lineOf(route, other), basic(user)), 403, `${route} with ${list}`)
+    await refusal(call(`/api/queues/shop/${other}`, { method: 'DELETE', as: user }), 403)
+    for (const route of ['POST /api/streams/:scope/:stream/events', 'POST /api/queues/:scope/:queue/receive'])
+      strictEqual(await sendHead(url, lineOf(route, own), basic(user)), 100, `${route} with ${list}`)
+  }
 })

@@ -17,8 +17,9 @@ import {
   rightsOfRoute,
 } from '../../protocol/access/route-rights.ts'
 import { STREAM_TOKEN_ROUTES, streamTokenRefusal } from '../../protocol/access/stream-token-rights.ts'
-import { scopedName, spellingProblem, storedName } from '../../protocol/names.ts'
+import { scopedName, writtenNameProblem, storedName } from '../../protocol/names.ts'
 import type { Backend } from '../backend.ts'
+import { HttpError } from './problems.ts'
 
 /** For routes that any caller reaches. It holds a login with an OIDC token of hundreds of groups. */
 const UNCHECKED_BODY_BYTES_MAX = 32 * 1024
@@ -54,7 +55,6 @@ export function addRightsHooks(app: FastifyInstance, backend: Backend): void {
     added.config = { ...added.config, route, isPublic: entry === 'anybody' }
     if (typeof entry === 'string') added.bodyLimit = UNCHECKED_BODY_BYTES_MAX
   })
-  app.decorateRequest('spelling', '')
   app.addHook('onRequest', async (request) => {
     convertNames(request)
     const { route, isPublic } = request.routeOptions.config
@@ -77,15 +77,17 @@ export function addRightsHooks(app: FastifyInstance, backend: Backend): void {
   })
 }
 
-/** Before the rights are checked, so that the check and the route mean the same resource. */
+/** Gives `params` the stored name before the rights are checked, so that the check and the route mean the same resource. */
 function convertNames(request: FastifyRequest): void {
   const params = request.params as Record<string, string | undefined>
   const key = ['stream', 'alias', 'set', 'group', 'table'].find((one) => params[one] !== undefined)
   if (key === undefined) return
-  request.spelling = params[key]!
-  const spelling = request.spelling
-  if (spelling.includes('_') && spellingProblem('stream', spelling) === undefined)
-    params[key] = storedName(spelling)
+  const name = params[key]!
+  // The route's schema describes other problems.
+  if (!/^(?!_)[\w.-]+$/.test(name)) return
+  const problem = writtenNameProblem('stream', name)
+  if (problem !== undefined) throw new HttpError(400, problem)
+  params[key] = storedName(name)
 }
 
 /** Asks the controller only if the caller lacks the permission on the name itself. A refusal names no other stream. */

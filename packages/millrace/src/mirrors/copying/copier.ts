@@ -418,13 +418,11 @@ export class Copier {
       const followed =
         hidesEnvelopes === record.settings.hidesEnvelopes ? record : withSettings(record, { hidesEnvelopes })
       const scalingPolicy = round.settings.scalingPolicy as ScalingPolicy
-      const { spelling } = round.settings
       const expireAfterMs = followedPeriod(record, round)
       const isNewPeriod = expireAfterMs !== record.mirror.expireAfterMs
       const period = { expireAfterMs: expireAfterMs === undefined ? undefined : BigInt(expireAfterMs) }
       const settings = {
         ...(isNewPeriod ? withSettings(followed, period) : followed).settings,
-        ...(spelling !== undefined && { spelling }),
         scalingPolicy,
         timestampAggregationTimeout: BigInt(round.settings.timestampAggregationTimeout ?? 0),
         tags: followedTags(record, round.settings.tags),

@@ -6,7 +6,7 @@ import type { ScalingPolicy } from '../../protocol/controller/messages.ts'
 import { parseRejection, rejection } from '../../protocol/controller/rejection.ts'
 import type { Round } from '../../protocol/admin/mirror-rounds.ts'
 import type { MirrorStatus } from '../../protocol/admin/mirrors.ts'
-import { scopedName, spellingField, type StreamName } from '../../protocol/names.ts'
+import { scopedName, type StreamName } from '../../protocol/names.ts'
 import type { History } from '../../controller/stream/history.ts'
 import type { Permit, StreamRecord } from '../../controller/stream/lifecycle.ts'
 import type { MirrorRecord } from '../../controller/stream/mirror.ts'
@@ -128,7 +128,6 @@ export class Copiers {
           tags,
           timestampAggregationTimeout: BigInt(round.settings.timestampAggregationTimeout ?? 0),
           rolloverSizeBytes: 0n,
-          ...spellingField(stream, round.settings.spelling),
           ...(validate && { validate }),
           ...(kind && { kind }),
           ...(hidesEnvelopes && { hidesEnvelopes }),

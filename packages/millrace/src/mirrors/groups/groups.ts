@@ -12,7 +12,7 @@ import { tailOf } from '../../client/read/cuts.ts'
 import { type SegmentCalls, unlessMissing, type Wait } from '../../client/wire/segment-calls.ts'
 import { groupPages } from '../../protocol/controller/listing.ts'
 import { GroupRetention } from '../../protocol/controller/messages.ts'
-import { ControllerError, type ControllerService, withSpelling } from '../../protocol/controller/service.ts'
+import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
 import { type KeyRange, shareKeys } from '../../protocol/key-range.ts'
 import {
   groupStreamOf,
@@ -30,7 +30,6 @@ import { CALL_CONCURRENCY, CONFLICTS_MAX } from '../../controller/limits.ts'
 import { emptyState } from '../../controller/sets/group-log.ts'
 import { type GroupSnapshot, readGroup, writeGroup } from '../../controller/group/group-log.ts'
 import { isBehind } from './left-behind.ts'
-import { findSpelling } from '../../client/metadata/stream-name.ts'
 import type { GroupProgress, Results } from '../../protocol/admin/mirror-progress.ts'
 
 interface Side {
@@ -176,12 +175,7 @@ export class GroupCopier {
 
     if (local !== undefined && !isSameGroup) await controller.deleteReaderGroup(infoOf(name, local.config))
     if (local === undefined || !isSameGroup) {
-      const { scope, name: group } = parseScopedName(name)
-      const state = { scope, stream: groupStreamOf(group) }
-      const spelling = await findSpelling(copy.source.controller, state, { signal: copy.signal })
-      await withSpelling(controller, { ...state, spelling }).createReaderGroup(
-        toMessage(name, { ...config, generation: 0 }),
-      )
+      await controller.createReaderGroup(toMessage(name, { ...config, generation: 0 }))
     } else {
       const wanted = { ...config, generation: local.config.generation }
       // Readers that are still online notice a new generation, as after a reset.

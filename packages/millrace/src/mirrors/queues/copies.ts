@@ -6,7 +6,7 @@ import { mapInParallel } from '../../base/concurrency/queues.ts'
 import { referenceOf } from '../../protocol/access/user-reference.ts'
 import { orAborted } from '../../base/concurrency/waiting.ts'
 import { isDeepStrictEqual } from '../../base/equal.ts'
-import { parseSpelledName } from '../../client/metadata/stream-name.ts'
+import { parseStreamName } from '../../client/metadata/stream-name.ts'
 import type { Round } from '../../protocol/admin/mirror-rounds.ts'
 import type { Promotion } from '../../protocol/admin/mirrors.ts'
 import type { QueueListing, QueueRead, QueueState } from '../../protocol/admin/queue-copies.ts'
@@ -307,7 +307,7 @@ function moveOf({ name, record: { mirror } }: Pick<CopyContext, 'name' | 'record
 }
 
 function outputsOf(queues: readonly DormantQueue[]): string[] {
-  const names = queues.flatMap(({ policy }) => policy.deadLetter ?? []).map((one) => parseSpelledName(one))
+  const names = queues.flatMap(({ policy }) => policy.deadLetter ?? []).map((one) => parseStreamName(one))
   return [...new Set(names.map(({ scope, stream }) => scopedName(scope, stream)))]
 }
 

@@ -1,12 +1,11 @@
 /** The source's side of copying queues. A mirror answers for its dormant queues, so it can be a source too. */
-import { parseSpelledName } from '../../client/metadata/stream-name.ts'
-import { groupResource, includes } from '../../protocol/access/resources.ts'
+import { parseStreamName } from '../../client/metadata/stream-name.ts'
+import { includes, kafkaGroupResource } from '../../protocol/access/resources.ts'
 import type { MirrorSourceService, StepDownRequest } from '../../protocol/admin/mirror-rounds.ts'
 import type { SourceQueue } from '../../protocol/admin/queue-copies.ts'
 import { allQueuesOf, type Subscription } from '../../protocol/admin/queues.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { type CallContext, ControllerError } from '../../protocol/controller/service.ts'
-import { readerGroupOfId } from '../../protocol/kafka/group-name.ts'
 import type { StreamName } from '../../protocol/names.ts'
 import type { StreamRecord } from '../../controller/stream/lifecycle.ts'
 import { subscriptionsOf } from '../../controller/stream/queues.ts'
@@ -25,7 +24,7 @@ export function queueSourceCalls(
     if (!open || !record) throw rejection('not-found', `There is no stream ${scope}/${stream}`)
     const mayRead = ({ queue }: Subscription): boolean =>
       call?.identity === undefined ||
-      includes(call.identity.permissionOn(groupResource(scope, readerGroupOfId(queue))!, queue), 'read')
+      includes(call.identity.permissionOn(kafkaGroupResource(scope, queue)!), 'read')
     return {
       open,
       topic: topicOf({ scope, stream }, record),
@@ -75,7 +74,7 @@ export async function findDeadLetters(
   { policy: { deadLetter } }: Subscription,
 ): Promise<{ id: string; record: StreamRecord } | undefined> {
   if (deadLetter === null) return undefined
-  const name = parseSpelledName(deadLetter)
+  const name = parseStreamName(deadLetter)
   const open = await scopes.open(name.scope)
   const record = open && (await streams.peek(open, name.stream))
   return record && { id: topicOf(name, record).id, record }

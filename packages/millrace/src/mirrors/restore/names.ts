@@ -4,8 +4,6 @@ import type { CopyContext } from '../copying/copier.ts'
 import type { MirrorParts } from '../../controller/mirroring.ts'
 import { bareName } from '../rules.ts'
 import type { Sites } from '../sites.ts'
-import { findSpelling } from '../../client/metadata/stream-name.ts'
-import { withSpelling } from '../../protocol/controller/service.ts'
 
 /** Links the stream to the next one of its switch, unless that one has gone on without it. */
 export async function restoreSwitch(
@@ -30,16 +28,12 @@ export async function restoreSets(
   for (const set of sets.map(bareName)) {
     const saved = await sites.ask(site, (at, signal) => at.describeSet({ scope, set }, { signal }))
     if (!saved.streams.map(bareName).includes(stream) || (await streams.peek(open, set))) continue
-    const spelling = await sites.ask(site, (at, signal) =>
-      findSpelling(at, { scope, stream: set }, { signal }),
-    )
-    const { prefix, prefixSpelling, tags, members, writesTo } = saved
+    const { prefix, tags, members, writesTo } = saved
     if ((await names.find(open, set)) === undefined)
-      await withSpelling(service(), { scope, stream: set, spelling }).createSet({
+      await service().createSet({
         scope,
         set,
         settings: { prefix, tags, members },
-        prefixSpelling,
       })
     // The set may have returned with another member, when it could not yet write to this one.
     const own = await names.find(open, set)

@@ -17,7 +17,7 @@ import type { Copiers } from '../copying/copiers.ts'
 import type { Failover } from '../failover.ts'
 import type { QueueCopies } from '../queues/copies.ts'
 import { checked } from '../selection.ts'
-import { requireSpellingAt, type Sites } from '../sites.ts'
+import type { Sites } from '../sites.ts'
 import { TopicCopies } from '../topics.ts'
 import { type GroupParts, restoreGroups } from './groups.ts'
 import { requireRescue, requireWithinLimits } from './losses.ts'
@@ -50,7 +50,6 @@ export async function restoreStream(
   const open = await scopes.open(scope)
   const record = open && (await streams.read(open, stream))
   if (open === undefined || record === undefined) {
-    await requireSpellingAt(sites, site, name, call)
     await begin(parts, name, site, withoutQueues === true)
     return { state: 'copying' }
   }

@@ -177,7 +177,7 @@ export class Rounds {
     const commits = transactions.countCommits(name)
     if (lacksEntries || commits === undefined || record.mirror?.staged?.filled !== undefined)
       return 'committing'
-    const { spelling, scalingPolicy, tags, validate, kind, wasCompacted, isProtected } = record.settings
+    const { scalingPolicy, tags, validate, kind, wasCompacted, isProtected } = record.settings
     const partitions = kind === 'topic' ? record.topic?.layout?.partitions : undefined
     const round: Round = {
       // After the lengths: a round with events from after a switch must know of that switch.
@@ -204,7 +204,6 @@ export class Rounds {
       queues: { version: record.queues?.version ?? 0, count: allQueuesOf(record.queues).length },
       retention: comparedRetention(record),
       settings: {
-        spelling,
         scalingPolicy,
         tags,
         validate,

@@ -12,6 +12,7 @@ import {
   shorthandOf,
   SYSTEM,
 } from './resources.ts'
+import { ESCAPE, unescaped } from '../names.ts'
 
 export interface AccessEntry {
   readonly pattern: string
@@ -84,16 +85,23 @@ export function permissionOf(matching: AccessList): Permission | undefined {
 
 export const FULL_ACCESS: AccessList = [{ pattern: 'prn::*', permission: 'update' }]
 
-/** Accepts Pravega's `.*` for `*`. So only `_*` can say that a name goes on after a dot. */
 function matches(pattern: string, resource: string): boolean {
-  const glob = pattern.replaceAll('.*', '*')
-  // After a wildcard, `_` can be a dot or the start of an internal name.
-  return matchesGlob(glob, resource) || (glob.includes('_') && matchesGlob(withStoredNames(glob), resource))
+  return matchesGlob(globOf(pattern), comparable(resource))
 }
 
-/** Like `storedName`, it leaves the scope and a leading `_` as they are. */
-function withStoredNames(glob: string): string {
-  return glob.replaceAll(/scope:[\w.-]*|:_|_/g, (found) => (found === '_' ? '.' : found))
+/** Accepts Pravega's `.*` for `*`. So a pattern needs `..*` to say that a name goes on after a dot. */
+function globOf(pattern: string): string {
+  return comparable(pattern.replaceAll('.*', '*'))
+}
+
+/** The pattern in which `.*` means a dot and then any characters. */
+export function patternOfGlob(glob: string): string {
+  return glob.replaceAll('.*', '..*')
+}
+
+/** Wildcards apply to written names, as in `hasPrefix`. A NUL tells a topic's leading `_` from that of an internal name. */
+function comparable(resource: string): string {
+  return resource.includes(ESCAPE) ? unescaped(resource.replaceAll(`:${ESCAPE}`, ':\0_')) : resource
 }
 
 /** Does not backtrack, so it takes at most O(glob × resource) time. */
@@ -113,18 +121,16 @@ function matchesGlob(glob: string, resource: string): boolean {
 
 /** Conservative: false only if no resource matches both patterns. */
 export function mayOverlap(one: string, other: string): boolean {
-  if (!one.includes('*')) return matches(other, withStoredNames(one))
-  if (!other.includes('*')) return matches(one, withStoredNames(other))
-  const [start = '', otherStart = ''] = [one, other].map((pattern) =>
-    withStoredNames(pattern.split(/\.?\*/)[0]!),
-  )
+  if (!one.includes('*')) return matches(other, one)
+  if (!other.includes('*')) return matches(one, other)
+  const [start = '', otherStart = ''] = [one, other].map((pattern) => globOf(pattern).split('*')[0]!)
   return start.startsWith(otherStart) || otherStart.startsWith(start)
 }
 
 /** See `Identity.hasDenialIn`. A denial has no effect after an entry that covers the whole prefix. */
 export function deniesIn(list: AccessList, scope: string, prefix: string): boolean {
   const start = `${scopeResource(scope)}/stream:${prefix}`
-  const glob = `${start.replace(/(?<!:)\.$/, '_')}*`
+  const glob = patternOfGlob(`${start}*`)
   const first = list.find(({ pattern, permission }) =>
     permission === undefined ? mayOverlap(pattern, glob) : pattern.endsWith('*') && matches(pattern, start),
   )

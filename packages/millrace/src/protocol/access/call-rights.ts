@@ -112,11 +112,8 @@ export function emptyScope({ scope }: ScopeInfo): readonly Right[] {
 }
 
 /** An expiry deletes the stream, so it needs that right too. */
-export function newStream({ streamInfo, spelling, expireAfterMs }: StreamConfig): readonly Right[] {
-  return [
-    creation(streamInfo, typeof spelling === 'string' ? spelling : streamInfo.stream),
-    ...(expireAfterMs ? stream('update')(streamInfo) : []),
-  ]
+export function newStream({ streamInfo, expireAfterMs }: StreamConfig): readonly Right[] {
+  return [creation(streamInfo), ...(expireAfterMs ? stream('update')(streamInfo) : [])]
 }
 
 /** DeleteTopics makes this call for its client. An internal name has the resource of something else, which the ACL must not reach. */
@@ -127,9 +124,9 @@ export function deletion({ scope, stream: name }: StreamInfo): readonly Right[] 
 }
 
 /** An internal name has the resource of something else, so only the scope's right covers it. */
-export function creation({ scope, stream: name }: StreamName, spelling?: string): Right {
+export function creation({ scope, stream: name }: StreamName): Right {
   const creates = name.includes('_') ? undefined : streamResource(scope, name)
-  return { ...right('update', scopeResource(scope)), creates, spelling }
+  return { ...right('update', scopeResource(scope)), creates }
 }
 
 /** An alias takes a name in the scope, as a stream does, and keeps its target from being sealed or deleted. */

@@ -1,5 +1,5 @@
 import type { Acl, IdOperation } from './kafka-acls.ts'
-import { type AclOperation, includes, parseResource, type Permission, type Right } from './resources.ts'
+import { type AclOperation, includes, type Permission, type Right } from './resources.ts'
 import type { UserReference } from './user-reference.ts'
 
 /** An authenticated caller and its permissions. */
@@ -34,22 +34,19 @@ export interface Identity {
   readonly hint?: string | undefined
   /** The patterns of the access lists and ACLs that `permissionOn` consults, for listings of rights. */
   readonly patterns?: (() => readonly string[]) | undefined
-  /** The caller's permissions can depend on spellings, because of Kafka ACLs or a stream token. */
+  /** The caller's permissions depend on Kafka ACLs: its own, or those of its owner or issuer. */
   readonly hasAcls?: boolean | undefined
   /** Only for a user with Kafka ACLs: those, and the user with grants alone. */
   readonly acls?: { readonly stored: readonly Acl[]; readonly without: Identity } | undefined
-  /**
-   * A token has the intersection of its own permissions and its owner's. `spelling` is the exact name of a topic, or the id of a
-   * Kafka group. Only ACLs and stream tokens depend on it. Without it, an ACL on either spelling of a topic counts.
-   */
-  permissionOn(resource: string, spelling?: string): Permission | undefined
+  /** A token has the intersection of its own permissions and its owner's. */
+  permissionOn(resource: string): Permission | undefined
   /** What ACLs allow on a stream or a group besides `permissionOn`. See `Right.orAcl`. */
-  readonly operationsOn?: ((resource: string, spelling?: string) => readonly AclOperation[]) | undefined
+  readonly operationsOn?: ((resource: string) => readonly AclOperation[]) | undefined
   /** Whether the caller may create this stream. If absent, that needs `update` on the scope. */
-  readonly mayCreate?: ((resource: string, spelling?: string) => boolean) | undefined
+  readonly mayCreate?: ((resource: string) => boolean) | undefined
   /** Whether a DENY ACL covers the resource. Unlike a permission, that also counts for the name of an alias or a set. */
   readonly hasDenial?: ((resource: string) => boolean) | undefined
-  /** Whether a denial of either kind may cover a stream whose stored name starts with the prefix. */
+  /** Whether a denial of either kind may cover a stream with this stored prefix. */
   readonly hasDenialIn?: ((scope: string, prefix: string) => boolean) | undefined
   /** Whether an ACL lets the caller list all Kafka groups and ACLs of the scope. */
   readonly mayListAll?: ((scope: string) => boolean) | undefined
@@ -57,29 +54,6 @@ export interface Identity {
   readonly accessToId?:
     | ((scope: string, id: string, operation: IdOperation) => 'acl' | 'grant' | 'none')
     | undefined
-}
-
-/** What the caller has on a stream however its name is spelled. */
-export function permissionOnAnySpelling(identity: Identity, resource: string): Permission | undefined {
-  return identity.permissionOn(resource, unknownSpelling(resource))
-}
-
-/** Only an ACL that covers every spelling covers this one, because no ACL on a topic has a '?'. */
-export function unknownSpelling(resource: string): string | undefined {
-  return parseResource(resource)?.name?.replaceAll('.', '?')
-}
-
-/** Whether the caller's rights on a stream differ between two spellings. */
-export function dependsOnSpelling(
-  identity: Identity,
-  resource: string,
-  ...spellings: [string | undefined, string | undefined]
-): boolean {
-  const [one, other] = spellings.map(
-    (spelling) =>
-      `${identity.permissionOn(resource, spelling)} ${identity.operationsOn?.(resource, spelling)}`,
-  )
-  return one !== other
 }
 
 export interface OidcUser {
@@ -144,12 +118,9 @@ export function withoutRights({ name, account, untilMs, isStreamToken }: Identit
   return { name, account, untilMs, isStreamToken, hint, permissionOn: () => undefined }
 }
 
-export function isAllowed(
-  identity: Identity,
-  { resource, or, orAcl, permission, creates, spelling }: Right,
-): boolean {
-  if (creates && identity.mayCreate) return identity.mayCreate(creates, spelling)
-  const has = (one: string): boolean => includes(identity.permissionOn(one, spelling), permission)
+export function isAllowed(identity: Identity, { resource, or, orAcl, permission, creates }: Right): boolean {
+  if (creates && identity.mayCreate) return identity.mayCreate(creates)
+  const has = (one: string): boolean => includes(identity.permissionOn(one), permission)
   if (has(resource) || (or !== undefined && has(or))) return true
-  return orAcl !== undefined && identity.operationsOn?.(resource, spelling).includes(orAcl) === true
+  return orAcl !== undefined && identity.operationsOn?.(resource).includes(orAcl) === true
 }

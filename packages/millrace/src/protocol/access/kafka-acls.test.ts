@@ -3,7 +3,9 @@ import { test } from 'node:test'
 import { identityOf, identityOfToken, parseUsers, type User } from '../../access/users.ts'
 import { FULL_ACCESS, parseAccessList } from './access-list.ts'
 import { creation } from './call-rights.ts'
-import { isAllowed, permissionOnAnySpelling } from './identity.ts'
+import { isAllowed } from './identity.ts'
+import { kafkaGroupResource, streamResource } from './resources.ts'
+import { streamOfTopic } from '../kafka/topics.ts'
 
 const SHOP = 'prn::/scope:shop'
 
@@ -36,8 +38,8 @@ test("kafka acls: a token has its owner's ACLs only within its own grants", () =
   const owner = userWith('', 'ALLOW/ALL/TOPIC/LITERAL/a_b')
   const rights = [FULL_ACCESS, parseAccessList('prn::*,READ')].map((access) => {
     const token = identityOfToken({ name: 'alice/t', key: { digest: '', untilMs: undefined }, access }, owner)
-    const has = ['a_b', 'a.b'].map((spelling) => token.permissionOn(`${SHOP}/stream:a.b`, spelling))
-    return [...has, isAllowed(token, creation({ scope: 'shop', stream: 'a.b' }, 'a_b'))]
+    const has = ['a.--b', 'a.b'].map((stream) => token.permissionOn(`${SHOP}/stream:${stream}`))
+    return [...has, isAllowed(token, creation({ scope: 'shop', stream: 'a.--b' }))]
   })
   deepStrictEqual(rights, [
     ['update', undefined, true],
@@ -45,17 +47,47 @@ test("kafka acls: a token has its owner's ACLs only within its own grants", () =
   ])
 })
 
-test('kafka acls: an ACL with a dot gives nothing where the spelling is unknown', () => {
-  const alice = identityOf(userWith('', 'ALLOW/READ/TOPIC/PREFIXED/pay.', 'ALLOW/WRITE/TOPIC/PREFIXED/pay'))
-  equal(permissionOnAnySpelling(alice, `${SHOP}/stream:pay.x`), 'write')
+test('kafka acls: an ACL covers exactly the names that it covers in Kafka', () => {
+  const names = ['a.b', 'a_b', 'a.', 'a.-b', 'a_-', '_a', '.a', 'ab']
+  const ids = [
+    ...names,
+    'a:b',
+    'a-3Ab',
+    'a%3Ab',
+    'a.-:',
+    'a_3A',
+    'a.--b',
+    'a/é',
+    'a'.repeat(300),
+    'a'.repeat(301),
+  ]
+  const kinds = [
+    ['TOPIC', names, (name: string) => streamResource('shop', streamOfTopic(name))!],
+    ['GROUP', ids, (id: string) => kafkaGroupResource('shop', id)!],
+  ] as const
+  for (const [resource, all, resourceOf] of kinds)
+    for (const pattern of ['LITERAL', 'PREFIXED'])
+      for (const name of [...all, 'a_', '_', '.']) {
+        if (resource === 'TOPIC' && name === '.') continue
+        const acl = `ALL/${resource}/${pattern}/${encodeURIComponent(name)}`
+        const allowed = identityOf(userWith('', `ALLOW/${acl}`))
+        const denied = identityOf(userWith('prn::*,READ', `DENY/${acl}`))
+        const covered = all.filter((one) => (pattern === 'LITERAL' ? one === name : one.startsWith(name)))
+        deepStrictEqual(
+          all.filter((one) => allowed.permissionOn(resourceOf(one))),
+          covered,
+          acl,
+        )
+        deepStrictEqual(
+          all.filter((one) => !denied.permissionOn(resourceOf(one))),
+          covered,
+          acl,
+        )
+      }
 })
 
-test('kafka acls: a group prefix with a dot covers no reader group, because those keep no spelling', () => {
-  const alice = identityOf(userWith('', 'ALLOW/ALL/GROUP/PREFIXED/my.', 'ALLOW/READ/GROUP/PREFIXED/my'))
-  deepStrictEqual(
-    [undefined, 'my_r', 'my.r'].map((id) => alice.permissionOn(`${SHOP}/reader-group:my.r`, id)),
-    ['read', 'read', 'update'],
-  )
+test("kafka acls: a group's id cannot escape from its resource", () => {
+  equal(kafkaGroupResource('shop', 'my_app:1/é*'), `${SHOP}/reader-group:my.--app%3A1%2F%C3%A9%2A`)
 })
 
 test('kafka acls: a users file with an ACL that cannot be enforced is invalid', () => {

@@ -1,5 +1,13 @@
 /** Resources and permissions, with Pravega's resource names. */
-import { anyNameProblem, groupOfStream, streamOfMarks, SYSTEM_SCOPE, tableOfStream } from '../names.ts'
+import { readerGroupOfId } from '../kafka/group-name.ts'
+import {
+  anyNameProblem,
+  groupOfStream,
+  streamOfMarks,
+  SYSTEM_SCOPE,
+  tableOfStream,
+  unescaped,
+} from '../names.ts'
 
 /** What an ACL entry grants. `read` and `write` are independent, and `update` includes both. */
 export type Grantable = 'read' | 'write' | 'update'
@@ -22,8 +30,6 @@ export interface Right {
   readonly orAcl?: AclOperation | undefined
   /** The stream that the request creates in the scope `resource`. `Identity.mayCreate` then decides, if the caller has it. */
   readonly creates?: string | undefined
-  /** Of `creates`, or else of `resource`. See `Identity.permissionOn`. */
-  readonly spelling?: string | undefined
 }
 
 /** The root resource. `update` on it makes a principal an administrator. */
@@ -79,6 +85,13 @@ export function groupResource(scope: string, group: string): string | undefined 
   return within(scope, 'reader-group', group)
 }
 
+/** Of a Kafka group or a queue, whose id can be any text. */
+export function kafkaGroupResource(scope: string, id: string): string | undefined {
+  const parent = scopeResource(scope)
+  if (parent === SYSTEM) return parent
+  return parent === undefined || id === '' ? undefined : `${parent}/reader-group:${readerGroupOfId(id)}`
+}
+
 /** Subscribers of a stream are reader groups, as `scope/group`. */
 export function subscriberResource(subscriber: string): string | undefined {
   const [scope = '', group = '', ...more] = subscriber.split('/')
@@ -115,9 +128,12 @@ export const KINDS: Readonly<Record<string, string>> = {
 export function shorthandOf(pattern: string): string | undefined {
   if (pattern === 'prn::*') return '*'
   const [, scope, kind, name] =
-    /^prn::\/scope:([\w.*-]+)(?:\/\*|\/(stream|reader-group|key-value-table):([\w.*-]+))?$/.exec(pattern) ??
+    /^prn::\/scope:([\w.*-]+)(?:\/\*|\/(stream|reader-group|key-value-table):([\w.*%-]+))?$/.exec(pattern) ??
     []
   if (scope === undefined || name === undefined) return scope
+  // In a short form, a leading `_` is that of a Kafka topic or group.
+  if (name.startsWith('_')) return undefined
+  const written = unescaped(name).replaceAll('..*', '.*')
   const [short] = Object.entries(KINDS).find(([, long]) => long === kind) ?? []
-  return short === 'stream' ? `${scope}/${name}` : `${scope}/${short}:${name}`
+  return short === 'stream' ? `${scope}/${written}` : `${scope}/${short}:${written}`
 }

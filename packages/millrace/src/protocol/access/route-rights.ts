@@ -6,13 +6,13 @@
  * in an alias's body, or the right to create a missing stream.
  */
 import { ownerOfSubject } from '../controller/registry.ts'
-import { readerGroupOfId } from '../kafka/group-name.ts'
 import { streamOfTopic } from '../kafka/topics.ts'
 import type { StreamName } from '../names.ts'
 import { creation, emptyScope, setChange } from './call-rights.ts'
 import {
   EVERYTHING,
   groupResource,
+  kafkaGroupResource,
   type Permission,
   type Right,
   scopeResource,
@@ -67,18 +67,8 @@ export function rightOnName(permission: Permission, name: StreamName, streams: '
 const server = on(() => EVERYTHING)
 const scope = on((path) => scopeResource(path.scope))
 const group = on((path) => groupResource(path.scope, path.group))
-const kafkaGroup =
-  (permission: Permission): OfPath =>
-  (path) => [
-    {
-      ...right(permission, groupResource(path.scope, readerGroupOfId(path.groupId))),
-      spelling: path.groupId,
-    },
-  ]
-const queue =
-  (permission: Permission): OfPath =>
-  (path) =>
-    kafkaGroup(permission)({ ...path, groupId: path.queue })
+const kafkaGroup = on((path) => kafkaGroupResource(path.scope, path.groupId))
+const queue = on((path) => kafkaGroupResource(path.scope, path.queue))
 const newStream: OfPath = (path) => [creation(path)]
 const table = on((path) => tableResource(path.scope, path.table))
 const onlyStream = on((path) => streamResource(path.scope, path.stream))

@@ -7,12 +7,6 @@ export interface AliasInfo {
   readonly streams: readonly string[]
 }
 
-/** An alias in the controller's calls. */
-export interface StoredAlias extends AliasInfo {
-  /** `name` as its creator wrote it. */
-  readonly spelling?: string
-}
-
 export interface AliasName {
   readonly scope: string
   readonly alias: string
@@ -20,8 +14,6 @@ export interface AliasName {
 
 export interface AliasChange extends AliasName {
   readonly target: string
-  /** `alias` as the user wrote it. Only a new alias takes it. */
-  readonly spelling?: string
   /** The change is refused unless the alias has this target. `null` requires that the alias does not exist. */
   readonly ifTarget?: string | null | undefined
 }

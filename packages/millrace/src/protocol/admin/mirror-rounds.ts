@@ -60,7 +60,6 @@ export interface RoundSegment extends KeyRange {
 
 export interface RoundAlias {
   readonly name: string
-  readonly spelling?: string | undefined
   /** How many switches have led it to the stream since it was last pointed. */
   readonly switches: number
   /** Its streams from before that. Groups may still read them. */
@@ -125,7 +124,6 @@ export interface Round {
       readonly scaleFactor: number
       readonly minNumSegments: number
     }
-    readonly spelling?: string | undefined
     readonly tags: readonly string[]
     readonly validate?: 'id' | 'full' | undefined
     readonly kind?: StreamKind | undefined

@@ -4,6 +4,7 @@ import type { CallContext } from '../controller/call-context.ts'
 import type { MirrorSourceService } from './mirror-rounds.ts'
 import type { MirrorStatus, Rejoining, SiteInfo } from './mirror-health.ts'
 import type { StreamPolicy } from './policy.ts'
+import { withWrittenFields, withWrittenNames, writtenName } from '../stored-names.ts'
 
 export type { MirrorStatus, Rejoining, SiteInfo } from './mirror-health.ts'
 
@@ -128,3 +129,18 @@ export function siteNameProblem(name: string): string | undefined {
 
 /** Ends the name of the stream in which `rejoin` saves events. */
 export const UNREPLICATED_SUFFIX = '.unreplicated'
+
+/** Converts the stored names in a status, a promotion or a rejoin for users. */
+export function withWrittenMirror<T extends MirrorStatus | Promotion | Rejoining>(mirror: T): T {
+  const { name, reason, warning, unfencedReason, unreplicated } = mirror as MirrorStatus &
+    Promotion &
+    Rejoining
+  return {
+    ...mirror,
+    name: writtenName(name),
+    ...(reason && { reason: withWrittenNames(reason) }),
+    ...(warning && { warning: withWrittenNames(warning) }),
+    ...(unfencedReason && { unfencedReason: withWrittenNames(unfencedReason) }),
+    ...(unreplicated && { unreplicated: withWrittenFields(unreplicated) }),
+  }
+}

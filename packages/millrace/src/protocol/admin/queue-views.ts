@@ -8,10 +8,9 @@ import {
   type QueueDefinition,
   type QueuePolicy,
   type QueueReport,
-  shownStream,
-  shownStreams,
   type WorkerName,
 } from './queues.ts'
+import { writtenName, writtenScopedName } from '../stored-names.ts'
 
 type JobCounts = Readonly<Record<JobStatus | 'blocked', number>>
 
@@ -72,20 +71,20 @@ export function queueSummary(definition: QueueDefinition): QueueSummary {
   const { scope, queue, policy } = definition
   return {
     queue: `${scope}/${queue}`,
-    streams: shownStreams(definition).map((stream) => `${scope}/${stream}`),
+    streams: definition.streams.map((stream) => writtenScopedName({ scope, stream })),
     policy: fullPolicy(policy),
   }
 }
 
 export function jobView(
-  source: { scope: string; stream: string; spelling?: string | undefined },
+  source: { scope: string; stream: string },
   job: Omit<ShownJob, 'id'> & { readonly id?: string },
 ): JobView {
   const { status, attempt, worker, error, key, preview } = job
   return {
     // A report lacks the tag of a job whose event it has not read.
     id: job.id ?? `${job.partition}:${job.offset}`,
-    stream: `${source.scope}/${source.spelling ?? source.stream}`,
+    stream: writtenScopedName(source),
     status,
     attempt,
     dueAt: status === 'delayed' || status === 'active' ? timeOf(job.dueMs) : undefined,
@@ -103,7 +102,7 @@ export function jobView(
 
 export function queueView(report: QueueReport): QueueView {
   const { scope } = report
-  const partitions = report.partitions.map((one) => ({ ...one, stream: shownStream(report, one.stream) }))
+  const partitions = report.partitions.map((one) => ({ ...one, stream: writtenName(one.stream) }))
   const total = (count: keyof JobCounts | 'discarded' | 'lost'): number =>
     partitions.reduce((sum, one) => sum + one[count], 0)
   const unfinished = partitions.flatMap(

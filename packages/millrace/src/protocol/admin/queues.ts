@@ -128,24 +128,12 @@ export interface QueueName {
 /** A queue in one of its streams, which is in the same scope. */
 export interface QueueSource extends QueueName {
   readonly stream: string
-  /** With it, a stream of another spelling counts as missing. */
-  readonly spelling?: string | undefined
 }
 
 export interface QueueDefinition extends QueueName {
   readonly policy: QueuePolicy
   /** In the order in which they were added. Only Kafka's clients can give a queue more than one. */
   readonly streams: readonly string[]
-  /** The spellings of those streams that differ from their stored names. */
-  readonly spellings?: readonly string[]
-}
-
-export function shownStream({ spellings }: QueueDefinition, stream: string): string {
-  return spellings?.find((one) => one.replaceAll('_', '.') === stream) ?? stream
-}
-
-export function shownStreams(definition: QueueDefinition): string[] {
-  return definition.streams.map((stream) => shownStream(definition, stream))
 }
 
 /** A queue, as the record of one of its streams has it. */
@@ -188,7 +176,7 @@ export interface StreamQueues {
   readonly dormant?: readonly DormantQueue[]
 }
 
-export interface QueueChange extends QueueName, Pick<QueueSource, 'spelling'> {
+export interface QueueChange extends QueueName {
   /** Absent settings stay as they are, or get their defaults. */
   readonly policy?: Partial<QueuePolicy> | undefined
   /** Subscribes the queue to this stream, unless it is subscribed. */

@@ -45,8 +45,8 @@ export interface SchemaProblem {
 export const JSON_LENGTH_MAX: number = 16 * 1024 * 1024
 
 /** The subject of a stream's events, as in Confluent's `TopicNameStrategy`. */
-export function subjectOf(stream: string): string {
-  return `${stream}-value`
+export function subjectOf(topic: string): string {
+  return `${topic}-value`
 }
 
 /** Confluent's serializers can put the schema's id into this header instead of before the value. */

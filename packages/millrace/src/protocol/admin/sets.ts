@@ -28,12 +28,6 @@ export interface SetSettings {
   readonly writesTo?: string | undefined
 }
 
-/** A set as the controller keeps it, with stored names. Only `members` are as they were written. */
-export interface StoredSet extends SetSettings {
-  /** `prefix` as it was written. Without it, the set selects every spelling. */
-  readonly prefixSpelling?: string | undefined
-}
-
 /** An omitted field stays as it is, and `null` removes it. */
 export type SetUpdate = { readonly [Field in keyof SetSettings]?: SetSettings[Field] | null | undefined }
 
@@ -74,7 +68,7 @@ export interface SetName {
   readonly set: string
 }
 
-export interface SetRequest extends SetName, Pick<StoredSet, 'prefixSpelling'> {
+export interface SetRequest extends SetName {
   readonly settings: SetPatch
   readonly merge?: boolean | undefined
   readonly dryRun?: boolean | undefined

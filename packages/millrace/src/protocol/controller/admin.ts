@@ -3,13 +3,19 @@
  * JSON: no bigints, Maps or Buffers. Pravega's server answers them with `unimplemented`.
  */
 import type { Activity, ActivityQuery, FailingTask } from '../admin/activity.ts'
-import type { AliasChange, StoredAlias, AliasName } from '../admin/aliases.ts'
+import type { AliasChange, AliasInfo, AliasName } from '../admin/aliases.ts'
 import type { ClusterStatus } from '../admin/cluster-status.ts'
 import type { GroupInfo, GroupName, GroupPosition, RecordSkip, TopicInfo } from '../kafka/service.ts'
 import type { MirrorService } from '../admin/mirrors.ts'
 import type { QueueService } from './queues.ts'
 import type { StreamName } from '../names.ts'
-import { type SetChange, type SetInfo, type SetName, type SetRequest, type StoredSet } from '../admin/sets.ts'
+import {
+  type SetChange,
+  type SetInfo,
+  type SetName,
+  type SetRequest,
+  type SetSettings,
+} from '../admin/sets.ts'
 import type { ScopeSettings, ScopeUpdate, ScopeUsage } from '../admin/tenants.ts'
 import type { KafkaReset, OpenTransaction } from '../admin/resource-views.ts'
 import type { EpochSpan } from '../admin/stream-history.ts'
@@ -54,21 +60,21 @@ export interface NodeService extends QueueService {
 
 /* biome-ignore format: one line an RPC */
 export interface AdminService extends RegistryService, MirrorService, NodeService {
-  /** With `withStreams`, an alias or a set also lists the streams that a call on it can reach, as far as the caller may see them. `withSpelling` also accepts the stream of a group. */
-  describeName(request: StreamName & { readonly withStreams?: true; readonly withSpelling?: true }, call?: CallContext): Promise<{ readonly kind: NameKind; readonly spelling?: string | undefined; readonly streams?: readonly string[] }>
+  /** With `withStreams`, an alias or a set also lists the streams that a call on it can reach, as far as the caller may see them. */
+  describeName(request: StreamName & { readonly withStreams?: true }, call?: CallContext): Promise<{ readonly kind: NameKind; readonly streams?: readonly string[] }>
   /** Changes only the settings in `policy`, which has the form of `stream.update()`. */
   patchStream(request: StreamName & { readonly policy: object; readonly merge?: boolean | undefined }, call?: CallContext): Promise<UpdateStreamStatus>
   /** Like `truncateStream`, which refuses a sealed stream (pravega.md 77). `cut` has offsets by decimal segment id. */
   truncateSealedStream(request: StreamName & { readonly cut: Readonly<Record<string, number>> }, call?: CallContext): Promise<UpdateStreamStatus>
-  pointAlias(request: AliasChange, call?: CallContext): Promise<StoredAlias>
-  switchAlias(request: AliasChange, call?: CallContext): Promise<StoredAlias>
+  pointAlias(request: AliasChange, call?: CallContext): Promise<AliasInfo>
+  switchAlias(request: AliasChange, call?: CallContext): Promise<AliasInfo>
   deleteAlias(request: AliasName, call?: CallContext): Promise<{ readonly wasDeleted: boolean }>
   /** Sorted by name. With `alias`, at most that one. */
-  listAliases(request: { readonly scope: string; readonly alias?: string }, call?: CallContext): Promise<{ readonly aliases: readonly (StoredAlias & { readonly scope: string })[] }>
+  listAliases(request: { readonly scope: string; readonly alias?: string }, call?: CallContext): Promise<{ readonly aliases: readonly (AliasInfo & { readonly scope: string })[] }>
   createSet(request: SetRequest, call?: CallContext): Promise<SetChange & { readonly created: boolean }>
   updateSet(request: SetRequest, call?: CallContext): Promise<SetChange>
   deleteSet(request: SetName, call?: CallContext): Promise<object>
-  describeSet(request: SetName, call?: CallContext): Promise<SetInfo & StoredSet>
+  describeSet(request: SetName, call?: CallContext): Promise<SetInfo & SetSettings>
   /** As `scope/set`, sorted. */
   listSets(request: { readonly scope: string }, call?: CallContext): Promise<{ readonly sets: readonly string[] }>
   /** Whether an alias or a set of the group's configuration has led to `stream`, which is `scope/stream`. */

@@ -1,5 +1,5 @@
 /** Lists names page by page, so that a list of any length needs only the memory of one page. No page is empty. */
-import { groupOfStream, groupStreamOf, isInternalName, storedName } from '../names.ts'
+import { groupOfStream, groupStreamOf, hasPrefix, isInternalName } from '../names.ts'
 import { ListInScopeStatus, type ScopesResponse, type StreamsInScopeRequest } from './messages.ts'
 import { ControllerError, type ControllerService, WITH_PREFIX, WITHOUT_INTERNAL } from './service.ts'
 
@@ -15,7 +15,7 @@ export interface Selection extends Paging {
   readonly kind?: 'stream' | 'table' | 'java-table'
   /** Only for streams. */
   readonly tag?: string | undefined
-  /** The start of the names, in any spelling. */
+  /** A stored prefix. */
   readonly prefix?: string | undefined
   readonly withoutInternal?: boolean | undefined
   /** Creates the error for a scope that does not exist. Without it, such a scope has no names. */
@@ -37,18 +37,8 @@ export async function* scopePages(
 
 export async function* namePages(
   controller: ControllerService,
-  {
-    scope,
-    kind = 'stream',
-    tag,
-    prefix: start = '',
-    withoutInternal,
-    noScope,
-    after = '',
-    signal,
-  }: Selection,
+  { scope, kind = 'stream', tag, prefix = '', withoutInternal, noScope, after = '', signal }: Selection,
 ): AsyncGenerator<readonly string[]> {
-  const prefix = storedName(start)
   const metadata = {
     ...(prefix !== '' && { [WITH_PREFIX]: prefix }),
     ...(withoutInternal && { [WITHOUT_INTERNAL]: 'true' }),
@@ -71,7 +61,7 @@ export async function* namePages(
     if (names.length === 0) return
     // Pravega's controller ignores the metadata.
     const selected = names.filter(
-      (name) => name.startsWith(prefix) && !(withoutInternal && isInternalName(name)),
+      (name) => hasPrefix(name, prefix) && !(withoutInternal && isInternalName(name)),
     )
     if (selected.length > 0) yield selected
     token = page.continuationToken?.token

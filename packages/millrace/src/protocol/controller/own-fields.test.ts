@@ -4,10 +4,9 @@ import { PingTxnRequestSchema, SegmentRangeSchema, StreamConfigSchema } from './
 
 // gRPC silently drops a field that Controller.proto lacks, and the Java connectors read fields by number.
 test('controller protocol: the fields that the connectors use keep their numbers', () => {
-  const { kind, spelling, wasCompacted, earlierEpochs, transactionLifetimeMs } = StreamConfigSchema.field
+  const { kind, wasCompacted, earlierEpochs, transactionLifetimeMs } = StreamConfigSchema.field
   const fields = [
     kind,
-    spelling,
     wasCompacted,
     SegmentRangeSchema.field.partition,
     earlierEpochs,
@@ -16,6 +15,6 @@ test('controller protocol: the fields that the connectors use keep their numbers
   ]
   deepStrictEqual(
     fields.map(({ number }) => number),
-    [1007, 1010, 1011, 1002, 1018, 1019, 1001],
+    [1007, 1011, 1002, 1018, 1019, 1001],
   )
 })

@@ -1,5 +1,5 @@
 /** For HTTP and the command line, which name a queue without its stream. */
-import { type QueueDefinition, type QueueName, type QueueSource, shownStreams } from '../admin/queues.ts'
+import type { QueueDefinition, QueueName, QueueSource } from '../admin/queues.ts'
 import { storedName } from '../names.ts'
 import type { QueueService } from './queues.ts'
 import { rejection } from './rejection.ts'
@@ -33,16 +33,10 @@ export async function queueSource(
   option: string,
   { isWorker = false }: { readonly isWorker?: boolean } = {},
 ): Promise<QueueSource> {
-  const sourceOf = (spelling: string): QueueSource => ({
-    scope,
-    queue,
-    stream: storedName(spelling),
-    spelling,
-  })
-  if (stream !== undefined) return sourceOf(stream)
-  const streams = shownStreams(await existingQueue(service, { scope, queue }))
+  if (stream !== undefined) return { scope, queue, stream: storedName(stream) }
+  const { streams } = await existingQueue(service, { scope, queue })
   if (streams.length === 0) throw rejection('not-found', `The queue ${scope}/${queue} reads no stream`)
-  if (streams.length === 1 || isWorker) return sourceOf(streams[0]!)
+  if (streams.length === 1 || isWorker) return { scope, queue, stream: streams[0]! }
   throw new ControllerError(
     'invalid-argument',
     `The queue ${scope}/${queue} reads several streams. Choose one with ${option}`,

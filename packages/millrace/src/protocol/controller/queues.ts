@@ -54,7 +54,7 @@ export interface QueueService extends QueueOperations {
   /** Its `end` offsets include all events that were acknowledged before the call. `withEvents` makes each `oldest` a `ListedJob`, also an unread one. */
   describeQueue(request: QueueName & Partial<QueueSource> & { readonly withEvents?: boolean; readonly withHistory?: boolean }, call?: CallContext): Promise<QueueReport>
   /** With `stream`, the progress of the queue in any other stream stays. */
-  deleteQueue(request: QueueName & Pick<QueueSource, 'spelling'> & { readonly stream?: string | undefined }, call?: CallContext): Promise<{ readonly wasDeleted: boolean }>
+  deleteQueue(request: QueueName & { readonly stream?: string | undefined }, call?: CallContext): Promise<{ readonly wasDeleted: boolean }>
   /** Waits for the first job. The leases are durable when it resolves. */
   receiveJobs(request: ReceiveRequest, call?: CallContext): Promise<Received>
   /** Undoes receives whose replies the caller has not seen, also if they are still in flight. Their attempts do not count. */

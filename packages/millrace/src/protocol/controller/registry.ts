@@ -1,4 +1,5 @@
 /** The admin calls of the schema registry, and their errors. Each scope has its own registry. */
+import { escapeProblem } from '../names.ts'
 import type { StreamName } from '../names.ts'
 import type {
   ResolvedSchema,
@@ -9,6 +10,7 @@ import type {
   SchemaVersion,
 } from '../admin/schemas.ts'
 import type { CallContext } from './call-context.ts'
+import { streamOfTopic } from '../kafka/topics.ts'
 
 export const COMPATIBILITY_LEVELS = [
   'NONE',
@@ -170,9 +172,8 @@ export interface RegistryService {
 export type RegistryRpcName = keyof RegistryService
 
 /** The stream that a subject belongs to, by Confluent's `TopicNameStrategy`, and the rest of its name. */
-export function ownerOfSubject(
-  subject: string,
-): { topic: string; stream: string; suffix: string } | undefined {
+export function ownerOfSubject(subject: string): { stream: string; suffix: string } | undefined {
   const [, topic, suffix] = /^([\w.-]{1,250})(-value|-key)$/.exec(subject) ?? []
-  return topic === undefined ? undefined : { topic, stream: topic.replaceAll('_', '.'), suffix: suffix! }
+  if (topic === undefined || escapeProblem('topic', topic) !== undefined) return undefined
+  return { stream: streamOfTopic(topic), suffix: suffix! }
 }

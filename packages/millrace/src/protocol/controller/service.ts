@@ -5,12 +5,13 @@
 import type { AdminService } from './admin.ts'
 import type { CallContext } from './call-context.ts'
 import { CALLS } from './calls.ts'
+import type { ControllerErrorCode } from './error.ts'
 import type { PravegaService } from './pravega.ts'
 import type { Address } from '../../base/host.ts'
 import type { Identity } from '../access/identity.ts'
-import { groupOfStream, groupStreamOf, storedName, type SpelledName, type StreamName } from '../names.ts'
 
-export type { CallContext }
+export type { CallContext, ControllerErrorCode }
+export { ControllerError } from './error.ts'
 
 export interface ControllerService extends PravegaService, AdminService {}
 
@@ -45,57 +46,7 @@ export function withoutSeal(call: CallContext): CallContext {
   return { ...call, metadata: { ...call.metadata, [WITHOUT_SEAL]: 'true' } }
 }
 
-/** Metadata key: how the caller spells the names in its request, as `scope/name,...`. A group has the prefix of its stream. */
-const SPELLINGS = 'millrace-spellings'
-/** More than any call of our client has. It bounds the lookups for one call. */
-const SPELLINGS_MAX = 8
-
-/** Sends the spelling with each call, so that the name reaches nothing of another spelling. For a group, `stream` is its stream. */
-export function withSpelling(
-  controller: ControllerService,
-  { scope, stream, spelling }: SpelledName,
-): ControllerService {
-  if (spelling === undefined || !stream.includes('.') || !/^[\w.-]+$/.test(scope + spelling))
-    return controller
-  const own = `${scope}/${groupOfStream(stream) === undefined ? spelling : groupStreamOf(spelling)}`
-  // Applications make a handle for each write, and `serviceOf` would make a hundred functions for each.
-  return new Proxy(controller, {
-    get: (_, rpc: RpcName) =>
-      Object.hasOwn(CALLS, rpc)
-        ? (request: object, call: CallContext = {}) => {
-            const others = call.metadata?.[SPELLINGS]
-            const metadata = {
-              ...call.metadata,
-              [SPELLINGS]: others === undefined ? own : `${others},${own}`,
-            }
-            return callByName(controller, { rpc, request, context: { ...call, metadata } })
-          }
-        : undefined,
-  })
-}
-
-export function withGroupSpelling(
-  controller: ControllerService,
-  scope: string,
-  spelling: string,
-): ControllerService {
-  return withSpelling(controller, { scope, stream: groupStreamOf(storedName(spelling)), spelling })
-}
-
-/** The names that `withSpelling` has added to a call. */
-export function spellingsOf(call: CallContext | undefined): (StreamName & { readonly spelling: string })[] {
-  return (call?.metadata?.[SPELLINGS]?.split(',', SPELLINGS_MAX) ?? []).flatMap((text) => {
-    const [, scope, prefix = '', spelling] =
-      /^([A-Za-z0-9.-]{1,255})\/(_RG)?((?!_)[\w.-]{1,250})$/.exec(text) ?? []
-    return spelling === undefined ? [] : { scope: scope!, stream: prefix + storedName(spelling), spelling }
-  })
-}
-
-export function spellingIn(call: CallContext | undefined, { scope, stream }: StreamName): string | undefined {
-  return spellingsOf(call).find((one) => one.scope === scope && one.stream === stream)?.spelling
-}
-
-/** Metadata key: a listing of streams has only the names that start with its value. */
+/** Metadata key: a listing of streams has only the names with this stored prefix. See `hasPrefix`. */
 export const WITH_PREFIX = 'millrace-prefix'
 
 /** Metadata key: a listing of streams omits the internal ones. */
@@ -106,7 +57,7 @@ export const OR_FIRST_KNOWN = 'millrace-or-first-known'
 
 /**
  * Metadata key: `getCurrentSegments` creates a missing stream, and gives the address of an only segment. The value is
- * `{ policy, spelling }` in JSON, and the call needs a `CALL_ID`. A stream with many segments is answered with none, so ask
+ * the policy in JSON, and the call needs a `CALL_ID`. A stream with many segments is answered with none, so ask
  * again without it. Pravega's server ignores it.
  */
 export const CREATE_IF_MISSING = 'millrace-create-if-missing'
@@ -128,24 +79,6 @@ export type Identify = (
  */
 export type Admit = (rpc: RpcName, caller: CallContext) => Identity | undefined
 
-export type ControllerErrorCode =
-  | 'cancelled'
-  | 'unknown'
-  | 'invalid-argument'
-  | 'deadline-exceeded'
-  | 'not-found'
-  | 'already-exists'
-  | 'permission-denied'
-  | 'resource-exhausted'
-  | 'failed-precondition'
-  | 'aborted'
-  | 'out-of-range'
-  | 'unimplemented'
-  | 'internal'
-  | 'unavailable'
-  | 'data-loss'
-  | 'unauthenticated'
-
 /** Transient errors: a retry may succeed. */
 export const RETRYABLE_CODES: ReadonlySet<ControllerErrorCode> = new Set<ControllerErrorCode>([
   'unknown',
@@ -154,21 +87,6 @@ export const RETRYABLE_CODES: ReadonlySet<ControllerErrorCode> = new Set<Control
   'aborted',
   'internal',
 ])
-
-/**
- * A call failed without a response. The codes are those of gRPC. Choose them with care (pravega.md 38): Java's client never
- * retries `not-found`, `already-exists`, `invalid-argument`, `out-of-range`, `permission-denied`, `unauthenticated` and
- * `unimplemented`, but retries all others for minutes.
- */
-export class ControllerError extends Error {
-  override readonly name = 'ControllerError'
-  readonly code: ControllerErrorCode
-
-  constructor(code: ControllerErrorCode, message: string, options?: { cause?: unknown }) {
-    super(message, options)
-    this.code = code
-  }
-}
 
 /** Creates a service that passes every call to one function. Both ends of each transport are built with it. */
 export function serviceOf(

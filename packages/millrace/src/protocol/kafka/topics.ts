@@ -2,19 +2,23 @@
 import type { StreamKind } from '../admin/policy.ts'
 import type { QueueCatalog, StreamQueues } from '../admin/queues.ts'
 import type { KeyRange } from '../key-range.ts'
-import { type StreamName, userStreamOf } from '../names.ts'
+import { escaped, escapeProblem, type StreamName, unescaped, userStreamOf } from '../names.ts'
 
 const TOPIC_NAME = /^(?!\.\.?$)[\w.-]{1,249}$/
 
-/** Says why Kafka does not allow the name. Undefined if it does. */
+/** Says why no topic can have the name. Undefined if one can. */
 export function topicNameProblem(name: string): string | undefined {
-  if (TOPIC_NAME.test(name)) return undefined
+  if (TOPIC_NAME.test(name)) return escapeProblem('topic', name)
   return `Invalid topic name '${name.slice(0, 250)}': use up to 249 letters, digits, '.', '_' and '-'`
 }
 
-/** Unlike `storedName`, it also converts a leading `_`. Kafka too forbids two topics that differ only in `.` and `_`. */
+/** Unlike `storedName`, it also converts a leading `_`. */
 export function streamOfTopic(name: string): string {
-  return name.replaceAll('_', '.')
+  return escaped(name)
+}
+
+export function topicOfStream(stream: string): string {
+  return unescaped(stream)
 }
 
 /** A partition's segments besides those of the stream. Compaction alternates between the two bases. */
@@ -60,8 +64,6 @@ export type Partitioner = 'native' | 'foreign'
 export interface Topic extends StreamName {
   /** As Kafka's clients know it. */
   readonly name: string
-  /** Set while `spell` can still choose another spelling of `name`. */
-  readonly isUnspelled?: true
   /** Differs from that of every earlier stream of the name. */
   readonly id: string
   /** Unlike `id`, it is the same in a copy under another name. */
@@ -175,8 +177,6 @@ export interface TopicCalls extends QueueCatalog {
     partitions: number
     configs: Topic['configs']
   }): Promise<{ topic: Topic | undefined }>
-  /** Gives the topic this spelling of its name, unless it has one. */
-  spell(request: TopicKey & { name: string }): Promise<{ topic: Topic }>
   /** Gives the topic this partitioner, unless it has one or is a mirror. */
   claimKeys(request: TopicKey & { partitioner: Partitioner }): Promise<{ topic: Topic }>
   /** The `retention.ms` of a new topic. In a cluster, only the options of the controller's node count. */

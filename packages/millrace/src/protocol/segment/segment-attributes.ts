@@ -20,8 +20,6 @@ export const KEY_LENGTH: string = coreAttribute(12)
 
 /** Millrace's own: a random number that marks a table of `store.table()`, and tells it from others of the same name. */
 export const TABLE_ID = 'millrace-tableid'
-/** Millrace's own: how the creator of such a table has spelled its name. See `spellingCode` in the client. */
-export const TABLE_SPELLING = 'millrace-spelled'
 
 /** Millrace's own: the milliseconds after which a segment's events are archived at the latest, or `NEVER`. */
 export const ARCHIVE_AFTER = 'millrace-archive'

@@ -15,7 +15,7 @@ import type {
 } from '../../protocol/admin/activity.ts'
 import { type Lists, type OwnGroup, rounded } from './own.ts'
 import { bySeverity, problemOfGroup, problemsOfQueues } from './problems.ts'
-import { storedName } from '../../protocol/names.ts'
+import { storedName, unescaped } from '../../protocol/names.ts'
 
 const RECENT_MAX = 30
 /** For each of groups, mirrors and queues. */
@@ -99,9 +99,8 @@ export class Listing {
     viewer: Viewer | undefined,
   ): Promise<Pick<Activity, 'streams' | 'groups' | 'problems'>> {
     const { scope, stream, group, sort = 'written', groupSort = 'lag', limit = 20, offset = 0 } = query
-    const maySee = (resource: string | undefined, id?: string): boolean =>
-      viewer === undefined ||
-      (resource !== undefined && viewer.identity.permissionOn(resource, id) !== undefined)
+    const maySee = (resource: string | undefined): boolean =>
+      viewer === undefined || (resource !== undefined && viewer.identity.permissionOn(resource) !== undefined)
     const maySeeStream = (name: string): boolean =>
       viewer === undefined || maySee(streamResource(...(name.split('/') as [string, string])))
     const { name, account, variant } = viewer?.identity ?? {}
@@ -116,9 +115,7 @@ export class Listing {
       `groups ${groupSort} ${who}`,
       this.#groups,
       // A group's lag reveals the traffic of its streams.
-      (row) =>
-        maySee(row.resource, row.type === 'kafka' ? row.name.slice(row.name.indexOf('/') + 1) : undefined) &&
-        row.streams.every(maySeeStream),
+      (row) => maySee(row.resource) && row.streams.every(maySeeStream),
       (row) => (groupSort === 'name' ? 0 : (row[groupSort] ?? 0)),
     )
 
@@ -146,8 +143,7 @@ export class Listing {
         this.#mirrorProblems.filter(({ mirror }) => maySeeStream(mirror!)),
         problemsOfQueues(
           this.#stuckJobs.filter(
-            (one) =>
-              maySee(one.resource, one.queue) && maySee(streamResource(one.scope, one.stream), one.topic),
+            (one) => maySee(one.resource) && maySee(streamResource(one.scope, one.stream)),
           ),
         ),
         groups.flatMap((row): Problem[] | Problem => problemOfGroup(row, this.#peakRate(row)) ?? []),
@@ -236,7 +232,7 @@ export class Listing {
 }
 
 function folded(text: string): string {
-  return text.toLowerCase().replaceAll('_', '.')
+  return unescaped(text).toLowerCase()
 }
 
 function emptyRow(name: string, recent: readonly number[]): StreamRow {

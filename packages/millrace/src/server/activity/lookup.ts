@@ -6,11 +6,10 @@ import { createStore, type Store } from '../../client/store.ts'
 import { streamResource } from '../../protocol/access/resources.ts'
 import type { ActivityQuery, Page, StreamActivity } from '../../protocol/admin/activity.ts'
 import { namePages } from '../../protocol/controller/listing.ts'
-import { isInternalName, scopedName, storedName } from '../../protocol/names.ts'
+import { escaped, isInternalName, scopedName, storedName, writtenName } from '../../protocol/names.ts'
 import type { Server } from '../running.ts'
 import type { Listing, Viewer } from './listing.ts'
 import { rawStream } from '../../client/records.ts'
-import { parseStreamName } from '../../client/metadata/stream-name.ts'
 
 /** The names that one search reads, visible or not. */
 const SEARCHED_MAX = 10_000
@@ -56,7 +55,7 @@ export class Lookup {
     const { controller } = this.#server
     for await (const scope of only === undefined ? scopesOf({ controller }, { signal }) : [only]) {
       const start = `${scope}/`
-      const prefix = storedName(
+      const prefix = escaped(
         start.startsWith(filter) || filter.startsWith(start) ? filter.slice(start.length) : filter,
       )
       if (isInternalName(scope) || prefix.includes('/')) continue
@@ -71,7 +70,7 @@ export class Lookup {
     try {
       const { name, bytes, tiers, events, sealed, topology } = await rawStream(
         this.#store,
-        parseStreamName(row.name),
+        writtenName(row.name),
       ).info({ signal })
       // The name is an alias. The viewer may have no right on its stream.
       if (storedName(name) !== row.name) return []

@@ -7,7 +7,7 @@ import type { Timer } from '../../base/host.ts'
 import { visitInSlices } from '../../base/concurrency/slices.ts'
 import { sleep } from '../../base/concurrency/waiting.ts'
 import type { StuckJobs } from '../../broker/queues/monitoring/stuck.ts'
-import { subscriberResource } from '../../protocol/access/resources.ts'
+import { kafkaGroupResource, subscriberResource } from '../../protocol/access/resources.ts'
 import type {
   GroupActivity,
   Problem,
@@ -232,7 +232,7 @@ export class OwnActivity {
   async #kafkaGroups(): Promise<OwnGroup[]> {
     const broker = await this.#server.loadedBroker()?.catch(() => undefined)
     if (broker === undefined) return []
-    const { groupFigures, groupResource } = await import('../kafka.ts')
+    const { groupFigures } = await import('../kafka.ts')
     const { members, lags } = await groupFigures(broker)
     const lagsOf = Map.groupBy(lags, ([[scope, , id]]) => `${scope}/${id}`)
     return members.map(([[scope, id], readers]) => {
@@ -243,7 +243,7 @@ export class OwnActivity {
       return {
         type: 'kafka',
         name,
-        resource: groupResource(scope!, id!),
+        resource: kafkaGroupResource(scope!, id!),
         streams,
         readers,
         lag,

@@ -3,14 +3,13 @@
  * and only on request.
  */
 import { EVERYTHING, includes, scopeResource, streamResource } from '../../protocol/access/resources.ts'
-import {
-  type Activity,
-  type ActivityQuery,
-  type FailingTask,
-  type GroupActivity,
-  type Problem,
-  type Sample,
-  type StreamActivity,
+import type {
+  Activity,
+  ActivityQuery,
+  FailingTask,
+  GroupActivity,
+  Problem,
+  Sample,
 } from '../../protocol/admin/activity.ts'
 import { distinctTasks } from '../../protocol/admin/failing-tasks.ts'
 import type { Server } from '../running.ts'
@@ -18,8 +17,7 @@ import { Listing, type Viewer } from './listing.ts'
 import { Lookup } from './lookup.ts'
 import { IDLE_MS, type Lists, OwnActivity, rounded, TICK_MS, tickOf, type Vitals } from './own.ts'
 import { bySeverity, problemOfCluster, problemOfTask } from './problems.ts'
-import { storedName } from '../../protocol/names.ts'
-import { spelledNames } from '../../client/metadata/stream-name.ts'
+import { storedName, withWrittenNames, writtenName } from '../../protocol/names.ts'
 import { orAborted, withDeadline } from '../../base/concurrency/waiting.ts'
 
 /** The share of a core that the lists may take. The requests themselves and garbage collection take about as much again. */
@@ -29,7 +27,6 @@ const INTERVAL_MS_MAX = 60_000
 const COSTS_KEPT = 3
 /** A node needs up to a second for the lag of its groups. */
 const PEER_MS_MAX = { vitals: 1000, tasks: 1000, lists: 3000 }
-const SPELLING_MS_MAX = 500
 const LOOKUP_MS_MAX = 5000
 const TASK_PROBLEMS_MAX = 10
 
@@ -106,18 +103,18 @@ export class ActivityService {
           this.#lookup.page({ listing, listed }, query, { viewer, signal }),
         )
       : listed
-    const spelled = await this.#spelled(streams.items, lists.groups.items, problems)
-    const items = spelled.streams.filter(({ name }) => seesSpelling(viewer, name))
     const latest = vitals?.history.at(-1)
     return {
       timeMs,
       intervalMs: this.#lists.intervalMs,
-      problems: [...(vitals?.problems ?? []), ...spelled.problems, ...ofTasks].toSorted(bySeverity),
+      problems: [...(vitals?.problems ?? []), ...problems, ...ofTasks]
+        .map(writtenProblem)
+        .toSorted(bySeverity),
       totals: latest && { ...latest, ...listing.counts, nodes: node?.roster.members.length ?? 1 },
       history: vitals?.history.filter((sample) => sample.timeMs > (query.since ?? 0)) ?? [],
       ...lists,
-      streams: { ...streams, items },
-      groups: { ...lists.groups, items: spelled.groups },
+      streams: { ...streams, items: streams.items.map((row) => ({ ...row, name: writtenName(row.name) })) },
+      groups: { ...lists.groups, items: lists.groups.items.map(writtenGroup) },
       ...(listing.isPartial && { isPartial: true }),
     }
   }
@@ -128,47 +125,6 @@ export class ActivityService {
     return withDeadline(this.#server.host.clock, deadline, (signal) => orAborted(ask(signal), signal)).catch(
       () => fallback,
     )
-  }
-
-  /** The console links to these names, so they need their creators' spellings. */
-  async #spelled(
-    streams: readonly StreamActivity[],
-    groups: readonly GroupActivity[],
-    problems: readonly Problem[],
-  ): Promise<{ streams: StreamActivity[]; groups: GroupActivity[]; problems: Problem[] }> {
-    const lookUp = async (kind: 'stream' | 'group', all: string[]): Promise<Map<string, string>> => {
-      const stored = [...new Set(all)]
-      const names = await this.#promptly(SPELLING_MS_MAX, stored, (signal) =>
-        spelledNames(this.#server.controller, stored, { signal }, kind),
-      )
-      return new Map(stored.map((name, nth) => [name, names[nth]!]))
-    }
-    const named = [...groups, ...problems.flatMap(({ group }) => group ?? [])]
-    const [ofStreams, ofGroups] = await Promise.all([
-      lookUp('stream', [
-        ...streams.map(({ name }) => name),
-        ...groups.flatMap((one) => one.streams),
-        ...problems.flatMap(({ mirror }) => mirror ?? []),
-      ]),
-      lookUp(
-        'group',
-        named.flatMap(({ type, name }) => (type === 'reader' ? name : [])),
-      ),
-    ])
-    const spell = <G extends (typeof named)[number]>(group: G): G =>
-      group.type === 'reader' ? { ...group, name: ofGroups.get(group.name)! } : group
-    return {
-      streams: streams.map((row) => ({ ...row, name: ofStreams.get(row.name)! })),
-      groups: groups.map((row) => ({
-        ...spell(row),
-        streams: row.streams.map((one) => ofStreams.get(one)!),
-      })),
-      problems: problems.map((one) => ({
-        ...one,
-        ...(one.group && { group: spell(one.group) }),
-        ...(one.mirror !== undefined && { mirror: ofStreams.get(one.mirror) }),
-      })),
-    }
   }
 
   /** Of all nodes, at most 2 s old. A user who may not read everything gets only those of visible subjects, without causes. */
@@ -234,13 +190,25 @@ export class ActivityService {
   }
 }
 
-/** The listing has stored names, which an ACL on the other spelling also matches. */
-function seesSpelling(viewer: Viewer | undefined, name: string): boolean {
-  if (viewer?.identity.hasAcls !== true) return true
-  const [scope, spelling] = name.split('/') as [string, string]
-  return (
-    viewer.identity.permissionOn(streamResource(scope, storedName(spelling)) ?? '', spelling) !== undefined
-  )
+/** A Kafka group's id is not escaped. */
+function writtenGroupName<G extends Pick<GroupActivity, 'type' | 'name'>>(group: G): G {
+  return group.type === 'reader' ? { ...group, name: writtenName(group.name) } : group
+}
+
+function writtenGroup(group: GroupActivity): GroupActivity {
+  return { ...writtenGroupName(group), streams: group.streams.map(writtenName) }
+}
+
+function writtenProblem(problem: Problem): Problem {
+  const { summary, remedy, group, mirror, task } = problem
+  return {
+    ...problem,
+    summary: withWrittenNames(summary),
+    remedy: withWrittenNames(remedy),
+    ...(task?.subject !== undefined && { task: { ...task, subject: writtenName(task.subject) } }),
+    ...(group && { group: writtenGroupName(group) }),
+    ...(mirror !== undefined && { mirror: writtenName(mirror) }),
+  }
 }
 
 /** The same right as for the metrics. */

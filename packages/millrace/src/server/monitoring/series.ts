@@ -2,6 +2,7 @@
 import type { Clock } from '../../base/host.ts'
 import { visitInSlices } from '../../base/concurrency/slices.ts'
 import type { Family, HistogramValue, Sample } from './snapshot.ts'
+import { writtenName } from '../../protocol/names.ts'
 
 /** Label sets per metric, besides `other`. */
 export const SERIES_MAX = 1000
@@ -49,7 +50,10 @@ export class Series<From> {
     await visitInSlices(clock, found, ([key, labels, value]) => {
       if (key !== OTHER[0] && (this.#own.has(key) || free-- > 0)) {
         own.add(key)
-        samples.push({ labels: Object.fromEntries(names.map((label, nth) => [label, labels[nth]!])), value })
+        samples.push({
+          labels: Object.fromEntries(names.map((label, nth) => [label, shown(label, labels[nth]!)])),
+          value,
+        })
       } else if (type === 'gauge') {
         const other = (this.#other ?? 0) as number
         this.#other = name.endsWith('_seconds') ? Math.max(other, value as number) : other + (value as number)
@@ -77,4 +81,11 @@ function plusIncrease<V extends Sample['value']>(total: V | undefined, now: V, b
     counts: now.counts.map((count, nth) => plusIncrease(sum?.counts[nth], count, earlier?.counts[nth])),
     sum: plusIncrease(sum?.sum, now.sum, earlier?.sum),
   } as HistogramValue as V
+}
+
+/** The labels whose values are stored names. */
+const NAME_LABELS: ReadonlySet<string> = new Set(['stream', 'group', 'alias', 'set'])
+
+function shown(label: string, value: string): string {
+  return NAME_LABELS.has(label) ? writtenName(value) : value
 }

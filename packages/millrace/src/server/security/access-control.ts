@@ -13,12 +13,7 @@ import type { NodeUsers } from '../../cluster/node.ts'
 import type { Connection, Host, Timer } from '../../base/host.ts'
 import type { AuditedRequest, TokenCheck } from '../../protocol/access/claims.ts'
 import { watchDeletions } from '../../protocol/access/deletions.ts'
-import {
-  type Identity,
-  isOidcUser,
-  permissionOnAnySpelling,
-  withGroupsOn,
-} from '../../protocol/access/identity.ts'
+import { type Identity, isOidcUser, withGroupsOn } from '../../protocol/access/identity.ts'
 import type { UserReference } from '../../protocol/access/user-reference.ts'
 import { includes, type Right, streamResource } from '../../protocol/access/resources.ts'
 import { ExpiredTokenError, parseSessionToken, parseStreamToken } from '../../protocol/access/stream-token.ts'
@@ -342,7 +337,7 @@ export class AccessControl {
       const resource = streamResource(scope, stream)
       if (resource === undefined) return []
       return users
-        .flatMap((user) => (includes(permissionOnAnySpelling(user, resource), 'read') ? [user.name] : []))
+        .flatMap((user) => (includes(user.permissionOn(resource), 'read') ? [user.name] : []))
         .toSorted()
     })
   }

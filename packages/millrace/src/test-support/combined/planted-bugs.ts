@@ -85,10 +85,16 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     symptom: /(early|stalled|misplaced): /,
     edits: [['cluster/open.ts', 'isNode: true', 'isNode: false']],
   },
-  'a name reaches a stream of another spelling': {
+  "an ACL's prefix is compared with the stored name": {
     seed: 6,
     symptom: /rights: /,
-    edits: [['protocol/names.ts', 'return writtenAs(own).includes(given)', 'return true']],
+    edits: [
+      [
+        'protocol/access/kafka-acls.ts',
+        '=== kind && covers(acl, name)',
+        '=== kind && (covers(acl, name) || covers(acl, stored))',
+      ],
+    ],
   },
   'a store that was restored from an older backup replaces a newer one': {
     seed: 27,

@@ -82,7 +82,7 @@ const EFFECTS = [
   'work continues after an accepted loss',
   'a user is added',
   'a user is removed',
-  'another spelling is refused',
+  'a similar name gives no right',
   'crash during an action',
 ]
 

@@ -1,6 +1,6 @@
 /** The jobs that need an operator, in the partitions that this node leads. */
 import type { Broker } from '../../broker.ts'
-import { groupResource } from '../../groups/names.ts'
+import { kafkaGroupResource } from '../../../protocol/access/resources.ts'
 
 /** Of one partition. Nodes send each other this type, so only add to it. */
 export interface StuckJobs {
@@ -38,6 +38,13 @@ export function stuckJobs({ partitions, queueLeader }: Broker): StuckJobs[] {
         completed: recent('completed'),
       }
       if (!Object.values(counts).some((count) => count > 0)) return []
-      return { scope, queue: one.name, resource: groupResource(scope, one.name), stream, topic, ...counts }
+      return {
+        scope,
+        queue: one.name,
+        resource: kafkaGroupResource(scope, one.name),
+        stream,
+        topic,
+        ...counts,
+      }
     })
 }

@@ -7,7 +7,7 @@ import { KeyedQueue } from '../../../base/concurrency/queues.ts'
 import type { Task } from '../../../base/concurrency/tasks.ts'
 import { dateOf } from '../../../base/date.ts'
 import { isMillraceError } from '../../../client/errors.ts'
-import { parseSpelledName } from '../../../client/metadata/stream-name.ts'
+import { parseStreamName } from '../../../client/metadata/stream-name.ts'
 import { deadLetterStream } from '../../../client/records.ts'
 import type { Store } from '../../../client/store.ts'
 import { DEAD_LETTER_RIGHTS } from '../../../protocol/access/kafka-rights.ts'
@@ -22,7 +22,7 @@ import type { Topics } from '../../topics.ts'
 import { jobIdsOf } from '../delivery/job-ids.ts'
 import type { Job } from '../jobs.ts'
 import type { PartitionQueue } from '../partition-queue.ts'
-import { isSpelledAs, shownName } from '../../../protocol/names.ts'
+import { type StreamName, writtenScopedName } from '../../../protocol/names.ts'
 
 const RETRIES = { delayMsMin: 100, delayMsMax: 10_000, growth: 2 }
 /** Bounds the work of one attempt on a stream that refuses every event. */
@@ -34,8 +34,6 @@ interface Parts {
   readonly env: BrokerEnv
   readonly topics: Topics
 }
-
-type CopiedStream = Pick<Topic, 'scope' | 'stream' | 'name'>
 
 export class DeadLetters {
   readonly #parts: Parts
@@ -77,17 +75,11 @@ export class DeadLetters {
     return (this.#parts.env.tasks.failureOf(taskOf(queue))?.error as Error | undefined)?.message
   }
 
-  /** Asks the controller. Undefined unless a stream has this spelling, which is the one that was authorized. */
+  /** Asks the controller. `name` is a written `scope/stream`. */
   async find(name: string): Promise<Topic | undefined> {
-    const topic = await this.findStored(name)
-    return topic && isSpelledAs(parseSpelledName(name).spelling!, topic.name) ? topic : undefined
-  }
-
-  /** Like `find`, in any spelling. */
-  async findStored(name: string): Promise<Topic | undefined> {
-    const { scope, stream } = parseSpelledName(name)
+    const { scope, stream } = parseStreamName(name)
     try {
-      return (await this.#parts.topics.describe(scope, [stream])).values().next().value
+      return (await this.#parts.topics.describeStreams(scope, [stream]))[0]
     } catch (error) {
       if (!isGone(error)) throw error
       return undefined
@@ -119,25 +111,25 @@ export class DeadLetters {
   }
 
   /** Whether the user may copy events between these streams now. Without a user, the operator has set `deadLetter`. */
-  mayCopy(user: UserReference | undefined, sources: readonly CopiedStream[], target?: CopiedStream): boolean {
+  mayCopy(user: UserReference | undefined, sources: readonly StreamName[], target?: StreamName): boolean {
     const { env, topics } = this.#parts
     if (user === undefined) return true
     const backend = { ...env.users, authorize: () => undefined, audit: () => undefined }
     const identity = env.users.findUser(user)
     const caller = { identity, authorization: undefined, peer: undefined, remoteAddress: undefined }
-    const may = (use: 'read' | 'write', one: CopiedStream): boolean =>
+    const may = (use: 'read' | 'write', one: StreamName): boolean =>
       new Rights(
         topics,
         { backend, caller, scope: one.scope },
         'putQueue',
         DEAD_LETTER_RIGHTS[use],
-      ).mayOnStream(one.stream, one)
+      ).mayOnStored(one.stream)
     return sources.every((one) => may('read', one)) && (target === undefined || may('write', target))
   }
 
   /** Writes the events in this order, and returns a promise for each. */
   write(target: Topic, events: readonly { record: Envelope; facts: DeadLetterFacts }[]): Promise<void>[] {
-    const stream = deadLetterStream(this.store, `${target.scope}/${shownName(target.stream, target.name)}`)
+    const stream = deadLetterStream(this.store, writtenScopedName(target))
     return events.map(({ record: { key, value, headers, timestamp }, facts }) => {
       const own = headers.map((header) => ({ name: header.key.toString(), value: header.value }))
       const time = dateOf(timestamp)

@@ -17,7 +17,6 @@ import {
   type QueuePolicy,
   type QueueSource,
   type QueueStart,
-  shownStreams,
 } from '../../../protocol/admin/queues.ts'
 import { existingQueue, noQueue, queueSource, withScope } from '../../../protocol/controller/queue-source.ts'
 import type { ControllerService } from '../../../protocol/controller/service.ts'
@@ -216,16 +215,14 @@ async function create(
   { terminal, controller, name, queue, options }: Call,
   text: string | undefined,
 ): Promise<void> {
-  const spelling = streamIn(name, text!)
-  const stream = storedName(spelling)
+  const stream = storedName(streamIn(name, text!))
   const [present] = (await controller.listQueues(name)).definitions
   const { definition, created } =
-    present && shownStreams(present).includes(spelling)
+    present && present.streams.includes(stream)
       ? { definition: present, created: false }
       : await controller.putQueue({
           ...name,
           stream,
-          spelling,
           policy: policyOf(name, options),
           from: options.from,
           term: options.term,

@@ -3,10 +3,10 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
 import { called } from '../../../client/errors.ts'
 import type { StreamRestore } from '../../../protocol/admin/mirrors.ts'
-import { type ControllerService, withSpelling } from '../../../protocol/controller/service.ts'
-import { scopedName, type StreamName } from '../../../protocol/names.ts'
+import type { ControllerService } from '../../../protocol/controller/service.ts'
+import { scopedName, type StreamName, writtenName, writtenScopedName } from '../../../protocol/names.ts'
 import { CommandError, Exit } from '../../exit.ts'
-import { parseName, splitName } from '../../names.ts'
+import { parseName } from '../../names.ts'
 import { withController } from '../../session.ts'
 import type { Terminal } from '../../terminal.ts'
 import { addVerb, type VerbOptions } from '../verbs.ts'
@@ -47,22 +47,18 @@ export function addRestoreVerbs(command: Command, terminal: Terminal): void {
       ) => {
         const { from, withoutQueues } = options
         const { scope, name } = parseName(text)
-        const { name: spelling } = splitName(text)
-        const stream = scopedName(scope, spelling)
+        const stream = writtenScopedName({ scope, stream: name })
         if (from.includes('/'))
           throw new CommandError(
             Exit.usage,
             `--from takes the name of a site, not a path or a URL. Serve the backup as a site first:\n${stepsFor(stream)}`,
           )
-        const { state, movedGroups, omitted } = await withProgress(terminal, (watched) =>
+        const { state, omitted, ...restored } = await withProgress(terminal, (watched) =>
           withController(options, (controller) =>
-            restore(
-              withSpelling(controller, { scope, stream: name, spelling }),
-              { scope, stream: name, from, withoutQueues },
-              watched,
-            ),
+            restore(controller, { scope, stream: name, from, withoutQueues }, watched),
           ),
         )
+        const movedGroups = restored.movedGroups.map(writtenName)
         const flags = flagsOf(omitted)
         const update = flags.length === 0 ? undefined : `millrace stream update ${stream} ${flags.join(' ')}`
         const lines = [

@@ -4,7 +4,7 @@ import { shownReader } from '../../../client/group/reader/reader-id.ts'
 import { configOf, fetchGroup } from '../../../client/group/state/access.ts'
 import { contextOf, type Store } from '../../../client/store.ts'
 import { DeleteReaderGroupStatus } from '../../../protocol/controller/messages.ts'
-import { anyNameProblem, scopedName } from '../../../protocol/names.ts'
+import { anyNameProblem, scopedName, writtenName } from '../../../protocol/names.ts'
 import { showUuid } from '../../../protocol/uuid.ts'
 import { signalOf } from '../context.ts'
 import { toArray } from '../../../base/concurrency/queues.ts'
@@ -21,7 +21,6 @@ import {
   scopeNotFound,
 } from './common.ts'
 import { rawStream } from '../../../client/records.ts'
-import { parseStreamName } from '../../../client/metadata/stream-name.ts'
 
 interface OfGroup {
   readonly Params: { readonly scopeName: string; readonly readerGroupName: string }
@@ -77,7 +76,7 @@ export function groupRoutes(app: Router): void {
         const streams = group.isInitialized ? [...group.state.config.startingStreamCuts.keys()] : []
         // Without a state, the handle of any stream in the scope deletes the group.
         const stream = streams.find((one) => one.startsWith(`${scope}/`)) ?? `${scope}/any`
-        await rawStream(store, parseStreamName(stream)).group(readerGroup).delete()
+        await rawStream(store, writtenName(stream)).group(writtenName(readerGroup)).delete()
       } else {
         const request = { scope, readerGroup, readerGroupId: showUuid(config.groupId), generation: 0n }
         const { status } = await controller.deleteReaderGroup(request)

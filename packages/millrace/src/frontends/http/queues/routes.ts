@@ -2,12 +2,7 @@
 import { anyOf } from '../../../base/concurrency/waiting.ts'
 import { JOB_STATUSES, redriveAll, type RedriveRequest } from '../../../protocol/admin/queue-operations.ts'
 import { jobView, queueSummary, queueView } from '../../../protocol/admin/queue-views.ts'
-import {
-  type JobStatus,
-  type QueueDefinition,
-  type QueuePolicy,
-  shownStreams,
-} from '../../../protocol/admin/queues.ts'
+import type { JobStatus, QueueDefinition, QueuePolicy } from '../../../protocol/admin/queues.ts'
 import { noQueue, withScope } from '../../../protocol/controller/queue-source.ts'
 import { storedName } from '../../../protocol/names.ts'
 import { type RouteContext, signalOf } from '../context.ts'
@@ -60,7 +55,7 @@ function addQueues(route: AddRoute, { queues }: RouteContext): void {
       const inScope = async (scope: string): Promise<QueueDefinition[]> =>
         (await service.listQueues({ scope })).definitions
           .filter(({ queue }) => scope !== last || `${scope}/${queue}` > after!)
-          .filter((one) => stream === undefined || shownStreams(one).includes(stream))
+          .filter((one) => stream === undefined || one.streams.includes(storedName(stream)))
           .toSorted((a, b) => (a.queue < b.queue ? -1 : 1))
       async function* all(): AsyncGenerator<QueueDefinition> {
         const first = only ?? last
@@ -118,7 +113,6 @@ function addQueues(route: AddRoute, { queues }: RouteContext): void {
         scope,
         queue,
         stream: storedName(name!),
-        spelling: name,
         policy: deadLetter ? { ...policy, deadLetter: withScope({ scope, queue }, deadLetter) } : policy,
         from: from === undefined ? from : endOrTimeOf(from),
         term,

@@ -7,7 +7,7 @@ import { readerReplaced } from '../../../client/errors.ts'
 import type { GroupHandle } from '../../../client/group/group.ts'
 import { rawStream, recordOf } from '../../../client/records.ts'
 import { routingKeyHash } from '../../../protocol/hash.ts'
-import { scopedName } from '../../../protocol/names.ts'
+import { scopedName, writtenName } from '../../../protocol/names.ts'
 import type { Backend } from '../../backend.ts'
 import type { Sessions } from '../../sessions.ts'
 import type { HttpNodes } from '../context.ts'
@@ -19,8 +19,6 @@ import { type Batch, nodeOfReceipt, type Poll, PolledReader, staleReceipt } from
 export interface ReaderName {
   readonly scope: string
   readonly group: string
-  /** Of `group`. A node of an older release sends none. */
-  readonly spelling?: string
   readonly id: string
   /** The stream of the scope through which the group is opened. */
   readonly stream: string
@@ -157,7 +155,7 @@ export class PolledReaders {
         caller,
         session,
         group: rawStream(session.store, { scope, stream }).group(
-          name.spelling ?? group,
+          writtenName(group),
         ) as GroupHandle<Uint8Array>,
         version,
         id,

@@ -1,7 +1,7 @@
 /** `/api/aliases`. */
 import type { FastifyRequest } from 'fastify'
 import type { Alias, AliasOptions } from '../../../client/metadata/alias.ts'
-import { parseScopedName, scopedName, storedName } from '../../../protocol/names.ts'
+import { parseScopedName, scopedName, storedName, writtenName } from '../../../protocol/names.ts'
 import { arrayOf, BOOLEAN, object, response, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import type { Router } from '../rights.ts'
@@ -94,8 +94,8 @@ export function aliasRoutes(app: Router): void {
   )
 }
 
-function aliasOf({ session, params, spelling }: FastifyRequest<{ Params: Params }>): Alias {
-  return session.store.alias(scopedName(params.scope, spelling))
+function aliasOf({ session, params }: FastifyRequest<{ Params: Params }>): Alias {
+  return session.store.alias(scopedName(params.scope, writtenName(params.alias)))
 }
 
 function isAfter(name: string, cursor: string): boolean {

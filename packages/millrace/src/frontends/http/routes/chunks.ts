@@ -7,17 +7,7 @@ import { type RouteContext, signalOf } from '../context.ts'
 import { BOOLEAN, object, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import type { Router } from '../rights.ts'
-import {
-  controllerOf,
-  COUNT,
-  optional,
-  page,
-  pageOf,
-  type Paging,
-  paging,
-  routesOf,
-  TIME,
-} from './resources.ts'
+import { COUNT, optional, page, pageOf, type Paging, paging, routesOf, TIME } from './resources.ts'
 
 const TTL_MS = 15 * 60_000
 /** A signed URL cannot be revoked. */
@@ -60,11 +50,11 @@ export function chunkRoutes(app: Router, { backend }: RouteContext): void {
       }),
       response: page('By epoch, segment and offset. Empty if the server has no archive', CHUNK),
     },
-    async ({ session, caller, params, spelling, query }, reply) => {
+    async ({ session, caller, params, query }, reply) => {
       const { scope, stream } = params
       const { identity } = caller
       const wait = { signal: signalOf(reply) }
-      const metadata = new StreamMetadata(controllerOf({ session, params, spelling }), { scope, stream })
+      const metadata = new StreamMetadata(session.controller, { scope, stream })
       if ((await metadata.config(wait)).kind === 'topic')
         throw new HttpError(
           400,

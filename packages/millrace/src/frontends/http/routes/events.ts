@@ -3,10 +3,10 @@ import type { FastifyReply, FastifyRequest } from 'fastify'
 import { anyOf, pause } from '../../../base/concurrency/waiting.ts'
 import { isMillraceError, type MillraceError } from '../../../client/errors.ts'
 import { recordOf } from '../../../client/records.ts'
-import { parseSpelledName } from '../../../client/metadata/stream-name.ts'
+import { parseStreamName } from '../../../client/metadata/stream-name.ts'
 import { rightOnName } from '../../../protocol/access/route-rights.ts'
 import { type EventPointer, parseEventPointer } from '../../../protocol/event-pointer.ts'
-import { scopedName, type SpelledName, storedName, streamOfSegment } from '../../../protocol/names.ts'
+import { storedName, type StreamName, streamOfSegment, writtenScopedName } from '../../../protocol/names.ts'
 import { DISCONNECTED, type RouteContext, signalOf, transportOf } from '../context.ts'
 import { DECODE_QUERY, DECODED, Decoder } from '../decoding.ts'
 import {
@@ -221,7 +221,7 @@ export function eventRoutes(app: Router, context: RouteContext): void {
     const format = headers.accept?.includes(SSE) === true ? 'sse' : 'ndjson'
     const resumed = headers['last-event-id']
     const range = rangeOf(request, query, {
-      name: { ...params, spelling: request.spelling },
+      name: params,
       format,
       resumed,
     })
@@ -287,7 +287,7 @@ export function eventRoutes(app: Router, context: RouteContext): void {
   function rangeOf(
     request: FastifyRequest,
     query: Read['Querystring'],
-    { name, format, resumed }: { name: SpelledName; format: Range['format']; resumed?: string | undefined },
+    { name, format, resumed }: { name: StreamName; format: Range['format']; resumed?: string | undefined },
   ): Range {
     const filter = filterOf(query)
     const searchesValues = filter?.searchesValues === true
@@ -299,7 +299,7 @@ export function eventRoutes(app: Router, context: RouteContext): void {
     const until = query.until ?? (format === 'sse' ? undefined : 'tail')
     const from = positionOf(resumed || (query.from ?? 'head'))
     return {
-      stream: nameOf(name),
+      stream: writtenScopedName(name),
       // The clock of a browser may be ahead of ours.
       from: isFuture(from, context.backend.host.clock.now()) ? 'tail' : from,
       until: until === undefined ? undefined : positionOf(until),
@@ -391,7 +391,7 @@ export function eventRoutes(app: Router, context: RouteContext): void {
     const reads = body.reads.splice(0).map(async ({ stream, query = {} }, index) => {
       const sender = response.share(`event: read\ndata: ${index}\n\n`)
       try {
-        const name = parseSpelledName(stream)
+        const name = parseStreamName(stream)
         const validity: unknown = validate(query)
         if (validity !== true) throw (validity as { error: Error }).error
         // A revocation ends only the reads that need the right.
@@ -487,10 +487,6 @@ async function copy(text: EventText, sender: Sink, signal: AbortSignal): Promise
     if (slice === undefined) return
     await sender.send(slice)
   }
-}
-
-function nameOf({ scope, stream, spelling = stream }: SpelledName): string {
-  return scopedName(scope, spelling)
 }
 
 function parsePointer(text: string): EventPointer | undefined {

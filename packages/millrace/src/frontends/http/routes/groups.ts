@@ -10,7 +10,7 @@ import {
   DeleteReaderGroupStatus,
   type ReaderGroupConfiguration,
 } from '../../../protocol/controller/messages.ts'
-import { parseScopedName, scopedName, storedName } from '../../../protocol/names.ts'
+import { parseScopedName, scopedName, writtenName } from '../../../protocol/names.ts'
 import type { TruncatePreview } from '../../../protocol/admin/resource-views.ts'
 import { type RouteContext, signalOf } from '../context.ts'
 import { RECORD } from '../event-bodies.ts'
@@ -40,8 +40,6 @@ import {
   UNFINISHED,
 } from './resources.ts'
 import { rawStream } from '../../../client/records.ts'
-import { spelledNames } from '../../../client/metadata/stream-name.ts'
-import { withGroupSpelling } from '../../../protocol/controller/service.ts'
 
 const LAG = object({
   bytes: COUNT,
@@ -121,9 +119,9 @@ export function groupRoutes(app: Router, context: GroupContext): void {
     async (request, reply) => {
       const {
         params: { scope },
-        spelling: group,
         body: { from, keeps },
       } = request
+      const group = writtenName(request.params.group)
       const stream = rawStream(request.session.store, scopedName(scope, request.body.stream))
       const created = (await configOf(request)) === undefined
       // An existing group is checked against the stream and `keeps`.
@@ -151,7 +149,7 @@ export function groupRoutes(app: Router, context: GroupContext): void {
         stream === undefined ? undefined : await handleOf(request, config).lag({ signal: signalOf(reply) })
       return {
         group: nameOf(request),
-        streams: await spelledNames(request.session.controller, streamsOf(config)),
+        streams: streamsOf(config).map(writtenName),
         lag,
       }
     },
@@ -283,7 +281,6 @@ function addReading(route: AddRoute, { backend, readers }: GroupContext): void {
       ...stream,
       group,
       id,
-      spelling: request.spelling,
       version: versionOf(config),
       firstStream: streamsOf(config)[0]!,
     }
@@ -385,8 +382,8 @@ export async function groupsLosing(
   for (;;) {
     const stored = (await names.next().catch(unlessHidden))?.value as string | undefined
     if (stored === undefined) return groups
-    const group = (await spelledNames(session.controller, [stored], wait, 'group'))[0]!
-    const { name } = parseScopedName(group)
+    const group = writtenName(stored)
+    const { name } = parseScopedName(stored)
     const config = await configOf(request, name).catch(unlessHidden)
     if (config === undefined || ownStream(config) !== params.stream) continue
     const { skipped = 0 } =
@@ -398,22 +395,23 @@ export async function groupsLosing(
 function handleOf(
   request: GroupRequest,
   config: ReaderGroupConfiguration,
-  group = request.spelling,
+  group = request.params.group,
 ): GroupHandle<Uint8Array> {
-  return rawStream(request.session.store, streamNameOf(config)).group(group) as GroupHandle<Uint8Array>
+  return rawStream(request.session.store, streamNameOf(config)).group(
+    writtenName(group),
+  ) as GroupHandle<Uint8Array>
 }
 
-function nameOf({ params, spelling }: GroupRequest): string {
-  return scopedName(params.scope, spelling)
+function nameOf({ params }: GroupRequest): string {
+  return scopedName(params.scope, writtenName(params.group))
 }
 
 async function configOf(
-  { session, params, spelling }: GroupRequest,
-  group = spelling,
+  { session, params }: GroupRequest,
+  group = params.group,
 ): Promise<ReaderGroupConfiguration | undefined> {
-  const request = { scope: params.scope, readerGroup: storedName(group), readerGroupId: '', generation: 0n }
-  return (await withGroupSpelling(session.controller, params.scope, group).getReaderGroupConfig(request))
-    .config
+  const request = { scope: params.scope, readerGroup: group, readerGroupId: '', generation: 0n }
+  return (await session.controller.getReaderGroupConfig(request)).config
 }
 
 async function existing(request: GroupRequest): Promise<ReaderGroupConfiguration> {

@@ -1,6 +1,5 @@
 /** `GET /api/streams/{scope}/{stream}/history`: the segments of a stream over time, with their rates. */
 import { dateOf } from '../../../base/date.ts'
-import { scopedName } from '../../../protocol/names.ts'
 import type {
   Arrivals,
   ArrivalsQuery,
@@ -12,7 +11,8 @@ import { type RouteContext, signalOf } from '../context.ts'
 import { arrayOf, BOOLEAN, object, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import type { Router } from '../rights.ts'
-import { controllerOf, COUNT, ok, optional, RANGE, routesOf, TIME } from './resources.ts'
+import { COUNT, ok, optional, RANGE, routesOf, TIME } from './resources.ts'
+import { writtenScopedName } from '../../../protocol/names.ts'
 
 /** Buckets are widened until all segments together have about this many. */
 const BUCKETS_MAX = 20_000
@@ -89,7 +89,7 @@ export function historyRoutes(app: Router, { backend }: RouteContext): void {
       const askedUntilMs = query.until === undefined ? Infinity : Date.parse(query.until)
       if (!(askedFromMs < askedUntilMs)) throw new HttpError(400, 'from must be a time before until')
       const untilMs = Math.min(askedUntilMs, nowMs)
-      const span = await controllerOf(request).getEpochSpan(
+      const span = await request.session.controller.getEpochSpan(
         { scope, stream, fromMs: askedFromMs, untilMs },
         { signal },
       )
@@ -107,7 +107,7 @@ export function historyRoutes(app: Router, { backend }: RouteContext): void {
       })
       const arrivals = await backend.arrivals(queries, signal)
       return {
-        stream: scopedName(scope, request.spelling),
+        stream: writtenScopedName({ scope, stream }),
         from: show(fromMs),
         until: show(untilMs),
         bucketMs,

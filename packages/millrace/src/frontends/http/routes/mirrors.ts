@@ -2,7 +2,7 @@
 import type { FastifyRequest } from 'fastify'
 import type { Mirror, MirrorOptions } from '../../../client/metadata/mirror.ts'
 import type { PromoteOptions, SiteSettings } from '../../../protocol/admin/mirrors.ts'
-import { scopedName } from '../../../protocol/names.ts'
+import { scopedName, writtenName } from '../../../protocol/names.ts'
 import { arrayOf, BOOLEAN, object, response, type Schema, SCOPE, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import type { Router } from '../rights.ts'
@@ -217,6 +217,6 @@ function addMirrorRoutes(
   )
 }
 
-function mirrorOf({ session, params, spelling }: FastifyRequest<{ Params: Params }>): Mirror {
-  return session.store.mirror(scopedName(params.scope, spelling || '*'))
+function mirrorOf({ session, params }: FastifyRequest<{ Params: Params }>): Mirror {
+  return session.store.mirror(scopedName(params.scope, writtenName(params.stream ?? '*')))
 }

@@ -4,8 +4,14 @@ import { rawStream } from '../../../client/records.ts'
 import type { StreamHandle } from '../../../client/stream-handle.ts'
 import type { Route } from '../../../protocol/access/route-rights.ts'
 import { groupPages, namePages, scopePages, type Selection } from '../../../protocol/controller/listing.ts'
-import { type ControllerService, withSpelling } from '../../../protocol/controller/service.ts'
-import { isInternalName, parseScopedName, scopedName } from '../../../protocol/names.ts'
+import type { ControllerService } from '../../../protocol/controller/service.ts'
+import {
+  isInternalName,
+  parseScopedName,
+  scopedName,
+  writtenName,
+  writtenScopedName,
+} from '../../../protocol/names.ts'
 import {
   arrayOf,
   BOOLEAN,
@@ -20,10 +26,6 @@ import {
 } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import { addRoute, type Router } from '../rights.ts'
-import { spelledNames } from '../../../client/metadata/stream-name.ts'
-import { describeEach } from '../../../client/metadata/listing.ts'
-import { spelledTable } from '../../../client/table/table-segment.ts'
-import { contextOf } from '../../../client/store.ts'
 
 export const COUNT: Schema = { type: 'integer', minimum: 0 }
 export const TIME: Schema = { type: 'string', format: 'date-time' }
@@ -179,18 +181,13 @@ export function asJson(reply: FastifyReply, text: string): Buffer {
   return Buffer.from(text)
 }
 
-type StreamRequest = Pick<FastifyRequest, 'session' | 'spelling'> & {
+type StreamRequest = Pick<FastifyRequest, 'session'> & {
   readonly params: Pick<Params, 'scope' | 'stream'>
 }
 
 /** The path's stream. The handle never creates it implicitly. */
-export function streamOf({ session, params, spelling }: StreamRequest): StreamHandle<Uint8Array> {
-  return rawStream(session.store, scopedName(params.scope, spelling))
-}
-
-/** For calls on the path's stream. */
-export function controllerOf({ session, params, spelling }: StreamRequest): ControllerService {
-  return withSpelling(session.controller, { ...params, spelling })
+export function streamOf({ session, params }: StreamRequest): StreamHandle<Uint8Array> {
+  return rawStream(session.store, writtenScopedName(params))
 }
 
 export interface Paging {
@@ -305,16 +302,10 @@ export function addNameList(route: AddRoute, kind: Kind, operationId: string): v
       response: page('Sorted by scope, then by name', object({ [kind]: TEXT })),
     },
     ({ session, query }, reply) => {
-      const { controller, store } = session
-      const spelled = async (name: string): Promise<string> =>
-        kind === 'table'
-          ? spelledTable(contextOf(store), name)
-          : (await spelledNames(controller, [name], {}, kind === 'group' ? kind : 'stream'))[0]!
-      const items = describeEach(namesOf(controller, kind, query), async (name) => ({
-        json: JSON.stringify({ [kind]: await spelled(name) }),
+      return pageOf(reply, namesOf(session.controller, kind, query), (name) => ({
+        json: JSON.stringify({ [kind]: writtenName(name) }),
         cursor: name,
       }))
-      return pageOf(reply, items, (item) => item)
     },
   )
 }

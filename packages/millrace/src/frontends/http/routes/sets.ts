@@ -1,7 +1,7 @@
 /** `/api/sets`. */
 import type { FastifyRequest } from 'fastify'
 import type { StreamSet } from '../../../client/set/set.ts'
-import { scopedName } from '../../../protocol/names.ts'
+import { scopedName, writtenName } from '../../../protocol/names.ts'
 import { EXPIRE_AFTER_MS_MIN } from '../../../protocol/limits.ts'
 import type { SetSettings, SetUpdate } from '../../../protocol/admin/sets.ts'
 import { signalOf } from '../context.ts'
@@ -140,6 +140,6 @@ export function setRoutes(app: Router): void {
   )
 }
 
-function setOf({ session, spelling }: FastifyRequest, { scope }: Params): StreamSet {
-  return session.store.set(scopedName(scope, spelling))
+function setOf({ session }: FastifyRequest, { scope, set }: Params): StreamSet {
+  return session.store.set(scopedName(scope, writtenName(set)))
 }

@@ -1,5 +1,5 @@
 /** `/api/streams`, except events and transactions. */
-import { describeEach, hasPrefix, resolvePrefix } from '../../../client/metadata/listing.ts'
+import { describeEach, resolvePrefix } from '../../../client/metadata/listing.ts'
 import { isMillraceError } from '../../../client/errors.ts'
 import { lastEpochs } from '../../../client/metadata/epochs.ts'
 import { StreamMetadata } from '../../../client/metadata/metadata.ts'
@@ -16,7 +16,6 @@ import type { Router } from '../rights.ts'
 import { groupsLosing } from './groups.ts'
 import { MIRROR_STATUS } from './mirrors.ts'
 import {
-  controllerOf,
   COUNT,
   createdOrNot,
   DRY_RUN,
@@ -31,15 +30,13 @@ import {
   pageOf,
   paging,
   type Paging,
-  type Params,
   RANGE,
   routesOf,
   streamOf,
   TIME,
 } from './resources.ts'
-import { scopedName } from '../../../protocol/names.ts'
-import { parseStreamName } from '../../../client/metadata/stream-name.ts'
 import { rawStream } from '../../../client/records.ts'
+import { writtenName, writtenScopedName } from '../../../protocol/names.ts'
 
 const POSITIVE = { type: 'integer', minimum: 1 }
 const SEGMENTS = { ...POSITIVE, maximum: SEGMENTS_MAX }
@@ -189,10 +186,8 @@ export function streamRoutes(app: Router): void {
       const names = namesOf(session.controller, 'stream', selection)
       const described = describeEach(names, async (name) => {
         try {
-          const info = await rawStream(session.store, parseStreamName(name)).info({ signal })
-          return hasPrefix(info.name, selection.prefix)
-            ? { json: JSON.stringify(info), cursor: name }
-            : undefined
+          const info = await rawStream(session.store, writtenName(name)).info({ signal })
+          return { json: JSON.stringify(info), cursor: name }
         } catch (error) {
           if (isMillraceError(error) && ['stream-not-found', 'data-loss'].includes(error.code))
             return undefined
@@ -221,7 +216,7 @@ export function streamRoutes(app: Router): void {
       const stream = streamOf(request)
       const created = await stream.create(request.body)
       reply.code(created ? 201 : 200)
-      return { stream: sentName(request), created }
+      return { stream: writtenScopedName(request.params), created }
     },
   )
 
@@ -247,7 +242,7 @@ export function streamRoutes(app: Router): void {
     async (request) => {
       const stream = streamOf(request)
       await stream.update(request.body, { merge: request.query.merge })
-      return { stream: sentName(request), updated: true }
+      return { stream: writtenScopedName(request.params), updated: true }
     },
   )
 
@@ -261,7 +256,7 @@ export function streamRoutes(app: Router): void {
     async (request) => {
       const stream = streamOf(request)
       await stream.delete()
-      return { stream: sentName(request), deleted: true }
+      return { stream: writtenScopedName(request.params), deleted: true }
     },
   )
 
@@ -282,7 +277,7 @@ export function streamRoutes(app: Router): void {
     async (request, reply) => {
       const stream = streamOf(request)
       return {
-        stream: sentName(request),
+        stream: writtenScopedName(request.params),
         ...(await stream.scale(request.body.to, { signal: signalOf(reply) })),
       }
     },
@@ -299,7 +294,7 @@ export function streamRoutes(app: Router): void {
     async (request, reply) => {
       const { scope, stream } = request.params
       const { after, limit } = request.query
-      const controller = controllerOf(request)
+      const controller = request.session.controller
       const { epoch } = await currentTopology(new StreamMetadata(controller, { scope, stream }), {})
       const current = Math.min(epoch, Number(after ?? Infinity) - 1)
       const epochs = await lastEpochs(controller, { scope, name: stream }, { current, count: limit + 1 })
@@ -335,13 +330,13 @@ export function streamRoutes(app: Router): void {
       const before = request.body.before
       if (!request.query.dryRun) {
         await stream.truncate(before)
-        return { stream: sentName(request), truncated: true }
+        return { stream: writtenScopedName(request.params), truncated: true }
       }
       const wait = { signal: signalOf(reply) }
       const { events, bytes, cut } = await stream.previewTruncate(before, wait)
       const groups = events === 0 ? [] : await groupsLosing(request, cut, wait)
       return {
-        stream: sentName(request),
+        stream: writtenScopedName(request.params),
         truncated: false,
         ...({ events, bytes, groups } satisfies TruncatePreview),
       }
@@ -358,12 +353,7 @@ export function streamRoutes(app: Router): void {
     async (request) => {
       const stream = streamOf(request)
       await stream.seal()
-      return { stream: sentName(request), sealed: true }
+      return { stream: writtenScopedName(request.params), sealed: true }
     },
   )
-}
-
-/** A response repeats the spelling of its request. */
-function sentName({ params, spelling }: { readonly params: Params; readonly spelling: string }): string {
-  return scopedName(params.scope, spelling)
 }

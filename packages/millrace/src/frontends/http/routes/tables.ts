@@ -3,7 +3,7 @@ import type { FastifyRequest } from 'fastify'
 import { codecs } from '../../../client/codecs.ts'
 import { isMillraceError } from '../../../client/errors.ts'
 import type { EntriesOptions, Entry, Table } from '../../../client/table/table.ts'
-import { scopedName } from '../../../protocol/names.ts'
+import { scopedName, writtenName } from '../../../protocol/names.ts'
 import { readBody, checkJson } from '../bodies.ts'
 import { signalOf } from '../context.ts'
 import { contentOf, ENCODING } from '../event-bodies.ts'
@@ -171,8 +171,8 @@ export function tableRoutes(app: Router): void {
   )
 }
 
-function tableOf({ session, params, spelling }: TableRequest): Table<Uint8Array> {
-  return session.store.table(scopedName(params.scope, spelling), { codec: codecs.bytes })
+function tableOf({ session, params }: TableRequest): Table<Uint8Array> {
+  return session.store.table(scopedName(params.scope, writtenName(params.table)), { codec: codecs.bytes })
 }
 
 function show({ key, version, value }: Entry<Uint8Array>, encoding?: 'base64'): string {

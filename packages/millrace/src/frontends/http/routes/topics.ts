@@ -21,7 +21,6 @@ import type { Router } from '../rights.ts'
 import {
   type AddRoute,
   asJson,
-  controllerOf,
   COUNT,
   DRY_RUN,
   ok,
@@ -99,7 +98,7 @@ export function topicRoutes(app: Router, context: RouteContext): void {
       const { caller } = request
       const { scope, stream } = request.params
       if (!(await backend.isTopic({ scope, stream }))) return {}
-      if (!(await controllerOf(request).checkStreamExists({ scope, stream })).exists) return {}
+      if (!(await request.session.controller.checkStreamExists({ scope, stream })).exists) return {}
       return { topic: await (await topics(caller)).topicOfStream({ scope, stream }) }
     },
   )

@@ -19,7 +19,7 @@ import { acceptEvents, WRITE_SCHEMA, writeEvents } from '../event-bodies.ts'
 import { arrayOf, object, response, type Schema, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import type { Router } from '../rights.ts'
-import { controllerOf, COUNT, ok, optional, type Params, routesOf, streamOf } from './resources.ts'
+import { COUNT, ok, optional, type Params, routesOf, streamOf } from './resources.ts'
 
 const PATH = '/api/streams/:scope/:stream/transactions'
 const LEASE = optional({
@@ -73,13 +73,9 @@ export function transactionRoutes(app: Router, { backend, topics }: RouteContext
       description: 'Needs `update` on the stream, and for a Kafka transaction on all its topics.',
       response: ok('The oldest 1,000, oldest first', { items: arrayOf(UNFINISHED_TRANSACTION) }),
     },
-    async ({ session, caller, spelling, params: { scope, stream } }) => {
+    async ({ session, caller, params: { scope, stream } }) => {
       const name = { scope, stream }
-      const { transactions: unfinished } = await controllerOf({
-        session,
-        params: name,
-        spelling,
-      }).listUnfinishedTransactions(name)
+      const { transactions: unfinished } = await session.controller.listUnfinishedTransactions(name)
       const ofKafka = (await backend.isTopic(name)) ? await (await topics(caller)).listTransactions(name) : []
       const items = [...unfinished, ...ofKafka].toSorted((one, other) => other.ageMs - one.ageMs)
       return { items: items.slice(0, LISTED_MAX) }

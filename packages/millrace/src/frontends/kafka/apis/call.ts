@@ -29,6 +29,7 @@ import {
 import { Rights } from '../../../broker/rights.ts'
 import type { Charges, WideRequests } from './charges.ts'
 import type { FailedBatches } from './failed-batches.ts'
+import { withWrittenNames } from '../../../protocol/names.ts'
 
 /** The id of a server that is not a node of a cluster. */
 const SINGLE_BROKER_ID = 1
@@ -232,7 +233,7 @@ export class Call extends Rights {
     await orAborted(this.requireOnTopic(topic), signal)
     const name = { scope: this.scope, topic, id, partition, ifFixed: !this.mayFixPartitions(topic) }
     const view = await this.broker.aliases.open(name, signal)
-    this.requireOnStream(topic, view.partition.log.topic)
+    this.requireOnStream(topic, view.partition.log.topic.stream)
     return view
   }
 
@@ -262,11 +263,11 @@ export class Call extends Rights {
 
   /** `retriable` is the code for trouble of the server's own. It must make this API's clients try again. */
   failure(error: unknown, retriable: Code): { errorCode: Code; errorMessage: string } {
-    const errorMessage = error instanceof Error ? error.message : String(error)
+    const errorMessage = withWrittenNames(error instanceof Error ? error.message : String(error))
     if (error instanceof KafkaError) return { errorCode: error.code, errorMessage }
     const rejected = parseRejection(error)
     if (rejected !== undefined && rejected.code !== 'not-found')
-      return { errorCode: Code.POLICY_VIOLATION, errorMessage: rejected.text }
+      return { errorCode: Code.POLICY_VIOLATION, errorMessage: withWrittenNames(rejected.text) }
     const isDamage = error instanceof LogError && error.code === 'damaged'
     if (isDamage && retriable === Code.NOT_LEADER_OR_FOLLOWER)
       return { errorCode: Code.KAFKA_STORAGE_ERROR, errorMessage }

@@ -62,7 +62,7 @@ export const FETCH_APIS: Handlers = {
           try {
             const view = broker.aliases.find({ scope, topic, id, partition: index })
             if (view === undefined) return fetch
-            call.requireOnStream(topic, view.partition.log.topic)
+            call.requireOnStream(topic, view.partition.log.topic.stream)
             return { ...fetch, view }
           } catch (error) {
             return { ...fetch, error }
@@ -255,7 +255,7 @@ async function readEarlier(
   limits: { bytesMax: number; atLeastOne: boolean },
 ): Promise<number> {
   const view = fetch.view!
-  for (const stream of view.earlierStreams) call.requireOnStream(fetch.topic, stream)
+  for (const { stream } of view.earlierStreams) call.requireOnStream(fetch.topic, stream)
   const read = await readStable(call.broker, view, {
     from: fetch.next,
     bytesMax: limits.bytesMax,
@@ -277,7 +277,7 @@ function checkAgain(call: Call, fetch: Fetch): void {
   fetch.batches.length = 0
   fetch.aborted.clear()
   try {
-    if (fetch.view !== undefined) call.requireOnStream(fetch.topic, fetch.view.partition.log.topic)
+    if (fetch.view !== undefined) call.requireOnStream(fetch.topic, fetch.view.partition.log.topic.stream)
   } catch (error) {
     fetch.error = error
   }

@@ -1,12 +1,10 @@
 /** The APIs by which clients find brokers, leaders and coordinators. */
-import { dependsOnSpelling } from '../../../protocol/access/identity.ts'
-import { streamResource } from '../../../protocol/access/resources.ts'
 import { parseRejection } from '../../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../../protocol/controller/service.ts'
 import { NO_UUID, type RequestOf } from '../../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
-import { streamOfTopic, type Topic, topicNameProblem } from '../../../protocol/kafka/topics.ts'
-import { type BrokerAddress, collision, isMoving, unknownTopic, unknownTopicId } from '../../../broker/env.ts'
+import { type Topic, topicNameProblem } from '../../../protocol/kafka/topics.ts'
+import { type BrokerAddress, isMoving, unknownTopic, unknownTopicId } from '../../../broker/env.ts'
 import { noController } from '../../../broker/topics.ts'
 import { soleLeaderOf } from '../relay/relay.ts'
 import { clusterOperations, topicOperations } from './users/operations.ts'
@@ -36,13 +34,8 @@ export const METADATA_APIS: Handlers = {
       if (problem !== undefined) throw new KafkaError(Code.INVALID_TOPIC_EXCEPTION, problem)
       const topic = found.get(name)
       if (topic === undefined && !isFresh) throw noController()
-      call.requireOnStream(name, topic)
+      call.requireOnStream(name, topic?.stream)
       if (topic !== undefined) return topic
-      const stored = found.get(streamOfTopic(name))
-      if (stored?.isUnspelled && call.mayReadOrWrite(name) && call.mayReadOrWrite(stored.name)) {
-        if (changesRights(call, stored, name)) throw collision(name)
-        return (await broker.topics.spell(stored, name)) ?? Promise.reject(collision(name))
-      }
       if (!mayCreate || !call.may('newTopic', name)) throw unknownTopic(name)
       if (++creations > CREATED_MAX) throw new KafkaError(Code.LEADER_NOT_AVAILABLE, 'Ask again')
       const created = await createTopic(call, {
@@ -53,7 +46,7 @@ export const METADATA_APIS: Handlers = {
         // The topic will appear, so a consumer should keep asking.
         throw parseRejection(error)?.reason === 'reserved-for-mirror' ? unknownTopic(name) : error
       })
-      return created ?? (await broker.topics.find(scope, name)) ?? Promise.reject(collision(name))
+      return created ?? (await broker.topics.find(scope, name)) ?? Promise.reject(unknownTopic(name))
     }
     const soleLeader = soleLeaderOf(call)
     const reply = (topic: Topic): TopicReply => ({
@@ -184,10 +177,4 @@ function replyOf(call: Call, topic: Topic, soleLeader: BrokerAddress | undefined
     return { partitionIndex, leaderId, replicaNodes: [leaderId], isrNodes: [leaderId] }
   })
   return { name: topic.name, topicId: topic.id, partitions }
-}
-
-/** Whether some user's ACLs would give other rights on the topic if it had this spelling. */
-function changesRights({ session }: Call, { scope, stream, name }: Topic, spelling: string): boolean {
-  const resource = streamResource(scope, stream)!
-  return session.backend.users().some((user) => dependsOnSpelling(user, resource, name, spelling))
 }

@@ -104,7 +104,7 @@ async function append(
     if (broker.partitions.find(name) === undefined) await orAborted(call.requireOnTopic(topic), signal)
     return await broker.aliases.following(name, signal, async (view) => {
       const { log } = view.partition
-      call.requireOnStream(topic, log.topic)
+      call.requireOnStream(topic, log.topic.stream)
       partition = view.partition
       if (
         session.failedBatches.size > 0 &&

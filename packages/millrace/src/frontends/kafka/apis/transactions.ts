@@ -50,7 +50,7 @@ export const TRANSACTION_APIS: Handlers = {
         if ((found?.alias ?? found?.mirrorOf) !== undefined)
           found = await call.broker.topics.promptly(() => call.broker.topics.current(call.scope, topic))
         if (found?.partitions[partition] === undefined) throw unknownTopic(topic)
-        call.requireOnStream(topic, found)
+        call.requireOnStream(topic, found?.stream)
         if (found.mirrorOf !== undefined)
           throw new KafkaError(Code.POLICY_VIOLATION, mirrorProblem(topic, found.mirrorOf))
         participant.topic = found.alias?.topic ?? topic

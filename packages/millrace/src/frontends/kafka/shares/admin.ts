@@ -2,7 +2,7 @@
 import { inParallel } from '../../../base/concurrency/queues.ts'
 import type { RequestOf } from '../../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
-import type { Topic } from '../../../protocol/kafka/topics.ts'
+import { type Topic, topicOfStream } from '../../../protocol/kafka/topics.ts'
 import { currentTopic } from '../apis/admin/outcome.ts'
 import { type Call, type Handlers, ITEMS_AT_ONCE } from '../apis/call.ts'
 import { coordinatorOf, operationsOn, orFailure } from '../apis/groups.ts'
@@ -94,7 +94,7 @@ async function offsetsOf(call: Call, { groupId: queue, topics: asked }: Asked) {
   const { broker, scope, session } = call
   coordinatorOf(call, queue)
   const streams = (await findQueue(call, queue))?.streams ?? []
-  const subscribed = await broker.topics.describe(scope, streams)
+  const subscribed = await broker.topics.describe(scope, streams.map(topicOfStream))
   const all = [...subscribed.values()]
     .filter(({ name }) => call.may('topic', name))
     .map(({ name, partitions }) => ({ topicName: name, partitions: [...partitions.keys()] }))

@@ -121,7 +121,8 @@ class Exchange {
     requireOnGroup(this.#call, this.#session.name.group)
     for (const part of parts)
       try {
-        if (part.queue !== undefined) this.#call.requireOnStream(part.partition.topic!, part.queue.log.topic)
+        if (part.queue !== undefined)
+          this.#call.requireOnStream(part.partition.topic!, part.queue.log.topic.stream)
       } catch (error) {
         part.error = error
       }
@@ -142,7 +143,7 @@ class Exchange {
     const open = async (signal?: AbortSignal): Promise<PartitionQueue> => {
       partition.topic = call.knownNameOf(topicId) ?? (await call.nameOf(topicId))
       const topic = partition.topic
-      call.requireOnStream(topic, broker.topics.behind(scope, topic))
+      call.requireOnStream(topic, broker.topics.streamOf(scope, topic))
       return broker.queueLeader.open(
         { scope, topic, partition: index, queue: this.#session.name.group },
         signal,

@@ -616,13 +616,6 @@ export declare type StreamConfig = Message<"io.pravega.controller.stream.api.grp
   hasPartitions?: boolean | undefined;
 
   /**
-   * Ours: the name with '_' and '.' as its creator wrote them. An update ignores it.
-   *
-   * @generated from field: optional string spelling = 1010;
-   */
-  spelling?: string | undefined;
-
-  /**
    * Ours, only in responses: set if the topic has or had compaction.
    *
    * @generated from field: optional bool wasCompacted = 1011;

@@ -1,5 +1,5 @@
 /**
- * No user reads, writes or deletes beyond their rights, and no name reaches a stream of another spelling. The clients of the other
+ * No user reads, writes or deletes beyond their rights, and `hr.pay` and `hr_pay` are never confused. The clients of the other
  * actions have no credentials, so this one starts a site that enforces users.
  */
 import { deepStrictEqual, ok } from 'node:assert/strict'
@@ -9,12 +9,13 @@ import type { SimRandom } from '../../../testing/sim/sim-random.ts'
 import { allow, SecuredSite } from '../../harness/secured-site.ts'
 import { collect } from '../../harness/values.ts'
 import type { Run } from '../run.ts'
+import { storedName } from '../../../protocol/names.ts'
 
 /** Each user may do everything with the topics that start like this. */
 const PREFIXES = { dot: 'hr.', underscore: 'hr_', both: 'hr' }
 const USERS = Object.keys(PREFIXES) as (keyof typeof PREFIXES)[]
 const NAMES = ['hr.pay', 'hr_pay']
-const REFUSALS = ['unauthorized', 'conflict', 'stream-not-found', 'not-found']
+const REFUSALS = ['unauthorized', 'stream-not-found', 'not-found']
 const ATTEMPTS = 16
 
 /** A use that reads resolves with the values. `own` is a new stream that the user may create. */
@@ -32,8 +33,7 @@ const USES: Readonly<Record<string, Use>> = {
     await contextOf(store).controller.putQueue({
       scope: 'default',
       queue: id,
-      stream: name.replace('_', '.'),
-      spelling: name,
+      stream: storedName(name),
     })
   },
   async 'dead letter'(store, name, { id, own }) {
@@ -58,15 +58,16 @@ export async function useNames(run: Run, random: SimRandom): Promise<void> {
   await site.start()
   const admin = site.as('admin')
   await admin.stream('other').create()
-  /** What the application knows from the answers. */
-  let known: { readonly name: string; readonly values: string[] } | undefined
+  /** The values of the streams that exist, as the application knows them from the answers. */
+  const known = new Map<string, string[]>()
   for (let nth = 0; nth < ATTEMPTS; nth++) {
     const [user, name, id] = [random.pick(USERS), random.pick(NAMES), `id${nth}`]
-    const use = known === undefined && random.chance(0.7) ? 'write' : random.pick(Object.keys(USES))
-    const what = `${user} tries ${use} on ${name}, and the stream is ${known?.name ?? 'missing'}`
+    const use = !known.has(name) && random.chance(0.7) ? 'write' : random.pick(Object.keys(USES))
+    const what = `${user} tries ${use} on ${name}, and the streams are [${[...known.keys()].join(', ')}]`
     run.note(what)
     const writes = use === 'write' || use === 'dead letter'
-    const isAllowed = name.startsWith(PREFIXES[user]) && (known === undefined ? writes : known.name === name)
+    const hasRight = name.startsWith(PREFIXES[user])
+    const isAllowed = hasRight && (writes || known.has(name))
     const outcome = await called(name, () =>
       USES[use]!(site.as(user), name, { id, own: PREFIXES[user] + id }),
     ).catch((error: unknown) => {
@@ -75,26 +76,21 @@ export async function useNames(run: Run, random: SimRandom): Promise<void> {
     })
     if (isMillraceError(outcome)) {
       ok(!isAllowed, `rights: refused when ${what}: ${outcome.message}`)
-      ok(
-        known?.name.startsWith(PREFIXES[user]) === true || !outcome.message.includes('is spelled'),
-        `rights: a hint when ${what}`,
-      )
-      if (known !== undefined && known.name !== name) run.count('another spelling is refused')
+      if (!hasRight && known.has(name)) run.count('a similar name gives no right')
     } else {
       ok(isAllowed, `rights: accepted when ${what}`)
-      if (writes) {
-        known ??= { name, values: [] }
-        known.values.push(id)
-      }
-      if (use === 'delete') known = undefined
-      if (outcome !== undefined) deepStrictEqual(outcome, known!.values, `rights: other events when ${what}`)
+      if (writes) known.set(name, [...(known.get(name) ?? []), id])
+      if (use === 'delete') known.delete(name)
+      if (outcome !== undefined)
+        deepStrictEqual(outcome, known.get(name), `rights: other events when ${what}`)
     }
-    await run.eventually(async () => {
-      const found = known && (await USES['read']!(admin, known.name, { id, own: '' }))
-      return String(found) === String(known?.values)
-        ? undefined
-        : `rights: found ${String(found)} after ${what}`
-    })
+    for (const [stream, values] of known)
+      await run.eventually(async () => {
+        const found = await USES['read']!(admin, stream, { id, own: '' })
+        return String(found) === String(values)
+          ? undefined
+          : `rights: ${stream} has ${String(found)} after ${what}`
+      })
   }
   await site.close()
 }

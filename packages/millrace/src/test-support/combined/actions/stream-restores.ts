@@ -7,6 +7,7 @@ import { replaceMirror } from './mirrors.ts'
 import { workingQueue } from './moves.ts'
 import { followAdvice } from './progress.ts'
 import { unprotect } from './protection.ts'
+import { storedName } from '../../../protocol/names.ts'
 
 export const STREAM_RESTORES: Actions = {
   'delete and restore a stream': {
@@ -26,7 +27,9 @@ export const STREAM_RESTORES: Actions = {
       const { server, uri } = await primary.serveBackup(from)
       await primary.store.site(from).add({ uri })
       const restore = () =>
-        called(feed.name, () => primary.controller.restoreStream({ scope: SCOPE, stream: feed.name, from }))
+        called(feed.name, () =>
+          primary.controller.restoreStream({ scope: SCOPE, stream: storedName(feed.name), from }),
+        )
       await run.eventually(async () =>
         (await run.retry(restore)).state === 'copying' ? `stuck: the restore of ${feed.name}` : undefined,
       )

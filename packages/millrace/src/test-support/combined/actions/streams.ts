@@ -194,7 +194,7 @@ function forbidden(run: Run, site: Site, feed: Feed): { site: Site; name: string
   return changes.flatMap(([name, isForbidden, change]) => (isForbidden ? [{ site, name, change }] : []))
 }
 
-/** Every run has `orders`. `prices` is compacted, and `clicks` is a further member of the set. */
+/** Every run has `my_orders`. `my_prices` is compacted, and `my_clicks` is a further member of the set. */
 export async function createFeeds(run: Run, random: SimRandom): Promise<void> {
   const { primary, feeds } = run
   const kindOf = (name: string): StreamKind => {
@@ -203,12 +203,12 @@ export async function createFeeds(run: Run, random: SimRandom): Promise<void> {
     return run.has('metadata') && own.chance(0.8) ? 'metadata' : 'plain'
   }
   feeds.push(
-    new Feed('orders', primary.name, {
+    new Feed('my_orders', primary.name, {
       kind: kindOf('orders'),
-      ...(run.has('aliases') && { stream: 'orders-1' }),
+      ...(run.has('aliases') && { stream: 'my_orders-1' }),
     }),
   )
-  if (run.has('sets')) feeds.push(new Feed('clicks', primary.name, { kind: kindOf('clicks') }))
+  if (run.has('sets')) feeds.push(new Feed('my_clicks', primary.name, { kind: kindOf('clicks') }))
   if (run.has('compaction')) {
     const compaction = {
       deletes: run.has('compact,delete'),
@@ -216,7 +216,11 @@ export async function createFeeds(run: Run, random: SimRandom): Promise<void> {
     }
     const isAlias = run.has('aliases') && random.chance(0.5)
     feeds.push(
-      new Feed('prices', primary.name, { kind: 'topic', compaction, ...(isAlias && { stream: 'prices-1' }) }),
+      new Feed('my_prices', primary.name, {
+        kind: 'topic',
+        compaction,
+        ...(isAlias && { stream: 'my_prices-1' }),
+      }),
     )
   }
   for (const feed of feeds) {

@@ -49,7 +49,7 @@ test(
       strictEqual(succeeded(await create(client, { name: 'new' }, { validateOnly: true })).numPartitions, 2)
       const refused: [NewTopic, Code][] = [
         [{ name: 'my_topic' }, Code.TOPIC_ALREADY_EXISTS],
-        [{ name: 'my.topic' }, Code.INVALID_TOPIC_EXCEPTION],
+        [{ name: 'my.--topic' }, Code.INVALID_TOPIC_EXCEPTION],
         [{ name: 'a/b' }, Code.INVALID_TOPIC_EXCEPTION],
         [{ numPartitions: 0 }, Code.INVALID_PARTITIONS],
         [{ numPartitions: 10_001 }, Code.INVALID_PARTITIONS],

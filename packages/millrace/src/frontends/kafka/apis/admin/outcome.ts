@@ -55,7 +55,7 @@ export async function currentTopic(call: Call, name: string): Promise<Topic> {
   await call.requireOnTopic(name)
   const topic = (await call.broker.topics.describe(call.scope, [name])).get(name)
   if (topic === undefined) throw unknownTopic(name)
-  call.requireOnStream(name, topic)
+  call.requireOnStream(name, topic?.stream)
   return topic
 }
 

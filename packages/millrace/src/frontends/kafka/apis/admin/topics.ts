@@ -7,7 +7,7 @@ import { NO_UUID, type RequestOf } from '../../../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../../../protocol/kafka/errors.ts'
 import { mirrorProblem, topicNameProblem } from '../../../../protocol/kafka/topics.ts'
 import { SEGMENTS_MAX } from '../../../../protocol/limits.ts'
-import { collision, unknownTopic, unknownTopicId } from '../../../../broker/env.ts'
+import { unknownTopic, unknownTopicId } from '../../../../broker/env.ts'
 import type { Call, Handlers } from '../call.ts'
 import { createTopic } from '../metadata.ts'
 import { checkedConfigs } from './config-table.ts'
@@ -25,18 +25,14 @@ export const TOPIC_APIS: Handlers = {
       call.require('newTopic', name)
       const problem = topicNameProblem(name)
       if (problem !== undefined) throw new KafkaError(Code.INVALID_TOPIC_EXCEPTION, problem)
-      await requireUnused(call, name)
+      if ((await call.broker.topics.describe(call.scope, [name])).has(name)) throw alreadyExists(name)
       const partitions = partitionsOf(call, asked)
       const configs = checkedConfigs(asked.configs.map((config) => [config.name, config.value]))
       const retentionMs = await defaults()
       const topic = validateOnly
         ? { id: NO_UUID, configs }
         : await createTopic(call, { name, partitions, configs })
-      if (topic === undefined) {
-        // Another spelling of the name may have won, even one in this request.
-        await requireUnused(call, name)
-        throw alreadyExists(name)
-      }
+      if (topic === undefined) throw alreadyExists(name)
       const described = describeTopicConfigs(topic, retentionMs)
       return { topicId: topic.id, numPartitions: partitions, replicationFactor: 1, configs: described }
     })
@@ -81,7 +77,7 @@ export const TOPIC_APIS: Handlers = {
         if (status === DeleteStreamStatus.FAILURE)
           throw new KafkaError(
             Code.UNKNOWN_SERVER_ERROR,
-            `The stream ${stream} is sealed, but not deleted. Retry`,
+            `The topic ${name} is sealed, but not deleted. Retry`,
           )
         // Another client has deleted it, and may have created it again.
         if (status !== DeleteStreamStatus.SUCCESS) throw unknownTopic(name)
@@ -115,12 +111,6 @@ export const TOPIC_APIS: Handlers = {
     })
     return { results }
   },
-}
-
-async function requireUnused({ broker, scope }: Call, name: string): Promise<void> {
-  const [existing] = (await broker.topics.describe(scope, [name])).values()
-  if (existing === undefined) return
-  throw existing.name === name || existing.isUnspelled ? alreadyExists(name) : collision(name)
 }
 
 function alreadyExists(name: string): KafkaError {

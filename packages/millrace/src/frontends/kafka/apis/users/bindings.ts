@@ -5,8 +5,9 @@ import { type Acl, CLUSTER_NAME, covers, encodeAcl, KIND_OF } from '../../../../
 import { includes, scopeResource } from '../../../../protocol/access/resources.ts'
 import type { RequestOf } from '../../../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../../../protocol/kafka/errors.ts'
-import { streamOfTopic } from '../../../../protocol/kafka/topics.ts'
-import { storedName } from '../../../../protocol/names.ts'
+import { idOfReaderGroup } from '../../../../protocol/kafka/group-name.ts'
+import { escaped, isInternalName } from '../../../../protocol/names.ts'
+import { topicOfStream } from '../../../../protocol/kafka/topics.ts'
 
 /** Kafka's enums, by code. */
 const RESOURCES = 'UNKNOWN ANY TOPIC GROUP CLUSTER TRANSACTIONAL_ID DELEGATION_TOKEN USER'.split(' ')
@@ -67,15 +68,13 @@ export function matcherOf(filter: RequestOf<'DescribeAcls'>): (binding: Binding)
       Code.INVALID_REQUEST,
       'The filter has an unknown resource type, pattern type, operation or permission type',
     )
-  return ({ user, acl, isGrant }) => {
+  return ({ user, acl }) => {
     const has = (field: keyof Acl): boolean => wanted[field] === 'ANY' || wanted[field] === acl[field]
     if ((hostFilter ?? '*') !== '*' || (principalFilter !== null && principalFilter !== USER_PREFIX + user))
       return false
     if (!has('resource') || !has('operation') || !has('permission')) return false
     if (asked === null) return wanted.pattern === 'MATCH' || has('pattern')
-    // A grant covers both spellings.
-    const name = isGrant === true ? streamOfTopic(asked) : asked
-    return wanted.pattern === 'MATCH' ? covers(acl, name) : has('pattern') && acl.name === name
+    return wanted.pattern === 'MATCH' ? covers(acl, asked) : has('pattern') && acl.name === asked
   }
 }
 
@@ -107,10 +106,11 @@ function aclsOfGrants(identity: Identity, scope: string): Acl[] {
       const name = pattern.split(`/${kind}:`)[1]?.replaceAll('.*', '*')
       const isInScope =
         name !== undefined && permissionOn([{ pattern, permission: 'read' }], resourceOf(name))
-      return isInScope ? [storedName(name)] : []
+      return isInScope && !isInternalName(name) ? [escaped(name)] : []
     })
-    for (const name of new Set(['*', ...mentioned])) {
-      const has = identity.permissionOn(resourceOf(name))
+    for (const stored of new Set(['*', ...mentioned])) {
+      const has = identity.permissionOn(resourceOf(stored))
+      const name = resource === 'TOPIC' ? topicOfStream(stored) : idOfReaderGroup(stored)
       const prefix = /^[^*]+\*$/.test(name) && { pattern: 'PREFIXED', name: name.slice(0, -1) }
       const acl = { ...allow, resource, name, ...prefix, operation: 'ALL' }
       if (has === 'update') acls.push(acl)

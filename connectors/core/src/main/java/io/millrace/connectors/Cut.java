@@ -65,12 +65,12 @@ public final class Cut implements Serializable {
       long id = (long) Integer.parseInt(numbers.group(1), 36) << 32 | Integer.parseInt(numbers.group(2), 36);
       offsets.put(id, Long.parseLong(numbers.group(3), 36));
     }
-    return new Cut(Options.storedName(stream), offsets);
+    return new Cut(Options.storedName(Options.writtenName(stream)), offsets);
   }
 
   /** See packages/millrace/src/protocol/position.ts. */
   static String tagOf(String stream) {
-    long hash = Hashing.murmur3_128().hashUnencodedChars(stream.replace('_', '.')).asLong();
+    long hash = Hashing.murmur3_128().hashUnencodedChars(stream.replace(Options.ESCAPE, "_")).asLong();
     String digits = Long.toString(hash >>> 16, 36);
     return "p" + "0".repeat(10 - digits.length()) + digits;
   }

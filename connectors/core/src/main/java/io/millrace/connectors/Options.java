@@ -13,6 +13,9 @@ import java.util.regex.Pattern;
 
 /** The settings of a connector, with the same names in all engines. Immutable. */
 public final class Options implements Serializable {
+  /** Stands for '_' in a stored name. */
+  static final String ESCAPE = ".--";
+
   /** The controller's address: {@code tcp://HOST:PORT} or {@code tls://HOST:PORT}. Default: tcp://localhost:9090. */
   public static final String URI = "uri";
   /** The stream or alias, as {@code scope/name}. Required. */
@@ -96,10 +99,24 @@ public final class Options implements Serializable {
     return storedName(values.get(STREAM));
   }
 
-  /** A name or {@code scope/name} as the server stores it, with '.' for each '_'. A leading '_' marks an internal name. */
+  /**
+   * A name or {@code scope/name} as the server stores it, with {@code .--} for each '_'. A name that begins with '_' is
+   * internal, and one that begins with {@code .--} is a stored name already. See packages/millrace/src/protocol/names.ts.
+   *
+   * @throws IllegalArgumentException if any other name contains {@code .--}
+   */
   public static String storedName(String name) {
     int start = name.indexOf('/') + 1;
-    return name.startsWith("_", start) ? name : name.substring(0, start) + name.substring(start).replace('_', '.');
+    if (name.startsWith("_", start) || name.startsWith(ESCAPE, start)) return name;
+    if (name.contains(ESCAPE))
+      throw new IllegalArgumentException("A name cannot contain '" + ESCAPE + "', which stands for '_' in stored names. "
+          + "Write '" + name.replace(ESCAPE, "_") + "'");
+    return name.substring(0, start) + name.substring(start).replace("_", ESCAPE);
+  }
+
+  /** The inverse of {@link #storedName}. */
+  public static String writtenName(String stored) {
+    return stored.startsWith(ESCAPE, stored.indexOf('/') + 1) ? stored : stored.replace(ESCAPE, "_");
   }
 
   public boolean skipsDataLoss() {

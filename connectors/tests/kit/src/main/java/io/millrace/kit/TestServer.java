@@ -91,7 +91,7 @@ public final class TestServer implements AutoCloseable {
 
   /** Creates a stream with a new name in the scope {@code test}. */
   public TestStream createStream(int segments) {
-    return createStream("test/stream-" + streams.incrementAndGet(), "{\"scaling\":{\"segments\":" + segments + "}}");
+    return createStream("test/a_stream-" + streams.incrementAndGet(), "{\"scaling\":{\"segments\":" + segments + "}}");
   }
 
   /** Creates a stream with {@code metadata: true} and a topic of three partitions. Their names have an underscore. */
