@@ -1,4 +1,5 @@
 /** Adopts and releases containers, until this node has exactly those that the roster gives it. */
+import { assert } from '../base/assert.ts'
 import type { Clock, Timer } from '../base/host.ts'
 import { orAborted } from '../base/concurrency/waiting.ts'
 import { userStreamOf } from '../protocol/names.ts'
@@ -181,6 +182,7 @@ export class Containers {
       const { container, memory } = built.get(id)!
       const quarantined = this.#loaded.get(id)
       if (quarantined !== undefined) {
+        assert(!quarantined.isInLog, 'Only a container that has logged nothing is adopted again')
         if (
           container.failure !== undefined &&
           container.failure.message === quarantined.container.failure?.message

@@ -5,6 +5,7 @@
  * Its caches assume that nothing else changes the records. So its requests state its term, and a node drops the connections
  * of a controller as soon as it learns of a later one.
  */
+import { assert } from '../base/assert.ts'
 import type { DelegationTokens } from '../access/delegation-tokens.ts'
 import type { Host } from '../base/host.ts'
 import { Backoff, orAborted, within } from '../base/concurrency/waiting.ts'
@@ -260,6 +261,10 @@ export class ClusterController {
 
   /** Call when this node has adopted container 0. */
   start(term: number): void {
+    assert(
+      this.#active === undefined,
+      'A node stops the controller of one term before it starts that of the next',
+    )
     const { host, store, rosters, peers, routes, access, create, onEvent } = this.#parts
     const stopping = new AbortController()
     const { signal } = stopping

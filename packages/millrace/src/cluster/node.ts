@@ -3,6 +3,7 @@
  * If its journal is fenced or stays silent, it drops its containers and joins as a new member. Its ports stay open meanwhile.
  * It does the same if a partition isolates it, but turns clients away until it has joined.
  */
+import { assert } from '../base/assert.ts'
 import type { RelayedCaller } from '../access/caller.ts'
 import {
   type Address,
@@ -502,6 +503,7 @@ export class ClusterNode {
     const { rosters, backend, log } = this.#opened
     const position = log.progress?.position
     this.#stopServing(reason)
+    assert(this.served.length === 0, 'A node serves no container while it fences its own journal')
     const end = await backend.journals.fence(id, position)
     if (end !== 'alive') await rosters.change((next) => evicted(next, { member: id, end }))
   }
@@ -575,6 +577,7 @@ export class ClusterNode {
     const { rosters, selfCheck, formatMax, closing, objects, runObject } = this.#opened
     const { cluster, onEvent } = this.#options
     const { clock, processes } = this.#host
+    assert(this.#tenure === undefined, 'A node ends one membership before it begins the next')
     this.#tenure = { run: processes.begin(), ended: new AbortController() }
     const tenure = this.#tenure
     const { addresses, kafkaAddress } = this.#started!.services

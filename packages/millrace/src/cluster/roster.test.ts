@@ -8,8 +8,10 @@ import {
   draining,
   evicted,
   handedOver,
+  type Member,
   moved,
   NOBODY,
+  type Roster,
   upgraded,
   withoutEnded,
 } from './roster.ts'
@@ -110,4 +112,20 @@ test('roster: a change that lowers a term, or keeps it for a new owner, is a bug
     { member: member + 1, term },
   ])
     throws(() => changed(roster, (next) => ({ ...next, owners: [owner] })), /A term changes/)
+})
+
+test('roster: a change that skips a fence or a hand-over, or revives a member, is a bug', () => {
+  const roster = rosterOf(2, 1)
+  const [owner, other] = roster.members as [Member, Member]
+  const refuses = (before: Roster, fields: Partial<Roster>, message: RegExp): void =>
+    throws(() => changed(before, (next) => ({ ...next, ...fields })), message)
+  refuses(roster, { members: [other] }, /fenced journal/)
+  refuses(roster, { members: [owner, { ...other, state: 'joining' }] }, /earlier state/)
+  refuses({ ...roster, members: [owner] }, { members: [owner, other] }, /no journal has had/)
+  refuses(roster, { owners: [] }, /number of containers/)
+  refuses(roster, { version: roster.version }, /next version/)
+  refuses(roster, { owners: [{ member: other.id, term: roster.version + 1 }] }, /only by a hand-over/)
+  const moving = changed(roster, (next) => moved(next, 0, other.id))
+  const owners = [{ member: other.id, term: moving.version + 1 }]
+  refuses(moving, { owners, members: [owner, { ...other, state: 'draining' }] }, /an active member/)
 })

@@ -3,6 +3,7 @@
  * becomes a mirror. The successor takes over after the first full round that says so, even without a caller. A forced
  * promotion fences the old source as soon as it can be reached.
  */
+import { assert } from '../base/assert.ts'
 import { sleep, withDeadline } from '../base/concurrency/waiting.ts'
 import { mapInParallel, toArray } from '../base/concurrency/queues.ts'
 import { isDeepStrictEqual } from '../base/equal.ts'
@@ -590,7 +591,14 @@ export class Failover implements CopierHooks {
       await this.#parts.transactions.forgetKeys({ table: open.table, stream, firstNumber: round.firstNumber })
       // The name is never free, or a writer would create a new stream under it.
       const restart = beginningOf(round, { stream: name, containers: this.#parts.containers })
-      const to = (now: StreamRecord) => deletion({ ...now, mirror: { ...mirror, restart } }, permit)
+      assert(
+        events.length === 0 || rescue !== undefined,
+        'A rejoin saves the unreplicated events before it deletes them',
+      )
+      const to = (now: StreamRecord): StreamChange => {
+        assert(now.mirror !== undefined, 'A rejoin deletes only a stream that accepts no writes')
+        return deletion({ ...now, mirror: { ...mirror, restart } }, permit)
+      }
       requireDone(open, stream, await streams.apply(open, stream, { kind: 'change', as: 'progress', to }))
       return {
         name,
@@ -710,6 +718,7 @@ export class Failover implements CopierHooks {
   async #takeOver(copier: Copier, round: Round, withoutQueues?: boolean): Promise<number> {
     const { queueCopies } = this.#parts
     const { term = 1 } = round
+    assert(!round.isPartial, 'A planned promotion follows a full round')
     await (withoutQueues
       ? queueCopies.drop(copier.replica)
       : queueCopies.copyExactly(await copier.context(), round))

@@ -5,6 +5,7 @@ import { isCompacted } from '../../protocol/kafka/topics.ts'
 import { currentEpoch, currentSegments, nextSegmentNumber } from './history.ts'
 import { isSealed, type StreamRecord } from './lifecycle.ts'
 import { bordersOf, cutAt } from './partitions.ts'
+import { dormantOf, subscriptionsOf } from './queues.ts'
 
 /** Throws `AssertionError`, which fails only the call that wanted to write `after`. */
 export function checkRecord(before: StreamRecord, after: StreamRecord): void {
@@ -38,6 +39,7 @@ export function checkRecord(before: StreamRecord, after: StreamRecord): void {
     'Mirrors and compacted topics have no working queues',
   )
   assert(!after.queues?.dormant?.length || after.mirror !== undefined, 'Only a mirror has dormant queues')
+  checkRole(before, after)
   const layout = after.topic?.layout
   assert(kind !== 'topic' || layout !== undefined, 'A topic has partitions')
   // A mirror learns of new partitions before it has copied their epoch.
@@ -50,5 +52,42 @@ export function checkRecord(before: StreamRecord, after: StreamRecord): void {
   assert(
     currentSegments(after).every((segment) => cutAt(borders, segment).length === 1),
     'No open segment spans two partitions',
+  )
+}
+
+/** A mirror takes its term and forks from its source, so these assertions limit only the changes that this site decides. */
+function checkRole(before: StreamRecord, after: StreamRecord): void {
+  if (after.fencing !== undefined && !isDeepStrictEqual(after.fencing, before.fencing))
+    assert(
+      after.mirror === undefined && after.fencing.term === after.term,
+      'Only a writable stream begins to fence another site, and with its own term',
+    )
+  if (before.mirror === undefined) {
+    assert(after.mirror !== undefined || after.term === before.term, 'A writable stream keeps its term')
+    assert(isDeepStrictEqual(after.forks, before.forks), 'A writable stream keeps its forks')
+  } else if (after.mirror === undefined) checkPromotion(before, after)
+}
+
+function checkPromotion(before: StreamRecord, after: StreamRecord): void {
+  const { forks: earlier = [], term = 0 } = before
+  const { forks = [] } = after
+  const copied = new Set(dormantOf(before).map(({ id }) => id))
+  const queues = subscriptionsOf(after)
+  assert(after.term !== undefined, 'A promoted stream has a term')
+  assert(
+    isDeepStrictEqual(forks.slice(0, earlier.length), earlier) && forks.length <= earlier.length + 1,
+    'A promotion keeps the earlier forks, and adds at most one',
+  )
+  assert(
+    queues.every(({ id }) => copied.has(id)),
+    'A promotion starts only the queues that were copied',
+  )
+  const fork = forks[earlier.length]
+  if (fork === undefined) return
+  assert(after.term === term + 1, 'A fork begins the next term')
+  assert(isSealed(after) || currentEpoch(after) > fork.epoch, 'No segment stays open across a fork')
+  assert(
+    before.mirror?.isRestore === true || queues.every(({ policy }) => policy.paused),
+    'A forced promotion pauses its queues, because their jobs may repeat',
   )
 }

@@ -26,6 +26,7 @@ import {
 } from './lifecycle.ts'
 import { STREAM_CODEC } from './codec.ts'
 import type { RefusalCode } from './refusal.ts'
+import type { Subscription } from '../../protocol/admin/queues.ts'
 import { checkRecord } from './invariants.ts'
 import { decideChange, type Subject } from './rules.ts'
 import {
@@ -361,6 +362,28 @@ test('stream lifecycle: a record that breaks an invariant is not written', () =>
   throws(() => checkRecord(sealed, active), /stays sealed/)
   throws(() => checkRecord({ ...sealed, continuedIn }, sealed), /successor/)
   throws(() => checkRecord(active, { ...active, topic }), /two partitions/)
+})
+
+test('stream lifecycle: only a promotion changes the term, forks and queues of a writable stream, and only by its rules', () => {
+  const [active, sealed] = [inState('active'), inState('sealed')]
+  const mirror = { site: 'eu', groups: true, isComplete: true }
+  const fork = { id: 'a', epoch: currentEpoch(active), lengths: [] }
+  const fencing = { site: 'eu', groups: true, term: 1 }
+  const queue = { id: 1, queue: 'sending', policy: { paused: false } } as Subscription
+  const queues = { version: 1, all: [queue] }
+  const copy = { ...sealed, mirror, queues: { version: 1, all: [], dormant: [queue] } }
+  const forked = { ...sealed, term: 1, forks: [fork], queues: { version: 1, all: [] } }
+  checkRecord(copy, { ...forked, fencing })
+  checkRecord(copy, { ...sealed, term: 1, queues })
+  throws(() => checkRecord(active, { ...active, term: 1 }), /keeps its term/)
+  throws(() => checkRecord(active, { ...active, mirror, forks: [fork] }), /keeps its forks/)
+  throws(() => checkRecord(copy, { ...copy, term: 1, fencing }), /begins to fence/)
+  throws(() => checkRecord(copy, { ...sealed, queues }), /has a term/)
+  throws(() => checkRecord({ ...copy, forks: [fork] }, { ...forked, forks: [] }), /earlier forks/)
+  throws(() => checkRecord({ ...sealed, mirror }, { ...sealed, term: 1, queues }), /were copied/)
+  throws(() => checkRecord(copy, { ...forked, term: 2 }), /next term/)
+  throws(() => checkRecord({ ...active, mirror }, { ...active, term: 1, forks: [fork] }), /stays open/)
+  throws(() => checkRecord(copy, { ...forked, queues }), /pauses its queues/)
 })
 
 function sized<K extends (Step & { size: number })['kind']>(kinds: readonly K[]): fc.Arbitrary<Step> {

@@ -2,6 +2,7 @@
  * The mirror's side of copying queues. A dormant queue has a cursor in each partition, at the source's oldest unfinished job.
  * A planned promotion or a restore adds the jobs once. Every stored state in between can repeat jobs, but skips none.
  */
+import { assert } from '../../base/assert.ts'
 import { mapInParallel } from '../../base/concurrency/queues.ts'
 import { referenceOf } from '../../protocol/access/user-reference.ts'
 import { orAborted } from '../../base/concurrency/waiting.ts'
@@ -224,6 +225,7 @@ export class QueueCopies implements CopierHooks {
     )
     const at = { ...replica.open, stream: replica.name.stream }
     await this.#parts.queues.adopt(at, queues, record.mirror.promotedBy, async (all) => {
+      assert(all.length === queues.length, 'A promotion adopts every readable queue')
       await replica.change((now) => withSubscriptions(promoted(now), all, []), 'promote')
     })
   }
@@ -267,6 +269,10 @@ export class QueueCopies implements CopierHooks {
         return { ...subscription, id, from: 'head' }
       })
       if (context.signal.aborted || isDeepStrictEqual(dormant, known)) return record
+      assert(
+        dormant.every(({ id }) => id <= version),
+        "A queue's id is a version that the stream has reached, so no later queue gets it",
+      )
       return { ...record, queues: { version, all: [], dormant } }
     })
     return dormantOf(await replica.record())

@@ -141,6 +141,7 @@ export class SharedLog implements DurableLog {
   /** Opens the journal of a new member, and resolves when it works. Rejects with `LogError` if it ends first. */
   begin(member: MemberId, onFenced: (error: LogError) => void): Promise<void> {
     const { host, journals, inFlight, format } = this.#parts
+    assert(this.#writer === undefined, 'A node ends one journal before it begins the next')
     this.#costSinceCheckpoints = 0
     this.#writer = new RecordWriter({
       clock: host.clock,
