@@ -17,7 +17,7 @@ const DRIFT_MS = { min: 1000, max: 30_000 }
 const CLOCK_MS_MAX = 30_000
 const RETRY_MS = 100
 
-interface Parts {
+interface ClusterTimeParts {
   readonly clock: Clock
   readonly time: StoreTime
   readonly rosters: Rosters
@@ -28,9 +28,9 @@ interface Parts {
 }
 
 export class ClusterTime {
-  readonly #parts: Parts
+  readonly #parts: ClusterTimeParts
 
-  constructor(parts: Parts) {
+  constructor(parts: ClusterTimeParts) {
     this.#parts = parts
     parts.rosters.onChange(() => this.#noteClocks())
   }

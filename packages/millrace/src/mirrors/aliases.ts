@@ -92,7 +92,7 @@ export async function requireSameAliases(
       )
 }
 
-interface Parts extends MirrorParts {
+interface AliasCopiesParts extends MirrorParts {
   readonly sites: Sites
   readonly copiers: () => Copiers
   readonly rules: () => Rules
@@ -100,11 +100,11 @@ interface Parts extends MirrorParts {
 
 /** The mirror's side. */
 export class AliasCopies implements CopierHooks {
-  readonly #parts: Parts
+  readonly #parts: AliasCopiesParts
   /** The aliases of each mirror's last round. */
   readonly #wanted = new WeakMap<Replica, readonly RoundAlias[]>()
 
-  constructor(parts: Parts) {
+  constructor(parts: AliasCopiesParts) {
     this.#parts = parts
   }
 

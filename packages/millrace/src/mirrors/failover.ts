@@ -80,7 +80,7 @@ import {
 import { bareName, reasonOf } from './rules.ts'
 import { rewindProcessing } from './groups/outdated.ts'
 
-interface Parts extends MirrorParts {
+interface FailoverParts extends MirrorParts {
   readonly sites: Sites
   readonly queueCopies: QueueCopies
   readonly copiers: () => Copiers
@@ -101,9 +101,9 @@ const FENCE_WAIT_MS = 3000
 const STEP_DOWN_WAIT_MS = 5000
 
 export class Failover implements CopierHooks {
-  readonly #parts: Parts
+  readonly #parts: FailoverParts
 
-  constructor(parts: Parts) {
+  constructor(parts: FailoverParts) {
     this.#parts = parts
   }
 

@@ -26,7 +26,7 @@ import type { ScopeTable } from '../controller/stream/streams.ts'
 import type { MirrorParts } from '../controller/mirroring.ts'
 import { endsAlike } from './copying/transfer.ts'
 
-type Parts = Pick<MirrorParts, 'segments' | 'streams' | 'topics'>
+type ForkParts = Pick<MirrorParts, 'segments' | 'streams' | 'topics'>
 
 export interface LocalStream {
   readonly open: ScopeTable
@@ -82,7 +82,7 @@ export interface Divergence {
  * restored from a backup.
  */
 export async function divergence(
-  { segments, streams }: Parts,
+  { segments, streams }: ForkParts,
   { open, stream }: LocalStream,
   {
     record,
@@ -238,7 +238,7 @@ type RescuePart = Range | RescuePlan['held'][number]
 
 /** The committed events that the source lacks, in the order of each key. Unless `isExact`, the source may have some of them. */
 export async function unreplicated(
-  parts: Parts,
+  parts: ForkParts,
   { open, stream }: LocalStream,
   { ranges, logs, isByLogs }: Divergence,
 ): Promise<{ events: readonly RescuePart[]; isExact: boolean }> {
@@ -269,7 +269,7 @@ function rangesBetween(range: Range, holes: readonly Retained[]): Range[] {
 
 /** Collects the events in a transaction segment of `<name>.unreplicated`. Nobody can read them before `finishRescue`. */
 export async function stageRescue(
-  { segments, streams }: Parts,
+  { segments, streams }: ForkParts,
   { open, stream }: LocalStream,
   parts: readonly RescuePart[],
 ): Promise<Rescue> {
@@ -349,7 +349,7 @@ async function* bytesOf(
 }
 
 /** Idempotent. Resolves with false if the target was sealed since, so that the events must be staged again. */
-export async function finishRescue({ segments }: Parts, { target }: Rescue): Promise<boolean> {
+export async function finishRescue({ segments }: ForkParts, { target }: Rescue): Promise<boolean> {
   const staging = stagingOf(target)
   if ((await unlessMissing(segments.segmentState(staging))) === undefined) return true
   try {

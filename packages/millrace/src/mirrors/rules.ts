@@ -39,7 +39,7 @@ interface Running {
   waiting: ReadonlyMap<string, string>
 }
 
-interface Parts extends MirrorParts {
+interface RulesParts extends MirrorParts {
   readonly sites: Sites
   create(rule: Rule, stream: string): Promise<unknown>
   /** See `Copiers`. */
@@ -53,11 +53,11 @@ const POLL_MS = 2000
 const RELEASE_RETRIES = { delayMsMin: 1000, delayMsMax: 60_000, growth: 2 }
 
 export class Rules {
-  readonly #parts: Parts
+  readonly #parts: RulesParts
   readonly #records: Records<readonly Rule[]>
   readonly #running = new Map<string, Running>()
 
-  constructor(parts: Parts) {
+  constructor(parts: RulesParts) {
     this.#parts = parts
     this.#records = new Records(
       { segments: parts.segments, random: parts.host.random },

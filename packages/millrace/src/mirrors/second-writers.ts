@@ -15,7 +15,7 @@ import type { Sites } from './sites.ts'
 
 const PERIOD_MS = 30_000
 
-type Parts = MirrorParts & { readonly sites: Sites; readonly failover: Failover }
+type SecondWritersParts = MirrorParts & { readonly sites: Sites; readonly failover: Failover }
 
 interface Comparison {
   readonly site: string
@@ -25,11 +25,11 @@ interface Comparison {
 }
 
 export class SecondWriters {
-  readonly #parts: Parts
+  readonly #parts: SecondWritersParts
   /** By site. Each object identifies the watch that is current. */
   readonly #watches = new Map<string, object>()
 
-  constructor(parts: Parts) {
+  constructor(parts: SecondWritersParts) {
     this.#parts = parts
   }
 

@@ -31,7 +31,7 @@ const GROUP_NAME = /^([A-Za-z0-9.-]{1,255}\/)?(?!_)[\w.-]{1,255}$/
 const GROUPS_MAX = 100
 
 /** The operations on one stream. */
-interface Parts extends MirrorParts {
+interface SelectionParts extends MirrorParts {
   readonly sites: Sites
   readonly rules: Rules
   /** Sorted by name. */
@@ -62,7 +62,7 @@ export interface Promoted extends Promotion {
 
 type Calls = Pick<MirrorService, `${'create' | 'promote' | 'rejoin' | 'delete'}Mirror` | 'listMirrors'>
 
-export function selectionCalls(parts: Parts): Calls {
+export function selectionCalls(parts: SelectionParts): Calls {
   const { sites, rules, scopes, streams, names, aliases } = parts
 
   /** The local streams that a name stands for. */

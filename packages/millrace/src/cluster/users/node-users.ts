@@ -29,7 +29,7 @@ export const ANNOUNCE_MS_MAX = 3000
 const CHECK = { name: 'cluster', part: 'check users' } as const
 const CHECK_MS = 60_000
 
-interface Parts extends Pick<CommitParts, 'objects' | 'rosters' | 'takenOverAt'> {
+interface NodeUsersParts extends Pick<CommitParts, 'objects' | 'rosters' | 'takenOverAt'> {
   readonly host: Pick<Host, 'clock' | 'random'>
   readonly tasks: Tasks
   /** Makes the server open this storage, if it has not yet. Never rejects. */
@@ -43,7 +43,7 @@ export class NodeUsers implements UserStorage {
   readonly #updates = new Mutex()
   readonly #loads = new CoalescedRuns(() => this.#load())
   readonly #collections = new CoalescedRuns(() => collectVersions(this.#parts.objects, this.#version!.name))
-  #parts!: Parts
+  #parts!: NodeUsersParts
   #listener: UserStorageListener | undefined
   #state: 'starting' | 'serving' | 'refusing' = 'starting'
   #version: UsersVersion | undefined
@@ -87,7 +87,7 @@ export class NodeUsers implements UserStorage {
   }
 
   /** `initial` is called, and its text stored, only if the cluster has never had stored users. */
-  async start(parts: Parts, initial?: () => Promise<string>): Promise<void> {
+  async start(parts: NodeUsersParts, initial?: () => Promise<string>): Promise<void> {
     this.#parts = parts
     const { rosters, objects, tasks } = parts
     if (rosters.current.users === undefined && initial !== undefined) {

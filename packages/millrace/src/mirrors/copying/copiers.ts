@@ -23,7 +23,7 @@ import { type MirrorSource, SourceLost } from '../sources/source.ts'
 import { deleteCopies, deleteCopiesWithOutput, rewindProcessing } from '../groups/outdated.ts'
 import { TopicCopies } from '../topics.ts'
 
-interface Parts extends MirrorParts {
+interface CopiersParts extends MirrorParts {
   readonly sites: Sites
   readonly hooks: readonly CopierHooks[]
   /** Whether the rule of a scope or a set covers the mirror. */
@@ -37,14 +37,14 @@ const READ_MS_MAX = 60_000
 const RELEASE_RETRIES = { delayMsMin: 1000, delayMsMax: 60_000, growth: 2 }
 
 export class Copiers {
-  readonly #parts: Parts & CopierParts
+  readonly #parts: CopiersParts & CopierParts
   /** By `scope/stream`, also the stopped ones. */
   readonly #copiers = new Map<string, Copier>()
   /** Those whose source has expired, and whose copy has stayed. */
   readonly #kept = new Set<Copier>()
   readonly #budgets = new Map<string, ByteBudget>()
 
-  constructor(parts: Parts) {
+  constructor(parts: CopiersParts) {
     this.#parts = {
       ...parts,
       connect: (site, name) => this.#connect(site, name),

@@ -7,17 +7,17 @@ import type { Sites } from '../sites.ts'
 import type { CopierHooks, CopyContext } from './copier.ts'
 import type { Replica } from './replica.ts'
 
-interface Parts extends MirrorParts {
+interface KeyCopiesParts extends MirrorParts {
   readonly sites: Sites
   readonly laterRounds: LaterRounds
 }
 
 export class KeyCopies implements CopierHooks {
-  readonly #parts: Parts
+  readonly #parts: KeyCopiesParts
   /** What is installed, and the `commits` of a round from before it was read. The next controller copies all keys again. */
   readonly #installed = new WeakMap<Replica, { cursor: KeyCursor | undefined; commits: string | undefined }>()
 
-  constructor(parts: Parts) {
+  constructor(parts: KeyCopiesParts) {
     this.#parts = parts
   }
 

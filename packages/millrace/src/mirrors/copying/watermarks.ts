@@ -21,16 +21,16 @@ const SEARCH_BYTES = 64 * 1024
 /** What one copy may hold in memory, of its site's budget. */
 const HELD_BYTES = 1024 * 1024
 
-interface Parts extends MirrorParts {
+interface WatermarkCopiesParts extends MirrorParts {
   isRunning(name: string): boolean
 }
 
 export class WatermarkCopies implements CopierHooks {
-  readonly #parts: Parts
+  readonly #parts: WatermarkCopiesParts
   /** The next offset in the source's mark segment. A restore or a fork changes `source`, and with it the offsets. */
   readonly #progress = new WeakMap<Replica, { readonly source: string; readonly offset: number }>()
 
-  constructor(parts: Parts) {
+  constructor(parts: WatermarkCopiesParts) {
     this.#parts = parts
   }
 

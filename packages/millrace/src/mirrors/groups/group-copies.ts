@@ -16,7 +16,7 @@ import { showLeftBehind } from './left-behind.ts'
 import { deleteOrphans } from './outdated.ts'
 import { afterSteps } from './processed.ts'
 
-interface Parts extends MirrorParts {
+interface GroupCopiesParts extends MirrorParts {
   readonly laterRounds: LaterRounds
 }
 
@@ -33,10 +33,10 @@ interface Copying {
 }
 
 export class GroupCopies implements CopierHooks {
-  readonly #parts: Parts
+  readonly #parts: GroupCopiesParts
   readonly #copying = new WeakMap<Replica, Copying>()
 
-  constructor(parts: Parts) {
+  constructor(parts: GroupCopiesParts) {
     this.#parts = parts
   }
 

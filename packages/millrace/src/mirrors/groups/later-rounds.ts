@@ -17,7 +17,7 @@ import type { Rules } from '../rules.ts'
 import type { Sites } from '../sites.ts'
 import type { Results } from '../../protocol/admin/mirror-progress.ts'
 
-interface Parts extends MirrorParts {
+interface LaterRoundsParts extends MirrorParts {
   readonly sites: Sites
   readonly copiers: () => Copiers
   readonly rules: () => Rules
@@ -43,11 +43,11 @@ const POLL_MS = 50
 const WAIT_MS_MAX = 20_000
 
 export class LaterRounds {
-  readonly #parts: Parts
+  readonly #parts: LaterRoundsParts
   /** A copy that waits ends with its mirror. */
   readonly #held = new WeakMap<Replica, Map<string, Held>>()
 
-  constructor(parts: Parts) {
+  constructor(parts: LaterRoundsParts) {
     this.#parts = parts
   }
 

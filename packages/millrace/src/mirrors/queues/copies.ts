@@ -36,7 +36,7 @@ import type { Sites } from '../sites.ts'
 import { atBroker } from '../topics.ts'
 import { type Move, refusal, requireDeadLetters, requireFreeNames, requireMovable } from './refusals.ts'
 
-interface Parts extends MirrorParts {
+interface QueueCopiesParts extends MirrorParts {
   readonly sites: Sites
   readonly laterRounds: LaterRounds
 }
@@ -47,14 +47,14 @@ const NOT_COPIED =
   "Some queues are not copied, so retention here can delete their jobs. The site's credentials need `read` on the queues' groups"
 
 export class QueueCopies implements CopierHooks {
-  readonly #parts: Parts
+  readonly #parts: QueueCopiesParts
   /** What the last copy of a mirror's definitions depended on. */
   readonly #listed = new WeakMap<Replica, string>()
   readonly #warnings = new WeakMap<Replica, readonly string[]>()
   /** The mirrors that lack a queue of their source. */
   readonly #incomplete = new WeakSet<Replica>()
 
-  constructor(parts: Parts) {
+  constructor(parts: QueueCopiesParts) {
     this.#parts = parts
   }
 

@@ -6,10 +6,10 @@ import type { MirrorParts } from '../../controller/mirroring.ts'
 import type { Sites } from '../sites.ts'
 import { withAliases, withTopic } from '../topics.ts'
 
-type Parts = MirrorParts & { readonly sites: Sites }
+type RestoreOffsetsParts = MirrorParts & { readonly sites: Sites }
 
 /** If Kafka's groups began to read the stream after the backup, the site must number its events. Call before the last round. */
-export async function requestOffsets(parts: Parts, context: CopyContext): Promise<void> {
+export async function requestOffsets(parts: RestoreOffsetsParts, context: CopyContext): Promise<void> {
   const { layout, continues } = context.record.topic ?? {}
   if (layout !== undefined) {
     // The backup may be from the middle of a switch, which the site finishes when it is asked.
@@ -23,7 +23,7 @@ export async function requestOffsets(parts: Parts, context: CopyContext): Promis
 }
 
 /** No group ends up beyond the end of a partition. */
-export function restoreOffsets(parts: Parts, context: CopyContext): Promise<void> {
+export function restoreOffsets(parts: RestoreOffsetsParts, context: CopyContext): Promise<void> {
   return withTopic(parts, context.name, async (broker, topic) => {
     const all = await offsetsAtSite(parts, context)
     // After a switch, the alias's offsets return with the next stream.
@@ -38,7 +38,7 @@ export function restoreOffsets(parts: Parts, context: CopyContext): Promise<void
 }
 
 async function offsetsAtSite(
-  { sites }: Parts,
+  { sites }: RestoreOffsetsParts,
   { name, record }: CopyContext,
 ): Promise<readonly GroupOffsets[]> {
   return (await sites.ask(record.mirror.site, (at, signal) => at.getTopicOffsets(name, { signal }))).groups

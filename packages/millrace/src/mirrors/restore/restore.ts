@@ -26,7 +26,7 @@ import { requestOffsets, restoreOffsets } from './offsets.ts'
 import { type CallContext } from '../../protocol/controller/service.ts'
 import type { KeyCopies } from '../copying/keys.ts'
 
-interface Parts extends GroupParts {
+interface RestoreParts extends GroupParts {
   readonly sites: Sites
   readonly copiers: Copiers
   readonly failover: Failover
@@ -36,7 +36,7 @@ interface Parts extends GroupParts {
 
 /** See `MirrorService.restoreStream`. */
 export async function restoreStream(
-  parts: Parts,
+  parts: RestoreParts,
   { scope, stream, from: site, withoutQueues }: Parameters<MirrorService['restoreStream']>[0],
   call?: CallContext,
 ): Promise<StreamRestore> {
@@ -86,7 +86,7 @@ export async function restoreStream(
 }
 
 async function begin(
-  { scopes, sites, copiers, queueCopies }: Parts,
+  { scopes, sites, copiers, queueCopies }: RestoreParts,
   name: StreamName,
   site: string,
   withoutQueues: boolean,
@@ -123,7 +123,7 @@ function refusalOfLoss(stream: string, site: SiteInfo, { segment, from, to }: Se
 
 /** Resolves with the reader groups that it has moved. */
 async function finish(
-  parts: Parts,
+  parts: RestoreParts,
   copier: Copier,
   withoutQueues: boolean,
   call?: CallContext,

@@ -36,7 +36,7 @@ import { SourceTopics } from '../topics.ts'
 import { findLoss } from './losses.ts'
 import { measureMarks } from './source.ts'
 
-interface Parts extends MirrorParts {
+interface RoundsParts extends MirrorParts {
   /** Whether this store's mirror of that name is failing or stopped. */
   isStalled(name: string): boolean
 }
@@ -54,10 +54,10 @@ function isHolder(id: unknown): id is string {
 
 export class Rounds {
   readonly topics: SourceTopics
-  readonly #parts: Parts
+  readonly #parts: RoundsParts
   readonly #run: string
 
-  constructor(parts: Parts) {
+  constructor(parts: RoundsParts) {
     this.#parts = parts
     this.topics = new SourceTopics(parts)
     this.#run = uuidHex(randomUuid(parts.host.random))

@@ -1,7 +1,7 @@
 /** The rest of the demo's company: a second site and a second team, which show mirrors, sets, aliases and quotas. */
 import { sleep } from '../../../base/concurrency/waiting.ts'
 import type { Store } from '../../../client/store.ts'
-import { demandAt, every, type Parts } from './shop.ts'
+import { demandAt, every, type DemoParts } from './shop.ts'
 
 const KIB = 1024
 const MIB = 1024 * KIB
@@ -15,7 +15,7 @@ type Search = { query: string; results: number }
 export async function runWarehouses(
   store: Store,
   site: { store: Store; uri: string },
-  parts: Parts,
+  parts: DemoParts,
 ): Promise<void> {
   const { random } = parts.host
   const streams = WAREHOUSES.map((city) =>
@@ -43,7 +43,7 @@ export async function runWarehouses(
 }
 
 /** Searches are written and read through an alias, which has been switched to a second stream. */
-export async function runSearch(store: Store, parts: Parts): Promise<void> {
+export async function runSearch(store: Store, parts: DemoParts): Promise<void> {
   const { host, signal } = parts
   const { clock, random } = host
   const alias = store.alias('web/searches')

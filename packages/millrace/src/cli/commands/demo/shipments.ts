@@ -2,7 +2,7 @@
 import { encodeBatch } from '../../../protocol/kafka/batch.ts'
 import { partitionOfKey } from '../../../protocol/kafka/partitioner.ts'
 import type { Server } from '../../../server/server.ts'
-import { CYCLE_MS, demandAt, every, type Jobs, type Parts, SCOPE } from './shop.ts'
+import { CYCLE_MS, demandAt, every, type Jobs, type DemoParts, SCOPE } from './shop.ts'
 
 const NAME = 'shipments'
 const PARTITIONS = [0, 1, 2]
@@ -14,7 +14,7 @@ const STATES = ['label-printed', 'picked-up', 'in-transit', 'delivered']
 const CARRIERS = ['post', 'courier', 'freight']
 
 /** Creates the topic. The scope must exist. */
-export async function openShipments(server: Server, parts: Parts): Promise<Jobs> {
+export async function openShipments(server: Server, parts: DemoParts): Promise<Jobs> {
   const { clock, random } = parts.host
   const broker = await server.broker()
   const request = { scope: SCOPE, name: NAME, partitions: PARTITIONS.length, configs: {} }

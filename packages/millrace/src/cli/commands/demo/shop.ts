@@ -52,7 +52,7 @@ type Payment = { order: number; customer: string; kind: 'charge' | 'refund'; cen
 type Email = { to: string; subject: string }
 type PageView = { path: string; visitor: string; referrer: string; loadMs: number }
 
-export interface Parts {
+export interface DemoParts {
   readonly host: Pick<Host, 'clock' | 'random'>
   readonly signal: AbortSignal
 }
@@ -66,7 +66,11 @@ export function demandAt(ms: number): number {
 }
 
 /** Calls `step` with the time since the first call. After a delay, it does not make up for the steps that it missed. */
-export async function every(ms: number, parts: Parts, step: (atMs: number) => Promise<void>): Promise<void> {
+export async function every(
+  ms: number,
+  parts: DemoParts,
+  step: (atMs: number) => Promise<void>,
+): Promise<void> {
   const { clock } = parts.host
   const startMs = clock.monotonicMs()
   for (let atMs = 0; ; atMs = clock.monotonicMs() - startMs) {
@@ -77,7 +81,7 @@ export async function every(ms: number, parts: Parts, step: (atMs: number) => Pr
 }
 
 /** Creates the streams, groups, queue and tables. */
-export async function openShop(store: Store, parts: Parts): Promise<Jobs> {
+export async function openShop(store: Store, parts: DemoParts): Promise<Jobs> {
   const { host, signal } = parts
   const { clock, random } = host
   const pick = <T>(some: readonly T[]): T => some[random.integer(some.length)]!
