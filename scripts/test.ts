@@ -4,16 +4,27 @@ import { resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { CHECKS } from './check.ts'
 import { CONCURRENCY, type Job, NEXT_FILE, ROOT, runJobs } from './jobs.ts'
+import { coverTests, watchTests } from './test-modes.ts'
 import { filesOf, isSlow, longFiles, recordLongFiles, shardOf, shortFiles, testFiles } from './test-sets.ts'
 
 const USAGE = `Usage: npm test -- [--long | --record | PATH...] [--shard I/N]
+       npm test -- --watch PATH...
+       npm test -- --coverage [PATH...]
 
 Without arguments, it runs the checks and the short test files.
   --long       the long test files
   --record     both sets, and then rewrites scripts/long-tests.txt
   PATH         a test file, a folder or a glob pattern, also relative to packages/millrace/src
-  --shard I/N  only the Ith of N parts`
-const OPTIONS = { long: { type: 'boolean' }, record: { type: 'boolean' }, shard: { type: 'string' } } as const
+  --shard I/N  only the Ith of N parts
+  --watch      runs a test file again when it, or a file that it imports, changes
+  --coverage   prints the coverage of the product files in the folders of the tests. Without PATH, it runs the short files`
+const OPTIONS = {
+  long: { type: 'boolean' },
+  record: { type: 'boolean' },
+  shard: { type: 'string' },
+  watch: { type: 'boolean' },
+  coverage: { type: 'boolean' },
+} as const
 const FILES_PER_PROCESS = 50
 /** Tests that use the real process, its heap or its network, or that have hooks for the whole file. */
 const NEEDS_OWN_PROCESS =
@@ -23,6 +34,8 @@ interface Selection {
   readonly checks: readonly Job[]
   readonly files: readonly string[]
   readonly set: 'short' | 'long' | 'record' | 'paths'
+  /** With one of these, Node's own runner runs the files. */
+  readonly mode: 'watch' | 'coverage' | undefined
 }
 
 /** Throws if the arguments are invalid. */
@@ -31,6 +44,11 @@ function select(args: string[]): Selection {
   const { long, record, shard = '1/1' } = values
   if ([long, record, paths.length].filter(Boolean).length > 1 || (record && shard !== '1/1'))
     throw new Error('These arguments cannot be combined')
+  const [mode, otherMode] = (['watch', 'coverage'] as const).filter((name) => values[name])
+  const other = otherMode ?? (['long', 'record', 'shard'] as const).find((name) => values[name] !== undefined)
+  if (mode !== undefined && other !== undefined)
+    throw new Error(`--${mode} cannot be combined with --${other}`)
+  if (mode === 'watch' && paths.length === 0) throw new Error('--watch needs a PATH, such as broker/queues')
   const named = (path: string): string[] => {
     const found = filesOf(path, { withSlow: process.env['TEST_SIZE'] === 'full' })
     if (found.length === 0) throw new Error(`No test file matches ${path}`)
@@ -45,7 +63,7 @@ function select(args: string[]): Selection {
   const set = long ? 'long' : record ? 'record' : paths.length > 0 ? 'paths' : 'short'
   const files = shardOf(sets[set](), shard)
   if (files === undefined) throw new Error(`--shard must be like 1/3, not '${shard}'`)
-  return { set, files, checks: set === 'short' ? shardOf(CHECKS, shard)! : [] }
+  return { set, mode, files, checks: set === 'short' ? shardOf(CHECKS, shard)! : [] }
 }
 
 async function run({ checks, files, set }: Selection): Promise<boolean> {
@@ -106,4 +124,7 @@ try {
   console.error(`${(error as Error).message}\n\n${USAGE}`)
   process.exit(2)
 }
-if (!(await run(selection))) process.exitCode = 1
+const { mode, files, set } = selection
+if (mode === 'watch') watchTests(files)
+else if (mode === 'coverage') process.exitCode = coverTests(files, { ofAllFolders: set !== 'paths' })
+else if (!(await run(selection))) process.exitCode = 1

@@ -1,0 +1,52 @@
+/** `npm test -- --watch` and `--coverage`. Node's own runner provides both, and gives each test file a process. */
+import { type SpawnOptions, spawn, spawnSync } from 'node:child_process'
+import { globSync, watch } from 'node:fs'
+import { join, posix } from 'node:path'
+import { ROOT } from './jobs.ts'
+
+const RUNNER = ['--test', '--test-reporter=spec']
+/** Tests parse the output of the commands that they start, so it must have no colors. */
+const OPTIONS: SpawnOptions = { cwd: ROOT, env: { ...process.env, FORCE_COLOR: undefined }, stdio: 'inherit' }
+const SOURCES = '{packages/*/src,scripts,interop,bench,examples}/**/*.ts'
+const NOT_PRODUCT = ['**/*.test.ts', '**/test-support/**', '**/gen/**']
+/** A checkout replaces many files in a row. */
+const RESTART_MS = 100
+
+/** Runs until the process is interrupted. */
+export function watchTests(files: readonly string[]): void {
+  const start = () => spawn(process.execPath, [...RUNNER, '--watch', ...files], OPTIONS)
+  let runner = start()
+  if (process.platform !== 'linux') return
+  // On Linux, Node stops watching a file that was replaced, as by git or by an editor that saves atomically.
+  let timer: NodeJS.Timeout | undefined
+  const restart = (): void => {
+    runner.kill()
+    runner = start()
+  }
+  const sources = globSync(SOURCES, { cwd: ROOT, exclude: ['**/node_modules', '**/target'] })
+  for (const folder of foldersOf(sources))
+    watch(join(ROOT, folder), (event, name) => {
+      if (event !== 'rename' || !name?.endsWith('.ts')) return
+      clearTimeout(timer)
+      timer = setTimeout(restart, RESTART_MS)
+    })
+}
+
+/** Returns the exit status. Node lists only the files that the tests have loaded. */
+export function coverTests(files: readonly string[], { ofAllFolders }: { ofAllFolders: boolean }): number {
+  // A test that starts a server loads most of the product, and a row for each such file would bury the wanted ones.
+  const folders = foldersOf(files)
+  const isProduct = (folder: string): boolean =>
+    folder.startsWith('packages/') && !folder.includes('/test-support')
+  const included = ofAllFolders || !folders.every(isProduct) ? ['packages/*/src'] : folders
+  const flags = [
+    '--experimental-test-coverage',
+    ...included.map((folder) => `--test-coverage-include=${folder}/**`),
+    ...NOT_PRODUCT.map((pattern) => `--test-coverage-exclude=${pattern}`),
+  ]
+  return spawnSync(process.execPath, [...RUNNER, ...flags, ...files], OPTIONS).status ?? 1
+}
+
+function foldersOf(files: readonly string[]): string[] {
+  return [...new Set(files.map((file) => posix.dirname(file)))]
+}
