@@ -11,7 +11,7 @@ interface Limits {
 /** What another node reports. Undefined until its first heartbeat. A node that lacks a flag's entry has no say in it. */
 export type PeerSettings = Readonly<Record<string, string>> | undefined
 
-/** Earlier releases compare and send the same texts. */
+/** Nodes compare these texts, so a release must not change their form. */
 export function limitsAsText({ retention }: Limits): Record<string, string> {
   return {
     '--retention': JSON.stringify(retention ?? {}),
