@@ -125,6 +125,6 @@ test(
     await output(run, 'write keyed --records', await output(run, 'read plain --json --key /c'))
     match(await output(run, 'read keyed --json'), /"key":"b"/)
     match((await run(['read', 'plain', '--match-key', 'k'])).stderr, /parameter `key`, or `--key`/)
-    match((await run(['read', '_schemas'])).stderr, /use '\.schemas'/)
+    match((await run(['read', '_schemas'])).stderr, /use '\.--schemas'/)
   }),
 )

@@ -108,7 +108,7 @@ test('creation by a write: an attempt that arrives after the deletion creates no
     const attempt = (id: string): Promise<unknown> =>
       controller.getCurrentSegments(
         { scope: 'shop', stream: 'orders' },
-        { metadata: { [CREATE_IF_MISSING]: '{"policy":{}}', [CALL_ID]: id } },
+        { metadata: { [CREATE_IF_MISSING]: '{}', [CALL_ID]: id } },
       )
     const ids = ['created', 'found']
     for (const id of ids) await attempt(id)

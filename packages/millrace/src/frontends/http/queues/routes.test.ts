@@ -112,7 +112,7 @@ test('queues over HTTP: jobs keep key order and notBefore, and operators see and
 
 test('queues over HTTP: a worker that leaves or loses a right while it waits costs no attempt', async (t) => {
   const onQueue = 'prn::/scope:shop/reader-group:sending,READ'
-  const onStream = 'prn::/scope:shop/stream:new.emails'
+  const onStream = 'prn::/scope:shop/stream:new.--emails'
   const users = { admin: ADMIN, ben: `${onQueue};${onStream},READ` }
   const { call, receive, setUsers, viewWhen } = await serveQueue(t, { users })
   const leaving = new AbortController()
@@ -132,7 +132,7 @@ test('queues over HTTP: a worker that leaves or loses a right while it waits cos
 })
 
 test('queues over HTTP: a job shows its stack and timings, and its whole event only to a reader', async (t) => {
-  const onStream = 'prn::/scope:shop/stream:new.emails,WRITE'
+  const onStream = 'prn::/scope:shop/stream:new.--emails,WRITE'
   const users = { admin: ADMIN, ben: `prn::/scope:shop/reader-group:sending,READ;${onStream}`, eve: onStream }
   const { call, store, receive } = await serveQueue(t, { users })
   const value = 'secret'.repeat(1000)
