@@ -26,7 +26,6 @@ import type { StreamName } from '../protocol/names.ts'
 import type { MirrorStatus } from '../protocol/admin/mirrors.ts'
 import type { ScopeUsage } from '../protocol/admin/tenants.ts'
 import type { DefaultKind } from '../protocol/admin/policy.ts'
-import { FormatGate } from '../protocol/store-format.ts'
 import { Aliases } from './aliases/aliases.ts'
 import { type AutoScaleEvent, AutoScaler, type LoadSource } from './autoscale/auto-scaler.ts'
 import { rememberedStreams, SCALED_STREAMS_TABLES } from './autoscale/remembered-streams.ts'
@@ -135,8 +134,6 @@ export interface ControllerOptions extends Endpoints {
     readonly ofNew?: () => RetentionPolicy | undefined
     readonly onEvent?: (event: RetentionEvent) => void
   }
-  /** Default: the newest format. */
-  readonly format?: FormatGate
   /** Default: `metadata`. */
   readonly defaultKind?: DefaultKind | undefined
   /** Gets the failures of background work. */
@@ -475,7 +472,6 @@ function assemble(
   } = options
   const { sites, autoScaling, retention } = options
   const { random, clock } = host
-  const format = options.format ?? new FormatGate(() => Infinity)
   const time = options.time ?? wallTime(clock)
   const stale = new StaleTables({ segments: options.segments, random, containers })
   const throttled = withThrottledWrites(options.segments, () => volume.isDiskFull)
@@ -488,7 +484,6 @@ function assemble(
   const tombstones = new Tombstones({ ...batched, clock, tasks }, { cacheBytesMax: cacheBytesMax / 16 })
   const postponed = new PostponedWork({ ...stored, clock })
   const streams: Streams = new Streams({
-    format,
     containers,
     segments,
     clock,

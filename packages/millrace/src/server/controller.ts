@@ -112,7 +112,6 @@ export function startController(parts: {
     containers: store.containers.length,
     onFailure: (failure) => onEvent({ kind: 'call-failed', ...failure }),
     time: store.time,
-    format: store.format,
     era: () => store.era,
     mayHaveLostWrites: () => store.mayHaveLostWrites,
     rollbackVersion: store.rollbackVersion,

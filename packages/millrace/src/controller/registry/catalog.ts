@@ -51,7 +51,7 @@ export interface CatalogParts {
   readonly host: Host
   readonly segments: SegmentCalls
   readonly queue: KeyedQueue
-  readonly streams: Pick<Streams, 'reserveWhile' | 'format'>
+  readonly streams: Pick<Streams, 'reserveWhile'>
 }
 
 export function refersTo(reference: SchemaReference, { subject, version }: VersionInfo): boolean {
