@@ -3,7 +3,7 @@ import { mock } from 'node:test'
 import { deferred } from '../../base/concurrency/deferred.ts'
 import { orAborted } from '../../base/concurrency/waiting.ts'
 import { Replica } from '../../mirrors/copying/replica.ts'
-import { scopedName } from '../../protocol/names.ts'
+import { writtenScopedName } from '../../protocol/names.ts'
 
 /** No round of a mirror of `scope/stream` finishes during `work`. Its periodic copies go on. */
 export async function withSlowMirror<T>(stream: string, work: () => Promise<T>): Promise<T> {
@@ -14,7 +14,7 @@ export async function withSlowMirror<T>(stream: string, work: () => Promise<T>):
       Replica.prototype,
       method,
       async function (this: Replica, ...call: Parameters<Replica['copy']>) {
-        if (scopedName(this.name.scope, this.name.stream) !== stream) return original.apply(this, call)
+        if (writtenScopedName(this.name) !== stream) return original.apply(this, call)
         await orAborted(ended.promise, call[0].signal)
         return original.apply(this, call)
       },

@@ -18,7 +18,7 @@ public final class Batch {
   boolean last;
 
   Batch(RemoteStream stream, long segment, long start) {
-    boolean isBehindAlias = !stream.toString().equals(stream.options.stream());
+    boolean isBehindAlias = !stream.toString().equals(stream.options.storedStream());
     sortableSegment = segment + (isBehindAlias ? stream.policy.earlierEpochs << 32 : 0);
     hasMetadata = stream.policy.hasMetadata;
     this.segment = segment;

@@ -30,7 +30,7 @@ public final class Cut implements Serializable {
 
   /** Takes the stream as {@code scope/name}, and the offsets by segment id. */
   public Cut(String stream, Map<Long, Long> offsets) {
-    this.stream = stream;
+    this.stream = Options.asStored(stream);
     this.offsets = new TreeMap<>(offsets);
   }
 
@@ -65,7 +65,7 @@ public final class Cut implements Serializable {
       long id = (long) Integer.parseInt(numbers.group(1), 36) << 32 | Integer.parseInt(numbers.group(2), 36);
       offsets.put(id, Long.parseLong(numbers.group(3), 36));
     }
-    return new Cut(Options.storedName(Options.writtenName(stream)), offsets);
+    return new Cut(stream, offsets);
   }
 
   /** See packages/millrace/src/protocol/position.ts. */

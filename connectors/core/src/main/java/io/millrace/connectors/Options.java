@@ -52,6 +52,7 @@ public final class Options implements Serializable {
     this.values = new TreeMap<>(values);
     this.values.values().removeIf(value -> value == null);
     if (!get(STREAM).orElse("").matches("[^/]+/[^/]+")) throw invalid(STREAM, "scope/name");
+    storedStream(); // Refuses a name that contains the escape.
     if (!uri().matches("(tcp|tls)://[^/]+")) throw invalid(URI, "tcp://HOST:PORT or tls://HOST:PORT");
     if (get(USERNAME).isPresent() != get(PASSWORD).isPresent())
       throw new IllegalArgumentException("Set both 'username' and 'password' for stream " + stream() + ", or neither");
@@ -94,9 +95,13 @@ public final class Options implements Serializable {
     return get(URI).orElse("tcp://localhost:9090");
   }
 
-  /** See {@link #storedName}. */
+  /** As the user wrote it. */
   public String stream() {
-    return storedName(values.get(STREAM));
+    return values.get(STREAM);
+  }
+
+  String storedStream() {
+    return storedName(stream());
   }
 
   /**
@@ -114,8 +119,13 @@ public final class Options implements Serializable {
     return name.substring(0, start) + name.substring(start).replace("_", ESCAPE);
   }
 
+  /** Takes a written or a stored name. */
+  static String asStored(String name) {
+    return storedName(writtenName(name));
+  }
+
   /** The inverse of {@link #storedName}. */
-  public static String writtenName(String stored) {
+  static String writtenName(String stored) {
     return stored.startsWith(ESCAPE, stored.indexOf('/') + 1) ? stored : stored.replace(ESCAPE, "_");
   }
 

@@ -50,7 +50,7 @@ final class Policy {
     } catch (MillraceException error) {
       // Millrace shows the configuration to everyone who may list the segments, which the caller has just done.
       Code code = RemoteStream.code(error);
-      boolean isBehindAlias = !stream.toString().equals(stream.options.stream());
+      boolean isBehindAlias = !stream.toString().equals(stream.options.storedStream());
       if (isBehindAlias || (code != Code.UNIMPLEMENTED && code != Code.PERMISSION_DENIED)) throw error;
       return new Policy(UnknownFieldSet.getDefaultInstance());
     }

@@ -163,7 +163,7 @@ final class RemoteStream {
     for (; root.getCause() != null; root = root.getCause()) unreachable |= root instanceof RetriesExhaustedException;
     String detail = root.getMessage() == null ? root.toString() : root.getMessage();
     if (code == Status.Code.NOT_FOUND || root instanceof InvalidStreamException)
-      return toString().equals(options.stream())
+      return toString().equals(options.storedStream())
           ? "it does not exist at " + options.uri() + ". Create it, or change the option 'stream'"
           : "it was deleted while the job used it through " + options.stream()
               + ". Restore it, or run the job without its state";

@@ -23,7 +23,7 @@ public final class SegmentRange implements Serializable {
   }
 
   SegmentRange(String stream, long segment, long start, long end, List<Long> predecessors) {
-    this.stream = stream;
+    this.stream = Options.asStored(stream);
     this.segment = segment;
     this.start = start;
     this.end = end;

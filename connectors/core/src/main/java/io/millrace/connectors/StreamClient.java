@@ -22,7 +22,7 @@ public final class StreamClient implements AutoCloseable {
   private final AtomicBoolean closed = new AtomicBoolean();
 
   private StreamClient(Options options, Connection connection) {
-    stream = new RemoteStream(options, connection, options.stream());
+    stream = new RemoteStream(options, connection, options.storedStream());
     chain = new Chain(stream);
     transactions = new Transactions(chain);
     reporter = options.get(Options.GROUP).map(group -> new PositionReporter(chain, Options.storedName(group)));

@@ -29,8 +29,7 @@ public final class MillraceCommitter implements Committer<MillraceCommittable> {
     for (CommitRequest<MillraceCommittable> request : requests) {
       MillraceCommittable committable = request.getCommittable();
       StreamClient client =
-          clients.computeIfAbsent(committable.stream,
-              name -> StreamClient.open(options.with(Options.STREAM, Options.writtenName(name))));
+          clients.computeIfAbsent(committable.stream, name -> StreamClient.open(options.with(Options.STREAM, name)));
       client.commit(committable.transaction);
       // Flink does not say which commit is the last, and the output of a finished job must be readable.
       client.awaitCommitted(List.of(committable.transaction));
