@@ -78,3 +78,25 @@ test('second writers: a higher term at a site is only reported to a store that w
     await sites.close()
   })
 })
+
+test('second writers: a source that was restored to a lower term stays writable, because its mirror stops', async () => {
+  await simulate(1, async (world) => {
+    const sites = await SimSites.start(world, ['eu', 'us'], {})
+    const [eu, us] = [sites.at('eu'), sites.at('us')]
+    await eu.store.site('us').add({ uri: us.uri })
+    await us.store.site('eu').add({ uri: eu.uri })
+    await orders(eu).write(1)
+    await us.store.mirror(NAME).create({ from: 'eu' })
+    await eu.backUp('backup')
+    for (const site of [us, eu]) {
+      await sites.until(async () => (await stateAt(site)) === 'following')
+      await site.store.mirror(NAME).promote()
+    }
+    await eu.restore('backup')
+    await eu.store.site('us').add({ uri: us.uri })
+    await sites.until(async () => (await stateAt(us)) === 'stopped')
+    await rejects(us.store.mirror(NAME).promote(), { code: 'conflict' })
+    await orders(eu).write(2)
+    await sites.close()
+  })
+})
