@@ -42,3 +42,25 @@ test('auto-scaling: splits under load, merges afterwards, and records when and w
     await close()
   })
 })
+
+test('auto-scaling: a split stream merges after a restart, without an append', async () => {
+  await simulate(1, async (world) => {
+    const open = () =>
+      embeddedStore(world.node('a').host, { autoScaling: { coldMs: 6000, holdOffMs: 10_000 } })
+    const before = await open()
+    const clicks = before.store.stream<number>('clicks', {
+      key: String,
+      create: { scaling: { eventsPerSecond: 50 } },
+    })
+    await clicks.create()
+    while ((await clicks.info()).topology.segments.length === 1) {
+      await clicks.writeAll(Array.from({ length: 20 }, (_, index) => index))
+      await world.sleep(100)
+    }
+    await before.close()
+    const after = await open()
+    await world.sleep(120_000)
+    strictEqual((await after.store.stream('clicks').info()).topology.segments.length, 1)
+    await after.close()
+  })
+})
