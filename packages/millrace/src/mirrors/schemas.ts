@@ -7,7 +7,7 @@ import type { CopierHooks } from './copying/copier.ts'
 import type { Replica } from './copying/replica.ts'
 import type { MirrorParts } from '../controller/mirroring.ts'
 import type { Sites } from './sites.ts'
-import { topicOfStream } from '../protocol/kafka/topics.ts'
+import { hasPrefix } from '../protocol/names.ts'
 
 /**
  * A writer registers a schema before it uses it. The hook runs after a round was cut and before its events are stored,
@@ -37,7 +37,7 @@ export function schemaHooks({ registry }: MirrorParts, sites: Sites): CopierHook
           .listSchemas({ scope, deleted: true, unlessTag: known?.tag ?? '' }, { signal })
           .catch(async (error: unknown) => {
             if (!(error instanceof ControllerError) || error.code !== 'permission-denied') throw error
-            const request = { scope, subject: subjectOf(topicOfStream(stream)), deleted: true, unlessTag: '' }
+            const request = { scope, subject: subjectOf(stream), deleted: true, unlessTag: '' }
             return { ...(await source.listSchemas(request, { signal })), tag: undefined }
           }),
       )
@@ -77,5 +77,5 @@ function show({ subject, version, id }: VersionInfo): string {
 /** The writers of `orders.eu` may know it by the name of its set, `orders`. */
 function isUsedBy(stream: string, subject: string): boolean {
   const owner = ownerOfSubject(subject)?.stream
-  return owner !== undefined && (stream === owner || stream.startsWith(`${owner}.`))
+  return owner !== undefined && (stream === owner || hasPrefix(stream, `${owner}.`))
 }

@@ -160,7 +160,7 @@ export function selectionCalls(parts: SelectionParts): Calls {
       await sites.connect(site)
       const kind = wait === true && stream !== undefined ? 'stream' : await kindAt(site, name)
       await scopes.create(scope)
-      const rule = { ...(await scopes.open(scope))!, stream, kind, site, groups: checkGroups(groups) }
+      const rule = { ...(await scopes.open(scope))!, stream, kind, site, groups: storedGroups(groups) }
       if (kind === 'stream' && wait !== true) {
         if ((await streams.peek(rule, stream!)) === undefined)
           for (const earlier of await earlierAt(rule, stream!)) await parts.create(rule, earlier)
@@ -350,11 +350,16 @@ function noMirror(name: MirrorName): Error {
   return rejection('not-found', `There is no mirror ${show(name)}`)
 }
 
+/** A user has written these names. Rules and other sites have stored ones. */
+function storedGroups(given: unknown): boolean | readonly string[] {
+  const groups = checkGroups(given)
+  return typeof groups === 'boolean' ? groups : groups.map(storedName)
+}
+
 export function checkGroups(groups: unknown = true): boolean | readonly string[] {
   if (typeof groups === 'boolean') return groups
   const isName = (name: unknown): name is string => typeof name === 'string' && GROUP_NAME.test(name)
-  if (Array.isArray(groups) && groups.length <= GROUPS_MAX && groups.every(isName))
-    return groups.map(storedName)
+  if (Array.isArray(groups) && groups.length <= GROUPS_MAX && groups.every(isName)) return groups
   throw new ControllerError(
     'invalid-argument',
     `\`groups\` is true, false, or up to ${GROUPS_MAX} names as group or scope/group`,

@@ -21,7 +21,6 @@ import { isEnvelope, isTombstone, unpack, valueStartOf } from '../protocol/segme
 import { engineOf } from './engine.ts'
 import { SchemaError } from './format.ts'
 import { ANY_JSON } from './jobs.ts'
-import { topicOfStream } from '../protocol/kafka/topics.ts'
 
 type UsableVersion = NonNullable<StreamSchemas['versions']>[number]
 
@@ -125,7 +124,7 @@ export function createValidator(
     problemsMax: number,
   ): Promise<InvalidEvent[]> {
     const { stream, validate, headers = [] } = events
-    const subject = subjectOf(topicOfStream(parseScopedName(stream).name))
+    const subject = subjectOf(parseScopedName(stream).name)
     const data = events.data.length === 1 ? events.data[0]! : Buffer.concat(events.data)
     const invalid: { index: number; reason: string }[] = []
     const [indexes, ranges]: [number[], number[]] = [[], []]

@@ -16,7 +16,9 @@ import { type SimBroker, withBroker } from '../test-support/kafka/sim-broker.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 import { allow, SecuredSite } from '../test-support/harness/secured-site.ts'
 import { contextOf } from '../client/store.ts'
-import { SimSites } from '../test-support/mirrors/sim-sites.ts'
+import { subjectOf } from '../protocol/admin/schemas.ts'
+import { localMemberOf } from '../protocol/admin/sets.ts'
+import { type SimSite, SimSites } from '../test-support/mirrors/sim-sites.ts'
 
 async function errorOf({ client }: SimBroker, name: string): Promise<number> {
   const request = { topics: [{ name }], allowAutoTopicCreation: false }
@@ -340,3 +342,62 @@ test('names: an open writer with an ACL on a prefix creates its deleted stream a
     await site.close()
   })
 })
+
+function withSites(play: (eu: SimSite, us: SimSite, sites: SimSites) => Promise<void>): () => Promise<void> {
+  return async () => {
+    await simulate(1, async (world) => {
+      const sites = await SimSites.start(world, ['eu', 'us'])
+      const [eu, us] = [sites.at('eu'), sites.at('us')]
+      await eu.store.site('us').add({ uri: us.uri })
+      await us.store.site('eu').add({ uri: eu.uri })
+      await play(eu, us, sites)
+      await sites.close()
+    })
+  }
+}
+
+const following = (site: SimSite) => async () => (await site.store.mirrors())[0]?.state === 'following'
+const INT = { schemaType: 'AVRO', schema: '"int"' } as const
+
+test(
+  'names: a promotion keeps the listed groups and the settings of the subject',
+  withSites(async (eu, us, sites) => {
+    await eu.store.stream('a_b').write(1)
+    await eu.store.stream('a_b').group('my_group').create()
+    await eu.store.subject('a_b-value').add(INT)
+    await eu.store.subject('a_b-value').setCompatibility('FULL_TRANSITIVE')
+    await us.store.mirror('a_b').create({ from: 'eu', groups: ['my_group'] })
+    await sites.until(following(us))
+    strictEqual((await us.store.mirror('a_b').promote())[0]!.source, 'mirror')
+    strictEqual((await us.store.stream('a_b').group('my_group').lag()).events, 1)
+    strictEqual(await us.store.subject('a_b-value').compatibility(), 'FULL_TRANSITIVE')
+  }),
+)
+
+test(
+  'names: a_b is no member of a name a that several sites write to',
+  withSites(async (eu, us, sites) => {
+    await eu.store.stream('a_b').write(1)
+    // The two sites give different schemas the same id.
+    await eu.store.subject('a-value').add(INT)
+    await us.store.subject('other-value').add({ ...INT, schema: '"string"' })
+    await us.store.mirror('a_b').create({ from: 'eu' })
+    await sites.until(following(us))
+    strictEqual(localMemberOf('a', { members: ['a.--b'], writesTo: 'a.--b' }), undefined)
+  }),
+)
+
+test(
+  'names: the segments of an alias name their streams as they are written',
+  withBroker(async ({ store }) => {
+    await store.stream('a_b').write(1)
+    await store.alias('alias').point('a_b')
+    const segments = await store.stream('alias').segments()
+    deepStrictEqual(
+      segments.map(({ stream }) => stream),
+      ['default/a_b'],
+    )
+    strictEqual((await toArray(store.stream('alias').read({ segments }))).length, 1)
+    strictEqual(subjectOf('default/.--a.--b'), 'default/_a_b-value')
+  }),
+)

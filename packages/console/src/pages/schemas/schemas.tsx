@@ -2,7 +2,7 @@
 import { useState } from 'react'
 import { useGet, useMay } from '../../api/hooks.ts'
 import { call } from '../../api/http.ts'
-import type { Listed, StreamInfo, Validation } from '../../api/types.ts'
+import { type Listed, type StreamInfo, unescaped, type Validation } from '../../api/types.ts'
 import {
   ActionDialog,
   Card,
@@ -96,7 +96,7 @@ export function SchemaTab({ stream: { name, policy } }: { stream: StreamInfo }) 
   return (
     <SubjectView
       scope={scope}
-      subject={`${stream}-value`}
+      subject={`${unescaped(stream)}-value`}
       facts={{ Validation: `${VALIDATIONS[validate]}. ${EFFECTS[validate]}` }}
       actions={
         useMay(name).update && (

@@ -1,7 +1,7 @@
 /** The epochs of a stream: when and why it scaled, and to how many segments. */
 import { dateOf } from '../../base/date.ts'
 import { type ControllerService, ControllerError } from '../../protocol/controller/service.ts'
-import type { ScopedName } from '../../protocol/names.ts'
+import { type ScopedName, withWrittenNames } from '../../protocol/names.ts'
 
 export interface ShownEpoch {
   readonly epoch: number
@@ -50,7 +50,7 @@ async function describe(
     epoch,
     startedAt: epochInfo === undefined ? undefined : dateOf(Number(epochInfo.startedAtMs)).toISOString(),
     cause: epochInfo?.cause,
-    detail: detail === '' ? undefined : detail,
+    detail: detail ? withWrittenNames(detail) : undefined,
     segments: segmentRanges.length,
   }
 }

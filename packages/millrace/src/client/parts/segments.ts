@@ -1,6 +1,6 @@
 /** Lists the segment ranges between two positions, for applications that distribute them among workers. */
 import { type KeyRange, overlap } from '../../protocol/key-range.ts'
-import { showSegmentId, splitSegmentId } from '../../protocol/names.ts'
+import { showSegmentId, splitSegmentId, storedName, writtenName } from '../../protocol/names.ts'
 import { countEvents } from '../metadata/counts.ts'
 import { invalidArgument } from '../errors.ts'
 import { linkAfter, resolve } from '../metadata/resolve.ts'
@@ -89,7 +89,7 @@ export async function listSegments(
 }
 
 function nameOf(metadata: StreamMetadata, { id, stream }: Pick<SegmentInfo, 'id' | 'stream'>): string {
-  return metadata.of(stream ?? metadata.stream).nameOf(parseSegmentId(id))
+  return metadata.of(stream === undefined ? metadata.stream : storedName(stream)).nameOf(parseSegmentId(id))
 }
 
 /** A position in an alias is a cut of one of its streams. */
@@ -113,7 +113,11 @@ async function acrossSwitches(
     const listed = await wholeSegments({ ...parts, metadata }, { from, until }, wait)
     for (const one of listed) {
       const earlier = one.predecessors.length > 0 ? [] : last.filter(({ range }) => overlap(range, one.range))
-      all.push({ ...one, stream, predecessors: [...earlier.map(({ id }) => id), ...one.predecessors] })
+      all.push({
+        ...one,
+        stream: writtenName(stream),
+        predecessors: [...earlier.map(({ id }) => id), ...one.predecessors],
+      })
     }
     if (next === undefined) return all
     last = listed.filter(({ id }) => until.has(parseSegmentId(id)))

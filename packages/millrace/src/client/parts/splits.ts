@@ -1,5 +1,5 @@
 /** Validates the `segments` option of `stream.read`. */
-import { showSegmentId } from '../../protocol/names.ts'
+import { showSegmentId, storedName } from '../../protocol/names.ts'
 import { invalidArgument, type MillraceError, segmentNotRetained } from '../errors.ts'
 import type { StreamMetadata } from '../metadata/metadata.ts'
 import { chainOf, resolve } from '../metadata/resolve.ts'
@@ -51,7 +51,7 @@ function parsePart(part: SegmentPart): Asked {
     offset === undefined || (Number.isSafeInteger(offset) && offset >= 0)
   if (!isOffset(from) || !isOffset(until) || (from ?? 0) > (until ?? Number.POSITIVE_INFINITY))
     throw invalidArgument(`Invalid range for segment ${part.id}: from ${from} until ${until}`)
-  return { stream: part.stream, id: parseSegmentId(part.id), from, until }
+  return { stream: part.stream && storedName(part.stream), id: parseSegmentId(part.id), from, until }
 }
 
 /** Rejects unless the stream still has every requested range. */

@@ -16,7 +16,6 @@ import { asMillraceError, called, invalidArgument, isMillraceError, schemaIncomp
 import { checkOptions } from '../options.ts'
 import type { StandardSchemaV1 } from '../schema.ts'
 import type { Wait } from '../wire/segment-calls.ts'
-import { topicOfStream } from '../../protocol/kafka/topics.ts'
 
 /** A schema in one of the registry's formats. */
 export interface SchemaSource {
@@ -72,7 +71,7 @@ export interface Subject {
 const VERSIONS_AT_ONCE = 8
 
 export function streamSubject(controller: ControllerService, { scope, stream }: StreamName): Subject {
-  return subjectHandle(controller, { scope, subject: subjectOf(topicOfStream(stream)) }, `${scope}/${stream}`)
+  return subjectHandle(controller, { scope, subject: subjectOf(stream) }, `${scope}/${stream}`)
 }
 
 export function subjectNamed(controller: ControllerService, name: string): Subject {

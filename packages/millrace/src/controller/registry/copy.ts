@@ -10,6 +10,7 @@ import {
 } from '../../protocol/controller/registry.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import { type Catalog, type Catalogs, refersTo } from './catalog.ts'
+import { topicOfStream } from '../../protocol/kafka/topics.ts'
 
 /** Leaves room for the suffixes in the name of a subject. */
 const STEM_LENGTH_MAX = 230
@@ -68,11 +69,11 @@ export async function copySettings(
   stream: string,
   source: RegistrySettings,
 ): Promise<void> {
-  for (const name of [`${stream}-key`, `${stream}-value`]) {
-    const key = name
+  const topic = topicOfStream(stream)
+  for (const name of [`${topic}-key`, `${topic}-value`]) {
     const { head, subjects } = await catalogs.read(open)
-    const local = subjects.get(key)
-    const theirs = source.subjects.find(({ subject }) => subject === key)
+    const local = subjects.get(name)
+    const theirs = source.subjects.find(({ subject }) => subject === name)
     // Streams without schemas must not use up the scope's subjects.
     const inherited = local?.versions.length ? source.scope : {}
     const wanted = {

@@ -1,4 +1,5 @@
 /** The schema registry's records, as the controller, the HTTP API and the clients exchange them. The names are Confluent's. */
+import { unescaped } from '../stored-names.ts'
 import type { Validation } from './policy.ts'
 
 /** The language of a schema. `JSON` is JSON Schema. */
@@ -45,8 +46,8 @@ export interface SchemaProblem {
 export const JSON_LENGTH_MAX: number = 16 * 1024 * 1024
 
 /** The subject of a stream's events, as in Confluent's `TopicNameStrategy`. */
-export function subjectOf(topic: string): string {
-  return `${topic}-value`
+export function subjectOf(stream: string): string {
+  return `${unescaped(stream)}-value`
 }
 
 /** Confluent's serializers can put the schema's id into this header instead of before the value. */

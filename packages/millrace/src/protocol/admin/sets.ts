@@ -1,4 +1,5 @@
 /** Sets of streams, as the controller's calls, our client and HTTP describe them. */
+import { hasPrefix } from '../stored-names.ts'
 import type { Retention } from './policy.ts'
 
 /** The most members that can be read as one. */
@@ -76,5 +77,5 @@ export interface SetRequest extends SetName {
 
 /** This site's own stream, if `createAtSites` has made or converted the set. */
 export function localMemberOf(name: string, { members, writesTo }: SetSettings): string | undefined {
-  return members !== undefined && writesTo?.startsWith(`${name}.`) ? writesTo : undefined
+  return members !== undefined && hasPrefix(writesTo ?? '', `${name}.`) ? writesTo : undefined
 }

@@ -62,7 +62,7 @@ export type SchemaSettingsChange = {
   readonly [K in keyof SchemaSettings]?: SchemaSettings[K] | null | undefined
 }
 
-/** The subject of an alias stands for the subject of its target, and `a_b-value` for `a.b-value`. */
+/** The subject of an alias stands for the subject of its target. */
 export interface SubjectName {
   readonly scope: string
   readonly subject: string

@@ -2,7 +2,7 @@
 import { isUtf8 } from 'node:buffer'
 import { Command } from 'commander'
 import { showAddress } from '../../../base/host.ts'
-import { segmentNameOfId, tableStreamOf } from '../../../protocol/names.ts'
+import { segmentNameOfId, storedName, tableStreamOf } from '../../../protocol/names.ts'
 import { showUuid } from '../../../protocol/uuid.ts'
 import {
   describeSegment,
@@ -175,7 +175,7 @@ export function inspectCommand(terminal: Terminal): Command {
         : ['default', call.argument]
       const isShort = call.argument.split('/').length <= 2
       const { table } = (
-        await find(call, isShort ? segmentNameOfId(scope, tableStreamOf(name), 0n) : undefined)
+        await find(call, isShort ? segmentNameOfId(scope, tableStreamOf(storedName(name)), 0n) : undefined)
       ).segment
       if (table === undefined)
         throw new CommandError(

@@ -98,9 +98,9 @@ test('inspect: prints files, frames, checkpoints, a segment and a table', () =>
     for (const { segment: name, type } of await inspect('segments'))
       if (type === 'table') entries.push(...(await inspect('table', String(name))))
     ok(entries.some(({ key }) => key === 'shop'))
-    await millrace(['table', 'put', 'shop/stock', 'tea', '12', '--data', data])
+    await millrace(['table', 'put', 'shop/in_stock', 'tea', '12', '--data', data])
     deepStrictEqual(
-      (await inspect('table', 'shop/stock')).map(({ key }) => key),
+      (await inspect('table', 'shop/in_stock')).map(({ key }) => key),
       ['tea'],
     )
     match(

@@ -121,7 +121,7 @@ export class PolledReaders {
           ?.eventsOf(call.receipt)
           ?.map(
             (event) =>
-              `{${recordMembers(recordOf(event))}${streamMember(call.stream, event.stream)},"pointer":"${event.pointer}"}`,
+              `{${recordMembers(recordOf(event))}${streamMember(writtenName(call.stream), event.stream)},"pointer":"${event.pointer}"}`,
           )
         return shown && `[${shown.join(',')}]`
       }
