@@ -27,7 +27,6 @@ const SEARCHES = {
   'dead letters': 'guide/queues',
   writeAll: 'api/millrace/interfaces/Stream',
   crashTest: 'api/millrace/testing/functions/crashTest',
-  startServer: 'api/millrace/server/functions/startServer',
   TokenSource: 'api/millrace/web/type-aliases/TokenSource',
   '@millrace/otlp': 'api/otlp',
   'stream-sealed': 'errors',
