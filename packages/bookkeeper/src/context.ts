@@ -27,7 +27,7 @@ export class Context {
     this.#options = options
   }
 
-  error(code: LogErrorCode, message: string, options?: { path: string }): Error {
+  error(code: LogErrorCode, message: string, options?: { path: string; remedy?: string }): Error {
     return new this.#options.LogError(code, message, options)
   }
 

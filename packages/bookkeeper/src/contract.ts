@@ -57,7 +57,11 @@ export interface BookKeeperOptions {
   readonly tls: Tls | undefined
   readonly closing: AbortSignal
   readonly onRequest: (request: DependencyRequest) => void
-  readonly LogError: new (code: LogErrorCode, message: string, options?: { path?: string }) => Error
+  readonly LogError: new (
+    code: LogErrorCode,
+    message: string,
+    options?: { path?: string; remedy?: string },
+  ) => Error
 }
 
 export interface Tls {

@@ -86,7 +86,8 @@ export class Znodes {
     try {
       state = JSON.parse(znode.data.toString()) as typeof state
     } catch {
-      throw this.#context.error('damaged', `The znode ${path} is not JSON. Run \`millrace repair\``, {
+      throw this.#context.error('damaged', `The znode ${path} is not JSON`, {
+        remedy: 'Run `millrace repair`',
         path: path === this.roster ? 'cluster/rosters' : path,
       })
     }

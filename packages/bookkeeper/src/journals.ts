@@ -75,11 +75,10 @@ export function bookKeeperJournals(context: Context, znodes: Znodes, ledgers: Le
       if (!isDamage(error)) throw error
       const numbers = [Math.floor(from.file / FILES_PER_MEMBER), from.file % FILES_PER_MEMBER]
       const path = `cluster/journals/${numbers.map((one) => String(one).padStart(10, '0')).join('/')}`
-      throw context.error(
-        error.code,
-        `${path} cannot be read. ${error.message}. Keep all nodes running, and run \`millrace repair --from BACKUPS\``,
-        { path },
-      )
+      throw context.error(error.code, `${path} cannot be read. ${error.message}`, {
+        path,
+        remedy: 'Keep all nodes running, and run `millrace repair --from BACKUPS`',
+      })
     }
   }
 
