@@ -12,14 +12,27 @@ const NOT_PRODUCT = ['**/*.test.ts', '**/test-support/**', '**/gen/**']
 /** A checkout replaces many files in a row. */
 const RESTART_MS = 100
 
-/** Runs until the process is interrupted. */
-export function watchTests(files: readonly string[]): void {
+/** Runs until the process is interrupted. Each restart calls `listFiles` again, so that it finds new test files. */
+export function watchTests(listFiles: () => readonly string[]): void {
+  let files = listFiles()
   const start = () => spawn(process.execPath, [...RUNNER, '--watch', ...files], OPTIONS)
   let runner = start()
+  for (const signal of ['SIGINT', 'SIGTERM'])
+    process.on(signal, () => {
+      runner.kill()
+      process.exit()
+    })
   if (process.platform !== 'linux') return
   // On Linux, Node stops watching a file that was replaced, as by git or by an editor that saves atomically.
   let timer: NodeJS.Timeout | undefined
   const restart = (): void => {
+    try {
+      files = listFiles()
+    } catch (error) {
+      // A checkout may have removed the files for a moment.
+      console.error((error as Error).message)
+      return
+    }
     runner.kill()
     runner = start()
   }

@@ -16,7 +16,8 @@ Without arguments, it runs the checks and the short test files.
   --record     both sets, and then rewrites scripts/long-tests.txt
   PATH         a test file, a folder or a glob pattern, also relative to packages/millrace/src
   --shard I/N  only the Ith of N parts
-  --watch      runs a test file again when it, or a file that it imports, changes
+  --watch      runs a test file again when it, or a file that it imports, changes.
+               On Linux, adding or replacing any source file runs all the files again
   --coverage   prints the coverage of the product files in the folders of the tests. Without PATH, it runs the short files`
 const OPTIONS = {
   long: { type: 'boolean' },
@@ -125,6 +126,6 @@ try {
   process.exit(2)
 }
 const { mode, files, set } = selection
-if (mode === 'watch') watchTests(files)
+if (mode === 'watch') watchTests(() => select(process.argv.slice(2)).files)
 else if (mode === 'coverage') process.exitCode = coverTests(files, { ofAllFolders: set !== 'paths' })
 else if (!(await run(selection))) process.exitCode = 1
