@@ -25,6 +25,11 @@ export const SYNONYMS: ReadonlyMap<string, readonly string[]> = new Map(
   }),
 )
 
+/** Flags whose work another command does. */
+const MOVED: ReadonlyMap<string, string> = new Map([
+  ['--scope-size', 'millrace scope quota SCOPE --retention-max SIZE'],
+])
+
 /** The verbs and flags of a command. */
 export function wordsOf({ commands, options }: Command): string[] {
   return [...commands.map((verb) => verb.name()), ...options.flatMap(({ long }) => long ?? [])]
@@ -33,6 +38,6 @@ export function wordsOf({ commands, options }: Command): string[] {
 /** If commander's error is about a synonym of one of the command's words, suggests that word. */
 export function withSuggestion(error: string, command: Command): string {
   const [line, tried = ''] = /^error: unknown (?:command|option) '([\w-]+).*/.exec(error) ?? []
-  const meant = SYNONYMS.get(tried)?.find((word) => wordsOf(command).includes(word))
+  const meant = SYNONYMS.get(tried)?.find((word) => wordsOf(command).includes(word)) ?? MOVED.get(tried)
   return meant === undefined ? error : `${line}\n(Did you mean ${meant}?)\n`
 }
