@@ -11,7 +11,7 @@ export interface TransactionRecord {
   readonly state: UnfinishedState
   readonly createdAtMs: number
   /** The era in which it began. */
-  readonly era?: Era | undefined
+  readonly era: Era
   /** The longest lease that was requested. A restart grants it again. */
   readonly leaseMs: number
   readonly idempotency?: Idempotency | undefined

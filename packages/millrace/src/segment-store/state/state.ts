@@ -209,7 +209,7 @@ export class ContainerState {
    * many. With many segments, returns the remaining steps, which must run before the next checkpoint.
    */
   forgetWriters(time: Pick<StoreTime, 'now' | 'ageOf'>): Iterator<void> | undefined {
-    // The clock of an earlier version may have been ahead.
+    // A start does not recover store time from this field, so the field is ahead if the clock has been set back.
     this.writersTurnedAtMs = Math.min(this.writersTurnedAtMs, time.now())
     if (time.ageOf(this.writersTurnedAtMs) < WRITERS_KEPT_MS) return undefined
     const steps = this.#ageWriters(time)
