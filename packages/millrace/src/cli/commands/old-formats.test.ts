@@ -3,9 +3,12 @@ import { cpSync, globSync, mkdirSync, readFileSync, rmSync, statSync, writeFileS
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { crc32 } from 'node:zlib'
+import { SPARES } from '../../cluster/identity.ts'
+import type { Roster } from '../../cluster/roster.ts'
 import { open } from '../../open.ts'
 import { type StoredFormat, VERSION, withRevision } from '../../segment-store/identity.ts'
 import { decodeChecked, encodeChecked } from '../../segment-store/shared-log/checked-json.ts'
+import { rosterName } from '../../segment-store/shared-log/names.ts'
 import { startServer } from '../../server/server.ts'
 import { CLUSTER_ARCHIVE, SimCluster } from '../../test-support/cluster/sim-cluster.ts'
 import { millrace } from '../../test-support/harness/command-line.ts'
@@ -148,12 +151,27 @@ test('old formats: the commands refuse a cluster and its backup, also without it
     changeManifest(backup, old)
     await checkRefusals(root, old, [...onCluster, ...backupCommands(backup, current, other)])
   }
+  const old = UNRELEASED.at(-1)!
+  const identity = decodeChecked(readFileSync(`${archive}/cluster/identity`))
   rmSync(`${archive}/cluster/identity`)
-  await checkRefusals(root, UNRELEASED.at(-1)!, [
+  await checkRefusals(root, old, [
     ['verify', ...flags],
     ['repair', '--rebuild', ...flags],
     ['cluster', 'take-over', '--yes', ...flags],
   ])
+
+  // The newest roster is corrupt, so only an older one has the format.
+  const roster = decodeChecked<Roster>(
+    readFileSync(globSync(`${archive}/cluster/rosters/*`).toSorted().at(-1)!),
+  )!
+  writeFileSync(join(archive, rosterName(roster.version + 1)), 'corrupt')
+  await checkRefusals(root, old, [['repair', '--rebuild', ...flags]])
+
+  // All rosters are lost, so only a node's spare copy has the format.
+  rmSync(`${archive}/cluster/rosters`, { recursive: true })
+  mkdirSync(join(archive, SPARES))
+  writeFileSync(join(archive, SPARES, '0000000001-a'), encodeChecked({ identity, roster }))
+  await checkRefusals(root, old, [['repair', '--rebuild', ...flags]])
 })
 
 test('old formats: a node refuses a cluster, and changes no object', async () => {

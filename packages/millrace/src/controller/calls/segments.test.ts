@@ -155,7 +155,8 @@ test('segment queries: segments between two cuts include those that the cuts div
   await rejects(between(nothing, nothing), { code: 'invalid-argument' })
   await rejects(between(cutOf({ 0: 1 }), nothing), {
     code: 'invalid-argument',
-    message: /does not cover the keys/,
+    // The connectors decide by this prefix.
+    message: /^invalid-argument\/invalid-cut: .*does not cover the keys/,
   })
 })
 

@@ -45,6 +45,14 @@ test(
   }),
 )
 
+test('kafka listeners: a node puts the mapped address of its first port into the roster', async () => {
+  await simulate(1, async (world) => {
+    const kafka = { address: { host: 'a', port: 9092 }, advertised: { host: 'outside', port: 29092 } }
+    await new SimCluster(world, { containers: 2 }).start('a', { listen: { kafka } })
+    await expectBrokers(await connect(world, 'a', 9092), ['outside:29092'])
+  })
+})
+
 test('kafka listeners: a port that is in use fails the start, and leaves no other open', async () => {
   await simulate(1, async (world) => {
     const listeners = parseMappedPorts('9093=outside:1,9090=outside:2')

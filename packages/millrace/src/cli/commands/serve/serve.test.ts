@@ -5,10 +5,13 @@ import { type AddressInfo, createServer } from 'node:net'
 import { resolve } from 'node:path'
 import { Readable } from 'node:stream'
 import { test } from 'node:test'
+import { showAddress } from '../../../base/host.ts'
+import { nodeHost } from '../../../base/node/host.ts'
 import { connect } from '../../../index.ts'
 import { open } from '../../../open.ts'
 import { CommandProcess, millrace, serveProcess } from '../../../test-support/harness/command-line.ts'
 import { inDirectory } from '../../../test-support/harness/directories.ts'
+import { KafkaClient } from '../../../test-support/kafka/client.ts'
 import { slowTest } from '../../../test-support/size.ts'
 
 test('serve: --json prints addresses and startup time on one line, and SIGTERM exits with 0', () =>
@@ -57,6 +60,19 @@ test('serve: --transaction-lease-max sets the longest lease', () =>
     await orders.create()
     await (await orders.transaction({ leaseMs: 172_800_000 })).abort()
     await rejects(orders.transaction({ leaseMs: 172_800_001 }), { code: 'invalid-argument' })
+  }))
+
+test('serve: --kafka-listener gives the clients of --kafka-port another address', () =>
+  inDirectory(async (data) => {
+    const probe = createServer().listen(0, '127.0.0.1')
+    await once(probe, 'listening')
+    const { port } = probe.address() as AddressInfo
+    await once(probe.close(), 'close')
+    const flags = ['--kafka-port', `${port}`, '--kafka-listener', `${port}=outside:29092`]
+    await using _ = (await serveProcess(data, flags)).server
+    const kafka = await KafkaClient.connect(nodeHost(), { host: '127.0.0.1', port })
+    const { brokers } = await kafka.request('Metadata', 12, { topics: [] })
+    deepStrictEqual(brokers.map(showAddress), ['outside:29092'])
   }))
 
 test('serve: a first start that cannot listen creates no admin user', () =>
