@@ -9,7 +9,7 @@ import type { World } from '../testing/sim/world.ts'
 import { BATCH_BYTES_MAX } from '../broker/partition/limits.ts'
 import { type Budget, budgetOf, POOLS, totalBytesOf } from './budget.ts'
 import { AdmissionControl, AUTHENTICATION_MS } from './control.ts'
-import { ANONYMOUS, EVERYONE, type Flow } from './flow.ts'
+import { ANONYMOUS, EVERYONE, type Flow, type HasLoginEnded } from './flow.ts'
 
 const MIB = 1024 * 1024
 
@@ -406,7 +406,11 @@ test('time: light use never blocks a flow, and rarely costs a scheduling round',
 })
 
 /** A stream of the client's connection. The caller closes it. */
-function streamOf({ flow }: Client, principal?: string): { flow: Flow; isEvicted: boolean } {
+function streamOf(
+  { flow }: Client,
+  principal?: string,
+  login?: HasLoginEnded,
+): { flow: Flow; isEvicted: boolean } {
   const handler = {
     resume: () => undefined,
     evict: () => {
@@ -414,18 +418,20 @@ function streamOf({ flow }: Client, principal?: string): { flow: Flow; isEvicted
     },
   }
   const stream = { flow: flow.openStream(handler), isEvicted: false }
-  if (principal !== undefined) strictEqual(stream.flow.assign(principal), undefined)
+  if (principal !== undefined) strictEqual(stream.flow.assign(principal, login), undefined)
   return stream
 }
 
-test('streams: each is blocked and evicted alone, and a connection of two principals waits for neither', () =>
+test('streams: each is blocked and evicted alone, and the connection of a proxy waits for no visitor', () =>
   withControl(
     async ({ connect, control }) => {
       const connection = connect()
       const ada = streamOf(connection, 'ada')
       ada.flow.spend(50)
       ok(connection.flow.isBlocked)
-      const bob = streamOf(connection, 'bob')
+      const bob = streamOf(connection)
+      bob.flow.share()
+      bob.flow.assign('bob')
       ada.flow.spend(50)
       deepStrictEqual(
         [ada, bob].map(({ flow }) => flow.isBlocked),
@@ -462,6 +468,63 @@ test('streams: they take no connection slots, but their first one needs a slot f
     },
     { connections: 16 },
   ))
+
+test('streams: a connection with several principals stays in the share of the first', () =>
+  withControl(
+    async ({ connect }) => {
+      const held = []
+      for (let refusal: Error | undefined; refusal === undefined; ) {
+        const connection = connect()
+        const [own, visitor] = [streamOf(connection), streamOf(connection)]
+        refusal = own.flow.assign('ada') ?? visitor.flow.assign('visitors')
+        for (const { flow } of [own, visitor]) flow.close()
+        if (refusal === undefined) held.push(connection)
+      }
+      strictEqual(held.length, 90)
+      ok(connect('ada').evicted !== undefined)
+    },
+    { connections: 128 },
+  ))
+
+/** A login that ends with a change of this user. */
+const loginOf =
+  (user: string): HasLoginEnded =>
+  (changed) =>
+    changed.has(user)
+
+test('logins: a connection whose login has ended closes at its deadline, unless it presents another', () =>
+  withControl(async ({ world, control, connectMany }) => {
+    const clients = connectMany(4)
+    const [idle, renewed, moved, proxy] = clients.map(({ flow }) => flow) as [Flow, Flow, Flow, Flow]
+    proxy.share()
+    for (const flow of [idle, renewed, moved, proxy]) flow.assign('eve', loginOf('eve'))
+    moved.assign('bob', loginOf('bob'))
+    control.reviewLogins(new Set(['eve']))
+    await world.sleep(AUTHENTICATION_MS - 1000)
+    idle.assign(ANONYMOUS)
+    renewed.assign('eve', loginOf('eve/new'))
+    deepStrictEqual(evictedOf(clients), [])
+    await world.sleep(2 * AUTHENTICATION_MS)
+    deepStrictEqual([evictedOf(clients), proxy.isAnonymous], [[0], true])
+  }))
+
+test('logins: a connection outlasts its login only for a stream of another one, or as that of a proxy', () =>
+  withControl(async ({ world, control, connectMany }) => {
+    const clients = connectMany(3)
+    const [alone, mixed, proxy] = clients as [Client, Client, Client]
+    const ofEve = [streamOf(alone), streamOf(mixed), streamOf(proxy)]
+    ofEve[2]!.flow.share()
+    for (const { flow } of ofEve) flow.assign('eve', loginOf('eve'))
+    const ofBob = streamOf(mixed, 'bob', loginOf('bob'))
+    const revoke = async (user: string): Promise<number[]> => {
+      control.reviewLogins(new Set([user]))
+      await world.sleep(2 * AUTHENTICATION_MS)
+      return evictedOf(clients)
+    }
+    deepStrictEqual(await revoke('eve'), [0])
+    deepStrictEqual([ofEve.every(({ isEvicted }) => isEvicted), ofBob.isEvicted], [true, false])
+    deepStrictEqual(await revoke('bob'), [0, 1])
+  }))
 
 test('streams: the anonymous ones of a connection have the limits of one flow together', () =>
   withControl(async ({ connect }) => {

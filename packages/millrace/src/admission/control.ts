@@ -9,12 +9,12 @@
  */
 import type { Clock, Timer } from '../base/host.ts'
 import { type Budget, budgetOf, type Pool, POOLS } from './budget.ts'
-import { ANONYMOUS, DeadlineError, type Flow, type FlowHandler, MULTIPLEXED } from './flow.ts'
+import { ANONYMOUS, DeadlineError, type Flow, type FlowHandler, type HasLoginEnded, PROXIES } from './flow.ts'
 import { addTo, type Holder, noUsage, Pools, type Principal, type Usage } from './pools.ts'
 import { Scheduler, type Task, TIME_SLICE_MS } from './scheduler.ts'
 import { type Capacity, Tenants } from './tenants.ts'
 
-/** How long a connection may stay anonymous. The same limit applies to a TLS handshake. */
+/** How long a connection may stay without a valid login. The same limit applies to a TLS handshake. */
 export const AUTHENTICATION_MS = 30_000
 /** Smaller requests need no reservation. */
 const SMALL_REQUEST_BYTES = 64 * 1024
@@ -76,6 +76,11 @@ export class AdmissionControl {
     return time && this.#shared.scheduler.takeTurn(time)
   }
 
+  /** Starts the deadline of each flow whose login has ended. Call it after each change of the users, and every second for expiries. */
+  reviewLogins(changed: ReadonlySet<string> = new Set()): void {
+    for (const [flow, hasLoginEnded] of this.#shared.logins) if (hasLoginEnded(changed)) flow.endLogin()
+  }
+
   /** Closes all connections from outside the process. */
   disconnectClients(reason: Error): void {
     for (const flow of this.#shared.pools.clients) flow.disconnect(reason)
@@ -98,6 +103,8 @@ class Shared {
   readonly receiving = new Set<OpenFlow>()
   /** Flows that wait for memory, oldest first. */
   readonly starved = new Set<OpenFlow>()
+  /** The flows that were assigned with a login, until it has ended. */
+  readonly logins = new Map<OpenFlow, HasLoginEnded>()
   evictions = 0
   #isWakeDue = false
   #progressTimer: Timer | undefined
@@ -146,10 +153,13 @@ class OpenFlow implements Flow, Holder, Task {
   readonly #shared: Shared
   readonly #pools: Pools
   readonly #handler: FlowHandler
-  readonly #deadline: Timer | undefined
   /** Set for a stream. */
   readonly #connection: OpenFlow | undefined
+  /** The open streams of a connection. */
+  #streams: Set<OpenFlow> | undefined
   #principal: Principal
+  /** Set while the flow has no valid login, unless it is shared and anonymous. */
+  #deadline: Timer | undefined
   /** The length of the large request that is arriving, or 0. */
   #expected = 0
   /** How much of it had arrived when it last made progress, and when that was. */
@@ -165,12 +175,7 @@ class OpenFlow implements Flow, Holder, Task {
     this.#connection = connection
     this.anonymousBytes = connection?.anonymousBytes ?? noUsage()
     this.#principal = shared.pools.enter(principal, this)
-    if (!this.isAnonymous) return
-    const expire = (): void => {
-      this.close()
-      handler.evict(new DeadlineError(`The client did not authenticate within ${AUTHENTICATION_MS / 1000} s`))
-    }
-    this.#deadline = shared.clock.setTimer(AUTHENTICATION_MS, expire, { weak: true })
+    if (this.isAnonymous) this.#startDeadline()
   }
 
   get isAnonymous(): boolean {
@@ -196,15 +201,15 @@ class OpenFlow implements Flow, Holder, Task {
     return this.bytes.receive < this.#expected
   }
 
-  assign(name: string): Error | undefined {
-    if (this.#isClosed || name === this.#principal.name || !(this.isAnonymous || this.#isShared))
+  assign(name: string, hasLoginEnded?: HasLoginEnded): Error | undefined {
+    if (this.#isClosed || !(this.isAnonymous || this.#isShared || hasLoginEnded !== undefined))
       return undefined
-    const connection = name === ANONYMOUS ? undefined : this.#connection
-    if (connection?.isAnonymous === true) {
-      const tooMany = connection.assign(name)
-      if (tooMany !== undefined) return tooMany
-    } else if (connection !== undefined && connection.#principal.name !== name) connection.#move(MULTIPLEXED)
-    const tooMany = this.#move(name)
+    if (name === ANONYMOUS && this.isAnonymous) return undefined
+    const connection = this.#connection
+    const takesConnection = connection !== undefined && connection.#follows(name)
+    const tooMany =
+      (takesConnection ? connection.#logIn(name, hasLoginEnded) : undefined) ??
+      this.#logIn(name, hasLoginEnded)
     if (tooMany !== undefined && !this.#wasRefused) {
       this.#shared.evictions++
       this.#wasRefused = true
@@ -212,13 +217,54 @@ class OpenFlow implements Flow, Holder, Task {
     return tooMany
   }
 
+  /** The flow keeps its principal meanwhile, because what it holds must not count against clients that are logging in. */
+  endLogin(): void {
+    this.#shared.logins.delete(this)
+    this.#startDeadline()
+  }
+
+  /** Whether this connection takes the login of a stream of this principal. */
+  #follows(name: string): boolean {
+    return !this.#isShared && (this.#deadline !== undefined || name === this.#principal.name)
+  }
+
+  #logIn(name: string, hasLoginEnded?: HasLoginEnded): Error | undefined {
+    if (this.#isClosed) return undefined
+    const tooMany = this.#move(name)
+    if (tooMany !== undefined) return tooMany
+    this.#cancelDeadline()
+    if (hasLoginEnded === undefined) this.#shared.logins.delete(this)
+    else this.#shared.logins.set(this, hasLoginEnded)
+    return undefined
+  }
+
+  #startDeadline(): void {
+    this.#deadline ??= this.#shared.clock.setTimer(AUTHENTICATION_MS, () => this.#onDeadline(), {
+      weak: true,
+    })
+  }
+
+  #cancelDeadline(): void {
+    this.#deadline?.cancel()
+    this.#deadline = undefined
+  }
+
+  #onDeadline(): void {
+    if (this.#isShared && this.isConnection) return void this.#logIn(ANONYMOUS)
+    for (const stream of this.#streams ?? []) {
+      const hasLoginEnded = this.#shared.logins.get(stream)
+      if (hasLoginEnded !== undefined && this.#logIn(stream.#principal.name, hasLoginEnded) === undefined)
+        return
+    }
+    this.disconnect(new DeadlineError(`The client did not authenticate within ${AUTHENTICATION_MS / 1000} s`))
+  }
+
   /** The flow stays where it is if the principal has too many connections. */
   #move(name: string): Error | undefined {
     const [pools, previous] = [this.#pools, this.#principal]
-    if (this.#isClosed || name === previous.name) return undefined
+    if (name === previous.name) return undefined
     const principal = pools.join(name, this)
     if (principal instanceof Error) return principal
-    this.#deadline?.cancel()
     for (const pool of POOLS) {
       pools.add(previous, pool, -this.bytes[pool])
       pools.add(principal, pool, this.bytes[pool])
@@ -235,12 +281,17 @@ class OpenFlow implements Flow, Holder, Task {
 
   share(): void {
     this.#isShared = true
-    this.#deadline?.cancel()
-    if (this.#connection !== undefined) this.#connection.#move(MULTIPLEXED)
+    if (this.isAnonymous) this.#cancelDeadline()
+    if (this.#connection === undefined) return
+    this.#connection.share()
+    this.#connection.#logIn(PROXIES)
   }
 
   openStream(handler: FlowHandler): Flow {
-    return new OpenFlow(this.#shared, handler, this.#pools.anonymous, this)
+    const stream = new OpenFlow(this.#shared, handler, this.#pools.anonymous, this)
+    this.#streams ??= new Set()
+    this.#streams.add(stream)
+    return stream
   }
 
   charge(pool: Pool, bytes: number): void {
@@ -301,7 +352,9 @@ class OpenFlow implements Flow, Holder, Task {
     this.expect(0)
     this.charge('session', -this.bytes.session)
     this.#isClosed = true
-    this.#deadline?.cancel()
+    this.#cancelDeadline()
+    this.#shared.logins.delete(this)
+    if (this.#connection !== undefined) this.#connection.#streams!.delete(this)
     this.#shared.starved.delete(this)
     this.#principal.time.queue.delete(this)
     this.#pools.leave(this.#principal, this)

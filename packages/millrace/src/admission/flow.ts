@@ -5,13 +5,16 @@ import type { Pool } from './budget.ts'
 export const ANONYMOUS = '\0anonymous'
 /** All clients of a server without authentication. They may use each pool in full. */
 export const EVERYONE = '\0everyone'
-/** Connections of HTTP/2 whose streams serve several principals. None of those pays for the connection, or can delay it. */
-export const MULTIPLEXED = '\0multiplexed'
+/** The HTTP/2 connections of trusted proxies. No visitor pays for such a connection, or can delay it. */
+export const PROXIES = '\0proxies'
 /** Clients inside the process, such as the controller. Other principals never block or evict them. */
 export const SYSTEM = '\0system'
 
-/** The reason when a flow is still anonymous at its deadline. Idle clients cause this, so it is no sign of trouble. */
+/** The reason when a flow has no valid login at its deadline. Idle clients cause this, so it is no sign of trouble. */
 export class DeadlineError extends Error {}
+
+/** Whether a login has expired or was revoked. `changed` names the users whose entries have changed since the last call. */
+export type HasLoginEnded = (changed: ReadonlySet<string>) => boolean
 
 /** Implemented by the listener, for one connection. */
 export interface FlowHandler {
@@ -41,16 +44,20 @@ export interface Flow {
    * Moves an anonymous flow and its charges to a principal, and cancels the authentication deadline. Does nothing for
    * any other flow, unless it is shared. If the principal has too many connections, the flow does not move, and the listener must refuse
    * the client with the returned error.
+   *
+   * A listener whose requests have their own credentials passes `hasLoginEnded`. The flow then moves with each request. When its
+   * latest login has ended, it has the authentication deadline again.
    */
-  assign(principal: string): Error | undefined
+  assign(principal: string, hasLoginEnded?: HasLoginEnded): Error | undefined
   /**
-   * Declares that the connection serves one principal after another, as that of a proxy does. It then has no
-   * authentication deadline, and every `assign` moves it, also back to `ANONYMOUS`.
+   * Declares that the connection serves one principal after another, as that of a proxy does. Every `assign` then moves it,
+   * also back to `ANONYMOUS`. A deadline does not close the connection, but only makes it anonymous.
    */
   share(): void
   /**
    * Opens an anonymous flow for one of the connection's concurrent requests. It takes no connection slot, and the listener closes it.
-   * The connection moves to the first principal of its streams. It moves on to `MULTIPLEXED` with a second one, or if a stream is shared.
+   * The connection moves to the first principal of its streams. When that login has ended, it moves to that of another stream.
+   * If a stream is shared, the connection moves to `PROXIES`.
    */
   openStream(handler: FlowHandler): Flow
   /**

@@ -2,16 +2,15 @@
 import type { TLSSocket } from 'node:tls'
 import type { FastifyInstance, FastifyReply, FastifyRequest } from 'fastify'
 import type { Caller } from '../../access/caller.ts'
-import { ANONYMOUS, EVERYONE } from '../../admission/flow.ts'
+import { ANONYMOUS } from '../../admission/flow.ts'
 import { peerOf } from '../../base/node/tls.ts'
 import { isOriginOf, WebPages } from '../../base/web-pages.ts'
-import { principalOf } from '../../protocol/access/identity.ts'
 import { parseStreamToken } from '../../protocol/access/stream-token.ts'
 import { whenUnblocked } from './bodies.ts'
 import { type HttpOptions, transportOf } from './context.ts'
 import { HttpError } from './problems.ts'
 import { forwardedOf } from './transport/forwarded.ts'
-import { identifyInTurn } from './transport/logins.ts'
+import { assignTo, identifyInTurn } from './transport/logins.ts'
 
 const PREFLIGHT = {
   'access-control-allow-methods': 'GET, HEAD, POST, PUT, PATCH, DELETE',
@@ -144,7 +143,7 @@ export async function authenticate(
     throw error
   })
   if (identity !== undefined || !backend.requiresLogin()) {
-    const tooMany = flow.assign(principalOf(identity) ?? EVERYONE)
+    const tooMany = assignTo(backend, flow, identity)
     if (tooMany !== undefined) throw new HttpError(429, tooMany.message, 'unavailable')
     // Authenticates again after a wait: a principal that has lost its rights meanwhile must not use them.
     if (flow.isBlocked) identity = await whenUnblocked(transport).then(identify)

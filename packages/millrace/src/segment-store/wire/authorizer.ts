@@ -72,8 +72,9 @@ export class Authorizer {
   /** Call every second, even if no rights have changed, because a login can expire. */
   review(names: ReadonlySet<string>): void {
     const proof = this.#proof
-    const isReplaced = isConcerned(proof?.name, names) && proof!.hasSameLogin?.() !== true
-    if (isReplaced || proof?.hasLoginEnded?.() === true) this.#proof = undefined
+    if (proof === undefined) return
+    const isReplaced = isConcerned(proof.name, names) && proof.hasSameLogin?.() !== true
+    if (isReplaced || proof.hasLoginEnded?.() === true || isEndedStreamToken(proof)) this.#proof = undefined
   }
 
   /** The principal of the first valid token. The connection is charged to it. */
@@ -178,9 +179,16 @@ export class Authorizer {
     if (typeof claim === 'string') return claim
     this.#claim = claim
     this.#user ??= principalOf(claim)
-    if (this.#user === principalOf(claim)) this.#proof = claim
+    if (this.#user === principalOf(claim) && !isEndedStreamToken(claim)) this.#proof = claim
     return claim
   }
+}
+
+/** Unlike other logins, a stream token ends when its issuer loses the right. */
+function isEndedStreamToken(claim: Claim): boolean {
+  if (claim.isStreamToken !== true) return false
+  const resources = [claim.resource, ...Object.keys(claim.related ?? {})]
+  return !resources.some((resource) => isKept(claim, { resource, permission: claim.permission }))
 }
 
 function callerOf(claim: Claim | undefined): Pick<AuditedRequest, 'who' | 'account'> {

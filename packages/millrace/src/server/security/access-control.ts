@@ -9,6 +9,7 @@ import { RunningRequests } from '../../frontends/running-requests.ts'
 import type { ScramKeys, ScramMechanism } from '../../access/scram.ts'
 import type { UserAdmin } from '../../access/users/admin.ts'
 import type { UserStorage } from '../../access/users/storage.ts'
+import type { AdmissionControl } from '../../admission/control.ts'
 import type { NodeUsers } from '../../cluster/node.ts'
 import type { Connection, Host, Timer } from '../../base/host.ts'
 import type { AuditedRequest, TokenCheck } from '../../protocol/access/claims.ts'
@@ -55,6 +56,7 @@ export interface LoginSource {
 
 export interface AccessControlOptions {
   readonly host: Host
+  readonly admission: Pick<AdmissionControl, 'reviewLogins'>
   readonly logins: LoginSource
   readonly clusterUsers?: NodeUsers | undefined
   readonly streamTokens: StreamTokens
@@ -418,7 +420,10 @@ export class AccessControl {
     this.#timer?.cancel()
     this.#recentChanges.clear()
     if (this.#segmentServer === undefined) return
-    if (this.#tokens.areNeeded) this.#segmentServer.checkTokens(changed)
+    if (this.#tokens.areNeeded) {
+      this.#segmentServer.checkTokens(changed)
+      this.#options.admission.reviewLogins(changed)
+    }
     void this.loadIfWanted()
     this.#timer = this.#options.host.clock.setTimer(CHECK_MS, () => this.#check(), { weak: true })
   }

@@ -1,8 +1,12 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
+import { once } from 'node:events'
 import { request as httpRequest } from 'node:http'
 import { request as httpsRequest } from 'node:https'
+import { connect } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { test, type TestContext } from 'node:test'
+import { AUTHENTICATION_MS } from '../../admission/control.ts'
+import { nodeClock } from '../../base/node/clock.ts'
 import { nodeHost } from '../../base/node/host.ts'
 import { withCredentials } from '../../client/wire/credentials.ts'
 import { connectLocalController } from '../../client/wire/local-controller.ts'
@@ -10,8 +14,8 @@ import { QUEUE_LIMITS } from '../../protocol/admin/queues.ts'
 import { Code } from '../../protocol/kafka/errors.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
 import { AUTHORITY, clientCertificate, serverCertificate } from '../../test-support/harness/certificates.ts'
-import { answer, refusal, serveHttp, until } from '../../test-support/harness/http.ts'
-import { userLine } from '../../test-support/harness/users.ts'
+import { answer, refusal, type ServedHttp, serveHttp, until } from '../../test-support/harness/http.ts'
+import { basic, userLine } from '../../test-support/harness/users.ts'
 import { readAll } from '../../test-support/harness/values.ts'
 import { WireClient } from '../../test-support/harness/wire-client.ts'
 import { KafkaClient, succeeded } from '../../test-support/kafka/client.ts'
@@ -282,4 +286,77 @@ test("revocation: a denial for a certificate's subject ends its stream tokens an
   // The leader reports a failure with each attempt.
   await cards.queue('work').delete()
   events.length = 0
+})
+
+/** A connection of HTTP/1.1. It returns the status of a GET, or undefined once it is closed. */
+function keptAlive(t: TestContext, { port }: ServedHttp) {
+  const socket = connect(port, '127.0.0.1').on('error', () => undefined)
+  t.after(() => socket.destroy())
+  const closed = new Promise<undefined>((resolve) => socket.once('close', () => resolve(undefined)))
+  return async (path: string, ...headers: string[]): Promise<number | undefined> => {
+    socket.write([`GET ${path} HTTP/1.1`, 'Host: localhost', ...headers, '', ''].join('\r\n'))
+    const response = await Promise.race([closed, once(socket, 'data').catch(() => undefined)])
+    return response && Number(String(response[0]).split(' ')[1])
+  }
+}
+
+/** Deadlines that begin from now on pass at once. */
+function skipDeadlines(t: TestContext): void {
+  const { setTimer } = nodeClock
+  t.mock.method(nodeClock, 'setTimer', (...[ms, ...rest]: Parameters<typeof setTimer>) =>
+    setTimer(ms === AUTHENTICATION_MS ? 0 : ms, ...rest),
+  )
+}
+
+test('revocation: HTTP connections close with their login, but not with a change of rights, or for a visitor of a proxy', async (t) => {
+  const served = await serveHttp(t, { users: { ada: ALL, eve: ALL }, trustProxy: ['127.0.0.1'] })
+  const { call, store, setUsers } = served
+  await store.stream('default/jobs').write(1)
+  const tokenOf = async (as: string, ttlMs: number): Promise<string> => {
+    const json = { stream: 'default/jobs', permission: 'read', ttlMs }
+    const response = await call('/api/tokens', { as, json })
+    return `Bearer ${((await response.json()) as { token: string }).token}`
+  }
+  const logIn = async (authorization: string, ...headers: string[]) => {
+    const get = keptAlive(t, served)
+    strictEqual(
+      await get('/api/streams/default/jobs/event', `Authorization: ${authorization}`, ...headers),
+      400,
+    )
+    return get
+  }
+  const kept = [
+    await logIn(basic('ada', 'ada')),
+    await logIn(await tokenOf('ada', 600_000)),
+    await logIn(basic('eve', 'eve'), 'X-Forwarded-For: 203.0.113.7'),
+  ]
+  const ended = [
+    await logIn(basic('eve', 'eve')),
+    await logIn(await tokenOf('eve', 600_000)),
+    await logIn(await tokenOf('ada', 1000)),
+  ]
+  skipDeadlines(t)
+  await setUsers({ ada: without('stream:other') })
+  for (const get of ended) await until(async () => (await get('/healthz')) === undefined)
+  for (const get of kept) strictEqual(await get('/healthz'), 200)
+})
+
+test('revocation: HTTP connections without a login close when the server gets users', async (t) => {
+  const served = await serve(t, { isOpen: true })
+  const get = keptAlive(t, served)
+  strictEqual(await get('/api/scopes'), 200)
+  skipDeadlines(t)
+  await served.grant(ALL)
+  await until(async () => (await get('/healthz')) === undefined)
+})
+
+test('revocation: the reader of a group gives up its connection slot between two polls', async (t) => {
+  const { call, server, store, grant } = await serve(t)
+  await store.stream('default/jobs').write(1)
+  await answer(call('/api/groups/default/all', { as: 'eve', method: 'PUT', json: { stream: 'jobs' } }), 201)
+  const json = { waitMs: 0, timeoutMs: 600_000 }
+  await answer(call('/api/groups/default/all/readers/one/poll', { as: 'eve', json }))
+  skipDeadlines(t)
+  await grant(undefined)
+  await until(() => server.admission.stats().connections === 0)
 })

@@ -10,11 +10,13 @@ import { type Credentials, withCredentials } from '../../client/wire/credentials
 import { connectLocalController } from '../../client/wire/local-controller.ts'
 import { parseSessionToken } from '../../protocol/access/stream-token.ts'
 import { ControllerError, serviceOf } from '../../protocol/controller/service.ts'
+import { requestIdOf } from '../../protocol/wire/request-id.ts'
 import { copyStore } from '../../maintenance/backup/server/copy-store.ts'
 import { restoreStore } from '../../maintenance/restore/restore-store.ts'
 import { CONTROLLER, SEGMENT_STORE } from '../../test-support/harness/secured-server.ts'
 import { userLine } from '../../test-support/harness/users.ts'
 import { readAll } from '../../test-support/harness/values.ts'
+import { WireClient } from '../../test-support/harness/wire-client.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { type Server, startServer } from '../server.ts'
@@ -376,3 +378,25 @@ for (const isOidc of [false, true])
         : undefined,
     ),
   )
+
+test(
+  'stream tokens: a connection to the segment store closes when the issuer loses the right',
+  withSetup(async ({ world, connect, setUsers }) => {
+    const login = userLine('admin', 'admin', '').trim()
+    await setUsers(`${login}${FULL}\n`)
+    const { host } = world.node('visitor')
+    const token = await connect(ADMIN).token(READ)
+    const controller = withCredentials(connectLocalController(host, CONTROLLER), { token })
+    const { delegationToken } = await controller.getDelegationToken({ scope: 'shop', stream: 'orders' })
+    await controller.close()
+    const client = await WireClient.connect(host.network, SEGMENT_STORE)
+    const request = { requestId: requestIdOf(1), segment: 'shop/orders/0.#epoch.0', delegationToken }
+    const staysOpen = async (access: string): Promise<boolean> => {
+      await setUsers(`${login}${access}\n`)
+      client.send({ kind: 'get-stream-segment-info', ...request })
+      return Promise.race([client.closed.then(() => false), world.sleep(MINUTE).then(() => true)])
+    }
+    strictEqual(await staysOpen('prn::*,READ'), true)
+    strictEqual(await staysOpen('prn::/scope:other,READ'), false)
+  }),
+)

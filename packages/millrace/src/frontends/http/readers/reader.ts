@@ -3,7 +3,7 @@
  * outstanding, and repeats that batch until it is acknowledged.
  */
 import type { Caller } from '../../../access/caller.ts'
-import { EVERYONE, type Flow } from '../../../admission/flow.ts'
+import type { Flow } from '../../../admission/flow.ts'
 import type { Timer } from '../../../base/host.ts'
 import { orAborted } from '../../../base/concurrency/waiting.ts'
 import { isMillraceError } from '../../../client/errors.ts'
@@ -11,10 +11,10 @@ import type { GroupHandle } from '../../../client/group/group.ts'
 import type { RawEvent } from '../../../client/records.ts'
 import type { GroupReader } from '../../../client/read/reader.ts'
 import type { Gap } from '../../../client/read/stream-source.ts'
-import { principalOf } from '../../../protocol/access/identity.ts'
 import type { Backend } from '../../backend.ts'
 import type { Session } from '../../sessions.ts'
 import { HttpError } from '../problems.ts'
+import { assignTo } from '../transport/logins.ts'
 
 /** How far a reader fetches ahead. A batch has about a quarter of this. */
 const AHEAD_BYTES = 512 * 1024
@@ -104,12 +104,17 @@ export class PolledReader {
       resume: () => undefined,
       evict: ({ message }) => void this.close(new HttpError(503, message, 'unavailable')),
     })
-    let refusal = this.#flow.assign(principalOf(caller.identity) ?? EVERYONE)?.message
+    let refusal = this.renew(caller)?.message
     if (!this.#flow.hasCapacity('session'))
       refusal ??= 'No memory is left for another reader. Close some, or raise --memory'
     if (refusal === undefined) this.#flow.charge('session', READER_BYTES + AHEAD_BYTES)
     else void this.close(new HttpError(429, refusal, 'unavailable'))
     this.#closing.signal.throwIfAborted()
+  }
+
+  /** The reader closes if the login of its latest call is revoked. A token may expire between two calls. */
+  renew({ identity }: Caller): Error | undefined {
+    return assignTo(this.parts.backend, this.#flow, identity && { ...identity, untilMs: undefined })
   }
 
   /** Not by session, because a proxy can send one client's calls from several addresses. */

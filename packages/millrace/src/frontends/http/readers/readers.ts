@@ -112,6 +112,7 @@ export class PolledReaders {
 
   async #serve(name: ReaderName, call: Call, caller: Caller, signal: AbortSignal): Promise<unknown> {
     const reader = this.#find(name, caller)
+    reader?.renew(caller)
     switch (call.kind) {
       case 'wait':
         if (this.#parts.nodes !== undefined) await reader?.closeIfReplaced(signal)

@@ -1,8 +1,8 @@
-/**
- * A connection may wait for only one password hash at a time, and another password is refused as `unavailable` meanwhile. With
- * HTTP/2, such a request waits for its turn instead, as a pipelined one of HTTP/1.1 does.
- */
+/** Ties the logins of requests to their connection. */
+import { EVERYONE, type Flow } from '../../../admission/flow.ts'
+import { type Identity, isConcerned, principalOf } from '../../../protocol/access/identity.ts'
 import { ControllerError } from '../../../protocol/controller/service.ts'
+import type { Backend } from '../../backend.ts'
 import { DISCONNECTED } from '../context.ts'
 import type { Transport } from './transport.ts'
 
@@ -14,6 +14,19 @@ interface Checks {
 
 const bySocket = new WeakMap<object, Checks>()
 
+/** Moves the flow to the caller's principal, for as long as this login is valid. See `Flow.assign`. */
+export function assignTo(backend: Backend, flow: Flow, identity: Identity | undefined): Error | undefined {
+  return flow.assign(principalOf(identity) ?? EVERYONE, (changed) => {
+    if (identity === undefined) return backend.requiresLogin()
+    if (backend.host.clock.now() >= (identity.untilMs ?? Infinity)) return true
+    return isConcerned(identity.name, changed) && identity.current?.() === undefined
+  })
+}
+
+/**
+ * A connection may wait for only one password hash at a time, and another password is refused as `unavailable` meanwhile. With
+ * HTTP/2, such a request waits for its turn instead, as a pipelined one of HTTP/1.1 does.
+ */
 export function identifyInTurn<T>(transport: Transport, identify: () => Promise<T>): Promise<T> {
   return transport.goAway === undefined ? identify() : repeatWhileBusy(transport, identify)
 }
