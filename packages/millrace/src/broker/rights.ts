@@ -139,8 +139,7 @@ export class Rights {
     const { identity } = this.#client.caller
     const access = identity?.accessToId?.(this.scope, id, operation)
     if (access === 'none') return undefined
-    const { subject, commonName } = identity ?? {}
-    return { account: accountOf(identity), subject, commonName, hasAcl: access === 'acl' }
+    return { account: accountOf(identity), subject: identity?.subject, hasAcl: access === 'acl' }
   }
 
   requireOnId(id: string, operation: IdOperation): Requester {

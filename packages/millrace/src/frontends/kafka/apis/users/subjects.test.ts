@@ -1,7 +1,9 @@
 import { rejects } from 'node:assert/strict'
 import { test } from 'node:test'
 import { openLogins } from '../../../../access/logins.ts'
+import { digestOfToken, newToken, showTokenKey } from '../../../../access/tokens.ts'
 import type { UserStorage, UserStorageListener } from '../../../../access/users/storage.ts'
+import { nodeHost } from '../../../../base/node/host.ts'
 import { Code } from '../../../../protocol/kafka/errors.ts'
 import type { LoginSource } from '../../../../server/security/access-control.ts'
 import { batchOf } from '../../../../test-support/kafka/batches.ts'
@@ -13,8 +15,10 @@ const [TEAM_A, TEAM_B] = ['CN=svc,O=TeamA', 'CN=svc,O=TeamB']
 const WRITE = 'prn::/scope:default/stream:orders=WRITE;prn::/scope:default,READ'
 const REFUSED = { code: Code.TRANSACTIONAL_ID_AUTHORIZATION_FAILED }
 const transactionalId = 'billing'
+const TOKEN = newToken(nodeHost().random)
+const TOKEN_KEY = showTokenKey({ digest: digestOfToken(TOKEN)!, untilMs: undefined })
 
-/** The access lists of certificate users, by name. */
+/** The access lists of certificate users, and of `TOKEN`, by name. */
 type Users = Record<string, string>
 
 interface Scene {
@@ -29,7 +33,7 @@ async function withUsers(first: Users, scenario: (scene: Scene) => Promise<void>
   let listener: UserStorageListener | undefined
   const setUsers = (users: Users): void => {
     text = Object.entries(users)
-      .map(([name, access]) => `${name}:$certificate:${access}\n`)
+      .map(([name, access]) => `${name}:${name.includes('/') ? TOKEN_KEY : '$certificate'}:${access}\n`)
       .join('')
     listener?.onChange(text)
   }
@@ -49,7 +53,9 @@ async function withUsers(first: Users, scenario: (scene: Scene) => Promise<void>
       const logins = await openLogins({ ...given, host: world.node('server').host, stored })
       const original = logins.identify.bind(logins)
       const identify: typeof original = (header, from) =>
-        original(undefined, from, atob(header!.replace('Basic ', '')).split(':')[1])
+        header!.startsWith('Bearer ')
+          ? original(header, from)
+          : original(undefined, from, atob(header!.replace('Basic ', '')).split(':')[1])
       return Object.assign(logins, { identify })
     }
     const broker = new SimBroker(world, { listen: { logins: { open } } })
@@ -99,3 +105,10 @@ for (const [change, before, after] of [
       await (await initProducer(await connect(TEAM_A)))()
       if (TEAM_B in after) await rejects(initProducer(await connect(TEAM_B)), REFUSED)
     }))
+
+test('kafka subjects: a subject cannot take the transactional id of an API token with its common name', () =>
+  withUsers({ ...TEAMS, svc: WRITE, 'svc/billing': WRITE }, async ({ connect }) => {
+    const commit = await initProducer(await connect(TOKEN))
+    await rejects(initProducer(await connect(TEAM_B)), REFUSED)
+    await commit()
+  }))
