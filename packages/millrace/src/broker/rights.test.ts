@@ -391,19 +391,48 @@ test(
       if (needs === 'listing') doesNotMatch(JSON.stringify(response), /orders|billing|admin/, api)
       else if (!isRefusal(response)) served.push(api)
     }
-    deepStrictEqual(served, [
-      'FindCoordinator',
-      'Metadata',
-      'Produce',
-      'Fetch',
-      'ListOffsets',
-      'InitProducerId',
-    ])
+    deepStrictEqual(served, ['FindCoordinator', 'Metadata', 'Produce', 'Fetch', 'ListOffsets'])
 
     const visitor = await logIn('visitor', () => 'read-write', { isStreamToken: true })
     await visitor.produce('plain', ['new'])
     await visitor.fetch('plain', 0)
     equal((await (await broker.server.broker()).topics.current('default', 'plain'))!.isFixed, false)
+  }),
+)
+
+test(
+  "kafka rights: a stream token is an idempotent producer, but uses neither its issuer's producer ids nor its transactions",
+  withUsers(async (_, logIn, admin) => {
+    const visitor = await logIn('admin', (resource) => (resource === RESOURCES.topic ? 'write' : undefined), {
+      isStreamToken: true,
+    })
+    const init = async (client: KafkaClient, id: string | null) => {
+      const request = { transactionalId: id, transactionTimeoutMs: 60_000 }
+      const { producerId, producerEpoch, errorCode } = await client.request('InitProducerId', 4, request)
+      return { errorCode, producer: { producerId, producerEpoch, baseSequence: 0 } }
+    }
+    const { producer: own } = await init(visitor, null)
+    succeeded(await visitor.produce(name, batchOf(['own'], own)))
+    const { producer: ofIssuer } = await init(admin, transactionalId)
+    const inTransaction = async (producer: typeof own): Promise<number> => {
+      const batch = batchOf(['forged'], { ...producer, isTransactional: true })
+      return (await visitor.produce(name, batch, { transactionalId, version: 12 })).errorCode
+    }
+    deepStrictEqual(
+      [
+        (await visitor.produce(name, batchOf(['forged'], { ...ofIssuer, producerEpoch: 9 }))).errorCode,
+        await inTransaction(ofIssuer),
+        await inTransaction({ ...own, baseSequence: 1 }),
+        (await init(visitor, transactionalId)).errorCode,
+      ],
+      [
+        Code.CLUSTER_AUTHORIZATION_FAILED,
+        Code.CLUSTER_AUTHORIZATION_FAILED,
+        Code.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+        Code.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+      ],
+    )
+    deepStrictEqual(await admin.values(name), ['old', 'own'])
   }),
 )
 

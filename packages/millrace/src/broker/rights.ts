@@ -138,7 +138,8 @@ export class Rights {
   requesterOf(id: string, operation: IdOperation): Requester | undefined {
     const { identity } = this.#client.caller
     const access = identity?.accessToId?.(this.scope, id, operation)
-    if (access === 'none') return undefined
+    // A stream token has the account of its issuer, but none of its ids.
+    if (access === 'none' || identity?.isStreamToken === true) return undefined
     return { account: accountOf(identity), subject: identity?.subject, hasAcl: access === 'acl' }
   }
 

@@ -27,7 +27,7 @@ import type { OrderLog } from '../partition/order-log.ts'
 import type { TopicTraffic } from '../traffic.ts'
 import { firstInvalid } from './check.ts'
 
-/** The producer of commits that take several steps. Coordinators give out only ids from 2^48 on. */
+/** The producer of commits that take several steps. Stream tokens get lower ids, and other clients those from 2^48 on. */
 export const COMMITTER: { readonly producerId: number; readonly producerEpoch: number } = {
   producerId: 2 ** 47,
   producerEpoch: 0,

@@ -1,18 +1,21 @@
 /** Writes with `idempotencyKey`: a transaction that the controller commits only if none with that key was committed. */
 import { Backoff, UNTIL_DONE } from '../../base/concurrency/waiting.ts'
+import { STREAM_TOKEN_TRANSACTIONS } from '../../protocol/access/stream-token-rights.ts'
 import { IDEMPOTENCY_KEY_BYTES_MAX } from '../../protocol/limits.ts'
 import { murmur3OfText } from '../../protocol/murmur3.ts'
 import { type ErrorCode, invalidArgument, isMillraceError, MillraceError, type Sending } from '../errors.ts'
 import type { EventForm } from '../read/events.ts'
 import type { EncodedEvent } from '../write/event-pusher.ts'
 import { beginTransaction } from './calls.ts'
-import { LEASE_MS, TransactionHandle, type TransactionParts } from './transaction.ts'
+import { TransactionHandle, type TransactionParts } from './transaction.ts'
 import { keyIn } from '../write/event-metadata.ts'
 import { routingKeyHash } from '../../protocol/hash.ts'
 
 /** The transaction lost to another with the same key, or its lease or outcome was lost. The key tells what happened. */
 const ASK_AGAIN: readonly ErrorCode[] = ['txn-aborted', 'txn-not-found', 'unknown-outcome']
 const TRIES_MAX = 6
+/** The longest that every caller may have. */
+const LEASE_MS = STREAM_TOKEN_TRANSACTIONS.leaseMs
 
 /** Resolves when the events are readable, whichever call stored them. Rejects `conflict` and `unsupported`. */
 export async function writeOnce<T>(

@@ -1,5 +1,7 @@
 /** Controller calls that open, ping, commit, abort and list transactions. */
 import type { Clock } from '../../base/host.ts'
+import { accountOf } from '../../protocol/access/identity.ts'
+import { STREAM_TOKEN_TRANSACTIONS, streamTokenRefusal } from '../../protocol/access/stream-token-rights.ts'
 import {
   PingTxnStatus,
   type SegmentRange,
@@ -8,7 +10,11 @@ import {
   TxnStatus,
   type TxnId,
 } from '../../protocol/controller/messages.ts'
-import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
+import {
+  type CallContext,
+  ControllerError,
+  type ControllerService,
+} from '../../protocol/controller/service.ts'
 import type { OutputIdentity } from '../../protocol/steps.ts'
 import { longsOfUuid, uuidOfLongs } from '../../protocol/uuid.ts'
 import type { Expirer } from '../expiry/expirer.ts'
@@ -44,8 +50,22 @@ export function transactionCalls(
 ): TransactionCalls {
   // One fsync can complete a thousand creations, and the list of a wide stream takes megabytes.
   const shared = new WeakMap<object, readonly SegmentRange[]>()
+
+  /** Rejects unless the transaction is a write with an idempotency key, or has finished. Resolves with its age. */
+  async function admitStreamToken(name: TransactionName): Promise<number> {
+    const found = await transactions.findUnfinished(name)
+    if (found?.hasKey === false) throw streamTokenRefusal()
+    return found?.ageMs ?? 0
+  }
+
   return {
-    async createTransaction({ streamInfo, lease, idempotency: asked, decidedBy }) {
+    async createTransaction({ streamInfo, lease, idempotency: asked, decidedBy }, call) {
+      const issuer = issuerOf(call)
+      if (issuer !== undefined && (!asked || lease > STREAM_TOKEN_TRANSACTIONS.leaseMs))
+        throw new ControllerError(
+          'permission-denied',
+          `Permission denied: the transaction of a stream token needs an idempotency key, and a lease of at most ${STREAM_TOKEN_TRANSACTIONS.leaseMs} ms`,
+        )
       if (asked && decidedBy)
         throw new ControllerError(
           'invalid-argument',
@@ -61,6 +81,7 @@ export function transactionCalls(
       if (keyState !== undefined)
         return { txnId: { highBits: 0n, lowBits: 0n }, activeSegments: [], delegationToken: '', keyState }
       const { id, segments, record } = await transactions.create(open, stream, {
+        issuer,
         leaseMs: Number(lease),
         ...(decidedBy && { decidedBy: checkedDecidedBy(decidedBy) }),
         ...(idempotency && { idempotency }),
@@ -77,20 +98,34 @@ export function transactionCalls(
       }
     },
 
-    async commitTransaction(request) {
+    async commitTransaction(request, call) {
       const { writerId, timestamp: time } = request
       const noted =
         writerId === '' || time === NO_TIME ? undefined : { writer: checkedWriter(writerId), time }
+      if (issuerOf(call) !== undefined) {
+        // The time would move the stream's watermarks.
+        if (noted !== undefined) throw streamTokenRefusal()
+        await admitStreamToken(nameOf(request))
+      }
       return { status: statusOf(await transactions.commit(nameOf(request), noted)) }
     },
 
-    async abortTransaction(request) {
+    async abortTransaction(request, call) {
+      if (issuerOf(call) !== undefined) await admitStreamToken(nameOf(request))
       return { status: statusOf(await transactions.abort(nameOf(request))) }
     },
 
-    async pingTransaction(request) {
+    async pingTransaction(request, call) {
       if (request.lease < 1n)
         throw new ControllerError('invalid-argument', `A lease is at least 1 ms, not ${request.lease}`)
+      if (issuerOf(call) !== undefined) {
+        // A prepared transaction would keep the owner from sealing the stream.
+        if (request.prepare) throw streamTokenRefusal()
+        const { leaseMs, lifetimeMs } = STREAM_TOKEN_TRANSACTIONS
+        const ageMs = await admitStreamToken(nameOf(request))
+        if (request.lease > leaseMs) return { status: PINGED['lease-too-large'] }
+        if (ageMs + Number(request.lease) > lifetimeMs) return { status: PINGED['execution-exceeded'] }
+      }
       if (request.prepare) await transactions.prepare(nameOf(request))
       return { status: PINGED[await transactions.ping(nameOf(request), Number(request.lease))] }
     },
@@ -118,6 +153,11 @@ export function transactionCalls(
       }
     },
   }
+}
+
+/** The account that has issued the caller's stream token. Undefined for any other caller. */
+function issuerOf(call: CallContext | undefined): string | undefined {
+  return call?.identity?.isStreamToken === true ? accountOf(call.identity) : undefined
 }
 
 /** Clients store the id, so its text must not change. */

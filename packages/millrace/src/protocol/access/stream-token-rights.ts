@@ -10,6 +10,22 @@ import type { Route } from './route-rights.ts'
 /** The hint in a refusal. */
 export const ONLY_EVENTS = 'a stream token can only read or write events, and look up schemas'
 
+/**
+ * A stream token has only the transactions that a write with an idempotency key needs. A ping needs a valid token, so the lease is
+ * also the time within which a revocation aborts them. `unfinishedMax` is for all tokens of one issuer, on all streams.
+ */
+export const STREAM_TOKEN_TRANSACTIONS = {
+  leaseMs: 20_000,
+  lifetimeMs: 600_000,
+  unfinishedMax: 1000,
+} as const
+
+/**
+ * A stream token gets and uses only Kafka producer ids below this. Every reader sees the ids of other producers, and a batch with
+ * such an id could fence its producer, or enter its transaction.
+ */
+export const STREAM_TOKEN_PRODUCER_IDS: number = 2 ** 47
+
 export function streamTokenRefusal(): ControllerError {
   return new ControllerError('permission-denied', `Permission denied: ${ONLY_EVENTS}`)
 }
@@ -48,7 +64,7 @@ export const STREAM_TOKEN_CALLS: ReadonlySet<RpcName> = new Set<RpcName>([
   'getSegmentsImmediatelyFollowing',
   'isSegmentValid',
   'isStreamCutValid',
-  // A write with an idempotency key is a transaction.
+  // A write with an idempotency key is a transaction. See `STREAM_TOKEN_TRANSACTIONS`.
   'createTransaction',
   'pingTransaction',
   'commitTransaction',
@@ -61,7 +77,7 @@ export const STREAM_TOKEN_CALLS: ReadonlySet<RpcName> = new Set<RpcName>([
   'getStreamSchemas',
 ])
 
-/** The requests to the segment store that need a delegation token. */
+/** The requests to the segment store that need a delegation token. Order logs and the segments of transactions cannot be read. */
 export const STREAM_TOKEN_COMMANDS: ReadonlySet<CommandKind> = new Set<CommandKind>([
   'read-segment',
   'read-records',
@@ -76,6 +92,7 @@ export const STREAM_TOKEN_APIS: ReadonlySet<ApiName> = new Set<ApiName>([
   'SaslAuthenticate',
   'Metadata',
   'Produce',
+  // Only without a transactional id.
   'InitProducerId',
   'Fetch',
   'ListOffsets',

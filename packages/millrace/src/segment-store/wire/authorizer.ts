@@ -16,7 +16,7 @@ import {
 } from '../../protocol/access/rights.ts'
 import { ONLY_EVENTS, STREAM_TOKEN_COMMANDS } from '../../protocol/access/stream-token-rights.ts'
 import { isBrokerSegment, parsePartitionSegment } from '../../protocol/kafka/topics.ts'
-import { SYSTEM_SCOPE } from '../../protocol/names.ts'
+import { isTransactionSegment, SYSTEM_SCOPE } from '../../protocol/names.ts'
 import type { AnyMessage } from '../../protocol/wire/commands.ts'
 
 /** Codes of `auth-token-check-failed`. After `ENDED`, clients fetch a new token and retry. */
@@ -120,12 +120,7 @@ export class Authorizer {
     if (this.#isOpen()) return undefined
     const claim = this.#claimOf(delegationToken)
     if (claim === 'ended') return refusal(ENDED, 'The token has expired or was revoked')
-    const isOrderLog = hidden !== undefined && message.kind !== 'get-segment-attribute'
-    if (
-      claim !== 'refused' &&
-      claim.isStreamToken &&
-      (isOrderLog || !STREAM_TOKEN_COMMANDS.has(message.kind))
-    ) {
+    if (claim !== 'refused' && claim.isStreamToken && !isOpenToStreamTokens(message)) {
       onAudit?.({ ...callerOf(claim), call: message.kind, resource: claim.resource, outcome: 'refused' })
       return refusal(REFUSED, ONLY_EVENTS)
     }
@@ -193,6 +188,12 @@ function isEndedStreamToken(claim: Claim): boolean {
 
 function callerOf(claim: Claim | undefined): Pick<AuditedRequest, 'who' | 'account'> {
   return { who: claim?.name, ...(claim?.account === undefined ? {} : { account: claim.account }) }
+}
+
+function isOpenToStreamTokens(message: AnyMessage): boolean {
+  if (message.kind !== 'read-segment' && message.kind !== 'read-records')
+    return STREAM_TOKEN_COMMANDS.has(message.kind)
+  return !isBrokerSegment(message.segment) && !isTransactionSegment(message.segment)
 }
 
 function isOfSystem(segment: string): boolean {

@@ -87,7 +87,7 @@ test('stream tokens: every call that is not listed is refused', async (t) => {
   }
 })
 
-test('stream tokens: every request to the segment store that is not listed is refused, and so are order logs', async (t) => {
+test('stream tokens: every request to the segment store that is not listed is refused, and so are order logs and uncommitted events', async (t) => {
   const claim = {
     name: 'site',
     resource: 'prn::/scope:shop/stream:orders',
@@ -105,16 +105,18 @@ test('stream tokens: every request to the segment store that is not listed is re
   const { server, reader } = await serve(t)
   const { delegationToken } = await reader.controller.getDelegationToken(NAME)
   const client = await WireClient.connect(nodeHost().network, server.segmentStoreAddress!)
-  const segment = partitionSegmentName(NAME, 0, 'log')
   const read = {
     kind: 'read-segment',
     requestId: requestIdOf(1),
-    segment,
     delegationToken,
     offset: 0,
     suggestedLength: 1,
   } as const
-  strictEqual((await client.call(read, 'auth-token-check-failed')).serverStackTrace, ONLY_EVENTS)
+  for (const segment of [partitionSegmentName(NAME, 0, 'log'), `${SEGMENT}#transaction.${'0'.repeat(32)}`])
+    strictEqual(
+      (await client.call({ ...read, segment }, 'auth-token-check-failed')).serverStackTrace,
+      ONLY_EVENTS,
+    )
   client.connection.destroy()
 })
 

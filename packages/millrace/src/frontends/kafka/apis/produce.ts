@@ -1,5 +1,6 @@
 /** Produce. A request's batches get their offsets before the next request begins, but it does not wait for their fsync. */
 import { orAborted } from '../../../base/concurrency/waiting.ts'
+import { STREAM_TOKEN_PRODUCER_IDS } from '../../../protocol/access/stream-token-rights.ts'
 import type { BatchHeader } from '../../../protocol/kafka/batch.ts'
 import type { RequestOf } from '../../../protocol/kafka/codec.ts'
 import { Code, InvalidRecordsError, KafkaError } from '../../../protocol/kafka/errors.ts'
@@ -100,7 +101,8 @@ async function append(
   let partition: Partition | undefined
   try {
     if (acks < -1 || acks > 1) throw new KafkaError(Code.INVALID_REQUIRED_ACKS, 'acks must be 0, 1 or all')
-    const name = { scope, topic, partition: index, ifFixed: session.caller.identity?.isStreamToken === true }
+    const isStreamToken = session.caller.identity?.isStreamToken === true
+    const name = { scope, topic, partition: index, ifFixed: isStreamToken }
     if (broker.partitions.find(name) === undefined) await orAborted(call.requireOnTopic(topic), signal)
     return await broker.aliases.following(name, signal, async (view) => {
       const { log } = view.partition
@@ -124,6 +126,7 @@ async function append(
         signal,
         name: topic,
         namedMax,
+        producerIdEnd: isStreamToken ? STREAM_TOKEN_PRODUCER_IDS : undefined,
         flow: session.flow,
         onLimited: () => call.charges.limited(),
         join: transactionalId === null ? undefined : join,

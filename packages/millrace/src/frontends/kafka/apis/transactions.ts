@@ -1,6 +1,7 @@
 /** The APIs of producers towards their transaction coordinator. */
 import { isOidcUser } from '../../../protocol/access/identity.ts'
 import { API_RIGHTS } from '../../../protocol/access/kafka-rights.ts'
+import { STREAM_TOKEN_PRODUCER_IDS } from '../../../protocol/access/stream-token-rights.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
 import { mirrorProblem } from '../../../protocol/kafka/topics.ts'
 import { unknownTopic, withTimeout } from '../../../broker/env.ts'
@@ -20,7 +21,10 @@ const NO_PRODUCER = { producerId: -1, producerEpoch: -1 }
 
 export const TRANSACTION_APIS: Handlers = {
   async InitProducerId({ transactionalId: id, transactionTimeoutMs, ...present }, call) {
-    if (id === null) return newProducerId(call.broker.env.host)
+    const { host } = call.broker.env
+    if (id === null && call.session.caller.identity?.isStreamToken === true)
+      return { producerId: host.random.integer(STREAM_TOKEN_PRODUCER_IDS), producerEpoch: 0 }
+    if (id === null) return newProducerId(host)
     try {
       return idOf(
         await coordinate(call, id, (own, name, signal) =>
