@@ -13,9 +13,9 @@ import {
   SYSTEM_SCOPE,
 } from '../protocol/names.ts'
 import type {
+  Restriction,
   ScopeDemand,
   ScopeRules,
-  StoredKind,
   TenantDemand,
   TenantRules,
 } from '../protocol/admin/tenants.ts'
@@ -168,10 +168,10 @@ export class Tenants {
   }
 
   /** Why writes to a scope, or to a segment in it, are refused with `quota-exceeded`. Undefined if they are not. */
-  refusalOf(name: string, kind: StoredKind = 'data'): string | undefined {
+  refusalOf(name: string, kind: Restriction = 'data'): string | undefined {
     const user = this.#rules.size === 0 ? undefined : userPartsOf(name)
     const rules = user && this.#rules.get(user.scope)
-    return rules?.exempt?.includes(user!.stream) ? undefined : rules?.refusals?.[kind]
+    return kind === 'data' && rules?.exempt?.includes(user!.stream) ? undefined : rules?.refusals?.[kind]
   }
 
   limitsReads(scope: string): boolean {

@@ -142,3 +142,8 @@ const ATTRIBUTES_USUAL = 16
 export function attributesBytes(count: number): number {
   return ATTRIBUTE_BYTES * (count + 2 * Math.max(0, count - ATTRIBUTES_USUAL))
 }
+
+/** What attributes count towards a quota: an id and a value for each, except for the few that any segment may have. */
+export function storedBytesOfAttributes(count: number): number {
+  return 24 * Math.max(0, count - ATTRIBUTES_USUAL)
+}

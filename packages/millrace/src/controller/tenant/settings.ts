@@ -6,6 +6,7 @@ import type {
   ScopeSettings,
   ScopeUpdate,
   SoftLimit,
+  StoredBytes,
 } from '../../protocol/admin/tenants.ts'
 
 /** Part of the scope's record. */
@@ -26,8 +27,8 @@ export const SOFT_LIMITS: readonly SoftLimit[] = ['bytes', 'streams', 'segments'
 
 const WEIGHT_MAX = 1000
 
-/** The metadata that a scope over its quota may have. A group compacts its state at about 0.5 MiB. */
-const METADATA_ALLOWANCE = { bytes: 16 * 1024 * 1024, shareOfQuota: 0.1 }
+/** A scope over its quota may have this much metadata, and as much state of queues. A group compacts its state at about 0.5 MiB. */
+const ALLOWANCE = { bytes: 16 * 1024 * 1024, shareOfQuota: 0.1 }
 
 /** The lowest value of each field. A rate of 0 would delay a client for ever. */
 const QUOTA_MIN: Readonly<Record<keyof Quota, number>> = {
@@ -103,20 +104,29 @@ export function refusalOf(scope: string, quota: Quota, limit: SoftLimit): string
 }
 
 /** What a scope may not store once the grace period of its bytes has ended. */
-export function refusalsOf(scope: string, quota: Quota, metadataBytes: number): ScopeRules['refusals'] {
-  const data = refusalOf(scope, quota, 'bytes')
-  const allowed = METADATA_ALLOWANCE.bytes + Math.floor(METADATA_ALLOWANCE.shareOfQuota * quota.bytes!)
-  if (metadataBytes <= allowed) return { data }
-  const problem = `The scope ${scope} has used up its quota of ${quota.bytes} bytes, and its allowance of ${allowed} bytes for metadata`
+export function refusalsOf(scope: string, quota: Quota, stored: StoredBytes): ScopeRules['refusals'] {
+  const allowed = ALLOWANCE.bytes + Math.floor(ALLOWANCE.shareOfQuota * quota.bytes!)
+  const problem = (part: string, remedy: string): string =>
+    `The scope ${scope} has used up its quota of ${quota.bytes} bytes, and ${part}. ${remedy}, or ask an administrator to raise the quota`
+  const allowance = `its allowance of ${allowed} bytes`
+  const forQueues = 'Retry or skip failed jobs, cancel delayed ones, truncate streams'
   return {
-    data,
-    metadata: `${problem}. Delete groups, tables or streams, or ask an administrator to raise the quota`,
+    data: refusalOf(scope, quota, 'bytes'),
+    ...(stored.metadata > allowed && {
+      metadata: problem(`${allowance} for metadata`, 'Delete groups, tables or streams'),
+    }),
+    // Queues slow down early, so that they can drain within the other half.
+    ...(stored.queues > allowed / 2 && { leases: problem(`half of ${allowance} for queues`, forQueues) }),
+    ...(stored.queues > allowed && { queues: problem(`${allowance} for queues`, forQueues) }),
   }
 }
 
-/** A dead letter ends its job's hold on retention, so refusing it could keep the scope over its quota for good. */
-export function takesDeadLetters(quota: Quota, bytes: number): boolean {
-  return bytes <= 2 * quota.bytes! + 16 * 1024 * 1024
+/**
+ * A dead letter ends its job's hold on retention, so refusing it could keep the scope over its quota for good. The state of queues
+ * does not count, because dead letters reduce it.
+ */
+export function takesDeadLetters(quota: Quota, { data }: StoredBytes): boolean {
+  return data <= 2 * quota.bytes! + 16 * 1024 * 1024
 }
 
 function integer(name: string, value: unknown, min: number): number {

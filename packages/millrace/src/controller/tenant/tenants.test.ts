@@ -363,6 +363,37 @@ test('quotas: groups have a bounded allowance, which a deletion gives back', asy
   })
 })
 
+test('quotas: attributes, open transactions and the times of writers count, and stop at the allowance', async () => {
+  await simulate(1, async (world) => {
+    const { store, close } = await serveRemote(world.node('a').host, world.node('client').host)
+    const [shop, orders] = [store.scope('shop'), streamOf(store, 'shop/orders')]
+    const { controller, segments } = contextOf(store)
+    await orders.write('one')
+    await orders.group('greedy').create()
+    await shop.update({ quota: { bytes: 1, graceMs: 0 } })
+    const streamInfo = { scope: 'shop', stream: 'orders' }
+    const position = { streamInfo, cut: new Map([[0n, 0]]) }
+    const growths = [
+      (nth: number) => {
+        const update = { attributeId: `a${nth}`.padEnd(16), value: 1, expected: undefined }
+        return segments.updateAttribute('shop/_RGgreedy/0.#epoch.0', update)
+      },
+      (nth: number) => controller.noteTimestampFromWriter({ writer: `w${nth}`, timestamp: 1n, position }),
+      () => controller.createTransaction({ streamInfo, lease: 3_600_000n, scaleGracePeriod: 0n }),
+    ]
+    for (const grow of growths) {
+      const { bytes } = await shop.usage()
+      for (let nth = 0; nth < 200; nth++) await grow(nth)
+      ok((await shop.usage()).bytes - bytes > 4000)
+    }
+    for (let nth = 0; nth < 17; nth++) await append(store, '_RGgreedy', 1e6).catch(() => undefined)
+    await shop.usage()
+    for (const grow of growths) await rejects(grow(200), /allowance of 16777216 bytes/)
+    await growths[1]!(199)
+    await close()
+  })
+})
+
 test('quotas: the write rate covers internal names and tables, and its debt does not stall a group', async () => {
   await simulate(1, async (world) => {
     const { store, close } = await serveRemote(world.node('a').host, world.node('client').host)

@@ -87,8 +87,8 @@ interface Tenant {
   record: TenantRecord
   state: TenantScope['state']['kind']
   bytes: number
-  /** Part of `bytes`. */
-  metadataBytes: number
+  /** The parts of `bytes`. */
+  stored: StoredBytes
   /** The last event of each limit. */
   readonly reported: { [Limit in SoftLimit]?: QuotaEvent['kind'] }
 }
@@ -209,7 +209,7 @@ export class Tenants {
   #refusalsOf(scope: string): ScopeRules['refusals'] {
     const tenant = this.#tenants.get(scope)
     if (tenant === undefined || !hasGraceEnded(tenant.record, 'bytes', this.#parts.now())) return undefined
-    return refusalsOf(scope, tenant.record.quota, tenant.metadataBytes)
+    return refusalsOf(scope, tenant.record.quota, tenant.stored)
   }
 
   /** Containers move, and one node may come to own all guaranteed segments. So a cluster has the room of one node. */
@@ -283,7 +283,8 @@ export class Tenants {
 
   #newTenant(scope: string): Tenant {
     const ledger = new Ledger(() => this.#streamsOf(scope))
-    return { scope, record: NO_SETTINGS, state: 'active', ledger, bytes: 0, metadataBytes: 0, reported: {} }
+    const stored = { data: 0, metadata: 0, queues: 0 }
+    return { scope, record: NO_SETTINGS, state: 'active', ledger, bytes: 0, stored, reported: {} }
   }
 
   async *#streamsOf(scope: string): StreamRecords {
@@ -344,8 +345,9 @@ export class Tenants {
     for (const tenant of tenants) {
       const sumOf = (kind: StoredKind): number =>
         containers.reduce((sum, bytes) => sum + (bytes.get(tenant.scope)?.[kind] ?? 0), 0)
-      tenant.metadataBytes = sumOf('metadata')
-      tenant.bytes = tenant.metadataBytes + sumOf('data')
+      const stored = { data: sumOf('data'), metadata: sumOf('metadata'), queues: sumOf('queues') }
+      tenant.stored = stored
+      tenant.bytes = stored.data + stored.metadata + stored.queues
     }
   }
 
@@ -368,11 +370,11 @@ export class Tenants {
   }
 
   #publish(): Promise<void> {
-    const rules = Array.from(this.#tenants.values(), ({ scope, record, ledger, bytes }) => {
+    const rules = Array.from(this.#tenants.values(), ({ scope, record, ledger, stored }) => {
       const { quota, weight } = record
       const { writeBytesPerSecond, readBytesPerSecond } = quota
       const refusals = this.#refusalsOf(scope)
-      const exempt = refusals && takesDeadLetters(quota, bytes) ? ledger.deadLetterStreams : undefined
+      const exempt = refusals && takesDeadLetters(quota, stored) ? ledger.deadLetterStreams : undefined
       const guarantees = new Map(ledger.guarantees)
       return [
         scope,

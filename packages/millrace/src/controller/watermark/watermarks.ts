@@ -119,6 +119,7 @@ export class Watermarks {
     if (known !== undefined) known.silentMs = 0
     const isRepeat = before?.time === note.time && !before.isRemoved && isSame(before.position, position)
     if (isRepeat && known?.isStored === true) return 'noted'
+    if (known === undefined) streams.requireMetadataQuota(name.scope)
     const shortage = volume.isDiskFull ? 'the disk is full' : known ? undefined : memory.shortage(name.scope)
     if (shortage !== undefined)
       throw new ControllerError(

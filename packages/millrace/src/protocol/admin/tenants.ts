@@ -68,9 +68,13 @@ export interface ScopeUsage extends ScopeSettings {
 
 /**
  * What a write adds to a scope. Consumers must store `metadata` to make progress: the state of groups, Kafka's offsets and the
- * controller's records. So a scope over its quota has an allowance for it.
+ * controller's records. So a scope over its quota has an allowance for it. The state of `queues` has its own allowance, so that
+ * failing jobs cannot stop the scope's groups.
  */
-export type StoredKind = 'data' | 'metadata'
+export type StoredKind = 'data' | 'metadata' | 'queues'
+
+/** What a quota can refuse. Without `leases`, a queue delivers only a few jobs at a time, and stores no errors. */
+export type Restriction = StoredKind | 'leases'
 
 export type StoredBytes = Record<StoredKind, number>
 
@@ -80,9 +84,9 @@ export interface ScopeRules {
   /** This process's share of the scope's rates. Absent: unlimited. */
   readonly writeBytesPerSecond?: number | undefined
   readonly readBytesPerSecond?: number | undefined
-  /** The kinds of writes that are refused with `quota-exceeded`, and the text of each. */
-  readonly refusals?: { readonly [Kind in StoredKind]?: string } | undefined
-  /** The dead-letter streams, without the scope, that take writes despite `refusals`. */
+  /** What the quota refuses, and the text of each. */
+  readonly refusals?: { readonly [Kind in Restriction]?: string } | undefined
+  /** The dead-letter streams, without the scope, that take events despite `refusals`. */
   readonly exempt?: readonly string[] | undefined
   /** By stream name, without the scope: the bytes per second that are guaranteed to each of its segments. */
   readonly guarantees: ReadonlyMap<string, number>

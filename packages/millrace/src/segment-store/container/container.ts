@@ -256,6 +256,11 @@ export class Container implements FrameSource {
     return this.#state.segments
   }
 
+  /** See `ContainerState.sharedBytes`. */
+  get sharedBytes(): ReadonlyMap<string, number> {
+    return this.#state.sharedBytes
+  }
+
   /** Rises with every change of the state. */
   get operationCount(): number {
     return this.#accepted

@@ -4,6 +4,7 @@ import type { Clock } from '../../base/host.ts'
 import type { StoredBytes, StoredKind } from '../../protocol/admin/tenants.ts'
 import { groupOfStream, SYSTEM_SCOPE } from '../../protocol/names.ts'
 import { HELD_BYTES } from '../../protocol/segment/segment-attributes.ts'
+import { storedBytesOfAttributes } from '../limits.ts'
 import { isComputed, type Segment } from '../state/segment.ts'
 import { scopeOf } from '../state/state-memory.ts'
 
@@ -12,12 +13,14 @@ const GROUP_TABLE_BYTES_MAX = 1024 * 1024
 
 export function storedBytesOf(segment: Segment): number {
   const { table, length, startOffset, attributes } = segment
-  if (isComputed(segment)) return 0
-  return table?.bytes ?? length - startOffset + Number(attributes.get(HELD_BYTES) ?? 0)
+  const attributeBytes = storedBytesOfAttributes(attributes.size)
+  if (isComputed(segment)) return attributeBytes
+  return attributeBytes + (table?.bytes ?? length - startOffset + Number(attributes.get(HELD_BYTES) ?? 0))
 }
 
 /** The kind of a segment's bytes, once it has grown by `addedBytes`. */
 export function storedKindOf({ name, table }: Segment, addedBytes = 0): StoredKind {
+  if (table !== undefined && name.endsWith('#kafka.queues')) return 'queues'
   const [scope, stream = ''] = name.split('/', 2)
   if (scope === SYSTEM_SCOPE || groupOfStream(stream) !== undefined || stream.startsWith('#kafka.'))
     return 'metadata'
@@ -26,6 +29,7 @@ export function storedKindOf({ name, table }: Segment, addedBytes = 0): StoredKi
 
 interface Counted {
   readonly segments: Iterable<Segment>
+  readonly sharedBytes: ReadonlyMap<string, number>
   readonly operationCount: number
 }
 
@@ -42,9 +46,10 @@ export async function bytesByScope(
   const [last, { operationCount }] = [lastCounts.get(container), container]
   if (last?.operationCount === operationCount) return last.bytes
   const bytes = new Map<string, StoredBytes>()
+  for (const [scope, metadata] of container.sharedBytes) bytes.set(scope, { data: 0, metadata, queues: 0 })
   await visitInSlices(clock, container.segments, (segment) => {
     const scope = scopeOf(segment.name)
-    if (!bytes.has(scope)) bytes.set(scope, { data: 0, metadata: 0 })
+    if (!bytes.has(scope)) bytes.set(scope, { data: 0, metadata: 0, queues: 0 })
     bytes.get(scope)![storedKindOf(segment)] += storedBytesOf(segment)
   })
   lastCounts.set(container, { operationCount, bytes })

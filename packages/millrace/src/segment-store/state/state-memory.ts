@@ -113,6 +113,13 @@ export function isShared(table: string): boolean {
   )
 }
 
+const CLIENT_GROWN_TABLE = /^_system\/_tables\/(?:transactions|writer-times)\b/
+
+/** Whether the entries of this shared table count towards the quota of the scope that their key begins with. Any writer can add them. */
+export function countsTowardsQuotas(table: string): boolean {
+  return TABLE_OF_ALL_SCOPES.test(table) && CLIENT_GROWN_TABLE.test(table)
+}
+
 /** Tables need not have names that begin with a scope. */
 export function scopeOf(segment: string): string {
   const end = segment.indexOf('/')

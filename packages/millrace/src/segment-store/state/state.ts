@@ -34,7 +34,7 @@ import {
   writerOfMerge,
 } from './segment.ts'
 import { cutSegment, type SegmentCut } from './segment-cut.ts'
-import { isShared, StateMemory } from './state-memory.ts'
+import { countsTowardsQuotas, isShared, scopeOf, StateMemory } from './state-memory.ts'
 import type { Table } from './table.ts'
 
 /** Segments whose writers expire in one time slice, about a millisecond. */
@@ -57,6 +57,8 @@ export class ContainerState {
   readonly #byId = new Map<number, Segment>()
   readonly #tables = new Set<Segment>()
   readonly deletedWriters: DeletedWriters
+  /** By scope, the bytes of its entries in shared tables. See `countsTowardsQuotas`. */
+  readonly sharedBytes: Map<string, number> = new Map()
   #encodedBytes = 0
   #lastId = 0
   #lastMarks: Marks = NO_MARKS
@@ -193,11 +195,19 @@ export class ContainerState {
   /** If scopes share this table, charges the entry with key `only`, or all entries, to the scopes that own them. */
   #countForOwners({ name, table }: Segment, sign: 1 | -1, only?: Buffer): void {
     if (table === undefined || !isShared(name)) return
+    const isInQuota = countsTowardsQuotas(name)
     for (const entry of only === undefined ? table.from(0) : [table.get(only)]) {
       if (entry === undefined) continue
       const { key, value } = entry
       this.#memory.passToOwner(name, key, sign * (key.length + value.length + TABLE_ENTRY_BYTES))
+      if (isInQuota) this.#addSharedBytes(scopeOf(key.toString()), sign * (key.length + value.length))
     }
+  }
+
+  #addSharedBytes(scope: string, added: number): void {
+    const bytes = (this.sharedBytes.get(scope) ?? 0) + added
+    if (bytes === 0) this.sharedBytes.delete(scope)
+    else this.sharedBytes.set(scope, bytes)
   }
 
   restoreLastId(lastId: number): void {

@@ -3,6 +3,7 @@ import { isGroupOrMarkStream, primarySegmentName } from '../../protocol/names.ts
 import { segmentsOf } from '../../protocol/access/rights.ts'
 import type { AnyMessage } from '../../protocol/wire/commands.ts'
 import type { Container } from '../container/container.ts'
+import { storedBytesOfAttributes } from '../limits.ts'
 import { storedKindOf } from '../load/stored-bytes.ts'
 import type { Segment } from '../state/segment.ts'
 import type { ClientConnection } from './client-connection.ts'
@@ -40,7 +41,7 @@ export function quotaReply(
   // The bytes of a segment's own transactions and large events were admitted when they were appended.
   const imports =
     !writer.isInside && sources.some((source) => primarySegmentName(source) !== primarySegmentName(name))
-  const bytes = growthOf(segment, message)
+  const bytes = growthOf(segment, message) + (writer.isInside ? 0 : attributeGrowthOf(segment, message))
   const refusal = imports || bytes > 0 ? quotaRefusal(writer, segment, bytes) : undefined
   return refusal && codedReply(message.requestId, name, refusal)
 }
@@ -62,6 +63,17 @@ function growthOf({ table }: Segment, message: AnyMessage): number {
     (sum, { key, value }) => sum + Math.max(0, value.length - (table?.get(key)?.value.length ?? -key.length)),
     0,
   )
+}
+
+function attributeGrowthOf({ attributes }: Segment, message: AnyMessage): number {
+  const updates =
+    message.kind === 'update-segment-attribute'
+      ? [message]
+      : message.kind === 'merge-segments'
+        ? message.attributeUpdates
+        : []
+  const added = updates.filter(({ attributeId }) => !attributes.has(attributeId)).length
+  return storedBytesOfAttributes(attributes.size + added) - storedBytesOfAttributes(attributes.size)
 }
 
 function entryBytesOf(message: AnyMessage): number {
