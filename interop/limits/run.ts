@@ -5,7 +5,7 @@
 import { endOnSignals } from '../../scripts/harness/child.ts'
 import { type Case, choose, runSuite } from '../suite.ts'
 import { httpCases } from './http.ts'
-import { kafkaCases } from './kafka.ts'
+import { kafkaCases, relayCases } from './kafka.ts'
 import { withTarget } from './target.ts'
 
 const baseline: Case = {
@@ -14,6 +14,6 @@ const baseline: Case = {
 }
 
 endOnSignals()
-await runSuite(choose([baseline, ...httpCases, ...kafkaCases]))
+await runSuite(choose([baseline, ...httpCases, ...kafkaCases, ...relayCases]))
 // After a failure, clients may still be retrying.
 process.exit()

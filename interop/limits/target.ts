@@ -46,14 +46,26 @@ export interface Target {
 export function withTarget(
   play: (target: Target) => Promise<void>,
   args: readonly string[] = [],
+  { isNode = false }: { readonly isNode?: boolean } = {},
 ): Promise<void> {
   return withDirectory(async (directory) => {
     const data = join(directory, 'data')
     const tokens = addUsers(data)
+    const ofNode = ['--cluster', 'archive', '--archive', join(directory, 'archive'), '--peer-port', '0']
+    ofNode.push('--static-users', join(data, 'users'))
     await using server = new ServerProcess({
-      data,
+      data: isNode ? join(directory, 'scratch') : data,
       httpPort: 0,
-      args: ['--kafka-port', '0', '--kafka-scope', SCOPE, '--audit-log', '/dev/null', ...args],
+      args: [
+        '--kafka-port',
+        '0',
+        '--kafka-scope',
+        SCOPE,
+        '--audit-log',
+        '/dev/null',
+        ...(isNode ? ofNode : []),
+        ...args,
+      ],
       nodeArgs: [`--max-old-space-size=${HEAP_MIB}`],
     })
     await server.ready

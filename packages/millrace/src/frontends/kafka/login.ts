@@ -3,7 +3,7 @@
  * It closes only when its credentials expire, or are removed or replaced.
  */
 import type { RelayedCaller } from '../../access/caller.ts'
-import { EVERYONE, type Flow } from '../../admission/flow.ts'
+import { EVERYONE } from '../../admission/flow.ts'
 import type { Timer } from '../../base/host.ts'
 import { type Identity, isConcerned, principalOf, withoutRights } from '../../protocol/access/identity.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
@@ -45,9 +45,9 @@ export class Login implements Sasl {
     if (identity !== undefined) this.#adopt(identity, undefined)
   }
 
-  /** Call before the first request that another node relays. `flow` moves to the client's principal. */
-  async useRelayed({ authorization }: RelayedCaller, flow: Flow): Promise<void> {
-    this.#adopt(await this.#identify(authorization), authorization, flow)
+  /** Call before the first request that another node relays. */
+  async useRelayed({ authorization }: RelayedCaller): Promise<void> {
+    this.#adopt(await this.#identify(authorization), authorization)
   }
 
   /** A later handshake begins a re-authentication (KIP-368). */
@@ -145,8 +145,8 @@ export class Login implements Sasl {
     return backend.identify(authorization, caller.remoteAddress, caller.peer, signal)
   }
 
-  #adopt(identity: Identity | undefined, authorization: string | undefined, flow = this.#session.flow): void {
-    const tooMany = flow.assign(principalOf(identity) ?? EVERYONE)
+  #adopt(identity: Identity | undefined, authorization: string | undefined): void {
+    const tooMany = this.#session.flow.assign(principalOf(identity) ?? EVERYONE)
     if (tooMany !== undefined) throw new ControllerError('unavailable', tooMany.message)
     this.#use(identity, authorization)
   }

@@ -61,7 +61,7 @@ export async function openKafka(
 }
 
 export async function openHttp(
-  { options: { listen }, modules, shutdown, late, tasks }: Context,
+  { options: { listen }, modules, admission, shutdown, late, tasks }: Context,
   { store, node, access }: ServedStore,
   { loadActivity, activityFor, topicsOf, queuesOf }: ControlPlane,
   { backend, metrics }: { backend: Backend; metrics: Metrics },
@@ -71,7 +71,8 @@ export async function openHttp(
   const monitoring = {
     activity: (query: ActivityQuery, caller: Caller) => activityFor(query, caller, access),
     failure: () => store.failure,
-    unreadiness: () => node?.unreadiness,
+    unreadiness: () =>
+      node?.unreadiness ?? (admission.isStalled ? 'The server admits no requests' : undefined),
     failingTasks: () => tasks.failing(),
     page: () => metrics.page(),
     cluster: node?.status.bind(node),

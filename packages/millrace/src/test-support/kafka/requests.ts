@@ -46,8 +46,12 @@ export function plainRequest(api: ApiName, values: Values): object {
 }
 
 /** Enlarges each array, string and field of bytes in turn, in the newest version that has it. An array gets at most `countMax` elements. */
-export function* largeRequests(api: ApiName, countMax: number = ELEMENTS_MAX): Generator<Variant> {
-  const [oldest, newest] = APIS[api].versions
+export function* largeRequests(
+  api: ApiName,
+  countMax: number = ELEMENTS_MAX,
+  newest: number = APIS[api].versions[1],
+): Generator<Variant> {
+  const [oldest] = APIS[api].versions
   for (const path of pathsOf(APIS[api].request)) {
     const version = Math.min(newest, ...path.map(({ versions }) => versions[1]))
     if (version < oldest || !path.every(({ versions }) => includesVersion(versions, version))) continue

@@ -40,6 +40,7 @@ export class Charges {
   #workBytes = 0
   /** Set while this is the wide request that runs. */
   #endTurn: (() => void) | undefined
+  #isRelayed = false
   #request = { inFlight: 0, session: 0 }
   #response = { reply: 0, session: 0 }
 
@@ -60,7 +61,17 @@ export class Charges {
 
   /** The request only waits for the log. */
   submitted(): void {
-    this.#setRequest(this.#waitingBytes, 0)
+    if (!this.#isRelayed) this.#setRequest(this.#waitingBytes, 0)
+  }
+
+  /**
+   * The request only waits for its leaders. They admit it like any other request, and one of them may be this node. So it keeps
+   * neither `inFlight` nor the turn of wide requests. Returns the bytes that it holds instead.
+   */
+  relayed(): number {
+    this.#isRelayed = true
+    this.park()
+    return this.#waitingBytes
   }
 
   /** The request waits for the rate limit of its scope, which must not delay other scopes. */

@@ -1,10 +1,13 @@
-import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { mock, test } from 'node:test'
+import { EVERYONE } from '../../../admission/flow.ts'
 import { deferred } from '../../../base/concurrency/deferred.ts'
 import { PeerPort } from '../../../cluster/peer-port.ts'
 import { Code } from '../../../protocol/kafka/errors.ts'
 import { partitionOfKey } from '../../../protocol/kafka/partitioner.ts'
 import { SimCluster } from '../../../test-support/cluster/sim-cluster.ts'
+import { streamConfig } from '../../../test-support/harness/controller.ts'
+import { loginsWith } from '../../../test-support/harness/users.ts'
 import { range } from '../../../test-support/harness/values.ts'
 import { batchOf, recordsOf } from '../../../test-support/kafka/batches.ts'
 import { KafkaClient, succeeded } from '../../../test-support/kafka/client.ts'
@@ -248,13 +251,113 @@ scenario('a repeated partition is refused, as by its leader', async ({ client, f
   deepStrictEqual(await client.values(far), [])
 })
 
-scenario("a leader charges the time of each request to the client's principal", async (scene) => {
+test('kafka relay: wide requests end, also if this node leads their partitions, and when their client leaves', async () => {
+  await simulate(1, async (world) => {
+    const { cluster, connect, sole, client } = await prepare(world)
+    const records = batchOf(['x'], { producerId: 7, producerEpoch: 0, baseSequence: 0 })
+    const topicData = range(0, 2600).map((nth) => ({
+      name: `missing${nth}`,
+      partitionData: [{ index: 0, records }],
+    }))
+    const { responses } = await client.request('Produce', 7, { acks: -1, timeoutMs: 1000, topicData })
+    deepStrictEqual(
+      new Set(responses.map(({ partitionResponses }) => partitionResponses[0]!.errorCode)),
+      new Set([Code.UNKNOWN_TOPIC_OR_PARTITION]),
+    )
+    client.close()
+    await world.sleep(1000)
+    const held = () => [...cluster.servers.values()].map(({ admission }) => admission.stats().connections)
+    const before = held()
+    const leaving = await connect(sole)
+    const fetching = fetchAll(leaving, 0, 60_000).catch(() => undefined)
+    await world.sleep(1000)
+    ok(held().every((count, nth) => count > before[nth]!))
+    leaving.close()
+    await fetching
+    await world.sleep(1000)
+    deepStrictEqual(held(), before)
+  })
+})
+
+scenario('a leader charges the memory of a request to its principal', async (scene, world) => {
   const { cluster, client, leaders, far } = scene
   const { admission } = cluster.servers.get(leaders[far.partition]!)!
-  const open = mock.method(admission, 'open')
+  const openSystem = mock.method(admission, 'openSystem')
   succeeded(await client.produce(far, ['x']))
-  const flow = open.mock.calls.map(({ result }) => result!).find(({ isAnonymous }) => !isAnonymous)!
-  const takeTurn = mock.method(flow, 'takeTurn')
-  succeeded(await client.produce(far, ['y']))
-  strictEqual(takeTurn.mock.callCount(), 1)
+  strictEqual(openSystem.mock.callCount(), 0)
+  const hog = admission.open({ resume: () => undefined, evict: () => undefined })
+  hog.assign(EVERYONE)
+  hog.charge('inFlight', 2 * admission.budget.inFlight)
+  let isAnswered = false
+  const producing = client.produce(far, ['y']).finally(() => {
+    isAnswered = true
+  })
+  await world.sleep(1000)
+  strictEqual(isAnswered, false)
+  hog.charge('inFlight', -2 * admission.budget.inFlight)
+  succeeded(await producing)
+})
+
+scenario('a producer is slowed down while its leader is, and stays connected', async (scene, world) => {
+  const { cluster, client, leaders, far, sole } = scene
+  succeeded(await client.produce(far, ['first']))
+  const leader = cluster.servers.get(leaders[far.partition]!)!.admission
+  const hog = leader.open({ resume: () => undefined, evict: () => undefined })
+  hog.assign(EVERYONE)
+  hog.charge('inFlight', 2 * leader.budget.inFlight)
+  const request = mock.method(Upstream.prototype, 'request')
+  const producing = Promise.all(range(0, 30).map(() => client.produce(far, ['x'.repeat(500_000)])))
+  await world.sleep(5000)
+  request.mock.restore()
+  deepStrictEqual([request.mock.callCount(), cluster.servers.get(sole)!.admission.stats().inFlight], [9, 0])
+  hog.charge('inFlight', -2 * leader.budget.inFlight)
+  for (const response of await producing) succeeded(response)
+})
+
+test('kafka relay: a response is charged as soon as its length is known', async () => {
+  const started = deferred<{ data(chunk: Buffer): void }>()
+  const socket = { start: started.resolve, write: () => true, destroy: () => undefined }
+  const env = { host: { clock: { monotonicMs: () => 0 } }, cluster: { relayTo: async () => socket } }
+  const upstream = new Upstream({ caller: {}, flow: { spend: () => undefined }, broker: { env } } as never, 1)
+  const charged: number[] = []
+  const charges = { addResponse: (bytes: number) => charged.push(bytes) }
+  const asking = upstream.request({ api: 'Fetch', version: 11, clientId: '', charges } as never, {})
+  const { data } = await started.promise
+  for (const chunk of [
+    [0, 0x10],
+    [0, 0, 1],
+  ])
+    data(Buffer.from(chunk))
+  deepStrictEqual(charged, [0x10_0000])
+  upstream.close()
+  await rejects(asking, { code: 'closed' })
+})
+
+test('kafka relay: a request without the right goes to no leader', async () => {
+  await simulate(1, async (world) => {
+    const identity = {
+      name: 'ann',
+      permissionOn: (resource: string) => (resource.endsWith(':own') ? 'update' : undefined),
+    } as const
+    const cluster = new SimCluster(world, { containers: 2 })
+    const logins = { open: async () => loginsWith(async () => identity) }
+    await cluster.start('a', { listen: { kafka: { address: { host: 'a', port } }, logins } })
+    await world.sleep(5000)
+    const { controller } = cluster.servers.get('a')!
+    await controller.createScope({ scope: 'default' })
+    for (const name of ['own', 'secret']) await controller.createStream(streamConfig(`default/${name}`))
+    await controller.pointAlias({ scope: 'default', alias: 'alias', target: 'own' })
+    const client = await KafkaClient.connect(world.node('client').host, { host: 'a', port })
+    client.isKafkaJs = true
+    await client.request('SaslHandshake', 1, { mechanism: 'PLAIN' })
+    succeeded(await client.request('SaslAuthenticate', 1, { authBytes: Buffer.from('\0ann\0any') }))
+    const request = mock.method(Upstream.prototype, 'request')
+    for (const topic of ['secret', 'missing']) {
+      strictEqual((await client.produce(topic, ['x'])).errorCode, Code.TOPIC_AUTHORIZATION_FAILED)
+      strictEqual((await client.fetch(topic, 0)).errorCode, Code.TOPIC_AUTHORIZATION_FAILED)
+    }
+    strictEqual(request.mock.callCount(), 0)
+    for (const topic of ['own', 'alias']) succeeded(await client.produce(topic, ['x']))
+    request.mock.restore()
+  })
 })

@@ -3,6 +3,13 @@ import { type Deferred, deferred } from '../../../base/concurrency/deferred.ts'
 import { type Connection, NetworkError } from '../../../base/host.ts'
 import { decodeResponse, encodeRequest, type RequestHeader } from '../../../protocol/kafka/codec.ts'
 import type { Call, Session } from '../apis/call.ts'
+import type { Charges } from '../apis/charges.ts'
+
+interface Exchange {
+  readonly response: Deferred<Buffer>
+  /** Undefined for a request of the relay's own. */
+  readonly charges: Charges | undefined
+}
 
 export class Upstream {
   readonly node: number
@@ -10,12 +17,14 @@ export class Upstream {
   readonly #authorization: string | undefined
   readonly #closed = new AbortController()
   /** Responses arrive in the order of the requests. */
-  readonly #waiting: Deferred<Buffer>[] = []
+  readonly #waiting: Exchange[] = []
   #socket: Connection | undefined
   /** The requests from before the connection was open. */
   #unsent: Buffer[] = []
-  #chunks: Buffer[] = []
-  #bytes = 0
+  readonly #length = Buffer.alloc(4)
+  /** The length or the response that is arriving, and how much of it has. */
+  #arriving: Buffer = this.#length
+  #arrived = 0
   #isRetired = false
 
   constructor(session: Session, node: number) {
@@ -42,9 +51,9 @@ export class Upstream {
     { api: name, version, clientId, charges }: Call,
     request: object,
   ): Promise<Record<string, unknown>> {
-    const frame = await this.#exchange({ name, version, clientId, correlationId: 0 }, request)
-    charges.addResponse(frame.length)
-    return decodeResponse(name, version, frame) as unknown as Record<string, unknown>
+    const header = { name, version, clientId, correlationId: 0 }
+    const frame = await this.#timed(() => this.#exchange(header, request, charges))
+    return this.#timed(() => decodeResponse(name, version, frame)) as unknown as Record<string, unknown>
   }
 
   /** Makes a waiting Fetch respond now. See `Session.relayed`. */
@@ -63,14 +72,25 @@ export class Upstream {
     this.#closed.abort(new NetworkError('closed', "The connection to the partition's leader has closed"))
     this.#socket?.destroy()
     this.#unsent = []
-    for (const { reject } of this.#waiting.splice(0)) reject(this.#closed.signal.reason)
+    this.#arriving = this.#length
+    for (const { response } of this.#waiting.splice(0)) response.reject(this.#closed.signal.reason)
   }
 
-  async #exchange(header: RequestHeader, request: object): Promise<Buffer> {
+  /** Charges the time of the work to the client. */
+  #timed<T>(work: () => T): T {
+    const { flow, broker } = this.#session
+    const { clock } = broker.env.host
+    const startMs = clock.monotonicMs()
+    const result = work()
+    flow.spend(clock.monotonicMs() - startMs)
+    return result
+  }
+
+  async #exchange(header: RequestHeader, request: object, charges?: Charges): Promise<Buffer> {
     this.#closed.signal.throwIfAborted()
     const pieces = encodeRequest(header, request)
     const response = deferred<Buffer>()
-    this.#waiting.push(response)
+    this.#waiting.push({ response, charges })
     for (const piece of pieces)
       if (this.#socket === undefined) this.#unsent.push(piece)
       else this.#socket.write(piece)
@@ -79,22 +99,33 @@ export class Upstream {
 
   #start(socket: Connection): void {
     this.#socket = socket
-    socket.start({ data: (chunk) => this.#onData(chunk), closed: () => this.close() })
+    socket.start({ data: (chunk) => this.#timed(() => this.#onData(chunk)), closed: () => this.close() })
     if (this.#closed.signal.aborted) return socket.destroy()
     for (const piece of this.#unsent.splice(0)) socket.write(piece)
   }
 
   #onData(chunk: Buffer): void {
-    this.#chunks.push(Buffer.from(chunk))
-    this.#bytes += chunk.length
-    while (this.#bytes >= 4) {
-      const length = 4 + Buffer.concat(this.#chunks, 4).readInt32BE()
-      if (this.#bytes < length) return
-      const all = this.#chunks.length === 1 ? this.#chunks[0]! : Buffer.concat(this.#chunks)
-      this.#bytes -= length
-      this.#chunks = this.#bytes === 0 ? [] : [all.subarray(length)]
-      this.#waiting.shift()?.resolve(all.subarray(4, length))
+    for (let at = 0; at < chunk.length && !this.#closed.signal.aborted; ) {
+      const copied = chunk.copy(this.#arriving, this.#arrived, at)
+      at += copied
+      this.#arrived += copied
+      if (this.#arrived < this.#arriving.length) return
+      this.#arrived = 0
+      if (this.#arriving === this.#length) this.#beginResponse(this.#length.readInt32BE())
+      else this.#endResponse()
     }
+  }
+
+  /** The client pays before the bytes arrive. If that evicts it, this connection closes, and they never do. */
+  #beginResponse(length: number): void {
+    this.#waiting[0]?.charges?.addResponse(length)
+    if (!this.#closed.signal.aborted) this.#arriving = Buffer.allocUnsafe(length)
+  }
+
+  #endResponse(): void {
+    const frame = this.#arriving
+    this.#arriving = this.#length
+    this.#waiting.shift()?.response.resolve(frame)
     if (this.#isRetired) this.closeWhenIdle()
   }
 }
