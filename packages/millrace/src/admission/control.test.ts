@@ -163,9 +163,11 @@ test('in flight: a greedy user is held to its share, while other users and the c
 
 test('in flight: light flows pass a full pool, up to a fixed overdraft', () =>
   withControl(async ({ connectMany, control }) => {
-    for (const { flow } of connectMany(4, EVERYONE)) while (!flow.isBlocked) flow.charge('inFlight', MIB)
+    const heavy = connectMany(4, EVERYONE)
+    for (const { flow } of heavy) while (!flow.isBlocked) flow.charge('inFlight', MIB)
     for (const { flow } of connectMany(2000, EVERYONE)) if (!flow.isBlocked) flow.charge('inFlight', MIB / 64)
     strictEqual(control.stats().inFlight, (64 + 16) * MIB)
+    heavy[0]!.flow.charge('inFlight', -MIB)
   }))
 
 test('in flight: a scope regains the overdraft when its waiting writes are given up', () =>

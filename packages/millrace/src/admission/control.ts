@@ -12,6 +12,7 @@ import { type Budget, budgetOf, type Pool, POOLS } from './budget.ts'
 import { ANONYMOUS, DeadlineError, type Flow, type FlowHandler, type HasLoginEnded, PROXIES } from './flow.ts'
 import { addTo, type Holder, noUsage, Pools, type Principal, type Usage } from './pools.ts'
 import { Scheduler, type Task, TIME_SLICE_MS } from './scheduler.ts'
+import { Stall, type StallWatcher } from './stall.ts'
 import { type Capacity, Tenants } from './tenants.ts'
 
 /** How long a connection may stay without a valid login. The same limit applies to a TLS handshake. */
@@ -40,6 +41,15 @@ export class AdmissionControl {
 
   get budget(): Budget {
     return this.#shared.pools.budget
+  }
+
+  /** Whether requests have waited for 30 s, and none has begun or ended. */
+  get isStalled(): boolean {
+    return this.#shared.stall.isStalled
+  }
+
+  watchStalls(watcher: StallWatcher): void {
+    this.#shared.stall.watcher = watcher
   }
 
   /** Opens an anonymous flow. At the connection limit, this evicts the oldest anonymous one. */
@@ -99,6 +109,7 @@ class Shared {
   readonly clock: Clock
   readonly pools: Pools
   readonly scheduler: Scheduler
+  readonly stall: Stall
   /** Flows that hold or want a reservation, oldest first. */
   readonly receiving = new Set<OpenFlow>()
   /** Flows that wait for memory, oldest first. */
@@ -113,6 +124,7 @@ class Shared {
     this.clock = clock
     this.pools = new Pools(budget)
     this.scheduler = new Scheduler(clock)
+    this.stall = new Stall(clock, this.pools)
   }
 
   /** Runs once per batch of releases: one fsync can complete thousands of requests. */
@@ -190,6 +202,7 @@ class OpenFlow implements Flow, Holder, Task {
     if (this.#isClosed || this.#isThrottled()) return true
     if (this.#hasMemory()) return false
     this.#shared.starved.add(this)
+    this.#shared.stall.noteWait()
     return true
   }
 
@@ -302,6 +315,8 @@ class OpenFlow implements Flow, Holder, Task {
     if (pool === 'session') {
       if (bytes > 0) this.#pools.shed()
     } else if (bytes < 0 && pool !== 'reply') this.#shared.wakeSoon()
+    if (bytes < 0 && pool === 'inFlight')
+      this.#shared.stall.noteRelease(!this.isAnonymous && this.#principal !== this.#pools.system)
   }
 
   hasCapacity(pool: Pool): boolean {
@@ -379,7 +394,8 @@ class OpenFlow implements Flow, Holder, Task {
 
   /** Memory was released. */
   wake(): void {
-    if (this.#hasMemory() && this.#shared.starved.delete(this)) this.#handler.resume()
+    if (!this.#hasMemory()) this.#shared.stall.noteWait()
+    else if (this.#shared.starved.delete(this)) this.#handler.resume()
   }
 
   checkProgress(): void {

@@ -25,6 +25,7 @@ const BACKLOG_BYTES_MAX = 2 * 1024 * 1024
 const ANONYMOUS_CONNECTIONS = 1 / 16
 /** Choosing whom to evict sorts flows. Freeing this part of the pool at a time makes that rare. */
 const EVICTED_PART = 1 / 16
+const HOLDERS_SHOWN = 3
 
 export type Usage = Record<Pool, number>
 
@@ -86,6 +87,24 @@ export class Pools {
 
   get connections(): number {
     return this.#authenticatedConnections + this.anonymous.connections
+  }
+
+  /** Whether `inFlight` admits nobody, not even a light flow of a principal that holds nothing. */
+  get isExhausted(): boolean {
+    return this.used.inFlight >= this.budget.inFlight + OVERDRAFT_BYTES
+  }
+
+  /** For the operator: the principals that hold the most of `inFlight`. */
+  showInFlight(): string {
+    const holders = [this.anonymous, ...this.#authenticated.values()]
+      .filter(({ bytes }) => bytes.inFlight > 0)
+      .toSorted((one, other) => other.bytes.inFlight - one.bytes.inFlight)
+      .slice(0, HOLDERS_SHOWN)
+      .map(
+        ({ name, bytes, connections }) =>
+          `${name.replace('\0', '')} has ${showSize(bytes.inFlight)} on ${connections} connections`,
+      )
+    return `Requests in flight hold ${showSize(this.used.inFlight)} of ${showSize(this.budget.inFlight)}: ${holders.join(', ')}`
   }
 
   /** Closing a stream would free no connection slot. */

@@ -1,5 +1,6 @@
 /** The kinds of background work. A key is the label in logs and metrics, and its text completes "The server cannot …". */
 export const TASKS = {
+  admission: 'admit requests',
   archive: 'archive events',
   audit: 'write the audit log',
   'auto-scaling': 'scale automatically',

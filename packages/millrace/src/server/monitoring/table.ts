@@ -234,7 +234,7 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
   ],
   Cluster: [
     gauge('cluster_members', NODE, 'Nodes in the cluster, as this node knows it', (n) => n.roster.members.length),
-    gauge('cluster_ready', NODE, '1 while /readyz succeeds', (n) => Number(n.unreadiness === undefined)),
+    gauge('cluster_ready', SERVER, '1 while /readyz succeeds', ({ server: { node, admission } }) => node && Number(node.unreadiness === undefined && !admission.isStalled)),
     gauge('cluster_controller', NODE, '1 if the controller runs on this node', (n) => Number(n.controller.isHere)),
     gauge('cluster_containers', NODE, 'Containers that this node serves', (n) => n.served.length),
     gauge('cluster_containers_max', NODE, 'Containers of the whole cluster', (n) => n.roster.owners.length),
