@@ -170,6 +170,28 @@ test('in flight: light flows pass a full pool, up to a fixed overdraft', () =>
     heavy[0]!.flow.charge('inFlight', -MIB)
   }))
 
+test('in flight: the light flows of one user leave room for another, also in the overdraft', () =>
+  withControl(async ({ connect, connectMany }) => {
+    for (const { flow } of connectMany(2000, 'eve')) if (!flow.isBlocked) flow.charge('inFlight', MIB / 16)
+    for (const { flow } of connectMany(100, 'ivy')) flow.expect(MIB)
+    const { flow } = connect('ann')
+    ok(!flow.isBlocked)
+    flow.expect(8 * MIB)
+    ok(!flow.isBlocked)
+  }))
+
+test('in flight: what a closed flow is charged counts for the other flows of its principal', () =>
+  withControl(async ({ connect }) => {
+    const closed = [connect('eve').flow, connect('ivy').flow]
+    for (const flow of closed) flow.close()
+    const { flow: earlier } = connect('eve')
+    for (const flow of closed) flow.charge('inFlight', 30 * MIB)
+    deepStrictEqual(
+      [earlier, connect('ivy').flow, connect('ann').flow].map((flow) => flow.hasCapacity('inFlight')),
+      [false, false, true],
+    )
+  }))
+
 test('in flight: a scope regains the overdraft when its waiting writes are given up', () =>
   withControl(async ({ connect, control: { tenants } }) => {
     tenants.setRules(new Map([['shop', { weight: 1, writeBytesPerSecond: 1000, guarantees: new Map() }]]))
@@ -526,6 +548,31 @@ test('logins: a connection outlasts its login only for a stream of another one, 
     deepStrictEqual(await revoke('eve'), [0])
     deepStrictEqual([ofEve.every(({ isEvicted }) => isEvicted), ofBob.isEvicted], [true, false])
     deepStrictEqual(await revoke('bob'), [0, 1])
+  }))
+
+test('streams: anonymous ones are evicted from the connections that have many, before an older single one', () =>
+  withControl(async ({ connect, connectMany }) => {
+    const probe = streamOf(connect())
+    probe.flow.charge('session', 24 * 1024)
+    const streams = connectMany(40).flatMap((connection) =>
+      Array.from({ length: 30 }, () => streamOf(connection)),
+    )
+    for (const { flow } of streams) flow.charge('session', 24 * 1024)
+    deepStrictEqual([streams.some(({ isEvicted }) => isEvicted), probe.isEvicted], [true, false])
+    for (const { flow } of [probe, ...streams]) flow.close()
+  }))
+
+test('streams: one that closes gives up its first turn at once, and the others get theirs', () =>
+  withControl(async ({ connect }) => {
+    const connection = connect()
+    const flows = Array.from({ length: 4 }, () => streamOf(connection, 'ada').flow)
+    connection.flow.spend(100)
+    const order: string[] = []
+    const turns = flows.map(async (flow, nth) => order.push(`${nth} ${await flow.takeFirstTurn()}`))
+    for (const nth of [0, 2]) flows[nth]!.close()
+    await Promise.all(turns)
+    deepStrictEqual(order, ['2 false', '0 false', '1 true', '3 true'])
+    for (const flow of flows) flow.close()
   }))
 
 test('streams: the anonymous ones of a connection have the limits of one flow together', () =>

@@ -176,6 +176,7 @@ class OpenFlow implements Flow, Holder, Task {
   #expected = 0
   /** How much of it had arrived when it last made progress, and when that was. */
   #progress = { arrived: 0, atMs: 0 }
+  #leaveQueue: (() => void) | undefined
   #wasRefused = false
   #isShared = false
   #isClosed = false
@@ -309,6 +310,7 @@ class OpenFlow implements Flow, Holder, Task {
 
   charge(pool: Pool, bytes: number): void {
     if (bytes === 0 || (this.#isClosed && pool === 'session')) return
+    if (this.#isClosed && bytes > 0) this.#principal = this.#pools.recall(this.#principal)
     addTo(this.bytes, pool, bytes)
     if (this.#principal === this.#pools.anonymous) addTo(this.anonymousBytes, pool, bytes)
     this.#pools.add(this.#principal, pool, bytes)
@@ -358,6 +360,15 @@ class OpenFlow implements Flow, Holder, Task {
     return this.#shared.scheduler.takeTurn(this.#principal.time)
   }
 
+  takeFirstTurn(): Promise<boolean> {
+    return new Promise((resolve) => {
+      if (this.#isClosed) return resolve(false)
+      this.#leaveQueue = this.#shared.scheduler.requestTurn(this.#principal.time, () =>
+        resolve(!this.#isClosed),
+      )
+    })
+  }
+
   spend(ms: number): void {
     this.#shared.scheduler.spend(this.#principal.time, ms)
   }
@@ -370,6 +381,7 @@ class OpenFlow implements Flow, Holder, Task {
     this.#cancelDeadline()
     this.#shared.logins.delete(this)
     if (this.#connection !== undefined) this.#connection.#streams!.delete(this)
+    this.#leaveQueue?.()
     this.#shared.starved.delete(this)
     this.#principal.time.queue.delete(this)
     this.#pools.leave(this.#principal, this)

@@ -63,6 +63,13 @@ export class FlowSocket extends Duplex {
     socket.once('close', () => this.destroy())
   }
 
+  /** Charges work that the parser has deferred. HTTP/2 reports its streams only after a whole slice, in the next tick. */
+  timed(work: () => unknown): void {
+    const startMs = nodeClock.monotonicMs()
+    work()
+    this.flow.spend(nodeClock.monotonicMs() - startMs)
+  }
+
   override _read(): void {
     this.#isWanted = true
     // Within `_read`, a push would only be buffered, and parsed later at no charge.

@@ -81,6 +81,11 @@ export interface Flow {
   run(step: () => boolean): void
   /** Like `run`, for work that consists of promises. See `Scheduler.takeTurn`. */
   takeTurn(): Promise<void>
+  /**
+   * Like `takeTurn`, for the start of a request, of which a flow has one at a time. Resolves with false if the flow closes first,
+   * so that abandoned requests do not pile up in the queue.
+   */
+  takeFirstTurn(): Promise<boolean>
   /** Charges event-loop time that was used outside of `run`. */
   spend(ms: number): void
   /** Releases the connection slot and the pools `receive` and `session`. */

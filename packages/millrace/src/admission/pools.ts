@@ -143,6 +143,14 @@ export class Pools {
     return principal
   }
 
+  /** The principal for a new charge of a closed flow. The flow's own may have been forgotten, and replaced since. */
+  recall(principal: Principal): Principal {
+    if (principal === this.anonymous || principal === this.system) return principal
+    const current = this.#authenticated.get(principal.name) ?? principal
+    this.#authenticated.set(current.name, current)
+    return current
+  }
+
   leave(principal: Principal, flow: Holder): void {
     principal.flows.delete(flow)
     if (flow.isConnection) this.#count(principal, -1)
@@ -170,16 +178,23 @@ export class Pools {
     if (isWithinShare(principal, principal.bytes.inFlight, this.budget.inFlight - this.used.inFlight))
       return true
     // Light flows may overdraw the pool. Otherwise writers that wait for the disk would hold up every reader.
-    return (
-      mayOverdraw(flow, held <= LIGHT_BYTES) && this.used.inFlight < this.budget.inFlight + OVERDRAFT_BYTES
-    )
+    return mayOverdraw(flow, held <= LIGHT_BYTES) && this.#hasOverdraft(principal, 'inFlight')
   }
 
   /** Whether a request of this length may be reserved. */
   grants(principal: Principal, flow: Holder, length: number): boolean {
     if (this.hasCapacity(principal, 'receive')) return true
     const isLight = length <= LIGHT_REQUEST_BYTES || principal.bytes.receive === 0
-    return mayOverdraw(flow, isLight) && this.used.receive < this.budget.receive + OVERDRAFT_BYTES
+    return mayOverdraw(flow, isLight) && this.#hasOverdraft(principal, 'receive')
+  }
+
+  /** Each new stream or connection is light, so a principal could otherwise fill the pool and the overdraft alone. */
+  #hasOverdraft(principal: Principal, pool: Pool): boolean {
+    return isWithinShare(
+      principal,
+      principal.bytes[pool],
+      this.budget[pool] + OVERDRAFT_BYTES - this.used[pool],
+    )
   }
 
   /** Evicts flows if the `session` pool is overfull. Backpressure cannot help: only its clients can release it. */
@@ -187,8 +202,9 @@ export class Pools {
     const { anonymous, budget } = this
     if (anonymous.bytes.session > ANONYMOUS_SESSION_BYTES_MAX) {
       // Honest clients hold little and authenticate within moments, so large flows go first, and then the oldest.
-      const excessOf = ({ anonymousBytes }: Holder): number =>
-        Math.max(0, anonymousBytes.session - ANONYMOUS_FLOW_BYTES)
+      // Streams that wait for their turn all grow old, so they go by what their connection holds.
+      const excessOf = ({ anonymousBytes, isConnection }: Holder): number =>
+        Math.max(0, anonymousBytes.session - (isConnection ? ANONYMOUS_FLOW_BYTES : LIGHT_BYTES))
       const ranked = [...anonymous.flows].toSorted((a, b) => excessOf(b) - excessOf(a))
       evict(anonymous, ranked, ANONYMOUS_SESSION_BYTES_MAX)
     }

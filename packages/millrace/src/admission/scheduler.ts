@@ -64,9 +64,17 @@ export class Scheduler {
    * The turns of an account run one at a time, so that each is charged before the next begins.
    */
   takeTurn(account: TimeAccount): Promise<void> {
-    return new Promise((resolve) => {
-      if (account.turns.add(resolve).size === 1) this.#nextTurn(account)
-    })
+    return new Promise((resolve) => void this.requestTurn(account, resolve))
+  }
+
+  /** Like `takeTurn`, with a callback. Returns a function that gives up the place in the queue, and then calls `begin` at once. */
+  requestTurn(account: TimeAccount, begin: () => void): () => void {
+    if (account.turns.add(begin).size === 1) this.#nextTurn(account)
+    return () => {
+      // The first turn is already scheduled, and starts the next one.
+      const [first] = account.turns
+      if (first !== begin && account.turns.delete(begin)) begin()
+    }
   }
 
   #nextTurn(account: TimeAccount): void {

@@ -130,7 +130,7 @@ export class GrpcCall {
     } catch (error) {
       if (!this.#exchange.isOpen()) return
       if (!(error instanceof ControllerError)) options.onFailure?.({ rpc: method?.rpc ?? '', error })
-      this.#exchange.refuse(error)
+      this.#timed(() => this.#exchange.refuse(error))
     }
   }
 

@@ -66,7 +66,9 @@ export class GrpcConnection implements CallConnection {
     this.remoteAddress = transport.remote
     this.#transport = transport
     this.#session = performServerHandshake(transport, SESSION_OPTIONS)
-    this.#session.on('stream', (stream, headers) => new GrpcStream(this, stream, headers))
+    this.#session.on('stream', (stream, headers) =>
+      transport.timed(() => new GrpcStream(this, stream, headers)),
+    )
     this.#session.on('error', () => this.disconnect())
     transport.on('unblocked', () => this.#runSteps())
     transport.once('evicted', (reason: Error) => {

@@ -23,15 +23,11 @@ const OWN_TOKEN = /^bearer +millrace_/i
 
 export function addAccessHooks(app: FastifyInstance, options: HttpOptions): void {
   const checkSite = siteCheck(options)
-  app.addHook('onRequest', async (request, reply) => {
+  const admit = async (request: FastifyRequest, reply: FastifyReply): Promise<void> => {
     checkSite(request, reply)
-    if (request.method === 'OPTIONS' && request.headers['access-control-request-method'] !== undefined)
-      return reply.code(204).headers(PREFLIGHT).send()
     const { config, url } = request.routeOptions
-    if (config.isPublic === true) {
-      transportOf(request).flow.assign(ANONYMOUS)
-      return undefined
-    }
+    if (config.isPublic === true || isPreflight(request))
+      return void transportOf(request).flow.assign(ANONYMOUS)
     request.caller = await authenticate(
       options,
       request,
@@ -39,8 +35,21 @@ export function addAccessHooks(app: FastifyInstance, options: HttpOptions): void
     )
     if (request.caller.identity === undefined)
       options.backend.authorize(request.caller, `${request.method} ${url}`)
-    return undefined
+    // Tracked before the wait for a turn, so that a revocation meanwhile ends the request.
+    if (config.route !== undefined)
+      request.caller = options.backend.requests.track(request.caller, config.route).caller
+  }
+  app.addHook('onRequest', async (request, reply) => {
+    const refusal = await admit(request, reply).catch((error: unknown) => error)
+    // The flow now has the request's principal, which pays for all that follows, also for a refusal.
+    if (!(await transportOf(request).flow.takeFirstTurn())) return void reply.hijack()
+    if (refusal !== undefined) throw refusal
+    return isPreflight(request) ? reply.code(204).headers(PREFLIGHT).send() : undefined
   })
+}
+
+function isPreflight({ method, headers }: FastifyRequest): boolean {
+  return method === 'OPTIONS' && headers['access-control-request-method'] !== undefined
 }
 
 /** Refuses foreign web pages, and lets those of `origins` read the response. */

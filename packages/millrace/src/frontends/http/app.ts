@@ -104,7 +104,11 @@ export async function createApp(options: HttpOptions): Promise<App> {
     routerOptions: { maxParamLength: PARAMETER_LENGTH_MAX },
     exposeHeadRoutes: false,
     rewriteUrl: ({ url }) => registryUrlOf(withoutTrailingSlash(url!), options.kafkaScope ?? 'default'),
-    frameworkErrors: (error, _request, reply) => void sendProblem(error, reply),
+    // No hook runs for a malformed URL.
+    frameworkErrors: (error, request, reply) => {
+      const turn = transportOf(request).flow.takeFirstTurn()
+      void turn.then((isOpen) => void (isOpen && sendProblem(error, reply)))
+    },
   })
   app.decorateRequest('caller').decorateRequest('session')
   app.setValidatorCompiler(validatorCompiler())

@@ -42,29 +42,34 @@ const NOT_BUILT = Buffer.from(`<!doctype html>
 <p>The <a href="api/openapi.json">HTTP API</a> works without the console.</p></html>
 `)
 
-/** Returns false, and sends nothing, unless the request is for the console. Its entry in the table of rights is `GET /`. */
-export function serveConsole(
-  options: HttpOptions,
-  request: IncomingMessage,
-  response: ServerResponse,
-): boolean {
-  const { method = '', url = '', headers } = request
+/** The file that a request asks for, which may not exist. Its entry in the table of rights is `GET /`. */
+export function consoleFileOf({ method, url = '' }: IncomingMessage): string | undefined {
   const match = method === 'GET' || method === 'HEAD' ? FILE.exec(url) : null
   const name = match?.[1] ?? 'index.html'
-  const type = TYPES[extname(name)]
-  if (match === null || type === undefined) return false
+  return match === null || TYPES[extname(name)] === undefined ? undefined : name
+}
+
+/** Resolves with false, and sends nothing, if the console has no such file. */
+export async function serveConsole(
+  options: HttpOptions,
+  name: string,
+  request: IncomingMessage,
+  response: ServerResponse,
+): Promise<boolean> {
+  const { method = '', headers } = request
+  const { flow } = transportOfRaw(request)
+  flow.assign(ANONYMOUS)
+  if (!(await flow.takeFirstTurn())) return true
   const directory = options.consoleDirectory ?? builtConsole()
   const file = directory === undefined ? undefined : read(join(directory, name), headers['accept-encoding'])
   if (file === undefined && name !== 'index.html') return false
   const { body, encoding } = file ?? { body: NOT_BUILT }
   const status = file === undefined ? 404 : 200
-  const { flow } = transportOfRaw(request)
-  flow.assign(ANONYMOUS)
   flow.charge('session', body.length)
   response.once('close', () => flow.charge('session', -body.length))
   response.writeHead(status, {
     ...HEADERS,
-    'content-type': type,
+    'content-type': TYPES[extname(name)],
     'content-length': body.length,
     // The names of assets contain a hash of their contents.
     'cache-control': name.startsWith('assets/') ? 'public, max-age=31536000, immutable' : 'no-cache',
@@ -75,7 +80,7 @@ export function serveConsole(
   return true
 }
 
-/** Synchronous, so that pipelined requests cannot hold descriptors, and the time is charged to their connection. */
+/** Synchronous, so that pipelined requests cannot hold descriptors, and the time is charged to their turn. */
 function read(path: string, accepted = ''): { body: Buffer; encoding?: string | undefined } | undefined {
   const encodings = ENCODINGS.filter(({ name }) => acceptsEncoding(accepted, name))
   for (const { name, suffix } of [...encodings, { name: undefined, suffix: '' }])

@@ -6,7 +6,7 @@ import { type FlowListener, type FlowSocket, listenForFlows } from '../../admiss
 import type { Address } from '../../base/host.ts'
 import type { App } from './app.ts'
 import { loadFailed } from '../../client/millrace-error.ts'
-import { builtConsole, serveConsole } from './console-files.ts'
+import { builtConsole, consoleFileOf, serveConsole } from './console-files.ts'
 import type { HttpOptions } from './context.ts'
 import { rawProblem } from './problems.ts'
 import { trustProxies } from './transport/forwarded.ts'
@@ -68,10 +68,15 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   const start = (request: IncomingMessage, response: ServerResponse): void => {
     if (isClosing || request.socket.destroyed) return void request.socket.destroy()
     readForwarded(request)
-    if (serveConsole(options, request, response)) {
-      if (loading === undefined) setTimeout(preload, LOAD_DELAY_MS).unref()
-      return
-    }
+    const file = consoleFileOf(request)
+    if (file === undefined) return route(request, response)
+    void serveConsole(options, file, request, response).then((isServed) => {
+      if (!isServed) route(request, response)
+      else if (loading === undefined) setTimeout(preload, LOAD_DELAY_MS).unref()
+    })
+  }
+  const route = (request: IncomingMessage, response: ServerResponse): void => {
+    if (isClosing) return void request.socket.destroy()
     if (app !== undefined) return app.serve(request, response)
     loading ??= load()
     loading.then(

@@ -4,6 +4,7 @@
  * 1. A body is parsed only once its principal has room in `inFlight` for the values that it may hold.
  * 2. A handler starts only once its principal has room in `reply` to build the response.
  * 3. A response counts as `session` memory until the client has taken it, and its size has a limit.
+ * 4. A request whose client has left counts as `inFlight` until its handler ends, so that resetting it starts no more work.
  */
 import type { ServerResponse } from 'node:http'
 import type { FastifyInstance, FastifyRequest } from 'fastify'
@@ -13,7 +14,7 @@ import type { Route } from '../../protocol/access/route-rights.ts'
 import type { Backend } from '../backend.ts'
 import { DISCONNECTED, transportOf } from './context.ts'
 import { HttpError } from './problems.ts'
-import type { Transport } from './transport/transport.ts'
+import { REQUEST_BYTES, type Transport } from './transport/transport.ts'
 
 const MIB = 1024 * 1024
 /** The most JSON values that a body is parsed into. Events that are only checked may have more. */
@@ -92,6 +93,7 @@ export class RequestMemory {
   readonly #shared: Shared
   #bodyBytes = 0
   #responseBytes = 0
+  #abandonedBytes = 0
   #isWorking = false
   #unreserve: (() => void) | undefined
 
@@ -101,8 +103,15 @@ export class RequestMemory {
     this.#shared = shared
     response.on('close', () => {
       this.#transport.flow.charge('session', -this.#responseBytes)
-      if (!this.#isWorking) this.holdBody(0, 0)
+      if (this.#isWorking) this.#holdAbandoned(REQUEST_BYTES)
+      else this.holdBody(0, 0)
     })
+  }
+
+  #holdAbandoned(bytes: number): void {
+    const before = this.#abandonedBytes
+    this.#abandonedBytes = bytes
+    this.#transport.flow.charge('inFlight', bytes - before)
   }
 
   /** Replaces the charge for the body. Without `values`, it assumes the most that the bytes can hold. */
@@ -139,6 +148,8 @@ export class RequestMemory {
       this.#transport.flow.spend(performance.now() - startMs)
       return await result
     } finally {
+      this.#isWorking = false
+      this.#holdAbandoned(0)
       this.holdBody(0, 0)
       this.unreserve()
     }

@@ -101,5 +101,10 @@ export async function addOpenApi(app: FastifyInstance, cookie: string): Promise<
       },
     }),
   })
-  app.get('/api/openapi.json', { schema: { hide: true } }, async () => app.swagger())
+  // It needs no login, so each request must cost little.
+  let document: Buffer | undefined
+  app.get('/api/openapi.json', { schema: { hide: true } }, async (_request, reply) => {
+    document ??= Buffer.from(JSON.stringify(app.swagger()))
+    return reply.type('application/json; charset=utf-8').send(document)
+  })
 }

@@ -5,7 +5,7 @@
 import type { FastifyInstance, FastifyRequest } from 'fastify'
 import type { Direction } from '../../admission/tenants.ts'
 import { sleep } from '../../base/concurrency/waiting.ts'
-import type { RouteContext } from './context.ts'
+import { type RouteContext, signalOf } from './context.ts'
 import { HttpError } from './problems.ts'
 
 /** A scope that needs longer than this to get back within its limit gets 429 (RFC 6585, section 4). */
@@ -51,7 +51,7 @@ export function addRateLimits(app: FastifyInstance, { backend, closing }: RouteC
     }
     if (direction === 'read') return
     tenants.countDelay(scope, direction, delayMs)
-    await sleep(backend.host.clock, delayMs, closing)
+    await sleep(backend.host.clock, delayMs, closing, signalOf(reply))
   })
 }
 

@@ -59,8 +59,6 @@ export function addRightsHooks(app: FastifyInstance, backend: Backend): void {
     convertNames(request)
     const { route, isPublic } = request.routeOptions.config
     if (route === undefined || isPublic === true) return
-    const running = backend.requests.track(request.caller, route)
-    request.caller = running.caller
     const { identity } = request.caller
     if (identity === undefined) return
     if (identity.isStreamToken === true && !STREAM_TOKEN_ROUTES.has(route)) {
@@ -69,7 +67,7 @@ export function addRightsHooks(app: FastifyInstance, backend: Backend): void {
     }
     const rights = rightsOfRoute(route, request.params as Record<string, string>)
     if (rights.every((right) => isAllowed(identity, right)))
-      return rights.forEach((right) => running.relyOn(right))
+      return rights.forEach((right) => request.caller.request!.relyOn(right))
     // No principal has rights on an invalid name, but its sender needs to hear that it is invalid.
     const validity: unknown = request.getValidationFunction('params')?.(request.params)
     if (typeof validity === 'object') throw (validity as { error: Error }).error

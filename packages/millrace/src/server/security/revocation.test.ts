@@ -6,6 +6,8 @@ import { connect } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { test, type TestContext } from 'node:test'
 import { AUTHENTICATION_MS } from '../../admission/control.ts'
+import { Scheduler } from '../../admission/scheduler.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import { nodeClock } from '../../base/node/clock.ts'
 import { nodeHost } from '../../base/node/host.ts'
 import { withCredentials } from '../../client/wire/credentials.ts'
@@ -286,6 +288,21 @@ test("revocation: a denial for a certificate's subject ends its stream tokens an
   // The leader reports a failure with each attempt.
   await cards.queue('work').delete()
   events.length = 0
+})
+
+test('revocation: a request that waits for its turn meanwhile is refused', async (t) => {
+  const { call, grant } = await serve(t)
+  const waiting = deferred<() => void>()
+  const requestTurn = (_account: unknown, begin: () => void) => {
+    waiting.resolve(begin)
+    return () => undefined
+  }
+  t.mock.method(Scheduler.prototype, 'requestTurn', requestTurn, { times: 1 })
+  const response = call('/metrics', { as: 'eve' })
+  const begin = await waiting.promise
+  await grant(undefined)
+  begin()
+  await refusal(response, 401)
 })
 
 /** A connection of HTTP/1.1. It returns the status of a GET, or undefined once it is closed. */

@@ -11,6 +11,8 @@ import { text } from 'node:stream/consumers'
 import { test, type TestContext } from 'node:test'
 import * as tls from 'node:tls'
 import { NO_PASSWORD } from '../../../access/password-hash.ts'
+import { Scheduler } from '../../../admission/scheduler.ts'
+import { deferred } from '../../../base/concurrency/deferred.ts'
 import {
   AUTHORITY,
   clientCertificate,
@@ -24,6 +26,8 @@ import {
   until,
 } from '../../../test-support/harness/http.ts'
 import { range, valuesOf } from '../../../test-support/harness/values.ts'
+import { RequestMemory } from '../memory.ts'
+import { REQUEST_BYTES } from './transport.ts'
 
 const MIB = 1024 * 1024
 const PATH = '/api/streams/shop/orders/events'
@@ -271,6 +275,65 @@ test('http2: requests that are reset at once leave nothing behind', async (t) =>
   match(await served.client.ask('/healthz'), /^200 /)
   await until(() => socket.destroyed)
   await untilReleased(served)
+})
+
+test('http2: requests that are reset count for their user until their handlers end, and no more are started', async (t) => {
+  const served = await serve(t, { users: { ada: ALL, bob: ALL }, memoryBytes: 16 * MIB })
+  const { client, server } = served
+  const { run } = RequestMemory.prototype
+  const stalled = deferred<void>()
+  t.after(() => stalled.resolve())
+  let started = 0
+  const stall = t.mock.method(RequestMemory.prototype, 'run', function (this: RequestMemory) {
+    return run.call(this, () => {
+      started++
+      return stalled.promise
+    })
+  })
+  await client.ask('/api/session', as('bob'))
+  for (const round of range(1, 7)) {
+    const other = new Client(t, served)
+    for (const _ of range(0, 200))
+      other.open('/api/tables/shop/prices/entries/a', { ':method': 'DELETE', ...as('ada') }).end()
+    // Three quarters of the pool and its overdraft hold 960 requests.
+    if (round <= 5) await until(() => started === 200 * round)
+    else await until(() => server.admission.stats().session > 2 * MIB)
+    other.session.destroy()
+    await until(() => server.admission.stats().inFlight === started * REQUEST_BYTES)
+  }
+  strictEqual(started, 1000)
+  stall.mock.restore()
+  match(await client.ask(PATH, as('bob')), /^200 /)
+  stalled.resolve()
+  await untilReleased(served)
+})
+
+test('http2: every kind of request waits for a turn of its principal', async (t) => {
+  const { client } = await serve(t, { users: { ada: 'prn::/scope:shop,READ' } })
+  const { requestTurn } = Scheduler.prototype
+  const allowances: number[] = []
+  t.mock.method(
+    Scheduler.prototype,
+    'requestTurn',
+    function (this: Scheduler, ...call: Parameters<typeof requestTurn>) {
+      allowances.push(call[0].allowanceMs)
+      return requestTurn.apply(this, call)
+    },
+  )
+  const turnOf = async (path: string, headers?: OutgoingHttpHeaders): Promise<number | undefined> => {
+    await client.ask(path, headers)
+    return allowances.splice(0)[0]
+  }
+  for (const path of ['/', '/healthz', '/api/openapi.json', '/api/session', '/nothing', '/%zz', PATH])
+    strictEqual(await turnOf(path), 2, path)
+  for (const headers of [
+    as('unknown'),
+    { origin: 'https://evil.example' },
+    { ':method': 'OPTIONS', 'access-control-request-method': 'GET' },
+  ])
+    strictEqual(await turnOf(PATH, headers), 2)
+  for (const path of ['/nothing', '/api/users', '/api/permissions?resource=*'])
+    strictEqual(await turnOf(path, as('ada')), 20, path)
 })
 
 test("http2: a client certificate logs in, but not a proxy's visitors", async (t) => {

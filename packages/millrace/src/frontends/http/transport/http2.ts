@@ -65,7 +65,7 @@ export class Http2Connection {
     this.#transport = transport
     this.#serve = serve
     this.#session = performServerHandshake(transport, SESSION_OPTIONS)
-    this.#session.on('stream', (stream, headers) => this.#onStream(stream, headers))
+    this.#session.on('stream', (stream, headers) => transport.timed(() => this.#onStream(stream, headers)))
     this.#session.on('error', () => this.#disconnect())
     this.#idleTimer = setTimeout(() => this.#streams.size === 0 && this.close(), IDLE_MS).unref()
     transport.on('drain', () => this.#chargeUnsent())

@@ -10,7 +10,7 @@ export const HEADER_BYTES_MAX: number = 32 * 1024
 /** How long the responses in flight may take after the routes have closed. */
 export const GRACE_MS = 1000
 /** The memory of a request and its response. Charging it bounds the requests that a client can pipeline. */
-const REQUEST_BYTES = 16 * 1024
+export const REQUEST_BYTES: number = 16 * 1024
 /** Such a body arrives without a reservation, so it is charged with its request. */
 const SMALL_BODY_BYTES = 64 * 1024
 
