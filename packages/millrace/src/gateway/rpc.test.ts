@@ -43,3 +43,34 @@ test('gateway: RPC closes connections of other hosts, and runs four calls of a c
     await listener.close()
   })
 })
+
+test('gateway: RPC counts the calls of closed connections until they end', async () => {
+  await simulate(1, async (world) => {
+    let started = 0
+    const slow = async (): Promise<Result> => {
+      started++
+      await world.sleep(600_000)
+      return { fields: [] }
+    }
+    const listener = await listenRpc({
+      network: world.node('gateway').host.network,
+      address: { host: 'gateway', port: 2049 },
+      programs: { 1: { version: 1, procedures: [slow] } },
+      isAllowed: () => true,
+    })
+    const abandonCalls = async (): Promise<void> => {
+      const connection = await world.node('client').host.network.connect(listener.address)
+      connection.start({ data: () => undefined, closed: () => undefined })
+      for (let xid = 0; xid < 4; xid++)
+        connection.write(encode([2 ** 31 + 40, xid, 0, 2, 1, 1, 0, 0, '', 0, '']))
+      await world.sleep(1000)
+      connection.destroy()
+    }
+    for (let nth = 0; nth < 200; nth++) await abandonCalls()
+    strictEqual(started, 512)
+    await world.sleep(600_000)
+    await abandonCalls()
+    strictEqual(started, 516)
+    await listener.close()
+  })
+})

@@ -38,8 +38,11 @@ export interface RpcOptions {
 export async function listenRpc({ network, address, programs, isAllowed }: RpcOptions): Promise<Listener> {
   /** The least recently used first. NFS clients reconnect by themselves, so closing it only delays its client. */
   const connections = new Set<Connection>()
+  /** Includes the calls of closed connections, so that reconnecting is no way around the limits. */
+  let running = 0
   const listener = await network.listen(address, (connection) => {
-    if (!isAllowed(connection.remote.host)) return connection.destroy()
+    if (!isAllowed(connection.remote.host) || running >= CONNECTIONS_MAX * CALLS_MAX)
+      return connection.destroy()
     if (connections.size >= CONNECTIONS_MAX) {
       const [oldest] = connections
       connections.delete(oldest!)
@@ -48,7 +51,8 @@ export async function listenRpc({ network, address, programs, isAllowed }: RpcOp
     connections.add(connection)
     const onCall = (call: Buffer): Promise<Result> => {
       if (connections.delete(connection)) connections.add(connection)
-      return answer(programs, new XdrReader(call))
+      running++
+      return answer(programs, new XdrReader(call)).finally(() => running--)
     }
     serve(connection, onCall, () => connections.delete(connection))
   })

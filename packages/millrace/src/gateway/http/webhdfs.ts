@@ -65,6 +65,8 @@ interface Call {
   readonly entry: Entry
   readonly url: URL
   readonly response: ServerResponse
+  /** Aborts when the connection closes. */
+  readonly signal: AbortSignal
 }
 
 /** Each resolves with the JSON of the response, or with undefined if it has responded itself. */
@@ -113,18 +115,18 @@ export async function listenWebHdfs(options: WebHdfsOptions): Promise<Listener> 
     if (requests >= REQUESTS_MAX)
       return fail(options, response, new FileError('unavailable', 'The gateway has too many requests'))
     requests++
-    const handled = handle(options, request, response).catch((error: unknown) =>
-      fail(options, response, error),
-    )
     // The response to a pipelined request never ends if its connection closes first.
+    const closed = new AbortController()
+    const abort = (): void => closed.abort()
     const { socket } = request
-    const end = (): void => {
-      if (!socket.listeners('close').includes(end)) return
-      socket.off('close', end)
-      requests--
-    }
-    socket.setMaxListeners(0).on('close', end)
-    void handled.then(end)
+    socket.setMaxListeners(0).on('close', abort)
+    // A request counts until its work ends, also if its client has left.
+    void handle(options, request, response, closed.signal)
+      .catch((error: unknown) => fail(options, response, error))
+      .finally(() => {
+        socket.off('close', abort)
+        requests--
+      })
   })
   await once(server.listen(address.port, address.host), 'listening').catch(
     (cause: Error & { code?: string }) => {
@@ -149,6 +151,7 @@ async function handle(
   options: WebHdfsOptions,
   request: IncomingMessage,
   response: ServerResponse,
+  signal: AbortSignal,
 ): Promise<void> {
   await refuseForeignPage(options, request)
   const url = urlOf(options, request)
@@ -166,7 +169,7 @@ async function handle(
   // No valid name needs percent-encoding, so none is decoded.
   const names = url.pathname.slice(PREFIX.length).split('/')
   const entry = await tree.follow(names.filter((each) => each !== ''))
-  const json = await operation({ tree, entry, url, response })
+  const json = await operation({ tree, entry, url, response, signal })
   if (json !== undefined) sendJson(response, 200, json)
 }
 
@@ -217,10 +220,11 @@ async function logIn(
 }
 
 /** A file lists itself. Links are omitted: Hadoop has them disabled, and as directories they would repeat events. */
-async function list({ tree, entry }: Call, after: string, count: number): Promise<object[]> {
+async function list({ tree, entry, signal }: Call, after: string, count: number): Promise<object[]> {
   if (entry.content !== undefined) return [statusOf(entry, '')]
   const statuses: object[] = []
   for await (const each of tree.list(entry)) {
+    signal.throwIfAborted()
     const name = each.path.at(-1)!
     if (each.link === undefined && name > after && statuses.push(statusOf(each, name)) === count) break
   }
@@ -236,7 +240,7 @@ function statusOf({ bytes, modifiedMs, content }: Entry, pathSuffix: string): ob
   return { pathSuffix, length: bytes, owner: 'millrace', group: 'millrace', ...kind, ...times }
 }
 
-async function open({ tree, entry, url, response }: Call): Promise<object | undefined> {
+async function open({ tree, entry, url, response, signal }: Call): Promise<object | undefined> {
   const { content, bytes } = entry
   if (content === undefined) throw notFile(entry)
   const { searchParams } = url
@@ -255,10 +259,14 @@ async function open({ tree, entry, url, response }: Call): Promise<object | unde
   const first = await read(offset)
   const type = { 'content-type': 'application/octet-stream', 'x-content-type-options': 'nosniff' }
   response.writeHead(200, { ...type, 'content-length': end - offset })
-  await pipeline(async function* () {
-    yield* first.splice(0)
-    for (let at = offset + BLOCK_BYTES; at < end; at += BLOCK_BYTES) yield* await read(at)
-  }, response)
+  await pipeline(
+    async function* () {
+      yield* first.splice(0)
+      for (let at = offset + BLOCK_BYTES; at < end; at += BLOCK_BYTES) yield* await read(at)
+    },
+    response,
+    { signal },
+  )
   return undefined
 }
 
