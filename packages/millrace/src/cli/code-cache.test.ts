@@ -101,22 +101,33 @@ test('code cache: commands can save at the same time', async (t) => {
   strictEqual(await run(), 'one')
 })
 
-test('code cache: is not used in a directory that others can open', async (t) => {
-  const { saved, home, run, files } = setUp(t)
+test('code cache: is not used in a directory that others can open or replace', async (t) => {
+  const { saved, home, cache, run, files } = setUp(t)
   const file = await saved()
-  fs.chmodSync(join(home, '.cache/millrace'), 0o777)
   const planted = fs.readFileSync(file)
   planted.write('two', planted.lastIndexOf('one'))
   // Anyone can compute the checksum. The file's name has its seed.
   const key = Number.parseInt(file.split('-').at(-2)!, 16)
   planted.writeUInt32BE(crc32(planted.subarray(4), key))
   fs.writeFileSync(file, planted)
-  strictEqual(await run(), 'one')
+  const runWith = async (directory: string, mode: number): Promise<string> => {
+    fs.chmodSync(directory, mode)
+    return run().finally(() => fs.chmodSync(directory, 0o700))
+  }
+  strictEqual(await runWith(cache, 0o755), 'one')
+  strictEqual(await runWith(join(home, '.cache/millrace'), 0o777), 'one')
+  strictEqual(await runWith(join(home, '.cache'), 0o770), 'one')
+  strictEqual(await runWith(home, 0o777), 'one')
   deepStrictEqual(
     files().map((path) => fs.readFileSync(path)),
     [planted],
   )
-  fs.chmodSync(join(home, '.cache/millrace'), 0o700)
+  strictEqual(await runWith(home, 0o1777), 'two')
+
+  fs.mkdirSync(join(home, 'volume'))
+  fs.renameSync(join(home, '.cache'), join(home, 'volume/cache'))
+  fs.symlinkSync('volume/cache', join(home, '.cache'))
+  strictEqual(await runWith(join(home, 'volume'), 0o777), 'one')
   strictEqual(await run(), 'two')
 })
 

@@ -3,7 +3,16 @@
  * This one is made afterwards. The library never uses it, because an application's bundler could not follow this loader.
  * Node loads this file, so it must import nothing that the command imports.
  */
-import { mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import {
+  lstatSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  realpathSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
 import { createRequire, enableCompileCache } from 'node:module'
 import { userInfo } from 'node:os'
 import { basename, dirname, join } from 'node:path'
@@ -14,6 +23,7 @@ import { crc32 } from 'node:zlib'
 /** Enough for several versions of Millrace or Node. */
 export const CACHE_BYTES_MAX: number = 48 * 2 ** 20
 const CHECKSUM_BYTES = 4
+const STICKY = 0o1000
 /** Node loads this file, and the one that calls `import()`, which does not work in cached code. */
 const UNCACHED = /^(code-cache|optional-package)(-\w+)?\.js$/
 
@@ -75,15 +85,30 @@ function openDirectory(): string | undefined {
     const user = userInfo()
     const path = join(user.homedir, '.cache/millrace/code')
     mkdirSync(path, { recursive: true, mode: 0o700 })
-    const isClosed = ({ uid, mode }: { uid: number; mode: number }): boolean =>
-      process.platform === 'win32' || (uid === user.uid && (mode & 0o077) === 0)
-    if (!isClosed(statSync(dirname(path)))) return undefined
+    const real = realpathSync.native(path)
+    if (process.platform !== 'win32' && !isPrivate(path, real, user.uid)) return undefined
     // For the libraries that the package does not contain.
-    enableCompileCache(path)
-    return path
+    enableCompileCache(real)
+    return real
   } catch {
     return undefined
   }
+}
+
+/** Files are opened by their path long after this check, so others must not be able to replace any directory above them either. */
+function isPrivate(path: string, real: string, uid: number): boolean {
+  if (!isFixed(real, uid) || (path !== real && !isFixed(path, uid))) return false
+  const stats = lstatSync(real)
+  return stats.uid === uid && (stats.mode & 0o077) === 0
+}
+
+/** Whether only the user and root can change what the path leads to. It checks from the root down, so that no step can be undone meanwhile. */
+function isFixed(path: string, uid: number): boolean {
+  if (dirname(path) !== path && !isFixed(dirname(path), uid)) return false
+  const stats = lstatSync(path)
+  if (stats.uid !== uid && stats.uid !== 0) return false
+  // In a sticky directory, such as /tmp, only an entry's owner can rename it.
+  return stats.isSymbolicLink() || (stats.mode & 0o022) === 0 || (stats.mode & STICKY) !== 0
 }
 
 function load(filename: string, cache: string): object {
