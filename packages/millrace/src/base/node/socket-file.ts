@@ -8,6 +8,7 @@
 import { randomUUID } from 'node:crypto'
 import {
   chmodSync,
+  mkdirSync,
   mkdtempSync,
   readFileSync,
   renameSync,
@@ -44,7 +45,7 @@ export function connectName(path: string): ShortName {
 
 interface ListenName {
   readonly name: string
-  /** Restricts the socket to its owner, and moves it to its final path. No client can connect before that. */
+  /** Restricts the socket to its owner, and moves it to its final path. No other user can connect before that. */
   show(): Promise<void>
   remove(): void
 }
@@ -58,24 +59,41 @@ export function listenName(path: string): ListenName {
       remove: () => forgetPipe(path, id),
     }
   }
-  const early = `${path}.new`
+  // A socket accepts connections before its mode can be set, and those would stay open. So it starts in a private directory.
+  const temporary = `${path}.new`
+  const clear = (): void => rmSync(temporary, { recursive: true, force: true })
+  clear()
+  const failure = createPrivate(temporary)
+  const early = failure === undefined ? join(temporary, 's') : temporary
   let made: string | undefined
-  rmSync(early, { force: true })
   const { name, forget } = connectName(early)
   return {
     name,
     show: async () => {
       forget()
+      // A full disk has room for a socket, but not for a directory. Then the umask must have kept others from connecting.
+      if (failure !== undefined && (statSync(early).mode & 0o022) !== 0) throw failure
       chmodSync(early, 0o600)
       renameSync(early, path)
       made = identityOf(path)
+      clear()
     },
     remove: () => {
       forget()
-      if (made === undefined) rmSync(early, { force: true })
+      if (made === undefined) clear()
       // The directory may have been deleted and replaced by a new store.
       else if (identityOf(path) === made) rmSync(path, { force: true })
     },
+  }
+}
+
+/** Returns the error, if there is one. */
+function createPrivate(directory: string): Error | undefined {
+  try {
+    mkdirSync(directory, { mode: 0o700 })
+    return undefined
+  } catch (error) {
+    return error as Error
   }
 }
 

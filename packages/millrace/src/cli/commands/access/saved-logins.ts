@@ -1,5 +1,5 @@
 /** The credentials that `millrace login` saves for each server, in a file with mode 0600. */
-import { chmodSync, mkdirSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { retryWhileBusy } from '../../../base/node/busy-files.ts'
@@ -25,8 +25,9 @@ export async function saveLogin(server: string, credentials: Credentials | undef
   const path = pathOfLogins()
   try {
     mkdirSync(dirname(path), { recursive: true, mode: 0o700 })
-    writeFileSync(`${path}.new`, `${JSON.stringify(logins, undefined, 2)}\n`, { mode: 0o600 })
-    chmodSync(`${path}.new`, 0o600)
+    // A file that exists would keep its mode, and whoever has it open.
+    rmSync(`${path}.new`, { force: true })
+    writeFileSync(`${path}.new`, `${JSON.stringify(logins, undefined, 2)}\n`, { flag: 'wx', mode: 0o600 })
     await retryWhileBusy(async () => renameSync(`${path}.new`, path))
   } catch (error) {
     throw new CommandError(Exit.failed, `Cannot write ${path}: ${(error as Error).message}. ${NO_HOME}`)
