@@ -25,7 +25,7 @@ export async function saveLogin(server: string, credentials: Credentials | undef
   const path = pathOfLogins()
   try {
     mkdirSync(dirname(path), { recursive: true, mode: 0o700 })
-    // A file that exists would keep its mode, and whoever has it open.
+    // A file that exists would keep its mode, and another user may have it open.
     rmSync(`${path}.new`, { force: true })
     writeFileSync(`${path}.new`, `${JSON.stringify(logins, undefined, 2)}\n`, { flag: 'wx', mode: 0o600 })
     await retryWhileBusy(async () => renameSync(`${path}.new`, path))
