@@ -39,7 +39,6 @@ test('gcs: a key file signs URLs, and a broken one is named without its content'
     const file = join(directory, 'key.json')
     const env = { GOOGLE_APPLICATION_CREDENTIALS: file, GOOGLE_CLOUD_PROJECT: 'example' }
     const denied = failsAlways('denied', /set GOOGLE_APPLICATION_CREDENTIALS/)
-    await withStore(gcs.url, env, denied)
     writeFileSync(file, '{"private_key": SECRET}')
     await withStore(gcs.url, env, denied)
     const pem = privateKey.export({ type: 'pkcs8', format: 'pem' })

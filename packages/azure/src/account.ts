@@ -24,7 +24,10 @@ export function serviceOf(env: NodeJS.ProcessEnv): BlobServiceClient {
   } = env
   if (connection) {
     try {
-      return BlobServiceClient.fromConnectionString(connection.trim(), OPTIONS)
+      const service = BlobServiceClient.fromConnectionString(connection.trim(), OPTIONS)
+      // After a wrong separator, the key is part of the endpoint, which messages quote.
+      if (/=|%3d/i.test(new URL(service.url).pathname)) throw new Error('The endpoint has a parameter')
+      return service
     } catch {
       throw new Error('AZURE_STORAGE_CONNECTION_STRING is malformed; copy it again from the storage account')
     }

@@ -1,4 +1,5 @@
 /** Long-term storage: a bucket, HDFS, a table in PostgreSQL, or a directory. Objects are created once, and never change. */
+import { looksSecret } from './parsing/redact.ts'
 
 interface Wait {
   readonly signal?: AbortSignal | undefined
@@ -125,7 +126,7 @@ export function showObject(url: string, name: string): string {
 
 /** For text that is about to be used as a directory, whose name would then reveal a password. */
 export function isMistypedUrl(path: string): boolean {
-  return /:\/\/|^postgres(ql)?(:|\/\/)/i.test(path)
+  return /:\/\/|^(postgres(ql)?|s3|az|gs|s?webhdfs|https?)(:|\/\/)/i.test(path) || looksSecret(path)
 }
 
 /** Keeps the user and the other parameters, so that the result still works with `PGPASSWORD`. Other URLs stay as they are. */

@@ -3,6 +3,7 @@ import { Command, CommanderError, type OutputConfiguration } from 'commander'
 import { CommandError, Exit, explain } from './exit.ts'
 import type { Terminal } from './terminal.ts'
 import { isDatabaseUrl } from '../base/object-store.ts'
+import { looksSecret, notAPath } from '../base/parsing/redact.ts'
 import { VERSION } from '../base/version.ts'
 import { withSuggestion } from './synonyms.ts'
 import { withSegmentNumbers } from '../protocol/admin/segment-numbers.ts'
@@ -194,13 +195,24 @@ async function programFor(args: readonly string[], terminal: Terminal): Promise<
 
 /** An empty environment variable counts as unset. An empty flag is an error: a server could start without its users. */
 function checkPaths(command: Command): void {
+  for (const [index, argument] of command.registeredArguments.entries()) {
+    const path = command.args[index] ?? ''
+    // Commands that accept a database say how to name it.
+    if (/^(?:dir|directory|file)$/.test(argument.name()) && !isDatabaseUrl(path) && looksSecret(path))
+      throw new CommandError(Exit.usage, notAPath(`<${argument.name()}>`))
+  }
   for (const option of command.options) {
     const name = option.attributeName()
     if (!/<(?:dir|file)>/i.test(option.flags)) continue
-    if (isDatabaseUrl(command.getOptionValue(name) as string | undefined))
+    const path = command.getOptionValue(name) as string | undefined
+    const source = command.getOptionValueSource(name)
+    if (path === undefined) continue
+    if (isDatabaseUrl(path))
       throw new CommandError(Exit.usage, `${option.long} takes a path. Pass a database's URL as --cluster`)
-    if (command.getOptionValue(name) !== '') continue
-    if (command.getOptionValueSource(name) === 'cli')
+    if (looksSecret(path))
+      throw new CommandError(Exit.usage, notAPath(source === 'env' ? option.envVar! : option.long!))
+    if (path !== '') continue
+    if (source === 'cli')
       throw new CommandError(Exit.usage, `${option.long} is empty. Pass a path, or omit the flag`)
     command.setOptionValueWithSource(name, option.defaultValue, 'default')
   }
@@ -216,6 +228,7 @@ function settle(command: Command, output: OutputConfiguration): void {
       outputError: (text, write) =>
         write(
           withSuggestion(text, command)
+            .replace(/(?<=unknown option '[\w-]+)=.*(?=')/s, '')
             .replace(/(?<=password=)[^\s&']*@/gi, '')
             .replace(/(?:(?<=:\/\/)|[^\s'=/:]+:(?!\/\/| )).*@/, ''),
         ),

@@ -1,6 +1,7 @@
 /** Reads passwords and tokens. They are never passed as arguments, which other users of the host can see. */
+import { readFileSync } from 'node:fs'
 import { textOfFile } from '../base/parsing/text.ts'
-import { CommandError, Exit } from './exit.ts'
+import { CommandError, codeOf, Exit } from './exit.ts'
 import type { Terminal } from './terminal.ts'
 
 const SECRET_BYTES_MAX = 1000
@@ -28,4 +29,16 @@ async function inputOf(terminal: Terminal): Promise<string> {
     if (length > 2 * SECRET_BYTES_MAX) break
   }
   return textOfFile(Buffer.concat(pieces)).replace(/\r?\n$/, '')
+}
+
+/** The error omits the path, because a password in its place looks like any other name of a file. */
+export function readSecretFile(flag: string, path: string): string {
+  try {
+    return textOfFile(readFileSync(path))
+  } catch (error) {
+    throw new CommandError(
+      Exit.usage,
+      `Cannot read the file that ${flag} names: ${String(codeOf(error))}. Pass a readable path, not the secret itself`,
+    )
+  }
 }

@@ -5,6 +5,7 @@
 import { readFileSync } from 'node:fs'
 import { MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN } from '../admission/budget.ts'
 import { type MappedPort, parseAdvertise, parseMappedPorts } from '../base/parsing/address.ts'
+import { looksSecret, notAPath } from '../base/parsing/redact.ts'
 import { S3_SETTINGS, type S3Config } from '../base/parsing/s3-settings.ts'
 import { textOfFile } from '../base/parsing/text.ts'
 import { readAgeAndSize, readRate, readSize, readSpan } from '../base/parsing/units.ts'
@@ -681,6 +682,7 @@ interface Sources {
 /** Returns a function that reads one setting. Both throw `ConfigError`. */
 export function settingsReader(sources: Sources): <K extends keyof ServerConfig>(key: K) => ServerConfig[K] {
   const path = sources.file ?? sources.env['MILLRACE_CONFIG']
+  if (looksSecret(path ?? '')) throw new ConfigError(notAPath('--config or MILLRACE_CONFIG'))
   const file = path === undefined ? {} : readFile(path)
   const value = <K extends keyof ServerConfig>(key: K): ServerConfig[K] => {
     const setting: Setting<ServerConfig[K]> = SETTINGS[key]
@@ -694,11 +696,14 @@ export function settingsReader(sources: Sources): <K extends keyof ServerConfig>
     const { needsCluster } = setting
     if (needsCluster !== undefined && backend()?.startsWith(needsCluster) !== true)
       throw new ConfigError(`${given.from} applies only with --cluster ${BACKENDS[needsCluster]}`.trimEnd())
+    const isSecret = looksSecret(given.text)
+    if (isSecret && ['FILE', 'DIR'].includes(setting.argument)) throw new ConfigError(notAPath(given.from))
     try {
       return setting.parse(given.text)
     } catch (error) {
       // A mistyped URL can have its password anywhere.
-      const quote = key === 'cluster' ? '' : ` is '${given.text}', but`
+      const quote =
+        key === 'cluster' || isSecret || given.text.includes('@') ? '' : ` is '${given.text}', but`
       throw new ConfigError(`${given.from}${quote} ${(error as Error).message}`)
     }
   }
@@ -834,6 +839,7 @@ function parseIssuer(text: string): string {
   const { protocol, hostname } = URL.parse(text) ?? {}
   if (protocol !== 'https:' && !(protocol === 'http:' && isLoopback(hostname ?? '')))
     throw new Error('must be an https:// URL')
+  if (/[\s?#]/.test(text)) throw new Error('must be a URL without spaces, a query or a fragment')
   return text
 }
 
@@ -872,7 +878,7 @@ function parseBackend(text: string): string {
   if (
     text !== 'archive' &&
     !isDatabaseUrl(text) &&
-    !/^zks?:\/\/[^/?]+(\/[^?]*)?(\?cluster=[\w.-]+)?$/.test(text)
+    !/^zks?:\/\/[^/?@]+(\/[^?@]*)?(\?cluster=[\w.-]+)?$/.test(text)
   )
     throw new Error(
       'must be postgres://USER@HOST/DATABASE, archive, or zk://HOST:PORT,.../ledgers with an optional ?cluster=NAME',

@@ -1,6 +1,6 @@
 import { strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { redact } from './redact.ts'
+import { looksSecret, redact } from './redact.ts'
 
 test('redact: removes tokens, user info and signatures, and keeps the text around them', () => {
   const random = 'a-_B'.padEnd(43, 'c')
@@ -12,6 +12,10 @@ test('redact: removes tokens, user info and signatures, and keeps the text aroun
     ['s3://*@bucket/prefix', 'AKIA:a/b@c'],
     ['otlp=https://*@collector:4318', 'key'],
     ['https://s3/a?X-Amz-Credential=*&X-Amz-Expires=60&X-Amz-Signature=* failed', 'abc%2F'],
+    ['https://shop.blob.core.windows.net/a?sv=1&sig=*&sp=r', 'abc%2F'],
+    ['AccountName=shop;AccountKey=*;EndpointSuffix=a', 'ab/c=='],
+    ['tls:/*@store:9090', 'ada:hush'],
+    ['-----BEGIN PRIVATE KEY-----*-----END PRIVATE KEY-----', `\n${random}\n`],
     ['/a?op=OPEN&delegation=*&access_token=*', 'abc'],
   ] as const)
     strictEqual(redact(text.replaceAll('*', secret)), text.replaceAll('*', '[redacted]'))
@@ -25,4 +29,16 @@ test('redact: keeps names and addresses', () => {
     'file:///app/node_modules/@millrace/s3/index.js:1:2',
   ])
     strictEqual(redact(text), text)
+})
+
+test('redact: ordinary paths and URLs do not look secret', () => {
+  for (const path of [
+    String.raw`C:\Users\ada@example.org\key.pem`,
+    'C:/Users/ada@example.org/key.pem',
+    '/backups/2027-01-04T10:00:00/ada@host',
+    'backups/day=4/millrace_ProductionStoreNumberOne',
+    'stream:audit/log',
+    'webhdfs://ada@namenode:9870/archive',
+  ])
+    strictEqual(looksSecret(path), false, path)
 })

@@ -6,7 +6,7 @@ import type { Mirror } from '../../client/metadata/mirror.ts'
 import { parseControllerUri } from '../../client/wire/controller-uri.ts'
 import type { MirrorStatus, Promotion, Rejoining, SiteSettings } from '../../protocol/admin/mirrors.ts'
 import { CommandError, Exit } from '../exit.ts'
-import { readSecret } from '../secrets.ts'
+import { readSecret, readSecretFile } from '../secrets.ts'
 import { withStore } from '../session.ts'
 import { showAgo, showBytes, showCount, showInLine, showSeconds, showTable } from '../show.ts'
 import type { Terminal } from '../terminal.ts'
@@ -85,7 +85,7 @@ export function siteCommand(terminal: Terminal): Command {
 
 async function credentialsOf(terminal: Terminal, options: SiteOptions): Promise<SiteSettings['credentials']> {
   const { tokenFile, user, passwordStdin: fromInput } = options
-  if (tokenFile !== undefined) return { token: readText(tokenFile) }
+  if (tokenFile !== undefined) return { token: readSecretFile('--token-file', tokenFile) }
   if (user !== undefined)
     return {
       user,

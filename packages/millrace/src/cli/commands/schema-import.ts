@@ -1,5 +1,4 @@
 /** `millrace schema import`: copies a registry that has Confluent's REST API, and keeps its ids. */
-import { readFile } from 'node:fs/promises'
 import type { Command } from 'commander'
 import { mapInParallel } from '../../base/concurrency/queues.ts'
 import { JsonClient } from '../../base/node/fetch-json.ts'
@@ -12,6 +11,7 @@ import {
 import { parseRegistryError } from '../../protocol/controller/rejection.ts'
 import type { ControllerService } from '../../protocol/controller/service.ts'
 import { CommandError, Exit } from '../exit.ts'
+import { readSecretFile } from '../secrets.ts'
 import { withController } from '../session.ts'
 import type { Terminal } from '../terminal.ts'
 import { addVerb, type VerbOptions } from './verbs.ts'
@@ -48,7 +48,7 @@ export function addImportVerb(noun: Command, terminal: Terminal): void {
   addVerb(noun, 'import', ['<scope>', '<url>'], "copy a registry with Confluent's REST API, and keep its ids")
     .option('--login-file <file>', 'a file that contains USER:PASSWORD for that registry')
     .action(async (scope: string, url: string, options: VerbOptions & { readonly loginFile?: string }) => {
-      const login = options.loginFile && (await readFile(options.loginFile, 'utf8')).trim()
+      const login = options.loginFile && readSecretFile('--login-file', options.loginFile).trim()
       const client = await JsonClient.open().catch((cause: Error) => {
         throw new CommandError(Exit.usage, cause.message, { cause })
       })
@@ -69,7 +69,7 @@ export function addImportVerb(noun: Command, terminal: Terminal): void {
 }
 
 function getterOf(client: JsonClient, base: string, login: string | undefined): Get {
-  if (!/^https?:\/\/[^@]+$/.test(base) || !URL.canParse(base))
+  if (!/^https?:\/\/[^@?#]+$/.test(base) || !URL.canParse(base))
     throw new CommandError(
       Exit.usage,
       'Expected a URL such as http://registry:8081. For a login, use --login-file',

@@ -28,9 +28,16 @@ export function parseControllerUri(uri: string): ControllerUri {
     throw new ControllerError('invalid-argument', `A server address must be a string, not ${typeof uri}`)
   // The pattern matches any text.
   const [, written, userInfo, rest = ''] = PARTS.exec(uri.trim())!
+  // The `@` is then part of the secret, whose end would be taken for the host.
+  if (/[?&;]\w*(?:password|token)=/i.test(userInfo ?? ''))
+    throw new ControllerError(
+      'invalid-argument',
+      'Invalid server address: expected no query. Put the user and the password before the host',
+    )
   const refuse = (problem: string): never => {
-    // Other systems take passwords in the query.
-    const quoted = `${written === undefined ? '' : `${written}://`}${rest.replace(/([?#]).+/s, '$1...')}`
+    // Other systems take passwords in the query. Without its `@`, a password stands in the place of a port.
+    const safe = rest.replace(/([?#;]|:(?![\da-f]{0,4}[:\]]|\d*(?:[,/?#]|$))).+/is, '$1...')
+    const quoted = `${written === undefined ? '' : `${written}://`}${safe}`
     throw new ControllerError('invalid-argument', `Invalid server address '${quoted}': ${problem}`)
   }
   if (written === undefined && /^[./]/.test(rest))
@@ -39,7 +46,7 @@ export function parseControllerUri(uri: string): ControllerUri {
   if (scheme !== 'tcp' && !SECURE.has(scheme) && !DISCOVERING.has(scheme))
     refuse('expected tcp://host:port, or the scheme tls, pravega or pravegas')
   const hosts = rest.replace(/\/+$/, '')
-  if (/[/?#]/.test(hosts)) refuse('expected no path or query. List several servers as tcp://a:9090,b:9090')
+  if (/[/?#;]/.test(hosts)) refuse('expected no path or query. List several servers as tcp://a:9090,b:9090')
   const addresses = hosts.split(',').map((text) => parseAddress(text.trim(), refuse))
   return {
     addresses,

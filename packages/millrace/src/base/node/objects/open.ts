@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import {
@@ -8,6 +9,7 @@ import {
   ObjectStoreError,
   type S3Settings,
 } from '../../object-store.ts'
+import { looksSecret } from '../../parsing/redact.ts'
 import { readS3Settings } from '../../parsing/s3-settings.ts'
 import { importOptional, MissingPackageError } from '../optional-package.ts'
 import { withTimeout } from './calls.ts'
@@ -30,6 +32,12 @@ const CLOUDS = {
     form: 'gs://BUCKET/PREFIX, with a valid name of a bucket',
   },
 } as const
+/** The variables in which each provider's library expects a path. Its own error would quote the value, which may be the key itself. */
+const FILE_VARIABLES: Readonly<Record<string, readonly string[]>> = {
+  s3: ['AWS_CA_BUNDLE', 'AWS_WEB_IDENTITY_TOKEN_FILE', 'AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE'],
+  az: ['AZURE_CLIENT_CERTIFICATE_PATH', 'AZURE_FEDERATED_TOKEN_FILE'],
+  gs: ['GOOGLE_APPLICATION_CREDENTIALS', 'google_application_credentials'],
+}
 
 /** Implements `ObjectStores.open`. Its errors do not quote the URL, because a wrong one may hold a secret. */
 export async function openObjectStore(
@@ -55,7 +63,9 @@ export async function openObjectStore(
   if (!['s3', 'az', 'gs', 'webhdfs', 'swebhdfs'].includes(scheme))
     throw invalid(`has the scheme ${scheme}; use ${FORMS}`)
   const [, authority, path = ''] = /^\w+:\/\/([^/?#]+)((?:\/(?!\.\.?(?:\/|$))[^/?#]+)*)\/?$/.exec(url) ?? []
-  if (authority === undefined) throw invalid(`has a query, or a part that is empty, . or ..; use ${FORMS}`)
+  if (authority === undefined || looksSecret(path))
+    throw invalid(`has a query, or a part that is empty, . or ..; use ${FORMS}`)
+  for (const variable of FILE_VARIABLES[scheme] ?? []) checkFileIn(variable)
   if (scheme === 's3') return openBucket(authority, path, settingsOf(s3, remembered))
   if (scheme === 'az' || scheme === 'gs') return openCloud(scheme, authority, path)
   const [, user, hosts = ''] = /^(?:([\w.-]+)@)?([^@]*)$/.exec(authority) ?? []
@@ -67,6 +77,15 @@ export async function openObjectStore(
     throw invalid(`must be ${scheme}://[USER@]HOST:PORT[,HOST:PORT]/PATH, without a password`)
   const { webHdfsStore } = await import('./webhdfs.ts')
   return webHdfsStore({ url: `${scheme}://${authority}${path}`, origins, root: path, user })
+}
+
+function checkFileIn(variable: string): void {
+  const path = process.env[variable]
+  if (path && !existsSync(path))
+    throw new ObjectStoreError(
+      'invalid',
+      `${variable} names no file; set it to a path, not to the file's content`,
+    )
 }
 
 function settingsOf(given: S3Settings, remembered: S3Settings): S3Settings {

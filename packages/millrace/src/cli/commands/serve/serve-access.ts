@@ -1,12 +1,11 @@
 /** Sets up authentication and the audit log for `millrace serve`. */
-import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { existsSync, readdirSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import type { AuditEvent } from '../../../access/guarded-calls.ts'
 import type { IdentityProvider, Refusal } from '../../../access/identity.ts'
 import type { LoginEvent } from '../../../access/logins.ts'
 import { nodeHost } from '../../../base/node/host.ts'
 import { nodeRandom } from '../../../base/node/random.ts'
-import { textOfFile } from '../../../base/parsing/text.ts'
 import { holdsStore, refuseIfUnusable } from '../../../server/directory/cluster-directory.ts'
 import type { AuditLine, AuditLog } from '../../../server/security/audit-log.ts'
 import { ConfigError, type ServerConfig } from '../../../server/config.ts'
@@ -14,6 +13,7 @@ import type { LoginSource } from '../../../server/security/access-control.ts'
 import type { Server } from '../../../server/server.ts'
 import { isLoopback } from '../../../base/host.ts'
 import { mayHaveUsers, lacksUsers } from '../../../server/security/users.ts'
+import { readSecretFile } from '../../secrets.ts'
 import type { Terminal } from '../../terminal.ts'
 import type { ServerLog } from './server-log.ts'
 
@@ -227,14 +227,7 @@ async function adminLine(password: string): Promise<string> {
 }
 
 function readPassword(path: string): string {
-  let password: string
-  try {
-    password = textOfFile(readFileSync(path)).replace(/\r?\n$/, '')
-  } catch (error) {
-    throw new ConfigError(`Cannot read the ${ADMIN} password file: ${(error as Error).message}`, {
-      cause: error,
-    })
-  }
+  const password = readSecretFile('--admin-password-file', path).replace(/\r?\n$/, '')
   if (password.length < 8)
     throw new ConfigError(`The ${ADMIN} password in ${path} must have at least 8 characters`)
   return password
