@@ -54,7 +54,7 @@ const REFUSALS: readonly (readonly [values: string, reason: RegExp])[] = [
   [`${POSTGRES},bucket=az://events`, /Set azure.account/],
   ['backup.keep=0', /keep.*minimum/],
   ['memory=1MiB', /at least 16MiB/],
-  ['bucket=events', /bucket.*does not match pattern/],
+  ['bucket=events', /bucket must look like s3:/],
   ['replicas=0', /replicas.*minimum/],
   ['replicaCount=3', /replicaCount.*not allowed/],
 ]
@@ -292,16 +292,60 @@ export const CHART_CASES: Readonly<Record<string, () => Promise<void>>> = {
       deepStrictEqual([metadata.labels['identity'], spec['serviceAccountName']], ['use', 'millrace'])
   },
   'chart: a password in the values is refused, and not printed': async () => {
+    const variable = (name: string, value: string): string =>
+      `extraEnv[0].name=${name},extraEnv[0].value=${value}`
+    for (const [values, reason] of [
+      ['postgres.url=postgres://ann:Hunter2@db/app', /postgres.url has a password/],
+      ['postgres.url=postgres://ann:a/?Hunter2@db/app', /postgres.url has a password/],
+      ['postgres.url=postgres:///ann:Hunter2@db/app', /postgres.url has a password/],
+      ['postgres.url=postgres://db/app?password=Hunter2', /postgres.url has a password/],
+      ['postgres.url=postgres://db/app?sslpassword=Hunter2', /postgres.url has a password/],
+      ['postgres.url=postgres://db/app;Password=Hunter2', /postgres.url has a password/],
+      ['postgres.url=host=db password=Hunter2', /postgres.url must look/],
+      ['bucket=postgres://ann:Hunter2@db/app', /Set postgres.url/],
+      ['bucket=s3://AKIA:Hunter2@events', /bucket must look/],
+      ['bucket=https://shop.blob.core.windows.net/events?sig=Hunter2', /bucket must look/],
+      [`${DAILY},backup.bucket=az://backups?sig=Hunter2`, /backup.bucket must look/],
+      [`${DAILY},backup.bucket=postgres://ann:Hunter2@db/app`, /backup.bucket must look/],
+      ['s3.endpoint=https://ann:Hunter2@minio', /s3.endpoint must look/],
+      ['s3.endpoint=ann:Hunter2@minio', /s3.endpoint must look/],
+      ['azure.account=AccountName=shop;AccountKey=Hunter2', /azure.account must be/],
+      ...['passwordSecret', 'urlSecret', 'caSecret'].map(
+        (name) => [`postgres.${name}.name=Hunter2`, /must be the name of a Secret/] as const,
+      ),
+      ...[
+        's3.secret',
+        's3.credentialsFileSecret',
+        'auth.secret',
+        'tls.secret',
+        'ingress.tlsSecret',
+        'backup.secret',
+      ].map((name) => [`${name}=Hunter2`, /must be the name of a Secret/] as const),
+      ['extraArgs={--cluster=postgres://ann:Hunter2@db/app}', /Set only postgres.url/],
+      ['extraArgs={--report,otlp=https://ann:Hunter2@collector}', /extraArgs has a password/],
+      ['extraArgs={--archive=az://events?sig=Hunter2}', /extraArgs has a password/],
+      [variable('PGPASSWORD', 'Hunter2'), /extraEnv.0. has a password/],
+      [variable('AWS_SECRET_ACCESS_KEY', 'Hunter2'), /extraEnv.0. has a password/],
+      [variable('AZURE_STORAGE_KEY', 'Hunter2'), /extraEnv.0. has a password/],
+      [variable('HTTPS_PROXY', 'http://ann:Hunter2@proxy'), /extraEnv.0. has a password/],
+      [variable('MILLRACE_TLS_KEY', '-----BEGIN PRIVATE KEY-----Hunter2'), /extraEnv.0. has a password/],
+    ] as const)
+      await rejects(
+        helm('template', CHART, '--set', values),
+        ({ stderr }: { stderr: string }) => {
+          doesNotMatch(stderr, /Hunter2/)
+          match(stderr, reason)
+          return true
+        },
+        values,
+      )
     for (const values of [
-      'postgres.url=postgres://ann:hunter2@db/app',
-      'postgres.url=postgres://db/app?password=hunter2',
-      'postgres.url=host=db password=hunter2',
-      'bucket=postgres://ann:hunter2@db/app',
-      'extraArgs={--cluster=postgres://ann:hunter2@db/app}',
+      variable('HTTPS_PROXY', 'http://ann:$(PROXY_PASSWORD)@proxy:3128'),
+      variable('AWS_WEB_IDENTITY_TOKEN_FILE', '/var/run/token'),
+      'extraEnv[0].name=PGPASSWORD,extraEnv[0].valueFrom.secretKeyRef.name=db',
+      'extraArgs={--tls-key=/tls/key,--admin-password-file=/admin/password,--archive=webhdfs://ann@namenode:9870/a}',
+      'postgres.url=postgres://ann@server@db:5432/app',
     ])
-      await rejects(helm('template', CHART, '--set', values), ({ stderr }: { stderr: string }) => {
-        doesNotMatch(stderr, /hunter2/)
-        return stderr.includes('postgres.url')
-      })
+      await helm('template', CHART, '--set', values)
   },
 }

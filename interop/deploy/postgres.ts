@@ -178,9 +178,11 @@ const CASES: Readonly<Record<string, () => Promise<void>>> = {
       const values = [
         `${URL_SECRET},bucket=${emulator.url}/events,azure.account=shop`,
         `backup.existingClaim=,backup.bucket=${emulator.url}/backups`,
-        `extraEnv[0].name=${name},extraEnv[0].value=${value}`,
+        `extraEnv[0].name=${name},extraEnv[0].valueFrom.secretKeyRef.name=storage,extraEnv[0].valueFrom.secretKeyRef.key=value`,
       ]
-      await startPod(values, { secrets: { database: { uri: withPassword(database.url) } } })
+      await startPod(values, {
+        secrets: { database: { uri: withPassword(database.url) }, storage: { value } },
+      })
     }
   },
 

@@ -50,6 +50,13 @@ annotations: {{ toJson . }}
 {{- if or .Values.bucket (include "millrace.hasPostgres" .) }}true{{ end -}}
 {{- end -}}
 
+{{/* Whether a text has a private key, a user's hash, a token, a password in a URL, or a secret as NAME=VALUE. $(VARIABLE) is no secret. */}}
+{{- define "millrace.hasSecret" -}}
+{{- $text := regexReplaceAll "(Bearer |Basic )?[$][(]\\w+[)]" . "" -}}
+{{- $named := "(?i)(password|secret|token|signature|\\bsig|authorization|connection_string|(access|account|api|storage)[_-]?key)=[^\\s&,;]" -}}
+{{- if or (regexMatch $named $text) (regexMatch "PRIVATE KEY|:[$]\\w+[$]|millrace_[\\w-]{43}|\\w(:/|//)[^\\s:]*:[^\\s@]\\S*@" $text) }}true{{ end -}}
+{{- end -}}
+
 {{/* The volume with the database's CA. Its Secret may also have the CA's private key, which the pods must not get. */}}
 {{- define "millrace.postgresVolume" -}}
 {{- $ca := .Values.postgres.caSecret -}}

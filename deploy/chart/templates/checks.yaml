@@ -1,19 +1,36 @@
-{{- /* Refuses combinations of values that cannot work. values.schema.json checks each value by itself. */ -}}
+{{- /* Refuses combinations of values that cannot work. values.schema.json checks the other values one by one. */ -}}
 {{- $replicas := include "millrace.replicas" . | int }}
 {{- $max := int .Values.autoscaling.max }}
 {{- $containers := int .Values.containers }}
 {{- $hasPostgres := include "millrace.hasPostgres" . }}
 {{- $isCluster := include "millrace.isCluster" . }}
 {{- with .Values }}
-{{- /* The schema lets a database's URL pass, because its error would print the password. */}}
+{{- /* The schema has no pattern for a value that may hold a secret, because its error would print the value. */}}
 {{- if and .postgres.url (not (regexMatch "^postgres(ql)?://" .postgres.url)) }}
 {{- fail "postgres.url must look like postgres://USER@HOST:5432/DATABASE" }}
 {{- end }}
-{{- if regexMatch "^[a-z]+://[^/]*:.*@|[?&]password=" .postgres.url }}
+{{- if regexMatch "(?is)^[a-z]+://([^?]*:[^?]*@|[^/]*:.*@)|password=" .postgres.url }}
 {{- fail "postgres.url has a password, which everybody who can list pods would see. Move it to postgres.passwordSecret, or the whole URL to postgres.urlSecret" }}
 {{- end }}
 {{- if hasPrefix "postgres" .bucket }}
 {{- fail "bucket names a database. Set postgres.url or postgres.urlSecret.name instead" }}
+{{- end }}
+{{- range $name, $url := dict "bucket" .bucket "backup.bucket" .backup.bucket }}
+{{- if and $url (not (regexMatch "^(s3|az|gs)://[\\w.-]+(/[^@?#;]*)?$" $url)) }}
+{{- fail (printf "%s must look like s3://BUCKET/PREFIX, or the same with az:// or gs://, without credentials or a query" $name) }}
+{{- end }}
+{{- end }}
+{{- if and .s3.endpoint (not (regexMatch "^https?://[^@?#]+$" .s3.endpoint)) }}
+{{- fail "s3.endpoint must look like https://HOST:PORT, without credentials or a query. Put the keys into s3.secret" }}
+{{- end }}
+{{- if and .azure.account (not (regexMatch "^[a-z0-9]{3,24}$" .azure.account)) }}
+{{- fail "azure.account must be the name of a storage account: 3 to 24 lowercase letters and digits" }}
+{{- end }}
+{{- $secrets := dict "postgres.passwordSecret.name" .postgres.passwordSecret.name "postgres.urlSecret.name" .postgres.urlSecret.name "postgres.caSecret.name" .postgres.caSecret.name "s3.secret" .s3.secret "s3.credentialsFileSecret" .s3.credentialsFileSecret "auth.secret" .auth.secret "tls.secret" .tls.secret "ingress.tlsSecret" .ingress.tlsSecret "backup.secret" .backup.secret }}
+{{- range $name, $secret := $secrets }}
+{{- if and $secret (not (regexMatch "^[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?$" $secret)) }}
+{{- fail (printf "%s must be the name of a Secret, not its content. Create one with kubectl create secret" $name) }}
+{{- end }}
 {{- end }}
 {{- if and .postgres.url .postgres.urlSecret.name }}
 {{- fail "postgres.urlSecret would override postgres.url. Remove one of them" }}
@@ -25,6 +42,14 @@
 {{- $hasOwnBackEnd := regexMatch "--cluster[= ]" $extraArgs }}
 {{- if or (regexMatch "postgres(ql)?://" $extraArgs) (and $hasPostgres $hasOwnBackEnd) }}
 {{- fail "extraArgs must not name or override the database. Set only postgres.url or postgres.urlSecret.name" }}
+{{- end }}
+{{- if include "millrace.hasSecret" $extraArgs }}
+{{- fail "extraArgs has a password, a token or a key, which everybody who can list pods would see. Set that flag's variable in extraEnv, with valueFrom.secretKeyRef" }}
+{{- end }}
+{{- range $index, $variable := .extraEnv }}
+{{- if include "millrace.hasSecret" (print $variable.name "=" ($variable.value | default "")) }}
+{{- fail (printf "extraEnv[%d] has a password, a token or a key, which everybody who can list pods would see. Use valueFrom.secretKeyRef" $index) }}
+{{- end }}
 {{- end }}
 {{- if and (regexMatch "^(az|gs):" .bucket) (not $hasPostgres) (not $hasOwnBackEnd) }}
 {{- fail "A bucket in Azure or Google Cloud cannot hold a cluster's journals. Also set postgres.url or postgres.urlSecret.name" }}
