@@ -42,6 +42,7 @@ public final class Options implements Serializable {
   public static final String DELIVERY_GUARANTEE = "delivery-guarantee";
 
   private static final long serialVersionUID = 1;
+  private static final String ADDRESS = "([\\w.-]+|\\[[\\w:.%-]+])(:\\d{1,5})?";
   private static final Pattern DURATION = Pattern.compile("(\\d{1,12}) ?(ms|s|m|min|h|d)");
   private static final Map<String, Long> UNIT_MILLIS =
       Map.of("ms", 1L, "s", 1000L, "m", 60_000L, "min", 60_000L, "h", 3_600_000L, "d", 86_400_000L);
@@ -53,7 +54,13 @@ public final class Options implements Serializable {
     this.values.values().removeIf(value -> value == null);
     if (!get(STREAM).orElse("").matches("[^/]+/[^/]+")) throw invalid(STREAM, "scope/name");
     storedStream(); // Refuses a name that contains the escape.
-    if (!uri().matches("(tcp|tls)://[^/]+")) throw invalid(URI, "tcp://HOST:PORT or tls://HOST:PORT");
+    // The messages do not quote these values, which may hold a password or a key.
+    if (!uri().matches("(tcp|tls)://" + ADDRESS + "(," + ADDRESS + ")*"))
+      throw new IllegalArgumentException("Option 'uri' of stream " + stream()
+          + " is invalid. Set it to tcp://HOST:PORT or tls://HOST:PORT. For a login, use 'username' and 'password'");
+    if (get(TLS_CA_FILE).filter(path -> path.contains("-----BEGIN") || path.contains("\n")).isPresent())
+      throw new IllegalArgumentException(
+          "Option 'tls.ca-file' of stream " + stream() + " has a file's content. Set it to the file's path");
     if (get(USERNAME).isPresent() != get(PASSWORD).isPresent())
       throw new IllegalArgumentException("Set both 'username' and 'password' for stream " + stream() + ", or neither");
     if (get(TLS_CA_FILE).isPresent() && !uri().startsWith("tls"))
@@ -176,11 +183,11 @@ public final class Options implements Serializable {
     return values.hashCode();
   }
 
-  /** Hides the password. */
+  /** Hides passwords and tokens, also those that an engine has added. */
   @Override
   public String toString() {
     Map<String, String> shown = new TreeMap<>(values);
-    shown.replace(PASSWORD, "***");
+    shown.replaceAll((key, value) -> key.endsWith(PASSWORD) || key.endsWith("token") ? "***" : value);
     return shown.toString();
   }
 }

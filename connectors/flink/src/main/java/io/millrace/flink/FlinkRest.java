@@ -11,6 +11,7 @@ import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.nio.file.Files;
+import java.nio.file.InvalidPathException;
 import java.nio.file.Path;
 import java.security.GeneralSecurityException;
 import java.security.KeyStore;
@@ -46,7 +47,7 @@ final class FlinkRest {
   FlinkRest(Options options) {
     this.options = options;
     uri = options.get("rest-uri").orElse("http://localhost:8081").replaceAll("/$", "");
-    require(uri.matches("https?://[^@?#\\s]+"),
+    require(uri.matches("https?://([\\w.-]+|\\[[\\w:.%-]+])(:\\d{1,5})?(/[^@?#\\s]*)?"),
         "Set 'rest-uri' to http://HOST:PORT or https://HOST:PORT. For a login, use 'rest-username' or 'rest-token'");
     require(has("rest-username") == has("rest-password"), "Set both 'rest-username' and 'rest-password', or neither");
     long logins = Stream.of("rest-username", "rest-token", "rest-token-file").filter(this::has).count();
@@ -104,8 +105,10 @@ final class FlinkRest {
     String token = get("rest-token");
     try {
       if (has("rest-token-file")) token = Files.readString(Path.of(get("rest-token-file")));
-    } catch (IOException error) {
-      throw new IOException("Cannot read the 'rest-token-file': " + error, error);
+    } catch (IOException | InvalidPathException error) {
+      // The error quotes the value, which may be the token itself.
+      String kind = error.getClass().getSimpleName();
+      throw new IOException("Cannot read the 'rest-token-file' (" + kind + "). Set it to a readable path");
     }
     if (token == null) return null;
     // The HTTP client would quote an invalid header in its exception.
@@ -126,6 +129,9 @@ final class FlinkRest {
       context.init(keys.getKeyManagers(), trust.getTrustManagers(), null);
       return context;
     } catch (IOException | GeneralSecurityException | IllegalArgumentException error) {
+      // The value may be a key itself, and the error quotes it.
+      if (has(store) && !new File(get(store)).isFile())
+        throw new IllegalArgumentException("Cannot open the '" + store + "' (no such file). Set it to a path");
       throw new IllegalArgumentException("Cannot open the '" + store + "' " + get(store) + " (" + error
           + "). Check the file and '" + store + "-password'", error);
     }

@@ -3,12 +3,17 @@ package io.millrace.core;
 import static io.millrace.core.Clients.assertFails;
 import static io.millrace.core.Clients.open;
 import static io.millrace.kit.Numbered.assertExactlyOnceInOrder;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import io.millrace.connectors.Options;
 import io.millrace.connectors.PreparedTransaction;
 import io.millrace.connectors.StreamClient;
 import io.millrace.kit.TestServer;
 import io.millrace.kit.TestStream;
 import java.util.List;
+import java.util.Map;
 import org.junit.jupiter.api.DisplayName;
 import org.junit.jupiter.api.Test;
 
@@ -35,5 +40,22 @@ class SecurityTest {
       assertFails(() -> open(stream, "password", "wrong"), stream.name(), "'password'");
       assertFails(() -> open(stream, "tls.ca-file", "missing.pem"), stream.name(), "'tls.ca-file'");
     }
+  }
+
+  @Test
+  @DisplayName("security: a secret in the wrong option is refused, and not quoted")
+  void misplacedSecrets() {
+    for (String uri : List.of("tls://ada:hush@host:9090", "tls://ada:a/hush@host", "tls:/ada:hush@host", "tls://ada:hush",
+        "https://host?token=hush", "tls://host:9090?password=hush"))
+      assertRefused("uri", uri);
+    assertRefused("tls.ca-file", "-----BEGIN PRIVATE KEY-----\nhush\n-----END PRIVATE KEY-----");
+    Options options = Options.of(Map.of("stream", "a/b", "uri", "tls://[::1]:9090,b.example", "rest-token", "hush"));
+    assertFalse(options.toString().contains("hush"));
+  }
+
+  private static void assertRefused(String key, String value) {
+    Options valid = Options.of(Map.of("stream", "a/b", "uri", "tls://host:9090"));
+    String message = assertThrows(IllegalArgumentException.class, () -> valid.with(key, value)).getMessage();
+    assertTrue(message.contains(key) && !message.contains("hush"), message);
   }
 }

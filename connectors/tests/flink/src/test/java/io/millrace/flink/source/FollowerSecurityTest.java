@@ -160,6 +160,9 @@ class FollowerSecurityTest {
     assertRefused("'rest-truststore'", "rest-uri", flink.restUri(), "rest-truststore", null,
         "rest-keystore", file("follower"), "rest-keystore-password", SECRET);
     assertRefused("'rest-keystore'", "rest-uri", flink.restUri());
+    for (String path : List.of("rest-token-file", "rest-truststore", "rest-keystore"))
+      assertRefused("'" + path + "'", path, SECRET);
+    assertRefused("'rest-uri'", "rest-uri", "https://ada:" + SECRET);
     assertRefused("matching localhost", "rest-uri", flink.restUri().replace("127.0.0.1", "localhost"));
     assertRefused("'rest-uri'", "rest-uri", flink.restUri().replace("https", "http"), "rest-truststore", null);
     assertRefused("'rest-truststore-password'", "rest-truststore", file("trusted"));
