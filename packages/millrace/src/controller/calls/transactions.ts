@@ -26,6 +26,7 @@ import { rangesOf } from './segments.ts'
 import { checkedWriter } from './watermarks.ts'
 import type { PingAnswer, TransactionState } from '../transaction/lifecycle.ts'
 import type { TransactionName } from '../transaction/record.ts'
+import { isKeyOfIssuer, storedKeyOf } from '../transaction/stream-tokens.ts'
 import type { DecisionOutcome, Transactions } from '../transaction/transactions.ts'
 
 type TransactionCalls = Pick<
@@ -51,10 +52,10 @@ export function transactionCalls(
   // One fsync can complete a thousand creations, and the list of a wide stream takes megabytes.
   const shared = new WeakMap<object, readonly SegmentRange[]>()
 
-  /** Rejects unless the transaction is a write with an idempotency key, or has finished. Resolves with its age. */
-  async function admitStreamToken(name: TransactionName): Promise<number> {
+  /** Rejects unless a stream token of this issuer has begun the transaction, or it has finished. Resolves with its age. */
+  async function admitStreamToken(issuer: string, name: TransactionName): Promise<number> {
     const found = await transactions.findUnfinished(name)
-    if (found?.hasKey === false) throw streamTokenRefusal()
+    if (found !== undefined && !isKeyOfIssuer(found.key, issuer)) throw streamTokenRefusal()
     return found?.ageMs ?? 0
   }
 
@@ -71,7 +72,7 @@ export function transactionCalls(
           'invalid-argument',
           'The transaction of a step cannot have an idempotency key',
         )
-      const idempotency = asked && checkedIdempotency(asked)
+      const idempotency = asked && { ...checkedIdempotency(asked), key: storedKeyOf(asked.key, issuer) }
       const { scope, stream } = streamInfo
       const open = await scopes.open(scope)
       if (open === undefined) throw new ControllerError('not-found', `There is no stream ${scope}/${stream}`)
@@ -102,27 +103,30 @@ export function transactionCalls(
       const { writerId, timestamp: time } = request
       const noted =
         writerId === '' || time === NO_TIME ? undefined : { writer: checkedWriter(writerId), time }
-      if (issuerOf(call) !== undefined) {
+      const issuer = issuerOf(call)
+      if (issuer !== undefined) {
         // The time would move the stream's watermarks.
         if (noted !== undefined) throw streamTokenRefusal()
-        await admitStreamToken(nameOf(request))
+        await admitStreamToken(issuer, nameOf(request))
       }
       return { status: statusOf(await transactions.commit(nameOf(request), noted)) }
     },
 
     async abortTransaction(request, call) {
-      if (issuerOf(call) !== undefined) await admitStreamToken(nameOf(request))
+      const issuer = issuerOf(call)
+      if (issuer !== undefined) await admitStreamToken(issuer, nameOf(request))
       return { status: statusOf(await transactions.abort(nameOf(request))) }
     },
 
     async pingTransaction(request, call) {
       if (request.lease < 1n)
         throw new ControllerError('invalid-argument', `A lease is at least 1 ms, not ${request.lease}`)
-      if (issuerOf(call) !== undefined) {
+      const issuer = issuerOf(call)
+      if (issuer !== undefined) {
         // A prepared transaction would keep the owner from sealing the stream.
         if (request.prepare) throw streamTokenRefusal()
         const { leaseMs, lifetimeMs } = STREAM_TOKEN_TRANSACTIONS
-        const ageMs = await admitStreamToken(nameOf(request))
+        const ageMs = await admitStreamToken(issuer, nameOf(request))
         if (request.lease > leaseMs) return { status: PINGED['lease-too-large'] }
         if (ageMs + Number(request.lease) > lifetimeMs) return { status: PINGED['execution-exceeded'] }
       }

@@ -13,11 +13,14 @@ export const ONLY_EVENTS = 'a stream token can only read or write events, and lo
 /**
  * A stream token has only the transactions that a write with an idempotency key needs. A ping needs a valid token, so the lease is
  * also the time within which a revocation aborts them. `unfinishedMax` is for all tokens of one issuer, on all streams.
+ * `perStreamMax` keeps the holder of one stream's token from using all of that. It leaves room for a batch of commits whose
+ * records are not removed yet.
  */
 export const STREAM_TOKEN_TRANSACTIONS = {
   leaseMs: 20_000,
   lifetimeMs: 600_000,
   unfinishedMax: 1000,
+  perStreamMax: 200,
 } as const
 
 /**

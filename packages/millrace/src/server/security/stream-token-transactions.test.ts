@@ -3,15 +3,17 @@ import { test } from 'node:test'
 import { createStore, type Store } from '../../client/store.ts'
 import { withCredentials } from '../../client/wire/credentials.ts'
 import { connectLocalController } from '../../client/wire/local-controller.ts'
+import { storedKeyOf } from '../../controller/transaction/stream-tokens.ts'
 import { STREAM_TOKEN_TRANSACTIONS } from '../../protocol/access/stream-token-rights.ts'
-import { PingTxnStatus, type TxnId, TxnState } from '../../protocol/controller/messages.ts'
+import { PingTxnStatus, type TxnId, TxnState, TxnStatus } from '../../protocol/controller/messages.ts'
 import type { ControllerClient } from '../../protocol/controller/service.ts'
+import { IDEMPOTENCY_KEY_BYTES_MAX } from '../../protocol/limits.ts'
 import { CONTROLLER, type SecuredServer, securedServer } from '../../test-support/harness/secured-server.ts'
 import { range, readAll } from '../../test-support/harness/values.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 
-const { leaseMs, lifetimeMs, unfinishedMax } = STREAM_TOKEN_TRANSACTIONS
+const { leaseMs, lifetimeMs, unfinishedMax, perStreamMax } = STREAM_TOKEN_TRANSACTIONS
 const FULL = 'prn::*,READ_UPDATE'
 const DENIED = { code: 'permission-denied' }
 const streamInfo = { scope: 'shop', stream: 'chat-1' }
@@ -47,6 +49,17 @@ function withKey(key: string): typeof PLAIN & { idempotency: { key: string; dige
   return { ...PLAIN, idempotency: { key, digest: '0'.repeat(32) } }
 }
 
+/** Opens as many transactions on the stream as the tokens of one issuer may. */
+function fill(visitor: ControllerClient, stream: string): Promise<{ txnId: TxnId }>[] {
+  return range(0, perStreamMax).map((nth) =>
+    visitor.createTransaction({ ...withKey(`${nth}`), streamInfo: { ...streamInfo, stream } }),
+  )
+}
+
+function storeOf(world: World, controller: ControllerClient): Store {
+  return createStore({ host: world.node('visitor').host, controller, hasCredentials: true })
+}
+
 function ending(txnId: TxnId): {
   streamInfo: typeof streamInfo
   txnId: TxnId
@@ -70,8 +83,7 @@ test(
     await rejects(visitor.commitTransaction(ending(txnId)), DENIED)
     await rejects(visitor.abortTransaction(ending(txnId)), DENIED)
 
-    const { host } = world.node('visitor')
-    await using store = createStore({ host, controller: visitor, hasCredentials: true })
+    await using store = storeOf(world, visitor)
     const chat = store.stream<number>('shop/chat-1', { key: null })
     for (const _ of range(0, 2)) await chat.writeAll([1, 2], { idempotencyKey: 'once' })
     await chat.write(3, { ifTail: await chat.cut('tail') })
@@ -106,9 +118,9 @@ test(
       await visitorOf('site'),
       await visitorOf('owner'),
     ]
-    const begun = await Promise.all(
-      range(0, unfinishedMax).map((nth) => visitor.createTransaction(withKey(`${nth}`))),
-    )
+    const streams = ['chat-1', ...range(1, unfinishedMax / perStreamMax).map((nth) => `chat-more-${nth}`)]
+    for (const stream of streams.slice(1)) await owner.stream(`shop/${stream}`).create()
+    const begun = await Promise.all(streams.flatMap((stream) => fill(visitor, stream)))
     const elsewhere = { ...withKey('more'), streamInfo: { ...streamInfo, stream: 'chat-2' } }
     await rejects(second.createTransaction(elsewhere), { code: 'failed-precondition' })
     await ofOther.createTransaction(elsewhere)
@@ -125,5 +137,83 @@ test(
     const { transactions } = await server.controllerFor('owner').listUnfinishedTransactions(streamInfo)
     deepStrictEqual(transactions, [])
     deepStrictEqual(await readAll(owner.stream('shop/chat-1')), [1])
+  }),
+)
+
+test(
+  'stream tokens: those of one issuer have their own idempotency keys, which a renewed token keeps',
+  withScene(async ({ world, server, owner, visitorOf }) => {
+    const stored = async (store: Store, idempotencyKey: string): Promise<number> => {
+      await store.stream('shop/chat-1').write('same', { idempotencyKey })
+      return (await readAll(owner.stream('shop/chat-1'))).length
+    }
+    await using visitor = storeOf(world, await visitorOf('site'))
+    strictEqual(await stored(visitor, 'k'), 1)
+    await using renewed = storeOf(world, await visitorOf('site'))
+    strictEqual(await stored(renewed, 'k'), 1)
+    const issuer = server.connect('site')
+    strictEqual(await stored(issuer, 'k'), 2)
+    strictEqual(await stored(owner, 'k'), 2)
+    await using ofOther = storeOf(world, await visitorOf('owner'))
+    strictEqual(await stored(ofOther, 'k'), 3)
+    const imitation = storedKeyOf('k', 'site')
+    strictEqual(await stored(issuer, imitation), 4)
+    strictEqual(await stored(issuer, imitation), 4)
+    strictEqual(await stored(issuer, storedKeyOf(imitation, undefined)), 5)
+    for (const _ of range(0, 2)) strictEqual(await stored(visitor, 'k'.repeat(IDEMPOTENCY_KEY_BYTES_MAX)), 6)
+  }),
+)
+
+test(
+  'stream tokens: ping, commit and abort only what a token of their issuer has begun, whatever its key',
+  withScene(async ({ server, visitorOf }) => {
+    const visitor = await visitorOf('site')
+    for (const other of [
+      server.controllerFor('owner'),
+      server.controllerFor('site'),
+      await visitorOf('owner'),
+    ])
+      for (const key of ['k', storedKeyOf('k', 'site')]) {
+        const { txnId } = await other.createTransaction(withKey(key))
+        await rejects(visitor.pingTransaction({ streamInfo, txnId, lease }), DENIED)
+        await rejects(visitor.commitTransaction(ending(txnId)), DENIED)
+        await rejects(visitor.abortTransaction(ending(txnId)), DENIED)
+      }
+    const { txnId } = await visitor.createTransaction(withKey('k'))
+    const renewed = await visitorOf('site')
+    strictEqual((await renewed.commitTransaction(ending(txnId))).status, TxnStatus.SUCCESS)
+  }),
+)
+
+test(
+  'stream tokens: begin no transaction while the quota refuses events, but can repeat a stored write',
+  withScene(async ({ world, owner, visitorOf }) => {
+    const visitor = await visitorOf('site')
+    await using store = storeOf(world, visitor)
+    const chat = store.stream('shop/chat-1')
+    await chat.write(1, { idempotencyKey: 'before' })
+    await owner.scope('shop').update({ quota: { bytes: 1, graceMs: 0 } })
+    await rejects(visitor.createTransaction(withKey('empty')), { message: /used up its quota/ })
+    await rejects(chat.write(2, { idempotencyKey: 'after' }), { code: 'quota-exceeded' })
+    await chat.write(1, { idempotencyKey: 'before' })
+  }),
+)
+
+test(
+  'stream tokens: a visitor that fills the limit of one stream blocks no other stream or issuer',
+  withScene(async ({ world, visitorOf }) => {
+    const [first] = await Promise.all(fill(await visitorOf('site'), 'chat-1'))
+    const second = await visitorOf('site')
+    await using store = storeOf(world, second)
+    const write = (stream: string, nth: number): Promise<void> =>
+      store.stream(stream).write(nth, { idempotencyKey: `more-${nth}` })
+    await rejects(write('shop/chat-1', 0), { code: 'txn-limit' })
+    await (await visitorOf('owner')).createTransaction(withKey('more'))
+    // The records of committed writes linger, and must not use up the limit.
+    for (const round of range(0, 6))
+      await Promise.all(range(0, 50).map((nth) => write('shop/chat-2', 50 * round + nth)))
+    await second.abortTransaction(ending(first!.txnId))
+    await world.sleep(1000)
+    await write('shop/chat-1', 0)
   }),
 )

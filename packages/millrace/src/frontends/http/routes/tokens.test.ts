@@ -2,6 +2,7 @@ import { doesNotMatch, match, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { inspect } from 'node:util'
 import { refusal, serveHttp } from '../../../test-support/harness/http.ts'
+import { readAll } from '../../../test-support/harness/values.ts'
 
 const users = { shop: 'prn::/scope:shop/*,READ' }
 const json = { stream: 'shop/orders', permission: 'read', ttlMs: 60_000 } as const
@@ -29,4 +30,18 @@ test('access_token: takes only a stream token, and never reports it to the log',
   strictEqual((await call(`/readyz?access_token=${token}`)).status, 200)
   ok(events.some(({ kind }) => kind === 'audit'))
   doesNotMatch(inspect(events, { depth: null }), /millrace_stream_/)
+})
+
+test("Idempotency-Key: a renewed stream token repeats a write, and does not take a user's key", async (t) => {
+  const { store, call } = await serveHttp(t, { users: { shop: 'prn::*,READ_UPDATE' } })
+  await store.stream('shop/orders').create()
+  const url = '/api/streams/shop/orders/events'
+  const write = { json: { total: 5 }, headers: { 'idempotency-key': 'k' } }
+  for (const ttlMs of [60_000, 120_000]) {
+    const token = await store.token({ ...json, permission: 'write', ttlMs })
+    strictEqual((await call(`${url}?access_token=${token}`, write)).status, 200)
+  }
+  strictEqual((await readAll(store.stream('shop/orders'))).length, 1)
+  strictEqual((await call(url, { ...write, as: 'shop' })).status, 200)
+  strictEqual((await readAll(store.stream('shop/orders'))).length, 2)
 })
