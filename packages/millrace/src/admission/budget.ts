@@ -18,8 +18,9 @@ const CONNECTION_BYTES = 32 * KIB
  * - `inFlight`: decoded requests, until their work has ended.
  * - `reply`: event data that was read and is not sent yet.
  * - `session`: writers, parked reads, other replies and buffered input.
+ * - `relayed`: the part of `session` that holds writes on their way to a leader. Producers wait for it, instead of being evicted.
  */
-export const POOLS = ['receive', 'inFlight', 'reply', 'session'] as const
+export const POOLS = ['receive', 'inFlight', 'reply', 'session', 'relayed'] as const
 export type Pool = (typeof POOLS)[number]
 
 /**
@@ -77,6 +78,7 @@ export function budgetOf(memoryBytes: number = MEMORY_BYTES_DEFAULT): Budget {
     inFlight: Math.floor(memory / 4),
     reply: Math.floor(memory / 8),
     session,
+    relayed: Math.floor(memory / 8),
     compaction: Math.min(Math.max(Math.floor(memory / 4), 32 * MIB), 1024 * MIB),
     broker: {
       decompressed: buffer(1 / 8),
@@ -113,7 +115,7 @@ export const ANONYMOUS_FLOW_BYTES: number = MIB
  * is admitted to each may exceed it by its own size.
  */
 export function totalBytesOf(budget: Budget): number {
-  const pools = POOLS.reduce((sum, pool) => sum + budget[pool], 2 * OVERDRAFT_BYTES)
+  const pools = budget.receive + budget.inFlight + budget.reply + budget.session + 2 * OVERDRAFT_BYTES
   const broker = Object.values({ ...budget.broker }).reduce((sum, bytes) => sum + bytes)
   return (
     budget.cache +

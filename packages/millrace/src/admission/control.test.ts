@@ -74,7 +74,7 @@ test('budget: every limit follows from the memory setting', () => {
   const budget = budgetOf(256 * MIB)
   deepStrictEqual(
     [budget.cache, ...POOLS.map((pool) => budget[pool])].map((bytes) => bytes / MIB),
-    [128, 64, 64, 32, 256],
+    [128, 64, 64, 32, 256, 32],
   )
   strictEqual(budget.connections, 8192)
   strictEqual(totalBytesOf(budget) / MIB, 832 + 288 + 64 + 32 + 128)
@@ -163,11 +163,9 @@ test('in flight: a greedy user is held to its share, while other users and the c
 
 test('in flight: light flows pass a full pool, up to a fixed overdraft', () =>
   withControl(async ({ connectMany, control }) => {
-    const heavy = connectMany(4, EVERYONE)
-    for (const { flow } of heavy) while (!flow.isBlocked) flow.charge('inFlight', MIB)
+    for (const { flow } of connectMany(4, EVERYONE)) while (!flow.isBlocked) flow.charge('inFlight', MIB)
     for (const { flow } of connectMany(2000, EVERYONE)) if (!flow.isBlocked) flow.charge('inFlight', MIB / 64)
     strictEqual(control.stats().inFlight, (64 + 16) * MIB)
-    heavy[0]!.flow.charge('inFlight', -MIB)
   }))
 
 test('in flight: the light flows of one user leave room for another, also in the overdraft', () =>

@@ -162,6 +162,7 @@ class OpenFlow implements Flow, Holder, Task {
   readonly bytes = noUsage()
   readonly anonymousBytes: Usage
   backlog: Flow['backlog']
+  mayRelay = false
   readonly #shared: Shared
   readonly #pools: Pools
   readonly #handler: FlowHandler
@@ -383,6 +384,7 @@ class OpenFlow implements Flow, Holder, Task {
     if (this.#connection !== undefined) this.#connection.#streams!.delete(this)
     this.#leaveQueue?.()
     this.#shared.starved.delete(this)
+    if (this.#shared.starved.size === 0) this.#shared.stall.noteNoWait()
     this.#principal.time.queue.delete(this)
     this.#pools.leave(this.#principal, this)
   }
@@ -432,8 +434,9 @@ class OpenFlow implements Flow, Holder, Task {
   #reserve(): void {
     if (!this.lacksReservation) return
     const [oldest] = this.#shared.receiving
-    if (oldest !== this && !this.#pools.grants(this.#principal, this, this.#expected))
-      return this.#shared.watchProgress()
+    const isGranted = oldest === this || this.#pools.grants(this.#principal, this, this.#expected)
+    // A flow that waits for `relayed` reserves nothing, because its leader may be this node, and needs `receive` too.
+    if (!isGranted || (this.mayRelay && !this.hasCapacity('relayed'))) return this.#shared.watchProgress()
     this.charge('receive', this.#expected - this.bytes.receive)
     this.#markProgress()
   }

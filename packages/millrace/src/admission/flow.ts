@@ -37,6 +37,8 @@ export interface Backlog {
 export interface Flow {
   /** The listener sets it with each scheduled write. It decides whether the flow may overdraw the pools. */
   backlog: Readonly<Backlog> | undefined
+  /** The listener sets it if it may relay the requests. A large one then also waits for room in `relayed` before it is read. */
+  mayRelay: boolean
   readonly isAnonymous: boolean
   /** Whether the listener must not start another request. It gets `resume` when that may have changed. */
   readonly isBlocked: boolean

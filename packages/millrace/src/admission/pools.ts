@@ -30,7 +30,7 @@ const HOLDERS_SHOWN = 3
 export type Usage = Record<Pool, number>
 
 export function noUsage(): Usage {
-  return { receive: 0, inFlight: 0, reply: 0, session: 0 }
+  return { receive: 0, inFlight: 0, reply: 0, session: 0, relayed: 0 }
 }
 
 /** Each append changes `inFlight` twice, and a computed key costs several times as much as a fixed one. */
@@ -89,9 +89,9 @@ export class Pools {
     return this.#authenticatedConnections + this.anonymous.connections
   }
 
-  /** Whether `inFlight` admits nobody, not even a light flow of a principal that holds nothing. */
-  get isExhausted(): boolean {
-    return this.used.inFlight >= this.budget.inFlight + OVERDRAFT_BYTES
+  /** Whether `inFlight` holds at least what a single principal may have of it. */
+  get isCrowded(): boolean {
+    return !isWithinFairShare(this.used.inFlight, this.budget.inFlight - this.used.inFlight)
   }
 
   /** For the operator: the principals that hold the most of `inFlight`. */

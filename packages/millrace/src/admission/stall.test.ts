@@ -38,12 +38,12 @@ test('stalls: 30 s without progress are one, whatever the probes do, until a req
   })
 })
 
-test('stalls: a busy server has none, and neither has one where a user only waits for its own share', async () => {
+test('stalls: a busy server has none, and neither has one where a connection only waits for its own limit', async () => {
   await simulate(1, async (world) => {
     const { clock } = world.node('a').host
     const [busy, limited] = [new AdmissionControl(clock), new AdmissionControl(clock)]
     const hog = exhaust(busy)
-    ok(flowOf(limited, 'mallory', 70 * MIB).isBlocked)
+    ok(flowOf(limited, 'mallory', 20 * MIB).isBlocked)
     for (let seconds = 0; seconds < 120; seconds += 20) {
       await world.sleep(20_000)
       deepStrictEqual([busy.isStalled, limited.isStalled], [false, false])
@@ -52,6 +52,40 @@ test('stalls: a busy server has none, and neither has one where a user only wait
     // The client that still waits starts the count again.
     await world.sleep(31_000)
     strictEqual(busy.isStalled, true)
+  })
+})
+
+test('stalls: the stuck requests of a single user are one, also if its clients give up and come back', async () => {
+  await simulate(1, async (world) => {
+    const admission = new AdmissionControl(world.node('a').host.clock)
+    for (let nth = 0; nth < 200; nth++) {
+      const flow = flowOf(admission, 'app')
+      if (flow.isBlocked) flow.close()
+      else flow.charge('inFlight', MIB)
+    }
+    await world.sleep(20_000)
+    ok(flowOf(admission, 'app').isBlocked)
+    await world.sleep(11_000)
+    strictEqual(admission.isStalled, true)
+  })
+})
+
+test("stalls: a server whose writes wait for a scope's rate limit has none", async () => {
+  await simulate(1, async (world) => {
+    const { server, close } = await embeddedStore(world.node('a').host)
+    const { admission } = server
+    admission.tenants.setRules(
+      new Map([['shop', { weight: 1, writeBytesPerSecond: 1000, guarantees: new Map() }]]),
+    )
+    const turns = [1, 2].map(() => admission.tenants.enter('shop/orders/0.#epoch.0', MIB, () => undefined)!)
+    const hog = exhaust(admission)
+    await world.sleep(40_000)
+    strictEqual(admission.isStalled, false)
+    for (const turn of turns) turn.end()
+    await world.sleep(2000)
+    strictEqual(admission.isStalled, true)
+    hog.charge('inFlight', -100 * MIB)
+    await close()
   })
 })
 
@@ -73,7 +107,7 @@ test('stalls: a server that waits for its disk has none', async () => {
   })
 })
 
-test("stalls: the cluster's status says who holds the memory", async () => {
+test("stalls: the cluster's status says who holds the memory, unless the node waits for its journal", async (t) => {
   await simulate(1, async (world) => {
     const cluster = new SimCluster(world, { containers: 2 })
     for (const name of ['a', 'b']) await cluster.start(name)
@@ -81,7 +115,11 @@ test("stalls: the cluster's status says who holds the memory", async () => {
     const hog = exhaust(cluster.servers.get('b')!.admission)
     const problems = async (): Promise<string> =>
       String((await cluster.servers.get('a')!.node!.status()).problems)
+    const journal = t.mock.getter(cluster.servers.get('b')!.store, 'isStalled', () => true)
     await world.sleep(35_000)
+    strictEqual(cluster.servers.get('b')!.admission.isStalled, false)
+    journal.mock.restore()
+    await world.sleep(5000)
     match(
       await problems(),
       /cannot admit requests.* hold 100 MiB of 64 MiB: mallory has 100 MiB on 1 connections/,

@@ -140,6 +140,11 @@ export class Tenants {
     return this.#clock.monotonicMs() < this.#mclock.pacedUntilMs ? this.capacity : undefined
   }
 
+  /** Whether a write waits for its turn. */
+  get hasWaitingWrites(): boolean {
+    return [...this.#tenants.values()].some(({ queue }) => queue.waitingBytes > 0)
+  }
+
   /** Replaces all rules. Debts carry over. */
   setRules(rules: TenantRules): void {
     this.#rules = rules
