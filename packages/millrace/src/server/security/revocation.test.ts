@@ -317,6 +317,20 @@ function keptAlive(t: TestContext, { port }: ServedHttp) {
   }
 }
 
+/** Deadlines that begin from now on pass when the returned function is called. */
+function holdDeadlines(t: TestContext): () => void {
+  const { setTimer } = nodeClock
+  const held = new Set<() => void>()
+  t.mock.method(nodeClock, 'setTimer', (...[ms, expire, options]: Parameters<typeof setTimer>) => {
+    if (ms !== AUTHENTICATION_MS) return setTimer(ms, expire, options)
+    held.add(expire)
+    return { cancel: () => void held.delete(expire) }
+  })
+  return () => {
+    for (const expire of held) expire()
+  }
+}
+
 /** Deadlines that begin from now on pass at once. */
 function skipDeadlines(t: TestContext): void {
   const { setTimer } = nodeClock
@@ -365,6 +379,27 @@ test('revocation: HTTP connections without a login close when the server gets us
   skipDeadlines(t)
   await served.grant(ALL)
   await until(async () => (await get('/healthz')) === undefined)
+})
+
+test('revocation: the reader of a group stays open if it polls with the new password', async (t) => {
+  const { call, server, store, setUsersFile } = await serve(t)
+  await store.stream('default/jobs').write(1)
+  await answer(call('/api/groups/default/all', { as: 'eve', method: 'PUT', json: { stream: 'jobs' } }), 201)
+  const poll = (password: string): Promise<{ receipt: string }> =>
+    answer(
+      call('/api/groups/default/all/readers/one/poll', {
+        headers: { authorization: basic('eve', password) },
+        json: { waitMs: 5000, timeoutMs: 600_000 },
+      }),
+    )
+  const { receipt } = await poll('eve')
+  const passDeadlines = holdDeadlines(t)
+  await setUsersFile(userLine('eve', 'another', ALL))
+  strictEqual((await poll('another')).receipt, receipt)
+  const { session } = server.admission.stats()
+  passDeadlines()
+  // A reader holds half a megabyte, and a connection only a little.
+  ok(server.admission.stats().session > session / 2)
 })
 
 test('revocation: the reader of a group gives up its connection slot between two polls', async (t) => {
