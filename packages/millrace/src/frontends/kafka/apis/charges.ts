@@ -41,6 +41,7 @@ export class Charges {
   /** Set while this is the wide request that runs. */
   #endTurn: (() => void) | undefined
   #isRelayed = false
+  #relayedBytes = 0
   #request = { inFlight: 0, session: 0 }
   #response = { reply: 0, session: 0 }
 
@@ -74,6 +75,11 @@ export class Charges {
     return this.#waitingBytes
   }
 
+  /** The request is a write that the relay will send on. Further large requests wait while too many such are in flight. */
+  relaysWrite(): void {
+    this.#setRelayed(this.#waitingBytes)
+  }
+
   /** The request waits for the rate limit of its scope, which must not delay other scopes. */
   limited(): void {
     this.#setRequest(this.#frameBytes, this.#elements * ELEMENT_BYTES.working)
@@ -98,6 +104,7 @@ export class Charges {
     this.#flow.charge('reply', -reply)
     this.#flow.charge('session', -session)
     this.#setRequest(0, 0)
+    this.#setRelayed(0)
   }
 
   get #waitingBytes(): number {
@@ -121,6 +128,11 @@ export class Charges {
     }
     this.#setRequest(this.#frameBytes, 0, this.#elements)
     return undefined
+  }
+
+  #setRelayed(bytes: number): void {
+    this.#flow.charge('relayed', bytes - this.#relayedBytes)
+    this.#relayedBytes = bytes
   }
 
   #setWork(elements: number): void {

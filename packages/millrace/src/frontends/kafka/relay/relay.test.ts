@@ -314,6 +314,35 @@ scenario('a producer is slowed down while its leader is, and stays connected', a
   for (const response of await producing) succeeded(response)
 })
 
+for (const producerId of [-1, 7])
+  test(`kafka relay: many producers are slowed down, and none is evicted (producer id ${producerId})`, async () => {
+    await simulate(1, async (world) => {
+      const { cluster, store, connect, leaders, sole } = await prepare(world, { memoryBytes: 16 * 2 ** 20 })
+      await store.scope('default').update({ quota: { writeBytesPerSecond: 20e6 } })
+      await world.sleep(3000)
+      // This node is the leader too, so both halves of each request need its memory.
+      const near = { topic: 't', partition: leaders.indexOf(sole) }
+      const clients = await Promise.all(range(0, 20).map(() => connect(sole)))
+      for (const client of clients) await client.offsetAt(near, -1)
+      const produce = async (client: KafkaClient, nth: number, baseSequence: number): Promise<void> => {
+        const producer =
+          producerId < 0 ? {} : { producerId: producerId + nth, producerEpoch: 0, baseSequence }
+        const partitionData = [{ index: near.partition, records: batchOf(['x'.repeat(900_000)], producer) }]
+        const topicData = [{ name: 't', partitionData }]
+        const { responses } = await client.request('Produce', 7, { acks: -1, timeoutMs: 30_000, topicData })
+        succeeded(responses[0]!.partitionResponses[0]!)
+      }
+      const producing = clients.flatMap((client, nth) => [0, 1].map((at) => produce(client, nth, at)))
+      const { admission } = cluster.servers.get(sole)!
+      await world.sleep(500)
+      const held = admission.stats().relayed
+      ok(held > 0 && held < 2 * admission.budget.relayed, `The relay holds ${held} bytes`)
+      await Promise.all(producing)
+      const { evictions, relayed } = admission.stats()
+      deepStrictEqual([evictions, relayed], [0, 0])
+    })
+  })
+
 test('kafka relay: a response is charged as soon as its length is known', async () => {
   const started = deferred<{ data(chunk: Buffer): void }>()
   const socket = { start: started.resolve, write: () => true, destroy: () => undefined }
@@ -337,7 +366,7 @@ test('kafka relay: a request without the right goes to no leader', async () => {
   await simulate(1, async (world) => {
     const identity = {
       name: 'ann',
-      permissionOn: (resource: string) => (resource.endsWith(':own') ? 'update' : undefined),
+      permissionOn: (resource: string) => (/:(own|pointer)$/.test(resource) ? 'update' : undefined),
     } as const
     const cluster = new SimCluster(world, { containers: 2 })
     const logins = { open: async () => loginsWith(async () => identity) }
@@ -347,12 +376,13 @@ test('kafka relay: a request without the right goes to no leader', async () => {
     await controller.createScope({ scope: 'default' })
     for (const name of ['own', 'secret']) await controller.createStream(streamConfig(`default/${name}`))
     await controller.pointAlias({ scope: 'default', alias: 'alias', target: 'own' })
+    await controller.pointAlias({ scope: 'default', alias: 'pointer', target: 'secret' })
     const client = await KafkaClient.connect(world.node('client').host, { host: 'a', port })
     client.isKafkaJs = true
     await client.request('SaslHandshake', 1, { mechanism: 'PLAIN' })
     succeeded(await client.request('SaslAuthenticate', 1, { authBytes: Buffer.from('\0ann\0any') }))
     const request = mock.method(Upstream.prototype, 'request')
-    for (const topic of ['secret', 'missing']) {
+    for (const topic of ['secret', 'missing', 'pointer']) {
       strictEqual((await client.produce(topic, ['x'])).errorCode, Code.TOPIC_AUTHORIZATION_FAILED)
       strictEqual((await client.fetch(topic, 0)).errorCode, Code.TOPIC_AUTHORIZATION_FAILED)
     }
