@@ -479,7 +479,9 @@ export class Copier {
     if (!isSameStart || !isDeepStrictEqual(shapeOf(open), shapeOf(currentSegments(record))))
       throw restored(`its epoch ${epoch.epoch} differs`)
     if (record.state.kind === 'sealed' && !round.isSealed) throw restored('it is no longer sealed')
-    if (!round.isMirror && (round.term ?? 0) < (record.term ?? 0))
+    // A stream that has only lost its step-down can repeat it, and then has the mirror's term again.
+    const lostTermsMax = record.settings.kind === 'topic' ? 0 : 1
+    if (!round.isMirror && (round.term ?? 0) + lostTermsMax < (record.term ?? 0))
       throw restored(`it has no term ${record.term}`)
     const isCompared = this.#compared !== undefined && this.#compared.run === round.run
     // A restore can change order logs without changing an event. Across a forced promotion, its fork decides.
