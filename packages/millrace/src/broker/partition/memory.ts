@@ -54,6 +54,9 @@ class Decompressed {
 /** Await it before each allocation, and before the next call. The bytes count until the read has ended. */
 export type Reserve = (bytes: number) => Promise<void> | undefined
 
+/** Smaller reads do not add up to much within one loop iteration. */
+const LARGE_READ_BYTES = 256 * 1024
+
 interface Read {
   bytes: number
   /** Set while it waits. */
@@ -62,7 +65,7 @@ interface Read {
 
 /**
  * A read gets a whole batch, however little it asks for, and learns the batch's size only as it goes. The oldest read never
- * waits, so reads that grow cannot deadlock.
+ * waits for another, so reads that grow cannot deadlock.
  */
 export class Reads {
   readonly #clock: Clock
@@ -72,6 +75,8 @@ export class Reads {
   readonly #waiting = new Fifo<Read>()
   #isWakeDue = false
   #bytes = 0
+  /** The part of `#bytes` whose reads have ended in this loop iteration. A socket keeps them that long, even if it is evicted. */
+  #endedBytes = 0
 
   constructor(clock: Clock, bytesMax: number) {
     this.#bytesMax = bytesMax
@@ -85,7 +90,8 @@ export class Reads {
       return await work((bytes) => this.#reserve(read, bytes))
     } finally {
       this.#running.delete(read)
-      this.#bytes -= read.bytes
+      if (read.bytes >= LARGE_READ_BYTES) this.#endedBytes += read.bytes
+      else this.#bytes -= read.bytes
       this.#wakeSoon()
     }
   }
@@ -96,8 +102,8 @@ export class Reads {
       read.bytes += bytes
       this.#bytes += bytes
     }
-    if (bytes === 0 || this.#bytes < this.#bytesMax || read === this.#running.values().next().value)
-      return take()
+    if (bytes === 0 || this.#bytes < this.#bytesMax) return take()
+    if (this.#endedBytes === 0 && read === this.#running.values().next().value) return take()
     this.#waiting.push(read)
     return new Promise((resolve) => {
       read.grant = () => resolve(take())
@@ -106,10 +112,12 @@ export class Reads {
 
   /** In the next loop iteration, when the sockets have taken what was read. */
   #wakeSoon(): void {
-    if (this.#isWakeDue || this.#waiting.length === 0) return
+    if (this.#isWakeDue || (this.#waiting.length === 0 && this.#endedBytes === 0)) return
     this.#isWakeDue = true
     this.#clock.defer(() => {
       this.#isWakeDue = false
+      this.#bytes -= this.#endedBytes
+      this.#endedBytes = 0
       this.#running.values().next().value?.grant?.()
       while (this.#waiting.length > 0 && this.#bytes < this.#bytesMax) this.#waiting.shift()!.grant?.()
     })
