@@ -37,6 +37,7 @@ const streamInfo = { scope: 'shop', stream: 'orders' }
 const streamCut = { streamInfo, cut: new Map() }
 /** A request with every name field that any call uses. */
 const REQUEST = {
+  groupScope: 'shop',
   ...streamInfo,
   streamInfo,
   streamCut,

@@ -744,6 +744,7 @@ function assemble(
     ...groupCalls(scopes, sets, random),
     ...processingCalls({ ...core, segments: options.segments, random }),
     ...tenantCalls(tenants),
+    reportPace: async () => ({}),
     ...sets.calls,
     ...aliases.calls,
     ...mirrors.calls,

@@ -35,6 +35,19 @@ import type {
 /** What a name in a scope stands for. A name that nothing has counts as a stream. */
 export type NameKind = 'stream' | 'alias' | 'set'
 
+/** What one reader has handled since its last report. `scope` and `stream` name the stream that stores the events. */
+export interface PaceReport extends StreamName {
+  /** The scope of the group, which may read streams of other scopes. */
+  readonly groupScope: string
+  readonly readerGroup: string
+  /** How many readers the group has. */
+  readonly readers: number
+  /** The time that the handler took for `events` and `bytes`, in whole milliseconds. */
+  readonly busyMs: number
+  readonly events: number
+  readonly bytes: number
+}
+
 /** Any node answers these itself, also while the cluster has no controller. Their handlers check rights and audit. */
 /* biome-ignore format: one line an RPC */
 export interface NodeService extends QueueService {
@@ -79,6 +92,8 @@ export interface AdminService extends RegistryService, MirrorService, NodeServic
   listSets(request: { readonly scope: string }, call?: CallContext): Promise<{ readonly sets: readonly string[] }>
   /** Whether an alias or a set of the group's configuration has led to `stream`, which is `scope/stream`. */
   mayGroupRead(request: { readonly scope: string; readonly readerGroup: string; readonly stream: string }, call?: CallContext): Promise<{ readonly mayRead: boolean }>
+  /** Tells auto-scaling how long a reader took for some events. Rejects `invalid-argument` if a number is no positive integer. */
+  reportPace(request: PaceReport, call?: CallContext): Promise<object>
   /** Joins or begins the run of `group.process()`. Rejects `conflict` if the group's progress is not in that table. */
   startProcessing(request: ProcessingRequest, call?: CallContext): Promise<ProcessingResponse>
   /** How far `group.process()` has committed each input. Empty if no table has the progress of this generation. */

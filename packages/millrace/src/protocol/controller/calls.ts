@@ -297,6 +297,15 @@ const ADMIN: { readonly [N in keyof AdminService]: AdminEntry<N> } = {
   },
   skipInRun: { ...ROUTINE, names: ['scope', 'readerGroup', 'input'], rights: stepSkip, streamPath: null },
   decideSteps: { ...ROUTINE, names: ['table'], rights: stepDecision, streamPath: null },
+  reportPace: {
+    ...ROUTINE,
+    names: ['scope', 'stream', 'groupScope', 'readerGroup'],
+    rights: (report) => [
+      ...stream('read')(report),
+      ...group('read')({ ...report, scope: report.groupScope }),
+    ],
+    streamPath: null,
+  },
   mayGroupRead: {
     ...ROUTINE,
     names: ['scope', 'readerGroup', 'stream'],
