@@ -183,6 +183,19 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The reader group {{ $labels.scope }}/{{ $labels.group }} is {{ $value | humanizeDuration }} behind. Check its readers or add more. Delete the group if it is abandoned.
+      - alert: MillraceHandlerStuck
+        # The series moves between the nodes of a cluster, and is absent for a moment after a snapshot of the group's state.
+        expr: max without (instance) (max_over_time(millrace_group_problem{problem="handler-stuck"}[2m])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: A handler of the reader group {{ $labels.scope }}/{{ $labels.group }} has spent over a minute on one event. Run "millrace group describe" for its reader and the event. Check what it waits for, or skip the event.
+      - alert: MillraceBacklogUndivided
+        expr: max without (instance) (max_over_time(millrace_group_problem{problem="backlog-undivided"}[2m])) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The reader group {{ $labels.scope }}/{{ $labels.group }} is behind in fewer segments than it has readers, so more readers won't help. Run "millrace group describe" for the cause. An ordered queue divides one segment among workers.
       - alert: MillraceKafkaGroupLagging
         # The lag in time stays low while retention or compaction removes unread records. So the lag in records is
         # also compared with what the topic got in 5 minutes, unless only transaction markers are unread.

@@ -70,6 +70,9 @@ const HEALTHY: Series = {
   millrace_mirror_failing: '0x59 1',
   millrace_mirror_lag_seconds: '1x60',
   millrace_group_lag_seconds: '20x60',
+  // One slow event, and a backlog that its reader clears.
+  'millrace_group_problem{problem="handler-stuck"}': '_x57 1 1 stale',
+  'millrace_group_problem{problem="backlog-undivided"}': '_x54 1x4 stale',
   millrace_process_steps_total: '0+100x60',
   millrace_process_conflicts_total: '0+10x60',
   millrace_queue_lag_seconds: '20x60',
@@ -133,6 +136,12 @@ const PROBLEMS: Readonly<Record<string, Series>> = {
   },
   MillraceMirrorLagging: { millrace_mirror_failing: '0x60', millrace_mirror_lag_seconds: '0+10x60' },
   MillraceGroupLagging: { millrace_group_lag_seconds: '0+60x60' },
+  // One scrape misses the problem, and then the group moves to another node.
+  MillraceHandlerStuck: {
+    'millrace_group_problem{problem="handler-stuck",instance="a"}': '1x56 stale',
+    'millrace_group_problem{problem="handler-stuck",instance="b"}': '_x58 1x2',
+  },
+  MillraceBacklogUndivided: { 'millrace_group_problem{problem="backlog-undivided"}': '1x60' },
   MillraceKafkaGroupLagging: { 'millrace_kafka_group_lag_seconds{topic="orders",group="billing"}': '600x60' },
   MillraceQueueLagging: { millrace_queue_lag_seconds: '0+60x60' },
   MillraceQueueJobsFailed: { millrace_queue_failed_jobs: '1x60' },

@@ -207,7 +207,14 @@ async function shared(maker: 'java' | 'typescript'): Promise<void> {
     await java.ask('close', 'java-2')
     assert.deepEqual(ledger.repeated, [], 'no event is delivered twice')
     assert.equal(await java.ask('readers'), '')
-    assert.deepEqual(await group.lag(), { bytes: 0, events: 0, ms: 0, damaged: [], readers: [] })
+    assert.deepEqual(await group.lag(), {
+      bytes: 0,
+      events: 0,
+      ms: 0,
+      damaged: [],
+      problems: [],
+      readers: [],
+    })
   })
 }
 
@@ -232,7 +239,14 @@ async function recorded(): Promise<void> {
     await java.ask('close', 'java-1')
     await reading.close()
     assert.deepEqual(ledger.repeated, [], 'no event is delivered twice')
-    assert.deepEqual(await group.lag(), { bytes: 0, events: 0, ms: 0, damaged: [], readers: [] })
+    assert.deepEqual(await group.lag(), {
+      bytes: 0,
+      events: 0,
+      ms: 0,
+      damaged: [],
+      problems: [],
+      readers: [],
+    })
   })
 }
 
@@ -305,7 +319,14 @@ async function silent(): Promise<void> {
     await ledger.until(2000)
     await reading.close()
     await java.ask('close', 'java-1')
-    assert.deepEqual(await group.lag(), { bytes: 0, events: 0, ms: 0, damaged: [], readers: [] })
+    assert.deepEqual(await group.lag(), {
+      bytes: 0,
+      events: 0,
+      ms: 0,
+      damaged: [],
+      problems: [],
+      readers: [],
+    })
   })
 }
 
@@ -361,7 +382,14 @@ async function checkpoints(): Promise<void> {
     }
     await reading.close()
     await java.ask('close', 'java-1')
-    assert.deepEqual(await group.lag(), { bytes: 0, events: 0, ms: 0, damaged: [], readers: [] })
+    assert.deepEqual(await group.lag(), {
+      bytes: 0,
+      events: 0,
+      ms: 0,
+      damaged: [],
+      problems: [],
+      readers: [],
+    })
   })
 }
 
@@ -401,6 +429,13 @@ async function abandoned(): Promise<void> {
     await java.ask('offline', 'java-1')
     await ledger.until(3000)
     await reading.close()
-    assert.deepEqual(await group.lag(), { bytes: 0, events: 0, ms: 0, damaged: [], readers: [] })
+    assert.deepEqual(await group.lag(), {
+      bytes: 0,
+      events: 0,
+      ms: 0,
+      damaged: [],
+      problems: [],
+      readers: [],
+    })
   })
 }

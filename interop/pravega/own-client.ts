@@ -152,7 +152,7 @@ async function groupOverScales({ orders, other }: Scene): Promise<void> {
   assert.deepEqual(byCustomer(seen), byCustomer(range(50, 200)), 'the same again from the checkpoint on')
   for (const reader of readers) await reader.close()
   await Promise.all(reading)
-  assert.deepEqual(await group.lag(), { bytes: 0, events: 0, ms: 0, damaged: [], readers: [] })
+  assert.deepEqual(await group.lag(), { bytes: 0, events: 0, ms: 0, damaged: [], problems: [], readers: [] })
 }
 
 /** Takes a checkpoint when half of the keys were read across two scales, and the other half not even to the end of its first segment. */

@@ -1,7 +1,7 @@
 import { useQuery } from '@tanstack/react-query'
 import { useSession } from '../api/hooks.ts'
 import { call } from '../api/http.ts'
-import type { Activity, Problem, Sample, Totals } from '../api/types.ts'
+import type { Activity, Sample, Totals } from '../api/types.ts'
 import {
   Card,
   Empty,
@@ -11,12 +11,12 @@ import {
   Notice,
   Page,
   Plot,
-  queuePath,
   Stat,
   Stats,
   Table,
 } from '../ui/index.ts'
 import { GROUP_COLUMNS } from './groups/groups.tsx'
+import { ProblemNotice } from './problem.tsx'
 import { CreateStream, STREAM_COLUMNS } from './streams.tsx'
 
 const HISTORY_MS = 5 * 60_000
@@ -97,24 +97,6 @@ const BUSIEST = STREAM_COLUMNS.filter(({ label }) =>
 )
 
 const LAGGING = GROUP_COLUMNS.filter(({ label }) => !['Stream', 'Readers'].includes(label))
-
-export function ProblemNotice({
-  problem: { code, severity, summary, remedy, node, group, mirror, queue },
-}: {
-  problem: Problem
-}) {
-  return (
-    <Notice tone={severity === 'critical' ? 'bad' : 'warning'} title={summary}>
-      {remedy.split('`').map((part, index) => (index % 2 === 0 ? part : <code key={index}>{part}</code>))}{' '}
-      {group && <a href={groupHref(group)}>Open the group</a>}
-      {queue && (
-        <a href={`#/${queuePath(queue)}${code === 'jobs-failed' ? '?status=failed' : ''}`}>Open the queue</a>
-      )}
-      {mirror && <a href="#/mirrors">Open the mirrors</a>}
-      {node && <a href="#/cluster">Open the cluster</a>}
-    </Notice>
-  )
-}
 
 function FirstRun() {
   const user = useSession().data?.user

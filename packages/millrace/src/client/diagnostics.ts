@@ -78,6 +78,16 @@ export type Diagnostic =
       readonly error: unknown
     }
   | {
+      /** A group's `consume()`, `process()` or loop over single events has spent a minute on one event. Published once for it. */
+      readonly kind: 'handler-stuck'
+      /** The stream of the event, as `scope/stream`. */
+      readonly stream: string
+      /** The group, as `scope/group`. */
+      readonly group: string
+      /** The `pointer` of the event, which `group.skip()` takes. */
+      readonly pointer: string
+    }
+  | {
       /** `group.consume()` gave up on an event, and wrote it to the dead-letter stream. */
       readonly kind: 'event-dead-lettered'
       /** The stream of the event, as `scope/stream`. */

@@ -26,6 +26,7 @@ import {
   Stats,
   streamHref,
 } from '../../ui/index.ts'
+import { ProblemNotice } from '../problem.tsx'
 import './groups.css'
 import { ResetDialog } from './reset.tsx'
 import { Unfinished } from './unfinished.tsx'
@@ -106,6 +107,11 @@ export function GroupPage({ type, name }: Group) {
         </>
       }
     >
+      {activity?.problems
+        .filter(({ group }) => group?.type === type && group.name === name)
+        .map((problem) => (
+          <ProblemNotice key={problem.summary} problem={{ ...problem, group: undefined }} />
+        ))}
       <Loaded query={query}>
         {(group) =>
           'members' in group ? (

@@ -18,7 +18,7 @@ import {
   Tabs,
 } from '../../ui/index.ts'
 import { MirrorCard, MirrorNotice, MirrorState } from '../mirrors/status.tsx'
-import { ProblemNotice } from '../overview.tsx'
+import { ProblemNotice } from '../problem.tsx'
 import { StreamActions } from './actions.tsx'
 import { describeKind, describePolicy, isTopic, scalingFields } from './policy.tsx'
 import { Segments } from './segments.tsx'

@@ -400,7 +400,7 @@ test(
     deepStrictEqual(JSON.parse((await run(['group', 'describe', 'demo/late', '--json'])).stdout), {
       group: 'demo/late',
       streams: ['demo/orders'],
-      lag: { bytes: 0, events: 0, ms: 0, damaged: [], readers: [] },
+      lag: { bytes: 0, events: 0, ms: 0, damaged: [], problems: [], readers: [] },
     })
     strictEqual(
       (await run(['group', 'delete', 'demo/late', '--yes'])).stdout,

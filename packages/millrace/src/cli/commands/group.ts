@@ -86,7 +86,12 @@ export function groupCommand(terminal: Terminal): Command {
   addVerb(command, 'list', ['[scope]'], 'list the groups in a scope, or in all scopes')
     .option('--kafka', "only the groups of Kafka's clients")
     .action((scope: string | undefined, options: KindOptions) => list(terminal, scope, options))
-  addVerb(command, 'describe', [GROUP], "show a group's lag, its readers and its oldest unfinished events")
+  addVerb(
+    command,
+    'describe',
+    [GROUP],
+    "show a group's lag, its problems, its readers and its oldest unfinished events",
+  )
     .option('--kafka', KAFKA_ONLY)
     .action((name: string, options: KindOptions) => describe(terminal, name, options))
   addVerb(command, 'reset', [GROUP], 'move a group to another position')
@@ -302,6 +307,7 @@ async function describe(terminal: Terminal, text: string, options: KindOptions):
         'readers',
         job && lag.readers.length === 0 ? 'none, a job reports its position' : showReaders(lag.readers),
       ],
+      ...lag.problems.map((problem) => ['problem', problem]),
     )
   const value = { group, streams, ...(job && { job }), lag, assignment }
   const details = assignment === undefined ? '' : showPositions(assignment) + showUnfinished(assignment)

@@ -3,6 +3,7 @@ import { dateOf } from '../../base/date.ts'
 import { greatestOf } from '../../base/collections/extremes.ts'
 import { inParallel, mapInParallel } from '../../base/concurrency/queues.ts'
 import { segmentIdOfName, showSegmentId, streamOfSegment, writtenName } from '../../protocol/names.ts'
+import { showFinding } from '../../protocol/admin/activity.ts'
 import type { KeyRange } from '../../protocol/key-range.ts'
 import type { Offsets } from '../../protocol/reader-group/group-checkpoints.ts'
 import { ASSUMED_LAG_MS, type GroupState } from '../../protocol/reader-group/group-state.ts'
@@ -21,7 +22,9 @@ import { continuationOf, unlessNotFound } from '../metadata/resolve.ts'
 import { streamsInState } from './state/streams.ts'
 import type { StoreContext } from '../store-context.ts'
 import { isReplaced, ofStream, type Progress, progressOf } from './state/progress.ts'
+import { problemsOfGroup } from './problems.ts'
 import { shownReader } from './reader/reader-id.ts'
+import type { GroupSynchronizer } from './state/synchronizer.ts'
 
 /** How far a reader group is behind the tail. It is based on saved positions, which trail the readers by up to 5 s. */
 export interface Lag {
@@ -33,6 +36,12 @@ export interface Lag {
   readonly ms: number
   /** Ids of unread segments in corrupt containers; normally empty. Only their readable part is counted. */
   readonly damaged: readonly string[]
+  /**
+   * What holds up the group, and what to do; normally empty. Each text begins with its code and a colon. `handler-stuck`: one
+   * event has taken a minute; up to four are listed.
+   * `backlog-undivided`: the group is a minute behind in fewer segments than it has readers.
+   */
+  readonly problems: readonly string[]
   /** The group's current readers. Readers known to be dead are removed first. */
   readonly readers: readonly {
     /** The reader's `id`. */
@@ -53,10 +62,16 @@ export interface LagParts {
   readonly metadata: StreamMetadata
 }
 
-export async function lagOf(parts: LagParts, state: GroupState, wait: Wait): Promise<Lag> {
+export async function lagOf(
+  parts: LagParts & { readonly name: string },
+  { state, stuck }: GroupSynchronizer,
+  wait: Wait,
+): Promise<Lag> {
   const unread = await unreadOfGroup(parts, state, wait)
   const eventsIn = new Map(unread.map(({ segment, events }) => [segment, events]))
   const nowMs = parts.context.host.clock.now()
+  const facts = { name: parts.name, state, stuck: stuck.current(state), unread, nowMs }
+  const problems = await problemsOfGroup(parts.metadata, facts, wait)
   const readers = state.readers.map((reader) => ({
     id: shownReader(reader),
     lastSeen: lastSeenOf(state, reader, nowMs),
@@ -65,7 +80,7 @@ export async function lagOf(parts: LagParts, state: GroupState, wait: Wait): Pro
       0,
     ),
   }))
-  return { ...totalOf(unread, nowMs), readers }
+  return { ...totalOf(unread, nowMs), problems: problems.map(showFinding), readers }
 }
 
 /** Who reads which segment, and what is left of each. Segments are sorted by key. */
@@ -244,7 +259,7 @@ async function unreadParts(
   })
 }
 
-export function totalOf(found: readonly UnreadPart[], nowMs: number): Omit<Lag, 'readers'> {
+export function totalOf(found: readonly UnreadPart[], nowMs: number): Omit<Lag, 'readers' | 'problems'> {
   return {
     bytes: found.reduce((sum, { bytes }) => sum + bytes, 0),
     events: found.reduce((sum, { events }) => sum + events, 0),

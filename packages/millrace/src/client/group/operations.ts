@@ -188,7 +188,7 @@ export class GroupOperations<T> {
     return this.#call(options.signal, async () => {
       const group = await this.#caughtUp({ create: false })
       await removeDead(this.#identity, group)
-      return lagOf(this.#identity, group.state, options)
+      return lagOf(this.#identity, group, options)
     })
   }
 

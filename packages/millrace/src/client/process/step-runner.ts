@@ -80,6 +80,8 @@ export class StepRunner<T, V> {
   #failing: { readonly pointer: string; readonly backoff: Backoff; attempts: number } | undefined
   /** The event of an abandoned call of the handler. It is handled again once that call has ended, first in its step. */
   #slow: { readonly input: Input<T>; isRunning(): boolean } | undefined
+  /** The event for whose handler or next attempt the worker waits. */
+  #unfinished: Event<T> | undefined
 
   constructor(parts: StepRunnerParts<T, V>) {
     this.#parts = parts
@@ -96,7 +98,7 @@ export class StepRunner<T, V> {
       for (let segments = inputs.ownedSegments(); segments.length > 0; segments = inputs.ownedSegments()) {
         const current = segments[0]!
         if (source.takeBackUnless(current)) inputs.keepOnly(current)
-        source.stalls.workOn(current)
+        source.stalls.workOn(current, () => this.#unfinished)
         await source.confirm(signal)
         const snapshot = await orAborted(committer.load(segments), signal)
         if (snapshot === undefined || !this.#parts.isCurrent()) return 'fenced'
@@ -131,7 +133,9 @@ export class StepRunner<T, V> {
     const effects = new Effects(context, table, { signal })
     if (this.#keysRead.length > 0)
       await effects.prefetch(new Set([...this.#keysRead, ...events.map(({ event }) => event?.key)]))
+    this.#unfinished = events[0]!.event
     const handled = await this.#handle(inputs, events, effects)
+    if (handled.count > 0) this.#unfinished = undefined
     if (effects.failure !== undefined) throw effects.failure.error
     this.#keysRead = effects.keysRead
     if (inputs.hasLostSegment) return
@@ -170,6 +174,7 @@ export class StepRunner<T, V> {
         )
       : -1
     if (slowAt === 0) {
+      this.#unfinished = slow!.input.event
       await this.#wait(inputs, Infinity, () => slow!.isRunning())
       this.#slow = undefined
       return []

@@ -75,6 +75,8 @@ export interface Claim {
   readonly lost: boolean
   /** The application has processed all events before this offset. */
   ack(offset: number): void
+  /** A loop over single events sets this, so that the group can name one that takes too long. */
+  delivered?: (() => { readonly pointer: string } | undefined) | undefined
 }
 
 export interface EventBatch extends StoredEvents {

@@ -200,6 +200,8 @@ export class EventReader<T, E extends Event<T> = Event<T>> implements Reader<T, 
   #cursor: EventCursor<T> | undefined
   /** The last delivered event. It is acknowledged when the application asks for the next one. */
   #last: E | undefined
+  /** Undefined in a loop over batches. */
+  #delivered: (() => E | undefined) | undefined
   /** Thrown after the events before it have been delivered. */
   #failure: { readonly error: unknown } | undefined
   /** Settles when all queued steps are done. Undefined if there are none. */
@@ -224,6 +226,7 @@ export class EventReader<T, E extends Event<T> = Event<T>> implements Reader<T, 
   }
 
   [Symbol.asyncIterator](): AsyncIterator<E, undefined> {
+    this.#delivered = () => this.#last
     return this.#loop(() => this.#nextEvent())
   }
 
@@ -393,6 +396,7 @@ export class EventReader<T, E extends Event<T> = Event<T>> implements Reader<T, 
       // The group may have reassigned the segment meanwhile.
       if (this.#isYieldDue) await source.confirm?.(signal)
     }
+    if (batch.claim !== undefined) batch.claim.delivered = this.#delivered
     this.#cursor = new EventCursor(form, batch, this.#meter, options, key)
     return true
   }

@@ -9,6 +9,7 @@ import type { Host } from '../../base/host.ts'
 import { Mutex } from '../../base/concurrency/mutex.ts'
 import { Backoff } from '../../base/concurrency/waiting.ts'
 import { GroupLog } from '../../client/group/state/log.ts'
+import { StuckEvents } from '../../client/group/state/stuck-events.ts'
 import type { Locations } from '../../client/wire/locations.ts'
 import { segmentCalls } from '../../client/wire/segment-client.ts'
 import { StorePool } from '../../client/wire/store-pool.ts'
@@ -69,6 +70,8 @@ export class GroupReplicas {
 }
 
 export class GroupReplica {
+  /** It has at most one entry for each reader in the state. */
+  readonly stuck: StuckEvents = new StuckEvents()
   readonly #host: Host
   readonly #log: GroupLog
   readonly #memory: ByteBudget
@@ -161,6 +164,8 @@ export class GroupReplica {
 
   /** Leaves out checkpoints. The server does not need them, and each one copies all positions of the group. */
   #applyUpdate(update: GroupUpdate): void {
+    if (this.#state === undefined) this.stuck.clear()
+    else this.stuck.apply(update, this.#state)
     if (update.kind === 'start') this.#state = new GroupState(update)
     else if (update.kind === 'compact')
       this.#state = new GroupState({ ...update, checkpoints: new GroupCheckpoints().record() })

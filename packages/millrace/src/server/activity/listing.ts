@@ -14,7 +14,7 @@ import type {
   Totals,
 } from '../../protocol/admin/activity.ts'
 import { type Lists, type OwnGroup, rounded } from './own.ts'
-import { bySeverity, problemOfGroup, problemsOfQueues } from './problems.ts'
+import { bySeverity, findingsOfGroup, problemOfGroup, problemsOfQueues } from './problems.ts'
 import { storedName, unescaped } from '../../protocol/names.ts'
 
 const RECENT_MAX = 30
@@ -93,7 +93,10 @@ export class Listing {
     this.#clock = clock
   }
 
-  /** Without `viewer`, everything is visible. The problems are those of mirrors, queues and groups, whatever the filters. */
+  /**
+   * Without `viewer`, everything is visible. The problems are those of mirrors, queues and groups, whatever the filters.
+   * Those of the group that the query names come first.
+   */
   async select(
     query: ActivityQuery,
     viewer: Viewer | undefined,
@@ -138,6 +141,7 @@ export class Listing {
       (row) =>
         matches(row) && (stream === undefined || (row.streams.includes(stream) && maySeeStream(stream))),
     )
+    const troubled = new Set([...(group === undefined ? [] : named), ...groups].filter((row) => row.problems))
     return {
       problems: [
         this.#mirrorProblems.filter(({ mirror }) => maySeeStream(mirror!)),
@@ -146,14 +150,21 @@ export class Listing {
             (one) => maySee(one.resource) && maySee(streamResource(one.scope, one.stream)),
           ),
         ),
-        groups.flatMap((row): Problem[] | Problem => problemOfGroup(row, this.#peakRate(row)) ?? []),
+        [...troubled].slice(0, PROBLEMS_MAX).flatMap(findingsOfGroup),
+        // The advice to add readers would be wrong for a group whose cause is known.
+        groups.flatMap((row): Problem[] | Problem =>
+          troubled.has(row) ? [] : (problemOfGroup(row, this.#peakRate(row)) ?? []),
+        ),
       ].flatMap((some) => some.slice(0, PROBLEMS_MAX)),
       streams: { total: someStreams.length, items: someStreams.slice(offset, offset + limit) },
       groups: {
         total: someGroups.length,
-        items: someGroups
-          .slice(offset, offset + limit)
-          .map((row) => ({ ...row, resource: undefined, streams: row.streams.filter(maySeeStream) })),
+        items: someGroups.slice(offset, offset + limit).map((row) => ({
+          ...row,
+          resource: undefined,
+          problems: undefined,
+          streams: row.streams.filter(maySeeStream),
+        })),
       },
     }
   }

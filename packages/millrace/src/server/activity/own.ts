@@ -9,6 +9,7 @@ import { sleep } from '../../base/concurrency/waiting.ts'
 import type { StuckJobs } from '../../broker/queues/monitoring/stuck.ts'
 import { kafkaGroupResource, subscriberResource } from '../../protocol/access/resources.ts'
 import type {
+  Finding,
   GroupActivity,
   Problem,
   Sample,
@@ -43,6 +44,7 @@ export interface Vitals {
 
 export interface OwnGroup extends Omit<GroupActivity, 'recent'> {
   readonly resource: string | undefined
+  readonly problems?: readonly Finding[]
 }
 
 export interface Lists {
@@ -195,7 +197,7 @@ export class OwnActivity {
     const [lags, kafkaGroups] = await Promise.all([this.#lags.of(scanned.groups), this.#kafkaGroups()])
     const groups = Array.from(
       lags,
-      ([name, { streams, readerCount: readers, isJob, events: lag, ms }]): OwnGroup => {
+      ([name, { streams, readerCount: readers, isJob, events: lag, ms, problems }]): OwnGroup => {
         return {
           type: 'reader',
           name,
@@ -205,6 +207,7 @@ export class OwnActivity {
           ...(isJob && { job: true }),
           lag,
           lagMs: Math.round(ms),
+          ...(problems.length > 0 && { problems }),
         }
       },
     ).concat(kafkaGroups)

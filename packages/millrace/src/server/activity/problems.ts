@@ -1,6 +1,6 @@
 /** The conditions of deploy/prometheus-alerts.yaml that a server can see by itself. */
 import type { StuckJobs } from '../../broker/queues/monitoring/stuck.ts'
-import type { GroupActivity, Problem, FailingTask } from '../../protocol/admin/activity.ts'
+import type { Finding, GroupActivity, Problem, FailingTask } from '../../protocol/admin/activity.ts'
 import { healthOf } from '../../protocol/admin/mirror-health.ts'
 import type { MirrorStatus } from '../../protocol/admin/mirrors.ts'
 import { QUEUE_HISTORY } from '../../protocol/admin/queue-history.ts'
@@ -92,6 +92,15 @@ export function problemOfCluster(text: string): Problem {
     text.split(/\. (?=[^.]*$)/)
   const make = /^The (clock|users|nodes differ)/.test(text) ? warning : critical
   return make('cluster', `${summary}.`, `${remedy}.`)
+}
+
+/** The same as in `group.lag()`. */
+export function findingsOfGroup({
+  type,
+  name,
+  problems = [],
+}: Pick<GroupActivity, 'type' | 'name'> & { readonly problems?: readonly Finding[] }): Problem[] {
+  return problems.map((finding) => ({ ...finding, severity: 'warning', group: { type, name } }))
 }
 
 /** `eventsPerSecond` is the highest recent write rate of the group's streams. */

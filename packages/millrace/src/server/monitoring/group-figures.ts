@@ -8,6 +8,7 @@ import { shownReader } from '../../client/group/reader/reader-id.ts'
 import { countEvents } from '../../client/metadata/counts.ts'
 import { SEGMENTS_AT_ONCE } from '../../client/read/segment-order.ts'
 import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-calls.ts'
+import type { Finding } from '../../protocol/admin/activity.ts'
 import type { Offsets } from '../../protocol/reader-group/group-checkpoints.ts'
 import { isJobGroup } from '../../protocol/reader-group/group-config.ts'
 import type { GroupState } from '../../protocol/reader-group/group-state.ts'
@@ -35,6 +36,7 @@ export interface GroupFigures extends ReaderFigures {
   /** See `isJobGroup`. */
   readonly isJob: boolean
   readonly unassigned: number
+  readonly problems: readonly Finding[]
   /** Absent if there is no memory for it. `read` then stands still. */
   readonly detail?: GroupDetail | undefined
 }
@@ -52,6 +54,7 @@ export interface Measured {
   readonly state: GroupState
   readonly positions: Offsets
   readonly unread: readonly UnreadPart[]
+  readonly problems: readonly Finding[]
 }
 
 interface Source {
@@ -66,7 +69,7 @@ export async function figuresOf(
   measured: Measured,
   before?: GroupFigures,
 ): Promise<GroupFigures> {
-  const { state, unread } = measured
+  const { state, unread, problems } = measured
   const nowMs = source.store.host.clock.now()
   const lagOf = (parts: readonly UnreadPart[]): Pick<ReaderFigures, 'events' | 'bytes' | 'ms'> => {
     const { events, bytes, ms } = totalOf(parts, nowMs)
@@ -112,6 +115,7 @@ export async function figuresOf(
     unassigned,
     readerCount: state.readers.length,
     isJob,
+    problems,
     read,
     detail,
   }

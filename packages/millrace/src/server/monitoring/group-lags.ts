@@ -5,6 +5,7 @@
 import type { Host, Timer } from '../../base/host.ts'
 import { nextLoopIteration, orAborted } from '../../base/concurrency/waiting.ts'
 import { unreadOfGroup } from '../../client/group/lag.ts'
+import { problemsOfGroup } from '../../client/group/problems.ts'
 import { progressOf } from '../../client/group/state/progress.ts'
 import { StreamMetadata } from '../../client/metadata/metadata.ts'
 import { Locations } from '../../client/wire/locations.ts'
@@ -13,7 +14,7 @@ import { segmentCalls } from '../../client/wire/segment-client.ts'
 import { StorePool } from '../../client/wire/store-pool.ts'
 import type { GroupReplica, GroupReplicas } from '../../controller/group/replicas.ts'
 import { callByName, type ControllerService, serviceOf } from '../../protocol/controller/service.ts'
-import { parseScopedName } from '../../protocol/names.ts'
+import { groupOfSegment, parseScopedName } from '../../protocol/names.ts'
 import { STORE_ADDRESS } from '../locate.ts'
 import type { Server } from '../running.ts'
 import { figuresOf, type GroupFigures, type Measured } from './group-figures.ts'
@@ -115,7 +116,7 @@ export class GroupLags {
       details -= detailsOf(group)
       try {
         const measured = await orAborted(
-          measure(client, groupReplicas.acquire(group.segment), signal),
+          measure(client, groupOfSegment(group.segment)!, groupReplicas.acquire(group.segment), signal),
           signal,
         )
         const source = { store, segments: client.segments, signal }
@@ -169,7 +170,12 @@ function detailsOf({ figures }: TrackedGroup): number {
   return figures?.detail === undefined ? 0 : figures.detail.readers.size + figures.detail.positions.size
 }
 
-async function measure(client: Client, replica: GroupReplica, signal: AbortSignal): Promise<Measured> {
+async function measure(
+  client: Client,
+  group: string,
+  replica: GroupReplica,
+  signal: AbortSignal,
+): Promise<Measured> {
   const state = await replica.fetch()
   const { scope, name } = parseScopedName([...state.config.startingStreamCuts.keys()][0]!)
   const metadata = new StreamMetadata(client.controller, { scope, stream: name })
@@ -177,5 +183,12 @@ async function measure(client: Client, replica: GroupReplica, signal: AbortSigna
     [...state.positions().keys()].flatMap((stream) => [...progressOf(state, stream).positions]),
   )
   const unread = await unreadOfGroup({ context: client, metadata }, state, { signal })
-  return { state, positions, unread }
+  const facts = {
+    name: group,
+    state,
+    stuck: replica.stuck.current(state),
+    unread,
+    nowMs: client.host.clock.now(),
+  }
+  return { state, positions, unread, problems: await problemsOfGroup(metadata, facts, { signal }) }
 }

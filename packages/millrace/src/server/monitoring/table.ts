@@ -48,6 +48,7 @@ const histogram = row<HistogramValue>('histogram')
 const SERVER = per([], (sources) => [[[], sources]])
 const STREAM = per(['scope', 'stream'], (s) => s.streams)
 const GROUP = per(['scope', 'group'], (s) => s.groups)
+const GROUP_PROBLEM = per(['scope', 'group', 'problem'], (s) => problemsIn(s.groups))
 const READER = per(['scope', 'group', 'reader'], (s) => s.readers)
 const WRITER = per(['scope', 'stream', 'client', 'writer'], (s) => s.writers)
 const TENANT = per(['scope'], (s) => s.server.admission.tenants.stats().map((one) => [[one.scope], one]))
@@ -113,6 +114,15 @@ function streamsOf(kind: 'alias' | 'set'): Subject<undefined> {
   )
 }
 
+/** Only present problems have a series, so that healthy groups and streams don't use up the limit. */
+function problemsIn(
+  all: readonly Labeled<{ readonly problems: readonly { readonly code: string }[] }>[],
+): Labeled<undefined>[] {
+  return all.flatMap(([labels, { problems }]) =>
+    Array.from(new Set(problems.map(({ code }) => code)), (code) => [[...labels, code], undefined] as const),
+  )
+}
+
 function seconds(ms: number | undefined): number | undefined {
   return ms === undefined ? undefined : ms / 1000
 }
@@ -156,6 +166,7 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
     gauge('group_readers', GROUP, 'Readers in the group', (g) => g.readerCount),
     gauge('group_segments', GROUP, 'Segments that the group can read now', (g) => g.segments),
     gauge('group_unassigned_segments', GROUP, 'Segments that wait for a reader', (g) => g.unassigned),
+    gauge('group_problem', GROUP_PROBLEM, '1 while the group has the problem `handler-stuck` or `backlog-undivided`; otherwise absent', () => 1),
   ],
   Readers: [
     gauge('reader_lag_events', READER, 'Unread events in the segments of the reader', (r) => r.events),

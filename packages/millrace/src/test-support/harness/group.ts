@@ -190,4 +190,4 @@ export function run(reader: Reader<Order>, seen: number[] = []): Running {
 }
 
 /** The `lag()` of a group that has read everything and has no readers. */
-export const NOTHING_LEFT: Lag = { bytes: 0, events: 0, ms: 0, damaged: [], readers: [] }
+export const NOTHING_LEFT: Lag = { bytes: 0, events: 0, ms: 0, damaged: [], problems: [], readers: [] }

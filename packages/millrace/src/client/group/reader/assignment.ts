@@ -26,6 +26,7 @@ export class Assignment implements Claim {
   lost = false
   /** The segment is not being read, because the reader may be about to release it. */
   paused = false
+  delivered: Claim['delivered']
   #position: number
 
   readonly #onLateAck: () => void

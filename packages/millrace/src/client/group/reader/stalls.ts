@@ -14,6 +14,7 @@ import { EventWalker } from '../../read/event-walker.ts'
 import type { EventBatch } from '../../read/events.ts'
 import type { GroupIdentity } from '../state/access.ts'
 import { noteOf, stepNoteOf, type Suspects } from '../state/notes.ts'
+import { STUCK_MS, stuckNoteOf } from '../state/stuck-events.ts'
 import type { GroupSynchronizer } from '../state/synchronizer.ts'
 import { isSegmentError } from '../../wire/segment-calls.ts'
 import type { Assignment } from './assignment.ts'
@@ -45,6 +46,15 @@ export class Stalls {
   #rest: ClaimedBatch | undefined
   /** The segment whose events the application has, and since when its position is unchanged. */
   #current: { readonly assignment: Assignment; position: number; sinceMs: number } | undefined
+  /** Since when the application is known to have this event. */
+  #unfinished:
+    | {
+        readonly assignment: Assignment
+        readonly pointer: string
+        readonly sinceMs: number
+        isReported?: true
+      }
+    | undefined
   #isSkipped = false
 
   constructor(parts: StallParts) {
@@ -107,9 +117,11 @@ export class Stalls {
   }
 
   /** For an application that holds batches of several segments: names the one that it works on now. */
-  workOn(segment: string): void {
+  workOn(segment: string, delivered: Assignment['delivered']): void {
     const assignment = this.#parts.assignments.get(segment)
-    if (assignment === undefined || assignment === this.#current?.assignment) return
+    if (assignment === undefined) return
+    assignment.delivered = delivered
+    if (assignment === this.#current?.assignment) return
     this.#current = { assignment, position: assignment.position, sinceMs: this.#parts.clock.monotonicMs() }
   }
 
@@ -122,6 +134,33 @@ export class Stalls {
     if (position !== current.position) Object.assign(current, { position, sinceMs: clock.monotonicMs() })
     const isNoted = group.notes.started.get(segment)?.offset === position
     if (!isNoted && clock.monotonicMs() - current.sinceMs >= STALLED_MS) await this.noteStarted(segment)
+    await this.#noteIfStuck(current.assignment)
+  }
+
+  /** An unchanged position is not enough: the reader may be waiting for the server, or hold an acknowledged event. */
+  async #noteIfStuck(assignment: Assignment): Promise<void> {
+    const { clock, identity, group, reader } = this.#parts
+    const { segment, position: offset } = assignment
+    const pointer = assignment.delivered?.()?.pointer
+    if (pointer === undefined) return
+    const event = parseEventPointer(pointer)
+    if (event.segment !== segment || event.offset < offset) return
+    if (pointer !== this.#unfinished?.pointer || assignment !== this.#unfinished.assignment)
+      this.#unfinished = { assignment, pointer, sinceMs: clock.monotonicMs() }
+    if (clock.monotonicMs() - this.#unfinished.sinceMs < STUCK_MS) return
+    if (this.#unfinished.isReported !== true)
+      identity.context.report({
+        kind: 'handler-stuck',
+        stream: streamOfSegment(segment),
+        group: identity.name,
+        pointer,
+      })
+    this.#unfinished.isReported = true
+    if (!group.stuck.current(group.state).some((one) => one.reader === reader && one.offset === offset))
+      await this.#write([segment], () => [
+        noteOf('started', { reader, segment, offset }),
+        stuckNoteOf({ reader, segment, offset, pointer }),
+      ])
   }
 
   /** Call when the reader finds itself removed. Returns whether an operator has skipped the application's event. */

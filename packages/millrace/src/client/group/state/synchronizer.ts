@@ -17,6 +17,7 @@ import {
 import { Heartbeats } from '../reader/heartbeats.ts'
 import type { GroupLog } from './log.ts'
 import { Notes } from './notes.ts'
+import { StuckEvents } from './stuck-events.ts'
 
 const PAUSE_MS_PER_READER = 10
 const PAUSE_MS_MAX = 1000
@@ -26,11 +27,14 @@ export type Proposal<R> = AnyProposal<GroupUpdate, R>
 export class GroupSynchronizer extends Synchronizer<GroupState, GroupInit, GroupUpdate> {
   readonly heartbeats: Heartbeats
   readonly notes: Notes
+  readonly stuck: StuckEvents
 
   constructor(host: Host, log: GroupLog, options: SynchronizerOptions = {}) {
     const heartbeats = new Heartbeats(host.processes)
     const notes = new Notes()
-    super(host, log, groupModel(host, log, heartbeats, notes), options)
+    const stuck = new StuckEvents()
+    super(host, log, groupModel(host, log, { heartbeats, notes, stuck }), options)
+    this.stuck = stuck
     this.notes = notes
     this.heartbeats = heartbeats
   }
@@ -39,25 +43,30 @@ export class GroupSynchronizer extends Synchronizer<GroupState, GroupInit, Group
 function groupModel(
   { clock }: Host,
   { group }: GroupLog,
-  heartbeats: Heartbeats,
-  notes: Notes,
+  { heartbeats, notes, stuck }: Pick<GroupSynchronizer, 'heartbeats' | 'notes' | 'stuck'>,
 ): StateModel<GroupState, GroupInit, GroupUpdate> {
   return {
     decode: decodeGroupChange,
     create(init) {
       const state = new GroupState(init)
       notes.clear()
+      stuck.clear()
       heartbeats.loaded(state, clock.monotonicMs())
       return state
     },
     apply(state, update) {
       notes.apply(update, state)
+      stuck.apply(update, state)
       state.apply(update)
       heartbeats.applied(update, state, clock.monotonicMs())
       return state
     },
-    // A full state does not say which stream the group has finished.
-    snapshot: (state) => (state.isEndOfData ? undefined : state.compact()),
+    snapshot(state) {
+      // A process does not read its own snapshot, and its readers must write their notes again too.
+      stuck.clear()
+      // A full state does not say which stream the group has finished.
+      return state.isEndOfData ? undefined : state.compact()
+    },
     invalid(cause, offset) {
       if (!(cause instanceof ProtocolError)) return cause
       const problem = `The state of the group ${group} has an invalid change at ${offset}: ${cause.message}`

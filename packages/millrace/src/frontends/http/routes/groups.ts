@@ -46,6 +46,10 @@ const LAG = object({
   events: COUNT,
   ms: { type: 'number', description: 'The age of the oldest unread event' },
   damaged: { ...arrayOf(TEXT), description: 'Ids of unread segments in corrupt containers' },
+  problems: {
+    ...arrayOf(TEXT),
+    description: 'What holds up the group. Each begins with `handler-stuck:` or `backlog-undivided:`',
+  },
   readers: arrayOf(object({ id: TEXT, lastSeen: TIME, events: COUNT })),
 })
 const UNREAD = object({ events: COUNT, bytes: COUNT, ms: COUNT })
@@ -135,7 +139,7 @@ export function groupRoutes(app: Router, context: GroupContext): void {
     'GET /api/groups/:scope/:group',
     {
       operationId: 'describeGroup',
-      summary: 'Get the streams, lag and readers of a group',
+      summary: 'Get the streams, lag, problems and readers of a group',
       response: ok(
         'A Java group that reads several streams or another scope has no `lag`',
         { group: TEXT, streams: arrayOf(TEXT), lag: LAG },

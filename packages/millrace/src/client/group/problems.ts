@@ -1,0 +1,75 @@
+/** Decides what holds up a group, for `group.lag()` and for the server's monitoring. */
+import type { Finding } from '../../protocol/admin/activity.ts'
+import { ScaleType } from '../../protocol/controller/messages.ts'
+import { segmentIdOfName, splitSegmentId, streamOfSegment, writtenName } from '../../protocol/names.ts'
+import type { GroupState } from '../../protocol/reader-group/group-state.ts'
+import type { Counted } from '../metadata/counts.ts'
+import type { StreamMetadata } from '../metadata/metadata.ts'
+import { unlessNotFound } from '../metadata/resolve.ts'
+import type { Wait } from '../wire/segment-calls.ts'
+import { shownReader } from './reader/reader-id.ts'
+import type { StuckEvent } from './state/stuck-events.ts'
+
+const BEHIND_MS = 60_000
+/** Saved positions trail by up to 5 s, so a reader that keeps up with a segment has a younger lag than this. */
+const BACKLOG_MS = 10_000
+/** Stuck events usually share their cause. */
+const STUCK_MAX = 4
+const USE_QUEUE = 'an ordered queue, which divides one segment among workers'
+
+export interface GroupFacts {
+  /** `scope/group`, as it is stored. */
+  readonly name: string
+  readonly state: GroupState
+  readonly stuck: readonly StuckEvent[]
+  /** Of each segment that the group has yet to finish. */
+  readonly unread: readonly (Counted & { readonly segment: string })[]
+  readonly nowMs: number
+}
+
+/** It sends a request only for a group with an undivided backlog. */
+export async function problemsOfGroup(
+  metadata: StreamMetadata,
+  facts: GroupFacts,
+  wait: Wait,
+): Promise<Finding[]> {
+  const name = writtenName(facts.name)
+  const stuck = facts.stuck.slice(0, STUCK_MAX).map(({ reader, pointer }) => ({
+    code: 'handler-stuck',
+    summary: `The reader ${shownReader(reader).slice(0, 250)} of the group ${name} has spent over a minute on one event.`,
+    remedy: `Check what its handler waits for, or run \`millrace group skip ${name} '${pointer}'\`.`,
+  }))
+  return [...stuck, ...(await undividedOf(metadata, facts, wait))]
+}
+
+async function undividedOf(
+  metadata: StreamMetadata,
+  { name, state, stuck, unread, nowMs }: GroupFacts,
+  wait: Wait,
+): Promise<Finding[]> {
+  const readable = new Set(state.readable())
+  const olderThan = (ms: number): GroupFacts['unread'] =>
+    unread.filter(({ segment, sinceMs = nowMs }) => readable.has(segment) && nowMs - sinceMs >= ms)
+  // This counts segments instead of idle readers, because one of those may be about to get a segment.
+  const [readers, backlogs] = [state.readers.length, olderThan(BACKLOG_MS).length]
+  const behind = olderThan(BEHIND_MS).filter(({ segment }) => !state.unassigned.has(segment))
+  if (backlogs >= readers || behind.length === 0) return []
+  const slow = behind.find(({ segment }) => !stuck.some((one) => one.segment === segment))
+  const { segment } = slow ?? behind[0]!
+  const stream = writtenName(streamOfSegment(segment))
+  const shown = `${stream}/${splitSegmentId(segmentIdOfName(segment)).number}`
+  const summary = `The group ${writtenName(name)} is over a minute behind in the segment ${shown}, while ${readers - backlogs} of its ${readers} readers can't help.`
+  const problem = (remedy: string): Finding[] => [{ code: 'backlog-undivided', summary, remedy }]
+  const isAwaited = unread.some((part) => part.events > 0 && !readable.has(part.segment))
+  if (slow === undefined)
+    return isAwaited ? problem('Later segments wait for its stuck event. Finish or skip that event.') : []
+  const config = await unlessNotFound(metadata.ofSegment(segment).config(wait))
+  const isFixed = config?.scalingPolicy?.scaleType === ScaleType.FIXED_NUM_SEGMENTS
+  if (isFixed && unread.length < readers)
+    return problem(
+      `${stream} is fixed at fewer segments than the group has readers. More segments divide only later events. To divide these too, use ${USE_QUEUE}.`,
+    )
+  return problem(
+    `A segment has one reader, and ${isAwaited ? 'later segments wait for it' : 'a split divides only later events'}. Wait until that reader has caught up, or use ${USE_QUEUE}.`,
+  )
+}
