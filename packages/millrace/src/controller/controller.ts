@@ -10,7 +10,7 @@ import { orAborted, pause } from '../base/concurrency/waiting.ts'
 import { isSegmentError, type SegmentCalls } from '../client/wire/segment-calls.ts'
 import { accountOf } from '../protocol/access/identity.ts'
 import { CALLS, subjectOf } from '../protocol/controller/calls.ts'
-import type { NodeService } from '../protocol/controller/admin.ts'
+import type { NodeService, PaceReport } from '../protocol/controller/admin.ts'
 import {
   CALL_ID,
   type CallContext,
@@ -24,12 +24,13 @@ import type { RetentionPolicy } from '../protocol/controller/messages.ts'
 import type { HeldRange, TopicCall, TopicCalls, TopicLeaders } from '../protocol/kafka/topics.ts'
 import type { StreamName } from '../protocol/names.ts'
 import type { MirrorStatus } from '../protocol/admin/mirrors.ts'
+import type { ScalingProblem } from '../protocol/admin/scaling-problems.ts'
 import type { ScopeUsage } from '../protocol/admin/tenants.ts'
 import type { DefaultKind } from '../protocol/admin/policy.ts'
 import { Aliases } from './aliases/aliases.ts'
 import { type AutoScaleEvent, AutoScaler, type LoadSource } from './autoscale/auto-scaler.ts'
 import { rememberedStreams, SCALED_STREAMS_TABLES } from './autoscale/remembered-streams.ts'
-import { scalableStreams } from './autoscale/scalable-streams.ts'
+import { canShrink, scalableStreams } from './autoscale/scalable-streams.ts'
 import { type AutoScaleSettings, autoScaleSettings } from './autoscale/settings.ts'
 import { groupCalls } from './calls/groups.ts'
 import { processingCalls } from './calls/processing.ts'
@@ -202,6 +203,8 @@ export interface Controller {
   tenants(): readonly ScopeUsage[]
   /** The state of every mirror, from memory. */
   mirrors(): readonly MirrorStatus[]
+  /** Why auto-scaling leaves segments over their target, from memory. */
+  scalingProblems(): Iterable<StreamName & ScalingProblem>
   /** The aliases and sets of all scopes. */
   names(): AsyncIterable<NameOverview>
   /**
@@ -382,6 +385,7 @@ export function createController(options: ControllerOptions): Controller {
     }),
     tenants: () => tenants.all(),
     mirrors: () => mirrors.statuses(),
+    scalingProblems: () => autoScaler?.problems() ?? [],
     names: () => everyName({ scopes, streams, names: resolver.names }),
     start,
     catchUp,
@@ -525,6 +529,12 @@ function assemble(
       pauseForGrowth: (name, grow) => transactions.pauseForGrowth(name, grow),
     },
     onScale: options.onScale,
+    scaling: {
+      canShrink,
+      remember: async (name) => autoScaler?.remember(name),
+      watch: (name) => autoScaler?.watch(name),
+      onDeleted: (name) => autoScaler?.onDeleted(name),
+    },
     expiry: () => expirer,
     retention: {
       remember: async (name) => retainer?.remember(name),
@@ -639,7 +649,7 @@ function assemble(
     streams,
     watchSize: (scope) => retainer?.watchScope(scope),
   })
-  const autoScaler =
+  const autoScaler: AutoScaler | undefined =
     autoScaling &&
     new AutoScaler(
       {
@@ -651,6 +661,7 @@ function assemble(
           { withinMs: autoScaleSettings(autoScaling.settings).holdOffMs },
         ),
         remembered: rememberedStreams({ segments: options.segments, random }),
+        segments: options.segments,
       },
       autoScaling.settings,
     )
@@ -744,7 +755,10 @@ function assemble(
     ...groupCalls(scopes, sets, random),
     ...processingCalls({ ...core, segments: options.segments, random }),
     ...tenantCalls(tenants),
-    reportPace: async () => ({}),
+    async reportPace(report: PaceReport): Promise<object> {
+      await autoScaler?.addPace(report)
+      return {}
+    },
     ...sets.calls,
     ...aliases.calls,
     ...mirrors.calls,

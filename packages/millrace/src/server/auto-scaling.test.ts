@@ -20,24 +20,24 @@ test('auto-scaling: splits under load, merges afterwards, and records when and w
       await clicks.writeAll(Array.from({ length: 20 }, (_, index) => n + index))
       await world.sleep(100)
     }
-    strictEqual(await segments(), 4)
+    strictEqual(await segments(), 5)
     await world.sleep(60_000)
     strictEqual(await segments(), 1)
     const { splits, merges, failures } = server.autoScales
-    deepStrictEqual({ splits, merges, failures }, { splits: 2, merges: 1, failures: 0 })
+    deepStrictEqual({ splits, merges, failures }, { splits: 1, merges: 1, failures: 0 })
     const metrics = new Metrics(server)
-    match(String(await metrics.page()), /^millrace_auto_splits_total 2$/m)
+    match(String(await metrics.page()), /^millrace_auto_splits_total 1$/m)
     await metrics.close()
     const controller = server.connectController()
     const causes: string[] = []
-    for (let epoch = 0; epoch <= 3; epoch++) {
+    for (let epoch = 0; epoch <= 2; epoch++) {
       const streamInfo = { scope: 'shop', stream: 'clicks' }
       const { epochInfo } = await controller.getEpochSegments({ streamInfo, epoch })
       causes.push(`${epochInfo?.cause} ${epochInfo?.detail.split(': ').at(-1)}`)
     }
     deepStrictEqual(causes.slice(0, 1), ['created '])
     match(causes[1]!, /^load split in \d$/)
-    match(causes[3]!, /^load 4 segments merged into 1$/)
+    match(causes[2]!, /^load 5 segments merged into 1$/)
     await controller.close()
     await close()
   })

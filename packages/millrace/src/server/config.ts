@@ -64,6 +64,7 @@ export interface ServerConfig extends ClusterConfig, S3Config {
   readonly mergeColdMs: number
   /** Auto-scaling does not split a stream into more segments than this. */
   readonly segmentsMax: number
+  readonly readerSegmentsMax: number
   /** The retention policy of new streams that have none of their own. Undefined: keep everything. */
   readonly retention: Retention | undefined
   readonly defaultKind: DefaultKind
@@ -476,6 +477,15 @@ export const SETTINGS: { readonly [K in keyof ServerConfig]: Setting<ServerConfi
     fallback: 1000,
     parse: (text) => parseInteger(text, 1, 10_000),
   },
+  readerSegmentsMax: {
+    flag: '--reader-segments-max',
+    env: 'MILLRACE_READER_SEGMENTS_MAX',
+    key: 'readerSegmentsMax',
+    argument: 'N',
+    help: 'maximum number of segments that a stream gets for slow readers; 0 scales by writes alone',
+    fallback: 64,
+    parse: (text) => parseInteger(text, 0, 10_000),
+  },
   rescue: {
     flag: '--rescue',
     env: 'MILLRACE_RESCUE',
@@ -774,6 +784,7 @@ export function readConfig(sources: Sources): ServerConfig {
     mergeHoldOffMs: value('mergeHoldOffMs'),
     mergeColdMs: value('mergeColdMs'),
     segmentsMax: value('segmentsMax'),
+    readerSegmentsMax: value('readerSegmentsMax'),
     rescue: value('rescue'),
     retention: value('retention'),
     defaultKind: value('defaultKind'),

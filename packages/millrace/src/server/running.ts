@@ -104,6 +104,8 @@ export type ServerStats = ConnectionStats & ControllerStats
 
 export interface AutoScaleCounts {
   readonly splits: number
+  /** The part of `splits` that only slow readers needed. */
+  readonly readerSplits: number
   readonly merges: number
   readonly failures: number
 }

@@ -54,6 +54,7 @@ class Scene {
   /** Runs before each call is carried out. */
   onCall: (call: string) => Promise<void> | void = () => undefined
   readonly #streams = new Map<string, SceneStream>()
+  #reads = 0
 
   constructor(world: World) {
     this.world = world
@@ -63,6 +64,8 @@ class Scene {
       monotonicMs: () => clock.monotonicMs(),
       defer: (callback) => clock.defer(callback),
       setTimer: (delayMs, callback, options) => {
+        // Only the time limit of a read in flight may keep the process alive.
+        if (this.#reads > 0) return clock.setTimer(delayMs, callback, options)
         strictEqual(options?.weak, true, 'The timer does not keep the process alive')
         return clock.setTimer(delayMs, () => {
           this.wakeUps++
@@ -82,6 +85,7 @@ class Scene {
         tasks: new Tasks(this.clock, { onEvent: (event) => this.events.push(event) }),
         streams: this.#scalableStreams(),
         remembered: this.#rememberedStreams(),
+        segments: { segmentState: () => this.#failRead(), readSegment: () => this.#failRead() },
         onEvent: (event) => this.events.push(event),
       },
       settings,
@@ -107,7 +111,7 @@ class Scene {
       for (const { segments, rate } of this.#streams.values())
         for (const { stored, low, high } of segments) {
           const eventCount = (rate * (high - low)) / 5
-          if (eventCount > 0) this.loads.appended({ segment: stored, eventCount, length: eventCount })
+          if (eventCount > 0) this.loads.appended({ segment: stored, eventCount, length: 100 * eventCount })
         }
     }
   }
@@ -118,6 +122,14 @@ class Scene {
 
   callsOf(prefix: string): readonly { readonly call: string; readonly atMs: number }[] {
     return this.calls.filter(({ call }) => call.startsWith(prefix))
+  }
+
+  /** These streams have rates, but no events to sample. */
+  async #failRead(): Promise<never> {
+    this.#reads++
+    await Promise.resolve()
+    this.#reads--
+    throw new Error('out of reach')
   }
 
   async #call(call: string): Promise<void> {
@@ -479,12 +491,12 @@ play('a hot key is left alone, and that is reported once', async (scene) => {
   for (let i = 0; i < 600; i++) {
     await scene.world.sleep(200)
     const hot = orders.segments.find(({ low, high }) => low <= key && key < high)!
-    scene.loads.appended({ segment: hot.stored, eventCount: 2 * TARGET, length: 1 })
+    scene.loads.appended({ segment: hot.stored, eventCount: 2 * TARGET, length: 100_000 })
   }
   ok(orders.segments.length <= 15, `${orders.segments.length} segments`)
   const reports = scene.reported('left-alone')
   strictEqual(reports.length, 1)
-  ok(reports[0]?.kind === 'left-alone' && /suggests a single hot key/.test(reports[0].detail))
+  ok(reports[0]?.kind === 'left-alone' && /has a single hot key/.test(reports[0].detail))
 })
 
 play('thousands of streams are checked with a limited number of concurrent calls', async (scene) => {
@@ -575,9 +587,11 @@ test('auto-scaler: invalid settings are refused before any call is made', () => 
   const clock = { now: never, monotonicMs: never, setTimer: never, defer: never }
   const streams = { describe: never, scale: never }
   const remembered = { add: never, remove: never, list: never }
+  const segments = { segmentState: never, readSegment: never }
   const loads = { loads: never, onceAppended: never }
   throws(
-    () => new AutoScaler({ clock, loads, streams, remembered, tasks: new Tasks(clock) }, { coldMs: 5 }),
+    () =>
+      new AutoScaler({ clock, loads, streams, remembered, segments, tasks: new Tasks(clock) }, { coldMs: 5 }),
     {
       name: 'ControllerError',
       code: 'invalid-argument',

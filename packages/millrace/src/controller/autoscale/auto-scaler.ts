@@ -10,8 +10,15 @@
 import type { Clock, Timer } from '../../base/host.ts'
 import { FairShare } from '../../base/concurrency/fair-share.ts'
 import type { Tasks } from '../../base/concurrency/tasks.ts'
+import { within } from '../../base/concurrency/waiting.ts'
+import type { ScalingProblem } from '../../protocol/admin/scaling-problems.ts'
+import type { PaceReport } from '../../protocol/controller/admin.ts'
+import { ScaleType } from '../../protocol/controller/messages.ts'
+import { rejection } from '../../protocol/controller/rejection.ts'
 import type { SegmentLoad } from '../../protocol/segment/segment-load.ts'
 import {
+  groupOfStream,
+  groupStreamOf,
   parseSegmentName,
   scopedName,
   segmentIdOf,
@@ -21,11 +28,26 @@ import {
 } from '../../protocol/names.ts'
 import { ProtocolError } from '../../protocol/protocol-error.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
-import { decide, nextCheckMs, type PlannedScale } from './decide.ts'
+import type { RefusalCode } from '../stream/refusal.ts'
+import { decide, nextCheckMs, type PlannedScale, problemsIn } from './decide.ts'
+import { KeySample, type SampleReads } from './key-samples.ts'
+import { type Demand, Paces, requireValidReport } from './paces.ts'
 import { RememberedPages, type RememberedStreams } from './remembered-streams.ts'
-import { canAutoScale, type ScalableStreams, type StreamDescription } from './scalable-streams.ts'
+import {
+  canAutoScale,
+  type ScalableStreams,
+  segmentsMinOf,
+  type StreamDescription,
+} from './scalable-streams.ts'
 import { type AutoScaleSettings, autoScaleSettings, retryDelayMs } from './settings.ts'
-import { type Sample, observe, ratesOf, remembersScale, type LoadHistory } from './load-history.ts'
+import {
+  isOverTarget,
+  type Sample,
+  observe,
+  ratesOf,
+  remembersScale,
+  type LoadHistory,
+} from './load-history.ts'
 
 /** The load that the segment store measures. */
 export interface LoadSource {
@@ -41,6 +63,8 @@ export type AutoScaleEvent =
       readonly direction: PlannedScale['kind']
       readonly sealed: number
       readonly created: number
+      /** Whether only a slow group needed the split. */
+      readonly isForReaders: boolean
       /** The reason, in one line. */
       readonly detail: string
       readonly tookMs: number
@@ -56,6 +80,7 @@ export interface AutoScalerParts {
   readonly loads: LoadSource
   readonly streams: ScalableStreams
   readonly remembered: RememberedStreams
+  readonly segments: SampleReads
   readonly onEvent?: (event: AutoScaleEvent) => void
 }
 
@@ -88,6 +113,15 @@ const REMEMBERED_MAX = 10_000
 /** A stream of one segment is cold below this fraction of its target. It can be neither split nor merged, so it needs no history. */
 const COLD_FRACTION = 0.1
 
+/** A poll samples the keys of this many segments of a stream. More take turns. */
+const SAMPLED_MAX = 16
+/** A stream is not scaled during its sample, so an unreachable node must not hold that up for long. */
+const SAMPLE_MS_MAX = 1000
+
+/** These refusals last until the scope has room. Meanwhile the stream is watched and merged as usual. */
+const LIMITS: ReadonlySet<RefusalCode> = new Set(['not-admitted', 'out-of-numbers'])
+const LIMIT_RETRY_MS = 10_000
+
 interface Described {
   readonly atMs: number
   /** Undefined if the stream does not scale automatically. */
@@ -104,7 +138,12 @@ interface WatchedStream {
   /** When `loads` was measured. */
   sampledAtMs: number
   described: Described | undefined
+  /** Whether the stream has changed since its description was requested. */
+  hasChanged: boolean
   history: LoadHistory | undefined
+  /** By id, for the segments that are over their target. */
+  keys: ReadonlyMap<bigint, KeySample>
+  problems: readonly ScalingProblem[]
   trafficAtMs: number
   /** The last poll that found it cold, and left `loads` empty. */
   coldAtMs: number
@@ -115,6 +154,8 @@ interface WatchedStream {
   /** When it may be merged even if nothing is appended. */
   nextCheckMs: number | undefined
 }
+
+const NOTHING_MEASURED = { history: undefined, keys: new Map<bigint, KeySample>(), problems: [] } as const
 
 export class AutoScaler {
   readonly #parts: AutoScalerParts
@@ -128,6 +169,8 @@ export class AutoScaler {
   readonly #running = new Set<Promise<void>>()
   readonly #rememberedPages: RememberedPages
   #timer: { readonly atMs: number; readonly timer: Timer } | undefined
+  readonly #paces: Paces
+  #isStarted = false
   #isClosed = false
 
   /** Missing settings take their defaults; invalid ones throw `invalid-argument`. */
@@ -136,10 +179,12 @@ export class AutoScaler {
     this.#clock = parts.clock
     this.#settings = autoScaleSettings(settings)
     this.#rememberedPages = new RememberedPages(parts.remembered)
+    this.#paces = new Paces(this.#settings.readerSegmentsMax)
   }
 
   /** The segment store need not be reachable yet. If no stream has been split before, there is nothing to do until an append. */
   start({ isUnused = false }: { isUnused?: boolean } = {}): void {
+    this.#isStarted = true
     if (isUnused) this.#wakeAfterAppend()
     else this.#wakeAt(this.#clock.monotonicMs())
   }
@@ -151,6 +196,54 @@ export class AutoScaler {
     this.#timer?.timer.cancel()
     this.#parts.loads.onceAppended(() => undefined)
     await Promise.all([this.#parts.tasks.close(), ...this.#running])
+  }
+
+  /** Rejects `invalid-argument`, or `not-found` if there is no such stream or group. Only later writes cause a scale. */
+  async addPace(report: PaceReport): Promise<void> {
+    requireValidReport(report)
+    if (this.#settings.readerSegmentsMax === 0) return
+    const { scope, stream, groupScope, readerGroup } = report
+    const [description, groupState] = await Promise.all([
+      this.#parts.streams.describe({ scope, stream }),
+      this.#parts.streams.describe({ scope: groupScope, stream: groupStreamOf(readerGroup) }),
+    ])
+    if (description === undefined) throw rejection('not-found', `There is no stream ${scope}/${stream}`)
+    if (groupState === undefined)
+      throw rejection('not-found', `There is no group ${groupScope}/${readerGroup}`)
+    if (canAutoScale(description) && !description.ignoresReaders)
+      this.#paces.add(report, this.#clock.monotonicMs())
+  }
+
+  /** Call it before a change after which `canShrink` holds, so that the stream is merged even after a crash. */
+  remember(name: StreamName): Promise<void> {
+    return this.#parts.remembered.add(name)
+  }
+
+  /** Call it after that change, whatever its outcome. Without traffic, nothing else would make the stream known. */
+  watch(name: StreamName): void {
+    const watched = this.#isStarted ? this.#watch(name) : undefined
+    if (watched === undefined) return
+    watched.isRemembered = true
+    watched.hasChanged = true
+    this.#wakeAt(this.#clock.monotonicMs() + this.#settings.pollMs)
+  }
+
+  /** The deletion of a group deletes the stream with its state. */
+  onDeleted(name: StreamName): void {
+    const group = groupOfStream(name.stream)
+    if (group !== undefined) this.#paces.deleteGroup(name.scope, group)
+    this.#paces.deleteStream(name)
+    const watched = this.#watched.get(scopedName(name.scope, name.stream))
+    if (watched !== undefined) Object.assign(watched, NOTHING_MEASURED, { described: undefined })
+  }
+
+  problemsOf({ scope, stream }: StreamName): readonly ScalingProblem[] {
+    return this.#watched.get(scopedName(scope, stream))?.problems ?? []
+  }
+
+  *problems(): Iterable<StreamName & ScalingProblem> {
+    for (const { name, problems } of this.#watched.values())
+      for (const problem of problems) yield { ...name, ...problem }
   }
 
   // Polling.
@@ -178,6 +271,7 @@ export class AutoScaler {
   #poll(): void {
     const nowMs = this.#clock.monotonicMs()
     const loads = this.#parts.loads.loads()
+    this.#paces.expire(nowMs)
     this.#assignLoads(loads, nowMs)
     this.#checkAll([...this.#watched.values()], { from: 0, nowMs, loads })
   }
@@ -222,10 +316,11 @@ export class AutoScaler {
     }
     for (const load of loads) {
       // Most of many thousand streams are cold, so this part allocates little.
-      const known = this.#watched.get(load.segment.slice(0, load.segment.lastIndexOf('/')))
-      if (known !== undefined && isCold(known, load)) {
+      const key = load.segment.slice(0, load.segment.lastIndexOf('/'))
+      const known = this.#watched.get(key)
+      if (known !== undefined && isCold(known, load) && !this.#paces.has(key)) {
         known.coldAtMs = nowMs
-        known.history = undefined
+        if (known.history !== undefined) Object.assign(known, NOTHING_MEASURED)
         continue
       }
       const segment = parsed(load.segment)
@@ -240,17 +335,18 @@ export class AutoScaler {
   }
 
   /** Undefined if too many streams of its scope are watched already. */
-  #watch(name: StreamName): WatchedStream | undefined {
-    const key = scopedName(name.scope, name.stream)
+  #watch({ scope, stream }: StreamName): WatchedStream | undefined {
+    const key = scopedName(scope, stream)
     const known = this.#watched.get(key)
     if (known !== undefined) return known
-    if (!this.#slots.mayTakeMore(name.scope)) return undefined
+    if (!this.#slots.mayTakeMore(scope)) return undefined
     const watched: WatchedStream = {
-      name,
+      name: { scope, stream },
       loads: new Map(),
       sampledAtMs: this.#clock.monotonicMs(),
       described: undefined,
-      history: undefined,
+      hasChanged: false,
+      ...NOTHING_MEASURED,
       trafficAtMs: -Infinity,
       coldAtMs: -Infinity,
       isBusy: false,
@@ -260,7 +356,7 @@ export class AutoScaler {
       nextCheckMs: undefined,
     }
     this.#watched.set(key, watched)
-    this.#slots.take(name.scope, 1)
+    this.#slots.take(scope, 1)
     return watched
   }
 
@@ -285,12 +381,13 @@ export class AutoScaler {
       return
     }
     const scale = this.#decide(watched)
-    if (scale !== undefined || isToBeRemembered(watched))
+    if (scale !== undefined || isToBeRemembered(watched) || watched.keys.size > 0)
       this.#run(watched, () => this.#execute(watched, scale))
   }
 
   async #describe(watched: WatchedStream): Promise<void> {
     const atMs = this.#clock.monotonicMs()
+    watched.hasChanged = false
     const description = await this.#parts.streams.describe(watched.name)
     const kept = description !== undefined && canAutoScale(description) ? description : undefined
     const ids = kept?.segments.map(({ id }) => id) ?? []
@@ -298,7 +395,7 @@ export class AutoScaler {
     const onlySegment = ids.length === 1 ? segmentNameOfId(scope, stream, ids[0]!) : undefined
     watched.described = { atMs, description: kept, ids: new Set(ids), onlySegment }
     if (kept === undefined) {
-      watched.history = undefined
+      Object.assign(watched, NOTHING_MEASURED)
       watched.nextCheckMs = undefined
     }
     if (!watched.isRemembered || (kept !== undefined && isAboveMinimum(kept))) return
@@ -309,18 +406,40 @@ export class AutoScaler {
   #decide(watched: WatchedStream): PlannedScale | undefined {
     const description = watched.described?.description
     if (description === undefined) return undefined
+    const demand = this.#demandOf(watched, description)
     const sample: Sample = {
       nowMs: watched.sampledAtMs,
-      policy: description.policy,
+      policy: demand ? { ...description.policy, targetRate: demand.targetRate } : description.policy,
+      demand,
+      keys: watched.keys,
       segments: description.segments,
       loads: watched.loads,
     }
     const decision = decide(observe(watched.history, sample, this.#settings), sample, this.#settings)
     watched.history = decision.history
+    watched.problems = problemsIn(decision.history, sample)
+    watched.keys = samplesFor(watched, sample)
     watched.notBeforeMs = sample.nowMs + sample.segments.length * PAUSE_MS_PER_SEGMENT
     watched.nextCheckMs = nextCheckMs(decision.history, sample, this.#settings)
     for (const detail of decision.notes) this.#report({ kind: 'left-alone', ...watched.name, detail })
     return decision.scale
+  }
+
+  #demandOf({ name, loads, sampledAtMs }: WatchedStream, description: StreamDescription): Demand | undefined {
+    const { policy, ignoresReaders } = description
+    if (ignoresReaders || !this.#paces.has(scopedName(name.scope, name.stream))) return undefined
+    const rates = Array.from(loads.values(), (load) => ratesOf(load, policy.scaleType))
+    // The slower average alone would be too low for a while after each scale.
+    const rate = rates.reduce((sum, { over2s, over10s }) => sum + Math.max(over2s, over10s), 0)
+    return this.#paces.demandOf(name, { policy, rate, nowMs: sampledAtMs })
+  }
+
+  /** A failed read only leaves a sample smaller. */
+  async #sampleKeys({ keys, sampledAtMs: nowMs }: WatchedStream): Promise<void> {
+    const due = [...keys.values()].toSorted((a, b) => a.readAtMs - b.readAtMs).slice(0, SAMPLED_MAX)
+    await within(this.#clock, SAMPLE_MS_MAX, (signal) =>
+      Promise.allSettled(due.map((sample) => sample.read(this.#parts.segments, { nowMs, signal }))),
+    )
   }
 
   async #execute(watched: WatchedStream, scale: PlannedScale | undefined): Promise<void> {
@@ -331,20 +450,26 @@ export class AutoScaler {
       watched.isRemembered = true
     }
     if (scale === undefined) watched.failures = 0
-    if (scale === undefined || this.#isClosed) return
-    const { kind: direction, seal, into, detail } = scale
+    if (this.#isClosed) return
+    if (scale === undefined) return watched.keys.size > 0 ? this.#sampleKeys(watched) : undefined
+    const { kind: direction, seal, into, detail, isForReaders = false } = scale
     const startedMs = this.#clock.monotonicMs()
     watched.described = undefined
-    const outcome = await this.#parts.streams.scale(name, { seal, into, cause: 'load', detail })
+    const outcome = await this.#parts.streams.scale(name, { seal, into, cause: 'load', detail, isForReaders })
     if (outcome === 'done') {
       watched.failures = 0
       const tookMs = this.#clock.monotonicMs() - startedMs
       const [sealed, created] = [seal.length, into.length]
-      this.#report({ kind: 'scaled', ...name, direction, sealed, created, detail, tookMs })
+      this.#report({ kind: 'scaled', ...name, direction, sealed, created, isForReaders, detail, tookMs })
       return
     }
-    this.#retryLater(watched)
     const reason = outcome === 'missing' ? 'The stream was deleted' : outcome.refused.reason
+    const { history } = watched
+    if (outcome !== 'missing' && LIMITS.has(outcome.refused.code) && direction === 'split' && history) {
+      const retryAtMs = this.#clock.monotonicMs() + (into.length > 2 ? 0 : LIMIT_RETRY_MS)
+      watched.history = { ...history, refusal: { reason, retryAtMs } }
+      if (history.refusal !== undefined) return
+    } else this.#retryLater(watched)
     this.#report({ kind: 'refused', ...name, detail, reason })
   }
 
@@ -403,6 +528,17 @@ function parsed(segment: string): ParsedSegmentName | undefined {
   }
 }
 
+/** Keeps the samples of the segments that are still over their target, and begins those that are missing. */
+function samplesFor({ name, history, keys }: WatchedStream, { policy }: Sample): WatchedStream['keys'] {
+  const isByBytes = policy.scaleType === ScaleType.BY_RATE_IN_KBYTES_PER_SEC
+  const samples = new Map<bigint, KeySample>()
+  for (const { id, low, high } of history!.segments.filter((one) => isOverTarget(one, policy.targetRate))) {
+    const segment = { name: segmentNameOfId(name.scope, name.stream, id), low, high, isByBytes }
+    samples.set(id, keys.get(id) ?? new KeySample(segment))
+  }
+  return samples.size > 0 ? samples : NOTHING_MEASURED.keys
+}
+
 function isCold({ described, history, isRemembered }: WatchedStream, load: SegmentLoad): boolean {
   if (described?.onlySegment !== load.segment || isRemembered) return false
   if (history !== undefined && remembersScale(history)) return false
@@ -414,18 +550,20 @@ function isCold({ described, history, isRemembered }: WatchedStream, load: Segme
 /** Whether the stream has no traffic and nothing is left to do for it. */
 function isIdle(watched: WatchedStream, nowMs: number): boolean {
   if (watched.loads.size > 0 || watched.isBusy || watched.described === undefined) return false
-  if (watched.isRemembered || watched.nextCheckMs !== undefined) return false
+  if (watched.isRemembered || dueMs(watched) < Infinity) return false
   const { history, trafficAtMs } = watched
   return history === undefined || !remembersScale(history) || nowMs - trafficAtMs > IDLE_MS_MAX
 }
 
-/** When the stream must be checked even if nothing is appended. */
-function dueMs({ described, nextCheckMs, notBeforeMs }: WatchedStream): number {
-  return Math.max(notBeforeMs, described === undefined ? -Infinity : (nextCheckMs ?? Infinity))
+/** When the stream must be checked even if nothing is appended. Only a check ends a problem. */
+function dueMs({ described, hasChanged, problems, nextCheckMs, notBeforeMs }: WatchedStream): number {
+  const isDue = described === undefined || hasChanged || problems.length > 0
+  return Math.max(notBeforeMs, isDue ? -Infinity : (nextCheckMs ?? Infinity))
 }
 
-function isFresh({ described, loads }: WatchedStream, nowMs: number, { pollMs }: AutoScaleSettings): boolean {
-  if (described === undefined) return false
+function isFresh(watched: WatchedStream, nowMs: number, { pollMs }: AutoScaleSettings): boolean {
+  const { described, hasChanged, loads } = watched
+  if (described === undefined || hasChanged) return false
   const { atMs, description, ids } = described
   if (description === undefined) return nowMs - atMs < FIXED_MS_MAX
   if (nowMs - atMs >= DESCRIBED_MS_MAX) return false
@@ -435,8 +573,8 @@ function isFresh({ described, loads }: WatchedStream, nowMs: number, { pollMs }:
   return true
 }
 
-function isAboveMinimum({ segments, policy }: StreamDescription): boolean {
-  return segments.length > Math.max(1, policy.minNumSegments)
+function isAboveMinimum(description: StreamDescription): boolean {
+  return description.segments.length > segmentsMinOf(description)
 }
 
 function isToBeRemembered({ described, isRemembered }: WatchedStream): boolean {

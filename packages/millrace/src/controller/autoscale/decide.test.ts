@@ -145,7 +145,7 @@ test('scaling decision: a stream never has more segments than the cap, and that 
   strictEqual(stream.count, 10)
   strictEqual(stream.notes.length, 1)
   ok(
-    /^[\d,]+ events\/s for \d+ s, target 5,000: split capped by the limit of 10 segments per stream$/.test(
+    /^[\d,]+ events\/s for \d+ s, target 5,000: not split\. Auto-scaling gives a stream at most 10 segments \(--segments-max\)$/.test(
       stream.notes[0]!.note,
     ),
   )
@@ -275,16 +275,16 @@ test('scaling decision: intermittent load delays merges, so the stream scales le
 
 // Single keys.
 
-test('scaling decision: a hot key is left alone after three splits in two, and split again after 1, 2 and 4 hours', () => {
+test('scaling decision: without stored keys, a hot key is left alone after three splits in two', () => {
   const stream = model().run(8 * HOUR, withHotKey(3 * TARGET, 0.3, 0.95))
   const splits = stream.scales
     .filter(({ kind }) => kind === 'split')
     .map(({ atMs }) => Math.round(atMs / 60_000))
-  deepStrictEqual(splits, [0, 0, 0, 60, 180, 421])
-  strictEqual(stream.notes.length, 4)
+  deepStrictEqual(splits, [0, 0, 0])
+  strictEqual(stream.notes.length, 1)
   strictEqual(
     stream.notes[0]?.note,
-    '13,166 events/s on keys 0.25 to 0.375 stayed together in every split, which suggests a single hot key: not split for 60 min',
+    '12,403 events/s for 4 s, target 5,000: not split. The range from 0.25 to 0.375 has a single hot key',
   )
   // The cold segments beside it are merged.
   strictEqual(stream.count, 3)
@@ -304,15 +304,11 @@ test('scaling decision: two hot keys are separated, and then both left alone', (
   ok(stream.count <= 8, `${stream.count} segments`)
 })
 
-test('scaling decision: two hot keys that stay together in three splits count as one until the retry an hour later', () => {
+test('scaling decision: without stored keys, two hot keys in one eighth count as one', () => {
   const loadOf = twoKeys(0.3, 0.35)
   const stream = model().run(HOUR, loadOf)
   strictEqual(stream.ranges.filter((range) => loadOf(range) > 0).length, 1)
   strictEqual(stream.notes.length, 1)
-  stream.run(5 * MINUTE, loadOf)
-  strictEqual(stream.ranges.filter((range) => loadOf(range) > 0).length, 2)
-  stream.run(24 * HOUR, loadOf)
-  ok(stream.scales.length < 40, `${stream.scales.length} scales`)
 })
 
 function twoKeys(one: number, other: number): LoadOf {
@@ -335,8 +331,7 @@ test('scaling decision: ranges are not split below their minimum width, however 
   // In every range that starts at 0, the lower half has seven eighths of the load: each split divides it enough to seem useful.
   const loadOf: LoadOf = ({ low, high }) => 100 * TARGET * (high ** 0.2 - low ** 0.2)
   const stream = model({ policy: byEvents(TARGET, { scaleFactor: 100 }) }).run(5 * MINUTE, loadOf)
-  const reason = 'are in a key range that is too narrow: not split for 60 min'
-  ok(stream.notes.some(({ note }) => note.endsWith(reason)))
+  ok(stream.notes.some(({ note }) => /from 0 to 0\.000001\d* has a single hot key$/.test(note)))
   ok(stream.ranges.every(({ low, high }) => high - low > 0.99e-6))
 })
 
@@ -361,7 +356,7 @@ test('scaling decision: under random load and scales, segments cover each key ex
     const segmentsMax = 10 + random.integer(40)
     const scaleFactor = random.integer(6)
     const policy = byEvents(1 + random.integer(1000), { minNumSegments, scaleFactor })
-    const settings = { segmentsMax, holdOffMs: random.integer(120_000), restMs: random.integer(60_000) }
+    const settings = { segmentsMax, holdOffMs: random.integer(120_000) }
     const stream = new LoadModel({ policy, settings })
     let loadOf = even(0)
     for (let round = 0; round < 12; round++) {

@@ -1,8 +1,12 @@
 /**
  * Decides whether and how to scale a stream. Pure functions of its recent load (load-history.ts).
  *
- * **Split.** A segment that has been over its target for `sustainMs` is split into rate / target parts: at least 2, and
- * at most the policy's scale factor. Other segments that are nearly due are split in the same scale.
+ * **Split.** A segment that has been over its target for `sustainMs` is split at its sampled keys (key-samples.ts),
+ * unless nearly all its load has one key. Without keys it is split evenly, into rate / target parts: at least 2, and at
+ * most the policy's scale factor. Other segments that are nearly due are split in the same scale.
+ *
+ * **Readers.** A slow group lowers the target (paces.ts). Splits that the policy's own target needs come first, and use
+ * that target. All others are for the group, and stay within its limit.
  *
  * **Merge.** Neighbours whose peaks add up to at most half the target become one segment. When load ends, more of them
  * qualify every second, so the merge waits for a third of `coldMs` and then takes them all in one scale. It leaves at
@@ -13,11 +17,14 @@
  * returns every 15 minutes, the stream's `caution` doubles. That delays the next merge, and decays within hours.
  */
 import { assert } from '../../base/assert.ts'
-import { ScaleType } from '../../protocol/controller/messages.ts'
+import { firstIndexWhere } from '../../base/collections/binary-search.ts'
+import type { ScalingProblem } from '../../protocol/admin/scaling-problems.ts'
+import { type ScalingPolicy, ScaleType } from '../../protocol/controller/messages.ts'
 import { type KeyRange, splitEvenly } from '../../protocol/key-range.ts'
-import { evidenceIn, isSingleKey, restMsFor } from './hot-key.ts'
+import { type KeyShares, RANGE_MIN, splitByShares } from './key-samples.ts'
+import { segmentsMinOf } from './scalable-streams.ts'
 import type { AutoScaleSettings } from './settings.ts'
-import { type Sample, peakOf, type SegmentHistory, type LoadHistory } from './load-history.ts'
+import { isOverTarget, type Sample, peakOf, type SegmentHistory, type LoadHistory } from './load-history.ts'
 import { formatDuration, formatNumber, formatRate } from './format.ts'
 
 export interface PlannedScale {
@@ -26,6 +33,8 @@ export interface PlannedScale {
   readonly into: readonly KeyRange[]
   /** The reason, in one line. */
   readonly detail: string
+  /** Whether only a slow group needs this split. */
+  readonly isForReaders?: boolean
 }
 
 export interface ScalingDecision {
@@ -48,8 +57,20 @@ const EVENTS_MIN = 30
 /** Maximum combined load of segments to merge, as a fraction of the target. */
 const COLD = 0.5
 
-/** Narrowest key range of a segment. Pravega's clients compute boundaries to only about twelve digits. */
-const RANGE_MIN = 1e-6
+/** The parts of a split at sampled keys get at most this fraction of the target, so that noise does not split them again. */
+const FILL = 0.8
+
+/** The most parts of a split at sampled keys, whatever the scale factor is. */
+const SAMPLED_PARTS_MAX = 16
+
+/** The hottest key is a hot key if all others together have less than this fraction of the target. */
+const RELIEF_MIN = 0.25
+
+/** Without stored keys, a segment has a hot key if it has this share of the load in a range of so many times its width. */
+const ALONE = { share: 0.9, widths: 8 }
+
+/** A hot key is a problem once it has lasted this long. */
+const HOT_KEY_MS = 60_000
 
 const CAUTION_MAX = 32
 
@@ -83,68 +104,124 @@ export function nextCheckMs(
   return Math.max(earliestMs, sample.nowMs + settings.pollMs)
 }
 
+/** `history` must be that of the decision on `sample`. */
+export function problemsIn(history: LoadHistory, sample: Sample): readonly ScalingProblem[] {
+  const { policy, demand, keys } = sample
+  const problems: ScalingProblem[] = []
+  let reason = history.refusal?.reason
+  for (const segment of history.segments) {
+    const { id, low, high, rates, hotKeySinceMs } = segment
+    const rate = Math.min(rates.over10s, rates.over60s)
+    // The group's limit has raised the target so far that a segment within it is too much for a reader.
+    const isTooMuch = demand !== undefined && Math.min(rate, demand.targetRate) > demand.readerRate
+    if (isTooMuch && !isOverTarget(segment, policy.targetRate)) reason ??= demand.limit
+    if (hotKeySinceMs === undefined || sample.nowMs - hotKeySinceMs < HOT_KEY_MS) continue
+    const key = keys?.get(id)?.shares?.hottest.key
+    const load = `${formatRate(rates.over10s, policy.scaleType)}, ${showTarget(sample)}`
+    const range = { low, high }
+    problems.push({ code: 'hot-key', segment: String(id), range, load, ...(key !== undefined && { key }) })
+  }
+  return reason === undefined ? problems : [{ code: 'split-refused', reason }, ...problems]
+}
+
 // Splitting.
 
 interface Candidate {
   readonly segment: SegmentHistory
   readonly rate: number
   readonly hotMs: number
-  readonly evidence: number
+  readonly shares: KeyShares | undefined
+  /** Whether a split would bring nothing, for this target. */
+  readonly hasHotKey: (targetRate: number) => boolean
 }
 
-function decideSplit(history: LoadHistory, sample: Sample, settings: AutoScaleSettings): ScalingDecision {
-  const { segments } = history
-  if (!segments.some((segment) => splitProgress(segment, sample, settings) >= 1))
-    return { history, scale: undefined, notes: [] }
-  const evidenceOf = evidenceIn(history)
-  const candidates = segments
-    .filter(
-      (segment) => splitProgress(segment, sample, settings) >= NEARLY_DUE && !isResting(segment, sample),
-    )
-    .map((segment) => candidateOf(segment, evidenceOf(segment), sample, settings))
-    .toSorted((a, b) => b.rate - a.rate)
-  const notes: string[] = []
-  const changed = new Map<SegmentHistory, SegmentHistory>()
-  const splits: (Candidate & { readonly pieces: number })[] = []
-  let headroom = settings.segmentsMax - segments.length
-  // Report the cap again only if the stream has been below it in between.
-  let isCapped = history.isCapped && headroom === 0
-  for (const candidate of candidates) {
-    const { segment, evidence } = candidate
-    const piecesMax = piecesMaxOf(segment)
-    const isUseless = piecesMax < 2 || (isSingleKey(evidence) && segment.noSplitBeforeMs === undefined)
-    if (isUseless) {
-      const restMs = restMsFor(evidence, settings.restMs)
-      changed.set(segment, { ...segment, evidence, noSplitBeforeMs: sample.nowMs + restMs })
-      notes.push(whyLeftAlone(candidate, sample, restMs))
-      continue
-    }
-    const wanted = Math.min(piecesFor(candidate, sample), piecesMax)
-    const pieces = Math.min(wanted, headroom + 1)
-    if (pieces < wanted) isCapped = true
-    if (pieces < 2) continue
-    headroom -= pieces - 1
-    changed.set(segment, { ...segment, evidence })
-    splits.push({ ...candidate, pieces })
+type Split = Candidate & { readonly into: readonly KeyRange[] }
+
+function decideSplit(before: LoadHistory, sample: Sample, settings: AutoScaleSettings): ScalingDecision {
+  const { history, candidates, notes } = findCandidates(before, sample, settings)
+  const { refusal } = history
+  const isDue = candidates.some(({ segment }) => splitProgress(segment, sample, settings) >= 1)
+  if (!isDue || sample.nowMs < (refusal?.retryAtMs ?? -Infinity)) return { history, scale: undefined, notes }
+  const { policy, demand } = sample
+  const count = history.segments.length
+  // After a refusal, only the smallest split is likely to fit.
+  const room = Math.min(settings.segmentsMax - count, refusal === undefined ? Infinity : 1)
+  const own = { ...policy, targetRate: demand?.policyRate ?? policy.targetRate }
+  // `hotMs` refers to the group's target. The average over 10 s keeps a burst from counting against the policy's.
+  const ofWriters = candidates.filter(
+    ({ segment, hasHotKey }) =>
+      demand === undefined || (segment.rates.over10s > own.targetRate && !hasHotKey(own.targetRate)),
+  )
+  const asked = ofWriters.length > 0 ? { ...sample, policy: own, demand: undefined } : sample
+  const splits =
+    asked.demand === undefined
+      ? planSplits(ofWriters, own, room)
+      : planSplits(candidates, policy, Math.min(room, asked.demand.segmentsMax - count))
+  if (splits.length === 0) {
+    const reason =
+      room > 0
+        ? asked.demand!.limit
+        : `Auto-scaling gives a stream at most ${formatNumber(settings.segmentsMax)} segments (--segments-max)`
+    if (reason !== refusal?.reason) notes.push(`${showLoad(candidates[0]!, asked)}: not split. ${reason}`)
+    return { history: { ...history, refusal: { reason, retryAtMs: sample.nowMs } }, scale: undefined, notes }
   }
-  if (isCapped && !history.isCapped) notes.push(whyCapped(candidates[0]!, sample, settings))
-  const after: LoadHistory = {
-    ...history,
-    isCapped,
-    segments: changed.size === 0 ? segments : segments.map((segment) => changed.get(segment) ?? segment),
-  }
-  if (splits.length === 0) return { history: after, scale: undefined, notes }
-  const wasMergedTooSoon = splits.some(({ segment }) => isRecentMerge(segment, sample, settings))
+  const wasMergedTooSoon =
+    refusal === undefined && splits.some(({ segment }) => isRecentMerge(segment, sample, settings))
   return {
-    history: wasMergedTooSoon ? moreCautious(after, sample, settings) : after,
+    history: wasMergedTooSoon ? moreCautious(history, sample, settings) : history,
     scale: {
       kind: 'split',
       seal: splits.map(({ segment }) => segment.id),
-      into: splits.flatMap(({ segment, pieces }) => splitEvenly(pieces, segment)),
-      detail: whySplit(splits, sample),
+      into: splits.flatMap(({ into }) => into),
+      detail: whySplit(splits, asked),
+      isForReaders: asked.demand !== undefined,
     },
     notes,
   }
+}
+
+/** Returns the segments that are nearly due and can be divided, hottest first. Marks the others as having a hot key. */
+function findCandidates(
+  history: LoadHistory,
+  sample: Sample,
+  settings: AutoScaleSettings,
+): { history: LoadHistory; candidates: readonly Candidate[]; notes: string[] } {
+  const { targetRate } = sample.policy
+  const isAlone = aloneAmong(history.segments)
+  const candidates: Candidate[] = []
+  const notes: string[] = []
+  const segments = history.segments.map((segment) => {
+    if (splitProgress(segment, sample, settings) < NEARLY_DUE) return segment
+    const candidate = candidateOf(segment, isAlone, sample, settings)
+    const hadHotKey = segment.hotKeySinceMs !== undefined
+    if (candidate.hasHotKey(targetRate)) {
+      if (!hadHotKey) notes.push(whyLeftAlone(candidate, sample))
+      return { ...segment, hotKeySinceMs: segment.hotKeySinceMs ?? sample.nowMs }
+    }
+    // The load has changed, so its rate and its keys are measured again.
+    if (hadHotKey) return { ...segment, hotKeySinceMs: undefined, hotMs: 0, minuteHotMs: 0 }
+    candidates.push(candidate)
+    return segment
+  })
+  const needsSplit = segments.some((one) => one.hotKeySinceMs === undefined && isOverTarget(one, targetRate))
+  return {
+    history: { ...history, segments, refusal: needsSplit ? history.refusal : undefined },
+    candidates: candidates.toSorted((a, b) => b.rate - a.rate),
+    notes,
+  }
+}
+
+/** `room` is how many segments the stream may gain. */
+function planSplits(candidates: readonly Candidate[], policy: ScalingPolicy, room: number): readonly Split[] {
+  const splits: Split[] = []
+  let left = room
+  for (const candidate of candidates) {
+    if (left < 1) break
+    const into = partsOf(candidate, policy, Math.min(left + 1, partsMaxOf(candidate.segment)))
+    left -= into.length - 1
+    splits.push({ ...candidate, into })
+  }
+  return splits
 }
 
 /** A segment is split when this reaches 1. */
@@ -156,44 +233,63 @@ function splitProgress(segment: SegmentHistory, sample: Sample, settings: AutoSc
 
 function fastSplitProgress(
   { cappedRate, hotMs, eventRate }: SegmentHistory,
-  { policy }: Sample,
+  { policy, demand }: Sample,
   { sustainMs, pollMs }: AutoScaleSettings,
 ): number {
   if (cappedRate <= policy.targetRate) return 0
   // A few events per second may be noise, but a few large ones are real load if the policy counts kilobytes.
-  const isByEvents = policy.scaleType === ScaleType.BY_RATE_IN_EVENTS_PER_SEC
+  const isByEvents = policy.scaleType === ScaleType.BY_RATE_IN_EVENTS_PER_SEC || demand !== undefined
   const certainty = isByEvents ? ((hotMs / 1000) * eventRate) / EVENTS_MIN : 1
   // Rounds to the nearest poll, since a timer may fire slightly early.
   return Math.min((hotMs + pollMs / 2) / sustainMs, certainty)
 }
 
-function isResting(segment: SegmentHistory, sample: Sample): boolean {
-  return segment.noSplitBeforeMs !== undefined && sample.nowMs < segment.noSplitBeforeMs
-}
-
 function candidateOf(
   segment: SegmentHistory,
-  evidence: number,
+  isAlone: (segment: SegmentHistory) => boolean,
   sample: Sample,
   settings: AutoScaleSettings,
 ): Candidate {
   // If load comes in batches, the rate over 2 s only tells the size of the last batch.
   const isFast = fastSplitProgress(segment, sample, settings) >= NEARLY_DUE
-  return {
-    segment,
-    rate: isFast ? segment.rates.over2s : segment.rates.over60s,
-    hotMs: isFast ? segment.hotMs : segment.minuteHotMs,
-    evidence,
-  }
+  const rate = isFast ? segment.rates.over2s : segment.rates.over60s
+  const shares = sample.keys?.get(segment.id)?.shares
+  const hasHotKey = (targetRate: number): boolean =>
+    partsMaxOf(segment) < 2 ||
+    (shares === undefined ? isAlone(segment) : (1 - shares.hottest.share) * rate < RELIEF_MIN * targetRate)
+  return { segment, rate, hotMs: isFast ? segment.hotMs : segment.minuteHotMs, shares, hasHotKey }
 }
 
-function piecesFor(candidate: Candidate, { policy }: Sample): number {
-  const wanted = Math.max(2, Math.ceil(candidate.rate / policy.targetRate))
-  return Math.min(wanted, Math.max(2, policy.scaleFactor))
+/** At least two. */
+function partsOf(
+  { segment, rate, shares }: Candidate,
+  { targetRate, scaleFactor }: ScalingPolicy,
+  partsMax: number,
+): readonly KeyRange[] {
+  const limits = { shareMax: (FILL * targetRate) / rate, partsMax: Math.min(partsMax, SAMPLED_PARTS_MAX) }
+  const parts = shares === undefined ? [] : splitByShares(shares, segment, limits)
+  if (parts.length > 1) return parts
+  return splitEvenly(Math.max(2, Math.min(Math.ceil(rate / targetRate), scaleFactor, partsMax)), segment)
 }
 
-function piecesMaxOf({ low, high }: KeyRange): number {
+function partsMaxOf({ low, high }: KeyRange): number {
   return Math.floor((high - low) / RANGE_MIN)
+}
+
+/** See `ALONE`. It uses prefix sums, as thousands of segments may be hot. */
+function aloneAmong(segments: readonly SegmentHistory[]): (segment: SegmentHistory) => boolean {
+  const sums = [0]
+  for (const { rates } of segments) sums.push(sums.at(-1)! + rates.over2s)
+  const loadBelow = (hash: number): number => {
+    const at = firstIndexWhere(segments.length - 1, (nth) => segments[nth]!.high > hash)
+    const { low, high, rates } = segments[at]!
+    return sums[at]! + (rates.over2s * (hash - low)) / (high - low)
+  }
+  return ({ low, high, rates }) => {
+    const width = ALONE.widths * (high - low)
+    const from = Math.max(0, Math.min((low + high - width) / 2, 1 - width))
+    return width < 1 + RANGE_MIN && rates.over2s >= ALONE.share * (loadBelow(from + width) - loadBelow(from))
+  }
 }
 
 // Merging.
@@ -274,10 +370,6 @@ function evenParts(run: readonly SegmentHistory[], count: number): readonly (rea
   return parts
 }
 
-function segmentsMinOf({ policy }: Sample): number {
-  return Math.max(1, policy.minNumSegments)
-}
-
 // Caution.
 
 function isRecentMerge(
@@ -303,14 +395,19 @@ function cautionAt({ caution, cautiousSinceMs }: LoadHistory, nowMs: number, hol
 
 // Reasons.
 
-function whySplit(splits: readonly (Candidate & { pieces: number })[], sample: Sample): string {
-  const [hottest] = splits
-  assert(hottest !== undefined, 'A split has segments')
-  const { targetRate, scaleType } = sample.policy
-  const load = `${formatRate(hottest.rate, scaleType)} for ${formatDuration(hottest.hotMs)}, target ${formatNumber(targetRate)}`
-  if (splits.length === 1) return `${load}: split in ${hottest.pieces}`
-  const pieces = splits.reduce((sum, { pieces }) => sum + pieces, 0)
-  return `${splits.length} segments over target, the hottest at ${load}: split into ${pieces} in all`
+function showTarget({ policy, demand }: Sample): string {
+  return `target ${formatNumber(policy.targetRate)}${demand === undefined ? '' : ` for the group ${demand.group}`}`
+}
+
+function showLoad({ rate, hotMs }: Candidate, sample: Sample): string {
+  return `${formatRate(rate, sample.policy.scaleType)} for ${formatDuration(hotMs)}, ${showTarget(sample)}`
+}
+
+function whySplit(splits: readonly Split[], sample: Sample): string {
+  const load = showLoad(splits[0]!, sample)
+  const parts = splits.reduce((sum, { into }) => sum + into.length, 0)
+  if (splits.length === 1) return `${load}: split in ${parts}`
+  return `${splits.length} segments over target, the hottest at ${load}: split into ${parts} in all`
 }
 
 function whyMerged(
@@ -320,23 +417,13 @@ function whyMerged(
 ): string {
   const segments = groups.flat()
   const busiest = Math.max(...groups.map((group) => group.reduce((sum, each) => sum + peakOf(each), 0)))
-  const { targetRate, scaleType } = sample.policy
+  const { scaleType } = sample.policy
   const each = groups.length === 1 ? '' : ' each'
   const load = `at most ${formatRate(busiest, scaleType)} together${each} for ${formatDuration(settings.coldMs)}`
-  return `${load}, target ${formatNumber(targetRate)}: ${segments.length} segments merged into ${groups.length}`
+  return `${load}, ${showTarget(sample)}: ${segments.length} segments merged into ${groups.length}`
 }
 
-function whyLeftAlone(candidate: Candidate, sample: Sample, restMs: number): string {
-  const { segment, evidence } = candidate
-  const load = `${formatRate(candidate.rate, sample.policy.scaleType)} on keys ${segment.low} to ${segment.high}`
-  const why = isSingleKey(evidence)
-    ? 'stayed together in every split, which suggests a single hot key'
-    : 'are in a key range that is too narrow'
-  return `${load} ${why}: not split for ${formatDuration(restMs)}`
-}
-
-function whyCapped(hottest: Candidate, sample: Sample, { segmentsMax }: AutoScaleSettings): string {
-  const { targetRate, scaleType } = sample.policy
-  const load = `${formatRate(hottest.rate, scaleType)} for ${formatDuration(hottest.hotMs)}, target ${formatNumber(targetRate)}`
-  return `${load}: split capped by the limit of ${formatNumber(segmentsMax)} segments per stream`
+function whyLeftAlone(candidate: Candidate, sample: Sample): string {
+  const { low, high } = candidate.segment
+  return `${showLoad(candidate, sample)}: not split. The range from ${low} to ${high} has a single hot key`
 }

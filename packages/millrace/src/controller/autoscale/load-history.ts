@@ -13,6 +13,8 @@
 import type { Rates, SegmentLoad } from '../../protocol/segment/segment-load.ts'
 import { type ScalingPolicy, ScaleType } from '../../protocol/controller/messages.ts'
 import { eachOverlap, type KeyRange } from '../../protocol/key-range.ts'
+import type { KeyShares } from './key-samples.ts'
+import type { Demand } from './paces.ts'
 import type { DescribedSegment } from './scalable-streams.ts'
 import type { AutoScaleSettings } from './settings.ts'
 
@@ -22,10 +24,14 @@ export type Load = Omit<SegmentLoad, 'segment' | 'quietMs'>
 export interface Sample {
   /** On the monotonic clock. */
   readonly nowMs: number
+  /** With `demand`, it has that target. */
   readonly policy: ScalingPolicy
+  readonly demand?: Demand | undefined
   readonly segments: readonly DescribedSegment[]
   /** By segment id; segments without load may be absent. */
   readonly loads: ReadonlyMap<bigint, Load>
+  /** By segment id, for segments that are over their target. */
+  readonly keys?: ReadonlyMap<bigint, { readonly shares: KeyShares | undefined }>
 }
 
 export interface SegmentHistory extends KeyRange {
@@ -42,13 +48,8 @@ export interface SegmentHistory extends KeyRange {
   readonly peaks: readonly number[]
   readonly noMergeBeforeMs: number
   readonly mergedAtMs: number | undefined
-  /** The range that it was split from, and the number of segments that the split created. */
-  readonly parent: (KeyRange & { readonly pieces: number }) | undefined
-  /** Evidence that the load comes from a single key (hot-key.ts): that of its parent when it was split, and its own. */
-  readonly parentEvidence: number
-  readonly evidence: number
-  /** Set when splitting has turned out to be useless. */
-  readonly noSplitBeforeMs: number | undefined
+  /** Set while it is over its target, and no split would divide its load. */
+  readonly hotKeySinceMs: number | undefined
 }
 
 export interface LoadHistory {
@@ -63,8 +64,8 @@ export interface LoadHistory {
   /** Factor that delays merges; doubles when a merge turns out to be a mistake (decide.ts). */
   readonly caution: number
   readonly cautiousSinceMs: number
-  /** Whether it was reported that `segmentsMax` prevents a split. */
-  readonly isCapped: boolean
+  /** Set if a limit or a quota has refused the last split. It ends with any scale, or when no split is needed. */
+  readonly refusal: { readonly reason: string; readonly retryAtMs: number } | undefined
 }
 
 const BURST_TARGETS_MAX = 3
@@ -77,14 +78,13 @@ export function peakOf(segment: SegmentHistory): number {
   return segment.peaks.reduce((peak, each) => Math.max(peak, each), 0)
 }
 
-/** Whether an earlier split or merge still matters for decisions. All else is measured again when the load returns. */
+export function isOverTarget({ hotMs, minuteHotMs, rates }: SegmentHistory, targetRate: number): boolean {
+  return hotMs > 0 || (minuteHotMs > 0 && rates.over10s > targetRate)
+}
+
+/** Whether an earlier merge still matters for decisions. All else is measured again when the load returns. */
 export function remembersScale({ caution, segments }: LoadHistory): boolean {
-  return (
-    caution > 1 ||
-    segments.some(
-      ({ parent, mergedAtMs, noSplitBeforeMs }) => (parent ?? mergedAtMs ?? noSplitBeforeMs) !== undefined,
-    )
-  )
+  return caution > 1 || segments.some(({ mergedAtMs }) => mergedAtMs !== undefined)
 }
 
 export function observe(
@@ -112,7 +112,7 @@ export function observe(
     mergeableSinceMs: known?.mergeableSinceMs,
     caution: known?.caution ?? 1,
     cautiousSinceMs: known?.cautiousSinceMs ?? nowMs,
-    isCapped: known?.isCapped ?? false,
+    refusal: before && known?.refusal,
   }
 }
 
@@ -124,19 +124,17 @@ function haveSameRanges(histories: readonly SegmentHistory[], segments: readonly
   )
 }
 
-/** After a scale, derives the history of each segment from the segment it was split from, or those merged into it. */
+/** After a scale, derives the history of each segment from those that were merged into it. */
 function inheritHistory(
   histories: readonly SegmentHistory[],
   sample: Sample,
   settings: AutoScaleSettings,
 ): readonly SegmentHistory[] {
   const parents = new Map<DescribedSegment, SegmentHistory[]>()
-  const pieces = new Map<SegmentHistory, number>()
   eachOverlap(sample.segments, histories, (segment, history) => {
     const others = parents.get(segment)
     if (others === undefined) parents.set(segment, [history])
     else others.push(history)
-    pieces.set(history, (pieces.get(history) ?? 0) + 1)
   })
   return sample.segments.map((segment) => {
     const before = parents.get(segment) ?? []
@@ -144,15 +142,6 @@ function inheritHistory(
     const [parent] = before
     if (parent === undefined) return fresh
     if (parent.low === segment.low && parent.high === segment.high) return parent
-    if (before.length === 1 && isWithin(segment, parent)) {
-      const { low, high, evidence } = parent
-      return {
-        ...fresh,
-        parent: { low, high, pieces: pieces.get(parent)! },
-        parentEvidence: evidence,
-        evidence,
-      }
-    }
     if (!before.every((each) => isWithin(each, segment))) return fresh
     return {
       ...fresh,
@@ -182,10 +171,7 @@ function newHistory(
     peaks: [0],
     noMergeBeforeMs: splitAgeMs === undefined ? nowMs : nowMs + Math.max(0, holdOffMs - splitAgeMs),
     mergedAtMs: undefined,
-    parent: undefined,
-    parentEvidence: 0,
-    evidence: 0,
-    noSplitBeforeMs: undefined,
+    hotKeySinceMs: undefined,
   }
 }
 
@@ -232,7 +218,9 @@ function advance(history: SegmentHistory, step: Step): SegmentHistory {
   }
   const peaks = withPeak(history.peaks, rates.over2s, step.peaksBegun)
   const eventRate = load?.eventsPerSecond.over2s ?? 0
-  return { ...history, id, rates, eventRate, cappedRate, hotMs, minuteHotMs, peaks }
+  const next = { ...history, id, rates, eventRate, cappedRate, hotMs, minuteHotMs, peaks }
+  const hasCooled = next.hotKeySinceMs !== undefined && !isOverTarget(next, target)
+  return hasCooled ? { ...next, hotKeySinceMs: undefined } : next
 }
 
 function withPeak(peaks: readonly number[], rate: number, peaksBegun: number): readonly number[] {

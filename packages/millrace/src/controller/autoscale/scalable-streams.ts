@@ -5,7 +5,7 @@ import { parseRejection } from '../../protocol/controller/rejection.ts'
 import { byKey, type KeyRange } from '../../protocol/key-range.ts'
 import type { StreamName } from '../../protocol/names.ts'
 import type { Scopes } from '../scopes.ts'
-import type { StreamRecord } from '../stream/lifecycle.ts'
+import { isSealed, type StreamRecord } from '../stream/lifecycle.ts'
 import {
   currentSegments,
   findEpoch,
@@ -30,12 +30,15 @@ export interface LoadScale {
   readonly cause: 'load'
   /** The reason, in one line. */
   readonly detail: string
+  readonly isForReaders?: boolean | undefined
 }
 
 export interface StreamDescription {
   readonly policy: ScalingPolicy
   /** False once the stream is sealed or being deleted, and while it is a mirror. */
   readonly isOpen: boolean
+  /** Set for a topic, and for a stream with a guarantee, whose reserved capacity readers must not spend. */
+  readonly ignoresReaders?: true
   /** Sorted by key; together they cover [0, 1] once. */
   readonly segments: readonly DescribedSegment[]
 }
@@ -48,8 +51,22 @@ export interface DescribedSegment extends KeyRange {
   readonly isHome?: boolean
 }
 
-export function canAutoScale({ policy, isOpen }: StreamDescription): boolean {
+export function canAutoScale({ policy, isOpen }: Pick<StreamDescription, 'policy' | 'isOpen'>): boolean {
   return isOpen && policy.scaleType !== ScaleType.FIXED_NUM_SEGMENTS && policy.targetRate > 0
+}
+
+/** Merges leave the policy's minimum, and a segment for each partition. */
+export function segmentsMinOf({ policy, segments }: Pick<StreamDescription, 'policy' | 'segments'>): number {
+  return Math.max(1, policy.minNumSegments, segments.filter(({ isHome }) => isHome).length)
+}
+
+/** Whether auto-scaling would merge segments of the stream if it had no load. */
+export function canShrink(record: StreamRecord | undefined): boolean {
+  if (record === undefined) return false
+  const policy = record.settings.scalingPolicy
+  const least = Math.max(1, policy.minNumSegments, record.topic?.layout?.partitions.length ?? 0)
+  const isOpen = record.mirror === undefined && !isSealed(record)
+  return canAutoScale({ policy, isOpen }) && currentSegments(record).length > least
 }
 
 /** The streams of a controller. Splits that are older than `withinMs` are ignored. */
@@ -94,8 +111,10 @@ export function describeStream(
 ): StreamDescription {
   const ageOf = splitAges(record, time)
   const borders = new Set(record.topic?.layout?.partitions.map(({ low }) => low))
+  const { scalingPolicy, kind, guaranteedBytesPerSecond = 0n } = record.settings
   return {
-    policy: record.settings.scalingPolicy,
+    policy: scalingPolicy,
+    ...((kind === 'topic' || guaranteedBytesPerSecond > 0n) && { ignoresReaders: true }),
     // A roll is brief, and the stream stays in use during it.
     isOpen:
       (record.state.kind === 'active' || record.state.kind === 'rolling') && record.mirror === undefined,

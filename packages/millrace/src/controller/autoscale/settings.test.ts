@@ -8,8 +8,8 @@ test('auto-scaling settings: missing settings take their defaults', () => {
     sustainMs: 5000,
     coldMs: 30_000,
     holdOffMs: 30_000,
-    restMs: 3_600_000,
     segmentsMax: 1000,
+    readerSegmentsMax: 64,
   })
 })
 
@@ -19,7 +19,7 @@ test('auto-scaling settings: settings out of bounds are refused with a message t
     [{ holdOffMs: -1 }, /holdOffMs .* from 0 to 2592000000, not -1/],
     [{ coldMs: 2500.5 }, /coldMs .* not 2500.5/],
     [{ segmentsMax: 10_001 }, /segmentsMax .* from 1 to 10000, not 10001/],
-    [{ restMs: 'long' }, /restMs .* not long/],
+    [{ readerSegmentsMax: 'long' }, /readerSegmentsMax .* not long/],
     [{ sustainMs: Number.NaN }, /sustainMs .* not NaN/],
     [{ pollMs: 8000, sustainMs: 5000 }, /sustainMs .* is 5000, but .* 8000 ms \(pollMs\)/],
     [{ holdOff: 1 }, /^Unknown auto-scaling setting 'holdOff'. Valid settings: pollMs, /],

@@ -12,10 +12,10 @@ export interface AutoScaleSettings {
   readonly coldMs: number
   /** How long the parts of a split are exempt from merging. */
   readonly holdOffMs: number
-  /** How long to wait before splitting a segment again after a useless split. */
-  readonly restMs: number
   /** The maximum number of segments that auto-scaling gives a stream. */
   readonly segmentsMax: number
+  /** The maximum number of segments that slow readers can cause in a stream. With 0, only writes count. */
+  readonly readerSegmentsMax: number
 }
 
 const HOUR_MS = 3600_000
@@ -26,8 +26,8 @@ const BOUNDS: Readonly<Record<keyof AutoScaleSettings, { default: number; min: n
   sustainMs: { default: 5000, min: 1000, max: HOUR_MS },
   coldMs: { default: 30_000, min: 1000, max: DAY_MS },
   holdOffMs: { default: 10 * 60_000, min: 0, max: 30 * DAY_MS },
-  restMs: { default: HOUR_MS, min: 0, max: 30 * DAY_MS },
   segmentsMax: { default: 1000, min: 1, max: SEGMENTS_MAX },
+  readerSegmentsMax: { default: 64, min: 0, max: SEGMENTS_MAX },
 }
 
 /** Adds the defaults. Throws `invalid-argument` if a setting is unknown or out of bounds. */
@@ -43,8 +43,8 @@ export function autoScaleSettings(given: Partial<AutoScaleSettings> = {}): AutoS
     sustainMs: setting(given, 'sustainMs'),
     coldMs: setting(given, 'coldMs'),
     holdOffMs: setting(given, 'holdOffMs'),
-    restMs: setting(given, 'restMs'),
     segmentsMax: setting(given, 'segmentsMax'),
+    readerSegmentsMax: setting(given, 'readerSegmentsMax'),
   }
   for (const name of ['sustainMs', 'coldMs'] as const)
     if (settings[name] < settings.pollMs)

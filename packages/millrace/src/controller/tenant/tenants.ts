@@ -179,7 +179,12 @@ export class Tenants {
    * Call it under the stream's lock, before `next` is written. Rejects `quota-exceeded` or `no-capacity`. An admitted change
    * counts at once, so that concurrent ones cannot take the same room.
    */
-  async admit(name: StreamName, record: StreamRecord | undefined, next: StreamRecord): Promise<void> {
+  async admit(
+    name: StreamName,
+    record: StreamRecord | undefined,
+    next: StreamRecord,
+    isForReaders = false,
+  ): Promise<void> {
     const { scope, stream } = name
     const [before, after] = [countsOf(stream, record), countsOf(stream, next)]
     const grows = (count: keyof Counts): boolean => after[count] > before[count]
@@ -191,6 +196,11 @@ export class Tenants {
     if (tenant === undefined) return
     const { quota } = tenant.record
     const total = tenant.ledger.totalWith(stream, after)
+    if (isForReaders && total.segments > (quota.segments ?? Infinity) / 2)
+      throw rejection(
+        'quota-exceeded',
+        `Splits for slow readers stop at half of the quota of ${quota.segments} segments of the scope ${scope}`,
+      )
     for (const limit of ['streams', 'segments'] as const) {
       if (!grows(limit) || total[limit] <= (quota[limit] ?? Infinity)) continue
       const isOver = tenant.ledger.total[limit] > quota[limit]!

@@ -249,7 +249,7 @@ test('segment loads: tracks the busiest segments when there are too many', () =>
     const order = names.map((name) => ({ name, at: random.ratio() })).toSorted((a, b) => a.at - b.at)
     for (const { name } of order) {
       scene.nowMs += 30
-      scene.append(name, busy.has(name) ? 100 : 1, busy.has(name) ? 500 : 10)
+      scene.append(name, busy.has(name) ? 100 : 1, busy.has(name) ? 1000 : 10)
     }
     ok(scene.loads.loads().length <= 10)
   }

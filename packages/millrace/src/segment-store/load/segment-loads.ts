@@ -14,6 +14,7 @@
 import type { Clock } from '../../base/host.ts'
 import { FairShare } from '../../base/concurrency/fair-share.ts'
 import type { SegmentLoad } from '../../protocol/segment/segment-load.ts'
+import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { userStreamOf } from '../../protocol/names.ts'
 import { eventsIn } from '../state/attributes.ts'
 import { CREATION_TIME } from '../../protocol/segment/segment-attributes.ts'
@@ -69,11 +70,13 @@ export class SegmentLoads {
     readonly eventCount: number
     readonly length: number
   }): void {
+    if (append.length === 0) return
+    const events = realEvents(append.eventCount, append.length)
     this.grown.record(append.segment, append.length)
-    this.traffic.appended(append.segment, append.eventCount, append.length)
+    this.traffic.appended(append.segment, events, append.length)
     const measure = this.#measureOf(append.segment)
     if (measure === undefined) return
-    measure.events += append.eventCount
+    measure.events += events
     measure.bytes += append.length
     if (this.#onAppended !== undefined) this.#resume()
   }
@@ -81,12 +84,13 @@ export class SegmentLoads {
   /** Counts a merge that was accepted, before it changes the source. */
   merged(merge: { readonly target: Segment; readonly source: Segment }): void {
     const { target, source } = merge
+    if (source.length === 0) return
+    // The parts of a large event were appended as events of the source, but are one event of the target.
+    const events = source.type === 'transient' ? 1 : realEvents(eventsIn(source.attributes), source.length)
     this.grown.record(target, source.length)
-    this.traffic.appended(target, eventsIn(source.attributes), source.length)
+    this.traffic.appended(target, events, source.length)
     const measure = this.#measureOf(target)
     if (measure === undefined) return
-    // The parts of a large event were appended as events of the source, but are one event of the target.
-    const events = source.type === 'transient' ? 1 : eventsIn(source.attributes)
     const createdAtMs = source.attributes.get(CREATION_TIME)
     const tookMs = createdAtMs === undefined ? 0 : this.#clock.now() - Number(createdAtMs)
     if (tookMs >= SPREAD_MS_MIN) measure.spread({ events, bytes: source.length, tookMs })
@@ -271,6 +275,11 @@ class Measure {
     this.#spreadBytes *= 1 - share
     this.#spreadMs = share === 1 ? 0 : this.#spreadMs - ms
   }
+}
+
+/** Java's writers count the empty appends that they send after each scale. A real event has at least its header. */
+function realEvents(count: number, bytes: number): number {
+  return Math.min(count, Math.ceil(bytes / EVENT_HEADER_BYTES))
 }
 
 function canScale({ type, name }: Segment): boolean {

@@ -53,7 +53,7 @@ const ERRORS: Readonly<Record<string, (event: ServerEvent) => boolean>> = {
 
 /** See `Measures`. */
 interface Totals {
-  readonly autoScales: { splits: number; merges: number; failures: number }
+  readonly autoScales: { splits: number; readerSplits: number; merges: number; failures: number }
   readonly retention: { truncations: number; expiredStreams: number; failures: number }
   readonly corruption: { reads: number; repairs: number }
   readonly errors: Record<string, number>
@@ -64,7 +64,7 @@ const INCIDENTS_MAX = 20
 
 export class EventCounts {
   readonly totals: Totals = {
-    autoScales: { splits: 0, merges: 0, failures: 0 },
+    autoScales: { splits: 0, readerSplits: 0, merges: 0, failures: 0 },
     retention: { truncations: 0, expiredStreams: 0, failures: 0 },
     corruption: { reads: 0, repairs: 0 },
     errors: Object.fromEntries(Object.keys(ERRORS).map((kind) => [kind, 0])),
@@ -79,6 +79,8 @@ export class EventCounts {
     if (event.kind === 'task-failed' && event.name === 'retention') retention.failures++
     if (event.kind === 'auto-scaling' && event.event.kind === 'scaled')
       autoScales[event.event.direction === 'split' ? 'splits' : 'merges']++
+    if (event.kind === 'auto-scaling' && event.event.kind === 'scaled' && event.event.isForReaders)
+      autoScales.readerSplits++
     if (event.kind === 'auto-scaling' && event.event.kind === 'left-alone') {
       const { scope, stream, detail } = event.event
       this.#note({ kind: 'hot-segment', subject: `${scope}/${stream}`, detail, atMs: nowMs })

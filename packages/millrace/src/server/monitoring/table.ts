@@ -144,6 +144,7 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
     counter('stream_retries_total', STREAM, 'Duplicate appends, appends to a sealed segment, and writers that resumed on a new connection', (s) => s.retries),
     gauge('stream_in_flight_bytes', STREAM, 'Bytes that have arrived and are not durable yet', (s) => s.inFlightBytes),
     counter('auto_splits_total', SERVER, 'Automatic splits of streams', (s) => s.server.autoScales.splits),
+    counter('auto_reader_splits_total', SERVER, 'Automatic splits that only slow readers needed', (s) => s.server.autoScales.readerSplits),
     counter('auto_merges_total', SERVER, 'Automatic merges of streams', (s) => s.server.autoScales.merges),
     counter('retention_truncations_total', SERVER, 'Truncations by retention policies', (s) => s.server.retention.truncations),
     counter('expired_streams_total', SERVER, 'Streams deleted by `expireAfterMs`', (s) => s.server.retention.expiredStreams),

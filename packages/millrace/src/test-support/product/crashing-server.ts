@@ -259,7 +259,6 @@ const AUTO_SCALING: Partial<AutoScaleSettings> = {
   sustainMs: 1000,
   coldMs: 1000,
   holdOffMs: 500,
-  restMs: 1000,
   segmentsMax: 6,
 }
 

@@ -170,6 +170,7 @@ async function start(
       holdOffMs: config.mergeHoldOffMs,
       coldMs: config.mergeColdMs,
       segmentsMax: config.segmentsMax,
+      readerSegmentsMax: config.readerSegmentsMax,
     },
     holder: 'millrace serve',
     archive: {
