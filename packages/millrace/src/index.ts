@@ -15,6 +15,7 @@ export type { IngestOptions } from './client/ingest/ingest.ts'
 export type { Step, StepOutput } from './client/process/step.ts'
 export type { ProcessOptions } from './client/process/types.ts'
 export type { ConsumeOptions } from './client/group/consume.ts'
+export type { HandlerEvent } from './client/group/time-limit.ts'
 export type {
   Job,
   JobInfo,

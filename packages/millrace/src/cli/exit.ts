@@ -45,6 +45,7 @@ const CLIENT_EXITS: Readonly<Record<ErrorCode, number>> = {
   'group-not-found': Exit.notFound,
   'group-mismatch': Exit.failed,
   'reader-replaced': Exit.failed,
+  'handler-stuck': Exit.failed,
   'lease-expired': Exit.failed,
   'not-retained': Exit.failed,
   'position-lost': Exit.failed,

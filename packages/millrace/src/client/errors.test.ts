@@ -85,6 +85,7 @@ const EXAMPLES: Readonly<Record<ErrorCode, unknown>> = {
   'group-not-found': groupNotFound('shop/billing'),
   'group-mismatch': groupMismatch('shop/billing', S, ['shop/returns', 'shop/refunds']),
   'lease-expired': new MillraceError('lease-expired', 'The lease has expired'),
+  'handler-stuck': new MillraceError('handler-stuck', 'The handler has not ended'),
   'reader-replaced': readerReplaced('shop/billing', 'anna'),
   locked: new MillraceError('locked', '/data is in use by process 7'),
   'disk-full': fromSegment('disk-full', `${SEGMENT}: the disk is full`),
@@ -145,6 +146,7 @@ const SNAPSHOT: Readonly<Record<ErrorCode, readonly [retryable: boolean, message
   'group-not-found': [false, 'Reader group shop/billing does not exist'],
   'group-mismatch': [false, 'Reader group shop/billing reads shop/returns, shop/refunds, not shop/orders'],
   'lease-expired': [false, 'The lease has expired'],
+  'handler-stuck': [false, 'The handler has not ended'],
   'reader-replaced': [
     false,
     'This reader was replaced: another reader joined group shop/billing with the same id, anna',

@@ -28,6 +28,7 @@ const RETRYABLE = {
   'group-not-found': false,
   'group-mismatch': false,
   'reader-replaced': false,
+  'handler-stuck': false,
   /** The lease of a queue's job has ended, or the job is settled. The call has changed nothing. */
   'lease-expired': false,
   locked: true,
@@ -110,7 +111,7 @@ export class MillraceError extends Error {
   declare readonly segment?: string
   /** The `id` of the transaction involved. */
   declare readonly transaction?: string
-  /** For `decode`: the `pointer` of the event that could not be decoded. */
+  /** For `decode` and `handler-stuck`: the `pointer` of the event. */
   declare readonly pointer?: string
   /** For `invalid-value`, `decode` and `schema-incompatible`: every problem that was found. */
   declare readonly issues?: readonly ValueIssue[]

@@ -57,3 +57,10 @@ export async function untilStopped(
     if (!isAbortOf(options?.signal, error) || options.until !== undefined) throw error
   }
 }
+
+/** The `timeoutMs` of a handler, for groups and queues. Throws `invalid-argument`. */
+export function timeoutMsOf({ timeoutMs = 900_000 }: { readonly timeoutMs?: number | undefined }): number {
+  if (typeof timeoutMs !== 'number' || !(timeoutMs > 0))
+    throw invalidArgument(`timeoutMs must be a positive number or Infinity, not ${timeoutMs}`)
+  return timeoutMs
+}

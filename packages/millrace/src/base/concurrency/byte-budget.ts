@@ -3,7 +3,7 @@ import { assert } from '../assert.ts'
 /**
  * A FIFO semaphore that counts bytes. Callers acquire bytes before they read more input, which gives backpressure.
  *
- * - `0 <= bytesUsed <= bytesMax` always holds.
+ * - `0 <= bytesUsed <= bytesMax` holds, except after `overdraw`.
  * - Requests are granted in order, so small ones cannot starve a large one.
  * - A request larger than the budget counts as the whole budget, on both acquire and release.
  */
@@ -58,6 +58,11 @@ export class ByteBudget {
       signal?.addEventListener('abort', onAbort, { once: true })
       this.#waiters.add(waiter)
     })
+  }
+
+  /** Counts bytes that are in memory already, even beyond the budget. Other requests then wait for longer. */
+  overdraw(bytes: number): void {
+    this.#bytesUsed += this.#clamp(bytes)
   }
 
   /** Bytes can be released in parts, except for a request that was larger than the whole budget. */

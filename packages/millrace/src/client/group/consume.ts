@@ -5,7 +5,7 @@ import { DEAD_LETTER_TAG, untaggedProblem } from '../../protocol/admin/queues.ts
 import { scopedName, type StreamName, writtenScopedName } from '../../protocol/names.ts'
 import { decodeFailed, invalidArgument, isMillraceError, MillraceError } from '../errors.ts'
 import { parseStreamName } from '../metadata/stream-name.ts'
-import { checkOptions } from '../options.ts'
+import { checkOptions, timeoutMsOf } from '../options.ts'
 import { type Event, type EventForm, keyOfValue } from '../read/events.ts'
 import type { Position } from '../read/positions.ts'
 import { isUnusableSchema } from '../schema.ts'
@@ -14,6 +14,7 @@ import type { Wait } from '../wire/segment-calls.ts'
 import type { GroupSource } from './reader/source.ts'
 import { retriesOf } from './retries.ts'
 import type { GroupIdentity } from './state/access.ts'
+import { type HandlerEvent, TimeLimit } from './time-limit.ts'
 import { policyOf, type StreamPolicy } from '../metadata/policy.ts'
 import type { TombstonesOption } from '../read/reader.ts'
 import type { EventOptions } from '../write/event-metadata.ts'
@@ -43,6 +44,12 @@ export interface ConsumeOptions extends Wait {
    * metadata of their own with `unsupported`.
    */
   readonly deadLetter?: string | null | undefined
+  /**
+   * How long one call of the handler may run. Then `event.signal` aborts, but a late success still counts. After four times
+   * the limit, the reader leaves the group, and the call rejects with `handler-stuck`. The default is 900,000, and `Infinity`
+   * disables the limit.
+   */
+  readonly timeoutMs?: number | undefined
   /** Where to stop, as in `group.reader()`. By default the call waits for new events. */
   readonly until?: Position | undefined
 }
@@ -76,11 +83,44 @@ interface Failure {
   readonly error: unknown
   readonly key: string | undefined
   readonly attempts: number
+  /** The handler still runs, so the next event of its key must not. */
+  readonly isRunning?: true
+}
+
+/** A class, because an object literal with a getter is slow to create. */
+class ConsumedEvent<T> implements HandlerEvent<T> {
+  readonly value: T
+  readonly key: string | undefined
+  readonly headers: Event<T>['headers']
+  readonly time: Date | undefined
+  readonly deleted: boolean
+  readonly raw: Event<T>['raw']
+  readonly stream: string
+  readonly pointer: string
+  readonly ack: () => void
+  readonly #limit: TimeLimit
+
+  constructor(event: Event<Undecoded>, { value, key }: Pick<Event<T>, 'value' | 'key'>, limit: TimeLimit) {
+    this.value = value
+    this.key = key
+    this.headers = event.headers
+    this.time = event.time
+    this.deleted = event.deleted
+    this.raw = event.raw
+    this.stream = event.stream
+    this.pointer = event.pointer
+    this.ack = event.ack
+    this.#limit = limit
+  }
+
+  get signal(): AbortSignal {
+    return this.#limit.signalOf(this.pointer)
+  }
 }
 
 export async function consume<T>(
   parts: ConsumeParts<T>,
-  handler: (event: Event<T>) => unknown,
+  handler: (event: HandlerEvent<T>) => unknown,
   options: ConsumeOptions & Partial<TombstonesOption>,
 ): Promise<void> {
   const { identity, form } = parts
@@ -92,12 +132,14 @@ export async function consume<T>(
     attempts: true,
     backoffMs: true,
     deadLetter: true,
+    timeoutMs: true,
     until: true,
     tombstones: true,
     signal: true,
   })
   const { until, tombstones, signal } = options
   const { attempts, pauses } = retriesOf(options)
+  const timeoutMs = timeoutMsOf(options)
   const target =
     options.deadLetter === undefined || options.deadLetter === null
       ? undefined
@@ -108,15 +150,19 @@ export async function consume<T>(
       `deadLetter must be another stream than ${stream}, or failed events would loop forever`,
     )
 
-  /** The event that the loop waits for. An operator's skip ends that wait. */
-  let current: { readonly event: Event<Undecoded>; abandon(outcome: undefined): void } | undefined
-  const onSkipped = (): void => {
-    current?.abandon(undefined)
+  /** The event that the loop waits for. An operator's skip or the time limit ends that wait. */
+  let current: { readonly event: Event<Undecoded>; abandon(outcome: Failure | undefined): void } | undefined
+  const limit = new TimeLimit({ clock: host.clock, group: identity.name, timeoutMs, weak: false })
+  const abandon = (outcome: Failure | undefined): void => {
+    limit.close()
+    current?.abandon(outcome)
     current = undefined
   }
+  const onSkipped = (): void => abandon(undefined)
+  limit.onStuck = (error) => abandon({ error, key: undefined, attempts, isRunning: true })
 
   async function handle(event: Event<Undecoded>): Promise<Failure | undefined> {
-    const { value: stored, headers, time, deleted, raw, pointer, ack } = event
+    const { value: stored, deleted, raw, pointer } = event
     if (stored?.error !== undefined) return { error: stored.error, key: undefined, attempts: 1 }
     const prefix = raw.headers.findLast(({ name }) => name === form.values.prefixHeader)?.value
     let backoff: Backoff | undefined
@@ -132,13 +178,16 @@ export async function consume<T>(
         return { error: decodeFailed(stream, pointer, error), key: undefined, attempts: attempt }
       }
       const key = event.key ?? (deleted ? undefined : keyOfValue(form, value))
+      limit.start(pointer, host.clock.monotonicMs())
       try {
-        await handler({ value, key, headers, time, deleted, raw, stream: event.stream, pointer, ack })
+        await handler(new ConsumedEvent(event, { value, key }, limit))
         return undefined
       } catch (error) {
         // A handler that fails because of a shutdown says nothing about its event.
         throwIfAborted([signal, closing])
         if (attempt >= attempts) return { error, key, attempts }
+      } finally {
+        limit.stop(pointer)
       }
       backoff ??= new Backoff(host, pauses)
       await backoff.wait(signal, closing)
@@ -157,15 +206,23 @@ export async function consume<T>(
   const onOpen = (opened: GroupSource): void => {
     source = opened
   }
-  for await (const event of parts.read(undecoded, { until, tombstones, signal }, { onSkipped, onOpen })) {
-    const failure = await new Promise<Failure | undefined>((resolve, reject) => {
-      current = { event, abandon: resolve }
-      handle(event).then(resolve, reject)
-    })
-    if (failure === undefined) continue
+  try {
+    for await (const event of parts.read(undecoded, { until, tombstones, signal }, { onSkipped, onOpen })) {
+      const failure = await new Promise<Failure | undefined>((resolve, reject) => {
+        current = { event, abandon: resolve }
+        handle(event).then(resolve, reject)
+      })
+      if (failure !== undefined) await giveUp(event, failure)
+    }
+  } finally {
+    limit.close()
+  }
+
+  /** Writes the event to the dead letters, or else throws its error. */
+  async function giveUp(event: Event<Undecoded>, failure: Failure): Promise<void> {
     const { error } = failure
     // The dead letters may be a member of the set, where a failed event would loop forever.
-    if (target === undefined || event.stream === deadLetter) {
+    if (target === undefined || event.stream === deadLetter || failure.isRunning) {
       await source!.stalls.failed(event.pointer, error)
       throw error
     }

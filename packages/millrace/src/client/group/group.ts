@@ -6,7 +6,8 @@ import { scopedName, writtenNameProblem, storedName } from '../../protocol/names
 import type { Assignment, ResetPreview } from '../../protocol/admin/resource-views.ts'
 import { invalidArgument } from '../errors.ts'
 import type { Position } from '../read/positions.ts'
-import type { Event, EventForm } from '../read/events.ts'
+import type { EventForm } from '../read/events.ts'
+import type { HandlerEvent } from './time-limit.ts'
 import {
   type EventSource,
   GroupEventReader,
@@ -81,7 +82,7 @@ export interface Group<T> {
   reader(options?: GroupReadOptions): GroupReader<T>
   /** Also calls `handler` for tombstones, whose `value` is null. */
   consume(
-    handler: (event: Event<T | null>) => unknown,
+    handler: (event: HandlerEvent<T | null>) => unknown,
     options: ConsumeOptions & TombstonesOption,
   ): Promise<void>
   /**
@@ -90,25 +91,27 @@ export interface Group<T> {
    * to `deadLetter`, and then acknowledged. Resolves at `until`, or at the end of a sealed stream.
    *
    * @throws The handler's last error, or `decode`, if there is no `deadLetter`. The event is then redelivered.
+   * @throws `handler-stuck` if a call has not ended after four times `timeoutMs`. The reader leaves, and the event is redelivered.
    * @throws The errors of {@link Group.reader}, and those of a write to `deadLetter`.
    * @example
    * ```ts
    * await orders.group('billing').consume(({ value }) => bill(value), { deadLetter: 'shop/failed-orders' })
    * ```
    */
-  consume(handler: (event: Event<T>) => unknown, options?: ConsumeOptions): Promise<void>
+  consume(handler: (event: HandlerEvent<T>) => unknown, options?: ConsumeOptions): Promise<void>
   /** Also calls `handler` for tombstones, whose `value` is null. */
   process<V = never>(
-    handler: (event: Event<T | null>, step: Step<V>) => unknown,
+    handler: (event: HandlerEvent<T | null>, step: Step<V>) => unknown,
     options: ProcessOptions<V> & TombstonesOption,
   ): Promise<void>
   /**
    * Joins the group and processes each event exactly once: the group's progress, the changes to `table` and the writes to
    * streams take effect together. Run it in any number of processes. `handler` gets one event at a time, in order per key.
    * It may run again for the same event, so it must have no effects except through `step`. Resolves at `until`, or at the
-   * end of a sealed stream. Calls overlap only if one hangs: after a skip, a reassignment, or a conflict and a wait of 30 s.
+   * end of a sealed stream. Calls overlap only if one hangs: after a skip, a reassignment, four times `timeoutMs`, or a conflict
+   * and a wait of 30 s.
    *
-   * @throws The handler's last error, or `decode`. The events before that one are committed.
+   * @throws The handler's last error, `handler-stuck` or `decode`. The events before that one are committed.
    * @throws `conflict` if the group's progress is in another table, in a deleted one, or at another site. Reset the group.
    * On a promoted or restored stream, a new group needs that too, whatever its `from` is.
    * @throws `conflict` if the table has counted the next events already, also for another group, or if an output was restored alone.
@@ -122,7 +125,7 @@ export interface Group<T> {
    * ```
    */
   process<V = never>(
-    handler: (event: Event<T>, step: Step<V>) => unknown,
+    handler: (event: HandlerEvent<T>, step: Step<V>) => unknown,
     options?: ProcessOptions<V>,
   ): Promise<void>
   /**
@@ -203,7 +206,7 @@ export class GroupHandle<T> implements Group<T> {
     return this.#reader(this.#parts.form, options, hooks)
   }
 
-  consume(handler: (event: Event<T>) => unknown, options: ConsumeOptions = {}): Promise<void> {
+  consume(handler: (event: HandlerEvent<T>) => unknown, options: ConsumeOptions = {}): Promise<void> {
     return untilStopped(
       options,
       this.#operations
@@ -213,7 +216,7 @@ export class GroupHandle<T> implements Group<T> {
   }
 
   process<V>(
-    handler: (event: Event<T>, step: Step<V>) => unknown,
+    handler: (event: HandlerEvent<T>, step: Step<V>) => unknown,
     options: ProcessOptions<V> = {},
   ): Promise<void> {
     return untilStopped(
@@ -242,8 +245,10 @@ export class GroupHandle<T> implements Group<T> {
     if (!Number.isSafeInteger(bytesMax) || bytesMax < 1)
       throw invalidArgument(`bytesMax must be a positive integer, not ${bytesMax}`)
     const id = readerIdOf(context.host, options)
-    const open = async (signal: AbortSignal, meter: Meter): Promise<EventSource> =>
-      (await this.#operations.get()).openReader(id, { ...options, meter, ...hooks }, signal)
+    const open = async (signal: AbortSignal, meter: Meter, isByEvent: boolean): Promise<EventSource> => {
+      const takes = isByEvent ? 'events' : 'batches'
+      return (await this.#operations.get()).openReader(id, { ...options, meter, takes, ...hooks }, signal)
+    }
     return new GroupEventReader({ context, form, options, open })
   }
 

@@ -13,7 +13,7 @@ import { asMillraceError, groupNotFound, invalidArgument, isMillraceError } from
 import { SEGMENTS_AT_ONCE } from '../read/segment-order.ts'
 import { seek, type SeekOptions } from '../read/seek.ts'
 import type { Position } from '../read/positions.ts'
-import type { Event, EventForm } from '../read/events.ts'
+import type { EventForm } from '../read/events.ts'
 import { type EventSource, type ReadOptions, skipsCorrupt } from '../read/reader.ts'
 import { type Cuts, StreamMetadata } from '../metadata/metadata.ts'
 import { resolve, unlessNotFound } from '../metadata/resolve.ts'
@@ -44,7 +44,7 @@ import { describeGroup, skipEvent, type SkipOptions } from './unfinished.ts'
 import { TailStart } from '../metadata/tail-start.ts'
 import { checkOptions } from '../options.ts'
 import type { StoreContext } from '../store-context.ts'
-import type { Meter } from '../stats.ts'
+import type { HandlerEvent } from './time-limit.ts'
 import { refusalOfReader } from '../process/offsets.ts'
 import type { Step } from '../process/step.ts'
 import type { ProcessOptions } from '../process/types.ts'
@@ -109,7 +109,7 @@ export class GroupOperations<T> {
 
   consume(
     read: ConsumeParts<T>['read'],
-    handler: (event: Event<T>) => unknown,
+    handler: (event: HandlerEvent<T>) => unknown,
     options: ConsumeOptions,
   ): Promise<void> {
     const { identity, form, openOther } = this.#parts
@@ -117,12 +117,12 @@ export class GroupOperations<T> {
   }
 
   async process<V>(
-    handler: (event: Event<T>, step: Step<V>) => unknown,
+    handler: (event: HandlerEvent<T>, step: Step<V>) => unknown,
     options: ProcessOptions<V>,
   ): Promise<void> {
     const { form } = this.#parts
     const join = (signal: AbortSignal): Promise<GroupSource> =>
-      this.#open(readerIdOf(this.#identity.context.host, options), { ...options, isProcess: true }, signal)
+      this.#open(readerIdOf(this.#identity.context.host, options), { ...options, takes: 'steps' }, signal)
     const parts = { identity: this.#identity, form, join }
     const { processGroup } = await loadProcess(this.#parts.identity.context.host)
     return processGroup({ ...parts, group: (wanted) => this.#caughtUp(wanted) }, handler, options)
@@ -130,7 +130,7 @@ export class GroupOperations<T> {
 
   async openReader(
     id: string,
-    options: GroupReadOptions & Hooks & { meter: Meter },
+    options: GroupReadOptions & Hooks & Pick<GroupSourceParts, 'meter' | 'takes'>,
     signal: AbortSignal,
   ): Promise<EventSource> {
     const join = async (): Promise<GroupSource> => {
@@ -147,7 +147,8 @@ export class GroupOperations<T> {
     options: GroupSegmentsOptions,
     left: AbortSignal,
   ): AsyncGenerator<GroupSegment, undefined> {
-    const open: HandoutParts['open'] = (whole, signal) => this.#open(id, { ...options, whole }, signal)
+    const open: HandoutParts['open'] = (whole, signal) =>
+      this.#open(id, { ...options, whole, takes: 'batches' }, signal)
     return handOut(
       { identity: this.#identity, open },
       anyOf(this.#identity.context.closing, left, options.signal),
@@ -243,14 +244,14 @@ export class GroupOperations<T> {
   async #open(
     reader: string,
     options: GroupReadOptions &
-      Pick<GroupSourceParts, 'whole' | 'meter' | 'onHeld' | 'onSkipped' | 'onMissed'> & { isProcess?: true },
+      Pick<GroupSourceParts, 'takes' | 'whole' | 'meter' | 'onHeld' | 'onSkipped' | 'onMissed'>,
     signal: AbortSignal,
   ): Promise<GroupSource> {
     const { metadata } = this.#identity
     const { until, whole } = options
     const group = await orAborted(this.#caughtUp({ create: true }), signal)
     const findRefusal = async (): Promise<Error | undefined> =>
-      options.isProcess ? undefined : refusalOfReader(this.#identity, group.state.config, {})
+      options.takes === 'steps' ? undefined : refusalOfReader(this.#identity, group.state.config, {})
     const refusal = await orAborted(findRefusal(), signal)
     if (refusal !== undefined) throw refusal
     // The previous reader could not publish if it was killed or closed with its store, and short-lived readers never
@@ -284,6 +285,7 @@ export class GroupOperations<T> {
     await orAborted(group.fetch(), signal)
     const run = this.#identity.context.host.processes.begin()
     return new GroupSource({
+      takes: options.takes,
       meter: options.meter,
       onHeld: options.onHeld,
       onSkipped: options.onSkipped,

@@ -32,6 +32,10 @@ export class RejoiningSource implements EventSource {
     }
   }
 
+  endTurn(cursor: { readonly rest: EventBatch }): boolean {
+    return this.#source.endTurn(cursor)
+  }
+
   async confirm(signal: AbortSignal): Promise<void> {
     await this.#source.confirm(signal).catch((error: unknown) => {
       if (!this.#source.isOutdated) throw error

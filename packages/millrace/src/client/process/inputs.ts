@@ -3,15 +3,17 @@ import { type Era, eraAt } from '../../protocol/era.ts'
 import { streamOfSegment } from '../../protocol/names.ts'
 import type { StoreContext } from '../store-context.ts'
 import { EventWalker } from '../read/event-walker.ts'
-import { type Claim, type Event, type EventBatch, EventCursor, type EventForm } from '../read/events.ts'
+import { type Claim, type EventBatch, EventCursor, type EventForm } from '../read/events.ts'
 import { Meter } from '../stats.ts'
+import type { HandlerEvent, TimeLimit } from '../group/time-limit.ts'
 import type { TombstonesOption } from '../read/reader.ts'
 
 export interface Input<T> {
   readonly segment: string
   readonly endOffset: number
+  readonly bytes: number
   /** Undefined for a skipped tombstone, and with `error`. */
-  readonly event: Event<T> | undefined
+  readonly event: HandlerEvent<T> | undefined
   readonly error?: unknown
 }
 
@@ -28,6 +30,10 @@ export class Inputs {
   constructor(batches: readonly EventBatch[], context: StoreContext) {
     this.#batches = batches
     this.#context = context
+  }
+
+  get firstSegment(): string | undefined {
+    return this.#batches[0]?.segment
   }
 
   get hasLostSegment(): boolean {
@@ -48,8 +54,11 @@ export class Inputs {
     return [...new Set(this.#batches.map(({ segment }) => segment))]
   }
 
-  keepOnly(kept: string): void {
+  /** Removes the events of all segments, or of all but one, and returns them. */
+  takeAllBut(kept: string | undefined): readonly EventBatch[] {
+    const taken = this.#batches.filter(({ segment }) => segment !== kept)
     this.#batches = this.#batches.filter(({ segment }) => segment === kept)
+    return taken
   }
 
   /**
@@ -98,7 +107,12 @@ export class Inputs {
   }
 
   /** Decodes the first events. Each attempt gets its own copy, because a handler may modify values. */
-  decode<T>(form: EventForm<T>, most: number, options: Partial<TombstonesOption>): readonly Input<T>[] {
+  decode<T>(
+    form: EventForm<T>,
+    most: number,
+    options: Partial<TombstonesOption>,
+    timeLimit: TimeLimit,
+  ): readonly Input<T>[] {
     const inputs: Input<T>[] = []
     for (const { segment, offset, data, form: stored, marks } of this.#batches) {
       if (inputs.length === most) break
@@ -106,16 +120,21 @@ export class Inputs {
       const claim = { lost: false, ack: () => undefined }
       const cursor = new EventCursor(
         form,
-        { segment, offset, data: Buffer.from(data), form: stored, marks, claim },
+        { segment, offset, data: Buffer.from(data), form: stored, marks, claim, timeLimit },
         new Meter(),
         options,
       )
-      while (!cursor.done && inputs.length < most)
+      while (!cursor.done && inputs.length < most) {
+        const from = cursor.endOffset
+        let event: HandlerEvent<T> | undefined
+        let error: unknown
         try {
-          inputs.push({ segment, event: cursor.next(), endOffset: cursor.endOffset })
-        } catch (error) {
-          inputs.push({ segment, event: undefined, endOffset: cursor.endOffset, error })
+          event = cursor.next() as HandlerEvent<T> | undefined
+        } catch (thrown) {
+          error = thrown
         }
+        inputs.push({ segment, event, endOffset: cursor.endOffset, bytes: cursor.endOffset - from, error })
+      }
     }
     return inputs
   }

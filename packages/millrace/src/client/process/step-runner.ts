@@ -10,7 +10,8 @@ import { streamOfSegment } from '../../protocol/names.ts'
 import { type ErrorCode, isMillraceError, type MillraceError } from '../errors.ts'
 import type { GroupSource } from '../group/reader/source.ts'
 import type { Retries } from '../group/retries.ts'
-import type { Claim, Event, EventForm } from '../read/events.ts'
+import { type HandlerEvent, TimeLimit } from '../group/time-limit.ts'
+import type { Claim, EventForm } from '../read/events.ts'
 import type { TombstonesOption } from '../read/reader.ts'
 import type { StoreContext } from '../store-context.ts'
 import type { Snapshot } from './commit.ts'
@@ -26,7 +27,7 @@ const BATCHES_MAX = 256
 const INPUT_BYTES_TARGET = 4 * 1024 * 1024
 /** Steps grow by this factor after a commit, and shrink by it after a conflict. */
 const GROWTH = 8
-/** A step takes no further event after this time. */
+/** A step takes no further event after this time. Its segments have then had their turn. */
 const HANDLING_MS = 500
 /** After this time, the events before a running handler are committed without it. */
 const HANGING_MS = 2000
@@ -47,13 +48,15 @@ const OF_ONE_EVENT: readonly ErrorCode[] = [
 
 export interface StepRunnerParts<T, V> {
   readonly context: StoreContext
+  readonly group: string
   readonly form: EventForm<T>
   readonly table: TableParts<V> | undefined
   readonly source: GroupSource
   readonly committer: GroupCommitter
-  readonly handler: (event: Event<T>, step: Step<V>) => unknown
+  readonly handler: (event: HandlerEvent<T>, step: Step<V>) => unknown
   readonly options: ProcessOptions<V> & Partial<TombstonesOption>
   readonly retries: Retries
+  readonly timeoutMs: number
   readonly signal: AbortSignal
   /** Whether the group is still in the generation of this run. */
   isCurrent(): boolean
@@ -69,6 +72,14 @@ type Handled = { readonly count: number } & (
   | { readonly kind: 'failed'; readonly error: unknown }
 )
 
+/** A call of the handler whose step was committed without it. */
+interface SlowCall<T> {
+  readonly input: Input<T>
+  isRunning: boolean
+  /** Set if the time limit has ended it. */
+  error?: MillraceError
+}
+
 export class StepRunner<T, V> {
   readonly #parts: StepRunnerParts<T, V>
   readonly #search: CrashSearch
@@ -79,9 +90,13 @@ export class StepRunner<T, V> {
   #conflicts: Backoff | undefined
   #failing: { readonly pointer: string; readonly backoff: Backoff; attempts: number } | undefined
   /** The event of an abandoned call of the handler. It is handled again once that call has ended, first in its step. */
-  #slow: { readonly input: Input<T>; isRunning(): boolean } | undefined
+  #slow: SlowCall<T> | undefined
+  /** That of the last call of the handler. */
+  #timeLimit: TimeLimit | undefined
+  /** When the inputs were fetched. */
+  #fetchedMs = 0
   /** The event for whose handler or next attempt the worker waits. */
-  #unfinished: Event<T> | undefined
+  #unfinished: HandlerEvent<T> | undefined
 
   constructor(parts: StepRunnerParts<T, V>) {
     this.#parts = parts
@@ -90,6 +105,15 @@ export class StepRunner<T, V> {
 
   /** `fenced` means that the group was reset or deleted, that its table was deleted, or that another reader has taken events. */
   async run(): Promise<'finished' | 'fenced'> {
+    const { signal } = this.#parts
+    try {
+      return await this.#runSteps()
+    } finally {
+      this.#timeLimit?.close(signal.reason)
+    }
+  }
+
+  async #runSteps(): Promise<'finished' | 'fenced'> {
     const { source, committer, signal } = this.#parts
     for (let inputs = await this.#fetch(); inputs !== undefined; inputs = await this.#fetch()) {
       // After the fetch, because a stream steps down before it gets the first event of another site.
@@ -97,7 +121,7 @@ export class StepRunner<T, V> {
         return 'fenced'
       for (let segments = inputs.ownedSegments(); segments.length > 0; segments = inputs.ownedSegments()) {
         const current = segments[0]!
-        if (source.takeBackUnless(current)) inputs.keepOnly(current)
+        source.takeBackUnless(current, inputs)
         source.stalls.workOn(current, () => this.#unfinished)
         await source.confirm(signal)
         const snapshot = await orAborted(committer.load(segments), signal)
@@ -123,18 +147,21 @@ export class StepRunner<T, V> {
       bytes += batch.data.length
     }
     for (const batch of batches) await form.values.prepareBatch?.(batch, signal)
+    this.#fetchedMs = context.host.clock.monotonicMs()
     return new Inputs(batches, context)
   }
 
   async #step(inputs: Inputs, snapshot: Snapshot): Promise<void> {
-    const { context, source, table, signal } = this.#parts
-    const events = await this.#nextEvents(inputs)
+    const { context, source, table, signal, group, timeoutMs } = this.#parts
+    const { clock } = context.host
+    const timeLimit = new TimeLimit({ clock, group, timeoutMs, weak: true })
+    const events = await this.#nextEvents(inputs, timeLimit)
     if (events.length === 0) return
     const effects = new Effects(context, table, { signal })
     if (this.#keysRead.length > 0)
       await effects.prefetch(new Set([...this.#keysRead, ...events.map(({ event }) => event?.key)]))
     this.#unfinished = events[0]!.event
-    const handled = await this.#handle(inputs, events, effects)
+    const handled = await this.#handle(inputs, events, { effects, timeLimit })
     if (handled.count > 0) this.#unfinished = undefined
     if (effects.failure !== undefined) throw effects.failure.error
     this.#keysRead = effects.keysRead
@@ -142,6 +169,9 @@ export class StepRunner<T, V> {
     const { count } = handled
     if (handled.kind === 'failed' && count === 0)
       return this.#retry(inputs, events[0]!, { effects, error: handled.error })
+    const isLate = handled.kind === 'done' && clock.monotonicMs() >= this.#fetchedMs + HANDLING_MS
+    // A worker with a backlog is busy during its commits too. Otherwise it would never look saturated on a slow log.
+    if (isLate && count < events.length) source.workload!.start(events[count - 1]!.segment)
     // The step has some effects of the unfinished event, so the earlier ones are handled again.
     if (handled.kind === 'failed') this.#limit = count
     else if (await this.#commit(inputs, snapshot, { events: events.slice(0, count), effects })) {
@@ -150,23 +180,25 @@ export class StepRunner<T, V> {
       this.#limit = Math.min(count < events.length ? 2 * count : GROWTH * this.#limit, EVENTS_MAX)
       this.#conflicts = undefined
       await this.#parts.committer.prune()
+      const served = new Set(isLate ? events.slice(0, count).map(({ segment }) => segment) : [])
+      if (isLate) source.putBack(inputs.takeAllBut(undefined), [...served])
     } else {
       this.#limit = Math.ceil(count / GROWTH)
       if (handled.kind === 'abandoned') {
         // The group's position is at a healthy event, which must not be reported as stuck.
         source.stalls.resumed()
-        await this.#wait(inputs, OVERLAP_MS, () => this.#slow!.isRunning())
+        await this.#wait(inputs, OVERLAP_MS, () => this.#slow!.isRunning)
       }
       await this.#afterConflict()
     }
   }
 
   /** Empty if the step has to start again from a new snapshot. */
-  async #nextEvents(inputs: Inputs): Promise<readonly Input<T>[]> {
+  async #nextEvents(inputs: Inputs, timeLimit: TimeLimit): Promise<readonly Input<T>[]> {
     const { form, options, signal } = this.#parts
     const [first] = inputs.ownedSegments()
     if (first === undefined) return []
-    const events = inputs.decode(form, Math.min(this.#limit, this.#search.sizeIn(first)), options)
+    const events = inputs.decode(form, Math.min(this.#limit, this.#search.sizeIn(first)), options, timeLimit)
     const slow = this.#slow
     const slowAt = slow
       ? events.findIndex(
@@ -175,8 +207,10 @@ export class StepRunner<T, V> {
       : -1
     if (slowAt === 0) {
       this.#unfinished = slow!.input.event
-      await this.#wait(inputs, Infinity, () => slow!.isRunning())
+      await this.#wait(inputs, Infinity, () => slow!.isRunning)
       this.#slow = undefined
+      this.#timeLimit?.close()
+      if (slow!.error !== undefined) await this.#countFailure(inputs, slow!.input, slow!.error)
       return []
     }
     const count = await orAborted(this.#search.beforeStep(events), signal)
@@ -185,34 +219,63 @@ export class StepRunner<T, V> {
 
   /** Ends early when a segment is lost, as by an operator's skip. */
   async #wait(inputs: Inputs, ms: number, isNeeded = (): boolean => true): Promise<void> {
-    const { context, signal } = this.#parts
-    for (let leftMs = ms; leftMs > 0 && isNeeded() && !inputs.hasLostSegment; leftMs -= POLL_MS)
+    const { context, source, signal } = this.#parts
+    const current = inputs.firstSegment!
+    // The handler's retries and slow calls keep the worker busy.
+    source.workload!.start(current)
+    for (let leftMs = ms; leftMs > 0 && isNeeded() && !inputs.hasLostSegment; leftMs -= POLL_MS) {
+      source.takeBackUnless(current, inputs)
       await sleep(context.host.clock, Math.min(leftMs, POLL_MS), signal)
+    }
+    source.workload!.stop()
   }
 
-  async #handle(inputs: Inputs, events: readonly Input<T>[], effects: Effects<V>): Promise<Handled> {
-    const { context, handler, options, signal } = this.#parts
+  async #handle(
+    inputs: Inputs,
+    events: readonly Input<T>[],
+    { effects, timeLimit }: { effects: Effects<V>; timeLimit: TimeLimit },
+  ): Promise<Handled> {
+    const { context, handler, options, signal, source } = this.#parts
+    const workload = source.workload!
     const { clock } = context.host
     let resolve: (handled: Handled) => void
     const promise = new Promise<Handled>((settle) => {
       resolve = settle
     })
-    const endMs = clock.monotonicMs() + HANDLING_MS
+    let nowMs = clock.monotonicMs()
+    const endMs = nowMs + HANDLING_MS
     let count = 0
-    let isRunning = true
+    let slow: SlowCall<T> | undefined
+    this.#timeLimit = timeLimit
+    timeLimit.onStuck = (error) => {
+      if (slow !== undefined) Object.assign(slow, { isRunning: false, error })
+      resolve({ kind: 'failed', count, error })
+    }
     const watch = (): void => {
       if (count === events.length) return
-      if (count > 0 || inputs.hasLostSegment) {
-        effects.abandonEvent()
-        this.#slow = inputs.hasLostSegment ? undefined : { input: events[count]!, isRunning: () => isRunning }
-        resolve({ kind: 'abandoned', count })
-      } else timer = clock.setTimer(HANDLING_MS, watch)
+      if (count === 0 && !inputs.hasLostSegment) {
+        source.takeBackUnless(events[0]!.segment, inputs)
+        timer = clock.setTimer(HANDLING_MS, watch)
+        return
+      }
+      effects.abandonEvent()
+      if (inputs.hasLostSegment) timeLimit.close()
+      else slow = { input: events[count]!, isRunning: true }
+      this.#slow = slow
+      resolve({ kind: 'abandoned', count })
     }
     let timer = clock.setTimer(HANGING_MS, watch)
     const handleAll = async (): Promise<void> => {
-      for (const { event, error } of events) {
-        if (event !== undefined) await handler(event, effects.step)
-        else if (
+      for (const { event, error, segment, bytes } of events) {
+        if (segment !== events[count - 1]?.segment) workload.start(segment)
+        if (event !== undefined) {
+          timeLimit.start(event.pointer, nowMs)
+          try {
+            await handler(event, effects.step)
+          } finally {
+            timeLimit.stop(event.pointer)
+          }
+        } else if (
           error !== undefined &&
           !(options.onDecodeError === 'skip' && isMillraceError(error) && error.code === 'decode')
         )
@@ -220,12 +283,16 @@ export class StepRunner<T, V> {
         if (!effects.isSettled) await effects.settle()
         effects.finishEvent()
         count++
-        if (effects.isClosed || effects.isFull || signal.aborted || clock.monotonicMs() >= endMs) return
+        if (effects.isClosed) return
+        workload.meter.count(1, bytes)
+        nowMs = clock.monotonicMs()
+        if (effects.isFull || signal.aborted || nowMs >= endMs) return
       }
     }
     handleAll()
       .finally(() => {
-        isRunning = false
+        timeLimit.close()
+        if (slow !== undefined) slow.isRunning = false
       })
       .then(
         () => resolve({ kind: 'done', count }),
@@ -235,6 +302,7 @@ export class StepRunner<T, V> {
       return await orAborted(promise, signal)
     } finally {
       timer.cancel()
+      workload.stop()
       effects.isClosed = true
     }
   }
@@ -279,11 +347,14 @@ export class StepRunner<T, V> {
     input: Input<T>,
     { effects, error }: { effects: Effects<V>; error: unknown },
   ): Promise<void> {
-    const { context, committer, retries } = this.#parts
-    const { event } = input
-    if (event === undefined) return this.#fail(input, error)
-    if (!(await committer.isCurrent(effects.tableChange()))) return this.#afterConflict()
-    const { pointer } = event
+    if (input.event === undefined) return this.#fail(input, error)
+    if (!(await this.#parts.committer.isCurrent(effects.tableChange()))) return this.#afterConflict()
+    return this.#countFailure(inputs, input, error)
+  }
+
+  async #countFailure(inputs: Inputs, input: Input<T>, error: unknown): Promise<void> {
+    const { context, retries } = this.#parts
+    const { pointer } = input.event!
     if (this.#failing?.pointer !== pointer)
       this.#failing = { pointer, backoff: new Backoff(context.host, retries.pauses), attempts: 0 }
     if (++this.#failing.attempts >= retries.attempts) return this.#fail(input, error)

@@ -21,4 +21,9 @@ export interface ProcessOptions<V = Json>
   readonly attempts?: number | undefined
   /** The delay before the second attempt. It grows as in `group.consume()`. The default is 100. */
   readonly backoffMs?: number | undefined
+  /**
+   * How long one call of the handler may run. Then `event.signal` aborts, but a late success still counts. After four times
+   * the limit, the attempt fails with `handler-stuck`. The default is 900,000, and `Infinity` disables the limit.
+   */
+  readonly timeoutMs?: number | undefined
 }

@@ -16,7 +16,7 @@ import { ControllerError } from '../../protocol/controller/service.ts'
 import { called, invalidArgument, isMillraceError, MillraceError } from '../errors.ts'
 import { parseStreamName } from '../metadata/stream-name.ts'
 import { TailStart } from '../metadata/tail-start.ts'
-import { checkOptions, untilStopped } from '../options.ts'
+import { checkOptions, untilStopped, timeoutMsOf } from '../options.ts'
 import { checkedTime } from '../time/writer-time.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import { explainOutage, QueueAdmin } from './operations.ts'
@@ -27,7 +27,6 @@ import { writtenScopedName } from '../../protocol/names.ts'
 const loadConsumer = lazyModule(() => import('./consumer.ts'))
 const loadWorker = lazyModule(() => import('./worker.ts'))
 
-const TIMEOUT_MS = 900_000
 /** Kubernetes kills a process 30 s after it has asked it to stop. */
 const GRACE_MS = 25_000
 
@@ -72,11 +71,10 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
         until: true,
         signal: true,
       })
-      const { concurrency = 1, timeoutMs = TIMEOUT_MS, graceMs = GRACE_MS, signal } = options
+      const { concurrency = 1, graceMs = GRACE_MS, signal } = options
       if (!Number.isSafeInteger(concurrency) || concurrency < 1)
         throw invalidArgument(`concurrency must be a positive integer, not ${concurrency}`)
-      if (typeof timeoutMs !== 'number' || !(timeoutMs > 0))
-        throw invalidArgument(`timeoutMs must be a positive number or Infinity, not ${timeoutMs}`)
+      const timeoutMs = timeoutMsOf(options)
       if (typeof graceMs !== 'number' || !(graceMs >= 0))
         throw invalidArgument(`graceMs must be 0 or more, not ${graceMs}`)
       if (options.until !== undefined && options.until !== 'tail')

@@ -84,6 +84,8 @@ export interface EventBatch extends StoredEvents {
   readonly marks?: Marks | undefined
   /** Only for readers of a group. */
   readonly claim?: Claim | undefined
+  /** Only for `process()`: the source of each event's `signal`. */
+  readonly timeLimit?: { signalOf(pointer: string): AbortSignal } | undefined
   /** The reader's position at an offset of this batch. Absent for readers of a group or of `segments`. */
   readonly positionAt?: (offset: number) => StreamCut
 }
@@ -152,6 +154,15 @@ export class EventCursor<T> {
   /** Where the last event that `next` has passed ends in the segment. */
   get endOffset(): number {
     return this.#walker.endOffset
+  }
+
+  /** The events that `next` has not passed. */
+  get rest(): EventBatch {
+    return { ...this.#batch, offset: this.#walker.endOffset, data: this.data.subarray(this.#walker.end) }
+  }
+
+  signalOf(pointer: string): AbortSignal | undefined {
+    return this.#batch.timeLimit?.signalOf(pointer)
   }
 
   get done(): boolean {
@@ -269,6 +280,10 @@ class PlainEvent<T> implements Event<T> {
     return this.#cursor.positionAt(this.#endOffset)
   }
 
+  get signal(): AbortSignal | undefined {
+    return this.#cursor.signalOf(this.pointer)
+  }
+
   get deleted(): boolean {
     return false
   }
@@ -330,6 +345,10 @@ class EnvelopeEvent<T> implements Event<T> {
 
   get position(): StreamCut | undefined {
     return this.#cursor.positionAt(this.#endOffset)
+  }
+
+  get signal(): AbortSignal | undefined {
+    return this.#cursor.signalOf(this.pointer)
   }
 
   get deleted(): boolean {

@@ -158,6 +158,8 @@ export interface EventSource {
   next(signal: AbortSignal): Promise<EventBatch | undefined>
   /** Called periodically while a batch is being delivered. Resolves once the batch's claim is known to be current. */
   confirm?(signal: AbortSignal): Promise<void>
+  /** For a loop over single events: takes back the rest of the last batch if its segment has had its turn. Returns whether it did. */
+  endTurn?(cursor: { readonly rest: EventBatch }): boolean
   /** Resolves when all earlier acknowledgements are saved. Group readers only. */
   commit?(signal: AbortSignal): Promise<void>
   /** Rejects if the group could not record which events were processed. */
@@ -169,8 +171,8 @@ export interface EventReaderParts<T> {
   readonly form: EventForm<T>
   readonly options: Pick<ReadOptions, 'signal' | 'onDecodeError'> & Partial<TombstonesOption>
   readonly key?: WantedKey | undefined
-  /** Called when the application asks for the first event. */
-  readonly open: (signal: AbortSignal, meter: Meter) => Promise<EventSource>
+  /** Called when the application asks for the first event. `isByEvent` is false for `batches()`. */
+  readonly open: (signal: AbortSignal, meter: Meter, isByEvent: boolean) => Promise<EventSource>
 }
 
 type Result<V> = IteratorResult<V, undefined>
@@ -200,13 +202,13 @@ export class EventReader<T, E extends Event<T> = Event<T>> implements Reader<T, 
   #cursor: EventCursor<T> | undefined
   /** The last delivered event. It is acknowledged when the application asks for the next one. */
   #last: E | undefined
-  /** Undefined in a loop over batches. */
-  #delivered: (() => E | undefined) | undefined
+  readonly #delivered = (): E | undefined => this.#last
   /** Thrown after the events before it have been delivered. */
   #failure: { readonly error: unknown } | undefined
   /** Settles when all queued steps are done. Undefined if there are none. */
   #queue: Promise<unknown> | undefined
   #hasLoop = false
+  #isByEvent = false
   #hasReturned = false
   #closed: Promise<void> | undefined
   /** When the reader last yielded. Wall-clock time, because the monotonic clock stops while the machine sleeps. */
@@ -226,8 +228,9 @@ export class EventReader<T, E extends Event<T> = Event<T>> implements Reader<T, 
   }
 
   [Symbol.asyncIterator](): AsyncIterator<E, undefined> {
-    this.#delivered = () => this.#last
-    return this.#loop(() => this.#nextEvent())
+    const iterator = this.#loop(() => this.#nextEvent())
+    this.#isByEvent = true
+    return iterator
   }
 
   batches(): AsyncIterable<readonly E[]> {
@@ -327,6 +330,7 @@ export class EventReader<T, E extends Event<T> = Event<T>> implements Reader<T, 
       if (this.#last !== undefined) return Promise.resolve({ done: false, value: this.#last })
     }
     return this.#enqueue<E>(async () => {
+      if (this.#cursor?.done === false && this.#opened!.endTurn?.(this.#cursor)) this.#cursor = undefined
       do {
         this.#last = this.#takeEvent()
       } while (this.#last === undefined && (await this.#fill()))
@@ -376,7 +380,7 @@ export class EventReader<T, E extends Event<T> = Event<T>> implements Reader<T, 
   async #fill(): Promise<boolean> {
     if (this.#failure !== undefined) throw this.#failure.error
     const { signal } = this.#ended
-    this.#source ??= this.#parts.open(signal, this.#meter)
+    this.#source ??= this.#parts.open(signal, this.#meter, this.#isByEvent)
     const source = await this.#source
     this.#opened = source
     // So that the first event already has a window.
@@ -396,7 +400,7 @@ export class EventReader<T, E extends Event<T> = Event<T>> implements Reader<T, 
       // The group may have reassigned the segment meanwhile.
       if (this.#isYieldDue) await source.confirm?.(signal)
     }
-    if (batch.claim !== undefined) batch.claim.delivered = this.#delivered
+    if (batch.claim !== undefined && this.#isByEvent) batch.claim.delivered = this.#delivered
     this.#cursor = new EventCursor(form, batch, this.#meter, options, key)
     return true
   }

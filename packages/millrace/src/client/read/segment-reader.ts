@@ -22,7 +22,7 @@ import { failureOf } from '../wire/segment-replies.ts'
 import type { Listener, Reply, StoreConnection } from '../wire/store-connection.ts'
 import { eventAfterCorruption, eventBytesAt } from './corruption.ts'
 import { Credit } from './credit.ts'
-import { EventWalker, isOfTopic } from './event-walker.ts'
+import { EventWalker, isOfTopic, type StoredEvents } from './event-walker.ts'
 import { Form } from '../../protocol/segment/segment-attributes.ts'
 import { checkTag, otherHistory } from './cuts.ts'
 
@@ -182,6 +182,16 @@ export class SegmentReader {
     if (chunk !== undefined) this.#free(chunk)
     this.#readOn()
     return chunk
+  }
+
+  /** Makes taken events the next chunk again. They count against the budget as before. */
+  putBack({ offset, data: rest, form, marks }: StoredEvents & { readonly marks?: Marks | undefined }): void {
+    // A small view would keep its whole reply in memory, and the budget counts only the view.
+    const data = 2 * rest.length < rest.buffer.byteLength ? Buffer.from(rest) : rest
+    this.#chunks.unshift({ kind: 'events', offset, data, marks, ...(form !== undefined && { form }) })
+    this.#options.budget.overdraw(data.length)
+    this.#parts.meter?.addInFlight(data.length)
+    this.#reportHeld()
   }
 
   close(): void {

@@ -4,6 +4,7 @@
  */
 import { ByteBudget } from '../../base/concurrency/byte-budget.ts'
 import { throwIfAborted } from '../../base/concurrency/waiting.ts'
+import type { EventBatch } from './events.ts'
 import { type Chunk, SegmentReader, type SegmentReaderOptions } from './segment-reader.ts'
 import type { ConnectionParts } from '../wire/segment-connection.ts'
 
@@ -41,8 +42,8 @@ export class SegmentReaders<K = bigint> {
   readonly #options: SegmentReadersOptions
   readonly #budget: ByteBudget
   readonly #readers = new Map<K, SegmentReader>()
-  /** Segments with a chunk to take, in the order in which it arrived. */
-  readonly #ready = new Set<K>()
+  /** Segments with a chunk to take, in the order of their turns. */
+  #ready = new Set<K>()
   #wake: (() => void) | undefined
   /** The signal of the last call to `next`, which has `#onAbort` as a listener. */
   #signal: AbortSignal | undefined
@@ -94,6 +95,20 @@ export class SegmentReaders<K = bigint> {
       return { id, segment: reader.segment, chunk }
     }
     return undefined
+  }
+
+  isReady(id: K): boolean {
+    return this.#ready.has(id)
+  }
+
+  /**
+   * Takes back events, in the order in which they were taken. Their segments keep their places in line, except that those
+   * in `served` go to the end.
+   */
+  putBack(taken: readonly (EventBatch & { readonly claim: K })[], served: readonly K[]): void {
+    for (const batch of taken.toReversed()) this.#readers.get(batch.claim)?.putBack(batch)
+    this.#ready = new Set([...taken.map(({ claim }) => claim), ...this.#ready])
+    for (const id of served) if (this.#ready.delete(id)) this.#ready.add(id)
   }
 
   /**

@@ -48,6 +48,7 @@ const STATUSES: Readonly<Record<ErrorCode, number>> = {
   'position-lost': 410,
   'group-mismatch': 409,
   'reader-replaced': 409,
+  'handler-stuck': 500,
   'lease-expired': 409,
   'segment-not-open': 409,
   'stream-sealed': 409,

@@ -1,10 +1,11 @@
 /**
  * Rebalancing: which unassigned segments a reader acquires, and which of its own it releases. There is no coordinator,
  * so readers act in time slots. The one with the fewest segments acquires first, and the one with the most releases
- * first.
+ * first. A busy group goes by busy time instead (busy-balancing.ts).
  */
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import type { Assignment } from './assignment.ts'
+import { type AssignmentOffer, isByBusyTime, toOffer } from './busy-balancing.ts'
 import type { Member } from './member.ts'
 import { isMarked } from './reader-id.ts'
 
@@ -19,10 +20,14 @@ const SHORT_SLOT_MS = 100
 const OFFER_REFRESHES = 3
 /** How many write times a reader may need for one successful write while others are writing too. */
 const TURN_WRITES = 3
+/** For this long, only the reader that an offer names acquires its segment. */
+const OFFER_MS = 5000
 
 export interface SegmentPosition {
   readonly segment: string
   readonly offset: number
+  /** For an offered segment: the fraction of its last reader's time that it took. */
+  readonly share?: number
 }
 
 interface Release {
@@ -31,18 +36,27 @@ interface Release {
   readonly isReleaseOverdue?: true
   /** Until then this reader acquires nothing. */
   readonly offeredUntilMs?: number
+  /** The released segments that are meant for particular readers. */
+  readonly offers?: readonly AssignmentOffer[]
 }
 
 /**
  * A reader releases segments when it has at least two more than another reader, unless enough unassigned ones remain
  * for that reader. Java instead weighs segments by lag, which its readers report only after their first read, so
- * segments keep moving in an idle group. Counting gives the same result when all readers are busy.
+ * segments keep moving in an idle group.
  */
 export function toRelease(state: GroupState, member: Member): Release {
   const { reader, assignments, nowMs, timers } = member
   const counts = countsOf(state)
   // Release segments that reached this reader's `until`, because other readers may continue past it.
   const done = counts.size > 1 ? [...assignments.values()].filter(({ end }) => end?.kind === 'at-cut') : []
+  if (isByBusyTime(state, member)) {
+    const offers = toOffer(state, member)
+    const offered = offers.map(({ assignment }) => assignment)
+    return offered.some((assignment) => member.delivering.has(assignment))
+      ? { released: done, releaseMs: undefined, isReleaseOverdue: true }
+      : { released: [...done, ...offered], releaseMs: undefined, offers }
+  }
   const least = Math.min(...counts.values())
   if (assignments.size <= least + Math.max(1, state.unassigned.size))
     return { released: done, releaseMs: undefined }
@@ -52,9 +66,11 @@ export function toRelease(state: GroupState, member: Member): Release {
   const slotMs = nowMs + slotMsOf(state, member) * slot * (hasNewReader ? 1 : backoff)
   const releaseMs = Math.min(timers.releaseMs ?? Number.POSITIVE_INFINITY, slotMs)
   if (nowMs < releaseMs && timers.isReleaseOverdue !== true) return { released: done, releaseMs }
-  const idle = [...assignments.values()].filter(
-    (assignment) => !member.delivering.has(assignment) && assignment.end === undefined,
-  )
+  // The least busy segments go first. Otherwise this rule could undo a move by busy time.
+  const shareOf = ({ segment }: Assignment): number => member.workload?.shares.get(segment) ?? 0
+  const idle = [...assignments.values()]
+    .filter((assignment) => !member.delivering.has(assignment) && assignment.end === undefined)
+    .toSorted((a, b) => shareOf(b) - shareOf(a))
   if (idle.length === 0) return { released: done, releaseMs: undefined, isReleaseOverdue: true }
   const fair = Math.ceil(state.segmentCount / state.readers.length)
   const count = Math.max(1, assignments.size - fair)
@@ -67,11 +83,17 @@ export function toRelease(state: GroupState, member: Member): Release {
 interface Acquisition {
   readonly acquired: readonly SegmentPosition[]
   readonly acquireMs: number | undefined
+  readonly isOffered?: true
 }
 
 export function toAcquire(state: GroupState, member: Member): Acquisition {
   const { reader, assignments, nowMs, timers } = member
-  const available = availableTo(state, member)
+  const byTaker = Map.groupBy(availableTo(state, member), ({ segment }) => takerOf(segment, member))
+  const offered = byTaker
+    .get(reader)
+    ?.map((one) => ({ ...one, share: member.loads!.offers.get(one.segment)!.share }))
+  if (offered !== undefined) return { acquired: offered, acquireMs: timers.acquireMs, isOffered: true }
+  const available = byTaker.get(undefined) ?? []
   if (available.length === 0) return { acquired: [], acquireMs: undefined }
   const counts = countsOf(state)
   const readers = counts.size
@@ -88,6 +110,13 @@ export function toAcquire(state: GroupState, member: Member): Acquisition {
     acquired,
     acquireMs: isMore ? startMs(assignments.size + acquired.length) + slotMs * (readers - rank) : undefined,
   }
+}
+
+/** Undefined if any reader may acquire the segment. */
+function takerOf(segment: string, { loads, nowMs, writeMs }: Member): string | undefined {
+  const offer = loads?.offers.get(segment)
+  const isOpen = offer !== undefined && nowMs < offer.seenMs + OFFER_MS + TURN_WRITES * writeMs
+  return isOpen ? offer.taker : undefined
 }
 
 /** Unassigned segments that have something for this reader. */

@@ -21,6 +21,8 @@ import { type Member, recordIntervalMs, type Timers } from './member.ts'
 import { isMarked, isNamesake } from './reader-id.ts'
 import type { ReadingBounds } from './reading-bounds.ts'
 import { availableTo, type SegmentPosition, fairShareOf, toAcquire, toRelease } from './balancing.ts'
+import { isBusyNoteDue } from './busy-balancing.ts'
+import { busyNoteOf, offerNoteOf } from '../state/loads.ts'
 import type { Proposal } from '../state/synchronizer.ts'
 
 export type ReaderDecision =
@@ -143,6 +145,7 @@ function join(state: GroupState, member: Member): Proposal<ReaderDecision> {
     recordMs: recordDueMs(state, member),
     heartbeatMs: nowMs + HEARTBEAT_MS,
     checkpointMs: checkpointDueMs(state, nowMs),
+    notedMs: nowMs,
   }
   return {
     updates,
@@ -221,10 +224,17 @@ function report(state: GroupState, member: Member, checkpoint: string): Proposal
 function makeProgress(state: GroupState, member: Member): Proposal<ReaderDecision> {
   const { reader, assignments, nowMs, timers } = member
   const { completed, updates } = complete(state, reader, [...assignments.values()])
-  const { released, releaseMs, isReleaseOverdue = false, offeredUntilMs } = toRelease(state, member)
+  const {
+    released,
+    releaseMs,
+    isReleaseOverdue = false,
+    offeredUntilMs,
+    offers = [],
+  } = toRelease(state, member)
   for (const { segment, position } of released)
     updates.push({ kind: 'release-segment', reader, segment, offset: position })
-  const { acquired, acquireMs } = toAcquire(state, member)
+  for (const offer of offers) updates.push(offerNoteOf(reader, offer))
+  const { acquired, acquireMs, isOffered = false } = toAcquire(state, member)
   for (const { segment } of acquired) updates.push({ kind: 'acquire-segment', reader, segment })
 
   const kept = [...assignments.values()].filter(
@@ -234,6 +244,9 @@ function makeProgress(state: GroupState, member: Member): Proposal<ReaderDecisio
   const records = changed.length > 0 && (updates.length > 0 || nowMs >= timers.recordMs)
   const recorded = records ? changed.map((assignment) => ({ assignment, offset: assignment.position })) : []
   for (const { assignment, offset } of recorded) updates.push(...record(reader, assignment.segment, offset))
+  const notes = offers.length > 0 || isBusyNoteDue(state, member, updates.length > 0)
+  const given = offers.reduce((sum, { share }) => sum + share, 0)
+  if (notes) updates.push(busyNoteOf(reader, member.workload!.busy - given))
   const maySkip = member.isBatched === true && updates.length === 0 && changed.length === 0
   const startsCheckpoint =
     nowMs >= timers.checkpointMs && !state.checkpoints.ongoing && !(maySkip && isCheckpointed(state))
@@ -259,6 +272,8 @@ function makeProgress(state: GroupState, member: Member): Proposal<ReaderDecisio
         acquireMs: completed.length > 0 ? nowMs : (offeredUntilMs ?? acquireMs),
         releaseMs,
         isReleaseOverdue,
+        movedMs: offers.length > 0 || isOffered ? nowMs : timers.movedMs,
+        notedMs: notes ? nowMs : timers.notedMs,
         recordMs: records ? recordDueMs(state, member) : timers.recordMs,
         heartbeatMs: updates.length > 0 ? nowMs + HEARTBEAT_MS : timers.heartbeatMs,
         checkpointMs: nowMs >= timers.checkpointMs ? checkpointDueMs(state, nowMs) : timers.checkpointMs,

@@ -6,6 +6,8 @@ import type { Cut } from '../../metadata/metadata.ts'
 import { isMarked } from './reader-id.ts'
 import type { Assignment } from './assignment.ts'
 import type { ReadingBounds } from './reading-bounds.ts'
+import type { Workload } from './workload.ts'
+import type { Loads } from '../state/loads.ts'
 
 /** Acknowledged positions reach the group's state within 5 s, including the time to write them. */
 export const RECORD_MS = 4000
@@ -38,6 +40,12 @@ export interface Member {
   /** Whether another reader has written something itself since this one joined. */
   isAlive(reader: string): boolean
   readonly ignored: IgnoredOffers
+  /** What this reader has measured. Absent if it measures nothing. */
+  readonly workload?: Pick<Workload, 'busy' | 'shares' | 'averageMs' | 'isStalled'> | undefined
+  /** What all readers have noted. */
+  readonly loads?: Pick<Loads, 'busy' | 'offers'>
+  /** Whether events of the segment are fetched, and wait for their turn. */
+  readonly isWaiting?: (assignment: Assignment) => boolean
   /** How long a write to the group's state takes. */
   readonly writeMs: number
   readonly nowMs: number
@@ -62,8 +70,12 @@ export interface Timers {
   readonly acquireMs: number | undefined
   /** Undefined while there is nothing to release. */
   readonly releaseMs: number | undefined
-  /** A release was due, but the application had events of every segment. It happens as soon as one is idle. */
+  /** A release was due, but the application had events of its segments. It happens as soon as they are idle. */
   readonly isReleaseOverdue?: boolean
+  /** When this reader last gave or took a segment by busy time. */
+  readonly movedMs?: number | undefined
+  /** When it last noted its busy time, or joined. */
+  readonly notedMs?: number | undefined
   readonly recordMs: number
   readonly heartbeatMs: number
   readonly checkpointMs: number

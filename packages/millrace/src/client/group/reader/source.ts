@@ -4,7 +4,7 @@
  *
  * Invariants:
  * 1. `#assignments` are the segments that the state assigned to this reader at its last write.
- * 2. When the application asks for the next batch, it has acknowledged all earlier events.
+ * 2. When the application asks for the next batch, it has acknowledged or put back all earlier events.
  * 3. A segment is not read between proposing its release and learning the outcome.
  * 4. Nothing is delivered while other readers may have removed this one.
  */
@@ -39,7 +39,8 @@ import type { ReadingBounds } from './reading-bounds.ts'
 import type { GroupSynchronizer, Proposal } from '../state/synchronizer.ts'
 import { type ClaimedBatch, Stalls } from './stalls.ts'
 import type { WholeSegments } from './whole-segments.ts'
-import type { Meter } from '../../stats.ts'
+import { Workload } from './workload.ts'
+import { Meter } from '../../stats.ts'
 
 const REFRESH_MS_MIN = 100
 /** Java may configure more, but a reader must notice soon when others begin to expect its heartbeats. */
@@ -48,6 +49,8 @@ const REFRESH_MS_MAX = 3000
 const LEAVE_MS_MAX = 5000
 /** On a slow log it waits for this many write times instead. */
 const LEAVE_WRITES_MAX = 30
+/** After this time, a loop over single events turns to its next segment. */
+const TURN_MS = 100
 const RELEASE_BACKOFF_MAX = 1000
 /** How soon `commit` retries when it cannot record positions yet. */
 const COMMIT_RETRY_MS = 10
@@ -63,6 +66,8 @@ export interface GroupSourceParts {
   readonly run: Run
   readonly bounds: ReadingBounds | undefined
   readonly isSet: boolean
+  /** How the application takes events. Batches are not measured: one may take as long at any size, so the reader would always look busy. */
+  readonly takes: 'events' | 'batches' | 'steps'
   readonly skipCorrupt: boolean
   readonly bytesMax?: number | undefined
   readonly meter?: Meter | undefined
@@ -88,7 +93,10 @@ export class GroupSource implements EventSource {
   readonly #parts: GroupSourceParts
   readonly #host: Host
   readonly #pool: StorePool
-  readonly #readers: Pick<SegmentReaders<Assignment>, 'add' | 'remove' | 'take' | 'close'>
+  readonly #readers: Pick<
+    SegmentReaders<Assignment>,
+    'add' | 'remove' | 'take' | 'isReady' | 'putBack' | 'close'
+  >
   /** The segments that this reader owns, by name. */
   readonly #assignments = new Map<string, Assignment>()
   /** Segments that this reader has released and no other reader has acquired yet. */
@@ -102,6 +110,8 @@ export class GroupSource implements EventSource {
   readonly #stopListening: () => void
   readonly #alarm: Alarm
   readonly stalls: Stalls
+  /** Undefined for batches. `process()` starts and stops it for each step. */
+  readonly workload: Workload | undefined
   #running: Promise<void> | undefined
   /** The last heartbeat that this reader has written; undefined while it has not joined. */
   #heartbeat: Long | undefined
@@ -144,7 +154,9 @@ export class GroupSource implements EventSource {
       )
     this.#timers = firstTimers(host.clock.monotonicMs())
     this.#alarm = new Alarm(host.clock)
-    this.stalls = new Stalls({ ...parts, clock: host.clock, assignments: this.#assignments })
+    const putBack = (rest: ClaimedBatch): void => this.#readers.putBack([rest], [])
+    this.stalls = new Stalls({ ...parts, clock: host.clock, assignments: this.#assignments, putBack })
+    this.workload = parts.takes === 'batches' ? undefined : new Workload(parts.identity, meter ?? new Meter())
     this.#stopListening = parts.group.onChange(() => {
       const { group, reader } = parts
       this.#prolongLease(group.heartbeats.heardMs(reader))
@@ -173,15 +185,31 @@ export class GroupSource implements EventSource {
   }
 
   async next(signal: AbortSignal): Promise<EventBatch | undefined> {
-    if (this.#parts.whole === undefined) this.#delivering.clear()
-    if (this.stalls.isSkipped) this.#alarm.ring()
-    const unfinished = this.stalls.resumed()
-    if (unfinished !== undefined) this.#delivering.add(unfinished)
+    const { whole, takes } = this.#parts
+    if (takes === 'events') this.workload!.stop()
+    if (whole === undefined) this.#delivering.clear()
+    if (this.stalls.isSkipped || this.#timers.isReleaseOverdue === true) this.#alarm.ring()
+    this.stalls.resumed()
     if (this.#heartbeat !== undefined) this.#markResumed()
     this.#running ??= this.#run()
     const batch = await this.#awaitChange(() => this.#take(), signal)
-    if (batch === undefined || this.#parts.whole !== undefined) return batch
-    return this.stalls.deliver(batch, signal, () => this.confirm(signal))
+    if (batch === undefined || whole !== undefined) return batch
+    const part = await this.stalls.deliver(batch, signal, () => this.confirm(signal))
+    if (takes === 'events') this.workload!.start(batch.segment)
+    return part
+  }
+
+  endTurn(cursor: { readonly rest: EventBatch }): boolean {
+    if (this.workload!.turnMs < TURN_MS) return false
+    const { rest } = cursor
+    this.putBack([rest], [rest.segment])
+    return true
+  }
+
+  /** Takes back unacknowledged events. The segments in `served` get their next turn after all others. */
+  putBack(batches: readonly EventBatch[], served: readonly string[]): void {
+    const last = served.flatMap((segment) => this.#assignments.get(segment) ?? [])
+    this.#readers.putBack(batches as readonly ClaimedBatch[], last)
   }
 
   /** Another batch that has arrived. Unlike `next`, it does not require the earlier ones to be acknowledged. */
@@ -191,18 +219,14 @@ export class GroupSource implements EventSource {
 
   /**
    * An application that holds batches of all its segments would never release one. So if another reader waits, this takes
-   * back the unacknowledged events of all segments but `kept`, and returns true. Call it while no event is being handled.
+   * back the unacknowledged events of all segments but `kept`.
    */
-  takeBackUnless(kept: string): boolean {
-    if (this.#timers.isReleaseOverdue !== true) return false
-    for (const assignment of this.#delivering) {
-      if (assignment.segment === kept) continue
-      this.#delivering.delete(assignment)
-      this.#readers.remove(assignment)
-      this.#read(assignment)
-      this.#alarm.ring()
-    }
-    return true
+  takeBackUnless(kept: string, held: { takeAllBut(kept: string): readonly EventBatch[] }): void {
+    if (this.#timers.isReleaseOverdue !== true) return
+    this.putBack(held.takeAllBut(kept), [])
+    for (const assignment of this.#delivering)
+      if (assignment.segment !== kept) this.#delivering.delete(assignment)
+    this.#alarm.ring()
   }
 
   async confirm(signal: AbortSignal): Promise<void> {
@@ -252,6 +276,8 @@ export class GroupSource implements EventSource {
         const result = attempt()
         if (result !== undefined) return result
         if (this.#finished) return undefined
+        // Waiting for events or for the lease is not the application's time.
+        this.workload?.stop()
         const woken = new Promise<void>((resolve) => {
           this.#wakeConsumer = resolve
         })
@@ -339,8 +365,6 @@ export class GroupSource implements EventSource {
 
   #take(onlyEvents = false): ClaimedBatch | undefined {
     if (!this.#hasLease) return undefined
-    const rest = this.stalls.takeRest()
-    if (rest !== undefined) return rest
     for (let taken = this.#readers.take(onlyEvents); taken; taken = this.#readers.take(onlyEvents)) {
       const { id: assignment, segment, chunk } = taken
       switch (chunk.kind) {
@@ -443,6 +467,7 @@ export class GroupSource implements EventSource {
     const leaseEnded = this.#heartbeat !== undefined && !this.#hasLease
     if (leaseEnded || clock.monotonicMs() >= group.fetchedMs + this.#refreshMs) await group.fetch()
     await group.compactIfNeeded()
+    this.workload?.update({ readers: group.state.readers.length, signal: this.#closing.signal })
     let reported = false
     let again = true
     while (again && !this.stalls.isSkipped && !this.#closing.signal.aborted) {
@@ -488,6 +513,9 @@ export class GroupSource implements EventSource {
       dead: group.heartbeats.dead(group.state),
       isAlive: (other) => group.heartbeats.aliveSince(other, this.#joinedMs),
       ignored: this.#ignored,
+      workload: this.workload,
+      loads: group.loads,
+      isWaiting: (assignment) => this.#delivering.has(assignment) || this.#readers.isReady(assignment),
       writeMs,
       nowMs: clock.monotonicMs(),
       wallMs: clock.now(),
@@ -547,7 +575,8 @@ export class GroupSource implements EventSource {
     for (const { segment } of progress.released) this.#offered.add(segment)
     // An earlier proposal released these, but was not written.
     for (const assignment of this.#assignments.values()) if (assignment.paused) this.#read(assignment)
-    for (const { segment, offset } of progress.acquired) {
+    for (const { segment, offset, share } of progress.acquired) {
+      if (share !== undefined) this.workload?.shares.set(segment, share)
       const assignment = new Assignment(segment, offset, () => {
         this.#lostAcks = 'new'
       })
@@ -754,6 +783,7 @@ export class GroupSource implements EventSource {
     this.#delivering.delete(assignment)
     this.#readers.remove(assignment)
     this.#assignments.delete(assignment.segment)
+    if (assignment.end === undefined) this.workload?.forget(assignment.segment)
   }
 
   #dropAll(): void {

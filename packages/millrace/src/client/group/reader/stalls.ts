@@ -35,6 +35,7 @@ interface StallParts {
   readonly group: GroupSynchronizer
   readonly reader: string
   readonly assignments: ReadonlyMap<string, Assignment>
+  putBack(rest: ClaimedBatch): void
 }
 
 export class Stalls {
@@ -42,8 +43,6 @@ export class Stalls {
   mayIsolate = true
   readonly #parts: StallParts
   #isolatesUntilMs = Number.NEGATIVE_INFINITY
-  /** What is left of a batch that is delivered event by event. */
-  #rest: ClaimedBatch | undefined
   /** The segment whose events the application has, and since when its position is unchanged. */
   #current: { readonly assignment: Assignment; position: number; sinceMs: number } | undefined
   /** Since when the application is known to have this event. */
@@ -86,17 +85,10 @@ export class Stalls {
     return group.notes.suspectsFrom(segment, assignments.get(segment)?.position ?? Infinity)
   }
 
-  /** The application asks for more events. Returns the segment of an unfinished batch, which must not be released. */
-  resumed(): Assignment | undefined {
+  /** The application asks for more events. */
+  resumed(): void {
     this.#current = undefined
     this.#isSkipped = false
-    return this.#rest?.claim
-  }
-
-  takeRest(): ClaimedBatch | undefined {
-    const rest = this.#rest
-    this.#rest = undefined
-    return rest?.claim.lost === false ? rest : undefined
   }
 
   /** Returns the part of the batch to deliver now. `confirm` waits for the reader's lease, which a slow write can outlast. */
@@ -110,7 +102,8 @@ export class Stalls {
     if (!this.#isIsolating) return batch
     const first = new EventWalker(batch)
     first.next()
-    if (!first.done) this.#rest = { ...batch, offset: first.endOffset, data: data.subarray(first.end) }
+    if (!first.done)
+      this.#parts.putBack({ ...batch, offset: first.endOffset, data: data.subarray(first.end) })
     return orAborted(this.noteStarted(assignment.segment), signal)
       .then(confirm)
       .then(() => ({ ...batch, data: data.subarray(0, first.end) }))

@@ -57,6 +57,14 @@ export class WholeSegments {
     return this.#chunks.shift()
   }
 
+  isReady(): boolean {
+    return false
+  }
+
+  putBack(): never {
+    throw new Error('A whole segment is never delivered in parts')
+  }
+
   remove({ id }: { readonly id: bigint }): void {
     this.#ends.delete(id)
     this.#chunks = this.#chunks.filter((each) => each.id.id !== id)

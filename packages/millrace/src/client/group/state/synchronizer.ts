@@ -15,6 +15,7 @@ import {
   type SynchronizerOptions,
 } from '../../state/synchronizer.ts'
 import { Heartbeats } from '../reader/heartbeats.ts'
+import { Loads } from './loads.ts'
 import type { GroupLog } from './log.ts'
 import { Notes } from './notes.ts'
 import { StuckEvents } from './stuck-events.ts'
@@ -28,13 +29,16 @@ export class GroupSynchronizer extends Synchronizer<GroupState, GroupInit, Group
   readonly heartbeats: Heartbeats
   readonly notes: Notes
   readonly stuck: StuckEvents
+  readonly loads: Loads
 
   constructor(host: Host, log: GroupLog, options: SynchronizerOptions = {}) {
     const heartbeats = new Heartbeats(host.processes)
     const notes = new Notes()
     const stuck = new StuckEvents()
-    super(host, log, groupModel(host, log, { heartbeats, notes, stuck }), options)
+    const loads = new Loads()
+    super(host, log, groupModel(host, log, { heartbeats, notes, stuck, loads }), options)
     this.stuck = stuck
+    this.loads = loads
     this.notes = notes
     this.heartbeats = heartbeats
   }
@@ -43,7 +47,7 @@ export class GroupSynchronizer extends Synchronizer<GroupState, GroupInit, Group
 function groupModel(
   { clock }: Host,
   { group }: GroupLog,
-  { heartbeats, notes, stuck }: Pick<GroupSynchronizer, 'heartbeats' | 'notes' | 'stuck'>,
+  { heartbeats, notes, stuck, loads }: Pick<GroupSynchronizer, 'heartbeats' | 'notes' | 'stuck' | 'loads'>,
 ): StateModel<GroupState, GroupInit, GroupUpdate> {
   return {
     decode: decodeGroupChange,
@@ -51,6 +55,7 @@ function groupModel(
       const state = new GroupState(init)
       notes.clear()
       stuck.clear()
+      loads.prune(state)
       heartbeats.loaded(state, clock.monotonicMs())
       return state
     },
@@ -58,7 +63,9 @@ function groupModel(
       notes.apply(update, state)
       stuck.apply(update, state)
       state.apply(update)
-      heartbeats.applied(update, state, clock.monotonicMs())
+      const nowMs = clock.monotonicMs()
+      heartbeats.applied(update, state, nowMs)
+      loads.applied(update, state, nowMs)
       return state
     },
     snapshot(state) {
