@@ -19,6 +19,7 @@ import { LONG, type Scene, SHORT } from './cases.ts'
 import { DATA } from './data-cases.ts'
 import { DEMO } from './demo-cases.ts'
 import { MIRRORS } from './mirror-cases.ts'
+import { PROBLEMS } from './problem-cases.ts'
 import { QUEUES } from './queue-cases.ts'
 import { SCHEMAS } from './schema-cases.ts'
 import { takeScreenshots } from './screenshots.ts'
@@ -38,6 +39,7 @@ const CASES = {
     ...LONG,
     ...DATA,
     ...QUEUES,
+    ...PROBLEMS,
     ...TENANTS,
     ...SCHEMAS,
     ...MIRRORS,

@@ -70,6 +70,9 @@ const HEALTHY: Series = {
   millrace_mirror_failing: '0x59 1',
   millrace_mirror_lag_seconds: '1x60',
   millrace_group_lag_seconds: '20x60',
+  // A peak of some minutes.
+  'millrace_stream_problem{problem="split-refused"}': '_x55 1x5',
+  'millrace_stream_problem{problem="hot-key"}': '_x45 1x15',
   // One slow event, and a backlog that its reader clears.
   'millrace_group_problem{problem="handler-stuck"}': '_x57 1 1 stale',
   'millrace_group_problem{problem="backlog-undivided"}': '_x54 1x4 stale',
@@ -135,6 +138,8 @@ const PROBLEMS: Readonly<Record<string, Series>> = {
     millrace_mirror_failing: '0x50',
   },
   MillraceMirrorLagging: { millrace_mirror_failing: '0x60', millrace_mirror_lag_seconds: '0+10x60' },
+  MillraceSplitRefused: { 'millrace_stream_problem{problem="split-refused"}': '1x60' },
+  MillraceHotKey: { 'millrace_stream_problem{problem="hot-key"}': '1x60' },
   MillraceGroupLagging: { millrace_group_lag_seconds: '0+60x60' },
   // One scrape misses the problem, and then the group moves to another node.
   MillraceHandlerStuck: {

@@ -1,8 +1,8 @@
 import type { Problem } from '../api/types.ts'
-import { groupHref, Notice, queuePath } from '../ui/index.ts'
+import { groupHref, Notice, queuePath, streamHref } from '../ui/index.ts'
 
 export function ProblemNotice({
-  problem: { code, severity, summary, remedy, node, group, mirror, queue },
+  problem: { code, severity, summary, remedy, node, group, stream, mirror, queue },
 }: {
   problem: Problem
 }) {
@@ -10,6 +10,7 @@ export function ProblemNotice({
     <Notice tone={severity === 'critical' ? 'bad' : 'warning'} title={summary}>
       {remedy.split('`').map((part, index) => (index % 2 === 0 ? part : <code key={index}>{part}</code>))}{' '}
       {group && <a href={groupHref(group)}>Open the group</a>}
+      {stream && <a href={streamHref(stream)}>Open the stream</a>}
       {queue && (
         <a href={`#/${queuePath(queue)}${code === 'jobs-failed' ? '?status=failed' : ''}`}>Open the queue</a>
       )}

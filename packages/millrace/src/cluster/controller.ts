@@ -145,6 +145,10 @@ export class ClusterController {
     return this.#active?.controller.tenants() ?? []
   }
 
+  scalingProblems(): ReturnType<Controller['scalingProblems']> {
+    return this.#active?.controller.scalingProblems() ?? []
+  }
+
   mirrors(): readonly MirrorStatus[] {
     return this.#active?.controller.mirrors() ?? []
   }

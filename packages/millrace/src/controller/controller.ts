@@ -744,6 +744,7 @@ function assemble(
       retentionOfNew,
       defaultKind: options.defaultKind ?? 'metadata',
       retainer,
+      autoScaler,
       hasArchive: options.hasArchive === true,
       isCluster: options.isCluster === true,
     }),

@@ -9,6 +9,8 @@ import type { GroupReplicas } from '../controller/group/replicas.ts'
 import type { Broker } from '../broker/broker.ts'
 import type { ControllerClient, ControllerService } from '../protocol/controller/service.ts'
 import type { MirrorStatus } from '../protocol/admin/mirrors.ts'
+import type { ScalingProblem } from '../protocol/admin/scaling-problems.ts'
+import type { StreamName } from '../protocol/names.ts'
 import type { ScopeUsage } from '../protocol/admin/tenants.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
 import type { ConnectionStats } from '../segment-store/wire/segment-server.ts'
@@ -50,6 +52,8 @@ export interface Server extends Measures {
   tenants(): readonly ScopeUsage[]
   /** The state of every mirror. In a cluster, only the controller's node has any. */
   mirrors(): readonly MirrorStatus[]
+  /** Why auto-scaling leaves segments over their target. In a cluster, only the controller's node has any. */
+  scalingProblems(): Iterable<StreamName & ScalingProblem>
   /** The aliases and sets of all scopes. In a cluster, only the controller's node has any. */
   names(): AsyncIterable<NameOverview>
   /** Creates a client that reaches the controller inside the process. */
@@ -75,8 +79,8 @@ export interface Measures {
   readonly corruption: CorruptionCounts
   /** Counts the errors since the start, by the label in the metrics. */
   readonly errors: Readonly<Record<string, number>>
-  /** The latest of each subject. */
-  readonly incidents: ReadonlyMap<string, Incident>
+  /** When this node last evicted each failed node, in milliseconds since 1970. */
+  readonly evictions: ReadonlyMap<string, number>
   /** In milliseconds since 1970. */
   readonly startedMs: number
   /** Counts the credentials that were rejected since the start. */
@@ -88,16 +92,6 @@ export interface Measures {
   /** The writers that are set up on a segment. */
   writers(): Iterable<WriterSession>
   readonly loopDelay: LoopDelay
-}
-
-/** An event that leaves no state behind, but that an operator should hear of. */
-export interface Incident {
-  readonly kind: 'hot-segment' | 'node-failed'
-  /** The stream or the node. */
-  readonly subject: string
-  readonly detail: string
-  /** In milliseconds since 1970. */
-  readonly atMs: number
 }
 
 export type ServerStats = ConnectionStats & ControllerStats

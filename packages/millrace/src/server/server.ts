@@ -102,6 +102,7 @@ function serverOf(
     stats: () => ({ ...segmentServer.stats(), ...control.stats() }),
     tenants: () => control.tenants(),
     mirrors: () => control.mirrors(),
+    scalingProblems: () => control.scalingProblems(),
     names: () => control.names(),
     connectController: () => connectLocalController(host, CONTROLLER_ADDRESS),
     controller: own?.service ?? forLocal,

@@ -151,5 +151,11 @@ const CAUSES: Readonly<Record<string, string>> = {
   commit: 'A transaction was committed after a scale.',
 }
 
-export const reasonOf = ({ cause, detail }: HistoryEpoch): string =>
-  detail ? detail[0]!.toUpperCase() + detail.slice(1) : (CAUSES[cause] ?? cause)
+export function reasonOf({ cause, detail }: HistoryEpoch): string {
+  const why = CAUSES[cause] ?? cause
+  if (!detail) return why
+  // Only the detail of an automatic scale explains itself.
+  return cause === 'load'
+    ? detail[0]!.toUpperCase() + detail.slice(1)
+    : `${why.replace(/\.$/, '')}: ${detail}.`
+}

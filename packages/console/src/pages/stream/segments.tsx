@@ -2,7 +2,7 @@
 import { keepPreviousData, useQuery } from '@tanstack/react-query'
 import { type PointerEvent, useDeferredValue, useEffect, useMemo, useRef, useState } from 'react'
 import { call } from '../../api/http.ts'
-import type { StreamHistory, StreamInfo } from '../../api/types.ts'
+import type { Problem, StreamHistory, StreamInfo } from '../../api/types.ts'
 import {
   Card,
   Choice,
@@ -33,7 +33,15 @@ import { isTopic } from './policy.tsx'
 const SPANS = { 300: '5 min', 3600: '1 h', 86400: '24 h', 604800: '7 days', all: 'All' }
 const MEASURES = { eventsPerSecond: 'Events', bytesPerSecond: 'Bytes' }
 
-export function Segments({ stream: { name, policy, topology } }: { stream: StreamInfo }) {
+type HotKeys = readonly NonNullable<Problem['hotKey']>[]
+
+export function Segments({
+  stream: { name, policy, topology },
+  hotKeys,
+}: {
+  stream: StreamInfo
+  hotKeys: HotKeys
+}) {
   const [span, setSpan] = useParam('span', 'all')
   const [measure, setMeasure] = useParam<Measure>('rate', 'eventsPerSecond')
   const history = useQuery({
@@ -74,7 +82,9 @@ export function Segments({ stream: { name, policy, topology } }: { stream: Strea
         }
       >
         <div className="segments">
-          <Loaded query={history}>{() => picture && <Canvas picture={picture} show={show} />}</Loaded>
+          <Loaded query={history}>
+            {() => picture && <Canvas picture={picture} show={show} hotKeys={hotKeys} />}
+          </Loaded>
         </div>
       </Card>
       {picture && !isTopic(policy) && (
@@ -97,7 +107,7 @@ interface CanvasProps {
   show(rate: number): string
 }
 
-function Canvas({ picture, show }: CanvasProps) {
+function Canvas({ picture, show, hotKeys }: CanvasProps & { hotKeys: HotKeys }) {
   const canvas = useRef<HTMLCanvasElement>(null)
   const [width, setWidth] = useState(0)
   const [point, setPoint] = useState<Point & { byKeyboard?: boolean }>()
@@ -164,6 +174,16 @@ function Canvas({ picture, show }: CanvasProps) {
         {outlined.map((one) => (
           <i key={one.segment.id} style={scales.box(one)} />
         ))}
+        {hotKeys.map(({ segment, key }) => {
+          const hot = picture.tiles.find((one) => one.segment.id === segment)
+          return (
+            hot && (
+              <span key={segment} className="hot-key" style={{ top: scales.y((hot.low + hot.high) / 2) }}>
+                Hot key {key !== undefined && <bdi className="mono">{key}</bdi>}
+              </span>
+            )
+          )
+        })}
         <div aria-live={point?.byKeyboard ? 'polite' : 'off'}>
           {(tile ?? marker) && (
             <div className="inspector" style={place}>

@@ -103,6 +103,7 @@ function KeysNotice({ name }: { name: string }) {
 function Summary({ stream }: { stream: StreamInfo }) {
   const { name, policy, tiers, oldest } = stream
   const activity = useActivity({ stream: name, limit: 1 }).data
+  const problems = activity?.problems.filter((one) => (one.stream ?? one.task?.subject) === name) ?? []
   const live = activity?.streams.items[0]
   const { events, bytes } = live ?? stream
   const text = describePolicy(policy)
@@ -119,11 +120,9 @@ function Summary({ stream }: { stream: StreamInfo }) {
   )
   return (
     <>
-      {activity?.problems
-        .filter(({ task }) => task?.subject === name)
-        .map((problem) => (
-          <ProblemNotice key={problem.summary} problem={problem} />
-        ))}
+      {problems.map((problem, nth) => (
+        <ProblemNotice key={nth} problem={{ ...problem, stream: undefined }} />
+      ))}
       <Stats>
         <Stat
           label="Events written"
@@ -149,7 +148,7 @@ function Summary({ stream }: { stream: StreamInfo }) {
         <Stat label="Stored" value={format.bytes(bytes)} note={format.plural(events, 'event')} />
       </Stats>
       {stream.mirror && <MirrorCard mirror={stream.mirror} />}
-      <Segments stream={stream} />
+      <Segments stream={stream} hotKeys={problems.flatMap(({ hotKey }) => hotKey ?? [])} />
       <div className="columns">
         <Card title="Policy">
           <Facts

@@ -326,6 +326,7 @@ function showInfo(info: StreamInfo, failing: readonly FailingTask[] = []): strin
     ),
     ...(info.damaged.length === 0 ? [] : [['corrupt', withSegmentNumbers(info.damaged.join(', '))]]),
     ['scaling', showScaling(policy.scaling)],
+    ...info.problems.map((problem) => ['problem', problem]),
     ['retention', showRetention(policy.retention)],
     ...(info.heldByQueue || failing.some((task) => task.name === 'retention')
       ? []

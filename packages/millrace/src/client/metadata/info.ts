@@ -59,6 +59,12 @@ export interface StreamInfo {
    * their readable part.
    */
   readonly damaged: readonly string[]
+  /**
+   * Why auto-scaling leaves segments over their target, and what to do; normally empty, and at most five. Each text begins with
+   * its code and a colon. `split-refused`: a quota or a limit has refused the last split. `hot-key`: a single key has kept a
+   * segment over its target for a minute. Only a caller with `read` gets that key.
+   */
+  readonly problems: readonly string[]
   /** The current scaling, retention and tiering policies, and tags. */
   readonly policy: StreamPolicy
   /** The current epoch and open segments. */
@@ -144,6 +150,7 @@ async function describeOnce(
     ...(config.expiryBlockedBy && { expiryBlockedBy: config.expiryBlockedBy as ExpiryObstacle }),
     ...(config.heldByQueue && { heldByQueue: config.heldByQueue }),
     damaged: found.filter(({ isCorrupt }) => isCorrupt).map(({ id }) => showSegmentId(id)),
+    problems: config.problems?.split('\n') ?? [],
     policy,
     topology,
   }

@@ -64,6 +64,10 @@ export interface Problem {
   readonly node?: string | undefined
   /** The group that has the problem. */
   readonly group?: Pick<GroupActivity, 'type' | 'name'> | undefined
+  /** The stream that has the problem, as `scope/stream`. */
+  readonly stream?: string | undefined
+  /** With `hot-key`: the segment's id, and the start of the key if the stream stores it and the caller may read the stream. */
+  readonly hotKey?: { readonly segment: string; readonly key?: string | undefined } | undefined
   /** The queue that has the problem, as `scope/queue`. */
   readonly queue?: string | undefined
   /** The mirror that has the problem, as `scope/stream`. */
@@ -73,7 +77,7 @@ export interface Problem {
 }
 
 /** A problem of a group or a stream, as the code that finds it describes it. Its names are written, not stored. */
-export type Finding = Pick<Problem, 'code' | 'summary' | 'remedy'>
+export type Finding = Pick<Problem, 'code' | 'summary' | 'remedy' | 'hotKey'>
 
 /** An item of `problems` in `group.lag()` and `stream.info()`. */
 export function showFinding({ code, summary, remedy }: Finding): string {

@@ -1,3 +1,18 @@
+import { type Identity, isAllowed } from '../access/identity.ts'
+import { streamResource } from '../access/resources.ts'
+import { right } from '../access/rights.ts'
+import {
+  showSegmentId,
+  splitSegmentId,
+  type StreamName,
+  withWrittenNames,
+  writtenScopedName,
+} from '../names.ts'
+import type { Finding } from './activity.ts'
+
+const PROBLEMS_MAX = 5
+const KEY_LENGTH_MAX = 60
+
 /** Why auto-scaling leaves a segment over its target. Each problem ends when its cause does. */
 export type ScalingProblem =
   | {
@@ -15,3 +30,36 @@ export type ScalingProblem =
       /** Absent if the stream stores no keys. Show it only to callers with `read`, and never log it. */
       readonly key?: string
     }
+
+/** A stream's first problems, as this caller may see them. Without `identity`, the caller may see everything. */
+export function findingsOfStream(
+  name: StreamName,
+  problems: readonly ScalingProblem[],
+  identity: Identity | undefined,
+): Finding[] {
+  return problems.slice(0, PROBLEMS_MAX).map((problem) => {
+    const { code } = problem
+    const stream = writtenScopedName(name)
+    if (code === 'split-refused') {
+      const reason = withWrittenNames(problem.reason).replace(/\.$/, '')
+      const summary = `The stream ${stream} needs more segments, but its split was refused. ${reason}.`
+      return { code, summary, remedy: "Raise that limit, or the stream's target rate." }
+    }
+    const mayRead =
+      identity === undefined || isAllowed(identity, right('read', streamResource(name.scope, name.stream)))
+    const key = mayRead && problem.key !== undefined ? shortened(problem.key) : undefined
+    const id = BigInt(problem.segment)
+    const cause = key === undefined ? 'a hot key' : `the hot key ${JSON.stringify(key)}`
+    return {
+      code,
+      summary: `The segment ${stream}/${splitSegmentId(id).number} has ${cause}, which no split can divide (${withWrittenNames(problem.load)}).`,
+      remedy: 'Choose a routing key with more values, or raise the target rate.',
+      hotKey: { segment: showSegmentId(id), key },
+    }
+  })
+}
+
+function shortened(key: string): string {
+  const characters = Array.from(key)
+  return characters.length > KEY_LENGTH_MAX ? `${characters.slice(0, KEY_LENGTH_MAX).join('')}…` : key
+}

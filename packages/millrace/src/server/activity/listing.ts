@@ -14,11 +14,17 @@ import type {
   Totals,
 } from '../../protocol/admin/activity.ts'
 import { type Lists, type OwnGroup, rounded } from './own.ts'
-import { bySeverity, findingsOfGroup, problemOfGroup, problemsOfQueues } from './problems.ts'
-import { storedName, unescaped } from '../../protocol/names.ts'
+import {
+  bySeverity,
+  findingsOfGroup,
+  problemOfGroup,
+  problemsOfQueues,
+  problemsOfStream,
+} from './problems.ts'
+import { scopedName, storedName, unescaped } from '../../protocol/names.ts'
 
 const RECENT_MAX = 30
-/** For each of groups, mirrors and queues. */
+/** For each of streams, groups, mirrors and queues. */
 const PROBLEMS_MAX = 5
 const VIEWS_BYTES = 16 * 1024 * 1024
 const STREAM_KEYS = {
@@ -53,6 +59,7 @@ export class Listing {
   readonly #streams = new Map<string, StreamRow>()
   readonly #groups = new Map<string, GroupRow>()
   #mirrorProblems: readonly Problem[] = []
+  #scalingProblems: ReadonlyMap<string, NonNullable<Lists['scalingProblems']>> = new Map()
   #stuckJobs: readonly StuckJobs[] = []
   /** The `recent` of all streams without recent writes. */
   #zeros: readonly number[] = []
@@ -81,6 +88,10 @@ export class Listing {
       })
     }
     listing.#mirrorProblems = shares.flatMap((share) => share.mirrorProblems ?? []).toSorted(bySeverity)
+    listing.#scalingProblems = Map.groupBy(
+      shares.flatMap((share) => share.scalingProblems ?? []),
+      ({ scope, stream }) => scopedName(scope, stream),
+    )
     listing.#stuckJobs = shares.flatMap((share) => share.stuckJobs ?? [])
     const streams = listing.isPartial
       ? shares.reduce((sum, { streamCount = 0 }) => sum + streamCount, 0)
@@ -94,8 +105,8 @@ export class Listing {
   }
 
   /**
-   * Without `viewer`, everything is visible. The problems are those of mirrors, queues and groups, whatever the filters.
-   * Those of the group that the query names come first.
+   * Without `viewer`, everything is visible. The problems are those of streams, mirrors, queues and groups, whatever
+   * the filters. Those of the stream or group that the query names come first.
    */
   async select(
     query: ActivityQuery,
@@ -142,8 +153,13 @@ export class Listing {
         matches(row) && (stream === undefined || (row.streams.includes(stream) && maySeeStream(stream))),
     )
     const troubled = new Set([...(group === undefined ? [] : named), ...groups].filter((row) => row.problems))
+    const unscaled = new Set([stream ?? '', ...this.#scalingProblems.keys()])
     return {
       problems: [
+        [...unscaled]
+          .filter((one) => this.#scalingProblems.has(one) && maySeeStream(one))
+          .slice(0, PROBLEMS_MAX)
+          .flatMap((one) => problemsOfStream(this.#scalingProblems.get(one)!, viewer?.identity)),
         this.#mirrorProblems.filter(({ mirror }) => maySeeStream(mirror!)),
         problemsOfQueues(
           this.#stuckJobs.filter(

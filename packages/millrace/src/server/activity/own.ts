@@ -18,6 +18,8 @@ import type {
   FailingTask,
 } from '../../protocol/admin/activity.ts'
 import { distinctTasks, failingTaskOf } from '../../protocol/admin/failing-tasks.ts'
+import type { ScalingProblem } from '../../protocol/admin/scaling-problems.ts'
+import type { StreamName } from '../../protocol/names.ts'
 import { streamOfTopic } from '../../protocol/kafka/topics.ts'
 import type { RecentTraffic } from '../../segment-store/load/traffic.ts'
 import { GroupLags } from '../monitoring/group-lags.ts'
@@ -66,6 +68,8 @@ export interface Lists {
   readonly groups: readonly OwnGroup[]
   /** They are not among the vitals, because a user who sees a mirror must see its problem. */
   readonly mirrorProblems?: readonly Problem[]
+  /** They have hot keys, which only some viewers may see. */
+  readonly scalingProblems?: readonly (StreamName & ScalingProblem)[]
   readonly stuckJobs?: readonly StuckJobs[]
   readonly costMs: number
 }
@@ -221,6 +225,7 @@ export class OwnActivity {
       rates,
       groups,
       mirrorProblems,
+      scalingProblems: [...this.#server.scalingProblems()],
       stuckJobs: await this.#stuckJobs(),
       costMs: costMs + groups.length * GROUP_MS,
     }

@@ -4,6 +4,9 @@ import type { Finding, GroupActivity, Problem, FailingTask } from '../../protoco
 import { healthOf } from '../../protocol/admin/mirror-health.ts'
 import type { MirrorStatus } from '../../protocol/admin/mirrors.ts'
 import { QUEUE_HISTORY } from '../../protocol/admin/queue-history.ts'
+import { findingsOfStream, type ScalingProblem } from '../../protocol/admin/scaling-problems.ts'
+import type { Identity } from '../../protocol/access/identity.ts'
+import { type StreamName, writtenScopedName } from '../../protocol/names.ts'
 import { expiryOf } from '../monitoring/sources.ts'
 import { showVolume, type Volume } from '../monitoring/volume-watch.ts'
 import type { Server } from '../running.ts'
@@ -13,8 +16,8 @@ import { withSegmentNumbers } from '../../protocol/admin/segment-numbers.ts'
 const MINUTE_MS = 60_000
 const HOUR_MS = 60 * MINUTE_MS
 const DAY_MS = 24 * HOUR_MS
-/** How long an incident is reported. */
-const INCIDENT_MS = 15 * MINUTE_MS
+/** How long a failed node is reported. */
+const EVICTION_MS = 15 * MINUTE_MS
 /** An occasional dead letter is no problem of the queue. */
 const FAILING_SHARE = 0.1
 const REPAIR = 'Keep all servers running, and run "millrace repair --from BACKUPS".'
@@ -71,13 +74,9 @@ export function* problemsOfServer(server: Server, volume: Volume | undefined): G
         ? critical('quota-enforced', `The scope ${scope} exceeds its quota of ${limit}, and its growth is refused.`, remedy)
         : warning('quota-exceeded', `The scope ${scope} exceeds its quota of ${limit}.`, remedy)
     }
-  for (const { kind, subject, detail, atMs } of server.incidents.values()) {
-    if (server.host.clock.now() - atMs > INCIDENT_MS) continue
-    if (kind === 'hot-segment')
-      yield warning(kind, `The stream ${subject} has had a hot segment. ${detail}.`, 'If that lasts, use a routing key with more values, or raise the target rate or --segments-max.')
-    else if (server.node?.roster.members.some(({ name }) => name === subject) === false)
-      yield warning(kind, `The node ${subject} has failed, and the other nodes have taken over its containers.`, 'Read its log, and start it again or replace it.')
-  }
+  for (const [node, atMs] of server.evictions)
+    if (server.host.clock.now() - atMs <= EVICTION_MS && server.node?.roster.members.some(({ name }) => name === node) === false)
+      yield warning('node-failed', `The node ${node} has failed, and the other nodes have taken over its containers.`, 'Read its log, and start it again or replace it.')
   if (certificateMs < 14 * DAY_MS) {
     const remedy = 'Replace its files; the server reloads them.'
     yield certificateMs > 0
@@ -92,6 +91,19 @@ export function problemOfCluster(text: string): Problem {
     text.split(/\. (?=[^.]*$)/)
   const make = /^The (clock|users|nodes differ)/.test(text) ? warning : critical
   return make('cluster', `${summary}.`, `${remedy}.`)
+}
+
+/** The same as in `stream.info()`. All of them are of one stream. */
+export function problemsOfStream(
+  problems: readonly (StreamName & ScalingProblem)[],
+  identity: Identity | undefined,
+): Problem[] {
+  const stream = writtenScopedName(problems[0]!)
+  return findingsOfStream(problems[0]!, problems, identity).map((finding) => ({
+    ...finding,
+    severity: 'warning',
+    stream,
+  }))
 }
 
 /** The same as in `group.lag()`. */

@@ -201,6 +201,8 @@ function writtenGroup(group: GroupActivity): GroupActivity {
 
 function writtenProblem(problem: Problem): Problem {
   const { summary, remedy, group, mirror, task } = problem
+  // Its names are converted already, and a hot key may look like a stored name.
+  if (problem.stream !== undefined) return problem
   return {
     ...problem,
     summary: withWrittenNames(summary),

@@ -1,5 +1,4 @@
 /** What a server tells its operator, and the counts that its metrics keep of it. */
-import type { Incident } from '../running.ts'
 import type { AuditEvent } from '../../access/guarded-calls.ts'
 import type { ClusterEvent } from '../../cluster/options.ts'
 import type { AutoScaleEvent } from '../../controller/autoscale/auto-scaler.ts'
@@ -57,10 +56,10 @@ interface Totals {
   readonly retention: { truncations: number; expiredStreams: number; failures: number }
   readonly corruption: { reads: number; repairs: number }
   readonly errors: Record<string, number>
-  readonly incidents: Map<string, Incident>
+  readonly evictions: Map<string, number>
 }
 
-const INCIDENTS_MAX = 20
+const EVICTIONS_MAX = 20
 
 export class EventCounts {
   readonly totals: Totals = {
@@ -68,7 +67,7 @@ export class EventCounts {
     retention: { truncations: 0, expiredStreams: 0, failures: 0 },
     corruption: { reads: 0, repairs: 0 },
     errors: Object.fromEntries(Object.keys(ERRORS).map((kind) => [kind, 0])),
-    incidents: new Map(),
+    evictions: new Map(),
   }
 
   add(event: ServerEvent, nowMs: number): void {
@@ -81,21 +80,16 @@ export class EventCounts {
       autoScales[event.event.direction === 'split' ? 'splits' : 'merges']++
     if (event.kind === 'auto-scaling' && event.event.kind === 'scaled' && event.event.isForReaders)
       autoScales.readerSplits++
-    if (event.kind === 'auto-scaling' && event.event.kind === 'left-alone') {
-      const { scope, stream, detail } = event.event
-      this.#note({ kind: 'hot-segment', subject: `${scope}/${stream}`, detail, atMs: nowMs })
-    }
     if (event.kind === 'cluster' && event.event.kind === 'evicted')
-      this.#note({ kind: 'node-failed', subject: event.event.node, detail: event.event.reason, atMs: nowMs })
+      this.#noteEviction(event.event.node, nowMs)
     if (event.kind === 'retention') retention.truncations++
     if (event.kind === 'expired') retention.expiredStreams++
     for (const [kind, matches] of Object.entries(ERRORS)) if (matches(event)) errors[kind]!++
   }
 
-  #note(incident: Incident): void {
-    const { incidents } = this.totals
-    const key = `${incident.kind} ${incident.subject}`
-    incidents.delete(key)
-    if (incidents.set(key, incident).size > INCIDENTS_MAX) incidents.delete(incidents.keys().next().value!)
+  #noteEviction(node: string, nowMs: number): void {
+    const { evictions } = this.totals
+    evictions.delete(node)
+    if (evictions.set(node, nowMs).size > EVICTIONS_MAX) evictions.delete(evictions.keys().next().value!)
   }
 }

@@ -48,7 +48,12 @@ const histogram = row<HistogramValue>('histogram')
 const SERVER = per([], (sources) => [[[], sources]])
 const STREAM = per(['scope', 'stream'], (s) => s.streams)
 const GROUP = per(['scope', 'group'], (s) => s.groups)
-const GROUP_PROBLEM = per(['scope', 'group', 'problem'], (s) => problemsIn(s.groups))
+const STREAM_PROBLEM = perProblem('stream', (s) =>
+  Array.from(s.server.scalingProblems(), ({ scope, stream, code }) => [scope, stream, code]),
+)
+const GROUP_PROBLEM = perProblem('group', (s) =>
+  s.groups.flatMap(([labels, { problems }]) => problems.map(({ code }) => [...labels, code])),
+)
 const READER = per(['scope', 'group', 'reader'], (s) => s.readers)
 const WRITER = per(['scope', 'stream', 'client', 'writer'], (s) => s.writers)
 const TENANT = per(['scope'], (s) => s.server.admission.tenants.stats().map((one) => [[one.scope], one]))
@@ -115,11 +120,12 @@ function streamsOf(kind: 'alias' | 'set'): Subject<undefined> {
 }
 
 /** Only present problems have a series, so that healthy groups and streams don't use up the limit. */
-function problemsIn(
-  all: readonly Labeled<{ readonly problems: readonly { readonly code: string }[] }>[],
-): Labeled<undefined>[] {
-  return all.flatMap(([labels, { problems }]) =>
-    Array.from(new Set(problems.map(({ code }) => code)), (code) => [[...labels, code], undefined] as const),
+function perProblem(label: string, all: (sources: Sources) => (readonly string[])[]): Subject<undefined> {
+  return per(['scope', label, 'problem'], (s) =>
+    Array.from(new Map(all(s).map((labels) => [labels.join('/'), labels])).values(), (labels) => [
+      labels,
+      undefined,
+    ]),
   )
 }
 
@@ -141,6 +147,7 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
     gauge('stream_oldest_event_age_seconds', STREAM, 'Age of the oldest stored event; 0 if the stream is empty', (s) => seconds(s.ageMs)),
     gauge('stream_segments', STREAM, 'Open segments', (s) => s.segments),
     counter('stream_scales_total', STREAM, 'Scales, automatic and manual', (s) => s.scales),
+    gauge('stream_problem', STREAM_PROBLEM, "1 while the stream has the problem `split-refused` or `hot-key`; otherwise absent. From the controller's node", () => 1),
     counter('stream_retries_total', STREAM, 'Duplicate appends, appends to a sealed segment, and writers that resumed on a new connection', (s) => s.retries),
     gauge('stream_in_flight_bytes', STREAM, 'Bytes that have arrived and are not durable yet', (s) => s.inFlightBytes),
     counter('auto_splits_total', SERVER, 'Automatic splits of streams', (s) => s.server.autoScales.splits),

@@ -39,6 +39,8 @@ const PROBLEM = {
   remedy: TEXT,
   node: TEXT,
   group: object(GROUP_NAME),
+  stream: TEXT,
+  hotKey: object({ segment: TEXT, key: { ...TEXT, description: 'Needs `read` on the stream' } }, ['key']),
   queue: TEXT,
   mirror: TEXT,
   task: object({ name: TEXT, subject: TEXT }, ['subject']),
@@ -48,7 +50,7 @@ const ACTIVITY = object(
   {
     timeMs: { ...NUMBER, description: 'When the lists were computed, in milliseconds since 1970' },
     intervalMs: { ...NUMBER, description: 'How often the lists are computed' },
-    problems: arrayOf(object(PROBLEM, ['node', 'task', 'group', 'queue', 'mirror'])),
+    problems: arrayOf(object(PROBLEM, ['node', 'task', 'group', 'stream', 'hotKey', 'queue', 'mirror'])),
     totals: object({ ...SAMPLE, ...numbers('streams', 'groups', 'segments', 'storedBytes', 'nodes') }),
     history: { ...arrayOf(object(SAMPLE)), description: 'One sample per 2 seconds, for up to 5 minutes' },
     isPartial: {

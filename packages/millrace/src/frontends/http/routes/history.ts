@@ -12,7 +12,7 @@ import { arrayOf, BOOLEAN, object, TEXT } from '../openapi.ts'
 import { HttpError } from '../problems.ts'
 import type { Router } from '../rights.ts'
 import { COUNT, ok, optional, RANGE, routesOf, TIME } from './resources.ts'
-import { writtenScopedName } from '../../../protocol/names.ts'
+import { withWrittenNames, writtenScopedName } from '../../../protocol/names.ts'
 
 /** Buckets are widened until all segments together have about this many. */
 const BUCKETS_MAX = 20_000
@@ -115,7 +115,7 @@ export function historyRoutes(app: Router, { backend }: RouteContext): void {
           epoch,
           startedAt: show(startedAtMs),
           cause,
-          ...(detail && { detail }),
+          ...(detail && { detail: withWrittenNames(detail) }),
         })),
         segments: span.segments.map((one, nth) => showSegment(one, queries[nth]!, arrivals[nth]!, nowMs)),
         ...(span.omitted && { omitted: span.omitted }),

@@ -144,6 +144,10 @@ const INFO = object(
       description: 'Why a stream with `expireAfterMs` is not deleted, as of the last check',
     },
     damaged: { ...arrayOf(TEXT), description: 'Ids of segments in corrupt containers' },
+    problems: {
+      ...arrayOf(TEXT),
+      description: 'Why segments stay over their target. Each begins with `split-refused:` or `hot-key:`',
+    },
     policy: STORED_POLICY,
     topology: object(TOPOLOGY),
   },

@@ -691,6 +691,13 @@ export declare type StreamConfig = Message<"io.pravega.controller.stream.api.grp
    * @generated from field: optional bool exposeEnvelopes = 1021;
    */
   exposeEnvelopes?: boolean | undefined;
+
+  /**
+   * Ours, only in responses: why auto-scaling leaves segments over their target, one problem in each line.
+   *
+   * @generated from field: optional string problems = 1022;
+   */
+  problems?: string | undefined;
 };
 
 /**
