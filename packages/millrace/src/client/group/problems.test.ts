@@ -2,10 +2,11 @@ import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { deferred } from '../../base/concurrency/deferred.ts'
 import { showFinding } from '../../protocol/admin/activity.ts'
+import type { GroupState } from '../../protocol/reader-group/group-state.ts'
 import { groupHarness, type GroupHarness, numbered, type Order } from '../../test-support/harness/group.ts'
 import type { Event } from '../read/events.ts'
 import type { Group } from './group.ts'
-import { stuckNoteOf } from './state/stuck-events.ts'
+import { StuckEvents, stuckNoteOf } from './state/stuck-events.ts'
 import { GroupSynchronizer } from './state/synchronizer.ts'
 
 type Handler = (event: Event<Order>) => unknown
@@ -186,6 +187,16 @@ test(
     await stop()
   }),
 )
+
+test('group problems: a segment whose name would end the quotes of the command is never named', () => {
+  const named = ['shop/orders', "shop/x';id;'"].map((stream) => {
+    const [stuck, segment] = [new StuckEvents(), `${stream}/0.#epoch.0`]
+    const state = { segmentsOf: () => new Map([[segment, 0]]) } as unknown as GroupState
+    stuck.apply(stuckNoteOf({ reader: 'r', segment, offset: 0, pointer: `${segment}:0-9` }), state)
+    return stuck.current(state).length
+  })
+  deepStrictEqual(named, [1, 0])
+})
 
 for (const [scaling, advice] of [
   [{ segments: 1 }, /is fixed at fewer segments than the group has readers.*ordered queue/],

@@ -43,6 +43,8 @@ export class StuckEvents {
     if (update.kind === 'remove-reader') this.#byReader.delete(update.reader)
     if (update.kind !== 'report-checkpoint' || !update.checkpoint.startsWith(STUCK)) return
     const { reader, checkpoint, positions } = update
+    // Operators paste the pointer into a shell, and a member can add any segment to the state.
+    if (/[^\w./#:@-]/.test(checkpoint)) return
     try {
       const pointer = parseEventPointer(checkpoint.slice(STUCK.length))
       const { segment } = pointer
