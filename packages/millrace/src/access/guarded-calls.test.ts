@@ -69,6 +69,7 @@ const ALLOWED: readonly (readonly [people: readonly string[], calls: readonly Rp
       'updateReaderGroup',
       'listSubscribers',
       'updateSubscriberStreamCut',
+      'reportPace',
     ],
   ],
   [
@@ -108,6 +109,7 @@ test('authorization: each call requires its permissions', async () => {
     'listTables',
     'patchStream',
     'truncateSealedStream',
+    'reportPace',
   ] as const) {
     const allowed: string[] = []
     for (const [name, who] of Object.entries(PEOPLE)) {
@@ -122,6 +124,16 @@ test('authorization: each call requires its permissions', async () => {
     const [people = ['reader', 'writer', 'owner']] = ALLOWED.find(([, rpcs]) => rpcs.includes(rpc)) ?? []
     deepEqual(allowed, [...people, 'admin'], rpc)
   }
+})
+
+test('authorization: a pace report needs read on the stream and on the group', async () => {
+  const report = { ...REQUEST, groupScope: 'other', readers: 1, busyMs: 1, events: 1, bytes: 1 }
+  const [stream, group] = ['prn::/scope:shop/stream:orders,READ', 'prn::/scope:other/reader-group:team,READ']
+  const send = (list: string): Promise<object> =>
+    guarded({}).reportPace(report, { identity: identity('a', list) })
+  await send(`${stream};${group}`)
+  for (const list of [stream, group, 'prn::/scope:shop/*,READ'])
+    await rejects(send(list), { code: 'permission-denied' })
 })
 
 test('authorization: denies system resources and path-like names to every principal', async () => {

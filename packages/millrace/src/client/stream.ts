@@ -179,6 +179,7 @@ export interface Stream<T = Json> {
   cut(at: Position, options?: Wait & { readonly format?: 'pravega' | undefined }): Promise<StreamCut>
   /**
    * Splits and merges segments while the stream stays in use, preserving per-key order. Resolves with the new topology.
+   * Auto-scaling later merges the segments that the load does not need. To keep them, set `segmentsMin`.
    *
    * A Java writer that misses two scales, for example during an outage, can hang if both create segments that straddle
    * old boundaries, as in 2 to 3 to 5 (`StreamSegments.verifyReplacementRange`). Splitting single segments and merging

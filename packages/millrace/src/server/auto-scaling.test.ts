@@ -64,3 +64,34 @@ test('auto-scaling: a split stream merges after a restart, without an append', a
     await after.close()
   })
 })
+
+test('auto-scaling: a stream without events merges after a manual scale or a new policy, also across a restart', async () => {
+  for (const restarts of [false, true])
+    await simulate(1, async (world) => {
+      const open = () =>
+        embeddedStore(world.node('a').host, { autoScaling: { coldMs: 6000, holdOffMs: 60_000 } })
+      let opened = await open()
+      const stream = (name: string) => opened.store.stream(name)
+      const widths = (): Promise<number[]> =>
+        Promise.all(
+          ['scaled', 'fixed', 'lowered'].map(
+            async (name) => (await stream(name).info()).topology.segments.length,
+          ),
+        )
+      await stream('scaled').create()
+      await stream('fixed').create({ scaling: { segments: 4 } })
+      await stream('lowered').create({ scaling: { eventsPerSecond: 50, segmentsMin: 4 } })
+      await stream('scaled').scale(4)
+      await stream('fixed').update({ scaling: { eventsPerSecond: 50 } })
+      await stream('lowered').update({ scaling: { eventsPerSecond: 50, segmentsMin: 2 } })
+      if (restarts) {
+        await opened.close()
+        opened = await open()
+      }
+      await world.sleep(30_000)
+      deepStrictEqual(await widths(), [4, 1, 2])
+      await world.sleep(60_000)
+      deepStrictEqual(await widths(), [1, 1, 2])
+      await opened.close()
+    })
+})

@@ -83,8 +83,9 @@ Examples:
   millrace stream update shop/audit --archive-after 5m --keep-local 1d`
 
 const SCALE_HELP = `
-Readers and writers keep running, and the events of each key stay in order. If the stream scales automatically, its
-segments may later be split or merged again.
+Readers and writers keep running, and the events of each key stay in order. If the stream scales automatically, this is
+only a head start: after 10 minutes by default, segments that neither writers nor readers need are merged. To keep them,
+use \`millrace stream update --segments-min\`.
 
 Example:
   millrace stream scale shop/orders 4`
@@ -305,10 +306,16 @@ async function scale(terminal: Terminal, name: string, to: string, options: Opti
   const stream = fullName(name)
   if (!/^[1-9]\d*$/.test(to))
     throw new CommandError(Exit.usage, `The number of segments must be a positive integer, not '${to}'`)
-  const topology = await withStore(options, (store) => handle(store, stream).scale(Number(to)))
+  const [topology, { policy }] = await withStore(options, async (store) => {
+    const scaled = handle(store, stream)
+    return [await scaled.scale(Number(to)), await scaled.info()] as const
+  })
   const segments = showCount(topology.segments.length, 'segment')
   const text = `The stream ${stream} now has ${segments}, in epoch ${topology.epoch}`
-  await terminal.result(options, { stream, ...topology }, text)
+  const { scaling = { segments: 1 } } = policy
+  const mayMerge = !('segments' in scaling) && Number(to) > (scaling.segmentsMin ?? 1)
+  const advice = `. Auto-scaling will merge those that the load does not need. To keep them, set --segments-min ${to}`
+  await terminal.result(options, { stream, ...topology }, mayMerge ? text + advice : text)
 }
 
 function showInfo(info: StreamInfo, failing: readonly FailingTask[] = []): string {

@@ -40,6 +40,46 @@ test('cluster: streams split under load and merge afterwards, whichever controll
     () => ({ autoScaling: { coldMs: 3000, holdOffMs: 5000 } }),
   ))
 
+test('cluster: streams split at their keys for a slow group, and one scaled by hand merges without events', () =>
+  withThreeNodes(
+    async ({ world, store, controllerFor, replaceController }) => {
+      const streams = ['a', 'b', 'c', 'd'].map((name) =>
+        store.stream<number>(`shop/${name}`, { key: String }),
+      )
+      const quiet = store.stream('shop/quiet')
+      const controller = controllerFor()
+      await quiet.create()
+      await quiet.scale(3)
+      await replaceController('kill')
+      for (const stream of streams) {
+        const name = stream.name.slice('shop/'.length)
+        await stream.create()
+        await stream.group(name).create()
+        const group = { groupScope: 'shop', readerGroup: name, readers: 1 }
+        await controller.reportPace({
+          scope: 'shop',
+          stream: name,
+          ...group,
+          busyMs: 1000,
+          events: 10,
+          bytes: 340,
+        })
+      }
+      for (let second = 0; second < 25; second++) {
+        await Promise.all(streams.map((stream) => stream.writeAll(range(0, 16))))
+        await world.sleep(1000)
+      }
+      // Without keys, the first split would make only two parts.
+      for (const stream of streams) {
+        const { epoch, segments } = (await stream.info()).topology
+        ok(epoch === 1 && segments.length > 2, `${segments.length} segments in epoch ${epoch}`)
+      }
+      while ((await quiet.info()).topology.segments.length > 1) await world.sleep(2000)
+      await controller.close()
+    },
+    () => ({ autoScaling: { coldMs: 3000, holdOffMs: 30_000 } }),
+  ))
+
 test('cluster: transactions, idempotency keys and large events outlast the controller and a scale', () =>
   withThreeNodes(async ({ store, replaceController }) => {
     const orders = store.stream<number>('shop/orders', WIDE)

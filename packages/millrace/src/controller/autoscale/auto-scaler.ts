@@ -398,7 +398,7 @@ export class AutoScaler {
       Object.assign(watched, NOTHING_MEASURED)
       watched.nextCheckMs = undefined
     }
-    if (!watched.isRemembered || (kept !== undefined && isAboveMinimum(kept))) return
+    if (!watched.isRemembered || watched.hasChanged || (kept !== undefined && isAboveMinimum(kept))) return
     await this.#parts.remembered.remove(watched.name)
     watched.isRemembered = false
   }

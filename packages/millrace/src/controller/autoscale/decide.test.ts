@@ -8,6 +8,8 @@ import {
   LoadModel,
   type LoadModelOptions,
   type LoadOf,
+  loadOfKeys,
+  type ModelKey,
   type ScaleEvent,
   withHotKey,
 } from '../../test-support/models/load.ts'
@@ -15,6 +17,7 @@ import { SimRandom } from '../../testing/sim/sim-random.ts'
 import { sized } from '../../test-support/size.ts'
 import { decide } from './decide.ts'
 import { observe, type Sample } from './load-history.ts'
+import type { Demand } from './paces.ts'
 import { autoScaleSettings } from './settings.ts'
 
 const TARGET = 5000
@@ -333,6 +336,109 @@ test('scaling decision: ranges are not split below their minimum width, however 
   const stream = model({ policy: byEvents(TARGET, { scaleFactor: 100 }) }).run(5 * MINUTE, loadOf)
   ok(stream.notes.some(({ note }) => /from 0 to 0\.000001\d* has a single hot key$/.test(note)))
   ok(stream.ranges.every(({ low, high }) => high - low > 0.99e-6))
+})
+
+// Sampled keys.
+
+function runKeys(stream: LoadModel, seconds: number, keys: readonly ModelKey[]): LoadModel {
+  stream.keys = keys
+  return stream.run(seconds, loadOfKeys(keys))
+}
+
+function evenKeys(targets: number): ModelKey[] {
+  return Array.from({ length: 400 }, (_, nth) => ({
+    hash: (nth + 0.5) / 400,
+    rate: (targets * TARGET) / 400,
+  }))
+}
+
+const HOT_KEY = { hash: 0.3, rate: 3 * TARGET }
+
+test('scaling decision: sampled keys allow up to 16 parts at once, whatever the scale factor is', () => {
+  deepStrictEqual(story(runKeys(model(), MINUTE, evenKeys(4)).scales), ['5 s: split to 5'])
+  deepStrictEqual(story(runKeys(model(), 5, evenKeys(50)).scales), ['5 s: split to 16'])
+})
+
+test('scaling decision: two hot keys are separated in one split, however close they are', () => {
+  const stream = runKeys(model(), 5 * MINUTE, [HOT_KEY, { ...HOT_KEY, hash: 0.3001 }])
+  deepStrictEqual(story(stream.scales), ['5 s: split to 2'])
+  deepStrictEqual(
+    stream.problems.map((problem) => problem.code === 'hot-key' && problem.key),
+    ['0.3', '0.3001'],
+  )
+})
+
+test('scaling decision: a hot key is split off only if the other keys have a quarter of the target', () => {
+  deepStrictEqual(runKeys(model(), HOUR, [HOT_KEY, ...evenKeys(0.24)]).scales, [])
+  deepStrictEqual(story(runKeys(model(), MINUTE, [HOT_KEY, ...evenKeys(0.3)]).scales), ['5 s: split to 3'])
+})
+
+test('scaling decision: a hot key is a problem after a minute, until it cools', () => {
+  const stream = runKeys(model(), MINUTE, [HOT_KEY])
+  deepStrictEqual([...stream.problems], [])
+  const range = { low: 0, high: 1 }
+  deepStrictEqual(runKeys(stream, MINUTE, [HOT_KEY]).problems, [
+    { code: 'hot-key', segment: '0', range, load: '15,000 events/s, target 5,000', key: '0.3' },
+  ])
+  deepStrictEqual(runKeys(stream, 15, [{ ...HOT_KEY, rate: 10 }]).problems, [])
+  strictEqual(stream.notes.length, 1)
+  deepStrictEqual(
+    model()
+      .run(2 * MINUTE, loadOfKeys([HOT_KEY]))
+      .problems.map(Object.keys),
+    [['code', 'segment', 'range', 'load']],
+  )
+})
+
+test('scaling decision: when a hot key gives way to other keys, the load is measured for 5 s again', () => {
+  const stream = runKeys(model(), 2 * MINUTE, [HOT_KEY])
+  deepStrictEqual(story(runKeys(stream, 10, evenKeys(3)).scales), ['126 s: split to 4'])
+  deepStrictEqual(stream.problems, [])
+})
+
+test('scaling decision: the cap is a problem for as long as it prevents a split', () => {
+  const stream = model({ settings: { segmentsMax: 2 } }).run(MINUTE, even(4 * TARGET))
+  const reason = 'Auto-scaling gives a stream at most 2 segments (--segments-max)'
+  deepStrictEqual(stream.problems, [{ code: 'split-refused', reason }])
+  deepStrictEqual(stream.run(15, even(TARGET)).problems, [])
+})
+
+// Readers.
+
+function withDemand(fields: Partial<Demand> = {}): LoadModel {
+  const stream = model()
+  const rates = { targetRate: TARGET / 10, readerRate: TARGET / 5, policyRate: TARGET }
+  stream.demand = { group: 'shop/billing', ...rates, segmentsMax: 16, limit: 'The limit', ...fields }
+  return stream
+}
+
+test("scaling decision: a group's target splits and merges, and the reasons name the group", () => {
+  const stream = runKeys(withDemand(), HOUR, evenKeys(0.4))
+  runKeys(stream, MINUTE, evenKeys(0.04))
+  deepStrictEqual(
+    stream.scales.map(({ detail, isForReaders }) => [detail.replace(/.*, target/, 'target'), isForReaders]),
+    [
+      ['target 500 for the group shop/billing: split in 5', true],
+      ['target 500 for the group shop/billing: 5 segments merged into 1', undefined],
+    ],
+  )
+})
+
+test("scaling decision: beyond a group's limit, only the policy's own target splits, and bursts do not", () => {
+  const stream = runKeys(withDemand({ segmentsMax: 3 }), MINUTE, evenKeys(0.9))
+  strictEqual(stream.count, 3)
+  deepStrictEqual(stream.problems, [{ code: 'split-refused', reason: 'The limit' }])
+  runKeys(runKeys(stream, 1, evenKeys(12)), MINUTE, evenKeys(0.9))
+  strictEqual(stream.count, 3)
+  runKeys(stream, MINUTE, evenKeys(4.5))
+  strictEqual(stream.count, 6)
+  strictEqual(stream.scales.at(-1)?.isForReaders, false)
+})
+
+test("scaling decision: it is a problem if a group's limit leaves a segment more than a reader can handle", () => {
+  const stream = runKeys(withDemand({ targetRate: TARGET / 2 }), 2 * MINUTE, evenKeys(0.4))
+  deepStrictEqual([stream.count, stream.problems], [1, [{ code: 'split-refused', reason: 'The limit' }]])
+  deepStrictEqual(runKeys(stream, 20, evenKeys(0.1)).problems, [])
 })
 
 // Other policies.

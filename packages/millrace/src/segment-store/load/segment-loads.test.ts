@@ -239,6 +239,24 @@ test('segment loads: stops tracking sealed, deleted and idle segments', async ()
   )
 })
 
+test('segment loads: empty appends are no events, alone, in a batch or in a transaction', () => {
+  const scene = new Scene()
+  const [name, transaction] = [
+    'shop/orders/0.#epoch.0',
+    `shop/orders/0.#epoch.0#transaction.${'0'.repeat(32)}`,
+  ]
+  scene.create(name)
+  scene.create(transaction)
+  scene.append(name, 1000, 0)
+  scene.append(transaction, 1000, 0)
+  scene.merge(name, transaction)
+  scene.nowMs += 1000
+  deepStrictEqual(scene.loads.loads(), [])
+  scene.append(name, 1000, 8)
+  scene.nowMs += 1000
+  ok(scene.loadOf(name)!.eventsPerSecond.over2s <= 1)
+})
+
 test('segment loads: tracks the busiest segments when there are too many', () => {
   const scene = new Scene({ segmentsMax: 10 })
   const random = new SimRandom('who comes first')

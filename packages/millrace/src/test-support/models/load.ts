@@ -1,6 +1,9 @@
 /** A model of a stream under load, for tests of auto-scaling. It runs in virtual time and applies every decision. */
 import { assert } from '../../base/assert.ts'
-import { decide, type PlannedScale } from '../../controller/autoscale/decide.ts'
+import { decide, type PlannedScale, problemsIn } from '../../controller/autoscale/decide.ts'
+import type { KeyShares } from '../../controller/autoscale/key-samples.ts'
+import type { Demand } from '../../controller/autoscale/paces.ts'
+import type { ScalingProblem } from '../../protocol/admin/scaling-problems.ts'
 import type { DescribedSegment } from '../../controller/autoscale/scalable-streams.ts'
 import { type AutoScaleSettings, autoScaleSettings } from '../../controller/autoscale/settings.ts'
 import { type Load, type Sample, observe, type LoadHistory } from '../../controller/autoscale/load-history.ts'
@@ -42,6 +45,10 @@ export class LoadModel {
   readonly scales: ScaleEvent[] = []
   readonly notes: { readonly atMs: number; readonly note: string }[] = []
   policy: ScalingPolicy
+  demand: Demand | undefined
+  /** What samples find. Empty if the stream stores no keys. */
+  keys: readonly ModelKey[] = []
+  problems: readonly ScalingProblem[] = []
   nowMs = 0
   history: LoadHistory | undefined
   readonly #eventBytes: number
@@ -88,6 +95,7 @@ export class LoadModel {
     this.history = observe(this.history, sample, this.settings)
     const { history, scale, notes } = decide(this.history, sample, this.settings)
     this.history = history
+    this.problems = problemsIn(history, sample)
     for (const note of notes) this.notes.push({ atMs: this.nowMs, note })
     if (scale === undefined) return undefined
     this.apply(scale)
@@ -105,7 +113,9 @@ export class LoadModel {
   sample(): Sample {
     return {
       nowMs: this.nowMs,
-      policy: this.policy,
+      policy: { ...this.policy, targetRate: (this.demand ?? this.policy).targetRate },
+      demand: this.demand,
+      keys: new Map(this.#segments.map((segment) => [segment.id, { shares: sharesOf(this.keys, segment) }])),
       segments: this.#segments.map((segment) => this.#describe(segment)),
       loads: new Map(this.#segments.map((segment) => [segment.id, this.#loadOf(segment)])),
     }
@@ -153,6 +163,28 @@ export class LoadModel {
       ageMs: this.nowMs - segment.bornAtMs,
     }
   }
+}
+
+export interface ModelKey {
+  readonly hash: number
+  /** Events per second. */
+  readonly rate: number
+}
+
+export function loadOfKeys(keys: readonly ModelKey[]): LoadOf {
+  return ({ low, high }) =>
+    keys.reduce((sum, { hash, rate }) => sum + (low <= hash && hash < high ? rate : 0), 0)
+}
+
+/** An exact sample. A key's text is its hash. */
+export function sharesOf(keys: readonly ModelKey[], range: KeyRange): KeyShares | undefined {
+  const total = loadOfKeys(keys)(range)
+  const inside = keys.filter(({ hash }) => range.low <= hash && hash < range.high)
+  const all = inside
+    .map(({ hash, rate }) => ({ hash, share: rate / total }))
+    .toSorted((a, b) => a.hash - b.hash)
+  const [hottest] = all.toSorted((a, b) => b.share - a.share)
+  return hottest && { all, hottest: { ...hottest, key: String(hottest.hash) } }
 }
 
 /** Load that is spread evenly over all keys. */

@@ -19,6 +19,7 @@ export interface EmbeddedOptions {
   readonly listen?: boolean
   readonly report?: Report
   readonly autoScaling?: ServerOptions['autoScaling']
+  readonly capacity?: ServerOptions['capacity']
   readonly retention?: ServerOptions['retention']
   readonly archive?: ServerOptions['archive']
 }
@@ -34,6 +35,7 @@ export async function embeddedStore(host: Host, options: EmbeddedOptions = {}): 
       autoScaling,
       retention,
       archive: options.archive,
+      capacity: options.capacity,
       log: { fileBytesFirst: 256 * 1024, fileBytesMax: 1024 * 1024 },
       ...(listen ? { listen: { controller: loopback, segmentStore: loopback } } : {}),
     },
