@@ -1,4 +1,4 @@
-/** The rest of the demo's company: a second site and a second team, which show mirrors, sets, aliases and quotas. */
+/** The rest of the demo's company: a second site and a second team, which show mirrors, sets, aliases, quotas and slow workers. */
 import { sleep } from '../../../base/concurrency/waiting.ts'
 import type { Store } from '../../../client/store.ts'
 import { demandAt, every, type DemoParts } from './shop.ts'
@@ -7,9 +7,12 @@ const KIB = 1024
 const MIB = 1024 * KIB
 const WAREHOUSES = ['leeds', 'lyon']
 const QUERIES = ['espresso machine', 'burr grinder', 'decaf', 'gift card', 'descaler']
+const WORKERS = ['trends-1', 'trends-2', 'trends-3']
+/** One worker then handles half of the searches at their peak. */
+const SEARCH_MS = 100
 
 type Scan = { parcel: string; dock: number }
-type Search = { query: string; results: number }
+type Search = { visitor: string; query: string; results: number }
 
 /** The warehouses write at another site. `store` mirrors their streams, and reads them as one set. */
 export async function runWarehouses(
@@ -42,30 +45,32 @@ export async function runWarehouses(
   })
 }
 
-/** Searches are written and read through an alias, which has been switched to a second stream. */
+/** Searches are written and read through an alias, which has been switched to a second stream. That stream splits for its workers. */
 export async function runSearch(store: Store, parts: DemoParts): Promise<void> {
   const { host, signal } = parts
   const { clock, random } = host
   const alias = store.alias('web/searches')
-  const searches = store.stream<Search>(alias.name, { key: (search) => search.query })
+  const searches = store.stream<Search>(alias.name, { key: (search) => search.visitor })
   const newSearch = (): Search => ({
+    visitor: `visitor-${random.integer(1000)}`,
     query: QUERIES[random.integer(QUERIES.length)]!,
     results: random.integer(40),
   })
   const search = (length: number): Promise<void> =>
     searches.writeAll(Array.from({ length }, newSearch), { signal })
   for (const version of [1, 2])
-    await store
-      .stream(`${alias.name}-v${version}`)
-      .create({ scaling: { segments: version }, tags: { team: 'web' } })
+    await store.stream(`${alias.name}-v${version}`).create({ tags: { team: 'web' } })
   await alias.point('searches-v1')
-  await search(500)
+  await search(20)
   await alias.switch('searches-v2')
   await store.scope('web').update({ quota: { bytes: 8 * MIB, streams: 5, writeBytesPerSecond: 64 * KIB } })
   await store.set('web/all-searches').create({ prefix: 'searches-', bytesMax: 4 * MIB })
-  const follow = async (): Promise<void> => {
-    for await (const _ of searches.group('trends').reader({ id: 'trends-1', signal }))
-      await sleep(clock, 5, signal)
+  const follow = async (id: string): Promise<void> => {
+    for await (const _ of searches.group('trends').reader({ id, signal }))
+      await sleep(clock, SEARCH_MS, signal)
   }
-  await Promise.all([follow(), every(1000, parts, (atMs) => search(5 + Math.round(15 * demandAt(atMs))))])
+  await Promise.all([
+    ...WORKERS.map(follow),
+    every(1000, parts, (atMs) => search(5 + Math.round(15 * demandAt(atMs)))),
+  ])
 }

@@ -32,6 +32,8 @@ test('demo: every part of the shop runs, and the store is deleted at the end', a
     match(await firstOf('shop/reviews'), /"stars":/)
     for (const scope of ['web', 'warehouse']) while ((await run('set', 'list', scope)) === '') await sleep(50)
     match(await firstOf('web/searches'), /"query":/)
+    while (new Set((await run('group', 'describe', 'web/trends')).match(/trends-\d/g)).size < 3)
+      await sleep(50)
     // The members of this set are mirrors.
     match(await firstOf('warehouse/scans'), /"dock":/)
     match(await run('scope', 'usage', 'web', '--json'), /"quota":\{"/)
@@ -57,6 +59,30 @@ slowTest('demo: takes a free port if the usual one is in use, and ends after --d
   strictEqual(status, 0)
   notStrictEqual(/top --server tcp:\/\/127.0.0.1:(\d+)/.exec(stdout)?.[1] ?? '9090', '9090')
 })
+
+slowTest(
+  'demo: a stream with the default policy splits for its workers, and each gets segments',
+  async () => {
+    await using demo = new CommandProcess(['demo', '--free-ports', '--json', '--duration', '1m'])
+    let controller = ''
+    let detail = 'no split'
+    for await (const line of createInterface({ input: demo.child.stdout! })) {
+      const told = JSON.parse(line) as Record<string, string>
+      controller = told['controller'] ?? controller
+      if (told['event'] !== 'split' || told['subject'] !== 'web/searches-v2') continue
+      detail = told['detail']!
+      break
+    }
+    demo.child.stdout!.resume()
+    match(detail, /for the group web\/trends/)
+    for (let owners = 0; owners < 3; await sleep(500)) {
+      const { status, stdout } = await millrace(['group', 'describe', 'web/trends', '--server', controller])
+      strictEqual(status, 0, 'The demo has ended before each worker had a segment')
+      owners = new Set(stdout.match(/trends-\d(?= .* web\/searches-v2\/)/g)).size
+    }
+    strictEqual(await demo.end('SIGINT'), 0)
+  },
+)
 
 slowTest('demo: splits within 30 s, finds the hot key, merges, and cleans up after Ctrl-C', async () => {
   const awaited = new Set(['split shop/orders', 'hot shop/page-views', 'merge shop/orders'])

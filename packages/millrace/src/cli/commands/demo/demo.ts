@@ -8,8 +8,9 @@ import type { DemoOptions } from './run-demo.ts'
 
 const HELP = `
 The demo is a shop. Its orders rise and fall every 3 minutes, so their stream splits and merges, and a slow group falls
-behind and catches up. It also has a hot key, a Kafka topic, a work queue, exactly-once processing, tables,
-schemas, an alias, sets, quotas, and mirrors from a second site.
+behind and catches up. Another stream splits so that three slow workers can share it. The shop also has a hot key, a
+Kafka topic, a work queue, exactly-once processing, tables, schemas, an alias, sets, quotas, and mirrors from a
+second site.
 
 The server listens on loopback, without authentication. It takes a free port where the usual one is in use. Its store
 is deleted when the demo ends.

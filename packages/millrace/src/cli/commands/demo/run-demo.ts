@@ -149,6 +149,7 @@ function announce(terminal: Terminal, options: DemoOptions, server: Server, data
     ['shop/shipments', 'a Kafka topic, with the groups notifications and export'],
     ['shop/stock', 'a table'],
     ['web/searches', 'an alias that was switched to a new stream'],
+    ['web/trends', 'three slow workers, for which web/searches-v2 splits with the default policy'],
     ['warehouse/scans', 'a set of two mirrors from the site depot'],
   ]
   const text = `The demo shop is open. Watch it in the console: ${http}/
@@ -159,6 +160,7 @@ Try these in another terminal:
   ${millrace('top')}
   ${millrace('read shop/orders --from tail --follow')}
   ${millrace('stream describe shop/orders')}
+  ${millrace('group describe web/trends')}
   ${millrace('queue describe shop/sending')}
   kcat -b ${kafka} -C -t shipments -o end
 
