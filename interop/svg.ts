@@ -29,3 +29,19 @@ export function text(attributes: Readonly<Record<string, string | number>>, cont
   const written = Object.entries(attributes).map(([name, value]) => ` ${name}="${value}"`)
   return `<text${written.join('')}>${content}</text>`
 }
+
+export interface Scale {
+  readonly ticks: readonly number[]
+  shareOf(value: number): number
+}
+
+/** An axis from 0 with about seven round ticks. */
+export function linear(most: number): Scale {
+  const unit = 10 ** Math.floor(Math.log10(most / 7))
+  const step = unit * [1, 2, 5, 10].find((factor) => 7 * factor * unit >= most)!
+  const steps = Math.ceil(most / step)
+  return {
+    ticks: Array.from({ length: steps + 1 }, (_, nth) => Number((nth * step).toPrecision(3))),
+    shareOf: (value) => value / (steps * step),
+  }
+}

@@ -105,6 +105,12 @@ const PARTS: Readonly<Record<string, Part>> = {
       ['interop/cluster/run-pauses.ts', 'bookkeeper'],
     ],
   },
+  elastic: {
+    about:
+      'one, four and two workers on three nodes, with kill -9 of a worker and the controller: the lag falls',
+    peers: ['postgresql'],
+    steps: [['interop/elastic/run.ts']],
+  },
   routine: {
     about:
       'grants, certificates, backups and restarts on three nodes, under five clients with their defaults',

@@ -1,7 +1,7 @@
 /** `node interop/soak/report.ts DIRECTORY`: plots the samples of a soak, finished or not, and prints what has grown. */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { svg, text, WIDTH } from '../svg.ts'
+import { linear, type Scale, svg, text, WIDTH } from '../svg.ts'
 
 export const SAMPLES = 'samples.ndjson'
 const GROWTH_MAX = 1.1
@@ -164,21 +164,6 @@ function plot(entries: readonly Entry[]): string {
     }
   }
   return svg(title, AREA.top + MEASURES.length * (height + gap) - gap / 2, parts)
-}
-
-interface Scale {
-  readonly ticks: readonly number[]
-  shareOf(value: number): number
-}
-
-function linear(most: number): Scale {
-  const unit = 10 ** Math.floor(Math.log10(most / 7))
-  const step = unit * [1, 2, 5, 10].find((factor) => 7 * factor * unit >= most)!
-  const steps = Math.ceil(most / step)
-  return {
-    ticks: Array.from({ length: steps + 1 }, (_, nth) => Number((nth * step).toPrecision(3))),
-    shareOf: (value) => value / (steps * step),
-  }
 }
 
 function logarithmic(most: number): Scale {

@@ -45,6 +45,8 @@ export interface GroupHarness {
 interface HarnessOptions {
   /** See `ServerOptions`. */
   readonly watchesReaders?: boolean
+  /** The most simulated time. Default: an hour. */
+  readonly limitMs?: number
 }
 
 /** Builds a test function. The stream `shop/orders` is created with `segments` segments. */
@@ -54,7 +56,7 @@ export function groupHarness(
   options: HarnessOptions = {},
 ): () => Promise<void> {
   return async () => {
-    await simulate(1, (world) => play(world, { ...options, segments }, scenario))
+    await simulate(1, (world) => play(world, { ...options, segments }, scenario), options)
   }
 }
 

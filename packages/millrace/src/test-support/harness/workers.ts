@@ -1,4 +1,5 @@
 /** Workers with slow handlers, in each of the ways in which a group delivers single events. */
+import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import { sleep } from '../../base/concurrency/waiting.ts'
 import type { Clock } from '../../base/host.ts'
 import type { Group } from '../../client/group/group.ts'
@@ -58,4 +59,14 @@ export function startWorker(
 export function customerIn(nth: number, count: number): string {
   for (let tried = 0; ; tried++)
     if (Math.floor(routingKeyHash(`customer ${tried}`) * count) === nth) return `customer ${tried}`
+}
+
+/** Draws from `count` keys, of which the nth is n times rarer than the first. `ratio` is uniform in [0, 1). */
+export function zipfKeys(count: number, ratio: () => number): () => string {
+  const sums: number[] = []
+  for (let rank = 1; rank <= count; rank++) sums.push((sums.at(-1) ?? 0) + 1 / rank)
+  return () => {
+    const drawn = ratio() * sums.at(-1)!
+    return `customer ${firstIndexWhere(count, (nth) => sums[nth]! > drawn)}`
+  }
 }
