@@ -28,6 +28,7 @@ test('auto-scaling: splits under load, merges afterwards, and records when and w
     const metrics = new Metrics(server)
     match(String(await metrics.page()), /^millrace_auto_splits_total 1$/m)
     await metrics.close()
+    strictEqual(server.store.loads.traffic.of('shop/clicks')!.readBytes, 0, 'samples of keys are no reads')
     const controller = server.connectController()
     const causes: string[] = []
     for (let epoch = 0; epoch <= 2; epoch++) {

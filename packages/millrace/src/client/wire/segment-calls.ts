@@ -127,8 +127,12 @@ export interface SegmentCalls {
   /** Also works on a sealed segment. */
   setTiering(segment: string, tiering: WireTiering, options?: Wait): Promise<void>
   segmentState(segment: string, options?: Wait): Promise<SegmentState>
-  /** At least one byte and at most so many, from an offset before the end of the segment. */
-  readSegment(segment: string, part: { offset: number; bytes: number }, options?: Wait): Promise<Buffer>
+  /** At least one byte and at most so many, from an offset before the end of the segment. For `isSample`, see `SAMPLE_TOKEN`. */
+  readSegment(
+    segment: string,
+    part: { offset: number; bytes: number; isSample?: true },
+    options?: Wait,
+  ): Promise<Buffer>
   /** Like `readSegment`, for the home of a topic. `data` has whole records, and `next` is the offset to continue at. */
   readRecords(
     segment: string,

@@ -7,7 +7,7 @@ import { containerOf } from '../../protocol/hash.ts'
 import { COPYING } from '../../protocol/segment/segment-attributes.ts'
 import type { Copy, CopiedBatch } from '../../protocol/segment/segment-copy.ts'
 import { attributeOfQuery } from '../../protocol/segment/segment-index.ts'
-import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
+import { LONG_MIN, type Long, SAMPLE_TOKEN } from '../../protocol/wire/commands.ts'
 import { type Author, ConditionalWriter, newAuthor } from '../write/conditional-writer.ts'
 import { type Locate, Locations } from './locations.ts'
 import {
@@ -330,13 +330,13 @@ function lifecycleCalls(call: Call): LifecycleCalls {
       return { startOffset, writeOffset, sealed, ...(marks && { marks }) }
     },
 
-    async readSegment(segment, { offset, bytes }, { signal } = {}) {
+    async readSegment(segment, { offset, bytes, isSample }, { signal } = {}) {
       const request = {
         kind: 'read-segment',
         segment,
         offset,
         suggestedLength: bytes,
-        delegationToken,
+        delegationToken: isSample ? SAMPLE_TOKEN : delegationToken,
       } as const
       return (await call(segment, request, ['segment-read'], { signal })).data
     },

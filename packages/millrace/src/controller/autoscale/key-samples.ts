@@ -67,7 +67,7 @@ export class KeySample {
     this.#offset = writeOffset
     if (offset === undefined || offset < startOffset || offset >= writeOffset) return
     const bytes = Math.min(READ_BYTES, writeOffset - offset)
-    const data = await segments.readSegment(name, { offset, bytes }, { signal })
+    const data = await segments.readSegment(name, { offset, bytes, isSample: true }, { signal })
     const keys = new Map<number | undefined, string | undefined>()
     const added = spreadOver(payloadsIn(data)).map(({ start, end }) => {
       const key = keyAt(data, start, end)

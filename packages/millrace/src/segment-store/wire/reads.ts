@@ -4,7 +4,7 @@
  * block. Slow consumers therefore hold little memory, and cannot stop other clients.
  */
 import { encodeSegmentRead, segmentReadBytes, writeSegmentRead } from '../../protocol/wire/bulk.ts'
-import type { Message } from '../../protocol/wire/commands.ts'
+import { type Message, SAMPLE_TOKEN } from '../../protocol/wire/commands.ts'
 import type { Container } from '../container/container.ts'
 import type { ReadRequest, ReadResult } from '../container/reader.ts'
 import { formOf, isComputed, type Segment } from '../state/segment.ts'
@@ -84,7 +84,8 @@ export class Reads {
     const isAtTail = offset >= segment.durableLength && !segment.sealed && !segment.deleted
     if (isAtTail && this.#pending.size >= READS_MAX) return this.#askAgain({ segment, offset, requestId })
     const access = connection.watchAccess(message.delegationToken, name, 'read')
-    const throttle = this.#isCharged ? connection.tenants.throttleRead(name) : undefined
+    const isSample = connection.isInside && message.delegationToken === SAMPLE_TOKEN
+    const throttle = this.#isCharged && !isSample ? connection.tenants.throttleRead(name) : undefined
     const read = new PendingRead(this, {
       segment,
       offset,
@@ -93,6 +94,7 @@ export class Reads {
       access,
       withForm: message.kind === 'read-records',
       isNegated,
+      isSample,
     })
     if (throttle === undefined || throttle.delayMs === 0) void this.#answer(container, read, isAtTail)
     else this.#answerLater(container, read, throttle.delayMs)
@@ -244,8 +246,8 @@ export class Reads {
     const marks = read.withForm && segment.marks.length > 0 ? segment.marks : undefined
     const head = { segment: segment.name, offset, atTail, endOfSegment, requestId, records, marks }
     const connection = this.#connection
-    connection.store.loads.traffic.read(segment, offset, next - offset)
-    if (this.#isCharged) connection.tenants.chargeRead(segment.name, length)
+    if (!read.isSample) connection.store.loads.traffic.read(segment, offset, next - offset)
+    if (this.#isCharged && !read.isSample) connection.tenants.chargeRead(segment.name, length)
     this.#countReply(length)
     // A short reply is copied. As a view it would pin whole cache blocks.
     if (length <= READ_BYTES_SHORT) {
@@ -281,6 +283,7 @@ class PendingRead implements ReadRequest {
   readonly #isNegated: boolean
   /** Whether the command was `read-records`. */
   readonly withForm: boolean
+  readonly isSample: boolean
   /** See `ClientConnection`. */
   readonly access: () => Access
   wake: (() => void) | undefined
@@ -299,6 +302,7 @@ class PendingRead implements ReadRequest {
       suggested: number
       withForm: boolean
       isNegated: boolean
+      isSample: boolean
       access: () => Access
     },
   ) {
@@ -307,6 +311,7 @@ class PendingRead implements ReadRequest {
     this.offset = options.offset
     this.#isNegated = options.isNegated
     this.withForm = options.withForm
+    this.isSample = options.isSample
     this.requestId = options.requestId
     this.suggested = options.suggested
     this.access = options.access
