@@ -138,7 +138,6 @@ slowTest(
     })
     await shop.write(250, 60 * MINUTE_MS)
     stopCounting()
-    console.log('HANDOVERS', handOvers, owners.size)
     ok(handOvers <= 5, `${handOvers} hand-overs`)
     ok(shop.lag < 250)
   }),
