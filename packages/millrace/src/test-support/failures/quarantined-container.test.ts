@@ -253,7 +253,14 @@ test('quarantine: a segment stays readable up to the corruption', async () => {
     deepStrictEqual((await Promise.all(pair)).flat().toSorted(), ['a1', 'a2', 'c1'])
     const { bytes, damaged } = await orders.info()
     deepStrictEqual([bytes, damaged], [36, ['1.#epoch.0']])
-    deepStrictEqual(await group.lag(), { bytes: 0, events: 0, ms: 0, damaged: ['1.#epoch.0'], readers: [] })
+    deepStrictEqual(await group.lag(), {
+      bytes: 0,
+      events: 0,
+      ms: 0,
+      damaged: ['1.#epoch.0'],
+      problems: [],
+      readers: [],
+    })
     await server.close()
   })
 })
