@@ -187,7 +187,8 @@ async function settingsOf(site: Site, feed: Feed): Promise<unknown> {
     sealed,
     continuedIn,
     policy,
-    epoch: topology.epoch,
+    // Auto-scaling may begin an epoch at any time.
+    epoch: 'segments' in policy.scaling! ? topology.epoch : undefined,
     source: mirror?.site,
     term: mirror?.term,
     aliases,

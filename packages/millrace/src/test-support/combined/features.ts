@@ -46,6 +46,8 @@ const FEATURES = {
   /** Planned promotions pass `withoutQueues`. */
   'abandoned queues': [0.15, 'queues'],
   process: [0.25],
+  /** After the other steps, workers with slow handlers come and go during further actions. */
+  'slow workers': [0.2],
   relays: [0.25],
   schedules: [0.15],
   'idempotency keys': [0.3],

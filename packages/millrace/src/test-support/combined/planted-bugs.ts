@@ -131,6 +131,23 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     symptom: /lost: the stream/,
     edits: [['mirrors/copying/copier.ts', 'if (hasGap) throw', 'if (hasGap && !round.topic) throw']],
   },
+  'the end of a turn drops an event': {
+    seed: 472,
+    symptom: /(skipped|disorder): .*slow-reader/,
+    edits: [
+      ['client/group/reader/source.ts', 'const { rest } = cursor', 'cursor.next(); const { rest } = cursor'],
+    ],
+  },
+  'the rest of a batch is put back behind later batches': {
+    seed: 472,
+    symptom: /(skipped|disorder|rewound): .*slow-/,
+    edits: [['client/read/segment-reader.ts', 'this.#chunks.unshift({ kind', 'this.#chunks.push({ kind']],
+  },
+  'a reader offers the segment whose event its handler has': {
+    seed: 2028,
+    symptom: /(overlap|rewound): .*slow-/,
+    edits: [['client/group/reader/balancing.ts', 'return offered.some(', 'return false && offered.some(']],
+  },
 }
 
 const planted = process.env['PLANTED_BUG']

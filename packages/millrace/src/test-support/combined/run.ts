@@ -101,6 +101,8 @@ export class Run {
   /** How often the writers have moved to the other site. */
   promotions = 0
   mirrorsCreated = 0
+  /** How often all processes were stopped. */
+  suspensions = 0
   /** The site that takes the writes. */
   primary: Site
   /** The newest backup. */
@@ -180,6 +182,7 @@ export class Run {
   /** Stops every process, while the clocks run on. */
   async suspend(ms: number): Promise<void> {
     const { world } = this
+    this.suspensions++
     // A value behind an open transaction arrives only afterwards.
     for (const { records } of this.feeds)
       for (const record of records.values()) if (record.settledMs > world.nowMs) record.settledMs += ms

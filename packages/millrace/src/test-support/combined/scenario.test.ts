@@ -10,7 +10,9 @@ import { COMBINED_BUGS } from './planted-bugs.ts'
 import { ACTIONS, COMBINED, playCombined } from './scenario.ts'
 
 /** Cheap seeds that together cover every feature, action and effect. */
-const SEEDS = [4, 30, 45, 46, 52, 60, 61, 322, 1005, 1012, 1031, 1053, 1063, 1103, 1104, 1106, 1140]
+const SEEDS = [
+  4, 30, 45, 46, 52, 60, 61, 322, 472, 1005, 1012, 1031, 1053, 1063, 1103, 1104, 1106, 1140, 2033,
+]
 
 /** An action proves nothing unless these follow from it. */
 const EFFECTS = [
@@ -61,6 +63,16 @@ const EFFECTS = [
   'a relay continues after a conflict',
   'process() continues',
   'process() moves to another site',
+  'a turn of a loop is cut',
+  'a turn of process() is cut',
+  'a segment is handed over by busy time',
+  'a stream splits for its readers',
+  "a handler's signal aborts",
+  'consume() leaves a stuck handler',
+  'a worker is killed in its handler',
+  'a worker repeats the events of another',
+  'slow workers read a mirror',
+  'slow workers read a set',
   'a forced promotion loses outputs',
   'work needs a start after a promotion',
   'a queue continues after a planned promotion',
@@ -95,7 +107,7 @@ test('simulation: all features work together', async () => {
 })
 
 test('simulation: the model and the ledger import nothing from the product', () => {
-  for (const file of ['model.ts', 'ledger.ts', 'positions.ts', 'job-ids.ts', 'write-results.ts'])
+  for (const file of ['model.ts', 'ledger.ts', 'calls.ts', 'positions.ts', 'job-ids.ts', 'write-results.ts'])
     doesNotMatch(
       readFileSync(join(import.meta.dirname, file), 'utf8'),
       /from '(?!node:|\.\/(model|positions|job-ids)\.ts)/,

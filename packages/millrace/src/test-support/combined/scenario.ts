@@ -30,6 +30,7 @@ import { STREAM_RESTORES } from './actions/stream-restores.ts'
 import { createFeeds, STREAMS } from './actions/streams.ts'
 import { changeUsers, checkUsers } from './actions/users.ts'
 import { finishWork, work } from './actions/work.ts'
+import { Crew } from './actions/workers.ts'
 import { WRITES } from './actions/writes.ts'
 import { checkCopy, checkEvents, checkExpiry } from './checks.ts'
 import type { Feed } from './model.ts'
@@ -54,6 +55,17 @@ export const ACTIONS: Actions = {
 export const COMBINED: SimulationOptions = { command: 'npm run sim -- combined', limitMs: 7 * DAY_MS }
 
 const STEPS = 30
+/** The further steps with slow workers. Each has a load, and then some actions. */
+const WORKER_STEPS = { count: 2, actions: 2 }
+/** These take back or move what slow workers have done, which their model does not follow. */
+const WITHOUT_WORKERS: ReadonlySet<string> = new Set([
+  'promote',
+  'promote by force and rejoin',
+  'restore',
+  'take another course after a restore',
+  'promote the standby that is behind',
+  'delete and restore a stream',
+])
 /** A step is stuck after the servers have run for this long, or after this many events of the simulator. */
 const STEP_SECONDS_MAX = 400
 const STEP_EVENTS_MAX = 200_000
@@ -68,6 +80,7 @@ export async function playCombined(
     await watched(run, () => start(run))
     for (let step = 0; step < STEPS; step++)
       await watched(run, () => act(run, world.random.fork(`step ${step}`)))
+    if (run.has('slow workers')) await playWithWorkers(run, world.random.fork('slow workers'))
     await watched(run, () => finish(run))
     if (run.has('enforced users')) await watched(run, () => useNames(run, world.random.fork('names')))
   } catch (error) {
@@ -110,16 +123,36 @@ async function act(run: Run, random: SimRandom): Promise<void> {
   if (run.has('accepted losses') && random.fork('losses').chance(0.07))
     await acceptLoss(run, random.fork('loss'))
   const feed = random.pick(run.feeds)
-  // Each action draws for itself, so a new one changes only the steps that it wins.
-  const chosen = Object.entries(ACTIONS)
-    .filter(([, action]) => isPossible(run, feed, action))
-    .map(([name, { weight }]) => ({ name, draw: random.fork(name).exponential(1 / weight) }))
-    .reduce((best, one) => (one.draw < best.draw ? one : best))
-  await play(run, feed, chosen.name, random.fork('play'))
+  await play(run, feed, choose(run, feed, Object.keys(ACTIONS), random), random.fork('play'))
   if (run.has('saved positions') && random.fork('positions').chance(0.3))
     await usePositions(run, feed, random.fork('position'))
   // A check opens partitions and waits for transactions, so some actions must follow each other without one.
   if (random.chance(0.5)) for (const site of run.sitesOf(feed)) await checkCopy(run, site, feed)
+}
+
+async function playWithWorkers(run: Run, random: SimRandom): Promise<void> {
+  const names = Object.keys(ACTIONS).filter((name) => !WITHOUT_WORKERS.has(name))
+  const crew = new Crew(run, random.fork('crew'))
+  const { feed } = crew
+  const during = (step: () => Promise<void>): Promise<void> => watched(run, () => crew.during(step))
+  await during(() => crew.start())
+  for (let step = 0; step < WORKER_STEPS.count; step++) {
+    await during(() => crew.load(random.fork(`load ${step}`)))
+    for (let nth = 0; nth < WORKER_STEPS.actions; nth++) {
+      const own = random.fork(`action ${nth} of ${step}`)
+      await during(() => play(run, feed, choose(run, feed, names, own), own.fork('play')))
+    }
+  }
+  await during(() => crew.finish())
+  crew.check()
+}
+
+/** Each action draws for itself, so a new one changes only the steps that it wins. */
+function choose(run: Run, feed: Feed, names: readonly string[], random: SimRandom): string {
+  return names
+    .filter((name) => isPossible(run, feed, ACTIONS[name]!))
+    .map((name) => ({ name, draw: random.fork(name).exponential(1 / ACTIONS[name]!.weight) }))
+    .reduce((best, one) => (one.draw < best.draw ? one : best)).name
 }
 
 function isPossible(run: Run, feed: Feed, action: Action): boolean {

@@ -124,6 +124,17 @@ function serve(host: SimNode['host'], watchesReaders: boolean | undefined): Prom
 }
 
 async function stateOf(host: Host, controller: ControllerClient, group: string): Promise<GroupSynchronizer> {
+  const synchronizer = await synchronizerOf(host, controller, group)
+  await synchronizer.fetch()
+  return synchronizer
+}
+
+/** It has not read the group's log yet. */
+export async function synchronizerOf(
+  host: Host,
+  controller: ControllerClient,
+  group: string,
+): Promise<GroupSynchronizer> {
   const { scope, name } = parseScopedName(group)
   const stream = groupStreamOf(name)
   const { segmentRanges } = await controller.getCurrentSegments({ scope, stream })
@@ -136,9 +147,7 @@ async function stateOf(host: Host, controller: ControllerClient, group: string):
     { host, locations, pool, segments },
     { group, segment: segmentNameOfId(scope, stream, id) },
   )
-  const synchronizer = new GroupSynchronizer(host, log)
-  await synchronizer.fetch()
-  return synchronizer
+  return new GroupSynchronizer(host, log)
 }
 
 const CUSTOMERS = 23

@@ -20,7 +20,8 @@ export const STREAMS: Actions = {
     when: (_, feed) => !feed.isSealed && feed.kind !== 'topic',
     async play(run, feed, random) {
       const stream = run.primary.stream(feed.target)
-      const { segments } = (await stream.info()).topology
+      const { policy, topology } = await stream.info()
+      const { segments } = topology
       const first = random.integer(segments.length)
       const seal = segments.slice(first, first + random.between(1, 2))
       const [low, high] = [seal[0]!.range.low, seal.at(-1)!.range.high]
@@ -32,7 +33,12 @@ export const STREAMS: Actions = {
               { low, high: middle },
               { low: middle, high },
             ]
-      const scale = (): Promise<unknown> => stream.scale({ seal: seal.map(({ id }) => id), into })
+      const scale = (): Promise<unknown> =>
+        stream.scale({ seal: seal.map(({ id }) => id), into }).catch((error: unknown) => {
+          // Auto-scaling may have sealed the segment first.
+          if ('segments' in policy.scaling! || !isMillraceError(error) || error.code !== 'conflict')
+            throw error
+        })
       // A merge across partitions is refused.
       if (seal.length > 1) await attempt(run, run.primary, feed, scale)
       else await run.withCrash(random, 30, () => Promise.all([write(run, feed, random), run.retry(scale)]))
