@@ -292,7 +292,7 @@ export class GroupOperations<T> {
       onMissed: options.onMissed,
       identity: this.#identity,
       group,
-      reader: markedReader(reader, run.name),
+      reader: markedReader(reader, run.name, this.#identity.context.known.eraNumber),
       run,
       bounds,
       isSet: kind === 'set',

@@ -68,6 +68,11 @@ export class KnownStore {
     return this.#ending.signal
   }
 
+  /** Undefined for Pravega, and before the client has reached the store. */
+  get eraNumber(): Era | undefined {
+    return this.#era
+  }
+
   /** Repeats work that has failed after its era had ended. */
   async inOneEra<T>(work: (era: AbortSignal) => Promise<T>): Promise<T> {
     for (;;) {

@@ -1,7 +1,7 @@
 /**
  * Keeps Java's readers from saving positions of a lost history. They know nothing of eras, so the log of their group has an
  * attribute with the era in which they joined. In another era, the server removes them before it accepts a conditional append.
- * Only such appends move a group's position.
+ * Only such appends move a group's position. An append of any other client removes them too, so that it gets their segments.
  */
 import { LruCache } from '../../base/collections/lru.ts'
 import { removalOf } from '../../client/group/reader/heartbeats.ts'
@@ -16,7 +16,7 @@ import type { GroupReplicas } from './replicas.ts'
 const READERS_ERA = parseUuid('5d1c7a0e-93b4-4f6a-8c21-6e0b7d59a310')
 const REMEMBERED_MAX = 20_000
 
-interface JavaAppend {
+interface GroupAppend {
   readonly segment: {
     readonly name: string
     readonly length: number
@@ -44,15 +44,19 @@ export class JavaReaders {
     this.#parts = parts
   }
 
-  /** See `CheckJavaAppend`. */
-  check({ segment, writerId, expectedOffset }: JavaAppend): 'overtaken' | 'stale' | undefined {
+  /** See `CheckGroupAppend`. */
+  check(
+    { segment, writerId, expectedOffset }: GroupAppend,
+    isJava: boolean,
+  ): 'overtaken' | 'stale' | undefined {
     const era = this.#parts.era()
     const { name, length, attributes } = segment
     const stored = attributes.get(READERS_ERA)
     const isRestored = stored !== undefined && stored !== era
+    if (!isJava && !isRestored) return undefined
     if (stored !== era && !this.#entering.has(name)) void this.#enter(name, era, stored)
     if (isRestored) this.#restoredLogs.set(name, true)
-    if (expectedOffset < 0) return undefined
+    if (!isJava || expectedOffset < 0) return undefined
     if (expectedOffset > length && this.#restoredLogs.peek(name)) this.#staleWriters.set(writerId, true)
     if (this.#staleWriters.get(writerId)) return 'stale'
     return isRestored ? 'overtaken' : undefined

@@ -39,10 +39,10 @@ import type { ClientConnection } from './client-connection.ts'
 import { type SessionAppend, WriterSession } from './writer-session.ts'
 
 /**
- * Decides on an append of Java's client to the state of a reader group. After `overtaken`, the client reads the state and decides
+ * Decides on an append to the state of a reader group. Only those of Java's client are refused. After `overtaken`, the client reads the state and decides
  * again. `stale` is answered as if the segment were sealed, because the client retries almost all other errors.
  */
-export type CheckJavaAppend = (append: SessionAppend) => 'overtaken' | 'stale' | undefined
+export type CheckGroupAppend = (append: SessionAppend, isJava: boolean) => 'overtaken' | 'stale' | undefined
 
 /** With more writers than this, the connection drops those of deleted segments. Each transaction leaves some behind. */
 const SESSIONS_MAX_FIRST = 1024
@@ -63,7 +63,7 @@ export interface SharedByWriters {
   readonly refusedWriters: RefusedWriters
   readonly validator: Validator
   readonly leaders: Leaders
-  readonly checkJavaAppend: CheckJavaAppend | undefined
+  readonly checkGroupAppend: CheckGroupAppend | undefined
   /** See `SegmentServerOptions`. */
   readonly createTransactionSegment: (segment: string) => Promise<void>
 }
@@ -300,7 +300,7 @@ export class Appends {
       data,
       length,
     }
-    const problem = session.isOfGroup && this.#connection.isJava && this.#shared.checkJavaAppend?.(append)
+    const problem = session.isOfGroup && this.#shared.checkGroupAppend?.(append, this.#connection.isJava)
     if (problem === 'stale')
       session.refuse(append, refusalReply({ code: 'sealed', segment: segment.name }, requestId, eventNumber))
     else this.#validate(session, problem ? { ...append, expectedOffset: Infinity } : append)

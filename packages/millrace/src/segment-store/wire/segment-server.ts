@@ -7,7 +7,7 @@ import type { SegmentStore } from '../segment-store.ts'
 import { Authorizer } from './authorizer.ts'
 import { lazyLeaders, type Leaders } from './leaders.ts'
 import { PausedConnections } from './paused-connections.ts'
-import type { CheckJavaAppend } from './appends.ts'
+import type { CheckGroupAppend } from './appends.ts'
 import { RefusedWriters } from './refused-writers.ts'
 import { type ConnectionGroup, type GroupWriters, ServerConnection } from './server-connection.ts'
 import type { WriterSession } from './writer-session.ts'
@@ -63,7 +63,7 @@ export interface SegmentServerOptions {
   /** Creates the segment of a transaction when its first writer asks for it. Does nothing unless the transaction is open. */
   readonly createTransactionSegment?: (segment: string) => Promise<void>
   readonly groupWriters?: GroupWriters
-  readonly checkJavaAppend?: CheckJavaAppend
+  readonly checkGroupAppend?: CheckGroupAppend
   /** Without it, an append to a stream that validates closes its connection. */
   readonly validator?: Validator
   /** Without it, an append to a topic closes its connection. */
@@ -77,7 +77,7 @@ export async function startSegmentServer(options: SegmentServerOptions): Promise
     store,
     admission: options.admission,
     writers: new Map(),
-    checkJavaAppend: options.checkJavaAppend,
+    checkGroupAppend: options.checkGroupAppend,
     refusedWriters: new RefusedWriters(),
     paused: new PausedConnections(store.host.clock),
     createTransactionSegment: options.createTransactionSegment ?? (async () => undefined),

@@ -7,7 +7,7 @@ import type { JavaReaders } from '../../controller/group/java-readers.ts'
 import type { ReaderWatch } from '../../controller/group/reader-watch.ts'
 import type { GroupReplicas } from '../../controller/group/replicas.ts'
 import type { Era } from '../../protocol/era.ts'
-import type { CheckJavaAppend } from '../../segment-store/wire/appends.ts'
+import type { CheckGroupAppend } from '../../segment-store/wire/appends.ts'
 import type {
   ClosedBy,
   GroupWrite,
@@ -73,12 +73,13 @@ export class GroupWatch implements GroupWriters {
     else this.#watch.loaded?.readers.closed(connection, by)
   }
 
-  readonly checkJavaAppend: CheckJavaAppend = (append) => {
+  readonly checkGroupAppend: CheckGroupAppend = (append, isJava) => {
     const { loaded } = this.#watch
-    if (loaded !== undefined) return loaded.javaReaders.check(append)
+    if (loaded !== undefined) return loaded.javaReaders.check(append, isJava)
+    this.#missed.push(() => this.checkGroupAppend(append, isJava))
     this.#loadInBackground()
     // The client repeats a conditional append. No other append can save a position.
-    return append.expectedOffset < 0 ? undefined : 'overtaken'
+    return isJava && append.expectedOffset >= 0 ? 'overtaken' : undefined
   }
 
   locate(name: { scope: string; group: string }): ReturnType<ReaderWatch['locate']> {

@@ -3,7 +3,8 @@
  * from their recorded positions. There are three detectors:
  *
  * - A process on the same machine sees that the other process has exited, because reader ids name their process
- *   (reader-id.ts). It removes those readers immediately, including when it joins.
+ *   (reader-id.ts). It removes those readers immediately, including when it joins. Any process does the same with a reader
+ *   that joined before a restore or a rollback.
  * - A Millrace server sees whether a reader's connection is open and its machine responds
  *   (controller/group/reader-watch.ts).
  * - A Pravega server does neither, so Millrace readers also watch each other. Each writes to the group's state at least
@@ -33,10 +34,11 @@
  */
 import { unreachable } from '../../../base/assert.ts'
 import type { Processes } from '../../../base/host.ts'
+import type { Era } from '../../../protocol/era.ts'
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import type { GroupUpdate } from '../../../protocol/reader-group/group-updates.ts'
 import type { Long } from '../../../protocol/wire/commands.ts'
-import { isMarked, runOf } from './reader-id.ts'
+import { isMarked, isOfOtherEra, runOf } from './reader-id.ts'
 
 /** How often a reader sends a heartbeat. */
 export const HEARTBEAT_MS = 2000
@@ -90,6 +92,7 @@ const NEVER = {
 
 export class Heartbeats {
   readonly #processes: Pick<Processes, 'stateOf'>
+  readonly #era: () => Era | undefined
   readonly #readers = new Map<string, Signs>()
   #knownMs = Number.NEGATIVE_INFINITY
   /** Since when this process has read the state without a long gap. */
@@ -99,7 +102,8 @@ export class Heartbeats {
   #joinedMs = Number.NEGATIVE_INFINITY
   #isBatched = false
 
-  constructor(processes: Pick<Processes, 'stateOf'>) {
+  constructor(processes: Pick<Processes, 'stateOf'>, era = (): Era | undefined => undefined) {
+    this.#era = era
     this.#processes = processes
   }
 
@@ -189,8 +193,8 @@ export class Heartbeats {
   }
 
   /**
-   * Readers whose process has exited or whose session has timed out. A lone reader is exempt from the timeout unless a
-   * checkpoint awaits it.
+   * Readers whose process has exited, whose era has ended, or whose session has timed out. A lone reader is exempt from
+   * the timeout unless a checkpoint awaits it.
    */
   dead({ checkpoints }: Pick<GroupState, 'checkpoints'>): readonly string[] {
     return [...this.#readers].flatMap(([reader, { expectedMs, spokeMs, seenMs }]) => {
@@ -200,7 +204,7 @@ export class Heartbeats {
       const isExpected = this.#readers.size > 1 || checkpoints.pendingFor(reader) !== undefined
       const sinceMs = Math.max(expectedMs, lastMs, this.#watchedSinceMs)
       const isSilent = isExpected && this.#knownMs >= Math.max(sinceMs + silentMs, this.#cutOffMs + SILENT_MS)
-      return state === 'gone' || isSilent ? [reader] : []
+      return state === 'gone' || isSilent || isOfOtherEra(reader, this.#era()) ? [reader] : []
     })
   }
 

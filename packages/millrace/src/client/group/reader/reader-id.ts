@@ -1,10 +1,11 @@
 /**
  * A Millrace reader's id in the group state consists of the application's id, a marker, and the name of the reader's
  * run (`Processes`). The marker distinguishes it from Java readers, which send no heartbeats. The run name lets
- * processes on the same machine detect its exit. User ids cannot collide with these, because neither client allows `@`
- * in an id.
+ * processes on the same machine detect its exit. On a Millrace store, the id ends with the era in which the reader joined.
+ * User ids cannot collide with these, because neither client allows `@` in an id.
  */
 import type { Host } from '../../../base/host.ts'
+import { type Era, showTag } from '../../../protocol/era.ts'
 import { userNameProblem } from '../../../protocol/names.ts'
 import { randomUuid, showUuid } from '../../../protocol/uuid.ts'
 import { invalidArgument } from '../../errors.ts'
@@ -12,8 +13,15 @@ import { invalidArgument } from '../../errors.ts'
 const MARK = '@millrace'
 
 /** The reader's id in the group's state. */
-export function markedReader(id: string, run?: string): string {
-  return run === undefined ? id + MARK : `${id}${MARK}.${run}`
+export function markedReader(id: string, run?: string, era?: Era): string {
+  if (run === undefined) return id + MARK
+  return `${id}${MARK}.${run}${era === undefined ? '' : `@${showTag(era)}`}`
+}
+
+/** Whether the reader joined before a restore or a rollback. Its process may live on, but it cannot act in this era. */
+export function isOfOtherEra(reader: string, era: Era | undefined): boolean {
+  const { tag } = split(reader)
+  return tag !== undefined && era !== undefined && tag !== showTag(era)
 }
 
 export function isMarked(reader: string): boolean {
@@ -35,10 +43,11 @@ export function isNamesake(reader: string, other: string): boolean {
   return isMarked(reader) === isMarked(other) && shownReader(reader) === shownReader(other)
 }
 
-function split(reader: string): { id: string; run: string | undefined } {
+function split(reader: string): { id: string; run?: string | undefined; tag?: string | undefined } {
   const at = reader.indexOf(MARK)
-  if (at < 0) return { id: reader, run: undefined }
-  return { id: reader.slice(0, at), run: reader.slice(at + MARK.length + 1) || undefined }
+  if (at < 0) return { id: reader }
+  const [run, tag] = reader.slice(at + MARK.length + 1).split('@')
+  return { id: reader.slice(0, at), run: run || undefined, tag }
 }
 
 /** The id that the application has chosen for a reader, or a random one. Throws `invalid-argument`. */

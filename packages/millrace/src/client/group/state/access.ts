@@ -132,7 +132,7 @@ export async function fetchGroup({
   const connections = { ...context, pool: context.groupPool, era: context.known.era }
   const parts = { ...connections, segments: segmentCalls(connections) }
   const log = new GroupLog(parts, { group: name, segment: await logSegment(context, name) })
-  const synchronizer = new GroupSynchronizer(context.host, log)
+  const synchronizer = new GroupSynchronizer(context.host, log, { eraNumber: () => context.known.eraNumber })
   await synchronizer.fetch()
   return synchronizer
 }

@@ -3,6 +3,7 @@
  * immediately, and those of other processes after the next fetch.
  */
 import type { Host } from '../../../base/host.ts'
+import type { Era } from '../../../protocol/era.ts'
 import { ProtocolError } from '../../../protocol/protocol-error.ts'
 import { decodeGroupChange } from '../../../protocol/reader-group/group-changes.ts'
 import { GroupState } from '../../../protocol/reader-group/group-state.ts'
@@ -31,8 +32,12 @@ export class GroupSynchronizer extends Synchronizer<GroupState, GroupInit, Group
   readonly stuck: StuckEvents
   readonly loads: Loads
 
-  constructor(host: Host, log: GroupLog, options: SynchronizerOptions = {}) {
-    const heartbeats = new Heartbeats(host.processes)
+  constructor(
+    host: Host,
+    log: GroupLog,
+    options: SynchronizerOptions & { eraNumber?: () => Era | undefined } = {},
+  ) {
+    const heartbeats = new Heartbeats(host.processes, options.eraNumber)
     const notes = new Notes()
     const stuck = new StuckEvents()
     const loads = new Loads()
