@@ -181,9 +181,7 @@ export interface Stream<T = Json> {
    * Splits and merges segments while the stream stays in use, preserving per-key order. Resolves with the new topology.
    * Auto-scaling later merges the segments that the load does not need. To keep them, set `segmentsMin`.
    *
-   * A Java writer that misses two scales, for example during an outage, can hang if both create segments that straddle
-   * old boundaries, as in 2 to 3 to 5 (`StreamSegments.verifyReplacementRange`). Splitting single segments and merging
-   * whole ones is safe, and that is all that auto-scaling does.
+   * A scale that moves boundaries can take two epochs: the first splits segments, and the second merges the parts.
    *
    * @throws `invalid-argument` if the ranges do not match, or fewer segments than the policy's minimum would remain.
    * @throws `segment-not-open` if a segment to seal is no longer open.

@@ -73,13 +73,16 @@ async function wasCarriedOut(
   // A commit across a scale brings back copies of older segments, under their old numbers.
   const numberOf = ({ id }: Segment): number => splitSegmentId(id).number
   const newest = Math.max(...before.map(numberOf))
-  const made = new Map<number, number>()
+  const made = new Set<string>()
   for (const id of plan.seal) {
     const successors = await metadata.successors(id, wait)
     if (successors.length === 0) return false
-    for (const one of successors) if (numberOf(one) > newest) made.set(one.low, one.high)
+    // The successors may be those of an intermediate epoch.
+    const later = await Promise.all(successors.map((one) => metadata.successors(one.id, wait)))
+    for (const one of [...successors, ...later.flat()])
+      if (numberOf(one) > newest) made.add(`${one.low} ${one.high}`)
   }
-  return plan.into.every(({ low, high }) => made.get(low) === high)
+  return plan.into.every(({ low, high }) => made.has(`${low} ${high}`))
 }
 
 /** `epoch` is the one before the scale. Rejects `stream-not-found` if the stream was deleted meanwhile. */

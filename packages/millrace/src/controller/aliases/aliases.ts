@@ -28,6 +28,7 @@ import {
   type StreamEvent,
   type StreamRecord,
 } from '../stream/lifecycle.ts'
+import { mayHangJavaWriter, partsOf } from '../stream/plan.ts'
 import { rejectionOf } from '../stream/refusal.ts'
 import type { NamedRoles } from '../stream/rules.ts'
 import type { ScopeTable, StreamOutcome, Streams } from '../stream/streams.ts'
@@ -367,19 +368,23 @@ export class Aliases {
       const { scope } = open
       const asTopic = continuingTopic({ scope, stream: from, record: old }, { scope, stream, record }, epoch)
       if ('refused' in asTopic) return asTopic
+      const change = { from: currentSegments(old), to: segments.map(({ low, high }) => ({ low, high })) }
+      const isSplit = record.settings.kind !== 'topic' && mayHangJavaWriter(old, change)
+      const [nowMs, cause, detail] = [clock.now(), 'manual', `switch from ${from}`] as const
       return changeStream(
         {
           ...asTopic.record,
+          ...(isSplit && { nextScale: { into: change.to, began: { startedAtMs: nowMs, cause, detail } } }),
           continues: { stream: from, epoch, epochs, terms: (old.term ?? 0) + (old.continues?.terms ?? 0) },
         },
         {
           kind: 'scale',
           seal: segments.map(({ id }) => id),
-          into: segments.map(({ low, high }) => ({ low, high })),
+          into: isSplit ? partsOf(change).flat() : change.to,
           leastNumber: number,
-          nowMs: clock.now(),
-          cause: 'manual',
-          detail: `switch from ${from}`,
+          nowMs,
+          cause,
+          detail,
         },
       )
     }

@@ -17,6 +17,9 @@
  * A scale adds its epoch to the history, then creates the new segments, and seals the old ones last. A client that
  * finds a segment sealed therefore always finds its successors.
  *
+ * If Java's writers could not follow a scale or a roll (plan.ts), a scale first splits the segments at the other epoch's
+ * boundaries. After that scale, or after the roll, the record's `nextScale` merges the parts.
+ *
  * A roll commits transactions that were opened before the stream scaled. It duplicates the segments of their epoch,
  * merges the transactions into the duplicates and seals them. It then adds both epochs to the history and replaces the
  * current segments with their own duplicates. Readers and writers wait only for this short second phase.
@@ -33,13 +36,15 @@ import type { Continuation, Continues } from '../../protocol/admin/aliases.ts'
 import type { Fork } from '../../protocol/admin/mirror-rounds.ts'
 import type { ExpiryObstacle, StreamKind } from '../../protocol/admin/policy.ts'
 import type { StreamQueues } from '../../protocol/admin/queues.ts'
+import { joined, type KeyRange } from '../../protocol/key-range.ts'
+import { SEGMENTS_MAX } from '../../protocol/limits.ts'
 import { showSegmentId } from '../../protocol/names.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import { isCompacted, isDeleting } from '../../protocol/kafka/topics.ts'
 import type { PermitFor } from './deleters.ts'
 import { bordersOf, cutAt, type Layout, numbering, splitWithin, type TopicRecord } from './partitions.ts'
 import type { MirrorRecord, StagedRound } from './mirror.ts'
-import { planScale, type ScaleRequest } from './plan.ts'
+import { mayHangJavaWriter, partsOf, planScale, type ScaleRequest } from './plan.ts'
 import { refuse, type Refused } from './refusal.ts'
 import { forgetPassed } from './forgetting.ts'
 import {
@@ -65,12 +70,13 @@ import {
   firstNumber,
   type History,
   nextSegmentNumber,
+  overlapping,
   rolledHistory,
   rolledSegments,
   scaledHistory,
   segmentsOfEpoch,
 } from './history.ts'
-import { type EpochCause, newSegment, type StreamSegment } from './segment.ts'
+import { type Epoch, type EpochCause, newSegment, type StreamSegment } from './segment.ts'
 
 export interface StreamSettings {
   readonly scalingPolicy: ScalingPolicy
@@ -122,8 +128,8 @@ export type StreamState =
       readonly pages?: readonly string[]
       readonly isSealed?: true
     } & Permitted)
-  /** The current epoch is the new one. */
-  | { readonly kind: 'scaling' }
+  /** The current epoch is the new one. `roll` follows it. */
+  | { readonly kind: 'scaling'; readonly roll?: Roll & { readonly startedAtMs: number } }
   /** The two epochs of the roll are not in the history yet. */
   | ({ readonly kind: 'rolling'; readonly startedAtMs: number } & Roll)
   /** The two epochs of the roll are in the history. The fields of the roll are stored, but no longer used. */
@@ -141,6 +147,12 @@ export type Obsolete = readonly bigint[] | { readonly sinceEpoch: number }
 export interface Roll {
   readonly epoch: number
   readonly transactions: readonly string[]
+}
+
+/** New segments, sorted by key. They replace the open ones that they overlap. */
+interface NewEpoch {
+  readonly into: readonly KeyRange[]
+  readonly began: Omit<Epoch, 'epoch'>
 }
 
 /** Both times are in store time. */
@@ -165,6 +177,8 @@ export interface StreamRecord extends History {
   readonly isOfClient?: boolean
   /** The head of the stream. Undefined if it was never truncated, and during a truncation. */
   readonly truncatedAt: CutMap | undefined
+  /** Ends an intermediate epoch, once the pending work is done. */
+  readonly nextScale?: NewEpoch
   /** The time of the last write to the segments that truncations have deleted. */
   readonly truncatedWriteMs?: number
   /** Present while `periodInForce` is defined. */
@@ -411,11 +425,8 @@ export function changeStream(record: StreamRecord, event: StreamEvent): StreamCh
       return scale(record, event)
     case 'change':
       return event.to(record)
-    case 'roll': {
-      if (record.state.kind === 'sealed') return refuse('sealed', 'A sealed stream accepts no commits')
-      const { epoch, transactions, nowMs } = event
-      return { record: { ...record, state: { kind: 'rolling', epoch, transactions, startedAtMs: nowMs } } }
-    }
+    case 'roll':
+      return roll(record, event)
     case 'seal':
       return seal(record, event.continuedIn)
     case 'delete':
@@ -536,7 +547,8 @@ export function afterWork(record: StreamRecord): StreamRecord | undefined {
     case 'creating':
     case 'scaling':
     case 'rolled':
-      return { ...record, state: { kind: 'active' } }
+      if ('roll' in state) return { ...record, state: { kind: 'rolling', ...state.roll } }
+      return withNextScale({ ...record, state: { kind: 'active' } })
     case 'rolling': {
       const { epoch, transactions, startedAtMs } = state
       const history = rolledHistory(record, epoch, { startedAtMs, cause: 'commit' })
@@ -734,14 +746,51 @@ function scale(record: StreamRecord, event: Scale & { nowMs: number }): StreamCh
       'is-topic',
       `For queues and Kafka's clients, the stream has ${borders.length} partitions, and a segment with the keys from ${spanning.low} to ${spanning.high} would span more than one. Change the number of segments in its scaling policy instead`,
     )
-  const began = { startedAtMs, cause, detail }
+  const next = { into: plan.into, began: { startedAtMs, cause, detail } }
+  const change = { from: currentSegments(record).filter(({ id }) => plan.seal.has(id)), to: plan.into }
+  if (!mayHangJavaWriter(record, change)) return { record: scaled(record, next, event.leastNumber) }
+  return { record: { ...scaled(record, { ...next, into: intermediate(record, change) }), nextScale: next } }
+}
+
+function roll(record: StreamRecord, { epoch, transactions, nowMs }: Roll & { nowMs: number }): StreamChange {
+  if (record.state.kind === 'sealed') return refuse('sealed', 'A sealed stream accepts no commits')
+  const roll = { epoch, transactions, startedAtMs: nowMs }
+  const [from, to] = [currentSegments(record), segmentsOfEpoch(record, epoch)!]
+  if (!mayHangJavaWriter(record, { from, to }) && !mayHangJavaWriter(record, { from: to, to: from }))
+    return { record: { ...record, state: { kind: 'rolling', ...roll } } }
+  const began = { startedAtMs: nowMs, cause: 'commit' } as const
+  const into = intermediate(record, { from, to })
+  const replaced = from.flatMap(({ low, high }) =>
+    overlapping(into, { low, high }).length > 0 ? { low, high } : [],
+  )
+  const split = scaled(record, { into, began })
+  return { record: { ...split, state: { kind: 'scaling', roll }, nextScale: { into: replaced, began } } }
+}
+
+/** Splits the open segments `from` at the boundaries of `to`. If that makes too many, it merges them instead. */
+function intermediate(record: StreamRecord, change: Parameters<typeof partsOf>[0]): readonly KeyRange[] {
+  const parts = partsOf(change).filter(({ length }) => length > 1)
+  if (currentSegments(record).length - parts.length + parts.flat().length <= SEGMENTS_MAX) return parts.flat()
+  const borders = bordersOf(record.topic?.layout ?? { partitions: [] })
+  return joined(change.from).flatMap((range) => cutAt(borders, range))
+}
+
+export function withNextScale({ nextScale, ...record }: StreamRecord): StreamRecord {
+  return nextScale === undefined ? record : scaled(record, nextScale)
+}
+
+function scaled(record: StreamRecord, { into, began }: NewEpoch, leastNumber?: number): StreamRecord {
+  const open = currentSegments(record)
+  const seal = new Set(into.flatMap((range) => overlapping(open, range).map(({ id }) => id)))
+  const layout = record.topic?.layout
   const history = scaledHistory(record, {
-    ...plan,
+    seal,
+    into,
     began,
-    leastNumber: event.leastNumber,
+    leastNumber,
     numberOf: layout && numbering(layout),
   })
-  return { record: { ...record, ...history, state: { kind: 'scaling' } } }
+  return { ...record, ...history, state: { kind: 'scaling' } }
 }
 
 function truncate(

@@ -1,7 +1,8 @@
-/** Checks a requested scale against the current segments. */
+/** Checks a requested scale against the current segments, and decides whether it needs an intermediate epoch. */
 import { INT32_MAX, SEGMENTS_MAX } from '../../protocol/limits.ts'
 import { coverSame, fitted, joined, type KeyRange } from '../../protocol/key-range.ts'
-import { currentSegments, type History, nextSegmentNumber } from './history.ts'
+import { currentSegments, firstKnownEpoch, type History, nextSegmentNumber, overlapping } from './history.ts'
+import { cutAt } from './partitions.ts'
 import { refuse, type Refused } from './refusal.ts'
 import type { StreamSegment } from './segment.ts'
 
@@ -30,6 +31,34 @@ export function planScale(history: History, request: ScaleRequest, minSegments: 
   const problem = rangeProblem(into, sealed)
   if (problem !== undefined) return refuse('wrong-ranges', problem)
   return checkCount(history, { open, seal, into, minSegments }) ?? { seal, into }
+}
+
+/**
+ * Whether an idle Java writer can hang if `to` replaces `from` in one epoch. Both are sorted by key.
+ *
+ * That writer follows one sealed segment at a time, so it may use a segment only for the keys above an older boundary. If
+ * the segment's first successor has another predecessor and ends below that boundary, `StreamSegments.verifyReplacementRange`
+ * can throw in a background thread. A split or a merge alone never has such a successor. The list of successors cannot
+ * hide it, because readers get the same list and need every predecessor.
+ */
+export function mayHangJavaWriter(
+  history: History & { readonly continues?: unknown },
+  { from, to }: Record<'from' | 'to', readonly KeyRange[]>,
+): boolean {
+  // Other boundaries may be in history pages, forgotten, or in the stream that this one continues.
+  const hasOthers = history.past.length > 0 || firstKnownEpoch(history) > 0 || history.continues !== undefined
+  const boundaries = history.segments.map(({ low }) => low).toSorted((a, b) => a - b)
+  return from.some(({ low, high }) => {
+    const first = overlapping(to, { low, high })[0]!
+    if (first.low === low || first.high >= high) return false
+    return hasOthers || cutAt(boundaries, { low: first.high, high }).length > 1
+  })
+}
+
+/** The parts into which the boundaries of `to` divide each range of `from`. Both are sorted by key. */
+export function partsOf({ from, to }: Record<'from' | 'to', readonly KeyRange[]>): readonly KeyRange[][] {
+  const boundaries = to.map(({ low }) => low)
+  return from.map((range) => cutAt(boundaries, range))
 }
 
 /** Refuses a scale that leaves the stream with too few or too many segments. */

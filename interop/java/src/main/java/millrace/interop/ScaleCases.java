@@ -5,6 +5,7 @@ import io.pravega.client.control.impl.ControllerFailureException;
 import io.pravega.client.segment.impl.Segment;
 import io.pravega.client.stream.EventStreamWriter;
 import io.pravega.client.stream.Stream;
+import io.pravega.client.stream.Transaction;
 import io.pravega.client.stream.impl.SegmentWithRange;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -16,10 +17,13 @@ import java.util.Set;
 import java.util.TreeMap;
 import java.util.TreeSet;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 
 /** Scaling on request: splits and merges of segments. */
 final class ScaleCases {
+    private static final int IDLE_WRITERS = 20;
+
     private ScaleCases() {
     }
 
@@ -38,6 +42,24 @@ final class ScaleCases {
                 Case.of("scale: sealed and missing streams cannot scale", ScaleCases::sealed),
                 Case.of("scale: pravega.md 42: a stream that is created again has higher segment numbers", ScaleCases::again),
                 Case.of("scale: pravega.md 19: a writer continues with the successors", ScaleCases::writer),
+                Case.of("scale: an idle writer follows updates that move borders", fixture -> idleWriters(fixture, stream -> {
+                    for (int count : new int[] {3, 5}) {
+                        Expect.that(fixture.streams.updateStream(fixture.scope, "stream", Fixture.segments(count)), "it is updated");
+                    }
+                })).oursOnly(),
+                Case.of("scale: an idle writer follows scales that move borders", fixture -> idleWriters(fixture, stream -> {
+                    for (int count : new int[] {6, 3, 15, 5, 7}) {
+                        Scaling.wholly(fixture, stream, count);
+                    }
+                })).oursOnly(),
+                Case.of("scale: an idle writer follows a commit across scales", fixture -> idleWriters(fixture, stream -> {
+                    Scaling.wholly(fixture, stream, 3);
+                    Transaction<byte[]> transaction = Transactions.writer(fixture, "stream").beginTxn();
+                    transaction.writeEvent(Numbered.keyName(0), Numbered.event(IDLE_WRITERS, 0, 0, 50));
+                    Scaling.wholly(fixture, stream, 15);
+                    Scaling.wholly(fixture, stream, 5);
+                    Transactions.commit(transaction);
+                })).oursOnly(),
                 Case.of("scale: many small scales while a writer works", ScaleCases::manyUnderWriter));
     }
 
@@ -293,6 +315,29 @@ final class ScaleCases {
         }
         Fixture.joinAll(acks);
         Readers.expectEvents(fixture, stream, rounds * 1_000L);
+    }
+
+    private interface Scales {
+        void run(Stream stream) throws Exception;
+    }
+
+    /** Whether a writer hangs depends on the order in which it meets the sealed segments, so each begins with another key. */
+    private static void idleWriters(Fixture fixture, Scales scales) throws Exception {
+        Stream stream = fixture.stream("stream", 2);
+        List<EventStreamWriter<byte[]>> writers = new ArrayList<>();
+        for (int number = 0; number < IDLE_WRITERS; number++) {
+            writers.add(fixture.writer("stream"));
+            writers.get(number).writeEvent(Numbered.keyName(0), Numbered.event(number, 0, 0, 50)).get();
+        }
+        scales.run(stream);
+        int before = Readers.batch(fixture, stream).size();
+        for (int number = 0; number < IDLE_WRITERS; number++) {
+            for (int i = 0; i < 10; i++) {
+                int key = 1 + number * 10 + i;
+                writers.get(number).writeEvent(Numbered.keyName(key), Numbered.event(number, key, 0, 50)).get(10, TimeUnit.SECONDS);
+            }
+        }
+        Readers.expectEvents(fixture, stream, before + IDLE_WRITERS * 10L);
     }
 
     private static void manyUnderWriter(Fixture fixture) throws Exception {
