@@ -105,6 +105,7 @@ test('authorization: each call requires its permissions', async () => {
   for (const rpc of [
     ...RPC_NAMES,
     'getEpochSpan',
+    'getDeletedLength',
     'listUnfinishedTransactions',
     'listTables',
     'patchStream',

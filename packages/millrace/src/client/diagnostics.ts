@@ -49,7 +49,7 @@ export type Diagnostic =
       readonly from: number
       /**
        * The byte offset at which the gap ends. Undefined if the segment was deleted or cut off by corruption: the reader
-       * missed whatever followed `from`, which may be nothing.
+       * missed whatever followed `from`.
        */
       readonly to: number | undefined
       /** The corruption error, if that is the cause. */

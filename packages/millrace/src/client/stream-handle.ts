@@ -9,7 +9,7 @@ import type { Stream } from './stream.ts'
 import { Completion } from './write/completion.ts'
 import { checkPointer, showCut, showCuts, showPravegaCuts, type StreamCut, withTags } from './read/cuts.ts'
 import { type Position, writtenPosition } from './read/positions.ts'
-import { allWithTags, seek, type SeekOptions } from './read/seek.ts'
+import { allWithTags, seek, type SeekOptions, withDeletedMembers } from './read/seek.ts'
 import {
   abortableWrite,
   abortedTooLate,
@@ -777,8 +777,14 @@ export class StreamHandle<T> implements Stream<T> {
       }
       from = await startOfLast(search, this.#metadata, range).finally(() => connections.pool.close())
     }
-    const { segments } = this.#context
+    const { controller, segments } = this.#context
     from = await allWithTags(this.#metadata, segments, from, { signal })
+    if (kind === 'set')
+      from = await withDeletedMembers(
+        { controller, metadata: this.#metadata },
+        { position: options.from, cuts: from },
+        { signal },
+      )
     return new StreamSource({ ...this.#connections(meter), onHeld }, this.#metadata, {
       ...common,
       segments,

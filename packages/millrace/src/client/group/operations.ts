@@ -276,7 +276,7 @@ export class GroupOperations<T> {
           { signal, breaks },
           { skipsDeleted: kind === 'set' && !isCut },
         )
-        return boundsAtAll(cuts, { metadata, state }, { signal })
+        return boundsAtAll(cuts, { metadata, state, isSet: kind === 'set' }, { signal })
       }
       return kind === 'stream' ? metadata.ofOneHistory(find, { signal }) : find()
     }

@@ -374,6 +374,17 @@ export class StreamMetadata {
     }
   }
 
+  /** Whether a reader at this offset of a deleted segment has read all of it. -1 is its end. False if the controller cannot tell. */
+  async endedAt(segmentId: bigint, offset: number, { signal }: Wait): Promise<boolean> {
+    try {
+      const { length } = await this.#controller.getDeletedLength({ ...this.info, segmentId }, { signal })
+      return length !== undefined && (offset === length || offset < 0)
+    } catch (error) {
+      if (error instanceof ControllerError) return false
+      throw error
+    }
+  }
+
   /** Undefined if the stream no longer has the segment, even if a corrupt container has remains of it. */
   async stateOf(segments: SegmentCalls, id: bigint, wait: Wait): Promise<KnownState | undefined> {
     const state = await unlessMissing(knownState(segments, this.nameOf(id), wait))

@@ -154,7 +154,9 @@ export async function wholeSegments(
     const known = lineage.get(id)
     const begin = from.get(id) ?? 0
     if (state === undefined || known === undefined) {
-      onGap({ segment: metadata.nameOf(id), from: begin, to: undefined })
+      const isRead =
+        known !== undefined && (limits.get(id) === begin || (await metadata.endedAt(id, begin, wait)))
+      if (!isRead) onGap({ segment: metadata.nameOf(id), from: begin, to: undefined })
       continue
     }
     const { startOffset, writeOffset, isCorrupt } = state

@@ -6,6 +6,7 @@ import type { GroupState } from '../../protocol/reader-group/group-state.ts'
 import { COUNTED, progressKey } from '../../protocol/steps.ts'
 import { MillraceError } from '../errors.ts'
 import type { GroupIdentity } from '../group/state/access.ts'
+import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
 import { showCuts, type StreamCut } from '../read/cuts.ts'
 import { SEGMENTS_AT_ONCE } from '../read/segment-order.ts'
 import { type TableEntry, unlessMissing, type Wait } from '../wire/segment-calls.ts'
@@ -97,11 +98,24 @@ export async function reportTruncated(
 ): Promise<void> {
   if ([...config.startingStreamCuts.values()].some((cut) => cut !== undefined)) return
   for (const [stream, head] of await metadata.heads(wait)) {
-    const moved = [...head].find(
-      ([id, offset]) => offset > 0 || (offset === 0 && splitSegmentId(id).epoch > 0),
-    )
+    const moved =
+      [...head].find(([, offset]) => offset > 0) ?? (await deletedBefore(metadata.of(stream), head, wait))
     if (moved === undefined) continue
     const [id, to] = moved
     context.report({ kind: 'events-missed', stream, segment: metadata.of(stream).nameOf(id), from: 0, to })
   }
+}
+
+/** A segment before the head that may have had events, or that follows forgotten ones. */
+async function deletedBefore(
+  metadata: StreamMetadata,
+  head: Cut,
+  wait: Wait,
+): Promise<[id: bigint] | undefined> {
+  if ([...head].every(([id, offset]) => offset === 0 && splitSegmentId(id).epoch === 0)) return undefined
+  const first = await metadata.firstKnown(wait)
+  if (splitSegmentId(first.id).epoch > 0) return [first.id]
+  for (const id of await metadata.between(new Map(first.segments.map((one) => [one.id, 0])), head, wait))
+    if (head.get(id) !== 0 && !(await metadata.endedAt(id, 0, wait))) return [id]
+  return undefined
 }

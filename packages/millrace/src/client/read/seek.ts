@@ -1,5 +1,8 @@
 /** Resolves a position to cuts: one for a stream or an alias, and one for each member of a set. */
 import { mapInParallel } from '../../base/concurrency/queues.ts'
+import type { ControllerService } from '../../protocol/controller/service.ts'
+import { scopedName } from '../../protocol/names.ts'
+import { looksLikePosition, parsePosition, tagOf } from '../../protocol/position.ts'
 import { positionLost } from '../errors.ts'
 import type { Cut, Cuts, StreamMetadata } from '../metadata/metadata.ts'
 import { chainOf, type Link, resolve, unlessMemberDeleted, unlessNotFound } from '../metadata/resolve.ts'
@@ -64,6 +67,23 @@ export async function seek(
     unlessMemberDeleted(metadata, find(chain), wait),
   )
   return new Map(found.filter((one) => one !== undefined))
+}
+
+/** Adds the cuts of a set's deleted members, which `seek` drops, so that a reader reports their unread events. */
+export async function withDeletedMembers(
+  { controller, metadata }: { controller: ControllerService; metadata: StreamMetadata },
+  { position, cuts }: { position: Position | undefined; cuts: Cuts },
+  wait: Wait,
+): Promise<Cuts> {
+  const all =
+    typeof position === 'string' && looksLikePosition(position) ? parsePosition(position) : undefined
+  if (all === undefined || all.size === cuts.size) return cuts
+  const { streams = [] } = await controller.describeName(
+    { ...metadata.info, deletedAmong: [...all.keys()] },
+    wait,
+  )
+  const deleted = streams.map((name) => scopedName(metadata.info.scope, name))
+  return new Map([...cuts, ...deleted.map((stream) => [stream, all.get(tagOf(stream))!] as const)])
 }
 
 /** For cuts that the application gets as text. */

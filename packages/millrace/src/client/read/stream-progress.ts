@@ -53,6 +53,8 @@ export class SegmentClaim implements Claim {
   offset: number
   /** They cover `offset`, and the batch that is being delivered. */
   marks: Marks | undefined
+  /** Whether the rest of the segment has been reported as missed. */
+  isMissed = false
 
   constructor(progress: StreamProgress, id: bigint, offset: number, tag: Era = NO_ERA) {
     this.marks = [offset, tag]
@@ -124,11 +126,25 @@ export class StreamProgress {
     return tagged(cut, tags)
   }
 
-  /** What the reader misses if the stream is deleted now. */
-  get unread(): Gap[] {
-    return [...this.position]
-      .filter(([id, offset]) => offset >= 0 && !this.#last.has(id) && !this.#atLimit.has(id))
-      .map(([id, from]) => ({ segment: this.#metadata.nameOf(id), from, to: undefined }))
+  /** Reports what the reader has missed of a stream that was deleted. */
+  async reportUnread(signal: AbortSignal | undefined): Promise<void> {
+    for (const [id, offset] of this.position)
+      if (offset >= 0 && !this.#last.has(id) && !this.#atLimit.has(id))
+        await this.#reportUnlessRead(this.#reading.get(id) ?? new SegmentClaim(this, id, offset), signal)
+  }
+
+  async #reportUnlessRead(claim: SegmentClaim, signal: AbortSignal | undefined): Promise<void> {
+    if (!(await this.#metadata.endedAt(claim.id, claim.offset, { signal }))) this.#reportRest(claim)
+  }
+
+  #reportRest(claim: SegmentClaim): void {
+    if (claim.isMissed) return
+    claim.isMissed = true
+    this.#options.onGap({
+      segment: this.#metadata.nameOf(claim.id),
+      from: Math.max(0, claim.offset),
+      to: undefined,
+    })
   }
 
   /** Whether the stream is sealed, and has been read to its end. */
@@ -233,7 +249,7 @@ export class StreamProgress {
         // Only a truncation is a gap. The lookup rejects if the whole stream was deleted.
         if ((await this.#metadata.after(id, { signal })) === 'replaced')
           throw streamReplaced(this.#metadata.stream)
-        this.#options.onGap({ segment, from: chunk.from, to: undefined })
+        await this.#reportUnlessRead(claim, signal)
         await this.#leave(id, signal)
         break
       case 'failed':
@@ -241,7 +257,7 @@ export class StreamProgress {
         if (isSegmentError(chunk.error, 'invalid')) await this.#checkedState(claim, signal)
         if (!isSegmentError(chunk.error, 'data-loss') || !(await this.#metadata.isGone(id, { signal })))
           throw chunk.error
-        this.#options.onGap({ segment, from: claim.offset, to: undefined })
+        await this.#reportUnlessRead(claim, signal)
         await this.#leave(id, signal)
         break
     }
@@ -397,6 +413,9 @@ export class StreamProgress {
    * reading resumes in the first known epoch.
    */
   async #readFromFirstKnown(id: bigint, signal: AbortSignal | undefined): Promise<void> {
+    // The forgotten successors may have had events.
+    const claim = this.#reading.get(id)
+    if (claim !== undefined) this.#reportRest(claim)
     if (!this.#hasOtherForgotten(id)) {
       const known = new Set(this.#reading.keys())
       for (const { predecessors, unread } of this.#waiting.values())

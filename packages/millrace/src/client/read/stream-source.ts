@@ -240,7 +240,8 @@ export class StreamSource implements EventSource {
         kind !== 'set' ||
         until?.has(one.metadata.stream) !== false ||
         (await laterStreams(one.metadata, { signal })).some((stream) => until.has(stream))
-      if (isWanted) await this.#step(one, one.start(signal), signal)
+      // `until` also lacks a member that was deleted, perhaps with unread events.
+      await this.#step(one, isWanted ? one.start(signal) : one.metadata.current({ signal }), signal)
     })
   }
 
@@ -306,12 +307,12 @@ export class StreamSource implements EventSource {
   }
 
   /** A set goes on without a deleted member. If that is created again, it is a new member. */
-  async #step(progress: StreamProgress, step: Promise<void>, signal: Signal): Promise<void> {
+  async #step(progress: StreamProgress, step: Promise<unknown>, signal: Signal): Promise<void> {
     const { kind, until } = this.#options
     const { metadata } = progress
-    if (kind !== 'set') return step
+    if (kind !== 'set') return void (await step)
     if (!(await unlessNotFound(step.then(() => true)))) {
-      for (const gap of progress.unread) this.#onGap(gap)
+      await progress.reportUnread(signal)
       progress.close()
       this.#streams.delete(metadata.stream)
     } else if (progress.isFinished && until?.has(metadata.stream) !== true) {

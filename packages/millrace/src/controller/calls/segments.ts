@@ -43,6 +43,7 @@ type SegmentQueries = Pick<
   | 'getCurrentSegments'
   | 'getEpochSegments'
   | 'getEpochSpan'
+  | 'getDeletedLength'
   | 'getSegments'
   | 'getSegmentsImmediatelyFollowing'
   | 'getSegmentsImmediatlyFollowing'
@@ -158,6 +159,12 @@ export function segmentQueries(
       if (!Number.isFinite(fromMs) || !Number.isFinite(untilMs))
         throw new ControllerError('invalid-argument', 'fromMs and untilMs must be milliseconds since 1970')
       return ask({ scope, stream }, (record) => epochSpan(record, fromMs, untilMs))
+    },
+
+    async getDeletedLength({ scope, stream, segmentId }) {
+      if (typeof segmentId !== 'bigint')
+        throw new ControllerError('invalid-argument', 'segmentId must be the id of a segment')
+      return { length: await streams.deletedLength(await scopes.open(scope), { scope, stream }, segmentId) }
     },
 
     async getSegments({ streamInfo }) {

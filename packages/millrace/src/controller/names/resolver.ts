@@ -55,7 +55,7 @@ export interface ResolverParts {
   readonly scopes: {
     open(scope: string): Promise<ScopeTable | undefined>
   }
-  readonly streams: Pick<Streams, 'peek'>
+  readonly streams: Pick<Streams, 'peek' | 'deletedAmong'>
   readonly names: Names
   readonly kinds: { readonly [K in NameRecord['kind']]: NameKind<Extract<NameRecord, { kind: K }>> }
   /** A stream, and those that continue it. */
@@ -130,6 +130,11 @@ export function resolving(
       return callByName(service, { ...call, context: { ...context, alsoInToken: streams } })
     const isVisible = (stream: string): boolean => sees(context.identity, { scope: open.scope, stream })
     if (rpc === 'describeName') {
+      if ('deletedAmong' in request && Array.isArray(request.deletedAmong)) {
+        const hashes = new Set<string>(request.deletedAmong)
+        const deleted = await read(call, () => parts.streams.deletedAmong(open, hashes))
+        return { kind: record.kind, streams: deleted.filter(isVisible) }
+      }
       if (!('withStreams' in request)) return { kind: record.kind }
       const writesTo = record.kind === 'set' ? record.settings.writesTo : undefined
       const written =

@@ -181,6 +181,8 @@ export interface StreamRecord extends History {
   readonly nextScale?: NewEpoch
   /** The time of the last write to the segments that truncations have deleted. */
   readonly truncatedWriteMs?: number
+  /** By segment id, oldest first. See deleted-lengths.ts. */
+  readonly deletedLengths?: CutMap
   /** Present while `periodInForce` is defined. */
   readonly expiry?: ExpiryRecord | undefined
   /** The latest value of the segments' attribute `FENCE`. Absent for 0. */

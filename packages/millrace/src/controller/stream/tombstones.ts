@@ -15,6 +15,7 @@ import { inParallel } from '../../base/concurrency/queues.ts'
 import type { Tasks } from '../../base/concurrency/tasks.ts'
 import type { Clock, Random } from '../../base/host.ts'
 import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-calls.ts'
+import type { CutMap } from '../../protocol/controller/messages.ts'
 import { isInternalName, parseScopedName, scopedName, type StreamName } from '../../protocol/names.ts'
 import { CALL_CONCURRENCY, CLEANUP_RETRIES } from '../limits.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
@@ -28,6 +29,8 @@ interface Tombstone {
   readonly nextNumber: number
   /** Of the last deleted stream of this name. */
   readonly firstNumber?: number
+  /** Of the same stream. See `lastLengths`. */
+  readonly lengths?: CutMap
   readonly deletedAtMs: number
 }
 
@@ -125,7 +128,17 @@ export class Tombstones {
     return (await unlessCorrupt(this.#records.get(keyOf(stream))))?.record.firstNumber
   }
 
-  async put(stream: StreamName, nextNumber: number, firstNumber?: number): Promise<void> {
+  /** The streams of a scope that have tombstones. Some may exist again. */
+  async *namesIn(scope: string): AsyncGenerator<string> {
+    for await (const page of this.#records.list(TOMBSTONES_TABLE, scopedName(scope, '')))
+      yield* page.map(({ key }) => parseScopedName(key).name)
+  }
+
+  async lengthOf(stream: StreamName, id: bigint): Promise<number | undefined> {
+    return (await this.#records.get(keyOf(stream)))?.record.lengths?.get(id)
+  }
+
+  async put(stream: StreamName, nextNumber: number, firstNumber?: number, lengths?: CutMap): Promise<void> {
     await this.#reconcile()
     await unlessCorrupt(
       // Never create the entry here, because it must cover every existing tombstone.
@@ -135,7 +148,9 @@ export class Tombstones {
       if ((await this.#floorOf(stream)) >= nextNumber) return
       await this.#records.update(keyOf(stream), (known) => {
         const next = raised(known, nextNumber, this.#clock.now())
-        return next === known || firstNumber === undefined ? next : { ...next, firstNumber }
+        return next === known || firstNumber === undefined
+          ? next
+          : { ...next, firstNumber, ...(lengths?.size && { lengths }) }
       })
     } catch (error) {
       if (!isSegmentError(error, 'data-loss')) throw error

@@ -61,6 +61,7 @@ export const STREAM_TOKEN_CALLS: ReadonlySet<RpcName> = new Set<RpcName>([
   'getCurrentSegments',
   'getEpochSegments',
   'getEpochSpan',
+  'getDeletedLength',
   'getSegments',
   'getSegmentsBetween',
   'getSegmentsImmediatlyFollowing',

@@ -73,8 +73,8 @@ export interface NodeService extends QueueService {
 
 /* biome-ignore format: one line an RPC */
 export interface AdminService extends RegistryService, MirrorService, NodeService {
-  /** With `withStreams`, an alias or a set also lists the streams that a call on it can reach, as far as the caller may see them. */
-  describeName(request: StreamName & { readonly withStreams?: true }, call?: CallContext): Promise<{ readonly kind: NameKind; readonly streams?: readonly string[] }>
+  /** With `withStreams`, an alias or a set also lists the streams that a call on it can reach, as far as the caller may see them. With `deletedAmong`, the hashes in a position, `streams` are the deleted ones among those. */
+  describeName(request: StreamName & { readonly withStreams?: true; readonly deletedAmong?: readonly string[] }, call?: CallContext): Promise<{ readonly kind: NameKind; readonly streams?: readonly string[] }>
   /** Changes only the settings in `policy`, which has the form of `stream.update()`. */
   patchStream(request: StreamName & { readonly policy: object; readonly merge?: boolean | undefined }, call?: CallContext): Promise<UpdateStreamStatus>
   /** Like `truncateStream`, which refuses a sealed stream (pravega.md 77). `cut` has offsets by decimal segment id. */
@@ -108,6 +108,8 @@ export interface AdminService extends RegistryService, MirrorService, NodeServic
   listDeletedScopes(request: object, call?: CallContext): Promise<{ readonly scopes: readonly string[] }>
   /** The epochs and segments from `fromMs` to just before `untilMs`, both in milliseconds since 1970. */
   getEpochSpan(request: StreamName & { readonly fromMs: number; readonly untilMs: number }, call?: CallContext): Promise<EpochSpan>
+  /** The final length of a deleted segment in bytes, if it is known. If the stream was deleted too, no event followed the segment. */
+  getDeletedLength(request: StreamName & { readonly segmentId: bigint }, call?: CallContext): Promise<{ readonly length?: number | undefined }>
   /** The oldest 1,000, oldest first. Kafka's transactions are not among them. */
   listUnfinishedTransactions(request: StreamName, call?: CallContext): Promise<{ readonly transactions: readonly OpenTransaction[] }>
   /** The tables of `store.table()`, in pages like those of Java's key-value tables. */

@@ -315,6 +315,7 @@ const ADMIN: { readonly [N in keyof AdminService]: AdminEntry<N> } = {
   updateScope: { ...CHANGE, names: ['scope'], rights: administration, subject: ofScope, streamPath: null },
   getScopeUsage: { ...ROUTINE, names: ['scope'], rights: inScope('describe'), streamPath: null },
   listDeletedScopes: { ...ROUTINE, names: [], rights: administration, streamPath: null },
+  getDeletedLength: { ...ROUTINE, names: ['scope', 'stream'], rights: stream('describe'), streamPath: [] },
   getEpochSpan: {
     ...ROUTINE,
     names: ['scope', 'stream'],

@@ -10,7 +10,7 @@ import {
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import { partBetween, readersCut, SEGMENTS_AT_ONCE } from '../../read/segment-order.ts'
 import type { Cut, Cuts, StreamMetadata } from '../../metadata/metadata.ts'
-import { laterStreams } from '../../metadata/resolve.ts'
+import { laterStreams, unlessNotFound } from '../../metadata/resolve.ts'
 import type { Wait } from '../../wire/segment-calls.ts'
 
 export interface ReadingBounds {
@@ -25,12 +25,16 @@ export interface ReadingBounds {
 /** The bounds in all streams. A stream without a cut is read to its end if a switch leads from it to one with a cut. */
 export async function boundsAtAll(
   until: Cuts,
-  { metadata, state }: { metadata: StreamMetadata; state: GroupState },
+  { metadata, state, isSet }: { metadata: StreamMetadata; state: GroupState; isSet: boolean },
   wait: Wait,
 ): Promise<ReadingBounds> {
   const earlier = new Set<string>()
-  for (const stream of state.positions().keys()) {
+  // The reader passes the segments of a set's deleted members, and reports their unread events.
+  const deleted = new Set<string>()
+  for (const [stream, offsets] of state.positions()) {
     if (until.has(stream)) continue
+    if (isSet && (await unlessNotFound(metadata.of(stream).current(wait))) === undefined)
+      for (const segment of offsets.keys()) deleted.add(segment)
     const chain = [stream, ...(await laterStreams(metadata.of(stream), wait))]
     const last = chain.findIndex((one) => until.has(one))
     for (const one of chain.slice(0, Math.max(last, 0))) earlier.add(one)
@@ -45,7 +49,7 @@ export async function boundsAtAll(
     endAt: (segment, offset) => bounds.get(streamOfSegment(segment))?.endAt(segment, offset),
     isBefore: (segment, offset) =>
       bounds.get(streamOfSegment(segment))?.isBefore(segment, offset) ??
-      earlier.has(streamOfSegment(segment)),
+      (earlier.has(streamOfSegment(segment)) || deleted.has(segment)),
   }
 }
 

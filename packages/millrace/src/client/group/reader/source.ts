@@ -398,9 +398,8 @@ export class GroupSource implements EventSource {
           break
         case 'ended':
         case 'missing':
-          if (chunk.kind === 'missing') this.#reportMissed({ segment, from: chunk.from, to: undefined })
           this.#readers.remove(assignment)
-          this.#findFollowing(assignment)
+          this.#findFollowing(assignment, { isDeleted: chunk.kind === 'missing' })
           break
         case 'failed':
           if (!isSegmentError(chunk.error, 'data-loss')) throw chunk.error
@@ -418,6 +417,19 @@ export class GroupSource implements EventSource {
       stream: streamOfSegment(gap.segment),
       ...gap,
     })
+  }
+
+  /** For a deleted segment. */
+  async #reportUnlessRead(assignment: Assignment): Promise<void> {
+    const { id, position } = assignment
+    const { signal } = this.#closing
+    if (!(await this.#metadataOf(assignment).endedAt(id, position, { signal }))) this.#reportRest(assignment)
+  }
+
+  #reportRest(assignment: Assignment): void {
+    if (assignment.isMissed || assignment.lost) return
+    assignment.isMissed = true
+    this.#reportMissed({ segment: assignment.segment, from: Math.max(0, assignment.position), to: undefined })
   }
 
   async #run(): Promise<void> {
@@ -649,7 +661,7 @@ export class GroupSource implements EventSource {
     const verify = async (): Promise<void> => {
       if (await this.#mayRead(stream)) this.#verified.set(stream, true)
       else if (this.#parts.isSet && (await metadata.head({ signal }).then(() => false, saysLeft)))
-        this.#skipDeleted(stream)
+        await this.#skipDeleted(stream)
       else throw mismatch()
       this.#alarm.ring()
     }
@@ -658,12 +670,12 @@ export class GroupSource implements EventSource {
   }
 
   /** Ends the segments of a set's deleted member without reading them. A new stream of that name needs its own check. */
-  #skipDeleted(stream: string): void {
+  async #skipDeleted(stream: string): Promise<void> {
+    for (const one of this.#assignments.values())
+      if (streamOfSegment(one.segment) === stream && one.end === undefined) await this.#reportUnlessRead(one)
     this.#verified.delete(stream)
     for (const assignment of this.#assignments.values()) {
-      const { segment, position, end } = assignment
-      if (streamOfSegment(segment) !== stream) continue
-      if (end === undefined) this.#reportMissed({ segment, from: position, to: undefined })
+      if (streamOfSegment(assignment.segment) !== stream) continue
       assignment.paused = false
       assignment.end = { kind: 'ended', following: { kind: 'successors', successors: [] } }
     }
@@ -734,9 +746,8 @@ export class GroupSource implements EventSource {
     const isGone = await this.#metadataOf(assignment).isGone(assignment.id, { signal })
     if (signal.aborted || assignment.lost) return
     if (!isGone) return this.#fail(error)
-    this.#reportMissed({ segment: assignment.segment, from: assignment.position, to: undefined })
     this.#readers.remove(assignment)
-    this.#findFollowing(assignment)
+    this.#findFollowing(assignment, { isDeleted: true })
   }
 
   #refreshFollowing(state: GroupState): void {
@@ -748,16 +759,21 @@ export class GroupSource implements EventSource {
     }
   }
 
-  #findFollowing(assignment: Assignment): void {
+  #findFollowing(assignment: Assignment, { isDeleted = false } = {}): void {
     assignment.end = { kind: 'ended', following: undefined }
     const { signal } = this.#closing
     const { group, isSet } = this.#parts
     const find = async (): Promise<void> => {
       if (signal.aborted || assignment.lost) return
+      if (isDeleted) await this.#reportUnlessRead(assignment)
       const asked = group.state.lastJump
       const metadata = this.#metadataOf(assignment)
       const finding = followingOf({ metadata, group }, assignment.segment, { host: this.#host, signal })
       const found = await (isSet ? unlessNotFound(finding) : finding)
+      // The group passes over forgotten segments, or over the rest of a deleted stream. Both may have had events.
+      if (found !== undefined && 'first' in found && splitSegmentId(found.first.id).epoch > 0)
+        this.#reportRest(assignment)
+      else if (found?.kind !== 'successors') await this.#reportUnlessRead(assignment)
       // A set goes on without a deleted member. The controller adds a new stream of that name, which must not be added twice.
       const isLast = found === undefined || (isSet && found.kind === 'replaced')
       const following = isLast ? ({ kind: 'successors', successors: [] } as const) : found

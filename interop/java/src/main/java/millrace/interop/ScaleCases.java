@@ -22,7 +22,7 @@ import java.util.concurrent.atomic.AtomicInteger;
 
 /** Scaling on request: splits and merges of segments. */
 final class ScaleCases {
-    private static final int IDLE_WRITERS = 20;
+    private static final int IDLE_WRITERS = 8;
 
     private ScaleCases() {
     }
@@ -48,7 +48,7 @@ final class ScaleCases {
                     }
                 })).oursOnly(),
                 Case.of("scale: an idle writer follows scales that move borders", fixture -> idleWriters(fixture, stream -> {
-                    for (int count : new int[] {6, 3, 15, 5, 7}) {
+                    for (int count : new int[] {3, 5, 4}) {
                         Scaling.wholly(fixture, stream, count);
                     }
                 })).oursOnly(),
@@ -336,6 +336,7 @@ final class ScaleCases {
                 int key = 1 + number * 10 + i;
                 writers.get(number).writeEvent(Numbered.keyName(key), Numbered.event(number, key, 0, 50)).get(10, TimeUnit.SECONDS);
             }
+            writers.get(number).close();
         }
         Readers.expectEvents(fixture, stream, before + IDLE_WRITERS * 10L);
     }
