@@ -222,6 +222,29 @@ test('stream lifecycle: a scale adds its epoch at once and creates segments befo
   strictEqual(after === undefined ? undefined : hasWork(after), false)
 })
 
+test('stream lifecycle: an intermediate epoch splits first, or merges if that would make too many segments', () => {
+  for (const [counts, intermediate] of [
+    [[2, 3, 5], 7],
+    [[5999, 6007, 7001], 1],
+  ] as const) {
+    let record = afterWork(born({ segments: counts[0] }))!
+    for (const count of counts.slice(1)) {
+      const change = changeStream(afterWork(record)!, {
+        kind: 'configure',
+        settings: settings(count),
+        nowMs: 2000,
+      })
+      ok('record' in change)
+      record = change.record
+    }
+    strictEqual(currentSegments(record).length, intermediate)
+    // The next controller finishes the scale from the stored record alone.
+    const stored = decodeRecord(STREAM_CODEC, { key: 'k', value: encode(record) }).record
+    const ranges = currentSegments(afterWork(stored)!).map(({ low, high }) => ({ low, high }))
+    deepStrictEqual(ranges, splitEvenly(counts[2]))
+  }
+})
+
 test('stream lifecycle: a roll merges into a first new epoch, then replaces the current epoch by a second one (pravega.md 46)', () => {
   const history = scaled(born(), [0, 1], [[0, 1]])
   const record: StreamRecord = { ...born(), ...history, state: { kind: 'active' } }
