@@ -11,7 +11,7 @@ import { ACTIONS, COMBINED, playCombined } from './scenario.ts'
 
 /** Cheap seeds that together cover every feature, action and effect. */
 const SEEDS = [
-  4, 30, 45, 46, 52, 60, 61, 322, 472, 1005, 1012, 1031, 1053, 1063, 1103, 1104, 1106, 1140, 2033,
+  4, 30, 45, 46, 52, 60, 61, 110, 322, 472, 1005, 1012, 1031, 1053, 1063, 1103, 1104, 1106, 1140, 2033,
 ]
 
 /** An action proves nothing unless these follow from it. */
