@@ -100,13 +100,17 @@ class ConsumedEvent<T> implements HandlerEvent<T> {
   readonly ack: () => void
   readonly #limit: TimeLimit
 
-  constructor(event: Event<Undecoded>, { value, key }: Pick<Event<T>, 'value' | 'key'>, limit: TimeLimit) {
+  constructor(
+    event: Event<Undecoded>,
+    { value, key, raw }: Pick<Event<T>, 'value' | 'key' | 'raw'>,
+    limit: TimeLimit,
+  ) {
     this.value = value
     this.key = key
     this.headers = event.headers
     this.time = event.time
     this.deleted = event.deleted
-    this.raw = event.raw
+    this.raw = raw
     this.stream = event.stream
     this.pointer = event.pointer
     this.ack = event.ack
@@ -180,7 +184,7 @@ export async function consume<T>(
       const key = event.key ?? (deleted ? undefined : keyOfValue(form, value))
       limit.start(pointer, host.clock.monotonicMs())
       try {
-        await handler(new ConsumedEvent(event, { value, key }, limit))
+        await handler(new ConsumedEvent(event, { value, key, raw }, limit))
         return undefined
       } catch (error) {
         // A handler that fails because of a shutdown says nothing about its event.

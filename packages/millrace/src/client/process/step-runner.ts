@@ -247,10 +247,12 @@ export class StepRunner<T, V> {
     let count = 0
     let slow: SlowCall<T> | undefined
     this.#timeLimit = timeLimit
-    timeLimit.onStuck = (error) => {
+    const onStuck = (error: MillraceError): void => {
       if (slow !== undefined) Object.assign(slow, { isRunning: false, error })
       resolve({ kind: 'failed', count, error })
     }
+    // V8 puts a function literal that is assigned to a property in the old generation, where it would keep the events alive.
+    timeLimit.onStuck = onStuck
     const watch = (): void => {
       if (count === events.length) return
       if (count === 0 && !inputs.hasLostSegment) {
@@ -266,8 +268,10 @@ export class StepRunner<T, V> {
     }
     let timer = clock.setTimer(HANGING_MS, watch)
     const handleAll = async (): Promise<void> => {
+      let current: string | undefined
       for (const { event, error, segment, bytes } of events) {
-        if (segment !== events[count - 1]?.segment) workload.start(segment)
+        if (segment !== current) workload.start(segment)
+        current = segment
         if (event !== undefined) {
           timeLimit.start(event.pointer, nowMs)
           try {
@@ -292,6 +296,8 @@ export class StepRunner<T, V> {
     handleAll()
       .finally(() => {
         timeLimit.close()
+        // The callback would keep this step's events in memory during the next step.
+        timeLimit.onStuck = undefined
         if (slow !== undefined) slow.isRunning = false
       })
       .then(
