@@ -14,7 +14,7 @@ import type { Wait } from '../wire/segment-calls.ts'
 import type { GroupSource } from './reader/source.ts'
 import { retriesOf } from './retries.ts'
 import type { GroupIdentity } from './state/access.ts'
-import { type HandlerEvent, TimeLimit } from './time-limit.ts'
+import { type Call, type HandlerEvent, TimeLimit } from './time-limit.ts'
 import { policyOf, type StreamPolicy } from '../metadata/policy.ts'
 import type { TombstonesOption } from '../read/reader.ts'
 import type { EventOptions } from '../write/event-metadata.ts'
@@ -98,12 +98,12 @@ class ConsumedEvent<T> implements HandlerEvent<T> {
   readonly stream: string
   readonly pointer: string
   readonly ack: () => void
-  readonly #limit: TimeLimit
+  readonly #call: Call
 
   constructor(
     event: Event<Undecoded>,
     { value, key, raw }: Pick<Event<T>, 'value' | 'key' | 'raw'>,
-    limit: TimeLimit,
+    call: Call,
   ) {
     this.value = value
     this.key = key
@@ -114,11 +114,11 @@ class ConsumedEvent<T> implements HandlerEvent<T> {
     this.stream = event.stream
     this.pointer = event.pointer
     this.ack = event.ack
-    this.#limit = limit
+    this.#call = call
   }
 
   get signal(): AbortSignal {
-    return this.#limit.signalOf(this.pointer)
+    return this.#call.signal
   }
 }
 
@@ -182,16 +182,16 @@ export async function consume<T>(
         return { error: decodeFailed(stream, pointer, error), key: undefined, attempts: attempt }
       }
       const key = event.key ?? (deleted ? undefined : keyOfValue(form, value))
-      limit.start(pointer, host.clock.monotonicMs())
+      const call = limit.start(pointer, host.clock.monotonicMs())
       try {
-        await handler(new ConsumedEvent(event, { value, key, raw }, limit))
+        await handler(new ConsumedEvent(event, { value, key, raw }, call))
         return undefined
       } catch (error) {
         // A handler that fails because of a shutdown says nothing about its event.
         throwIfAborted([signal, closing])
         if (attempt >= attempts) return { error, key, attempts }
       } finally {
-        limit.stop(pointer)
+        call.isRunning = false
       }
       backoff ??= new Backoff(host, pauses)
       await backoff.wait(signal, closing)

@@ -83,17 +83,15 @@ for (const way of ['consume', 'process'] as const) {
     `time limit: in ${way}(), a skip aborts the signal`,
     scene(way, async (run, { world, orders }) => {
       const events: HandlerEvent<Order>[] = []
-      const signals: AbortSignal[] = []
       const running = run((event) => {
         events.push(event)
-        signals.push(event.signal)
         return event.value.id === 0 && NEVER
       })
       await world.sleep(10_000)
       await orders.group('billing').skip(events[0]!.pointer)
       await running
       deepStrictEqual(
-        signals.map(({ aborted }) => aborted),
+        events.map(({ signal }) => signal.aborted),
         [true, false, false],
       )
     }),

@@ -23,53 +23,62 @@ export interface TimeLimitParts {
   readonly weak: boolean
 }
 
-/** Watches the calls of a handler, one at a time. A call costs no timer and no `AbortController` of its own. */
+/** One call of a handler. It creates its `AbortController` only when needed, because that is slow. */
+export class Call {
+  readonly pointer: string
+  readonly startMs: number
+  isRunning = true
+  isAborted = false
+  #aborter: AbortController | undefined
+
+  constructor(pointer: string, startMs: number) {
+    this.pointer = pointer
+    this.startMs = startMs
+  }
+
+  get signal(): AbortSignal {
+    this.#aborter ??= new AbortController()
+    return this.#aborter.signal
+  }
+
+  abort(reason: unknown): void {
+    this.isAborted = true
+    this.#aborter ??= new AbortController()
+    this.#aborter.abort(reason)
+  }
+}
+
+/** Watches the calls of a handler, one at a time, with a single timer. */
 export class TimeLimit {
   /** Called when a call has run for four times the limit. */
   onStuck: ((error: MillraceError) => void) | undefined
   readonly #parts: TimeLimitParts
-  /** The event of the last call. */
-  #pointer: string | undefined
-  /** Undefined between calls. */
-  #startMs: number | undefined
-  #aborter: AbortController | undefined
+  #last: Call | undefined
   #timer: Timer | undefined
 
   constructor(parts: TimeLimitParts) {
     this.#parts = parts
   }
 
-  /** The signal of an earlier call never aborts. */
+  /** For the events of one step. Only its last call can have been aborted. */
   signalOf(pointer: string): AbortSignal {
-    if (pointer !== this.#pointer) return new AbortController().signal
-    this.#aborter ??= new AbortController()
-    return this.#aborter.signal
+    return (pointer === this.#last?.pointer ? this.#last : new AbortController()).signal
   }
 
-  start(pointer: string, nowMs: number): void {
+  /** The caller clears `isRunning` when the handler has ended. */
+  start(pointer: string, nowMs: number): Call {
     // After an abort, the timer waits for the later limit.
-    if (this.#aborter?.signal.aborted === true) this.close()
-    this.#pointer = pointer
-    this.#startMs = nowMs
-    this.#aborter = undefined
+    if (this.#last?.isAborted === true) this.close()
+    this.#last = new Call(pointer, nowMs)
     if (this.#timer === undefined) this.#checkIn(this.#parts.timeoutMs)
+    return this.#last
   }
 
-  stop(pointer: string): void {
-    if (pointer === this.#pointer) this.#startMs = undefined
-  }
-
-  /** Aborts the signal of a running call, and stops the timer. Another call may start afterwards. */
+  /** Aborts a running call, and stops the timer. Another call may start afterwards. */
   close(reason?: unknown): void {
-    if (this.#startMs !== undefined) this.#abort(reason)
-    this.#startMs = undefined
+    if (this.#last?.isRunning === true) this.#last.abort(reason)
     this.#timer?.cancel()
     this.#timer = undefined
-  }
-
-  #abort(reason: unknown): void {
-    this.#aborter ??= new AbortController()
-    this.#aborter.abort(reason)
   }
 
   #checkIn(delayMs: number): void {
@@ -80,17 +89,18 @@ export class TimeLimit {
 
   #check(): void {
     const { clock, group, timeoutMs } = this.#parts
-    const pointer = this.#pointer
+    const call = this.#last!
+    const { pointer } = call
     this.#timer = undefined
-    if (this.#startMs === undefined) return
-    const leftMs = this.#startMs + timeoutMs - clock.monotonicMs()
+    if (!call.isRunning) return
+    const leftMs = call.startMs + timeoutMs - clock.monotonicMs()
     if (leftMs > 0) return this.#checkIn(leftMs)
     const subject = `The handler of the event ${pointer} in the group ${group}`
-    if (this.#aborter?.signal.aborted !== true) {
+    if (!call.isAborted) {
       // This counts from the abort, so that the handler can react to it even after a blocked event loop.
       this.#checkIn((LIMITS_MAX - 1) * timeoutMs)
       const error = new Error(`${subject} has exceeded its timeoutMs of ${timeoutMs}`)
-      return this.#abort(Object.assign(error, { name: 'TimeoutError' }))
+      return call.abort(Object.assign(error, { name: 'TimeoutError' }))
     }
     const problem = `${subject} has not ended after ${LIMITS_MAX} times its timeoutMs of ${timeoutMs}. Pass event.signal to whatever it waits for, raise timeoutMs, or skip the event`
     this.onStuck?.(new MillraceError('handler-stuck', problem, { group, pointer }))

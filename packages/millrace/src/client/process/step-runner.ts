@@ -273,11 +273,11 @@ export class StepRunner<T, V> {
         if (segment !== current) workload.start(segment)
         current = segment
         if (event !== undefined) {
-          timeLimit.start(event.pointer, nowMs)
+          const call = timeLimit.start(event.pointer, nowMs)
           try {
             await handler(event, effects.step)
           } finally {
-            timeLimit.stop(event.pointer)
+            call.isRunning = false
           }
         } else if (
           error !== undefined &&

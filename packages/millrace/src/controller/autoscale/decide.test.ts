@@ -376,9 +376,8 @@ test('scaling decision: a hot key is split off only if the other keys have a qua
 test('scaling decision: a hot key is a problem after a minute, until it cools', () => {
   const stream = runKeys(model(), MINUTE, [HOT_KEY])
   deepStrictEqual([...stream.problems], [])
-  const range = { low: 0, high: 1 }
   deepStrictEqual(runKeys(stream, MINUTE, [HOT_KEY]).problems, [
-    { code: 'hot-key', segment: '0', range, load: '15,000 events/s, target 5,000', key: '0.3' },
+    { code: 'hot-key', segment: '0', load: '15,000 events/s, target 5,000', key: '0.3' },
   ])
   deepStrictEqual(runKeys(stream, 15, [{ ...HOT_KEY, rate: 10 }]).problems, [])
   strictEqual(stream.notes.length, 1)
@@ -386,7 +385,7 @@ test('scaling decision: a hot key is a problem after a minute, until it cools', 
     model()
       .run(2 * MINUTE, loadOfKeys([HOT_KEY]))
       .problems.map(Object.keys),
-    [['code', 'segment', 'range', 'load']],
+    [['code', 'segment', 'load']],
   )
 })
 

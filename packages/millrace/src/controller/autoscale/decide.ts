@@ -110,7 +110,7 @@ export function problemsIn(history: LoadHistory, sample: Sample): readonly Scali
   const problems: ScalingProblem[] = []
   let reason = history.refusal?.reason
   for (const segment of history.segments) {
-    const { id, low, high, rates, hotKeySinceMs } = segment
+    const { id, rates, hotKeySinceMs } = segment
     const rate = Math.min(rates.over10s, rates.over60s)
     // The group's limit has raised the target so far that a segment within it is too much for a reader.
     const isTooMuch = demand !== undefined && Math.min(rate, demand.targetRate) > demand.readerRate
@@ -118,8 +118,7 @@ export function problemsIn(history: LoadHistory, sample: Sample): readonly Scali
     if (hotKeySinceMs === undefined || sample.nowMs - hotKeySinceMs < HOT_KEY_MS) continue
     const key = keys?.get(id)?.shares?.hottest.key
     const load = `${formatRate(rates.over10s, policy.scaleType)}, ${showTarget(sample)}`
-    const range = { low, high }
-    problems.push({ code: 'hot-key', segment: String(id), range, load, ...(key !== undefined && { key }) })
+    problems.push({ code: 'hot-key', segment: String(id), load, ...(key !== undefined && { key }) })
   }
   return reason === undefined ? problems : [{ code: 'split-refused', reason }, ...problems]
 }

@@ -97,3 +97,15 @@ test('paces: a report with a bad number or name is refused', () => {
     for (const value of ['', 'a/b', 'x'.repeat(300)])
       throws(() => requireValidReport(report({ [name]: value })), { code: 'invalid-argument' })
 })
+
+test('paces: a quiet reader ends only a much slower pace that no other reader confirms', () => {
+  const quiet = report({ isQuiet: true, busyMs: 100 })
+  const targetAfter = (sent: PaceReport, nowMs: number, paces = pacesOf([{}])): number | undefined => {
+    paces.add(sent, nowMs)
+    return demand(paces, { nowMs, policy: byEvents(10_000) })?.targetRate
+  }
+  strictEqual(targetAfter(quiet, 10_000), undefined)
+  strictEqual(targetAfter(quiet, 9000), 50)
+  strictEqual(targetAfter({ ...quiet, busyMs: 300 }, 10_000), 50)
+  strictEqual(targetAfter(quiet, 0, pacesOf([])), undefined)
+})

@@ -14,6 +14,8 @@ const TARGET_EVENTS_MIN = 0.2
 const AVERAGE_MS = 30_000
 /** A pace outlasts its readers, so that the backlog of an outage is divided too. */
 const KEPT_MS = 3_600_000
+/** A quiet reader ends a pace that is so many times slower than its own, unless another reader has confirmed it this recently. */
+const OUTDATED = { times: 4, afterMs: 10_000 }
 const GROUPS_MAX = 16
 const STREAMS_MAX = 10_000
 const SEGMENTS_PER_READER = 4
@@ -75,10 +77,15 @@ export class Paces {
     this.expire(nowMs)
     const key = scopedName(scope, stream)
     const known = this.#streams.get(key)
-    if (known === undefined && !this.#slots.mayTakeMore(scope)) return
     const groups = known?.groups ?? new Map<string, Pace>()
     const group = scopedName(report.groupScope, report.readerGroup)
     const before = groups.get(group)
+    if (report.isQuiet === true) {
+      const isOld = before !== undefined && nowMs - before.atMs >= OUTDATED.afterMs
+      if (isOld && eventMsOf(before) > OUTDATED.times * eventMsOf(report)) groups.delete(group)
+      return
+    }
+    if (known === undefined && !this.#slots.mayTakeMore(scope)) return
     const sum = (name: (typeof NUMBERS)[number]): number =>
       report[name] + (before === undefined ? 0 : before[name] * Math.exp((before.atMs - nowMs) / AVERAGE_MS))
     const sums = { busyMs: sum('busyMs'), events: sum('events'), bytes: sum('bytes') }
@@ -130,8 +137,12 @@ export class Paces {
   }
 }
 
+function eventMsOf({ busyMs, events }: Pick<Pace, 'busyMs' | 'events'>): number {
+  return busyMs / events
+}
+
 /** An expired pace counts as the fastest. */
 function fastestOf(groups: ReadonlyMap<string, Pace>, nowMs: number): string {
-  const eventMs = ({ busyMs, events, atMs }: Pace): number => (nowMs - atMs < KEPT_MS ? busyMs / events : 0)
+  const eventMs = (pace: Pace): number => (nowMs - pace.atMs < KEPT_MS ? eventMsOf(pace) : 0)
   return [...groups].toSorted(([, a], [, b]) => eventMs(a) - eventMs(b))[0]![0]
 }

@@ -46,6 +46,8 @@ export interface PaceReport extends StreamName {
   readonly busyMs: number
   readonly events: number
   readonly bytes: number
+  /** The stream took little of the reader's time, so the numbers are rough. They can only end the group's slower pace. */
+  readonly isQuiet?: boolean
 }
 
 /** Any node answers these itself, also while the cluster has no controller. Their handlers check rights and audit. */

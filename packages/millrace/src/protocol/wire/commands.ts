@@ -20,10 +20,10 @@ export const LONG_MIN: bigint = -(2n ** 63n)
  */
 export const NEVER_APPENDED = 'It was deleted without any events of this writer'
 
-/** The newest and the oldest version that hello offers (pravega.md 1). */
 /** The `delegationToken` with which the controller reads a sample of keys. Such a read is no traffic of the stream, and uses no quota. */
 export const SAMPLE_TOKEN = 'sample'
 
+/** The newest and the oldest version that hello offers (pravega.md 1). */
 export const WIRE_VERSION = 16
 export const WIRE_VERSION_OLDEST = 5
 

@@ -142,3 +142,18 @@ slowTest(
     ok(shop.lag < 250)
   }),
 )
+
+test(
+  'elasticity: once the handler is fast, its earlier pace splits nothing',
+  withShop('consume', 0, async (shop, scene) => {
+    const slow = startWorker(scene, 'slow', 'consume', 1000)
+    await scene.orders.writeAll([0, 1, 2, 3, 4, 5].map((id) => ({ id, customer: 'early' })))
+    await scene.world.sleep(30_000)
+    await slow.stop()
+    shop.addWorkers(1)
+    await shop.write(20, 1000)
+    await scene.world.sleep(10_000)
+    await shop.write(20, MINUTE_MS)
+    strictEqual(await shop.segments(), 1)
+  }),
+)

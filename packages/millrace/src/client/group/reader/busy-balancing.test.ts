@@ -227,31 +227,37 @@ for (const way of WAYS)
   )
 
 test(
-  'pace: nothing is reported for a fast handler, for batches, or to a server that lacks the call',
+  'pace: a fast handler reports once a minute, batches never, and a server that lacks the call is asked once',
   groupHarness(1, async (scene) => {
     const { orders, world } = scene
     await orders.create()
-    let reports = 0
-    const { store, group } = reportingTo(scene, () => {
-      reports++
-      throw new ControllerError('unimplemented', 'No such call')
+    let reports: boolean[] = []
+    const { store, group } = reportingTo(scene, ({ isQuiet = false }) => {
+      reports.push(isQuiet)
+      if (!isQuiet) throw new ControllerError('unimplemented', 'No such call')
     })
-    const reportsOf = async (read: (signal: AbortSignal) => Promise<void>): Promise<number> => {
+    const reportsOf = async (read: (signal: AbortSignal) => Promise<void>): Promise<boolean[]> => {
       const stopping = new AbortController()
       const reading = read(stopping.signal).catch((error: unknown) =>
         strictEqual(error, stopping.signal.reason),
       )
-      await load(scene, [], { customers: ['a'], everyMs: 500, forMs: 20_000 })
+      reports = []
+      await load(scene, [], { customers: ['a'], everyMs: 500, forMs: 80_000 })
       stopping.abort()
       await reading
       return reports
     }
-    strictEqual(await reportsOf((signal) => work(group, 'reader', () => world.sleep(5), { signal })), 0)
+    deepStrictEqual(await reportsOf((signal) => work(group, 'reader', () => world.sleep(5), { signal })), [
+      true,
+      true,
+    ])
     const readBatches = async (signal: AbortSignal): Promise<void> => {
       for await (const _ of group.reader({ signal }).batches()) await world.sleep(400)
     }
-    strictEqual(await reportsOf(readBatches), 0)
-    strictEqual(await reportsOf((signal) => work(group, 'reader', () => world.sleep(400), { signal })), 1)
+    deepStrictEqual(await reportsOf(readBatches), [])
+    deepStrictEqual(await reportsOf((signal) => work(group, 'reader', () => world.sleep(400), { signal })), [
+      false,
+    ])
     await store.close()
   }),
 )

@@ -13,8 +13,8 @@ const AVERAGE = { events: 100, msMin: 8000, msMax: 120_000 }
 const AVERAGE_STEP_MS = 1000
 const SHARE_MIN = 0.0001
 const PACE_MS = 5000
-/** A stream that takes less of the reader's time is not reported. */
-const PACE_SHARE_MIN = 0.02
+/** A stream that takes less of the reader's time is reported only now and then, to end the pace of an earlier, slower handler. */
+const QUIET = { share: 0.02, everyMs: 60_000, streamsMax: 16 }
 /** A longer turn counts as this long for the pace, so that one stuck event does not split a stream. */
 const TURN_MS_MAX = 5000
 
@@ -22,6 +22,7 @@ interface Pace {
   busyMs: number
   events: number
   bytes: number
+  isQuiet?: true
 }
 
 interface Turn {
@@ -48,6 +49,7 @@ export class Workload {
   #eventMs = 0
   #averagedMs: number
   #reportedMs: number
+  #quietReportedMs = -Infinity
   #isReportSupported = true
 
   constructor(identity: GroupIdentity, meter: Meter) {
@@ -113,7 +115,7 @@ export class Workload {
     const { scope: groupScope, name: readerGroup } = parseScopedName(name)
     for (const [scoped, pace] of this.#takePaces(nowMs)) {
       const { scope, name: stream } = parseScopedName(scoped)
-      const busyMs = Math.ceil(pace.busyMs)
+      const busyMs = Math.max(1, Math.ceil(pace.busyMs))
       const report = { scope, stream, groupScope, readerGroup, readers, ...pace, busyMs }
       // The next report replaces a failed one. Pravega's server lacks the call.
       context.controllerOnce.reportPace(report, { signal }).catch((error: unknown) => {
@@ -153,10 +155,16 @@ export class Workload {
       total.events += pace.events
     }
     if (total.events > 0) this.#eventMs = total.busyMs / total.events
-    const busyMsMin = PACE_SHARE_MIN * (nowMs - this.#reportedMs)
+    const busyMsMin = QUIET.share * (nowMs - this.#reportedMs)
     this.#paces.clear()
     this.#reportedMs = nowMs
-    return this.#isReportSupported ? [...paces].filter(([, { busyMs }]) => busyMs >= busyMsMin) : []
+    if (!this.#isReportSupported) return []
+    const busy = [...paces].filter(([, { busyMs }]) => busyMs >= busyMsMin)
+    if (busy.length === paces.size || nowMs - this.#quietReportedMs < QUIET.everyMs) return busy
+    this.#quietReportedMs = nowMs
+    const quiet = [...paces].filter(([, { busyMs }]) => busyMs < busyMsMin).slice(0, QUIET.streamsMax)
+    for (const [, pace] of quiet) pace.isQuiet = true
+    return [...busy, ...quiet]
   }
 }
 
