@@ -182,13 +182,13 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: The stream {{ $labels.scope }}/{{ $labels.stream }} needs more segments, but a quota or a limit refuses its split. Run "millrace stream describe" for that limit. Raise it, or the stream's target rate.
+          summary: The stream {{ $labels.scope }}/{{ $labels.stream }} needs more segments, but a quota or a limit refuses its split. Run "millrace stream describe" for that limit, and for what to do.
       - alert: MillraceHotKey
         expr: max without (instance) (max_over_time(millrace_stream_problem{problem="hot-key"}[2m])) > 0
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: One key keeps a segment of {{ $labels.scope }}/{{ $labels.stream }} over its target. Run "millrace stream describe" for the key. Choose a routing key with more values, or raise the target rate.
+          summary: One key keeps a segment of {{ $labels.scope }}/{{ $labels.stream }} over its target. Run "millrace stream describe" for the key, and for what to do.
       - alert: MillraceGroupLagging
         expr: millrace_group_lag_seconds > 300
         for: 10m

@@ -20,3 +20,6 @@ export const IDEMPOTENCY_KEY_BYTES_MAX = 1024
 
 /** A stream must outlive the first write of the client that has created it. */
 export const EXPIRE_AFTER_MS_MIN = 1000
+
+/** The most segments in a pace report, and those that the controller keeps for a group. */
+export const PACE_SEGMENTS_MAX = 64

@@ -94,6 +94,15 @@ play('16 skewed keys at 5 times the target get at most 8 segments, none empty', 
   }
 })
 
+play('load that comes in batches is sampled too', async ({ world, create }) => {
+  const stream = await create('orders', { scaling: { eventsPerSecond: 10 } })
+  while ((await widthOf(stream)) === 1) {
+    await stream.writeAll(Array.from({ length: 3000 }, (_, nth) => KEYS[nth % KEYS.length]!))
+    await world.sleep(60_000)
+  }
+  ok((await widthOf(stream)) > 2)
+})
+
 play('events of transactions are sampled too', async ({ world, create }) => {
   const stream = await create('orders', { scaling: { eventsPerSecond: 50 } })
   while ((await widthOf(stream)) === 1) {

@@ -70,6 +70,6 @@ async function undividedOf(
       `${stream} is fixed at fewer segments than the group has readers. More segments divide only later events. To divide these too, use ${USE_QUEUE}.`,
     )
   return problem(
-    `A segment has one reader, and ${isAwaited ? 'later segments wait for it' : 'a split divides only later events'}. Wait until that reader has caught up, or use ${USE_QUEUE}.`,
+    `A segment has one reader, and ${isAwaited ? 'later segments wait for it' : 'a split divides only later events'}. If the lag does not fall, see the stream's problems, or use ${USE_QUEUE}.`,
   )
 }

@@ -85,7 +85,11 @@ class Scene {
         tasks: new Tasks(this.clock, { onEvent: (event) => this.events.push(event) }),
         streams: this.#scalableStreams(),
         remembered: this.#rememberedStreams(),
-        segments: { segmentState: () => this.#failRead(), readSegment: () => this.#failRead() },
+        segments: {
+          segmentState: () => this.#failRead(),
+          readSegment: () => this.#failRead(),
+          ask: () => this.#failRead(),
+        },
         onEvent: (event) => this.events.push(event),
       },
       settings,
@@ -587,7 +591,7 @@ test('auto-scaler: invalid settings are refused before any call is made', () => 
   const clock = { now: never, monotonicMs: never, setTimer: never, defer: never }
   const streams = { describe: never, scale: never }
   const remembered = { add: never, remove: never, list: never }
-  const segments = { segmentState: never, readSegment: never }
+  const segments = { segmentState: never, readSegment: never, ask: never }
   const loads = { loads: never, onceAppended: never }
   throws(
     () =>

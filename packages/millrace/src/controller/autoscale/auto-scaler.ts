@@ -44,6 +44,8 @@ import {
   isOverTarget,
   type Sample,
   observe,
+  ownRatesOf,
+  policyFor,
   ratesOf,
   remembersScale,
   type LoadHistory,
@@ -210,8 +212,10 @@ export class AutoScaler {
     if (description === undefined) throw rejection('not-found', `There is no stream ${scope}/${stream}`)
     if (groupState === undefined)
       throw rejection('not-found', `There is no group ${groupScope}/${readerGroup}`)
-    if (canAutoScale(description) && !description.ignoresReaders)
-      this.#paces.add(report, this.#clock.monotonicMs())
+    if (!canAutoScale(description) || description.ignoresReaders) return
+    const open = new Set(description.segments.map(({ id }) => String(id)))
+    const segments = report.segments?.filter(({ id }) => open.has(id)) ?? []
+    this.#paces.add({ ...report, segments }, this.#clock.monotonicMs())
   }
 
   /** Call it before a change after which `canShrink` holds, so that the stream is merged even after a crash. */
@@ -409,7 +413,7 @@ export class AutoScaler {
     const demand = this.#demandOf(watched, description)
     const sample: Sample = {
       nowMs: watched.sampledAtMs,
-      policy: demand ? { ...description.policy, targetRate: demand.targetRate } : description.policy,
+      policy: demand ? policyFor(demand) : description.policy,
       demand,
       keys: watched.keys,
       segments: description.segments,
@@ -428,10 +432,17 @@ export class AutoScaler {
   #demandOf({ name, loads, sampledAtMs }: WatchedStream, description: StreamDescription): Demand | undefined {
     const { policy, ignoresReaders } = description
     if (ignoresReaders || !this.#paces.has(scopedName(name.scope, name.stream))) return undefined
-    const rates = Array.from(loads.values(), (load) => ratesOf(load, policy.scaleType))
     // The slower average alone would be too low for a while after each scale.
-    const rate = rates.reduce((sum, { over2s, over10s }) => sum + Math.max(over2s, over10s), 0)
-    return this.#paces.demandOf(name, { policy, rate, nowMs: sampledAtMs })
+    const rates = Array.from(
+      loads,
+      ([
+        id,
+        {
+          eventsPerSecond: { over2s, over10s },
+        },
+      ]) => [id, Math.max(over2s, over10s)] as const,
+    )
+    return this.#paces.demandOf(name, { policy, rates, nowMs: sampledAtMs })
   }
 
   /** A failed read only leaves a sample smaller. */
@@ -529,10 +540,13 @@ function parsed(segment: string): ParsedSegmentName | undefined {
 }
 
 /** Keeps the samples of the segments that are still over their target, and begins those that are missing. */
-function samplesFor({ name, history, keys }: WatchedStream, { policy }: Sample): WatchedStream['keys'] {
-  const isByBytes = policy.scaleType === ScaleType.BY_RATE_IN_KBYTES_PER_SEC
+function samplesFor({ name, history, keys }: WatchedStream, sample: Sample): WatchedStream['keys'] {
+  const { policy, demand } = sample
+  const own = demand?.policy ?? policy
   const samples = new Map<bigint, KeySample>()
   for (const { id, low, high } of history!.segments.filter((one) => isOverTarget(one, policy.targetRate))) {
+    const isForWriters = demand === undefined || ownRatesOf(sample, id).over2s > own.targetRate
+    const isByBytes = isForWriters && own.scaleType === ScaleType.BY_RATE_IN_KBYTES_PER_SEC
     const segment = { name: segmentNameOfId(name.scope, name.stream, id), low, high, isByBytes }
     samples.set(id, keys.get(id) ?? new KeySample(segment))
   }

@@ -377,7 +377,7 @@ test('scaling decision: a hot key is a problem after a minute, until it cools', 
   const stream = runKeys(model(), MINUTE, [HOT_KEY])
   deepStrictEqual([...stream.problems], [])
   deepStrictEqual(runKeys(stream, MINUTE, [HOT_KEY]).problems, [
-    { code: 'hot-key', segment: '0', load: '15,000 events/s, target 5,000', key: '0.3' },
+    { code: 'hot-key', segment: '0', load: '15,000 events/s, target 5,000', isForReaders: false, key: '0.3' },
   ])
   deepStrictEqual(runKeys(stream, 15, [{ ...HOT_KEY, rate: 10 }]).problems, [])
   strictEqual(stream.notes.length, 1)
@@ -385,7 +385,7 @@ test('scaling decision: a hot key is a problem after a minute, until it cools', 
     model()
       .run(2 * MINUTE, loadOfKeys([HOT_KEY]))
       .problems.map(Object.keys),
-    [['code', 'segment', 'load']],
+    [['code', 'segment', 'load', 'isForReaders']],
   )
 })
 
@@ -398,7 +398,7 @@ test('scaling decision: when a hot key gives way to other keys, the load is meas
 test('scaling decision: the cap is a problem for as long as it prevents a split', () => {
   const stream = model({ settings: { segmentsMax: 2 } }).run(MINUTE, even(4 * TARGET))
   const reason = 'Auto-scaling gives a stream at most 2 segments (--segments-max)'
-  deepStrictEqual(stream.problems, [{ code: 'split-refused', reason }])
+  deepStrictEqual(stream.problems, [{ code: 'split-refused', reason, isForReaders: false }])
   deepStrictEqual(stream.run(15, even(TARGET)).problems, [])
 })
 
@@ -406,7 +406,7 @@ test('scaling decision: the cap is a problem for as long as it prevents a split'
 
 function withDemand(fields: Partial<Demand> = {}): LoadModel {
   const stream = model()
-  const rates = { targetRate: TARGET / 10, readerRate: TARGET / 5, policyRate: TARGET }
+  const rates = { targetRate: TARGET / 10, readerRate: TARGET / 5, policy: stream.policy, weightOf: () => 1 }
   stream.demand = { group: 'shop/billing', ...rates, segmentsMax: 16, limit: 'The limit', ...fields }
   return stream
 }
@@ -426,7 +426,7 @@ test("scaling decision: a group's target splits and merges, and the reasons name
 test("scaling decision: beyond a group's limit, only the policy's own target splits, and bursts do not", () => {
   const stream = runKeys(withDemand({ segmentsMax: 3 }), MINUTE, evenKeys(0.9))
   strictEqual(stream.count, 3)
-  deepStrictEqual(stream.problems, [{ code: 'split-refused', reason: 'The limit' }])
+  deepStrictEqual(stream.problems, [{ code: 'split-refused', reason: 'The limit', isForReaders: true }])
   runKeys(runKeys(stream, 1, evenKeys(12)), MINUTE, evenKeys(0.9))
   strictEqual(stream.count, 3)
   runKeys(stream, MINUTE, evenKeys(4.5))
@@ -436,8 +436,23 @@ test("scaling decision: beyond a group's limit, only the policy's own target spl
 
 test("scaling decision: it is a problem if a group's limit leaves a segment more than a reader can handle", () => {
   const stream = runKeys(withDemand({ targetRate: TARGET / 2 }), 2 * MINUTE, evenKeys(0.4))
-  deepStrictEqual([stream.count, stream.problems], [1, [{ code: 'split-refused', reason: 'The limit' }]])
+  deepStrictEqual(
+    [stream.count, stream.problems],
+    [1, [{ code: 'split-refused', reason: 'The limit', isForReaders: true }]],
+  )
   deepStrictEqual(runKeys(stream, 20, evenKeys(0.1)).problems, [])
+})
+
+test("scaling decision: a hot key or a refusal under a group's target is a problem only if one reader is too slow for it", () => {
+  const problemsAt = (rate: number, keys = [{ ...HOT_KEY, rate }]): unknown =>
+    runKeys(withDemand({ segmentsMax: 1 }), 3 * MINUTE, keys).problems.map(({ code, isForReaders }) => [
+      code,
+      isForReaders,
+    ])
+  deepStrictEqual(problemsAt(0.15 * TARGET), [])
+  deepStrictEqual(problemsAt(0.25 * TARGET), [['hot-key', true]])
+  deepStrictEqual(problemsAt(0, evenKeys(0.15)), [])
+  deepStrictEqual(problemsAt(0, evenKeys(0.25)), [['split-refused', true]])
 })
 
 // Other policies.

@@ -24,7 +24,14 @@ import { type KeyRange, splitEvenly } from '../../protocol/key-range.ts'
 import { type KeyShares, RANGE_MIN, splitByShares } from './key-samples.ts'
 import { segmentsMinOf } from './scalable-streams.ts'
 import type { AutoScaleSettings } from './settings.ts'
-import { isOverTarget, type Sample, peakOf, type SegmentHistory, type LoadHistory } from './load-history.ts'
+import {
+  isOverTarget,
+  ownRatesOf,
+  type Sample,
+  peakOf,
+  type SegmentHistory,
+  type LoadHistory,
+} from './load-history.ts'
 import { formatDuration, formatNumber, formatRate } from './format.ts'
 
 export interface PlannedScale {
@@ -108,19 +115,35 @@ export function nextCheckMs(
 export function problemsIn(history: LoadHistory, sample: Sample): readonly ScalingProblem[] {
   const { policy, demand, keys } = sample
   const problems: ScalingProblem[] = []
-  let reason = history.refusal?.reason
+  let refused: ScalingProblem | undefined
   for (const segment of history.segments) {
     const { id, rates, hotKeySinceMs } = segment
-    const rate = Math.min(rates.over10s, rates.over60s)
-    // The group's limit has raised the target so far that a segment within it is too much for a reader.
-    const isTooMuch = demand !== undefined && Math.min(rate, demand.targetRate) > demand.readerRate
-    if (isTooMuch && !isOverTarget(segment, policy.targetRate)) reason ??= demand.limit
-    if (hotKeySinceMs === undefined || sample.nowMs - hotKeySinceMs < HOT_KEY_MS) continue
-    const key = keys?.get(id)?.shares?.hottest.key
-    const load = `${formatRate(rates.over10s, policy.scaleType)}, ${showTarget(sample)}`
-    problems.push({ code: 'hot-key', segment: String(id), load, ...(key !== undefined && { key }) })
+    const isForReaders = demand !== undefined && ownRatesOf(sample, id).over10s <= demand.policy.targetRate
+    // A group's target leaves half of a reader's time free, so a segment over it is no problem yet.
+    if (isForReaders && !isTooMuchFor(demand.readerRate, rates)) continue
+    if (hotKeySinceMs === undefined) {
+      // A limit may have raised the group's target so far that a segment within it is too much for a reader.
+      const isLimited = isForReaders && demand.targetRate > demand.readerRate
+      const reason = history.refusal?.reason ?? (isLimited ? demand.limit : undefined)
+      if (reason !== undefined) refused ??= { code: 'split-refused', reason, isForReaders }
+    } else if (sample.nowMs - hotKeySinceMs >= HOT_KEY_MS) {
+      const key = keys?.get(id)?.shares?.hottest.key
+      const load = `${formatRate(rates.over10s, policy.scaleType)}, ${showTarget(sample)}`
+      problems.push({
+        code: 'hot-key',
+        segment: String(id),
+        load,
+        isForReaders,
+        ...(key !== undefined && { key }),
+      })
+    }
   }
-  return reason === undefined ? problems : [{ code: 'split-refused', reason }, ...problems]
+  return refused === undefined ? problems : [refused, ...problems]
+}
+
+/** Below one event a second, the average over 10 s is noisy. It then only ends a problem sooner. */
+function isTooMuchFor(readerRate: number, { over10s, over60s }: SegmentHistory['rates']): boolean {
+  return (readerRate >= 1 ? over10s : Math.min(over60s, 4 * over10s)) > readerRate
 }
 
 // Splitting.
@@ -130,8 +153,8 @@ interface Candidate {
   readonly rate: number
   readonly hotMs: number
   readonly shares: KeyShares | undefined
-  /** Whether a split would bring nothing, for this target. */
-  readonly hasHotKey: (targetRate: number) => boolean
+  /** See `ALONE`. */
+  readonly isAlone: boolean
 }
 
 type Split = Candidate & { readonly into: readonly KeyRange[] }
@@ -145,12 +168,15 @@ function decideSplit(before: LoadHistory, sample: Sample, settings: AutoScaleSet
   const count = history.segments.length
   // After a refusal, only the smallest split is likely to fit.
   const room = Math.min(settings.segmentsMax - count, refusal === undefined ? Infinity : 1)
-  const own = { ...policy, targetRate: demand?.policyRate ?? policy.targetRate }
+  const own = demand?.policy ?? policy
   // `hotMs` refers to the group's target. The average over 10 s keeps a burst from counting against the policy's.
-  const ofWriters = candidates.filter(
-    ({ segment, hasHotKey }) =>
-      demand === undefined || (segment.rates.over10s > own.targetRate && !hasHotKey(own.targetRate)),
-  )
+  const ofWriters = candidates.flatMap((candidate) => {
+    if (demand === undefined) return candidate
+    const { id, rates } = candidate.segment
+    const { over10s } = ownRatesOf(sample, id)
+    const inOwnUnit = { ...candidate, rate: (candidate.rate * over10s) / rates.over10s }
+    return over10s > own.targetRate && !hasHotKey(inOwnUnit, own.targetRate) ? inOwnUnit : []
+  })
   const asked = ofWriters.length > 0 ? { ...sample, policy: own, demand: undefined } : sample
   const splits =
     asked.demand === undefined
@@ -161,7 +187,8 @@ function decideSplit(before: LoadHistory, sample: Sample, settings: AutoScaleSet
       room > 0
         ? asked.demand!.limit
         : `Auto-scaling gives a stream at most ${formatNumber(settings.segmentsMax)} segments (--segments-max)`
-    if (reason !== refusal?.reason) notes.push(`${showLoad(candidates[0]!, asked)}: not split. ${reason}`)
+    if (reason !== refusal?.reason)
+      notes.push(`${showLoad(ofWriters[0] ?? candidates[0]!, asked)}: not split. ${reason}`)
     return { history: { ...history, refusal: { reason, retryAtMs: sample.nowMs } }, scale: undefined, notes }
   }
   const wasMergedTooSoon =
@@ -193,7 +220,7 @@ function findCandidates(
     if (splitProgress(segment, sample, settings) < NEARLY_DUE) return segment
     const candidate = candidateOf(segment, isAlone, sample, settings)
     const hadHotKey = segment.hotKeySinceMs !== undefined
-    if (candidate.hasHotKey(targetRate)) {
+    if (hasHotKey(candidate, targetRate)) {
       if (!hadHotKey) notes.push(whyLeftAlone(candidate, sample))
       return { ...segment, hotKeySinceMs: segment.hotKeySinceMs ?? sample.nowMs }
     }
@@ -232,12 +259,12 @@ function splitProgress(segment: SegmentHistory, sample: Sample, settings: AutoSc
 
 function fastSplitProgress(
   { cappedRate, hotMs, eventRate }: SegmentHistory,
-  { policy, demand }: Sample,
+  { policy }: Sample,
   { sustainMs, pollMs }: AutoScaleSettings,
 ): number {
   if (cappedRate <= policy.targetRate) return 0
   // A few events per second may be noise, but a few large ones are real load if the policy counts kilobytes.
-  const isByEvents = policy.scaleType === ScaleType.BY_RATE_IN_EVENTS_PER_SEC || demand !== undefined
+  const isByEvents = policy.scaleType === ScaleType.BY_RATE_IN_EVENTS_PER_SEC
   const certainty = isByEvents ? ((hotMs / 1000) * eventRate) / EVENTS_MIN : 1
   // Rounds to the nearest poll, since a timer may fire slightly early.
   return Math.min((hotMs + pollMs / 2) / sustainMs, certainty)
@@ -253,10 +280,19 @@ function candidateOf(
   const isFast = fastSplitProgress(segment, sample, settings) >= NEARLY_DUE
   const rate = isFast ? segment.rates.over2s : segment.rates.over60s
   const shares = sample.keys?.get(segment.id)?.shares
-  const hasHotKey = (targetRate: number): boolean =>
-    partsMaxOf(segment) < 2 ||
-    (shares === undefined ? isAlone(segment) : (1 - shares.hottest.share) * rate < RELIEF_MIN * targetRate)
-  return { segment, rate, hotMs: isFast ? segment.hotMs : segment.minuteHotMs, shares, hasHotKey }
+  return {
+    segment,
+    rate,
+    hotMs: isFast ? segment.hotMs : segment.minuteHotMs,
+    shares,
+    isAlone: isAlone(segment),
+  }
+}
+
+/** Whether a split would bring nothing. */
+function hasHotKey({ segment, rate, shares, isAlone }: Candidate, targetRate: number): boolean {
+  if (partsMaxOf(segment) < 2) return true
+  return shares === undefined ? isAlone : (1 - shares.hottest.share) * rate < RELIEF_MIN * targetRate
 }
 
 /** At least two. */

@@ -37,6 +37,7 @@ async function sampling(
     await sample.read(
       {
         segmentState: async () => ({ startOffset: 0, writeOffset: data.length, sealed: false }),
+        ask: async () => data.length,
         async readSegment(_, { offset, bytes }) {
           ok(bytes > 0 && bytes <= 256 * 1024 && offset + bytes <= data.length)
           return data.subarray(offset, offset + bytes)

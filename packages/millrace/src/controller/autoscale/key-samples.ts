@@ -17,6 +17,8 @@ import {
 export const RANGE_MIN = 1e-6
 
 const READ_BYTES = 256 * 1024
+/** The first read begins with events of this age. */
+const FIRST_READ_MS = 3000
 const EVENTS_PER_READ = 200
 const EVENTS_MAX = 1000
 const AGE_MS_MAX = 60_000
@@ -25,7 +27,7 @@ const KEYS_MIN = 20
 const SHOWN_KEY_LENGTH_MAX = 200
 const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2
 
-export type SampleReads = Pick<SegmentCalls, 'segmentState' | 'readSegment'>
+export type SampleReads = Pick<SegmentCalls, 'segmentState' | 'readSegment' | 'ask'>
 
 /** How a segment's load is divided among its keys. */
 export interface KeyShares {
@@ -61,7 +63,9 @@ export class KeySample {
     { nowMs, signal }: { nowMs: number; signal: AbortSignal },
   ): Promise<void> {
     const { name, isByBytes } = this.#segment
-    const offset = this.#offset
+    // The load may have been one batch, which is stored already.
+    const offset =
+      this.#offset ?? (await segments.ask(name, { about: 'younger', value: FIRST_READ_MS }, { signal }))
     this.readAtMs = nowMs
     const { startOffset, writeOffset } = await segments.segmentState(name, { signal })
     this.#offset = writeOffset

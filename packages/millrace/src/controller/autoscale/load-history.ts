@@ -2,7 +2,8 @@
  * The recent load of a stream's segments, as input for scaling decisions. `observe` is pure: it takes the history and a
  * new sample, and returns the new history.
  *
- * Rates are in the unit of the stream's policy: events per second, or kilobytes (1024 bytes) per second.
+ * Rates are in the unit of the stream's policy: events per second, or kilobytes (1024 bytes) per second. While a slow group
+ * sets the target, they are in events of that group's mean cost.
  * - `hotMs` is how long a segment has been over its target. Bursts must count by duration, not size, so it uses
  *   `cappedRate`, a 2 s average whose input is capped at `BURST_TARGETS_MAX` times the target. After a 2 s burst of any
  *   size, that average is over the target for less than 3 s. Time below the target counts down at double speed.
@@ -24,7 +25,7 @@ export type Load = Omit<SegmentLoad, 'segment' | 'quietMs'>
 export interface Sample {
   /** On the monotonic clock. */
   readonly nowMs: number
-  /** With `demand`, it has that target. */
+  /** With `demand`, it is `policyFor(demand)`. */
   readonly policy: ScalingPolicy
   readonly demand?: Demand | undefined
   readonly segments: readonly DescribedSegment[]
@@ -100,14 +101,21 @@ export function observe(
   const before =
     known !== undefined && haveSameRanges(known.segments, sample.segments) ? known.segments : undefined
   const segments = before ?? inheritHistory(known?.segments ?? [], sample, settings)
-  const step = { unit, peaksBegun, elapsedMs: nowMs - (known?.atMs ?? nowMs), target: policy.targetRate }
+  const step = { peaksBegun, elapsedMs: nowMs - (known?.atMs ?? nowMs), target: policy.targetRate }
   return {
     unit,
     atMs: nowMs,
     peakStartMs: (known?.peakStartMs ?? nowMs) + peaksBegun * peakMs,
     segments: segments.map((segment, i) => {
       const { id } = sample.segments[i]!
-      return advance(segment, { ...step, id, load: sample.loads.get(id), stepMsMax: 2 * settings.pollMs })
+      const load = sample.loads.get(id)
+      return advance(segment, {
+        ...step,
+        id,
+        load,
+        rates: ratesIn(sample, id),
+        stepMsMax: 2 * settings.pollMs,
+      })
     }),
     mergeableSinceMs: known?.mergeableSinceMs,
     caution: known?.caution ?? 1,
@@ -188,7 +196,7 @@ function sumPeaks(lists: readonly (readonly number[])[]): readonly number[] {
 interface Step {
   readonly id: bigint
   readonly load: Load | undefined
-  readonly unit: ScalingPolicy['scaleType']
+  readonly rates: Rates
   readonly target: number
   readonly elapsedMs: number
   readonly stepMsMax: number
@@ -197,8 +205,7 @@ interface Step {
 }
 
 function advance(history: SegmentHistory, step: Step): SegmentHistory {
-  const { id, load, target } = step
-  const rates = load === undefined ? NO_RATES : ratesOf(load, step.unit)
+  const { id, load, rates, target } = step
   // If the load was not measured at the previous sample, its rate has risen from zero since measuring began.
   const isContinuous =
     load === undefined || (history.id === id && history.rates !== NO_RATES && load.ageMs >= step.elapsedMs)
@@ -231,7 +238,30 @@ function withPeak(peaks: readonly number[], rate: number, peaksBegun: number): r
   return [...peaks, ...fresh].slice(-(PEAKS + 1))
 }
 
-export function ratesOf(load: Load, unit: Step['unit']): Rates {
+/** A handler's time depends on the number of events, whatever their size is. */
+export function policyFor({ policy, targetRate }: Demand): ScalingPolicy {
+  return { ...policy, scaleType: ScaleType.BY_RATE_IN_EVENTS_PER_SEC, targetRate }
+}
+
+/** In the unit of the stream's own policy. */
+export function ownRatesOf({ policy, demand, loads }: Sample, id: bigint): Rates {
+  const load = loads.get(id)
+  return load === undefined ? NO_RATES : ratesOf(load, (demand?.policy ?? policy).scaleType)
+}
+
+/** With a demand, the segment's load for the group. It is over that target too if the stream's own target is exceeded. */
+function ratesIn(sample: Sample, id: bigint): Rates {
+  const { demand } = sample
+  const own = ownRatesOf(sample, id)
+  const events = sample.loads.get(id)?.eventsPerSecond
+  if (demand === undefined || events === undefined) return own
+  const weight = demand.weightOf(id)
+  const rateOf = (span: keyof Rates): number =>
+    Math.max(weight * events[span], (own[span] * demand.targetRate) / demand.policy.targetRate)
+  return { over2s: rateOf('over2s'), over10s: rateOf('over10s'), over60s: rateOf('over60s') }
+}
+
+export function ratesOf(load: Load, unit: ScalingPolicy['scaleType']): Rates {
   if (unit !== ScaleType.BY_RATE_IN_KBYTES_PER_SEC) return load.eventsPerSecond
   const { over2s, over10s, over60s } = load.bytesPerSecond
   return { over2s: over2s / 1024, over10s: over10s / 1024, over60s: over60s / 1024 }

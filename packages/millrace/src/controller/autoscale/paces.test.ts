@@ -15,7 +15,7 @@ function report(fields: Partial<PaceReport> = {}): PaceReport {
 }
 
 function demand(paces: Paces, asked: Partial<Parameters<Paces['demandOf']>[1]> = {}): Demand | undefined {
-  return paces.demandOf(ORDERS, { policy: byEvents(1000), rate: 0, nowMs: 0, ...asked })
+  return paces.demandOf(ORDERS, { policy: byEvents(1000), rates: [], nowMs: 0, ...asked })
 }
 
 function pacesOf(reports: readonly Partial<PaceReport>[], readerSegmentsMax = 64): Paces {
@@ -24,13 +24,16 @@ function pacesOf(reports: readonly Partial<PaceReport>[], readerSegmentsMax = 64
   return paces
 }
 
-test("paces: the target is half the slowest group's pace, in the policy's unit, unless the policy's is lower", () => {
+test("paces: the target is half the slowest group's pace, in events, unless the policy's is lower", () => {
   const paces = pacesOf([{}, { readerGroup: 'mail', busyMs: 2000, bytes: 200 * 1024 }])
   deepStrictEqual([demand(paces)?.group, demand(paces)?.targetRate], ['shop/mail', 25])
   const policy = byEvents(1000, { scaleType: ScaleType.BY_RATE_IN_KBYTES_PER_SEC })
-  strictEqual(demand(paces, { policy })?.targetRate, 50)
+  strictEqual(demand(paces, { policy })?.targetRate, 25)
+  strictEqual(demand(paces, { policy: { ...policy, targetRate: 50 } }), undefined)
   strictEqual(demand(paces, { policy: byEvents(25) }), undefined)
-  strictEqual(demand(pacesOf([{ busyMs: 2 ** 52 }]))?.targetRate, 0.2)
+  const slowest = demand(pacesOf([{ busyMs: 2 ** 52 }]))!
+  strictEqual(slowest.targetRate, 0.2)
+  match(slowest.limit, /below 0.2 events\/s/)
 })
 
 test('paces: a pace is an average over 30 s, and is kept for an hour', () => {
@@ -57,13 +60,13 @@ test("paces: a group gets 4 segments for each reader, at least 16, and at most t
   strictEqual(limitOf(1, 3).segmentsMax, 3)
   match(limitOf(1, 3).limit, /--reader-segments-max/)
   match(limitOf(1, 64).limit, /too few readers/)
-  strictEqual(demand(pacesOf([{}]), { rate: 1600 })?.targetRate, 150)
+  strictEqual(demand(pacesOf([{}]), { rates: [[0n, 1600]] })?.targetRate, 150)
 })
 
 test('paces: other groups can neither evict a slow group nor lower its limit', () => {
   const crowd = Array.from({ length: 100 }, (_, nth) => ({ readerGroup: `fast-${nth}`, busyMs: 1 }))
   const paces = pacesOf([{ readers: 16 }, ...crowd, { readerGroup: 'liar', busyMs: 2 ** 40 }])
-  const { group, segmentsMax } = demand(paces, { rate: 2000 })!
+  const { group, segmentsMax } = demand(paces, { rates: [[0n, 2000]] })!
   deepStrictEqual([group, segmentsMax], ['shop/billing', 64])
 })
 
@@ -93,6 +96,15 @@ test('paces: a report with a bad number or name is refused', () => {
         code: 'invalid-argument',
         message: `'${name}' of a pace report must be a positive integer`,
       })
+  const part = { id: '0', busyMs: 1, events: 1 }
+  for (const segments of [
+    null,
+    'a',
+    [null],
+    [{ ...part, events: 0 }],
+    Array.from({ length: 65 }, () => part),
+  ])
+    throws(() => requireValidReport(report({ segments } as never)), { code: 'invalid-argument' })
   for (const name of ['scope', 'stream', 'groupScope', 'readerGroup'])
     for (const value of ['', 'a/b', 'x'.repeat(300)])
       throws(() => requireValidReport(report({ [name]: value })), { code: 'invalid-argument' })

@@ -14,7 +14,10 @@ const PROBLEMS_MAX = 5
 const KEY_LENGTH_MAX = 60
 
 /** Why auto-scaling leaves a segment over its target. Each problem ends when its cause does. */
-export type ScalingProblem =
+export type ScalingProblem = {
+  /** The segment is within the policy's target, but too much for one reader of a group. */
+  readonly isForReaders: boolean
+} & (
   | {
       readonly code: 'split-refused'
       /** Names the limit or the quota. */
@@ -29,6 +32,7 @@ export type ScalingProblem =
       /** Absent if the stream stores no keys. Show it only to callers with `read`, and never log it. */
       readonly key?: string
     }
+)
 
 /** A stream's first problems, as this caller may see them. Without `identity`, the caller may see everything. */
 export function findingsOfStream(
@@ -38,11 +42,18 @@ export function findingsOfStream(
 ): Finding[] {
   return problems.slice(0, PROBLEMS_MAX).map((problem) => {
     const { code } = problem
+    const otherwise = problem.isForReaders ? 'make the handler faster' : "raise the stream's target rate"
     const stream = writtenScopedName(name)
     if (code === 'split-refused') {
       const reason = withWrittenNames(problem.reason).replace(/\.$/, '')
       const summary = `The stream ${stream} needs more segments, but its split was refused. ${reason}.`
-      return { code, summary, remedy: "Raise that limit, or the stream's target rate." }
+      return {
+        code,
+        summary,
+        remedy: problem.isForReaders
+          ? `Use an ordered queue, ${otherwise}, or raise that limit if you can.`
+          : `Raise that limit, or ${otherwise}.`,
+      }
     }
     const mayRead =
       identity === undefined || isAllowed(identity, right('read', streamResource(name.scope, name.stream)))
@@ -52,7 +63,7 @@ export function findingsOfStream(
     return {
       code,
       summary: `The segment ${stream}/${splitSegmentId(id).number} has ${cause}, which no split can divide (${withWrittenNames(problem.load)}).`,
-      remedy: 'Choose a routing key with more values, or raise the target rate.',
+      remedy: `Choose a routing key with more values, or ${otherwise}.`,
       hotKey: { segment: showSegmentId(id), key },
     }
   })

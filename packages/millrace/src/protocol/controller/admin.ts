@@ -46,7 +46,9 @@ export interface PaceReport extends StreamName {
   readonly busyMs: number
   readonly events: number
   readonly bytes: number
-  /** The stream took little of the reader's time, so the numbers are rough. They can only end the group's slower pace. */
+  /** The part of `busyMs` and `events` that each of up to 64 segments has taken. The id is in decimal. */
+  readonly segments?: readonly { readonly id: string; readonly busyMs: number; readonly events: number }[]
+  /** The stream took little of the reader's time, so the numbers are rough. They only correct a pace that the group has already. */
   readonly isQuiet?: boolean
 }
 

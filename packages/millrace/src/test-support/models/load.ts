@@ -6,7 +6,13 @@ import type { Demand } from '../../controller/autoscale/paces.ts'
 import type { ScalingProblem } from '../../protocol/admin/scaling-problems.ts'
 import type { DescribedSegment } from '../../controller/autoscale/scalable-streams.ts'
 import { type AutoScaleSettings, autoScaleSettings } from '../../controller/autoscale/settings.ts'
-import { type Load, type Sample, observe, type LoadHistory } from '../../controller/autoscale/load-history.ts'
+import {
+  type Load,
+  type Sample,
+  observe,
+  policyFor,
+  type LoadHistory,
+} from '../../controller/autoscale/load-history.ts'
 import { type ScalingPolicy, ScaleType } from '../../protocol/controller/messages.ts'
 import { type KeyRange, splitEvenly } from '../../protocol/key-range.ts'
 import { MovingRates, timeStep } from '../../segment-store/load/load-rates.ts'
@@ -113,7 +119,7 @@ export class LoadModel {
   sample(): Sample {
     return {
       nowMs: this.nowMs,
-      policy: { ...this.policy, targetRate: (this.demand ?? this.policy).targetRate },
+      policy: this.demand ? policyFor(this.demand) : this.policy,
       demand: this.demand,
       keys: new Map(this.#segments.map((segment) => [segment.id, { shares: sharesOf(this.keys, segment) }])),
       segments: this.#segments.map((segment) => this.#describe(segment)),

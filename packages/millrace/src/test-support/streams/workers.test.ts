@@ -1,8 +1,8 @@
 /** With the default policy, more workers lower the lag. `interop/elastic/run.ts` shows the same on real processes. */
-import { ok, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { sleep } from '../../base/concurrency/waiting.ts'
-import { type GroupHarness, groupHarness, type Order } from '../harness/group.ts'
+import { type GroupHarness, groupHarness, idRange, type Order } from '../harness/group.ts'
 import { startWorker, WAYS, type Way, type Worker, zipfKeys } from '../harness/workers.ts'
 import { slowTest } from '../size.ts'
 
@@ -157,3 +157,29 @@ test(
     strictEqual(await shop.segments(), 1)
   }),
 )
+
+/** Besides 15 orders a second that take 200 ms each, one key has these. */
+const OTHER_EVENTS: Record<string, readonly object[]> = {
+  'one large event': [{ id: -1, customer: 'snapshot', text: 'x'.repeat(20_000) }],
+  'many events that take no time': Array.from({ length: 150 }, () => ({ id: -1, customer: 'ping' })),
+}
+
+for (const [what, others] of Object.entries(OTHER_EVENTS))
+  test(
+    `elasticity: the workers keep up if one key has ${what} each second`,
+    groupHarness(1, async (scene) => {
+      const { orders, world } = scene
+      await scene.client('one').store.stream('shop/orders').create()
+      const handle = ({ id }: Order): unknown => id >= 0 && world.sleep(200)
+      const workers = [0, 1, 2, 3, 4, 5].map((nth) => startWorker(scene, `worker-${nth}`, 'reader', handle))
+      const seconds = 360
+      for (let id = 0; id < 15 * seconds; id += 15) {
+        const some = idRange(id, id + 15).map((one) => ({ id: one, customer: `customer ${one % 997}` }))
+        await Promise.all([orders.writeAll([...some, ...(others as Order[])]), world.sleep(1000)])
+      }
+      const lag = 15 * seconds - workers.flatMap(({ handled }) => handled).filter(({ id }) => id >= 0).length
+      ok(lag < 150, `a lag of ${lag}`)
+      deepStrictEqual((await orders.info()).problems, [])
+      for (const worker of workers) await worker.stop()
+    }),
+  )

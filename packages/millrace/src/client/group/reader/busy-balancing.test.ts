@@ -203,7 +203,11 @@ for (const way of WAYS)
       const sumOf = (field: 'busyMs' | 'events'): number => reports.reduce((sum, one) => sum + one[field], 0)
       strictEqual(sumOf('events'), 400)
       strictEqual(Math.round(sumOf('busyMs') / 400), 20)
-      const { busyMs: _, events, bytes, ...names } = reports[0]!
+      const { busyMs: _, events, bytes, segments, ...names } = reports[0]!
+      strictEqual(
+        segments!.reduce((sum, one) => sum + one.events, 0),
+        events,
+      )
       deepStrictEqual(names, {
         scope: 'shop',
         stream: 'orders',

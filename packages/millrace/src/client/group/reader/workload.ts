@@ -4,7 +4,9 @@
  */
 import type { Clock } from '../../../base/host.ts'
 import { ControllerError } from '../../../protocol/controller/service.ts'
-import { parseScopedName, streamOfSegment } from '../../../protocol/names.ts'
+import type { PaceReport } from '../../../protocol/controller/admin.ts'
+import { PACE_SEGMENTS_MAX } from '../../../protocol/limits.ts'
+import { parseScopedName, segmentIdOfName, streamOfSegment } from '../../../protocol/names.ts'
 import type { Meter } from '../../stats.ts'
 import type { GroupIdentity } from '../state/access.ts'
 
@@ -15,14 +17,16 @@ const SHARE_MIN = 0.0001
 const PACE_MS = 5000
 /** A stream that takes less of the reader's time is reported only now and then, to end the pace of an earlier, slower handler. */
 const QUIET = { share: 0.02, everyMs: 60_000, streamsMax: 16 }
-/** A longer turn counts as this long for the pace, so that one stuck event does not split a stream. */
-const TURN_MS_MAX = 5000
+/** For the pace, a turn counts as at most this long, or so many times the last one. So one stuck event does not split a stream. */
+const TURN_MAX = { ms: 5000, times: 4 }
+
+type StreamPace = Omit<PaceReport, 'groupScope' | 'readerGroup' | 'readers'>
 
 interface Pace {
+  readonly segment: string
   busyMs: number
   events: number
   bytes: number
-  isQuiet?: true
 }
 
 interface Turn {
@@ -46,6 +50,7 @@ export class Workload {
   /** By segment, since the last report. */
   readonly #paces = new Map<string, Pace>()
   #turn: Turn | undefined
+  #lastTurnMs = 0
   #eventMs = 0
   #averagedMs: number
   #reportedMs: number
@@ -96,8 +101,12 @@ export class Workload {
     const { segment, startMs, countedMs, before } = turn
     const { events, bytes } = this.meter.readerStats()
     if (events === before.events) return
-    const busyMs = Math.min(countedMs - startMs, TURN_MS_MAX)
-    addPace(this.#paces, segment, { busyMs, events: events - before.events, bytes: bytes - before.bytes })
+    this.#lastTurnMs = Math.min(countedMs - startMs, Math.max(TURN_MAX.ms, TURN_MAX.times * this.#lastTurnMs))
+    const pace = this.#paces.get(segment) ?? { segment, busyMs: 0, events: 0, bytes: 0 }
+    pace.busyMs += this.#lastTurnMs
+    pace.events += events - before.events
+    pace.bytes += bytes - before.bytes
+    this.#paces.set(segment, pace)
   }
 
   /** Another reader does this segment's work from now on. A finished segment keeps its share, which its successors take over. */
@@ -113,10 +122,8 @@ export class Workload {
     if (nowMs - this.#reportedMs < PACE_MS) return
     const { context, name } = this.#identity
     const { scope: groupScope, name: readerGroup } = parseScopedName(name)
-    for (const [scoped, pace] of this.#takePaces(nowMs)) {
-      const { scope, name: stream } = parseScopedName(scoped)
-      const busyMs = Math.max(1, Math.ceil(pace.busyMs))
-      const report = { scope, stream, groupScope, readerGroup, readers, ...pace, busyMs }
+    for (const pace of this.#takePaces(nowMs)) {
+      const report = { ...pace, groupScope, readerGroup, readers }
       // The next report replaces a failed one. Pravega's server lacks the call.
       context.controllerOnce.reportPace(report, { signal }).catch((error: unknown) => {
         if (error instanceof ControllerError && error.code === 'unimplemented')
@@ -145,33 +152,39 @@ export class Workload {
     this.#averagedMs = nowMs
   }
 
-  /** By stream. */
-  #takePaces(nowMs: number): readonly (readonly [string, Pace])[] {
-    const paces = new Map<string, Pace>()
-    const total = { busyMs: 0, events: 0 }
-    for (const [segment, pace] of this.#paces) {
-      addPace(paces, streamOfSegment(segment), pace)
-      total.busyMs += pace.busyMs
-      total.events += pace.events
-    }
-    if (total.events > 0) this.#eventMs = total.busyMs / total.events
+  /** One for each stream. */
+  #takePaces(nowMs: number): readonly StreamPace[] {
+    const segments = [...this.#paces.values()]
     const busyMsMin = QUIET.share * (nowMs - this.#reportedMs)
     this.#paces.clear()
     this.#reportedMs = nowMs
+    if (segments.length > 0) this.#eventMs = sumOf(segments, 'busyMs') / sumOf(segments, 'events')
     if (!this.#isReportSupported) return []
-    const busy = [...paces].filter(([, { busyMs }]) => busyMs >= busyMsMin)
-    if (busy.length === paces.size || nowMs - this.#quietReportedMs < QUIET.everyMs) return busy
+    const byStream = Map.groupBy(segments, ({ segment }) => streamOfSegment(segment))
+    const paces = [...byStream].map(([name, parts]) => paceOf(name, parts))
+    const busy = paces.filter(({ busyMs }) => busyMs >= busyMsMin)
+    if (busy.length === paces.length || nowMs - this.#quietReportedMs < QUIET.everyMs) return busy
     this.#quietReportedMs = nowMs
-    const quiet = [...paces].filter(([, { busyMs }]) => busyMs < busyMsMin).slice(0, QUIET.streamsMax)
-    for (const [, pace] of quiet) pace.isQuiet = true
-    return [...busy, ...quiet]
+    const quiet = paces.filter(({ busyMs }) => busyMs < busyMsMin).slice(0, QUIET.streamsMax)
+    return [...busy, ...quiet.map((pace) => ({ ...pace, isQuiet: true }))]
   }
 }
 
-function addPace(paces: Map<string, Pace>, name: string, pace: Pace): void {
-  const sum = paces.get(name)
-  if (sum === undefined) return void paces.set(name, { ...pace })
-  sum.busyMs += pace.busyMs
-  sum.events += pace.events
-  sum.bytes += pace.bytes
+function paceOf(name: string, parts: readonly Pace[]): StreamPace {
+  const { scope, name: stream } = parseScopedName(name)
+  const wholeMs = (ms: number): number => Math.max(1, Math.ceil(ms))
+  const segments = parts
+    .toSorted((a, b) => b.events - a.events)
+    .slice(0, PACE_SEGMENTS_MAX)
+    .map(({ segment, busyMs, events }) => ({
+      id: String(segmentIdOfName(segment)),
+      busyMs: wholeMs(busyMs),
+      events,
+    }))
+  const busyMs = wholeMs(sumOf(parts, 'busyMs'))
+  return { scope, stream, busyMs, events: sumOf(parts, 'events'), bytes: sumOf(parts, 'bytes'), segments }
+}
+
+function sumOf(paces: readonly Pace[], field: 'busyMs' | 'events' | 'bytes'): number {
+  return paces.reduce((sum, pace) => sum + pace[field], 0)
 }
