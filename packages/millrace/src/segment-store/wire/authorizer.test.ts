@@ -3,13 +3,21 @@ import { test, type TestContext } from 'node:test'
 import { memoryNetwork } from '../../base/memory-network.ts'
 import { nodeHost } from '../../base/node/host.ts'
 import { PARTITION_SEGMENTS, partitionSegmentName } from '../../protocol/kafka/topics.ts'
-import { type AnyMessage, type CommandKind, COMMANDS, LONG_MIN } from '../../protocol/wire/commands.ts'
+import {
+  type AnyMessage,
+  type CommandKind,
+  COMMANDS,
+  LONG_MIN,
+  SAMPLE_TOKEN,
+} from '../../protocol/wire/commands.ts'
 import { encodeMessage } from '../../protocol/wire/codec.ts'
 import { requestIdOf } from '../../protocol/wire/request-id.ts'
 import { WireClient } from '../../test-support/harness/wire-client.ts'
 import { memoryStore } from '../../test-support/stores/memory-store.ts'
 import type { Claim, TokenCheck } from '../../protocol/access/claims.ts'
 import type { Permission } from '../../protocol/access/resources.ts'
+import { appendTo } from '../../test-support/stores/segments.ts'
+import type { SegmentStore } from '../segment-store.ts'
 import { Authorizer } from './authorizer.ts'
 import { startSegmentServer } from './segment-server.ts'
 
@@ -17,14 +25,19 @@ const TABLE = '_system/_tables/scopes'
 const OUTSIDE = { host: 'outside', port: 1 }
 const INSIDE = { host: 'inside', port: 1 }
 
-async function serve(t: TestContext, tokens?: TokenCheck): Promise<Record<'inside' | 'outside', WireClient>> {
+async function serve(
+  t: TestContext,
+  tokens?: TokenCheck,
+): Promise<Record<'inside' | 'outside', WireClient> & { store: SegmentStore }> {
   const real = nodeHost()
   const network = memoryNetwork(real.clock)
   const host = { ...real, network }
-  const server = await startSegmentServer({ host, ...memoryStore(host), inside: INSIDE })
+  const parts = memoryStore(host)
+  const server = await startSegmentServer({ host, ...parts, inside: INSIDE })
   t.after(() => server.close())
   await network.listen(OUTSIDE, (connection) => server.take(connection, { tokens }))
   return {
+    store: parts.store,
     inside: await WireClient.connect(network, INSIDE),
     outside: await WireClient.connect(network, OUTSIDE),
   }
@@ -118,6 +131,16 @@ const CLAIMS: Readonly<Record<string, Claim>> = {
   lookalike: claim('shop/stream:order', 'update'),
   'other scope': claim('evil/stream:orders', 'update'),
 }
+
+test("authorizer: only the server's own reads can be samples, which are not counted", async (t) => {
+  const { inside, outside, store } = await serve(t)
+  const segment = 'shop/orders/0.#epoch.0'
+  await inside.call(request('create-segment', { segment }), 'segment-created')
+  appendTo(store.containerOf(segment), segment, { eventNumber: 1, data: Buffer.alloc(10), eventCount: 1 })
+  const read = request('read-segment', { segment, suggestedLength: 10, delegationToken: SAMPLE_TOKEN })
+  for (const client of [inside, outside]) await client.call(read, 'segment-read')
+  strictEqual(store.loads.traffic.of('shop/orders')?.readBytes, 10)
+})
 
 function claim(name: string, permission: Permission): Claim {
   return { name, resource: `prn::/scope:${name}`, permission, isGood: () => true }
