@@ -437,7 +437,7 @@ test('state memory: concurrent stream changes use no more than sequential ones',
     await controller.deleteScopeRecursive({ scope: 'greedy' })
 
     await orders.create()
-    ok(isFull(await failureOf((number) => controller.updateStream(withSegments(99 + (number % 2))))))
+    ok(isFull(await failureOf((number) => controller.updateStream(withSegments(33 + (number % 2))))))
     const { bytes } = server.store.stateMemory
     ok(bytes < 0.9 * STATE_BYTES_MAX, `${bytes} bytes`)
     await controller.close()
