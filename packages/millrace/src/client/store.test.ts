@@ -738,7 +738,7 @@ test(
     for (const count of [4, 2, 5, 1]) strictEqual((await orders.scale(count)).segments.length, count)
     const last = await orders.scale(3)
     await Promise.all([writing, reading, watching])
-    deepStrictEqual(epochs, [0, 1, 2, 3, 4, 5])
+    deepStrictEqual(epochs, [0, 1, 2, 3, 4, 5, 6])
     deepStrictEqual(last, (await orders.info()).topology)
     ok(last.segments.every(({ predecessors }) => predecessors.length > 0))
     for (let customer = 0; customer < 7; customer++)
