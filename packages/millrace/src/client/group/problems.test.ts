@@ -1,4 +1,4 @@
-import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { deferred } from '../../base/concurrency/deferred.ts'
 import { showFinding } from '../../protocol/admin/activity.ts'
@@ -253,6 +253,41 @@ test(
     hung.release()
     await world.sleep(10_000)
     deepStrictEqual(await problemsOf(harness), [])
+    for (const stop of stops) await stop()
+  }),
+)
+
+for (const way of ['consume', 'process'] as const)
+  test(
+    `group problems: an event at which each ${way}() fails within a minute is stuck, until it is skipped`,
+    groupHarness(1, async (harness) => {
+      const { world, orders } = harness
+      await orders.writeAll(numbered(0, 10))
+      const group = orders.group('billing')
+      const { handler } = hanging()
+      const options = { timeoutMs: 5000, attempts: 1 }
+      const run = (): Promise<void> =>
+        way === 'consume' ? group.consume(handler, options) : group.process(handler, options)
+      await rejects(run(), { code: 'handler-stuck' })
+      deepStrictEqual(await problemsOf(harness), [])
+      while (world.nowMs < 70_000) await rejects(run(), { code: 'handler-stuck' })
+      const [problem] = await problemsOf(harness)
+      match(problem!, /^handler-stuck: .* has failed on an event/)
+      await group.skip(/'(.*)'/.exec(problem!)![1]!)
+      await world.sleep(5000)
+      deepStrictEqual(await problemsOf(harness), [])
+    }),
+  )
+
+test(
+  'group problems: an undivided backlog names its reader, if each reader has a segment',
+  groupHarness(2, async (harness) => {
+    const { world, orders } = harness
+    await orders.writeAll(numbered(0, 100).map(({ id }) => ({ id, customer: 'ada' })))
+    const stops = ['one', 'two'].map((name) => start(harness, name, LOOPS.consume, () => world.sleep(1000)))
+    await world.sleep(70_000)
+    const { id } = (await orders.group('billing').lag()).readers.find(({ events }) => events > 0)!
+    ok((await problemsOf(harness))[0]!.includes(`Only the reader ${id} has that segment`))
     for (const stop of stops) await stop()
   }),
 )

@@ -34,10 +34,15 @@ export async function problemsOfGroup(
   wait: Wait,
 ): Promise<Finding[]> {
   const name = writtenName(facts.name)
-  const stuck = facts.stuck.slice(0, STUCK_MAX).map(({ reader, pointer }) => ({
+  const isBehindIn = (segment: string): boolean =>
+    facts.unread.some(
+      (one) => one.segment === segment && facts.nowMs - (one.sinceMs ?? Infinity) >= BEHIND_MS,
+    )
+  const lasting = facts.stuck.filter(({ segment, hasFailed }) => !hasFailed || isBehindIn(segment))
+  const stuck = lasting.slice(0, STUCK_MAX).map(({ reader, pointer, hasFailed }) => ({
     code: 'handler-stuck',
-    summary: `The reader ${shownReader(reader).slice(0, 250)} of the group ${name} has spent over a minute on one event.`,
-    remedy: `Check what its handler waits for, or run \`millrace group skip ${name} '${pointer}'\`.`,
+    summary: `The reader ${shownReader(reader).slice(0, 250)} of the group ${name} ${hasFailed ? 'has failed on an event, which holds up its segment' : 'has spent over a minute on one event'}.`,
+    remedy: `Check ${hasFailed ? 'its error' : 'what its handler waits for'}, or run \`millrace group skip ${name} '${pointer}'\`.`,
   }))
   return [...stuck, ...(await undividedOf(metadata, facts, wait))]
 }
@@ -69,7 +74,12 @@ async function undividedOf(
     return problem(
       `${stream} is fixed at fewer segments than the group has readers. More segments divide only later events. To divide these too, use ${USE_QUEUE}.`,
     )
+  if (readable.size < readers)
+    return problem(
+      `The group has more readers than segments, and a split divides only later events. If ${stream} has no problem and does not split, as for loops over batches, scale it. Or use ${USE_QUEUE}.`,
+    )
+  const owner = state.readers.find((reader) => state.segmentsOf(reader)!.has(segment))!
   return problem(
-    `A segment has one reader, and ${isAwaited ? 'later segments wait for it' : 'a split divides only later events'}. If the lag does not fall, see the stream's problems, or use ${USE_QUEUE}.`,
+    `Only the reader ${shownReader(owner).slice(0, 250)} has that segment${isAwaited ? ', and later segments wait for it' : ''}. If the lag does not fall, restart that reader if it is slower than the others, or use ${USE_QUEUE}.`,
   )
 }

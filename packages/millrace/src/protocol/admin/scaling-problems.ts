@@ -63,7 +63,7 @@ export function findingsOfStream(
     return {
       code,
       summary: `The segment ${stream}/${splitSegmentId(id).number} has ${cause}, which no split can divide (${withWrittenNames(problem.load)}).`,
-      remedy: `Choose a routing key with more values, or ${otherwise}.`,
+      remedy: `Choose a routing key with more values${problem.key === undefined ? ' (`key: null` if order does not matter)' : ''}, or ${otherwise}.`,
       hotKey: { segment: showSegmentId(id), key },
     }
   })

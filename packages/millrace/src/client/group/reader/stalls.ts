@@ -172,13 +172,16 @@ export class Stalls {
 
   /** Call before the reader stops because of this event. The note outlasts the reader. It does not reject. */
   async failed(pointer: string, error: unknown): Promise<void> {
-    const { clock, identity, assignments } = this.#parts
+    const { clock, identity, assignments, reader } = this.#parts
     const { segment, offset } = parseEventPointer(pointer)
     const stream = streamOfSegment(segment)
     identity.context.report({ kind: 'event-failed', stream, group: identity.name, pointer, error })
     // A handler may have acknowledged its event before it threw.
-    if ((assignments.get(segment)?.position ?? Infinity) <= offset)
-      await within(clock, FAILURE_NOTE_MS, () => this.noteStarted(segment))
+    const position = assignments.get(segment)?.position ?? Infinity
+    if (position > offset) return
+    const note = { reader, segment, offset: position }
+    const notes = [noteOf('started', note), stuckNoteOf({ ...note, pointer, hasFailed: true })]
+    await within(clock, FAILURE_NOTE_MS, () => this.#write([segment], () => notes))
   }
 
   noteStarted(segment: string): Promise<void> {
