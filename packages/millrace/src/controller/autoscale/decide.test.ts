@@ -407,7 +407,14 @@ test('scaling decision: the cap is a problem for as long as it prevents a split'
 function withDemand(fields: Partial<Demand> = {}): LoadModel {
   const stream = model()
   const rates = { targetRate: TARGET / 10, readerRate: TARGET / 5, policy: stream.policy, weightOf: () => 1 }
-  stream.demand = { group: 'shop/billing', ...rates, segmentsMax: 16, limit: 'The limit', ...fields }
+  stream.demand = {
+    group: 'shop/billing',
+    wantedRate: TARGET / 10,
+    ...rates,
+    segmentsMax: 16,
+    limit: 'The limit',
+    ...fields,
+  }
   return stream
 }
 

@@ -26,6 +26,7 @@ import { segmentsMinOf } from './scalable-streams.ts'
 import type { AutoScaleSettings } from './settings.ts'
 import {
   isOverTarget,
+  isStillHot,
   ownRatesOf,
   type Sample,
   peakOf,
@@ -252,8 +253,7 @@ function planSplits(candidates: readonly Candidate[], policy: ScalingPolicy, roo
 
 /** A segment is split when this reaches 1. */
 function splitProgress(segment: SegmentHistory, sample: Sample, settings: AutoScaleSettings): number {
-  const isHotByMinute =
-    segment.minuteHotMs >= MINUTE_HOT_MS && segment.rates.over10s > sample.policy.targetRate
+  const isHotByMinute = segment.minuteHotMs >= MINUTE_HOT_MS && isStillHot(segment, sample.policy.targetRate)
   return isHotByMinute ? 1 : fastSplitProgress(segment, sample, settings)
 }
 

@@ -9,6 +9,8 @@
  *   size, that average is over the target for less than 3 s. Time below the target counts down at double speed.
  * - `minuteHotMs` is how long the 60 s average has been over the target. It catches load that comes in batches several
  *   seconds apart, which `hotMs` misses.
+ * - `hasBurst` concerns only slow groups. The store absorbs a burst of writes, but one reader has to work it off. So such
+ *   a segment stays hot between its bursts, and is not merged for `holdOffMs` after each.
  * - `peaks` are the highest 2 s rates, one per sixth of `coldMs`, so that a merge can consider that whole period.
  */
 import type { Rates, SegmentLoad } from '../../protocol/segment/segment-load.ts'
@@ -45,6 +47,8 @@ export interface SegmentHistory extends KeyRange {
   readonly cappedRate: number
   readonly hotMs: number
   readonly minuteHotMs: number
+  /** Whether it has had a burst since `minuteHotMs` began. */
+  readonly hasBurst: boolean
   /** Newest last. */
   readonly peaks: readonly number[]
   readonly noMergeBeforeMs: number
@@ -79,8 +83,13 @@ export function peakOf(segment: SegmentHistory): number {
   return segment.peaks.reduce((peak, each) => Math.max(peak, each), 0)
 }
 
-export function isOverTarget({ hotMs, minuteHotMs, rates }: SegmentHistory, targetRate: number): boolean {
-  return hotMs > 0 || (minuteHotMs > 0 && rates.over10s > targetRate)
+export function isOverTarget(segment: SegmentHistory, targetRate: number): boolean {
+  return segment.hotMs > 0 || (segment.minuteHotMs > 0 && isStillHot(segment, targetRate))
+}
+
+/** Whether the load behind `minuteHotMs` still counts. */
+export function isStillHot({ rates, hasBurst }: SegmentHistory, targetRate: number): boolean {
+  return rates.over10s > targetRate || (hasBurst && rates.over60s > targetRate)
 }
 
 /** Whether an earlier merge still matters for decisions. All else is measured again when the load returns. */
@@ -101,7 +110,13 @@ export function observe(
   const before =
     known !== undefined && haveSameRanges(known.segments, sample.segments) ? known.segments : undefined
   const segments = before ?? inheritHistory(known?.segments ?? [], sample, settings)
-  const step = { peaksBegun, elapsedMs: nowMs - (known?.atMs ?? nowMs), target: policy.targetRate }
+  const step = {
+    peaksBegun,
+    elapsedMs: nowMs - (known?.atMs ?? nowMs),
+    target: policy.targetRate,
+    wantedRate: sample.demand?.wantedRate,
+    heldUntilMs: nowMs + settings.holdOffMs,
+  }
   return {
     unit,
     atMs: nowMs,
@@ -176,6 +191,7 @@ function newHistory(
     cappedRate: 0,
     hotMs: 0,
     minuteHotMs: 0,
+    hasBurst: false,
     peaks: [0],
     noMergeBeforeMs: splitAgeMs === undefined ? nowMs : nowMs + Math.max(0, holdOffMs - splitAgeMs),
     mergedAtMs: undefined,
@@ -198,6 +214,10 @@ interface Step {
   readonly load: Load | undefined
   readonly rates: Rates
   readonly target: number
+  /** That of a slow group. A burst raises `target` for a few seconds, which must not hide the burst. */
+  readonly wantedRate: number | undefined
+  /** The earliest merge after a burst. */
+  readonly heldUntilMs: number
   readonly elapsedMs: number
   readonly stepMsMax: number
   /** Number of peak periods that began since the previous sample. */
@@ -205,7 +225,7 @@ interface Step {
 }
 
 function advance(history: SegmentHistory, step: Step): SegmentHistory {
-  const { id, load, rates, target } = step
+  const { id, load, rates, target, wantedRate } = step
   // If the load was not measured at the previous sample, its rate has risen from zero since measuring began.
   const isContinuous =
     load === undefined || (history.id === id && history.rates !== NO_RATES && load.ageMs >= step.elapsedMs)
@@ -221,11 +241,25 @@ function advance(history: SegmentHistory, step: Step): SegmentHistory {
     // The cap lets a segment that was hot for an hour cool down as fast as one that was hot for a moment.
     const capMs = 4 * step.stepMsMax
     hotMs = cappedRate > target ? hotMs + stepMs : Math.max(0, Math.min(hotMs, capMs) - 2 * stepMs)
-    minuteHotMs = rates.over60s > target ? minuteHotMs + stepMs : 0
+    minuteHotMs = rates.over60s > (wantedRate ?? target) ? minuteHotMs + stepMs : 0
   }
   const peaks = withPeak(history.peaks, rates.over2s, step.peaksBegun)
   const eventRate = load?.eventsPerSecond.over2s ?? 0
-  const next = { ...history, id, rates, eventRate, cappedRate, hotMs, minuteHotMs, peaks }
+  const isBurst = rates.over2s > BURST_TARGETS_MAX * (wantedRate ?? Infinity)
+  const hasBurst = wantedRate !== undefined && minuteHotMs > 0 && (isBurst || history.hasBurst)
+  const noMergeBeforeMs = isBurst ? step.heldUntilMs : history.noMergeBeforeMs
+  const next = {
+    ...history,
+    id,
+    rates,
+    eventRate,
+    cappedRate,
+    hotMs,
+    minuteHotMs,
+    hasBurst,
+    peaks,
+    noMergeBeforeMs,
+  }
   const hasCooled = next.hotKeySinceMs !== undefined && !isOverTarget(next, target)
   return hasCooled ? { ...next, hotKeySinceMs: undefined } : next
 }

@@ -46,6 +46,8 @@ export interface Demand {
   /** `scope/group` */
   readonly group: string
   readonly targetRate: number
+  /** The target that it would have without `segmentsMax`. */
+  readonly wantedRate: number
   /** What one reader can handle. */
   readonly readerRate: number
   /** What an event of this segment costs, relative to the mean. Some keys take the handler longer than others. */
@@ -158,11 +160,8 @@ export class Paces {
       const readerRate = 1000 / Math.min(eventMsOf(pace), EVENT_MS_MAX)
       const allowed = Math.max(SEGMENTS_ALWAYS_ALLOWED, SEGMENTS_PER_READER * pace.readers)
       const segmentsMax = Math.min(allowed, this.#segmentsMax)
-      const targetRate = Math.max(
-        READER_SHARE * readerRate,
-        (HEADROOM * rate) / segmentsMax,
-        TARGET_EVENTS_MIN,
-      )
+      const wantedRate = Math.max(READER_SHARE * readerRate, TARGET_EVENTS_MIN)
+      const targetRate = Math.max(wantedRate, (HEADROOM * rate) / segmentsMax)
       const unitsPerEvent =
         policy.scaleType === ScaleType.BY_RATE_IN_KBYTES_PER_SEC ? pace.bytes / pace.events / 1024 : 1
       // The one event ranks the groups of an idle stream too.
@@ -174,7 +173,10 @@ export class Paces {
         limit = `The group ${group} has too few readers for more than ${segmentsMax} segments`
       if (targetRate === TARGET_EVENTS_MIN)
         limit = `The group ${group} takes so long for an event that it needs a target below ${TARGET_EVENTS_MIN} events/s, which is the minimum`
-      most = { demand: { group, targetRate, readerRate, weightOf, policy, segmentsMax, limit }, need }
+      most = {
+        demand: { group, targetRate, wantedRate, readerRate, weightOf, policy, segmentsMax, limit },
+        need,
+      }
     }
     return most?.demand
   }

@@ -55,21 +55,25 @@ class Shop {
     for (const worker of workers) await worker.stop()
   }
 
+  writeBatch(count: number): Promise<void> {
+    const some: Order[] = Array.from({ length: count }, () => ({
+      id: this.written++,
+      customer: this.#nextKey(),
+    }))
+    for (const { id, customer } of some)
+      this.#pending.set(customer, [...(this.#pending.get(customer) ?? []), id])
+    return this.#scene.orders.writeAll(some)
+  }
+
   /** Resolves with each worker's share of the orders that were handled meanwhile. */
   async write(perSecond: number, ms: number): Promise<number[]> {
-    const { orders, world } = this.#scene
+    const { world } = this.#scene
     const before = this.workers.map(({ handled }) => handled.length)
     const handledBefore = this.handled
     const perTick = 20
     const tickMs = (1000 * perTick) / perSecond
     for (let atMs = 0; atMs < ms; atMs += tickMs) {
-      const some: Order[] = Array.from({ length: perTick }, () => ({
-        id: this.written++,
-        customer: this.#nextKey(),
-      }))
-      for (const { id, customer } of some)
-        this.#pending.set(customer, [...(this.#pending.get(customer) ?? []), id])
-      await Promise.all([orders.writeAll(some), world.sleep(tickMs)])
+      await Promise.all([this.writeBatch(perTick), world.sleep(tickMs)])
     }
     return this.workers.map(
       ({ handled }, nth) => (handled.length - before[nth]!) / (this.handled - handledBefore),
@@ -181,5 +185,24 @@ for (const [what, others] of Object.entries(OTHER_EVENTS))
       ok(lag < 150, `a lag of ${lag}`)
       deepStrictEqual((await orders.info()).problems, [])
       for (const worker of workers) await worker.stop()
+    }),
+  )
+
+for (const minutes of [1, 4])
+  test(
+    `elasticity: the workers keep up with a batch every ${minutes} minutes, and the stream does not merge in between`,
+    withShop('reader', 1000, async (shop, { world }) => {
+      shop.addWorkers(8)
+      const counts: number[] = []
+      for (let minute = 0; minute < 28; minute += minutes) {
+        // This needs two workers.
+        await Promise.all([shop.writeBatch(120 * minutes), world.sleep(minutes * MINUTE_MS)])
+        counts.push(await shop.segments())
+      }
+      deepStrictEqual(
+        counts,
+        counts.toSorted((a, b) => a - b),
+      )
+      ok(shop.lag < 30, `a lag of ${shop.lag} with ${counts.join(', ')} segments`)
     }),
   )
