@@ -213,7 +213,13 @@ async function checkRules(prometheus: Prometheus, ofPanels: readonly string[]): 
       rules.filter(({ health }) => health !== 'ok'),
       [],
     )
-    const known = await prometheus.get<string[]>('label/__name__/values')
+    // A problem has a series only while it lasts. The server's own tests cause each one.
+    const known = [
+      ...(await prometheus.get<string[]>('label/__name__/values')),
+      ...readFileSync(join(import.meta.dirname, '../../docs/guide/metrics.md'), 'utf8').match(
+        /millrace_\w+_problem\b/g,
+      )!,
+    ]
     const named = [...ofPanels, ...rules.map(({ query }) => query)].join(' ').match(/\bmillrace_\w+/g)!
     deepStrictEqual(
       named.filter((name) => !known.includes(name)),
