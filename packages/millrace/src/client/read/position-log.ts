@@ -30,7 +30,7 @@ export class PositionLog {
   }
 
   /** The segment must be in the first position. */
-  record({ progress, id, offset, tag }: SegmentClaim): void {
+  record({ progress, id, position: offset, tag }: SegmentClaim): void {
     this.#changes.push({ stream: progress.metadata.stream, id, offset, tag })
   }
 

@@ -9,6 +9,7 @@ import { type Era, eraAt, type Marks, NO_ERA } from '../../protocol/era.ts'
 import { tagged } from '../../protocol/position.ts'
 import { isMillraceError, streamReplaced } from '../errors.ts'
 import type { Claim } from './events.ts'
+import { DeletedSegments, type Gap } from './gaps.ts'
 import { isSegmentError, type SegmentCalls, type SegmentState, unlessMissing } from '../wire/segment-calls.ts'
 import {
   isOfEarlierEpoch,
@@ -23,15 +24,6 @@ import type { SegmentChunk, SegmentReaders } from './segment-readers.ts'
 import type { Cut, StreamMetadata } from '../metadata/metadata.ts'
 import type { WantedKey } from '../find/key.ts'
 import { checkReached, checkTag, otherHistory, stateUnlessLost, tagAt, withTags } from './cuts.ts'
-
-/** Events lost to truncation or, if `error` is set, to corruption. */
-export interface Gap {
-  readonly segment: string
-  readonly from: number
-  /** Undefined if the length is unknown, because the segment was deleted or its container is corrupt. */
-  readonly to: number | undefined
-  readonly error?: unknown
-}
 
 interface StreamProgressOptions {
   readonly host: Host
@@ -50,25 +42,23 @@ export class SegmentClaim implements Claim {
   readonly lost = false
   readonly progress: StreamProgress
   readonly id: bigint
-  offset: number
-  /** They cover `offset`, and the batch that is being delivered. */
+  position: number
+  /** They cover `position`, and the batch that is being delivered. */
   marks: Marks | undefined
-  /** Whether the rest of the segment has been reported as missed. */
-  isMissed = false
 
   constructor(progress: StreamProgress, id: bigint, offset: number, tag: Era = NO_ERA) {
     this.marks = [offset, tag]
     this.progress = progress
     this.id = id
-    this.offset = offset
+    this.position = offset
   }
 
   get tag(): Era {
-    return eraAt(this.marks, this.offset)
+    return eraAt(this.marks, this.position)
   }
 
   ack(offset: number): void {
-    if (offset > this.offset) this.offset = offset
+    if (offset > this.position) this.position = offset
   }
 }
 
@@ -81,6 +71,7 @@ interface Waiting {
 export class StreamProgress {
   readonly #metadata: StreamMetadata
   readonly #options: StreamProgressOptions
+  readonly #deleted: DeletedSegments
   /** Where reading began; undefined until then. */
   #from: Cut | undefined
   /** What to read if there is an `until`; known once reading has started. */
@@ -106,6 +97,7 @@ export class StreamProgress {
   constructor(metadata: StreamMetadata, options: StreamProgressOptions) {
     this.#metadata = metadata
     this.#options = options
+    this.#deleted = new DeletedSegments(options.onGap)
   }
 
   get metadata(): StreamMetadata {
@@ -116,8 +108,8 @@ export class StreamProgress {
   get position(): Cut {
     if (this.#reading.size === 0) return this.#options.from
     const [cut, tags] = [new Map<bigint, number>(), new Map(this.#endTags)]
-    for (const { id, offset, tag } of this.#reading.values()) {
-      cut.set(id, offset)
+    for (const { id, position, tag } of this.#reading.values()) {
+      cut.set(id, position)
       tags.set(id, tag)
     }
     // Include the finished predecessors of waiting segments, or the cut would not cover all keys.
@@ -129,22 +121,10 @@ export class StreamProgress {
   /** Reports what the reader has missed of a stream that was deleted. */
   async reportUnread(signal: AbortSignal | undefined): Promise<void> {
     for (const [id, offset] of this.position)
-      if (offset >= 0 && !this.#last.has(id) && !this.#atLimit.has(id))
-        await this.#reportUnlessRead(this.#reading.get(id) ?? new SegmentClaim(this, id, offset), signal)
-  }
-
-  async #reportUnlessRead(claim: SegmentClaim, signal: AbortSignal | undefined): Promise<void> {
-    if (!(await this.#metadata.endedAt(claim.id, claim.offset, { signal }))) this.#reportRest(claim)
-  }
-
-  #reportRest(claim: SegmentClaim): void {
-    if (claim.isMissed) return
-    claim.isMissed = true
-    this.#options.onGap({
-      segment: this.#metadata.nameOf(claim.id),
-      from: Math.max(0, claim.offset),
-      to: undefined,
-    })
+      if (offset >= 0 && !this.#last.has(id) && !this.#atLimit.has(id)) {
+        const claim = this.#reading.get(id) ?? new SegmentClaim(this, id, offset)
+        await this.#deleted.reportUnlessRead(this.#metadata, claim, { signal })
+      }
   }
 
   /** Whether the stream is sealed, and has been read to its end. */
@@ -245,11 +225,11 @@ export class StreamProgress {
         await this.#leave(id, signal)
         break
       case 'missing':
-        if (await this.#isCopiedAgain(claim, signal)) return this.#read(id, claim.offset, claim.tag)
+        if (await this.#isCopiedAgain(claim, signal)) return this.#read(id, claim.position, claim.tag)
         // Only a truncation is a gap. The lookup rejects if the whole stream was deleted.
         if ((await this.#metadata.after(id, { signal })) === 'replaced')
           throw streamReplaced(this.#metadata.stream)
-        await this.#reportUnlessRead(claim, signal)
+        await this.#deleted.reportUnlessRead(this.#metadata, claim, { signal })
         await this.#leave(id, signal)
         break
       case 'failed':
@@ -257,14 +237,14 @@ export class StreamProgress {
         if (isSegmentError(chunk.error, 'invalid')) await this.#checkedState(claim, signal)
         if (!isSegmentError(chunk.error, 'data-loss') || !(await this.#metadata.isGone(id, { signal })))
           throw chunk.error
-        await this.#reportUnlessRead(claim, signal)
+        await this.#deleted.reportUnlessRead(this.#metadata, claim, { signal })
         await this.#leave(id, signal)
         break
     }
   }
 
   async #checkedState(
-    { id, offset, tag }: SegmentClaim,
+    { id, position: offset, tag }: SegmentClaim,
     signal: AbortSignal | undefined,
   ): Promise<SegmentState | undefined> {
     const segment = this.#metadata.nameOf(id)
@@ -274,7 +254,10 @@ export class StreamProgress {
   }
 
   /** A rejoin deletes a segment, and copies it again under its name. Waits for the copy, and rejects if it lacks what was read. */
-  async #isCopiedAgain({ id, offset, tag }: SegmentClaim, signal: AbortSignal | undefined): Promise<boolean> {
+  async #isCopiedAgain(
+    { id, position: offset, tag }: SegmentClaim,
+    signal: AbortSignal | undefined,
+  ): Promise<boolean> {
     if (tag === NO_ERA) return false
     const [{ host, segments }, wait] = [this.#options, { signal }]
     const [segment, cut] = [this.#metadata.nameOf(id), tagged(new Map([[id, offset]]), new Map([[id, tag]]))]
@@ -351,7 +334,7 @@ export class StreamProgress {
   }
 
   #open(claim: SegmentClaim): void {
-    const { id, offset } = claim
+    const { id, position: offset } = claim
     this.#deferred.delete(id)
     const segment = this.#metadata.nameOf(id)
     const endOffset = this.#part?.limits.get(id)
@@ -415,7 +398,7 @@ export class StreamProgress {
   async #readFromFirstKnown(id: bigint, signal: AbortSignal | undefined): Promise<void> {
     // The forgotten successors may have had events.
     const claim = this.#reading.get(id)
-    if (claim !== undefined) this.#reportRest(claim)
+    if (claim !== undefined) this.#deleted.report(this.#metadata, claim)
     if (!this.#hasOtherForgotten(id)) {
       const known = new Set(this.#reading.keys())
       for (const { predecessors, unread } of this.#waiting.values())

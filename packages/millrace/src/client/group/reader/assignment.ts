@@ -18,8 +18,6 @@ export type AssignmentEnd =
 export class Assignment implements Claim {
   readonly segment: string
   readonly id: bigint
-  /** Whether the rest of the segment has been reported as missed. */
-  isMissed = false
   /** The position that the group's state holds. */
   recorded: number
   /** Why there is nothing more to read; undefined while there may be. */

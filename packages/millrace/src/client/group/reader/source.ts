@@ -22,7 +22,7 @@ import type { EventBatch } from '../../read/events.ts'
 import type { EventSource } from '../../read/reader.ts'
 import { isOfEarlierEpoch, SEGMENTS_AT_ONCE } from '../../read/segment-order.ts'
 import { SegmentReaders } from '../../read/segment-readers.ts'
-import type { Gap } from '../../read/stream-source.ts'
+import { DeletedSegments, type Gap } from '../../read/gaps.ts'
 import { openPool } from '../../store-context.ts'
 import { isSegmentError, type Wait } from '../../wire/segment-calls.ts'
 import type { OnHeld } from '../../wire/segment-connection.ts'
@@ -107,6 +107,7 @@ export class GroupSource implements EventSource {
   readonly #verified = new Map<string, boolean>()
   readonly #mayRead: (stream: string) => Promise<boolean>
   readonly #closing = new AbortController()
+  readonly #deleted = new DeletedSegments((gap) => this.#reportMissed(gap))
   readonly #stopListening: () => void
   readonly #alarm: Alarm
   readonly stalls: Stalls
@@ -419,19 +420,6 @@ export class GroupSource implements EventSource {
     })
   }
 
-  /** For a deleted segment. */
-  async #reportUnlessRead(assignment: Assignment): Promise<void> {
-    const { id, position } = assignment
-    const { signal } = this.#closing
-    if (!(await this.#metadataOf(assignment).endedAt(id, position, { signal }))) this.#reportRest(assignment)
-  }
-
-  #reportRest(assignment: Assignment): void {
-    if (assignment.isMissed || assignment.lost) return
-    assignment.isMissed = true
-    this.#reportMissed({ segment: assignment.segment, from: Math.max(0, assignment.position), to: undefined })
-  }
-
   async #run(): Promise<void> {
     const { group } = this.#parts
     try {
@@ -672,7 +660,8 @@ export class GroupSource implements EventSource {
   /** Ends the segments of a set's deleted member without reading them. A new stream of that name needs its own check. */
   async #skipDeleted(stream: string): Promise<void> {
     for (const one of this.#assignments.values())
-      if (streamOfSegment(one.segment) === stream && one.end === undefined) await this.#reportUnlessRead(one)
+      if (streamOfSegment(one.segment) === stream && one.end === undefined)
+        await this.#deleted.reportUnlessRead(this.#metadataOf(one), one, { signal: this.#closing.signal })
     this.#verified.delete(stream)
     for (const assignment of this.#assignments.values()) {
       if (streamOfSegment(assignment.segment) !== stream) continue
@@ -765,15 +754,16 @@ export class GroupSource implements EventSource {
     const { group, isSet } = this.#parts
     const find = async (): Promise<void> => {
       if (signal.aborted || assignment.lost) return
-      if (isDeleted) await this.#reportUnlessRead(assignment)
-      const asked = group.state.lastJump
       const metadata = this.#metadataOf(assignment)
+      if (isDeleted) await this.#deleted.reportUnlessRead(metadata, assignment, { signal })
+      const asked = group.state.lastJump
       const finding = followingOf({ metadata, group }, assignment.segment, { host: this.#host, signal })
       const found = await (isSet ? unlessNotFound(finding) : finding)
       // The group passes over forgotten segments, or over the rest of a deleted stream. Both may have had events.
       if (found !== undefined && 'first' in found && splitSegmentId(found.first.id).epoch > 0)
-        this.#reportRest(assignment)
-      else if (found?.kind !== 'successors') await this.#reportUnlessRead(assignment)
+        this.#deleted.report(metadata, assignment)
+      else if (found?.kind !== 'successors')
+        await this.#deleted.reportUnlessRead(metadata, assignment, { signal })
       // A set goes on without a deleted member. The controller adds a new stream of that name, which must not be added twice.
       const isLast = found === undefined || (isSet && found.kind === 'replaced')
       const following = isLast ? ({ kind: 'successors', successors: [] } as const) : found
