@@ -35,8 +35,8 @@ import { type Demand, Paces, requireValidReport } from './paces.ts'
 import { RememberedPages, type RememberedStreams } from './remembered-streams.ts'
 import {
   canAutoScale,
+  isAboveMinimum,
   type ScalableStreams,
-  segmentsMinOf,
   type StreamDescription,
 } from './scalable-streams.ts'
 import { type AutoScaleSettings, autoScaleSettings, retryDelayMs } from './settings.ts'
@@ -585,10 +585,6 @@ function isFresh(watched: WatchedStream, nowMs: number, { pollMs }: AutoScaleSet
   // Traffic on an unknown segment means that the stream was scaled.
   for (const id of loads.keys()) if (!ids.has(id)) return false
   return true
-}
-
-function isAboveMinimum(description: StreamDescription): boolean {
-  return description.segments.length > segmentsMinOf(description)
 }
 
 function isToBeRemembered({ described, isRemembered }: WatchedStream): boolean {

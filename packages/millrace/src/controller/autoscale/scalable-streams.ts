@@ -60,13 +60,16 @@ export function segmentsMinOf({ policy, segments }: Pick<StreamDescription, 'pol
   return Math.max(1, policy.minNumSegments, segments.filter(({ isHome }) => isHome).length)
 }
 
+export function isAboveMinimum(description: StreamDescription): boolean {
+  return description.segments.length > segmentsMinOf(description)
+}
+
 /** Whether auto-scaling would merge segments of the stream if it had no load. */
 export function canShrink(record: StreamRecord | undefined): boolean {
   if (record === undefined) return false
   const policy = record.settings.scalingPolicy
-  const least = Math.max(1, policy.minNumSegments, record.topic?.layout?.partitions.length ?? 0)
   const isOpen = record.mirror === undefined && !isSealed(record)
-  return canAutoScale({ policy, isOpen }) && currentSegments(record).length > least
+  return canAutoScale({ policy, isOpen }) && isAboveMinimum(describeStream(record, { nowMs: 0, withinMs: 0 }))
 }
 
 /** The streams of a controller. Splits that are older than `withinMs` are ignored. */
