@@ -3,7 +3,7 @@ import { dateOf } from '../../base/date.ts'
 import { greatestOf } from '../../base/collections/extremes.ts'
 import { inParallel, mapInParallel } from '../../base/concurrency/queues.ts'
 import { segmentIdOfName, showSegmentId, streamOfSegment, writtenName } from '../../protocol/names.ts'
-import { showFinding } from '../../protocol/admin/activity.ts'
+import { showProblem } from '../../protocol/admin/activity.ts'
 import type { KeyRange } from '../../protocol/key-range.ts'
 import type { Offsets } from '../../protocol/reader-group/group-checkpoints.ts'
 import { ASSUMED_LAG_MS, type GroupState } from '../../protocol/reader-group/group-state.ts'
@@ -80,7 +80,7 @@ export async function lagOf(
       0,
     ),
   }))
-  return { ...totalOf(unread, nowMs), problems: problems.map(showFinding), readers }
+  return { ...totalOf(unread, nowMs), problems: problems.map(showProblem), readers }
 }
 
 /** Who reads which segment, and what is left of each. Segments are sorted by key. */

@@ -1,7 +1,7 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { deferred } from '../../base/concurrency/deferred.ts'
-import { showFinding } from '../../protocol/admin/activity.ts'
+import { showProblem } from '../../protocol/admin/activity.ts'
 import type { GroupState } from '../../protocol/reader-group/group-state.ts'
 import { groupHarness, type GroupHarness, numbered, type Order } from '../../test-support/harness/group.ts'
 import type { Event } from '../read/events.ts'
@@ -36,7 +36,7 @@ async function problemsOf(harness: GroupHarness): Promise<readonly string[]> {
   const { problems } = await harness.ordersOf('operator').group('billing').lag()
   const activity = await harness.connectController().getActivity({})
   const ofServer = activity.problems.filter(({ code }) => !code.startsWith('group-'))
-  deepStrictEqual(ofServer.map(showFinding), problems)
+  deepStrictEqual(ofServer.map(showProblem), problems)
   if (problems.length > 0) strictEqual(activity.problems.length, problems.length)
   return problems
 }

@@ -1,5 +1,5 @@
 /** Decides what holds up a group, for `group.lag()` and for the server's monitoring. */
-import type { Finding } from '../../protocol/admin/activity.ts'
+import type { Problem } from '../../protocol/admin/activity.ts'
 import { ScaleType } from '../../protocol/controller/messages.ts'
 import { segmentIdOfName, splitSegmentId, streamOfSegment, writtenName } from '../../protocol/names.ts'
 import type { GroupState } from '../../protocol/reader-group/group-state.ts'
@@ -32,18 +32,21 @@ export async function problemsOfGroup(
   metadata: StreamMetadata,
   facts: GroupFacts,
   wait: Wait,
-): Promise<Finding[]> {
+): Promise<Problem[]> {
   const name = writtenName(facts.name)
   const isBehindIn = (segment: string): boolean =>
     facts.unread.some(
       (one) => one.segment === segment && facts.nowMs - (one.sinceMs ?? Infinity) >= BEHIND_MS,
     )
   const lasting = facts.stuck.filter(({ segment, hasFailed }) => !hasFailed || isBehindIn(segment))
-  const stuck = lasting.slice(0, STUCK_MAX).map(({ reader, pointer, hasFailed }) => ({
-    code: 'handler-stuck',
-    summary: `The reader ${shownReader(reader).slice(0, 250)} of the group ${name} ${hasFailed ? 'has failed on an event, which holds up its segment' : 'has spent over a minute on one event'}.`,
-    remedy: `Check ${hasFailed ? 'its error' : 'what its handler waits for'}, or run \`millrace group skip ${name} '${pointer}'\`.`,
-  }))
+  const stuck = lasting.slice(0, STUCK_MAX).map(
+    ({ reader, pointer, hasFailed }): Problem => ({
+      code: 'handler-stuck',
+      severity: 'warning',
+      summary: `The reader ${shownReader(reader).slice(0, 250)} of the group ${name} ${hasFailed ? 'has failed on an event, which holds up its segment' : 'has spent over a minute on one event'}.`,
+      remedy: `Check ${hasFailed ? 'its error' : 'what its handler waits for'}, or run \`millrace group skip ${name} '${pointer}'\`.`,
+    }),
+  )
   return [...stuck, ...(await undividedOf(metadata, facts, wait))]
 }
 
@@ -51,7 +54,7 @@ async function undividedOf(
   metadata: StreamMetadata,
   { name, state, stuck, unread, nowMs }: GroupFacts,
   wait: Wait,
-): Promise<Finding[]> {
+): Promise<Problem[]> {
   const readable = new Set(state.readable())
   const olderThan = (ms: number): GroupFacts['unread'] =>
     unread.filter(({ segment, sinceMs = nowMs }) => readable.has(segment) && nowMs - sinceMs >= ms)
@@ -64,7 +67,9 @@ async function undividedOf(
   const stream = writtenName(streamOfSegment(segment))
   const shown = `${stream}/${splitSegmentId(segmentIdOfName(segment)).number}`
   const summary = `The group ${writtenName(name)} is over a minute behind in the segment ${shown}, while ${readers - backlogs} of its ${readers} readers can't help.`
-  const problem = (remedy: string): Finding[] => [{ code: 'backlog-undivided', summary, remedy }]
+  const problem = (remedy: string): Problem[] => [
+    { code: 'backlog-undivided', severity: 'warning', summary, remedy },
+  ]
   const isAwaited = unread.some((part) => part.events > 0 && !readable.has(part.segment))
   if (slow === undefined)
     return isAwaited ? problem('Later segments wait for its stuck event. Finish or skip that event.') : []

@@ -76,11 +76,8 @@ export interface Problem {
   readonly task?: { readonly name: string; readonly subject?: string | undefined } | undefined
 }
 
-/** A problem of a group or a stream, as the code that finds it describes it. Its names are written, not stored. */
-export type Finding = Pick<Problem, 'code' | 'summary' | 'remedy' | 'hotKey'>
-
 /** An item of `problems` in `group.lag()` and `stream.info()`. */
-export function showFinding({ code, summary, remedy }: Finding): string {
+export function showProblem({ code, summary, remedy }: Problem): string {
   return `${code}: ${summary} ${remedy}`
 }
 

@@ -8,7 +8,7 @@ import {
   withWrittenNames,
   writtenScopedName,
 } from '../names.ts'
-import type { Finding } from './activity.ts'
+import type { Problem } from './activity.ts'
 
 const PROBLEMS_MAX = 5
 const KEY_LENGTH_MAX = 60
@@ -35,11 +35,11 @@ export type ScalingProblem = {
 )
 
 /** A stream's first problems, as this caller may see them. Without `identity`, the caller may see everything. */
-export function findingsOfStream(
+export function problemsOfStream(
   name: StreamName,
   problems: readonly ScalingProblem[],
   identity: Identity | undefined,
-): Finding[] {
+): Problem[] {
   return problems.slice(0, PROBLEMS_MAX).map((problem) => {
     const { code } = problem
     const otherwise = problem.isForReaders ? 'make the handler faster' : "raise the stream's target rate"
@@ -49,6 +49,8 @@ export function findingsOfStream(
       const summary = `The stream ${stream} needs more segments, but its split was refused. ${reason}.`
       return {
         code,
+        severity: 'warning',
+        stream,
         summary,
         remedy: problem.isForReaders
           ? `Use an ordered queue, ${otherwise}, or raise that limit if you can.`
@@ -62,6 +64,8 @@ export function findingsOfStream(
     const cause = key === undefined ? 'a hot key' : `the hot key ${JSON.stringify(key)}`
     return {
       code,
+      severity: 'warning',
+      stream,
       summary: `The segment ${stream}/${splitSegmentId(id).number} has ${cause}, which no split can divide (${withWrittenNames(problem.load)}).`,
       remedy: `Choose a routing key with more values${problem.key === undefined ? ' (`key: null` if order does not matter)' : ''}, or ${otherwise}.`,
       hotKey: { segment: showSegmentId(id), key },

@@ -13,14 +13,9 @@ import type {
   StreamActivity,
   Totals,
 } from '../../protocol/admin/activity.ts'
+import { problemsOfStream } from '../../protocol/admin/scaling-problems.ts'
 import { type Lists, type OwnGroup, rounded } from './own.ts'
-import {
-  bySeverity,
-  findingsOfGroup,
-  problemOfGroup,
-  problemsOfQueues,
-  problemsOfStream,
-} from './problems.ts'
+import { bySeverity, problemOfGroup, problemsOfQueues } from './problems.ts'
 import { scopedName, storedName, unescaped } from '../../protocol/names.ts'
 
 const RECENT_MAX = 30
@@ -159,14 +154,19 @@ export class Listing {
         [...unscaled]
           .filter((one) => this.#scalingProblems.has(one) && maySeeStream(one))
           .slice(0, PROBLEMS_MAX)
-          .flatMap((one) => problemsOfStream(this.#scalingProblems.get(one)!, viewer?.identity)),
+          .map((one) => this.#scalingProblems.get(one)!)
+          .flatMap((found) => problemsOfStream(found[0]!, found, viewer?.identity)),
         this.#mirrorProblems.filter(({ mirror }) => maySeeStream(mirror!)),
         problemsOfQueues(
           this.#stuckJobs.filter(
             (one) => maySee(one.resource) && maySee(streamResource(one.scope, one.stream)),
           ),
         ),
-        [...troubled].slice(0, PROBLEMS_MAX).flatMap(findingsOfGroup),
+        [...troubled]
+          .slice(0, PROBLEMS_MAX)
+          .flatMap(({ type, name, problems = [] }) =>
+            problems.map((one) => ({ ...one, group: { type, name } })),
+          ),
         // The advice to add readers would be wrong for a group whose cause is known.
         groups.flatMap((row): Problem[] | Problem =>
           troubled.has(row) ? [] : (problemOfGroup(row, this.#peakRate(row)) ?? []),

@@ -9,7 +9,6 @@ import { sleep } from '../../base/concurrency/waiting.ts'
 import type { StuckJobs } from '../../broker/queues/monitoring/stuck.ts'
 import { kafkaGroupResource, subscriberResource } from '../../protocol/access/resources.ts'
 import type {
-  Finding,
   GroupActivity,
   Problem,
   Sample,
@@ -46,7 +45,7 @@ export interface Vitals {
 
 export interface OwnGroup extends Omit<GroupActivity, 'recent'> {
   readonly resource: string | undefined
-  readonly problems?: readonly Finding[]
+  readonly problems?: readonly Problem[]
 }
 
 export interface Lists {

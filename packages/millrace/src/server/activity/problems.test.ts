@@ -5,7 +5,7 @@ import { deferred } from '../../base/concurrency/deferred.ts'
 import { StuckEvents } from '../../client/group/state/stuck-events.ts'
 import type { Stream } from '../../client/stream.ts'
 import { AutoScaler } from '../../controller/autoscale/auto-scaler.ts'
-import { type Activity, showFinding } from '../../protocol/admin/activity.ts'
+import { type Activity, showProblem } from '../../protocol/admin/activity.ts'
 import { SimCluster } from '../../test-support/cluster/sim-cluster.ts'
 import { withServer } from '../../test-support/harness/command-line.ts'
 import { answer, serveHttp } from '../../test-support/harness/http.ts'
@@ -41,7 +41,7 @@ test('problems: each node of a cluster shows those of a group, and one has their
     match(problems.join(), /^handler-stuck: .*group skip shop\/the_bills 'shop\/new/)
     for (const server of cluster.servers.values()) {
       const activity = await server.connectController().getActivity({})
-      deepStrictEqual(activity.problems.map(showFinding), problems)
+      deepStrictEqual(activity.problems.map(showProblem), problems)
       deepStrictEqual(activity.problems[0]!.group, { type: 'reader', name: 'shop/the_bills' })
     }
     deepStrictEqual(await seriesOf(cluster.servers.values()), [
@@ -65,7 +65,7 @@ test('problems: a long list keeps those of the group that the query names', asyn
       readers: 2,
       lag: nth,
       lagMs: 3_600_000,
-      problems: [{ code: 'handler-stuck', summary: `g${nth}`, remedy: '' }],
+      problems: [{ code: 'handler-stuck', severity: 'warning' as const, summary: `g${nth}`, remedy: '' }],
     }))
     const lists = { sizes: [], rates: [], groups, costMs: 0 }
     const listing = await Listing.of(world.node('console').host.clock, [lists], undefined)
@@ -125,7 +125,7 @@ test('problems: only a caller with `read` gets a hot key, also through an alias,
       )
       const store = secured.connect(user)
       const infos = await Promise.all(['orders', 'latest'].map((name) => store.stream(`shop/${name}`).info()))
-      for (const texts of [problems.map(showFinding), ...infos.map((info) => info.problems)]) {
+      for (const texts of [problems.map(showProblem), ...infos.map((info) => info.problems)]) {
         match(texts.join(), /^hot-key: The segment shop\/orders\/0 has .*hot key/)
         strictEqual(texts.join().includes(SECRET), key !== undefined)
       }
@@ -157,7 +157,7 @@ test('problems: each node of a cluster shows a refused split, until the quota is
     const { problems } = await orders.info()
     match(problems.join(), /^split-refused: The stream shop\/new_orders needs more segments.*quota/)
     for (const server of cluster.servers.values())
-      deepStrictEqual((await server.connectController().getActivity({})).problems.map(showFinding), problems)
+      deepStrictEqual((await server.connectController().getActivity({})).problems.map(showProblem), problems)
     deepStrictEqual(await seriesOf(cluster.servers.values()), [
       'millrace_stream_problem{scope="shop",stream="new_orders",problem="split-refused"} 1',
     ])

@@ -1,12 +1,9 @@
 /** The conditions of deploy/prometheus-alerts.yaml that a server can see by itself. */
 import type { StuckJobs } from '../../broker/queues/monitoring/stuck.ts'
-import type { Finding, GroupActivity, Problem, FailingTask } from '../../protocol/admin/activity.ts'
+import type { GroupActivity, Problem, FailingTask } from '../../protocol/admin/activity.ts'
 import { healthOf } from '../../protocol/admin/mirror-health.ts'
 import type { MirrorStatus } from '../../protocol/admin/mirrors.ts'
 import { QUEUE_HISTORY } from '../../protocol/admin/queue-history.ts'
-import { findingsOfStream, type ScalingProblem } from '../../protocol/admin/scaling-problems.ts'
-import type { Identity } from '../../protocol/access/identity.ts'
-import { type StreamName, writtenScopedName } from '../../protocol/names.ts'
 import { expiryOf } from '../monitoring/sources.ts'
 import { showVolume, type Volume } from '../monitoring/volume-watch.ts'
 import type { Server } from '../running.ts'
@@ -91,28 +88,6 @@ export function problemOfCluster(text: string): Problem {
     text.split(/\. (?=[^.]*$)/)
   const make = /^The (clock|users|nodes differ)/.test(text) ? warning : critical
   return make('cluster', `${summary}.`, `${remedy}.`)
-}
-
-/** The same as in `stream.info()`. All of them are of one stream. */
-export function problemsOfStream(
-  problems: readonly (StreamName & ScalingProblem)[],
-  identity: Identity | undefined,
-): Problem[] {
-  const stream = writtenScopedName(problems[0]!)
-  return findingsOfStream(problems[0]!, problems, identity).map((finding) => ({
-    ...finding,
-    severity: 'warning',
-    stream,
-  }))
-}
-
-/** The same as in `group.lag()`. */
-export function findingsOfGroup({
-  type,
-  name,
-  problems = [],
-}: Pick<GroupActivity, 'type' | 'name'> & { readonly problems?: readonly Finding[] }): Problem[] {
-  return problems.map((finding) => ({ ...finding, severity: 'warning', group: { type, name } }))
 }
 
 /** `eventsPerSecond` is the highest recent write rate of the group's streams. */

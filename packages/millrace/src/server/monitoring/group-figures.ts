@@ -8,7 +8,7 @@ import { shownReader } from '../../client/group/reader/reader-id.ts'
 import { countEvents } from '../../client/metadata/counts.ts'
 import { SEGMENTS_AT_ONCE } from '../../client/read/segment-order.ts'
 import { isSegmentError, type SegmentCalls } from '../../client/wire/segment-calls.ts'
-import type { Finding } from '../../protocol/admin/activity.ts'
+import type { Problem } from '../../protocol/admin/activity.ts'
 import type { Offsets } from '../../protocol/reader-group/group-checkpoints.ts'
 import { isJobGroup } from '../../protocol/reader-group/group-config.ts'
 import type { GroupState } from '../../protocol/reader-group/group-state.ts'
@@ -36,7 +36,7 @@ export interface GroupFigures extends ReaderFigures {
   /** See `isJobGroup`. */
   readonly isJob: boolean
   readonly unassigned: number
-  readonly problems: readonly Finding[]
+  readonly problems: readonly Problem[]
   /** Absent if there is no memory for it. `read` then stands still. */
   readonly detail?: GroupDetail | undefined
 }
@@ -54,7 +54,7 @@ export interface Measured {
   readonly state: GroupState
   readonly positions: Offsets
   readonly unread: readonly UnreadPart[]
-  readonly problems: readonly Finding[]
+  readonly problems: readonly Problem[]
 }
 
 interface Source {
