@@ -29,7 +29,7 @@ import {
 import { ProtocolError } from '../../protocol/protocol-error.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import type { RefusalCode } from '../stream/refusal.ts'
-import { decide, nextCheckMs, type PlannedScale, problemsIn, whyLeftAlone } from './decide.ts'
+import { decide, nextCheckMs, type PlannedScale, problemsIn } from './decide.ts'
 import { KeySample, type SampleReads } from './key-samples.ts'
 import { type Demand, Paces, requireValidReport } from './paces.ts'
 import { RememberedPages, type RememberedStreams } from './remembered-streams.ts'
@@ -73,7 +73,7 @@ export type AutoScaleEvent =
     })
   /** The stream changed after the decision, or cannot be scaled. */
   | (StreamName & { readonly kind: 'refused'; readonly detail: string; readonly reason: string })
-  /** A problem has begun: a hot segment is not split, for the reason in `detail`. */
+  /** A hot segment is not split, for the reason in `detail`. */
   | (StreamName & { readonly kind: 'left-alone'; readonly detail: string })
 
 export interface AutoScalerParts {
@@ -421,13 +421,11 @@ export class AutoScaler {
     }
     const decision = decide(observe(watched.history, sample, this.#settings), sample, this.#settings)
     watched.history = decision.history
-    const before = watched.problems
     watched.problems = problemsIn(decision.history, sample)
     watched.keys = samplesFor(watched, sample)
     watched.notBeforeMs = sample.nowMs + sample.segments.length * PAUSE_MS_PER_SEGMENT
     watched.nextCheckMs = nextCheckMs(decision.history, sample, this.#settings)
-    for (const detail of whyLeftAlone(watched.problems, before))
-      this.#report({ kind: 'left-alone', ...watched.name, detail })
+    for (const detail of decision.notes) this.#report({ kind: 'left-alone', ...watched.name, detail })
     return decision.scale
   }
 

@@ -21,7 +21,6 @@ import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import type { ScalingProblem } from '../../protocol/admin/scaling-problems.ts'
 import { type ScalingPolicy, ScaleType } from '../../protocol/controller/messages.ts'
 import { type KeyRange, splitEvenly } from '../../protocol/key-range.ts'
-import { splitSegmentId } from '../../protocol/names.ts'
 import { type KeyShares, RANGE_MIN, splitByShares } from './key-samples.ts'
 import { segmentsMinOf } from './scalable-streams.ts'
 import type { AutoScaleSettings } from './settings.ts'
@@ -50,6 +49,8 @@ export interface ScalingDecision {
   /** Updated by the decision; the basis for the next sample. */
   readonly history: LoadHistory
   readonly scale: PlannedScale | undefined
+  /** Reasons why hot segments are not split. Each is reported once. */
+  readonly notes: readonly string[]
 }
 
 /** Progress at which a segment joins the split of others. */
@@ -90,7 +91,7 @@ export function decide(history: LoadHistory, sample: Sample, settings: AutoScale
   assert(sample.policy.targetRate > 0, 'The policy has a target')
   assert(history.atMs === sample.nowMs, 'The history includes the sample')
   const split = decideSplit(history, sample, settings)
-  return split.scale === undefined ? decideMerge(split.history, sample, settings) : split
+  return split.scale === undefined ? decideMerge(split, sample, settings) : split
 }
 
 /** When to check a stream again that gets no more events; undefined if only new events can lead to a scale. */
@@ -160,10 +161,10 @@ interface Candidate {
 type Split = Candidate & { readonly into: readonly KeyRange[] }
 
 function decideSplit(before: LoadHistory, sample: Sample, settings: AutoScaleSettings): ScalingDecision {
-  const { history, candidates } = findCandidates(before, sample, settings)
+  const { history, candidates, notes } = findCandidates(before, sample, settings)
   const { refusal } = history
   const isDue = candidates.some(({ segment }) => splitProgress(segment, sample, settings) >= 1)
-  if (!isDue || sample.nowMs < (refusal?.retryAtMs ?? -Infinity)) return { history, scale: undefined }
+  if (!isDue || sample.nowMs < (refusal?.retryAtMs ?? -Infinity)) return { history, scale: undefined, notes }
   const { policy, demand } = sample
   const count = history.segments.length
   // After a refusal, only the smallest split is likely to fit.
@@ -187,7 +188,9 @@ function decideSplit(before: LoadHistory, sample: Sample, settings: AutoScaleSet
       room > 0
         ? asked.demand!.limit
         : `Auto-scaling gives a stream at most ${formatNumber(settings.segmentsMax)} segments (--segments-max)`
-    return { history: { ...history, refusal: { reason, retryAtMs: sample.nowMs } }, scale: undefined }
+    if (reason !== refusal?.reason)
+      notes.push(`${showLoad(ofWriters[0] ?? candidates[0]!, asked)}: not split. ${reason}`)
+    return { history: { ...history, refusal: { reason, retryAtMs: sample.nowMs } }, scale: undefined, notes }
   }
   const wasMergedTooSoon =
     refusal === undefined && splits.some(({ segment }) => isRecentMerge(segment, sample, settings))
@@ -200,6 +203,7 @@ function decideSplit(before: LoadHistory, sample: Sample, settings: AutoScaleSet
       detail: whySplit(splits, asked),
       isForReaders: asked.demand !== undefined,
     },
+    notes,
   }
 }
 
@@ -208,18 +212,21 @@ function findCandidates(
   history: LoadHistory,
   sample: Sample,
   settings: AutoScaleSettings,
-): { history: LoadHistory; candidates: readonly Candidate[] } {
+): { history: LoadHistory; candidates: readonly Candidate[]; notes: string[] } {
   const { targetRate } = sample.policy
   const isAlone = aloneAmong(history.segments)
   const candidates: Candidate[] = []
+  const notes: string[] = []
   const segments = history.segments.map((segment) => {
     if (splitProgress(segment, sample, settings) < NEARLY_DUE) return segment
     const candidate = candidateOf(segment, isAlone, sample, settings)
-    if (hasHotKey(candidate, targetRate))
+    const hadHotKey = segment.hotKeySinceMs !== undefined
+    if (hasHotKey(candidate, targetRate)) {
+      if (!hadHotKey) notes.push(whyLeftAlone(candidate, sample))
       return { ...segment, hotKeySinceMs: segment.hotKeySinceMs ?? sample.nowMs }
+    }
     // The load has changed, so its rate and its keys are measured again.
-    if (segment.hotKeySinceMs !== undefined)
-      return { ...segment, hotKeySinceMs: undefined, hotMs: 0, minuteHotMs: 0 }
+    if (hadHotKey) return { ...segment, hotKeySinceMs: undefined, hotMs: 0, minuteHotMs: 0 }
     candidates.push(candidate)
     return segment
   })
@@ -227,6 +234,7 @@ function findCandidates(
   return {
     history: { ...history, segments, refusal: needsSplit ? history.refusal : undefined },
     candidates: candidates.toSorted((a, b) => b.rate - a.rate),
+    notes,
   }
 }
 
@@ -321,11 +329,12 @@ function aloneAmong(segments: readonly SegmentHistory[]): (segment: SegmentHisto
 
 // Merging.
 
-function decideMerge(history: LoadHistory, sample: Sample, settings: AutoScaleSettings): ScalingDecision {
+function decideMerge(before: ScalingDecision, sample: Sample, settings: AutoScaleSettings): ScalingDecision {
+  const { history, notes } = before
   const groups = coldGroups(history, sample, settings)
   const mergeableSinceMs = groups.length === 0 ? undefined : (history.mergeableSinceMs ?? sample.nowMs)
   if (mergeableSinceMs === undefined || sample.nowMs - mergeableSinceMs < mergeDelayMs(history, settings))
-    return { history: { ...history, mergeableSinceMs }, scale: undefined }
+    return { history: { ...history, mergeableSinceMs }, scale: undefined, notes }
   return {
     history: { ...history, mergeableSinceMs: undefined },
     scale: {
@@ -334,6 +343,7 @@ function decideMerge(history: LoadHistory, sample: Sample, settings: AutoScaleSe
       into: groups.map((group) => ({ low: group[0]!.low, high: group.at(-1)!.high })),
       detail: whyMerged(groups, sample, settings),
     },
+    notes,
   }
 }
 
@@ -424,9 +434,12 @@ function showTarget({ policy, demand }: Sample): string {
   return `target ${formatNumber(policy.targetRate)}${demand === undefined ? '' : ` for the group ${demand.group}`}`
 }
 
+function showLoad({ rate, hotMs }: Candidate, sample: Sample): string {
+  return `${formatRate(rate, sample.policy.scaleType)} for ${formatDuration(hotMs)}, ${showTarget(sample)}`
+}
+
 function whySplit(splits: readonly Split[], sample: Sample): string {
-  const { rate, hotMs } = splits[0]!
-  const load = `${formatRate(rate, sample.policy.scaleType)} for ${formatDuration(hotMs)}, ${showTarget(sample)}`
+  const load = showLoad(splits[0]!, sample)
   const parts = splits.reduce((sum, { into }) => sum + into.length, 0)
   if (splits.length === 1) return `${load}: split in ${parts}`
   return `${splits.length} segments over target, the hottest at ${load}: split into ${parts} in all`
@@ -445,17 +458,7 @@ function whyMerged(
   return `${load}, ${showTarget(sample)}: ${segments.length} segments merged into ${groups.length}`
 }
 
-/** One line for each problem that has begun since `before`. The lines are logged, so they never have the key. */
-export function whyLeftAlone(
-  problems: readonly ScalingProblem[],
-  before: readonly ScalingProblem[],
-): string[] {
-  const idOf = (one: ScalingProblem): string => (one.code === 'hot-key' ? one.segment : one.code)
-  const known = new Set(before.map(idOf))
-  const begun = problems.filter((one) => !known.has(idOf(one)))
-  return begun.map((one) =>
-    one.code === 'hot-key'
-      ? `${one.load}: not split. The segment ${splitSegmentId(BigInt(one.segment)).number} has a single hot key`
-      : `over target: not split. ${one.reason}`,
-  )
+function whyLeftAlone(candidate: Candidate, sample: Sample): string {
+  const { low, high } = candidate.segment
+  return `${showLoad(candidate, sample)}: not split. The range from ${low} to ${high} has a single hot key`
 }

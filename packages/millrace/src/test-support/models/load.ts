@@ -1,6 +1,6 @@
 /** A model of a stream under load, for tests of auto-scaling. It runs in virtual time and applies every decision. */
 import { assert } from '../../base/assert.ts'
-import { decide, type PlannedScale, problemsIn, whyLeftAlone } from '../../controller/autoscale/decide.ts'
+import { decide, type PlannedScale, problemsIn } from '../../controller/autoscale/decide.ts'
 import type { KeyShares } from '../../controller/autoscale/key-samples.ts'
 import type { Demand } from '../../controller/autoscale/paces.ts'
 import type { ScalingProblem } from '../../protocol/admin/scaling-problems.ts'
@@ -99,11 +99,10 @@ export class LoadModel {
     }
     const sample = this.sample()
     this.history = observe(this.history, sample, this.settings)
-    const { history, scale } = decide(this.history, sample, this.settings)
+    const { history, scale, notes } = decide(this.history, sample, this.settings)
     this.history = history
-    const before = this.problems
     this.problems = problemsIn(history, sample)
-    for (const note of whyLeftAlone(this.problems, before)) this.notes.push({ atMs: this.nowMs, note })
+    for (const note of notes) this.notes.push({ atMs: this.nowMs, note })
     if (scale === undefined) return undefined
     this.apply(scale)
     const event = { ...scale, atMs: this.nowMs, count: this.count }
