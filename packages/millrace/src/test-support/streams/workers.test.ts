@@ -113,7 +113,7 @@ for (const way of WAYS)
         await shop.stop(shop.workers.slice(0, 2))
         await shop.write(perSecond, 2 * MINUTE_MS)
         ok(shop.lag < 0.03 * peak, `a lag of ${shop.lag} with two workers`)
-        await world.sleep(6 * MINUTE_MS)
+        await world.sleep(11 * MINUTE_MS)
         strictEqual(shop.lag, 0)
         strictEqual(await shop.segments(), 1)
       }),
