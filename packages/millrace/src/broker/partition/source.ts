@@ -49,6 +49,14 @@ export class Source {
     )
   }
 
+  /** Infinite if the segment is sealed or deleted, because successors may follow. Undefined if it is on another node. */
+  localEnd(id: bigint): number | undefined {
+    const { name, container } = this.#locate(id)
+    if (container === undefined) return undefined
+    const segment = container.find(name)
+    return segment === undefined || segment.durablySealed ? Infinity : segment.durableLength
+  }
+
   /** Resolves once the segment has a byte at `offset()`, or is sealed or deleted. It may also resolve earlier. */
   async untilByteAt(id: bigint, offset: () => number): Promise<void> {
     const { name, container } = this.#locate(id)

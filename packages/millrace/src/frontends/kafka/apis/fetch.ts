@@ -1,5 +1,5 @@
 /** Fetch and ListOffsets. There are no fetch sessions: clients then send full requests (KIP-227). */
-import { untilAborted, within } from '../../../base/concurrency/waiting.ts'
+import { untilAborted } from '../../../base/concurrency/waiting.ts'
 import type { RequestOf } from '../../../protocol/kafka/codec.ts'
 import { Code, isKafkaError, KafkaError } from '../../../protocol/kafka/errors.ts'
 import { isRepeated } from '../../../protocol/kafka/repeats.ts'
@@ -153,10 +153,6 @@ export const FETCH_APIS: Handlers = {
       try {
         const found = await call.withTimeout({ ms: OPEN_MS, code: notYet }, async (signal) => {
           const view = await call.open(topic, partitionIndex, signal)
-          const { log, follower } = view.partition
-          // A consumer that overtakes the numbering of old events takes the high watermark for the end, as `kcat -e` does.
-          if (timestamp === TIMESTAMP.earliest && !log.isTopic)
-            await within(broker.env.host.clock, OPEN_MS / 2, (over) => follower.catchUp('all', over))
           return offsetAt(broker, view, timestamp, {
             isCommitted: isolationLevel === READ_COMMITTED,
             signal,
@@ -312,10 +308,12 @@ function replyOf(call: Call, fetch: Fetch, isCommitted: boolean): PartitionReply
       errorCode: call.failure(fetch.error, Code.NOT_LEADER_OR_FOLLOWER).errorCode,
     }
   const { start, end, stable, logStart } = view!
+  // A consumer takes the high watermark for the end, as `kcat -e` does. So it counts one of the events that have no offset yet.
+  const waiting = view!.partition.follower.isBehind ? 1 : 0
   return {
     partitionIndex,
-    highWatermark: end,
-    lastStableOffset: Math.max(stable, Math.min(start, end)),
+    highWatermark: end + waiting,
+    lastStableOffset: stable === end ? end + waiting : Math.max(stable, Math.min(start, end)),
     logStartOffset: logStart,
     abortedTransactions: isCommitted ? [...fetch.aborted.values()] : null,
     records: batches,
