@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { connect, type Group, type Reader, type Store, type Stream } from 'millrace'
+import { NOTHING_LEFT } from '../../packages/millrace/src/test-support/harness/group.ts'
 import type { Assignment } from '../../packages/millrace/src/protocol/admin/resource-views.ts'
 import { Child, within } from '../../scripts/harness/child.ts'
 import { until } from '../../scripts/harness/wait.ts'
@@ -207,14 +208,7 @@ async function shared(maker: 'java' | 'typescript'): Promise<void> {
     await java.ask('close', 'java-2')
     assert.deepEqual(ledger.repeated, [], 'no event is delivered twice')
     assert.equal(await java.ask('readers'), '')
-    assert.deepEqual(await group.lag(), {
-      bytes: 0,
-      events: 0,
-      ms: 0,
-      damaged: [],
-      problems: [],
-      readers: [],
-    })
+    assert.deepEqual(await group.lag(), NOTHING_LEFT)
   })
 }
 
@@ -239,14 +233,7 @@ async function recorded(): Promise<void> {
     await java.ask('close', 'java-1')
     await reading.close()
     assert.deepEqual(ledger.repeated, [], 'no event is delivered twice')
-    assert.deepEqual(await group.lag(), {
-      bytes: 0,
-      events: 0,
-      ms: 0,
-      damaged: [],
-      problems: [],
-      readers: [],
-    })
+    assert.deepEqual(await group.lag(), NOTHING_LEFT)
   })
 }
 
@@ -319,14 +306,7 @@ async function silent(): Promise<void> {
     await ledger.until(2000)
     await reading.close()
     await java.ask('close', 'java-1')
-    assert.deepEqual(await group.lag(), {
-      bytes: 0,
-      events: 0,
-      ms: 0,
-      damaged: [],
-      problems: [],
-      readers: [],
-    })
+    assert.deepEqual(await group.lag(), NOTHING_LEFT)
   })
 }
 
@@ -382,14 +362,7 @@ async function checkpoints(): Promise<void> {
     }
     await reading.close()
     await java.ask('close', 'java-1')
-    assert.deepEqual(await group.lag(), {
-      bytes: 0,
-      events: 0,
-      ms: 0,
-      damaged: [],
-      problems: [],
-      readers: [],
-    })
+    assert.deepEqual(await group.lag(), NOTHING_LEFT)
   })
 }
 
@@ -429,13 +402,6 @@ async function abandoned(): Promise<void> {
     await java.ask('offline', 'java-1')
     await ledger.until(3000)
     await reading.close()
-    assert.deepEqual(await group.lag(), {
-      bytes: 0,
-      events: 0,
-      ms: 0,
-      damaged: [],
-      problems: [],
-      readers: [],
-    })
+    assert.deepEqual(await group.lag(), NOTHING_LEFT)
   })
 }
