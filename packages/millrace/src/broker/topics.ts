@@ -106,6 +106,11 @@ export class Topics {
     return topic?.alias === undefined ? topic : undefined
   }
 
+  /** Whether a forced promotion has skipped offsets of the topic or alias, as far as the cache knows. */
+  wasForced(scope: string, name: string): boolean {
+    return this.#byName.peek(`${scope}/${name}`)?.topic.forcedTerm !== undefined
+  }
+
   /** By id, the names that the scope's cached topics had. A name may belong to another topic by now. */
   cachedNames(scope: string): Map<string, string> {
     const names = new Map<string, string>()

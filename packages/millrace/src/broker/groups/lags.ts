@@ -8,8 +8,11 @@ import { headerOf } from '../../protocol/kafka/batch.ts'
 import { placedRecords } from '../cleaner/places.ts'
 import { type Entry, firstEntry, Kind } from '../partition/entries.ts'
 import type { OrderLog } from '../partition/order-log.ts'
+import { readBatches } from '../partition/reader.ts'
 
 const SEARCHES = { cachedMax: 20_000, runningMax: 1024, waitMs: 200 }
+/** Bounds the read that looks for records between an offset and a gap. */
+const MARKERS = { countMax: 100, bytesMax: 16 * 1024 }
 
 interface Search {
   /** Undefined if there is no record. */
@@ -63,6 +66,20 @@ export class Lags {
     this.#searches.set(key, search)
     return search
   }
+}
+
+/** The end of the last gap that a consumer at this offset passes before it gets a record, or else the same offset. */
+export async function offsetAfterGaps(log: OrderLog, offset: number): Promise<number> {
+  let next = offset
+  for (const [from, to] of log.state.gaps)
+    if (next < to && (next >= from || (await hasOnlyMarkers(log, next, from)))) next = to
+  return next
+}
+
+async function hasOnlyMarkers(log: OrderLog, from: number, until: number): Promise<boolean> {
+  if (from < log.state.start || until - from > MARKERS.countMax) return false
+  const { batches } = await readBatches(log, { from, until, bytesMax: MARKERS.bytesMax, atLeastOne: false })
+  return batches.filter((batch) => headerOf(batch).isControl).length === until - from
 }
 
 /** Whether the offset is a record that reached the order log as it arrived. The log's index then has its time, without a read. */

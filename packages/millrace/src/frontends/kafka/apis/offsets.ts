@@ -195,6 +195,10 @@ async function fetchOffsets(
     records
       .filter(({ topic, transaction }) => transaction === undefined && call.may('topic', topic))
       .map(({ topic, partition }) => ({ name: topic, partitionIndexes: [partition] }))
+  const wanted = asked.flatMap(({ name, partitionIndexes }) =>
+    partitionIndexes.flatMap((index) => byPartition.get(`${name}/${index}`) ?? []),
+  )
+  const afterGaps = await call.broker.passGaps(call.scope, [...new Set(wanted)])
   const topics = await call.map([...Map.groupBy(asked, (one) => one.name)], async ([name, some]) => {
     const partitionIndexes = some.flatMap((one) => one.partitionIndexes)
     const refusal = await codeOf(call, async () => {
@@ -211,7 +215,7 @@ async function fetchOffsets(
       if (errorCode !== Code.NONE || record === undefined) return { ...NO_OFFSET, partitionIndex, errorCode }
       return {
         partitionIndex,
-        committedOffset: record.offset,
+        committedOffset: afterGaps.get(record) ?? record.offset,
         committedLeaderEpoch: record.leaderEpoch,
         metadata: record.metadata,
       }
