@@ -39,7 +39,7 @@ test('only our own client and server can be compared with another commit', () =>
   deepEqual(
     [parts, targets, clients],
     [
-      ['P1', 'P2', 'P3', 'P4', 'P5', 'P6', 'P7', 'P8', 'P9', 'P10', 'small-writes', 'open'],
+      ['P1', 'P2', 'P3', 'P4', 'P5', 'P6', 'P7', 'P8', 'P9', 'P10', 'small-writes', 'kafka-cpu', 'open'],
       ['millrace'],
       ['ts'],
     ],

@@ -34,6 +34,7 @@ const PARTS = [
   'http',
   'kafka',
   'kafka-rates',
+  'kafka-cpu',
   'shares',
   'records',
   'start',
@@ -47,7 +48,7 @@ const PARTS = [
 export type Part = (typeof PARTS)[number]
 
 /** The parts that measure the same in any commit. */
-const COMPARABLE: readonly Part[] = [...PARTS.slice(0, PARTS.indexOf('P11')), 'open']
+const COMPARABLE: readonly Part[] = [...PARTS.slice(0, PARTS.indexOf('P11')), 'kafka-cpu', 'open']
 /** The parts that Kafka's own load generator can run. */
 const WITH_KAFKA: readonly Part[] = ['P2', 'P4', 'P5']
 export const WITH_NATS: readonly Part[] = ['P1', 'P4', 'small-writes']

@@ -13,6 +13,7 @@ import { measureGuarantees } from './cluster/guarantees.ts'
 import { measureHttp } from './protocols/http.ts'
 import { measureIdle } from './server/idle.ts'
 import { measureKafka, measureKafkaRates } from './protocols/kafka.ts'
+import { measureKafkaCpu } from './protocols/kafka-cpu.ts'
 import { measureMemory } from './server/memory.ts'
 import { measureMillion } from './scale/million.ts'
 import { measureMirrors } from './storage/mirrors.ts'
@@ -53,6 +54,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   http: measureHttp,
   kafka: measureKafka,
   'kafka-rates': measureKafkaRates,
+  'kafka-cpu': measureKafkaCpu,
   shares: measureShares,
   records: measureRecords,
   crash: measureCrash,
