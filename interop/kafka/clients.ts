@@ -11,7 +11,7 @@ import { needJava, startJava } from '../java.ts'
 import { Peer } from '../peer.ts'
 
 export interface KafkaRecord {
-  /** With -1, Java's producer chooses it by the key. */
+  /** With -1, the producer chooses it by the key. franz-go needs the setting `defaults` for that. */
   readonly partition: number
   readonly timestamp: number
   readonly key: string | null
@@ -46,8 +46,8 @@ interface Commands {
   producer: [Named<{ codec?: string; transactionalId?: string }>, unknown]
   /** May answer before the records are acknowledged. */
   send: [Named<{ topic: string; records: readonly KafkaRecord[] }>, unknown]
-  /** Waits for all acknowledgements. */
-  flush: [Named, unknown]
+  /** Waits for all acknowledgements, and answers with the offsets that the client reports: for each record, or for each batch. */
+  flush: [Named, (number | null)[]]
   begin: [Named, unknown]
   /** Adds a group's offset in partition 0 to the transaction. */
   offset: [Named<{ topic: string; group: string; offset: number }>, unknown]
@@ -161,7 +161,7 @@ const PLATFORMATIC_1: Client = {
   isBasic: true,
   prepare: node('platformatic', 'platformatic-1'),
 }
-/** Its program takes no settings. */
+/** Its only setting is `defaults`, with which its producers keep their own partitioner and codec. */
 export const FRANZ_GO: Client = {
   ...COMPLETE,
   name: 'franz-go',

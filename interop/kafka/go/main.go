@@ -38,6 +38,7 @@ var (
 	admin   = kadm.NewClient(open())
 	clients = map[string]*kgo.Client{}
 	sent    = map[string]*kgo.FirstErrPromise{}
+	made    = map[string][]*kgo.Record{}
 	closers = map[string]func(){}
 	codecs  = map[string]kgo.CompressionCodec{
 		"gzip": kgo.GzipCompression(), "snappy": kgo.SnappyCompression(), "lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression(),
@@ -69,6 +70,9 @@ func run(command string, given arguments) (any, error) {
 	switch command {
 	case "producer":
 		options := []kgo.Opt{kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(codecs[given.Codec])}
+		if strings.Contains(os.Args[2], `"defaults":true`) {
+			options = nil
+		}
 		if given.TransactionalId != "" {
 			options = append(options, kgo.TransactionalID(given.TransactionalId))
 		}
@@ -77,15 +81,21 @@ func run(command string, given arguments) (any, error) {
 		return nil, err
 	case "send":
 		for _, one := range given.Records {
-			made := &kgo.Record{Topic: topic, Partition: one.Partition, Timestamp: time.UnixMilli(one.Timestamp), Key: bytesOf(one.Key), Value: bytesOf(one.Value)}
+			next := &kgo.Record{Topic: topic, Partition: one.Partition, Timestamp: time.UnixMilli(one.Timestamp), Key: bytesOf(one.Key), Value: bytesOf(one.Value)}
 			for key, value := range one.Headers {
-				made.Headers = append(made.Headers, kgo.RecordHeader{Key: key, Value: []byte(value)})
+				next.Headers = append(next.Headers, kgo.RecordHeader{Key: key, Value: []byte(value)})
 			}
-			client.Produce(ctx, made, sent[name].Promise())
+			made[name] = append(made[name], next)
+			client.Produce(ctx, next, sent[name].Promise())
 		}
 		return nil, nil
 	case "flush":
-		return nil, sent[name].Err()
+		err, offsets := sent[name].Err(), []int64{}
+		for _, one := range made[name] {
+			offsets = append(offsets, one.Offset)
+		}
+		delete(made, name)
+		return offsets, err
 	case "begin":
 		return nil, client.BeginTransaction()
 	case "commit", "abort":

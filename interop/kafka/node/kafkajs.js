@@ -1,6 +1,6 @@
 /** kafkajs, driven by the commands in clients.ts. */
 import kafkajs from 'kafkajs'
-import { brokers, explain, report, reportRecord, serve, settings } from './serve.js'
+import { brokers, explain, partitionOf, report, reportRecord, serve, settings } from './serve.js'
 
 const { Kafka, CompressionTypes, ConfigResourceTypes, logLevel } = kafkajs
 const kafka = new Kafka({ brokers, logLevel: logLevel.NOTHING, ...settings })
@@ -13,13 +13,15 @@ await serve({
     const client = kafka.producer({ idempotent: true, transactionalId })
     await client.connect()
     const compression = codec === 'gzip' ? CompressionTypes.GZIP : CompressionTypes.None
-    producers[name] = { client, compression }
+    producers[name] = { client, compression, offsets: [] }
   },
   async send({ name, topic, records }) {
-    const { client, transaction = client, compression } = producers[name]
-    await transaction.send({ topic, messages: records, compression })
+    const { client, transaction = client, compression, offsets } = producers[name]
+    const messages = records.map((one) => ({ ...one, partition: partitionOf(one) }))
+    const batches = await transaction.send({ topic, messages, compression })
+    offsets.push(...batches.map(({ baseOffset }) => Number(baseOffset)))
   },
-  flush() {},
+  flush: ({ name }) => producers[name].offsets.splice(0),
   async begin({ name }) {
     producers[name].transaction = await producers[name].client.transaction()
   },

@@ -1,5 +1,5 @@
 /** `@platformatic/kafka`, driven by the commands in clients.ts. A third argument names the package of another release. */
-import { brokers, explain, report, reportRecord, serve, settings } from './serve.js'
+import { brokers, explain, partitionOf, report, reportRecord, serve, settings } from './serve.js'
 
 const { Admin, ConfigResourceTypes, Consumer, Producer, stringSerializers } = await import(
   process.argv[4] ?? '@platformatic/kafka'
@@ -16,20 +16,23 @@ await serve({
     const transactional = transactionalId && { transactionalId, producerId: -1n, producerEpoch: -1 }
     producers[name] = {
       client: new Producer({ ...common, ...options, ...transactional }),
+      offsets: [],
     }
   },
   async send({ name, topic, records }) {
-    const { client, transaction = client } = producers[name]
+    const { client, transaction = client, offsets } = producers[name]
     const messages = records.map(({ key, value, timestamp, ...rest }) => ({
       ...rest,
       topic,
+      partition: partitionOf(rest),
       key: key ?? undefined,
       value: value ?? undefined,
       timestamp: BigInt(timestamp),
     }))
-    await transaction.send({ messages })
+    const result = await transaction.send({ messages })
+    offsets.push(...result.offsets.map(({ offset }) => Number(offset)))
   },
-  flush() {},
+  flush: ({ name }) => producers[name].offsets.splice(0),
   async begin({ name }) {
     producers[name].transaction = await producers[name].client.beginTransaction()
   },

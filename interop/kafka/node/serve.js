@@ -4,6 +4,10 @@ import { createInterface } from 'node:readline'
 export const brokers = process.argv[2].split(',')
 export const settings = JSON.parse(process.argv[3])
 
+export function partitionOf({ partition }) {
+  return partition < 0 ? undefined : partition
+}
+
 export function report(name, fields) {
   console.log(`event ${JSON.stringify({ name, ...fields })}`)
 }

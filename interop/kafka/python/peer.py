@@ -78,7 +78,7 @@ class Confluent(Peer):
         super().__init__()
         self.config = {"bootstrap.servers": BROKERS, **SETTINGS}
         self.admin = ck.admin.AdminClient(self.config)
-        self.errors = []
+        self.reports = []
 
     def producer(self, name, codec="none", transactionalId=None):
         config = {**self.config, "enable.idempotence": True, "compression.type": codec}
@@ -88,13 +88,15 @@ class Confluent(Peer):
 
     def send(self, name, topic, records):
         for record in records:
-            self.producers[name].produce(topic, **record, on_delivery=lambda error, _: error and self.errors.append(error))
+            self.producers[name].produce(topic, **record, on_delivery=lambda error, one: self.reports.append((error, one.offset())))
 
     def flush(self, name):
         self.producers[name].flush()
-        errors, self.errors = self.errors, []
-        if errors:
-            raise ck.KafkaException(errors[0])
+        reports, self.reports = self.reports, []
+        for error, _ in reports:
+            if error:
+                raise ck.KafkaException(error)
+        return [offset for _, offset in reports]
 
     def offset(self, name, topic, group, offset):
         consumer = ck.Consumer({**self.config, "group.id": group})
@@ -185,12 +187,11 @@ class KafkaPython(Peer):
         for one in records:
             headers = [(header, encode(text)) for header, text in one["headers"].items()]
             self.sent.append(self.producers[name].send(topic, encode(one["value"]), encode(one["key"]), headers,
-                                                       one["partition"], one["timestamp"]))
+                                                       None if one["partition"] < 0 else one["partition"], one["timestamp"]))
 
     def flush(self, name):
         sent, self.sent = self.sent, []
-        for future in sent:
-            future.get()
+        return [future.get().offset for future in sent]
 
     def offset(self, name, topic, group, offset):
         self.producers[name].send_offsets_to_transaction({kafka.TopicPartition(topic, 0): kafka.OffsetAndMetadata(offset, "", -1)}, group)

@@ -78,9 +78,11 @@ public final class KafkaPeer {
             case "send" -> given.get("records").forEach(one -> producer.sent.add(producer.client.send(recordOf(topic, one))));
             case "flush" -> {
                 try {
+                    List<Long> offsets = new ArrayList<>();
                     for (Future<RecordMetadata> sent : producer.sent) {
-                        sent.get();
+                        offsets.add(sent.get().hasOffset() ? sent.get().offset() : null);
                     }
+                    return offsets;
                 } finally {
                     producer.sent.clear();
                 }
