@@ -105,7 +105,7 @@ test(
 )
 
 test(
-  'kafka aliases: a switch aborts open transactions, and the records behind them reach the new stream',
+  'kafka aliases: a switch aborts open transactions, and keeps the records behind them',
   withBroker(async (broker) => {
     await prepare(broker, { scaling: { segments: 1 } })
     const { client } = broker
@@ -126,8 +126,9 @@ test(
       committed: true,
     })
     equal(ended.errorCode, Code.PRODUCER_FENCED)
-    deepStrictEqual(await read(broker, true), ['0a', '1b', '3held', '5new'])
-    deepStrictEqual(await eventsOf(broker, 'v2'), ['x', 'y', 'z', 'held', 'new'])
+    deepStrictEqual(await read(broker, true), ['0a', '1b', '2held', '3new'])
+    deepStrictEqual(await eventsOf(broker, 'v1'), ['a', 'b', 'held'])
+    deepStrictEqual(await eventsOf(broker, 'v2'), ['x', 'y', 'z', 'new'])
   }),
 )
 

@@ -9,7 +9,7 @@ import { Kind } from './partition/entries.ts'
 import type { Partition } from './partition/partition.ts'
 import type { PartitionName, Partitions } from './partition/partitions.ts'
 import { readBatches } from './partition/reader.ts'
-import type { Inheritance } from './partition/state.ts'
+import { type Inheritance, PRODUCERS_PER_ENTRY } from './partition/state.ts'
 import { type LeaderCall, View, type ViewName } from './partition/view.ts'
 import { type BrokerEnv, unknownTopic, unknownTopicId, withTimeout, unlessMoving } from './env.ts'
 import type { Topics } from './topics.ts'
@@ -17,8 +17,6 @@ import type { Topics } from './topics.ts'
 const READY = { ms: 10_000, code: Code.NOT_LEADER_OR_FOLLOWER }
 const POLL_MS = 100
 const CARRIED_BYTES = 1024 * 1024
-/** The most recent ones. More would not fit into an entry. */
-const PRODUCERS_MAX = 20_000
 /** Above the offsets of any stream. If the old end is unknown, consumers must get OFFSET_OUT_OF_RANGE, not the wrong records. */
 const UNKNOWN_END = 2 ** 40
 
@@ -131,7 +129,7 @@ export class Aliases {
         const view = await this.open(request, signal)
         const { log, follower } = view.partition
         const { state } = log
-        await follower.catchUp('all', signal)
+        await follower.catchUp(signal)
         if (log.isCopy ? state.cursors.size + state.open.size > 0 : !follower.isSealed) throw notYet()
         while (state.open.size > 0) {
           await this.#parts.abortTransactionsIn(log.topic.scope, log.topic.name)
@@ -148,7 +146,7 @@ export class Aliases {
         const from = Math.max(request.from - shift, state.copiedTo)
         if (from >= state.heldTo) {
           const ends = [0, ...(state.switched?.shifts ?? [])].map((by) => state.end + by)
-          return { ends, producers: [...state.producers].slice(-PRODUCERS_MAX) }
+          return { ends, producers: [...state.producers].slice(-PRODUCERS_PER_ENTRY) }
         }
         const range = { from, until: state.heldTo, bytesMax: CARRIED_BYTES, atLeastOne: true }
         const { entries, batches, end } = await readBatches(log, range)
@@ -178,7 +176,7 @@ export class Aliases {
     await follower.refresh.run()
     const { continues } = follower
     if (continues === undefined) return
-    if (log.isCopy || state.switched?.epoch !== continues.epoch) await follower.catchUp('all')
+    if (log.isCopy || state.switched?.epoch !== continues.epoch) await follower.catchUp()
     const { switched } = state
     if (switched?.epoch !== continues.epoch) throw notYet()
     // A mirror gets the result from its source.
@@ -226,12 +224,7 @@ function withOffsetsMoved(producers: Inheritance['producers'], by: number): Inhe
     id,
     {
       ...producer,
-      batches: batches.map(([sequence, count, offset, timestamp]) => [
-        sequence,
-        count,
-        offset + by,
-        timestamp,
-      ]),
+      batches: batches.map(([sequence, count, offset, ...rest]) => [sequence, count, offset + by, ...rest]),
     },
   ])
 }

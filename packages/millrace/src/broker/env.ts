@@ -128,6 +128,11 @@ export function unlessMoving(error: unknown): false {
   return false
 }
 
+/** A node that has been replaced answers from its old state until it notices. */
+export function outOfDate(): KafkaError {
+  return new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, 'The controller and the segments disagree. Retry')
+}
+
 export function unknownTopic(name: string): KafkaError {
   return new KafkaError(Code.UNKNOWN_TOPIC_OR_PARTITION, `There is no such topic or partition: ${name}`)
 }

@@ -206,7 +206,7 @@ export class Mirrors implements MirroredTopics {
     openForMirror: (name) =>
       this.#using(name, async ({ follower, log }) => {
         // The cut has fewer entries if this fails, and the next round has the others.
-        await withTimeout(log.env.host.clock, NUMBERING, (signal) => follower.catchUp('all', signal)).catch(
+        await withTimeout(log.env.host.clock, NUMBERING, (signal) => follower.catchUp(signal)).catch(
           () => undefined,
         )
         return {}

@@ -95,7 +95,10 @@ class Service implements TopicService {
     return this.#infoOf(topic)
   }
 
-  async append(name: TopicName & { partition: number }, records: readonly Envelope[]): Promise<number> {
+  async append(
+    name: TopicName & { partition: number },
+    records: readonly Envelope[],
+  ): Promise<number | undefined> {
     const broker = this.#broker
     const { partition } = name
     const found = await broker.topics.find(name.scope, name.topic, partition)

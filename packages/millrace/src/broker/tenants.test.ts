@@ -114,7 +114,7 @@ test(
 
 // A topic stores only the batches, and keeps the aborted ones.
 for (const [kind, policy, gzip, expected] of [
-  ['a plain stream', { scaling: { segments: 1 } }, true, [3, 3, 2, 1]],
+  ['a stream', { scaling: { segments: 1 } }, true, [3, 3, 2, 1]],
   ['a topic', { partitions: 1 }, false, [3, 3, 3, 3]],
   ['a compressed topic', { partitions: 1 }, true, [0, 0, 0, 0]],
 ] as const)
@@ -144,7 +144,8 @@ for (const [kind, policy, gzip, expected] of [
       const counts = [await values()]
       for (const end of ends) {
         succeeded(await client.request('EndTxn', 3, end))
-        await broker.world.sleep(1000)
+        // An inbox is emptied with the next cleaning.
+        await broker.world.sleep(16_000)
         counts.push(await values())
       }
       deepStrictEqual(counts, expected)

@@ -673,7 +673,8 @@ function assemble(
     takesWritesOfSet: async (at) => (await sets.writingTo(at, at.stream)) !== undefined,
     hasTransactions: async (at, record) =>
       transactions.firstEpoch(at) !== Infinity ||
-      (record.topic?.layout !== undefined && (await heldIn(at, record)).some(({ from, to }) => from < to)),
+      ((record.settings.kind === 'topic' || record.topic?.hasInboxes === true) &&
+        (await heldIn(at, record)).some(({ from, to }) => from < to)),
     mirrorsOfScope: (at) => ledger.holdersOf(at),
   })
   /** What the remaining parts work on. */

@@ -44,7 +44,7 @@ test(
   "topics: no scale may span a border, and a partition's first segment stays in its container",
   withBroker(async (broker) => {
     const stream = streamOf(broker)
-    await stream.create({ scaling: { eventsPerSecond: 1e6, segmentsMin: 2 } })
+    await stream.create({ scaling: { eventsPerSecond: 1e6, segmentsMin: 2 }, metadata: false })
     const where = { topic: 't', partition: 1 }
     const containers = new Set<number>()
     for (const segments of [2, 4, 8, 2, 6, 4]) {

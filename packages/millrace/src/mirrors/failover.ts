@@ -31,6 +31,7 @@ import {
   segmentsOfEpoch,
 } from '../controller/stream/history.ts'
 import {
+  bordersInForce,
   changeStream,
   deletion,
   type Permit,
@@ -40,7 +41,7 @@ import {
   withAttributesPending,
 } from '../controller/stream/lifecycle.ts'
 import type { MirrorRecord } from '../controller/stream/mirror.ts'
-import { bordersOf, cutAt } from '../controller/stream/partitions.ts'
+import { cutAt } from '../controller/stream/partitions.ts'
 import { withSubscriptions } from '../controller/stream/queues.ts'
 import { refuse, rejectionOf } from '../controller/stream/refusal.ts'
 import type { ScopeTable, StreamOutcome } from '../controller/stream/streams.ts'
@@ -774,13 +775,11 @@ export class Failover implements CopierHooks {
     await replica.change((now) => {
       const { mirror, ...record } = withoutLaterPartitions(now)
       if (mirror.stop?.code === 'promoting' || record.state.kind === 'sealed') return now
-      const open = currentSegments(record)
+      const [open, borders] = [currentSegments(record), bordersInForce(record)]
       const scaled = changeStream(record, {
         kind: 'scale',
         seal: open.map(({ id }) => id),
-        into: open.flatMap((segment) =>
-          cutAt(bordersOf(record.topic?.layout ?? { partitions: [] }), segment),
-        ),
+        into: open.flatMap((segment) => cutAt(borders, segment)),
         leastNumber: nextSegmentNumber(record) + NUMBERS_SKIPPED + host.random.integer(NUMBERS_SKIPPED),
         nowMs: host.clock.now(),
         cause: 'manual',

@@ -17,7 +17,8 @@ import {
 import {
   isCompacted,
   OWN_CONFIGS,
-  PARTITION_SEGMENTS,
+  type PartitionPart,
+  partitionPartsOf,
   partitionSegmentName,
   type Topic,
   topicOfStream,
@@ -232,7 +233,7 @@ export class TopicCopies implements CopierHooks {
       )
       await inParallel([...homes], CALL_CONCURRENCY, async (home) => {
         if (await this.#isContinued(context, source, home)) return
-        for (const which of PARTITION_SEGMENTS)
+        for (const which of partitionPartsOf(record.settings.kind))
           await segments.deleteSegment(partitionSegmentName(name, home, which))
       })
       replica.forgetLengths()
@@ -364,7 +365,7 @@ export async function atBroker<T>(
 function eachPartition(
   { name }: CopyContext,
   { partitions, cuts }: TopicRound,
-  work: (nameOf: (which: (typeof PARTITION_SEGMENTS)[number]) => string, cut: PartitionCut) => Promise<void>,
+  work: (nameOf: (which: PartitionPart) => string, cut: PartitionCut) => Promise<void>,
 ): Promise<void> {
   return inParallel([...partitions.entries()], CALL_CONCURRENCY, ([index, { home }]) =>
     work((which) => partitionSegmentName(name, home, which), cuts[index]!),

@@ -27,7 +27,7 @@ test('node calls: creating or resetting a Kafka group needs `read` on the group 
     const { info } = await controller.describeKafkaGroup(request, as('both'))
     deepStrictEqual(
       info?.offsets.map((one) => one.offset),
-      [offset],
+      [offset, 0, 0, 0, 0, 0, 0, 0],
     )
   }
 })

@@ -156,6 +156,11 @@ export class Fifo<T> {
     return this.#items[this.#first]
   }
 
+  /** The item that has `nth` others before it. */
+  at(nth: number): T | undefined {
+    return this.#items[this.#first + nth]
+  }
+
   push(item: T): void {
     this.#items.push(item)
   }

@@ -149,7 +149,6 @@ export class BaseWriter {
       timestampMax: this.#timestampMax,
       size: 0,
       atMs: 0,
-      isAhead: false,
     })
     this.#offset += entry.count
     if (request.length > APPEND_BYTES_MAX || env.store.isDiskFull || 'refused' in container.submit(request))

@@ -86,8 +86,8 @@ export class HeadCursor {
 
   async #stopAt(entry: StoredEntry, head: number): Promise<void> {
     const log = this.#log
-    const { kind, segment, from, position } = entry
-    if (head > from && (log.isTopic || kind === Kind.run || kind === Kind.split)) {
+    const { segment, from, position } = entry
+    if (head > from && (log.isTopic || entry.count > 0)) {
       const first = log.isTopic
         ? (await readPlaced(log, entry)).find((one) => one.from >= head)?.record
         : (await retainedRecords(log, entry))[0]

@@ -16,7 +16,7 @@ import {
   type Place,
 } from '../partition/entries.ts'
 import type { OrderLog } from '../partition/order-log.ts'
-import { readBatches } from '../partition/reader.ts'
+import { startOfPick } from '../partition/picks.ts'
 
 export interface PlacedRecord extends Place {
   readonly record: KafkaRecord
@@ -99,24 +99,20 @@ async function cutOfStream(log: OrderLog, offset: number, isEnough?: IsEnough): 
   const cut = new Map<bigint, number>()
   /** The segments with an event that stays. */
   const blocked = new Set<bigint>()
-  let [heldTo, copiedTo] = [0, 0]
   // Only the next entry with events tells where those of a hole have ended.
   let hole: 'open' | 'passed' | undefined
   scanning: for await (const page of log.entries.pages(log.entries.segment.startOffset)) {
     for (const entry of page) {
-      const { kind, segment, from, length, isAhead } = entry
-      if (entry.offset > offset && copiedTo >= heldTo && hole !== 'open') break scanning
+      const { kind, segment, from, length } = entry
+      if (entry.offset > offset && hole !== 'open') break scanning
       if (kind === Kind.lost && endOffsetOf(entry) > offset) break scanning
       if (kind === Kind.lost) hole = 'open'
       else if (length > 0) hole &&= 'passed'
-      if (kind === Kind.held && entry.offset < offset) heldTo = endOffsetOf(entry)
-      if (kind === Kind.copied) copiedTo = entry.mark
       if (blocked.has(segment)) continue
       if (kind === Kind.finished) cut.set(segment, -1)
       if (length === 0) continue
       if (endOffsetOf(entry) > offset) blocked.add(segment)
-      if (!isAhead)
-        cut.set(segment, blocked.has(segment) ? await firstKept(log, entry, offset) : from + length)
+      cut.set(segment, blocked.has(segment) ? await firstKept(log, entry, offset) : from + length)
     }
     if (isEnough?.(cut)) break
   }
@@ -132,22 +128,15 @@ async function cutOfStream(log: OrderLog, offset: number, isEnough?: IsEnough): 
   return cut
 }
 
-/** Where the entry's first event from this offset on begins. It counts from the end, because its first events may be gone. */
+/** Where the run's first event from this offset on begins. It counts from the end, because its first events may be gone. */
 async function firstKept(log: OrderLog, entry: Entry, offset: number): Promise<number> {
-  const { kind, segment, from, length } = entry
-  if ((kind !== Kind.copied && entry.offset >= offset) || offset < log.state.start) return from
-  const until = endOffsetOf(entry)
-  const { batches, end } = await readBatches(log, { from: offset, until, bytesMax: 0, atLeastOne: true })
+  const { segment, from, length } = entry
+  if (entry.body.length > 0) return startOfPick(entry, Math.max(0, offset - entry.offset))
+  if (entry.offset >= offset || offset < log.state.start) return from
   const start = Math.max(from, await headIn(log, segment))
   const events =
-    end === until &&
-    start < from + length &&
-    (await log.source.read(segment, start, from + length).catch(acceptedLoss))
+    start < from + length && (await log.source.read(segment, start, from + length).catch(acceptedLoss))
   if (!Buffer.isBuffer(events)) return from
-  // Only an envelope can hold a tombstone.
-  const kept = decodeRecords(batches.at(-1)!).filter(
-    (one) => one.offset >= offset && (one.value !== null || log.topic.kind !== undefined),
-  )
   const starts = []
   for (
     let at = 0;
@@ -155,5 +144,5 @@ async function firstKept(log: OrderLog, entry: Entry, offset: number): Promise<n
     at += EVENT_HEADER_BYTES + events.readUInt32BE(at + 4)
   )
     starts.push(start + at)
-  return kept.length === 0 ? from + length : (starts.at(-kept.length) ?? from)
+  return starts.at(offset - endOffsetOf(entry)) ?? from
 }

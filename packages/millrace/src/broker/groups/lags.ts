@@ -108,8 +108,8 @@ async function firstRecord(log: OrderLog, from: number): Promise<Pick<Entry, 'of
       }
   const next = Math.max(from, baseEnd)
   return firstEntry(entries, entries.positionOf(next), ({ kind, offset, count, body }) => {
-    if (offset + count <= next) return false
+    if (count === 0 || offset + count <= next) return false
     if (kind === Kind.held) return state.isCommitted(headerOf(body))
-    return kind === Kind.run || kind === Kind.split || kind === Kind.whole
+    return kind === Kind.run || kind === Kind.whole
   })
 }

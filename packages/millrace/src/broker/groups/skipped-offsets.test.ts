@@ -12,7 +12,7 @@ import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { GAP_OFFSETS } from '../partition/order-log.ts'
 
-const KINDS = { topic: { partitions: 1 }, stream: {} }
+const KINDS = { topic: { partitions: 1 }, stream: { scaling: { segments: 1 } } }
 
 /** Kafka's tools, on the topic `t`. */
 class Tools extends Kafka {

@@ -17,7 +17,7 @@ import { readOnlyText } from '../../protocol/segment/segment-copy.ts'
 import { readOnlySourceOf } from '../../segment-store/state/read-only.ts'
 import type { Segment } from '../../segment-store/state/segment.ts'
 import type { Leader, LeaderRefusal, Leaders } from '../../segment-store/wire/leaders.ts'
-import { type BrokerEnv, isMoving, unknownTopic, withTimeout } from '../env.ts'
+import { type BrokerEnv, isMoving, isServed, unknownTopic, untilDurable, withTimeout } from '../env.ts'
 import type { Partition } from '../partition/partition.ts'
 import { isNotHere, type PartitionName, type Partitions } from '../partition/partitions.ts'
 import type { HoldCalls } from '../queues/holds.ts'
@@ -42,7 +42,8 @@ interface Held extends HeldRange {
 }
 
 export interface LeaderCalls {
-  heldRange(request: PartitionName & { fence?: Fence | undefined }): Promise<Held>
+  /** `log` names the order log of a stream's partition, which may never have been opened. */
+  heldRange(request: PartitionName & { log?: string; fence?: Fence | undefined }): Promise<Held>
 }
 
 type Calls = LeaderCalls & HoldCalls & Pick<QueueCalls, 'countJobs'>
@@ -172,9 +173,20 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
   readonly calls: LeaderCalls = {
     heldRange: (request) =>
       withTimeout(this.#parts.env.host.clock, READY, async (signal) => {
-        const { log, native, follower } = await this.#parts.partitions.open(request, signal)
+        const { env, partitions } = this.#parts
+        const container = request.log === undefined ? undefined : env.store.containerOf(request.log)
+        // The controller creates that log under the lock that a drain has, so no producer can pass.
+        if (container && isServed(env.store, container) && container.find(request.log!) === undefined) {
+          if (env.store.isNode) container.touch()
+          return orAborted(untilDurable(container, Code.NOT_LEADER_OR_FOLLOWER), signal).then(() => NOTHING)
+        }
+        const { log, native, follower, inbox } = await partitions.open(request, signal)
         const open = request.fence && native.fence(request.fence.admitted)
-        const range = follower.isSealed ? NOTHING : { from: log.state.copiedTo, to: log.state.heldTo }
+        const held = inbox
+          ? { from: 0, to: inbox.backlog }
+          : { from: log.state.copiedTo, to: log.state.heldTo }
+        const range = follower.isSealed ? NOTHING : held
+        if (request.fence && inbox?.backlog === 0) inbox.handOver()
         await orAborted(log.confirm(), signal)
         return { ...range, ...(open && { open }) }
       }),
@@ -191,14 +203,20 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
             scope: topic.scope,
             topic: topic.name,
             partition,
+            ...(topic.kind !== 'topic' && {
+              log: partitionSegmentName(topic, topic.partitions[partition]!.home, 'log'),
+            }),
             fence,
           },
           broker.env.tasks.signal,
         )
-        .catch((error: unknown) => {
+        .catch(async (error: unknown) => {
           // A corrupt partition must not keep its topic from being sealed and deleted.
-          if (isCorruption(error)) return NOTHING
-          throw error
+          if (!isCorruption(error)) throw error
+          // A sealed stream could not take the commit of a transaction that is open in that inbox.
+          if (fence && topic.kind !== 'topic')
+            await broker.abortTransactionsIn(topic.scope, topic.name).catch(() => undefined)
+          return NOTHING
         }),
     )
   }

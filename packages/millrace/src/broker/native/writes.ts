@@ -160,7 +160,7 @@ export class NativeWrites implements Leader {
   }
 
   /**
-   * Keeps Kafka's transactions from beginning, also after a fail-over, until the controller releases the stream's lock. Those in
+   * Keeps Kafka's transactions from beginning, and an inbox from taking any batch. That lasts, also after a fail-over, until the controller releases the stream's lock. Those in
    * `admitted` may begin until the next call. Returns the open ones.
    */
   fence(admitted: readonly string[]): string[] {
@@ -186,7 +186,8 @@ export class NativeWrites implements Leader {
     const { env, topic } = this.#log
     const fences = this.#fences
     await orAborted(env.topics('settle', { scope: topic.scope, stream: topic.stream, id: topic.id }), signal)
-    await this.#partition.follower.catchUp('home', signal)
+    const { follower } = this.#partition
+    await (this.#log.isTopic ? follower.catchUp(signal) : orAborted(follower.refresh.run(), signal))
     if (this.#log.isOver) throw this.#log.signal.reason
     if (this.#fences !== fences) return
     this.#setDraining(LONG_MIN)

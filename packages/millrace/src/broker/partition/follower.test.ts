@@ -16,6 +16,15 @@ function streamOf({ store }: SimBroker) {
   })
 }
 
+/** A queue's first use leaves the stream with one partition. */
+async function withOnePartition(broker: SimBroker): Promise<ReturnType<typeof streamOf>> {
+  const stream = streamOf(broker)
+  await stream.create()
+  await stream.queue('first').create()
+  await stream.queue('first').delete()
+  return stream
+}
+
 function round(nth: number): string[] {
   return Array.from('abcdefgh', (key) => `${key}${nth}`)
 }
@@ -40,15 +49,25 @@ for (const isLive of [true, false])
         for (const value of round(9)) await Promise.all([kept.write(value), dropped.write(`${value}!`)])
         await Promise.all([kept.commit(), dropped.abort()])
       }
-      const records = await broker.client.readAll('t')
-      deepStrictEqual(byKey(records.map(({ value }) => value)), byKey([0, 1, 2, 3, 9, 4].flatMap(round)))
+      const read = () =>
+        Promise.all(range(0, 8).map((partition) => broker.client.readAll({ topic: 't', partition })))
+      const partitions = await read()
       deepStrictEqual(
-        records.map(({ offset }) => offset),
-        range(0, 48),
+        byKey(partitions.flat().map(({ value }) => value)),
+        byKey([0, 1, 2, 3, 9, 4].flatMap(round)),
       )
+      ok(partitions.filter(({ length }) => length > 0).length > 3)
+      for (const records of partitions)
+        deepStrictEqual(
+          records.map(({ offset }) => offset),
+          range(0, records.length),
+        )
       await broker.restart()
-      strictEqual((await broker.client.produce('t', ['z'])).baseOffset, 48)
-      deepStrictEqual((await broker.client.readAll('t')).slice(0, 48), records)
+      succeeded(await broker.client.produce('t', ['z']))
+      deepStrictEqual(
+        (await read()).map((records) => records.filter(({ value }) => value !== 'z')),
+        partitions,
+      )
       strictEqual((await readAll(stream)).length, 49)
     }),
   )
@@ -56,7 +75,7 @@ for (const isLive of [true, false])
 test(
   'kafka follower: an event has its time of arrival, by which consumers can seek',
   withBroker(async (broker) => {
-    const stream = streamOf(broker)
+    const stream = await withOnePartition(broker)
     const times: number[] = []
     await broker.client.request('ApiVersions', 0, {})
     for (const nth of range(0, 3)) {
@@ -80,7 +99,7 @@ test(
     const values = ['a', 'a'.repeat(300_000), 'a'.repeat(8_000_000), 'aa']
     for (const value of values) await streamOf(broker).write(value)
     deepStrictEqual(
-      (await broker.client.values('t')).map((value) => value!.length),
+      (await broker.client.valuesByPartition('t')).flat().map((value) => value!.length),
       values.map(({ length }) => length),
     )
   }),
@@ -90,6 +109,7 @@ test(
   'kafka follower: a consumer is told if events were truncated before they had offsets',
   withBroker(async (broker) => {
     const stream = streamOf(broker)
+    await stream.create({ scaling: { eventsPerSecond: 1e6 }, metadata: false })
     await stream.writeAll(round(0))
     await stream.truncate(await stream.cut('tail'))
     await stream.writeAll(round(1))
@@ -109,7 +129,7 @@ test(
 test(
   'kafka follower: a truncation that overtakes it deletes nothing after the cut',
   withBroker(async (broker) => {
-    const stream = streamOf(broker)
+    const stream = await withOnePartition(broker)
     await stream.write('x')
     await stream.scale(2)
     await stream.truncate('tail')
@@ -150,7 +170,7 @@ test(
 test(
   'kafka follower: the bytes of a byte stream are an error after the last event',
   withBroker(async (broker) => {
-    await streamOf(broker).write('a')
+    await (await withOnePartition(broker)).write('a')
     const container = broker.server.store.containerOf('default/t/0.#epoch.0')
     const [segment, data] = [
       container.find('default/t/0.#epoch.0')!,
@@ -177,7 +197,7 @@ test(
     await streamOf(broker).seal()
     for (const _ of ['before', 'after']) {
       strictEqual((await broker.client.produce('t', ['c'])).errorCode, Code.POLICY_VIOLATION)
-      deepStrictEqual(await broker.client.values('t'), ['a', 'b'])
+      deepStrictEqual((await broker.client.valuesByPartition('t')).flat().map(String).toSorted(), ['a', 'b'])
       await broker.restart()
     }
   }),
@@ -191,7 +211,10 @@ test(
     await streamOf(broker).delete()
     strictEqual((await broker.client.produce('t', ['c'])).errorCode, Code.UNKNOWN_TOPIC_OR_PARTITION)
     await streamOf(broker).create()
-    strictEqual((await broker.client.produce('t', ['d'])).baseOffset, 0)
-    deepStrictEqual(await broker.client.values('t'), ['d'])
+    succeeded(await broker.client.produce('t', ['d']))
+    deepStrictEqual(
+      (await broker.client.readAll('t')).map(({ offset, value }) => [offset, value]),
+      [[0, 'd']],
+    )
   }),
 )

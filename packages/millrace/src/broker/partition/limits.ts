@@ -1,5 +1,6 @@
 /** The configs of a topic that take effect in its partitions, with Kafka's defaults. */
-import { headerOf, Records, type SplitBatch } from '../../protocol/kafka/batch.ts'
+import type { MeasuredBatch } from '../../protocol/kafka/batch-events.ts'
+import { headerOf, Records } from '../../protocol/kafka/batch.ts'
 import { type BadRecord, badRecords, Code } from '../../protocol/kafka/errors.ts'
 import { isCompacted, isDeleting, type Topic } from '../../protocol/kafka/topics.ts'
 
@@ -76,7 +77,7 @@ export function limitsOf({ configs }: Pick<Topic, 'configs'>): Limits {
 export function checkRecordLimits(
   { compaction, recordBytesMax, timestampMs, usesAppendTime }: Limits,
   batch: Buffer,
-  measured: Pick<SplitBatch, 'minTimestamp' | 'maxTimestamp' | 'hasNullKey' | 'maxRecordBytes'>,
+  measured: MeasuredBatch,
   { nowMs, namedMax }: { readonly nowMs: number; readonly namedMax: number },
 ): void {
   const { before, after } = timestampMs

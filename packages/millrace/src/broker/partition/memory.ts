@@ -41,6 +41,12 @@ class Decompressed {
     return this.#bytes < this.#bytesMax ? undefined : this.#released.next(signal)
   }
 
+  /** Runs `work` as soon as there is room for another batch. */
+  async whenFree<T>(signal: AbortSignal, work: () => T): Promise<T> {
+    while (this.#bytes >= this.#bytesMax) await this.#released.next(signal)
+    return work()
+  }
+
   hold(bytes: number, until: Promise<unknown>): void {
     const release = (): void => {
       this.#bytes -= bytes

@@ -27,7 +27,9 @@ for (const kind of ['topic', 'stream'])
   test(
     `kafka partition: keeps keys, headers and null values, and the ${kind} gets the values`,
     withBroker(async (broker) => {
-      await (kind === 'topic' ? broker.createTopic('t') : streamOf(broker).create({ metadata: false }))
+      await (kind === 'topic'
+        ? broker.createTopic('t')
+        : streamOf(broker).create({ scaling: { segments: 1 } }))
       const records = [
         { key: 'k', value: 'a', timestamp: 5, headers: { trace: '1' } },
         { key: 'k', value: null, timestamp: 4, headers: {} },
@@ -200,7 +202,7 @@ for (const kind of ['topic', 'stream'])
           ({ name, localFrom, length }) =>
             name.startsWith('default/t/') && length > 0 && localFrom === length,
         )
-        strictEqual(archived.length, kind === 'topic' ? 1 : 2)
+        strictEqual(archived.length, kind === 'topic' ? 1 : 3)
         deepStrictEqual(await readAll(streamOf(broker)), values)
         deepStrictEqual(await broker.client.values('t'), values)
         await streamOf(broker).delete()

@@ -1,5 +1,6 @@
 /** Checks a producer's records against the schemas of their stream. Tombstones pass, and keys are not checked. */
-import { decodeRecords, splitBatch } from '../../protocol/kafka/batch.ts'
+import { valuesOf } from '../../protocol/kafka/batch-events.ts'
+import { decodeRecords } from '../../protocol/kafka/batch.ts'
 import { InvalidRecordsError } from '../../protocol/kafka/errors.ts'
 import { type EventsToCheck, SCHEMA_ID_HEADER } from '../../protocol/admin/schemas.ts'
 import type { BrokerEnv } from '../env.ts'
@@ -13,7 +14,7 @@ export function checkRecords(
   validation: Pick<EventsToCheck, 'stream' | 'validate'>,
   batch: Buffer,
 ): { readonly bytes: number; readonly done: Promise<void> } | undefined {
-  const { events } = splitBatch(batch)
+  const events = valuesOf(batch)
   if (validator.accepts({ ...validation, data: [events] })) return undefined
   const records = decodeRecords(batch).filter(({ value }) => value !== null)
   const indexes = records.map(({ offset }) => offset - Number(batch.readBigInt64BE(0)))
@@ -22,7 +23,7 @@ export function checkRecords(
     // A view would keep the decompressed batch in memory.
     return id ? Buffer.from(id) : undefined
   })
-  const checked = validator.check({ ...validation, data: [Buffer.from(events)], headers }, RECORD_ERRORS_MAX)
+  const checked = validator.check({ ...validation, data: [events], headers }, RECORD_ERRORS_MAX)
   const done = checked.then((invalid) => {
     if (invalid.length === 0) return
     store.invalidEvents += invalid.length

@@ -13,7 +13,7 @@ export async function offsetOfArrival(
   wallMs: number,
   signal: AbortSignal,
 ): Promise<number> {
-  await follower.catchUp('all', signal)
+  await follower.catchUp(signal)
   const { copiedTo } = log.state
   await log.durable()
   const tail = Math.min(copiedTo, log.visible.stable)
@@ -50,7 +50,7 @@ async function firstSince(log: OrderLog, wallMs: number): Promise<number> {
       first = Math.min(first, offset)
       // A transaction's events arrive at its commit, but have their offsets from before. Batches are copied in order.
       if (kind === Kind.copied) return Math.min(first, await startOfBatch(log, mark))
-      if (state.heldTo === 0 || kind === Kind.split || kind === Kind.whole) return first
+      if (state.heldTo === 0 || kind === Kind.whole) return first
     }
   return first
 }

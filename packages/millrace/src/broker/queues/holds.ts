@@ -79,7 +79,7 @@ export class QueueHolds {
       const { clock } = log.env.host
       let end = Infinity
       await within(clock, CATCH_UP_MS, async (over) => {
-        await follower.catchUp('all', over)
+        await follower.catchUp(over)
         end = log.state.end
       })
       const first = await cleaner.holdLock.run(() => this.first(partition))

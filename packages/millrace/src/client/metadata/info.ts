@@ -4,7 +4,7 @@ import { dateOf } from '../../base/date.ts'
 import { greatestOf, leastOf } from '../../base/collections/extremes.ts'
 import type { MirrorStatus } from '../../protocol/admin/mirrors.ts'
 import type { ExpiryObstacle } from '../../protocol/admin/policy.ts'
-import { PARTITION_SEGMENTS, partitionSegmentName } from '../../protocol/kafka/topics.ts'
+import { partitionPartsOf, partitionSegmentName } from '../../protocol/kafka/topics.ts'
 import { showSegmentId, writtenName } from '../../protocol/names.ts'
 import { ORDER_LOG } from '../../protocol/segment/segment-attributes.ts'
 import { showCut, type StreamCut, taggedBy, tailOf } from '../read/cuts.ts'
@@ -206,7 +206,7 @@ async function batchesOf(
   const names = [...new Set(logs)].flatMap((log) =>
     log === undefined
       ? []
-      : PARTITION_SEGMENTS.map((which) => partitionSegmentName(metadata.info, Number(log), which)),
+      : partitionPartsOf('topic').map((which) => partitionSegmentName(metadata.info, Number(log), which)),
   )
   return Promise.all(
     names.map(async (segment) => {

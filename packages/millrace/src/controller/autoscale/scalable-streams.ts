@@ -2,10 +2,11 @@
 import type { Clock } from '../../base/host.ts'
 import { type ScalingPolicy, ScaleType } from '../../protocol/controller/messages.ts'
 import { parseRejection } from '../../protocol/controller/rejection.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
 import { byKey, type KeyRange } from '../../protocol/key-range.ts'
 import type { StreamName } from '../../protocol/names.ts'
 import type { Scopes } from '../scopes.ts'
-import { isSealed, type StreamRecord } from '../stream/lifecycle.ts'
+import { bordersInForce, isElastic, isSealed, type StreamRecord } from '../stream/lifecycle.ts'
 import {
   currentSegments,
   findEpoch,
@@ -13,9 +14,10 @@ import {
   overlapping,
   segmentsBetweenEpochs,
 } from '../stream/history.ts'
+import { bordersOf, cutAt } from '../stream/partitions.ts'
 import { refuse, type Refused } from '../stream/refusal.ts'
 import type { Epoch, StreamSegment } from '../stream/segment.ts'
-import type { StreamOutcome, Streams } from '../stream/streams.ts'
+import type { ScopeTable, StreamOutcome, Streams } from '../stream/streams.ts'
 
 export interface ScalableStreams {
   /** Undefined if the stream does not exist. */
@@ -90,9 +92,42 @@ export function scalableStreams(
       const open = await scopes.open(scope)
       const outcome =
         open === undefined ? 'missing' : await streams.scale(open, stream, change).catch(asRefusal)
-      return outcome === 'missing' || 'refused' in outcome ? outcome : 'done'
+      if (outcome === 'missing' || 'refused' in outcome) return outcome
+      if (change.into.length > change.seal.length) await cutAtPartitions(streams, open!, stream)
+      return 'done'
     },
   }
+}
+
+/**
+ * Cuts the segments of a stream that scales at the borders of its partitions, so that each has only one follower. Followers can
+ * pick their events without that. So it gives way to any refusal, and spends neither guaranteed capacity nor all of a quota.
+ */
+export async function cutAtPartitions(
+  streams: Pick<Streams, 'read' | 'scale'>,
+  open: ScopeTable,
+  stream: string,
+): Promise<void> {
+  const record = await streams.read(open, stream)
+  if (record?.topic?.layout === undefined || !isElastic(record) || record.settings.guaranteedBytesPerSecond)
+    return
+  const borders = bordersOf(record.topic.layout)
+  const shared = currentSegments(record).filter((segment) => cutAt(borders, segment).length > 1)
+  if (shared.length === 0) return
+  const seal = shared.map(({ id }) => id)
+  const into = shared.flatMap((segment) => cutAt(borders, segment))
+  await streams
+    .scale(open, stream, {
+      seal,
+      into,
+      cause: 'policy',
+      detail: `${borders.length} partitions`,
+      isForReaders: true,
+    })
+    .catch((error: unknown) => {
+      const isFull = error instanceof ControllerError && error.code === 'resource-exhausted'
+      if (!isFull && parseRejection(error) === undefined) throw error
+    })
 }
 
 function asRefusal(error: unknown): Refused {
@@ -113,7 +148,7 @@ export function describeStream(
   time: { readonly nowMs: number; readonly withinMs: number },
 ): StreamDescription {
   const ageOf = splitAges(record, time)
-  const borders = new Set(record.topic?.layout?.partitions.map(({ low }) => low))
+  const borders = new Set(bordersInForce(record))
   const { scalingPolicy, kind, guaranteedBytesPerSecond = 0n } = record.settings
   return {
     policy: scalingPolicy,

@@ -74,7 +74,7 @@ interface Delay {
 
 /** A deletion between its two phases. */
 interface Attempt {
-  /** The lengths of the order logs, from before they were found to have no open transaction. */
+  /** The lengths of the order logs and inboxes, from before they were found to have no open transaction. */
   readonly logLengths: readonly number[]
   readonly permit: Verdict['permit']
   failure?: { readonly error: unknown }
@@ -293,12 +293,12 @@ export class Expirer implements ExpiryHooks {
   async #withTruncatedWrites(at: Located, record: StreamRecord): Promise<StreamRecord> {
     const { state, expiry, truncatedWriteMs = 0 } = record
     if (state.kind !== 'truncating') return record
-    const ids = obsoleteIds(record, state.obsolete)
-    const written = await this.#askEach(at, ids, 'written', unlessCorrupt)
+    const names = obsoleteIds(record, state.obsolete).map((id) => segmentNameOfId(at.scope, at.stream, id))
+    const written = await this.#askEach(names, 'written', unlessCorrupt)
     if (written.length === 0) return record
     const next = { ...record, truncatedWriteMs: greatestOf([truncatedWriteMs, ...written]) }
     if (expiry === undefined) return next
-    const idleMs = leastOf(await this.#askEach(at, ids, 'idle', unlessCorrupt))
+    const idleMs = leastOf(await this.#askEach(names, 'idle', unlessCorrupt))
     return {
       ...next,
       expiry: { ...expiry, sinceMs: Math.max(expiry.sinceMs, this.#parts.time.now() - idleMs) },
@@ -309,33 +309,45 @@ export class Expirer implements ExpiryHooks {
   async #msLeft(at: Located, record: StreamRecord): Promise<number> {
     const { streams, time } = this.#parts
     const retained = await streams.ask(at, at.stream, { record, question: retainedSegments })
-    const ids = retained.map(({ id }) => id)
-    const ages = [time.ageOf(record.expiry!.sinceMs), ...(await this.#askEach(at, ids, 'idle'))]
+    // An inbox knows when a producer last learned of a stored batch.
+    const names = [
+      ...retained.map(({ id }) => segmentNameOfId(at.scope, at.stream, id)),
+      ...inboxesOf(at, record),
+    ]
+    const ages = [time.ageOf(record.expiry!.sinceMs), ...(await this.#askEach(names, 'idle'))]
     return periodInForce(record)! - leastOf(ages)
   }
 
   /** The answers of the segments that have had a write. */
   async #askEach(
-    { scope, stream }: StreamName,
-    ids: readonly bigint[],
+    names: readonly string[],
     about: 'written' | 'idle',
     guard = (answer: Promise<number | undefined>): Promise<number | undefined> => answer,
   ): Promise<number[]> {
-    const answers = await mapInParallel(ids, CALL_CONCURRENCY, (id) =>
-      guard(unlessMissing(this.#parts.segments.ask(segmentNameOfId(scope, stream, id), { about, value: 0 }))),
+    const answers = await mapInParallel(names, CALL_CONCURRENCY, (name) =>
+      guard(unlessMissing(this.#parts.segments.ask(name, { about, value: 0 }))),
     )
     return answers.filter((answer) => answer !== undefined)
   }
 
-  #logLengths(name: StreamName, { topic }: StreamRecord): Promise<number[]> {
-    return mapInParallel(topic?.layout?.partitions ?? [], CALL_CONCURRENCY, ({ home }) =>
-      this.#lengthOf(partitionSegmentName(name, home, 'log')),
+  #logLengths(name: StreamName, record: StreamRecord): Promise<number[]> {
+    const logs = (record.topic?.layout?.partitions ?? []).map(({ home }) =>
+      partitionSegmentName(name, home, 'log'),
+    )
+    return mapInParallel([...logs, ...inboxesOf(name, record)], CALL_CONCURRENCY, (log) =>
+      this.#lengthOf(log),
     )
   }
 
   async #lengthOf(segment: string): Promise<number> {
     return (await unlessMissing(this.#parts.segments.segmentState(segment)))?.writeOffset ?? 0
   }
+}
+
+function inboxesOf(name: StreamName, { topic }: StreamRecord): string[] {
+  return topic?.hasInboxes
+    ? topic.layout!.partitions.map(({ home }) => partitionSegmentName(name, home, 'inbox'))
+    : []
 }
 
 function nameOf({ scope, stream }: StreamName): string {

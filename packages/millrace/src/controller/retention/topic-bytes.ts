@@ -6,7 +6,7 @@ import { Mutex } from '../../base/concurrency/mutex.ts'
 import { mapInParallel } from '../../base/concurrency/queues.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import { eventsOfEntry, PLACE_END, placeOfEntry, REFERENCE_END } from '../../protocol/kafka/mirrors.ts'
-import { PARTITION_SEGMENTS, type PartitionRange, partitionSegmentName } from '../../protocol/kafka/topics.ts'
+import { partitionPartsOf, type PartitionRange, partitionSegmentName } from '../../protocol/kafka/topics.ts'
 import { splitSegmentId, type StreamName } from '../../protocol/names.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import { readAtLeast, unlessGone } from './boundaries.ts'
@@ -54,7 +54,7 @@ export async function measureTopic(
           : from + sum(own.map(({ id, end }) => (id < segment ? end : 0))),
     }
     const [log, ...bases] = await Promise.all(
-      PARTITION_SEGMENTS.map((which) =>
+      partitionPartsOf('topic').map((which) =>
         unlessGone(Entries.open(segments, partitionSegmentName(topic, home, which), homes)),
       ),
     )

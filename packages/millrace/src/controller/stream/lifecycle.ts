@@ -498,7 +498,7 @@ export function workOf(record: StreamRecord): readonly (readonly StreamWork[])[]
     case 'deleting':
       return [
         // The tombstone comes first: once a segment is deleted, a later incarnation must not reuse its number.
-        [{ kind: 'put-tombstone', nextNumber: nextSegmentNumber(record), firstNumber: firstNumber(record) }],
+        [{ kind: 'put-tombstone', nextNumber: unusedNumber(record), firstNumber: firstNumber(record) }],
         [{ kind: 'detach-subscribers' }, { kind: 'delete-mark' }],
         // A home without its order log would look corrupt to a reader.
         ...(record.settings.kind === 'topic' ? [each('delete-segment', [...everySegment(record)])] : []),
@@ -611,6 +611,24 @@ export function retainedSegments(record: StreamRecord): readonly StreamSegment[]
   return segmentsBetween(record, { from: headOf(record), to: tailFrontier(record) })
 }
 
+/** Whether the stream scales by itself, and stores the keys of its events. */
+export function isElastic({ settings: { kind, scalingPolicy } }: StreamRecord): boolean {
+  return kind === 'metadata' && scalingPolicy.scaleType !== ScaleType.FIXED_NUM_SEGMENTS
+}
+
+/** The partitions' borders, if no new segment may span them. Until a stream with metadata is cut there, it scales freely. */
+export function bordersInForce(record: History & Pick<StreamRecord, 'settings' | 'topic'>): number[] {
+  const borders = bordersOf(record.topic?.layout ?? { partitions: [] })
+  const spans = (segment: KeyRange): boolean => cutAt(borders, segment).length > 1
+  return record.settings.kind === 'metadata' && currentSegments(record).some(spans) ? [] : borders
+}
+
+/** No segment or order log of the stream has this number, or a higher one. */
+export function unusedNumber(record: StreamRecord): number {
+  const partitions = record.topic?.layout?.partitions ?? []
+  return partitions.reduce((number, { home }) => Math.max(number, home + 1), nextSegmentNumber(record))
+}
+
 function each(
   kind: 'set-tiering' | 'seal-segment' | 'delete-segment',
   segments: readonly StreamSegment[],
@@ -635,7 +653,11 @@ export function eachFence(record: StreamRecord): readonly SegmentWork[] {
   const orderLogs = new Map(record.topic?.layout?.partitions.map(({ low, home }) => [low, home]))
   const value = record.fence!
   // A sealed segment takes no writes, but it still confirms them.
-  return retainedSegments(record).map(({ id, low }) => ({
+  const retained = retainedSegments(record)
+  const lows = new Set(retained.map(({ low }) => low))
+  // No segment may begin where a partition does.
+  const shared = [...orderLogs.keys()].flatMap((low) => (lows.has(low) ? [] : { id: retained[0]!.id, low }))
+  return [...retained, ...shared].map(({ id, low }) => ({
     kind: 'set-fence',
     id,
     value,
@@ -719,7 +741,7 @@ function configure(
   if (isServed) return { record }
   const ids = open.map(({ id }) => id)
   const detail = `${isFixed ? '' : 'at least '}${minNumSegments} segments instead of ${open.length}`
-  const borders = bordersOf(record.topic?.layout ?? { partitions: [] })
+  const borders = bordersInForce(record)
   if (minNumSegments < borders.length)
     return refuse(
       'is-topic',
@@ -740,8 +762,7 @@ function scale(record: StreamRecord, event: Scale & { nowMs: number }): StreamCh
   const plan = planScale(record, event, record.settings.scalingPolicy.minNumSegments)
   if ('refused' in plan) return plan
   const { nowMs: startedAtMs, cause, detail } = event
-  const layout = record.topic?.layout
-  const borders = layout === undefined ? [] : bordersOf(layout)
+  const borders = bordersInForce(record)
   const spanning = plan.into.find((range) => cutAt(borders, range).length > 1)
   if (spanning !== undefined)
     return refuse(
@@ -773,7 +794,7 @@ function roll(record: StreamRecord, { epoch, transactions, nowMs }: Roll & { now
 function intermediate(record: StreamRecord, change: Parameters<typeof partsOf>[0]): readonly KeyRange[] {
   const parts = partsOf(change).filter(({ length }) => length > 1)
   if (currentSegments(record).length - parts.length + parts.flat().length <= SEGMENTS_MAX) return parts.flat()
-  const borders = bordersOf(record.topic?.layout ?? { partitions: [] })
+  const borders = bordersInForce(record)
   return joined(change.from).flatMap((range) => cutAt(borders, range))
 }
 

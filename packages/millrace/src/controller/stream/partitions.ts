@@ -1,7 +1,7 @@
 /**
- * What a stream must respect once Kafka's clients use it. No new segment may span the border of two partitions. The segment
- * that begins at a border, the partition's home, stays in one container, so that a broker can append to it and to the
- * partition's order log atomically.
+ * What a stream must respect once Kafka's clients use it. No new segment may span the border of two partitions, except in a stream
+ * with metadata that is not cut at all borders yet. The segment that begins at a border, the partition's home, stays in one
+ * container. So a topic's broker can append to it and to the partition's order log atomically.
  */
 import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import { containerOf } from '../../protocol/hash.ts'
@@ -13,6 +13,8 @@ export interface TopicRecord {
   readonly configs: Readonly<Record<string, string>>
   /** Absent until a partition is first opened. */
   readonly layout?: Layout
+  /** See `Topic`. It is never mirrored. */
+  readonly hasInboxes?: true
   readonly continues?: Continuation
   readonly partitioner?: Partitioner
   /** At a mirror without a layout, once a client has asked for it: what must happen before it has one. */

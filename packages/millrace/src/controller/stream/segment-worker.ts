@@ -8,7 +8,7 @@ import {
   unlessMissing,
 } from '../../client/wire/segment-calls.ts'
 import type { CutMap } from '../../protocol/controller/messages.ts'
-import { PARTITION_SEGMENTS, partitionSegmentName } from '../../protocol/kafka/topics.ts'
+import { partitionPartsOf, partitionSegmentName } from '../../protocol/kafka/topics.ts'
 import { segmentNameOfId, type StreamName, transactionSegmentName } from '../../protocol/names.ts'
 import { CREATION_TIME, FENCE, FORM, Form, VALIDATIONS } from '../../protocol/segment/segment-attributes.ts'
 import { uuidOfHex } from '../../protocol/uuid.ts'
@@ -110,20 +110,16 @@ export class SegmentWorker {
     await unlessCorrupt(this.#segments.deleteSegment(transactionSegmentName(segment, uuidOfHex(transaction))))
   }
 
-  /** The order log goes first, because a broker creates a base only while that exists. */
-  async deletePartition(
-    stream: StreamName,
-    home: number,
-    { hasQueues }: { hasQueues: boolean },
-  ): Promise<void> {
-    await eachOfPartition(stream, home, (name) => this.#segments.deleteSegment(name))
-    if (hasQueues)
+  /** The order log goes first, because a broker creates a base or an inbox only while that exists. */
+  async deletePartition(stream: StreamName, home: number, { settings, queues }: StreamRecord): Promise<void> {
+    await eachOfPartition(stream, settings, home, (name) => this.#segments.deleteSegment(name))
+    if (queues !== undefined)
       await unlessCorrupt(this.#segments.deleteTable(partitionSegmentName(stream, home, 'queues')))
   }
 
   /** A later base gets the policy of the order log. */
   setPartitionTiering(stream: StreamName, settings: SegmentSettings, home: number): Promise<void> {
-    return eachOfPartition(stream, home, (name) =>
+    return eachOfPartition(stream, settings, home, (name) =>
       unlessMissing(this.#segments.setTiering(name, attributesOf(settings))),
     )
   }
@@ -274,10 +270,11 @@ export function firstAttributesOf(settings: SegmentSettings): WireTiering | unde
 /** A corrupt container must not block the change of the stream. */
 async function eachOfPartition(
   stream: StreamName,
+  { kind }: SegmentSettings,
   home: number,
   change: (name: string) => Promise<unknown>,
 ): Promise<void> {
-  for (const which of PARTITION_SEGMENTS)
+  for (const which of partitionPartsOf(kind))
     await change(partitionSegmentName(stream, home, which)).catch((error: unknown) => {
       if (!isSegmentError(error, 'data-loss')) throw error
     })

@@ -5,7 +5,7 @@ import { contextOf, createStore, type Store } from '../../client/store.ts'
 import type { Stream } from '../../client/stream.ts'
 import { connectLocalController } from '../../client/wire/local-controller.ts'
 import type { ScopeUpdate } from '../../protocol/admin/tenants.ts'
-import { HELD_BYTES } from '../../protocol/segment/segment-attributes.ts'
+import { DELIVERED } from '../../protocol/segment/segment-attributes.ts'
 import { problemsOfServer } from '../../server/activity/problems.ts'
 import { Metrics } from '../../server/monitoring/metrics.ts'
 import { type Server, type ServerEvent, type ServerOptions, startServer } from '../../server/server.ts'
@@ -331,7 +331,7 @@ test('quotas: internal names, tables, merges and schemas count and are refused',
     )
     await rejects(
       segments.updateAttribute(segmentOf('orders'), {
-        attributeId: HELD_BYTES,
+        attributeId: DELIVERED,
         value: -1e9,
         expected: undefined,
       }),

@@ -19,7 +19,7 @@ test('accepted losses: running nodes skip them, also in the segments of another 
     await world.sleep(10_000)
     const store = cluster.client('client')
     const stream = store.stream<number>('default/s', { key: String })
-    await stream.create({ tiering })
+    await stream.create({ tiering, metadata: false })
     const clients = await Promise.all(
       ['a', 'b'].map((host) => KafkaClient.connect(world.node('kafka').host, { host, port: 9092 })),
     )

@@ -1,18 +1,18 @@
-import { deepStrictEqual, equal, ok, throws } from 'node:assert/strict'
+import { deepStrictEqual, ok, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { batchOf } from '../../test-support/kafka/batches.ts'
 import { changed, compressed, COMPRESSORS } from '../../test-support/kafka/compressors.ts'
 import { sized } from '../../test-support/size.ts'
+import { valuesOf } from './batch-events.ts'
 import {
   BATCH_HEADER_BYTES,
   batchOfEvents,
   checkBatch,
   decodeRecords,
   encodeBatch,
-  joinBatch,
   type KafkaRecord,
-  splitBatch,
+  uncompressed,
 } from './batch.ts'
 import { Code, KafkaError } from './errors.ts'
 
@@ -38,9 +38,9 @@ function encoded(all: readonly KafkaRecord[]): Buffer {
 }
 
 /** What a partition does with a producer's batch. */
-function accept(batch: Buffer): ReturnType<typeof splitBatch> {
+function accept(batch: Buffer): Buffer {
   checkBatch(batch)
-  return splitBatch(batch)
+  return valuesOf(batch)
 }
 
 test('kafka batch: records survive encoding, every codec, and the way through events', () => {
@@ -49,8 +49,8 @@ test('kafka batch: records survive encoding, every codec, and the way through ev
       const batch = encoded(all)
       deepStrictEqual(decodeRecords(batch), all)
       deepStrictEqual(decodeRecords(compressed(batch, codec)), all)
-      const { skeleton, events, eventCount } = accept(batch)
-      ok(joinBatch(skeleton!, events).equals(batch))
+      deepStrictEqual(decodeRecords(uncompressed(compressed(batch, codec))), all)
+      const [events, eventCount] = [accept(batch), all.filter(({ value }) => value !== null).length]
       deepStrictEqual(
         decodeRecords(batchOfEvents(events, 0, eventCount, 0)).map(({ value }) => value),
         all.flatMap(({ value }) => (value === null ? [] : [value])),
@@ -134,15 +134,18 @@ test('kafka batch: a corrupt batch with a right CRC is refused, or reads back as
       const batch = changed(encoded(all), (copy) => {
         for (const [at, byte] of some) copy[23 + (at % (copy.length - 23))] = byte
       })
-      let split
+      let events
       try {
-        split = accept(batch)
+        events = accept(batch)
       } catch (error) {
         if (error instanceof KafkaError) return
         throw error
       }
-      ok(joinBatch(split.skeleton!, split.events).equals(batch))
-      equal(decodeRecords(batch).filter(({ value }) => value !== null).length, split.eventCount)
+      const values = decodeRecords(batch).flatMap(({ value }) => (value === null ? [] : [value]))
+      deepStrictEqual(
+        decodeRecords(batchOfEvents(events, 0, values.length, 0)).map(({ value }) => value),
+        values,
+      )
     }),
     RUNS,
   )

@@ -120,80 +120,14 @@ export function setAppendTime(batch: Buffer, ms: number): void {
   batch.writeUInt32BE(crcOf(batch), AT.crc)
 }
 
-/** What `splitBatch` makes of a batch. The buffers are valid only until its next call. */
-export interface SplitBatch {
-  /** Each value that is not null, with its event header. */
-  readonly events: Buffer
-  readonly eventCount: number
-  /** The batch without the bytes of its values. Undefined if it is compressed. */
-  readonly skeleton: Buffer | undefined
-  readonly minTimestamp: number
-  readonly maxTimestamp: number
-  readonly hasNullKey: boolean
-  readonly maxRecordBytes: number
-}
-
-/** The store copies an append at once, so most batches can share these. */
-const SCRATCH_BYTES = 2 * 1024 * 1024
-const scratch: Buffer[] = []
-
-function scratchOf(which: number, bytes: number): Buffer {
-  if (bytes > SCRATCH_BYTES) return Buffer.allocUnsafeSlow(bytes)
-  scratch[which] ??= Buffer.allocUnsafeSlow(SCRATCH_BYTES)
-  return scratch[which]
-}
-
-/** Checks every record of a batch that has passed `checkBatch`, and separates the values. */
-export function splitBatch(batch: Buffer): SplitBatch {
-  const records = new Records(batch)
-  const { input } = records
-  // A record has at least 7 bytes besides its value.
-  const events = scratchOf(0, Math.ceil((input.length * 8) / 7))
-  const skeleton = input === batch ? scratchOf(1, batch.length) : undefined
-  let [eventBytes, eventCount, skeletonBytes, keptFrom] = [0, 0, 0, 0]
-  for (let nth = 0; records.next(); nth++) {
-    const { valueAt, valueLength } = records
-    records.check(nth)
-    if (valueLength < 0) continue
-    events.writeInt32BE(0, eventBytes)
-    events.writeInt32BE(valueLength, eventBytes + 4)
-    eventBytes = copy(input, valueAt, valueAt + valueLength, events, eventBytes + EVENT_HEADER_BYTES)
-    eventCount++
-    if (skeleton !== undefined) skeletonBytes = copy(input, keptFrom, valueAt, skeleton, skeletonBytes)
-    keptFrom = valueAt + valueLength
-  }
-  return {
-    events: events.subarray(0, eventBytes),
-    eventCount,
-    skeleton: skeleton?.subarray(0, copy(input, keptFrom, input.length, skeleton, skeletonBytes)),
-    minTimestamp: records.minTimestamp,
-    maxTimestamp: records.maxTimestamp,
-    hasNullKey: records.hasNullKey,
-    maxRecordBytes: records.maxRecordBytes,
-  }
-}
-
-/** The inverse of `splitBatch`, or with `hasEnvelopes` of `splitIntoEnvelopes`, byte for byte. It returns the start of `target`, if there is one. */
-export function joinBatch(
-  skeleton: Buffer,
-  events: Buffer,
-  { target, hasEnvelopes = false }: { readonly target?: Buffer; readonly hasEnvelopes?: boolean } = {},
-): Buffer {
-  const length = AT.leaderEpoch + skeleton.readInt32BE(AT.length)
-  const batch = target?.subarray(0, length) ?? Buffer.allocUnsafe(length)
-  const records = new Records(skeleton, { hasValues: false })
-  let [written, keptFrom, eventAt] = [0, 0, 0]
-  while (records.next()) {
-    const { valueAt, valueLength } = records
-    if (hasEnvelopes) eventAt += EVENT_HEADER_BYTES + events.readUInt32BE(eventAt + 4)
-    else if (valueLength >= 0) eventAt += EVENT_HEADER_BYTES + valueLength
-    if (valueLength < 0) continue
-    written = copy(skeleton, keptFrom, valueAt, batch, written)
-    keptFrom = valueAt
-    written = copy(events, eventAt - valueLength, eventAt, batch, written)
-  }
-  copy(skeleton, keptFrom, skeleton.length, batch, written)
-  return batch
+/** The same batch with its records decompressed, and without a valid CRC. */
+export function uncompressed(batch: Buffer): Buffer {
+  const { input } = new Records(batch)
+  if (input === batch) return batch
+  const whole = Buffer.concat([batch.subarray(0, BATCH_HEADER_BYTES), input])
+  whole.writeInt32BE(whole.length - AT.leaderEpoch, AT.length)
+  whole.writeInt16BE(whole.readInt16BE(AT.attributes) & ~BIT.codec, AT.attributes)
+  return whole
 }
 
 /** An uncompressed batch with one record for each of these whole events. */
@@ -348,7 +282,6 @@ export class Records {
   maxTimestamp = -1
   hasNullKey = false
   maxRecordBytes = 0
-  readonly #hasValues: boolean
   readonly #baseTimestamp: number
   readonly #appendTime: number | undefined
   #at: number
@@ -356,14 +289,13 @@ export class Records {
   /** The records and headers so far. */
   elements = 0
 
-  constructor(batch: Buffer, { hasValues = true }: { hasValues?: boolean } = {}) {
+  constructor(batch: Buffer) {
     const attributes = batch.readInt16BE(AT.attributes)
     const codec = attributes & BIT.codec
     this.input = codec === 0 ? batch : decompress(codec, batch.subarray(BATCH_HEADER_BYTES))
     this.#at = codec === 0 ? BATCH_HEADER_BYTES : 0
     this.count = batch.readInt32BE(AT.records)
     this.#left = this.count
-    this.#hasValues = hasValues
     this.#baseTimestamp = readLong(batch, AT.baseTimestamp)
     this.#appendTime = attributes & BIT.appendTime ? readLong(batch, AT.maxTimestamp) : undefined
   }
@@ -383,8 +315,7 @@ export class Records {
     this.keyLength = this.#length()
     this.keyAt = this.#skip(this.keyLength)
     this.valueLength = this.#length()
-    this.valueAt = this.#skip(this.#hasValues ? this.valueLength : 0)
-    if (!this.#hasValues && this.valueLength > 0) end -= this.valueLength
+    this.valueAt = this.#skip(this.valueLength)
     this.headerCount = this.#varint()
     const count = this.headerCount
     this.elements += 1 + count

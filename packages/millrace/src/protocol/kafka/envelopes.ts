@@ -5,23 +5,11 @@ import {
   isEnvelope,
   isTombstone,
   keyBytesOf,
-  METADATA_BYTES_MAX,
   timestampOf,
   valueStartOf,
 } from '../segment/envelope.ts'
-import { envelopesOf, eventBytesOf, type Growth } from './batch-events.ts'
-import {
-  BATCH_HEADER_BYTES,
-  copy,
-  type Producer,
-  splitBatch,
-  type SplitBatch,
-  VALUE_BYTES_MAX,
-  varintBytes,
-  withHeader,
-  writeVarint,
-} from './batch.ts'
-import { Code, KafkaError } from './errors.ts'
+import { eventBytesOf, type Growth } from './batch-events.ts'
+import { BATCH_HEADER_BYTES, copy, type Producer, varintBytes, withHeader, writeVarint } from './batch.ts'
 
 /** A batch stores the differences between its timestamps, and those must be exact. */
 const TIME_MS_MAX = 2 ** 52 - 1
@@ -138,29 +126,6 @@ export function batchOfEnvelopes(
     eventBytes,
     eventCount: count,
   }
-}
-
-/** Like `splitBatch`, but each record becomes an envelope, also a tombstone. The events may have at most `bytesMax`. */
-export function splitIntoEnvelopes(batch: Buffer, bytesMax: number): SplitBatch {
-  const split = splitBatch(batch)
-  // Without gaps, the head of each record is an event's header.
-  const { bytes } = envelopesOf(batch)
-  let eventCount = 0
-  for (const events = new Events(bytes); events.next(); eventCount++) {
-    if (events.metadataBytes > METADATA_BYTES_MAX)
-      throw tooLarge('The key and headers of a record', METADATA_BYTES_MAX)
-    if (events.end - events.keyAt > VALUE_BYTES_MAX - ENVELOPE_BYTES)
-      throw tooLarge('A record', VALUE_BYTES_MAX - ENVELOPE_BYTES)
-  }
-  if (bytes.length > bytesMax) throw tooLarge('The events of a batch', bytesMax)
-  return { ...split, events: bytes, eventCount }
-}
-
-function tooLarge(what: string, bytesMax: number): KafkaError {
-  return new KafkaError(
-    Code.MESSAGE_TOO_LARGE,
-    `${what} may have at most ${bytesMax} bytes in a stream with metadata`,
-  )
 }
 
 function headerEnd(data: Buffer, from: number): number {

@@ -63,8 +63,8 @@ export interface TopicService {
   listTransactions(name: { scope: string; stream: string }): Promise<OpenTransaction[]>
   /** Aborts a transaction that `listTransactions` shows as open, and fences its producer. False if there is none. */
   abortTransaction(name: TopicName & { id: string }): Promise<boolean>
-  /** Stores the records as one batch, and resolves with its first offset when it is durable. A timestamp of -1 means now. */
-  append(name: TopicName & { partition: number }, records: readonly Envelope[]): Promise<number>
+  /** Stores the records as one batch, and resolves when it is durable: with its first offset in a topic, and with undefined in any other stream. A timestamp of -1 means now. */
+  append(name: TopicName & { partition: number }, records: readonly Envelope[]): Promise<number | undefined>
   /** Reads about `bytesMax` of batches. If there are none, it waits up to `waitMs`. With 0 bytes, it only waits. Rejects with `conflict` until the partitions are fixed. */
   read(
     request: TopicName & { partition: number; from: From; bytesMax: number; waitMs: number },

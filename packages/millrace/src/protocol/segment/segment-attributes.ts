@@ -40,8 +40,8 @@ export function sourceAttribute(nth: number): string {
 /** The writer id of the events that a mirror has copied. */
 export const COPYING = 'millrace-copying'
 
-/** Millrace's own: the bytes that the held batches of an order log will add to their stream. Quotas count them already. */
-export const HELD_BYTES = 'millrace-heldlen'
+/** Millrace's own, on an inbox: the number of the last batch that is in the stream's segments. */
+export const DELIVERED = 'millrace-deliver'
 
 /** Millrace's own: what the segment's events are, as a `Form`. Absent for `plain`. */
 export const FORM = 'millrace-evtform'
@@ -62,7 +62,7 @@ export const HIDES_ENVELOPES = 'millrace-hideenv'
 /** Millrace's own, on each home of a topic: the number in the name of its order log. */
 export const ORDER_LOG = 'millrace-orderlg'
 
-/** Millrace's own: set on an order log while its topic is drained for a seal or for growth. See docs/formats/kafka.md. */
+/** Millrace's own: set on an order log while its partition is drained for a seal, for growth or for a hand-over. See docs/formats/kafka.md. */
 export const DRAINING = 'millrace-drained'
 
 /**
@@ -70,9 +70,6 @@ export const DRAINING = 'millrace-drained'
  * falls, so a late request of an earlier controller changes nothing.
  */
 export const FENCE = 'millrace-fencing'
-
-/** Millrace's own: the store time of the last batch of Kafka that has added no event to this home. */
-export const EMPTY_WRITE = 'millrace-written'
 
 /** Millrace's own: the store time at which a writer last learned of a stored write whose acknowledgement it had missed. */
 export const CONFIRMED = 'millrace-confirm'

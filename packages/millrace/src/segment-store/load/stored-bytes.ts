@@ -3,7 +3,6 @@ import { visitInSlices } from '../../base/concurrency/slices.ts'
 import type { Clock } from '../../base/host.ts'
 import type { StoredBytes, StoredKind } from '../../protocol/admin/tenants.ts'
 import { groupOfStream, SYSTEM_SCOPE } from '../../protocol/names.ts'
-import { HELD_BYTES } from '../../protocol/segment/segment-attributes.ts'
 import { storedBytesOfAttributes } from '../limits.ts'
 import { isComputed, type Segment } from '../state/segment.ts'
 import { scopeOf } from '../state/state-memory.ts'
@@ -15,7 +14,7 @@ export function storedBytesOf(segment: Segment): number {
   const { table, length, startOffset, attributes } = segment
   const attributeBytes = storedBytesOfAttributes(attributes.size)
   if (isComputed(segment)) return attributeBytes
-  return attributeBytes + (table?.bytes ?? length - startOffset + Number(attributes.get(HELD_BYTES) ?? 0))
+  return attributeBytes + (table?.bytes ?? length - startOffset)
 }
 
 /** The kind of a segment's bytes, once it has grown by `addedBytes`. */

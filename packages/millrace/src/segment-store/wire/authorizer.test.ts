@@ -2,7 +2,7 @@ import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { memoryNetwork } from '../../base/memory-network.ts'
 import { nodeHost } from '../../base/node/host.ts'
-import { PARTITION_SEGMENTS, partitionSegmentName } from '../../protocol/kafka/topics.ts'
+import { partitionPartsOf, partitionSegmentName } from '../../protocol/kafka/topics.ts'
 import {
   type AnyMessage,
   type CommandKind,
@@ -104,7 +104,9 @@ test("authorizer: from outside the process, Kafka's order logs can only be read,
   const { outside } = await serve(t)
   const home = 'shop/orders/0.#epoch.0'
   const hidden = [
-    ...PARTITION_SEGMENTS.map((which) => partitionSegmentName({ scope: 'shop', stream: 'orders' }, 0, which)),
+    ...[...partitionPartsOf('topic'), ...partitionPartsOf(undefined)].map((which) =>
+      partitionSegmentName({ scope: 'shop', stream: 'orders' }, 0, which),
+    ),
     'shop/#kafka.groups.3',
     'shop/#kafka.transactions.3',
   ]

@@ -170,6 +170,12 @@ export class KafkaClient {
     return (await this.readAll(where, options)).map(({ value }) => value)
   }
 
+  /** The values of each partition. The server must lead them all. */
+  async valuesByPartition(name: string): Promise<(string | null)[][]> {
+    const { topics } = await this.request('Metadata', 12, { topics: [{ name }] })
+    return Promise.all(topics[0]!.partitions.map((_, partition) => this.values({ topic: name, partition })))
+  }
+
   close(): void {
     this.socket.destroy()
   }

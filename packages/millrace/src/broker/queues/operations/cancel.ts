@@ -9,7 +9,7 @@ import { readCommitted } from '../records.ts'
 
 export async function cancelKey(queue: PartitionQueue, key: Buffer): Promise<void> {
   const { jobs, log, partition } = queue
-  await partition.follower.catchUp('all', queue.signal)
+  await partition.follower.catchUp(queue.signal)
   // An acknowledged event can be beyond the last stable offset, behind an open transaction.
   const { end } = log.state
   if (isFull(queue)) await queue.linking.run(() => freeSlots(queue))

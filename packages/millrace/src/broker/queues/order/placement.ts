@@ -5,7 +5,7 @@ import { headerOf } from '../../../protocol/kafka/batch.ts'
 import { Code, isKafkaError, KafkaError } from '../../../protocol/kafka/errors.ts'
 import { partitionOfKey } from '../../../protocol/kafka/partitioner.ts'
 import { partitionCounts } from '../../../protocol/kafka/topics.ts'
-import { type Entry, Kind } from '../../partition/entries.ts'
+import { type Entry } from '../../partition/entries.ts'
 import { findKey } from '../../partition/key-order.ts'
 import type { Partition } from '../../partition/partition.ts'
 import { readBatches } from '../../partition/reader.ts'
@@ -82,7 +82,5 @@ function rulesOf(partition: Partition): (entry: Entry) => (key: Buffer) => boole
   }
   // A growth gives away the upper part of a partition's keys.
   const high = Math.min(...topic.partitions.map(({ low }) => (low > range.low ? low : 1)))
-  return ({ kind }) =>
-    (key) =>
-      kind === Kind.run && (counts.length === 1 || routingKeyHash(key.toString()) <= high)
+  return () => (key) => routingKeyHash(key.toString()) <= high
 }

@@ -131,7 +131,7 @@ export function topicRoutes(app: Router, context: RouteContext): void {
         summary: 'Write records to a partition of your choice, and get their offsets',
         description:
           'The body is that of `writeEvents` with `records=true`, which chooses partitions by key. ' +
-          'The records are stored together or not at all. A missing topic is created.',
+          'A topic stores the records together or not at all. Any other stream routes each by its key. A missing topic is created.',
         body: {
           content: {
             'application/json': {
@@ -140,10 +140,17 @@ export function topicRoutes(app: Router, context: RouteContext): void {
             [NDJSON]: { schema: { description: 'One record per line' } },
           },
         },
-        response: ok('The records are durable', {
-          written: COUNT,
-          offset: { ...COUNT, description: 'That of the first record. The others follow without gaps' },
-        }),
+        response: ok(
+          'The records are durable',
+          {
+            written: COUNT,
+            offset: {
+              ...COUNT,
+              description: 'That of the first record. The others follow without gaps. Only a topic has it',
+            },
+          },
+          ['offset'],
+        ),
       },
       async (request) => {
         const { scope, topic, partition } = request.params

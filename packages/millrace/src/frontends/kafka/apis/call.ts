@@ -62,8 +62,8 @@ export interface Session {
   mute(ms: number): void
   scope: string
   caller: Caller
-  /** Whether the client has sent ApiVersions 3 or newer (KIP-511). KafkaJS never does. */
-  namesSoftware: boolean
+  /** The name and the version of the client's software (KIP-511). Undefined for KafkaJS, which sends none. */
+  software: string | undefined
   /** Set only if another node relays this connection's requests. A Fetch then stops waiting when the next request arrives. */
   readonly relayed: { hasNextRequest(): boolean; readonly nextRequest: Changes } | undefined
   readonly failedBatches: FailedBatches

@@ -8,7 +8,7 @@
  */
 import { LruCache } from '../../../base/collections/lru.ts'
 import { BATCH_HEADER_BYTES, type BatchHeader, headerOf } from '../../../protocol/kafka/batch.ts'
-import { type PartitionState, SEQUENCES } from '../../../broker/partition/state.ts'
+import { isAfter, type PartitionState } from '../../../broker/partition/state.ts'
 
 const PARTITIONS_MAX = 1000
 
@@ -56,10 +56,4 @@ export class FailedBatches {
     const failure = this.#failures.peek(key)
     return failure?.producerId === producerId && failure.producerEpoch === producerEpoch ? failure : undefined
   }
-}
-
-/** Sequences wrap to 0. */
-function isAfter(sequence: number, other: number): boolean {
-  const distance = (sequence - other + SEQUENCES) % SEQUENCES
-  return distance > 0 && distance < SEQUENCES / 2
 }

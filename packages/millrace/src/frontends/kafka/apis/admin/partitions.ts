@@ -18,9 +18,15 @@ export const PARTITION_APIS: Handlers = {
     const trim = async (topic: string, partition: number, asked: number, signal: AbortSignal) => {
       const { log, follower, cleaner } = (await call.open(topic, partition, signal)).partition
       if (log.topic.name !== topic) throw aliasRefusal(topic, log.topic.name)
+      // A segment may have the records of other partitions too.
+      if (!log.isTopic)
+        throw new KafkaError(
+          Code.POLICY_VIOLATION,
+          `${topic} is a stream, so one partition cannot delete its records. Use \`millrace stream truncate\`, the stream's retention, or a topic`,
+        )
       if (!log.limits.isDeleting)
         throw new KafkaError(Code.POLICY_VIOLATION, `The cleanup.policy of ${topic} does not include delete`)
-      await follower.catchUp('all', signal)
+      await follower.catchUp(signal)
       await log.durable()
       signal.throwIfAborted()
       const offset = asked === HIGH_WATERMARK ? log.visible.end : asked
@@ -80,7 +86,7 @@ export const PARTITION_APIS: Handlers = {
     const describe = async (topic: string, partition: number, signal: AbortSignal) => {
       const view = await call.open(topic, partition, signal).catch(unlessNotFixed)
       if (view === undefined) return { activeProducers: [], errorMessage: null }
-      const { state } = view.partition.log
+      const { state, isInbox } = view.partition.batchLog
       const activeProducers = Array.from(state.producers, ([producerId, { epoch, batches, atMs }]) => {
         const [sequence = 0, count = 0, , timestamp] = batches.at(-1) ?? []
         const open = state.open.get(producerId)
@@ -90,7 +96,7 @@ export const PARTITION_APIS: Handlers = {
           lastSequence: (sequence + count - 1) % 2 ** 31,
           lastTimestamp: timestamp ?? Math.floor(broker.env.store.time.toWall(atMs)),
           coordinatorEpoch: -1,
-          currentTxnStartOffset: open === undefined ? -1 : open.firstOffset + view.shift,
+          currentTxnStartOffset: open === undefined ? -1 : isInbox ? view.end : open.firstOffset + view.shift,
         }
       })
       return { activeProducers, errorMessage: null }

@@ -1,0 +1,278 @@
+/**
+ * The inbox of a stream's partition keeps the batches of Kafka's producers until their records are in the stream's segments. It is
+ * a second order log, which no consumer reads. See docs/formats/kafka.md.
+ *
+ * A batch is due at once, or when its transaction commits. Due batches are numbered and delivered in that order, so an open
+ * transaction delays nothing. The entry that makes a batch due has all that its delivery depends on: the number, the writer and the
+ * first epoch. So every leader delivers it in the same way, also one that has been replaced.
+ */
+import { assert } from '../../base/assert.ts'
+import { Fifo } from '../../base/concurrency/queues.ts'
+import { headerOf, isCommitMarker } from '../../protocol/kafka/batch.ts'
+import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { ARCHIVE_AFTER, DELIVERED, KEEP_LOCAL } from '../../protocol/segment/segment-attributes.ts'
+import { Changes, unlessMoving } from '../env.ts'
+import { acceptedLoss } from '../loss/holes.ts'
+import { ENTRY_HEADER_BYTES, type Entry, Kind, readLocal } from '../partition/entries.ts'
+import type { Follower } from '../partition/follower.ts'
+import type { Reserve } from '../partition/memory.ts'
+import { OrderLog } from '../partition/order-log.ts'
+import { hasLaterBatch, PRODUCERS_PER_ENTRY } from '../partition/state.ts'
+import { type DeliveryCalls, Router, SealedError } from './delivery.ts'
+import { type Part, partOf, ROUND_BYTES } from './records.ts'
+
+const RETRIES = { delayMsMin: 10, delayMsMax: 1000, growth: 2 }
+/** While deliveries are this far behind, new batches wait. Otherwise each retry of a producer would be stored. */
+const BEHIND_MS = 1000
+
+/** Where a batch is in the inbox. */
+interface Stored {
+  readonly position: number
+  readonly end: number
+}
+
+interface Due extends Stored {
+  readonly number: number
+  readonly writer: bigint
+  readonly epoch: number
+  /** The end of the entry that has made it due, and when that was written or loaded. */
+  readonly dueAt: number
+  readonly sinceMs: number
+}
+
+interface Owner {
+  readonly log: OrderLog
+  readonly follower: Follower
+  readonly deliver: DeliveryCalls['deliver']
+}
+
+export class Inbox {
+  readonly log: OrderLog
+  readonly #owner: Owner
+  readonly #router: Router
+  /** Each leader draws its own, so that an inbox that went back in time repeats no writer's numbers. */
+  readonly #writer: bigint
+  readonly #due = new Fifo<Due>()
+  /** By producer, the batches of its open transaction. */
+  readonly #open = new Map<number, Stored[]>()
+  readonly #progress = new Changes()
+  /** The number of the last batch that is in the segments. */
+  #delivered: number
+  /** The end of the last batch or marker. */
+  #end: number
+  #isDelivering = false
+
+  /** Undefined if the partition has none. With `creates`, it gets one. */
+  static async load(owner: Owner, { creates }: { readonly creates: boolean }): Promise<Inbox | undefined> {
+    const { env, memory, topic, index, container, entries } = owner.log
+    const name = owner.log.nameOf('inbox')
+    // A deletion removes the order log first.
+    if (owner.log.isOver) throw owner.log.signal.reason
+    if (container.find(name) === undefined) {
+      if (!creates) return undefined
+      const attributes = [...entries.segment.attributes]
+        .filter(([id]) => id === ARCHIVE_AFTER || id === KEEP_LOCAL)
+        .map(([id, value]) => ({ id, value }))
+      container.submit({ kind: 'create', name, type: 'stream', attributes })
+    }
+    const inbox = new Inbox(owner, await OrderLog.load(env, memory, topic, index, 'inbox'))
+    await inbox.#replay()
+    return inbox
+  }
+
+  private constructor(owner: Owner, log: OrderLog) {
+    const { segment } = log.entries
+    this.log = log
+    this.#owner = owner
+    this.#router = new Router(log, owner.deliver)
+    this.#writer = log.env.host.random.bytes(8).readBigUInt64BE() >> 8n
+    this.#delivered = Number(segment.attributes.get(DELIVERED) ?? 0)
+    this.#end = segment.startOffset
+    // The last entries may be in a hole.
+    log.state.size = Math.max(log.state.size, this.#delivered)
+    for (const [one, other] of [
+      [log, owner.log],
+      [owner.log, log],
+    ] as const)
+      if (one.signal.aborted) other.close(one.signal.reason)
+      else one.signal.addEventListener('abort', () => other.close(one.signal.reason))
+  }
+
+  /** The batches that are not delivered yet, with one for each open transaction. */
+  get backlog(): number {
+    return this.#due.length + this.#open.size
+  }
+
+  /** Stores a batch or a marker. `transaction` is the number of its transaction. */
+  add(body: Buffer, { transaction, digest = 0 }: { transaction: number; digest?: number }): void {
+    const { log } = this
+    const { count, producerId, isTransactional, isControl } = headerOf(body)
+    const committed = isControl && isCommitMarker(body) ? (this.#open.get(producerId)?.length ?? 0) : 0
+    const bytes = isTransactional ? committed : 1
+    const entry = {
+      kind: isTransactional ? Kind.held : Kind.whole,
+      segment: this.#writer,
+      from: Math.max(this.#owner.follower.streamEpoch, this.#router.epoch),
+      body,
+    }
+    const { position } = log
+    log.append({ ...entry, count, bytes, mark: transaction, length: digest })
+    this.#note({ ...entry, size: log.state.size, position, end: position + ENTRY_HEADER_BYTES + body.length })
+    this.#deliverAll()
+  }
+
+  /** What a new batch must wait for. */
+  obstacle(signal: AbortSignal): Promise<void> | undefined {
+    const { env, signal: closing } = this.log
+    const sinceMs = this.#due.next?.sinceMs ?? Infinity
+    return env.host.clock.monotonicMs() - sinceMs > BEHIND_MS
+      ? this.#progress.next(closing, signal)
+      : undefined
+  }
+
+  /** Resolves when the batches that are due at the call are durable in their segments. */
+  async untilDelivered(signal?: AbortSignal): Promise<void> {
+    const { size } = this.log.state
+    while ((this.#due.next?.number ?? Infinity) <= size) await this.#progress.next(this.log.signal, signal)
+  }
+
+  /** Takes the producer from the partition's order log, where a switch or a promotion may have left it. */
+  inherit(id: number): void {
+    const { producers } = this.#owner.log.state
+    const known = producers.get(id)
+    if (known !== undefined && hasLaterBatch(known, this.log.state.producers.get(id)))
+      this.log.append({ kind: Kind.producers, body: Buffer.from(JSON.stringify([[id, known]])) })
+    producers.delete(id)
+  }
+
+  /** Call once it is drained. Mirrors and the next stream of an alias get only the partition's order log. */
+  handOver(): void {
+    const { log } = this.#owner
+    const changed = [...this.log.state.producers]
+      .slice(-PRODUCERS_PER_ENTRY)
+      .filter(([id, own]) => hasLaterBatch(own, log.state.producers.get(id)))
+    if (changed.length > 0) log.append({ kind: Kind.producers, body: Buffer.from(JSON.stringify(changed)) })
+  }
+
+  /** Call periodically. It drops idle producers, and all that is delivered. */
+  clean(): void {
+    const { log } = this
+    if (log.isOver) return
+    log.state.expire((atMs) => log.container.time.ageOf(atMs))
+    log.chargeProducers()
+    if (this.#neededFrom() > (log.snapshotAt ?? 0)) log.snapshot()
+    this.#truncate()
+  }
+
+  async #replay(): Promise<void> {
+    const { log } = this
+    const { entries, state } = log
+    let hasLoss = false
+    for await (const page of entries.pages(entries.segment.startOffset))
+      for (const entry of page)
+        if (entry.kind === Kind.whole || entry.kind === Kind.held) this.#note(entry)
+        else if (entry.kind === Kind.lost) [hasLoss, this.#end] = [true, entry.end]
+    // The marker of a transaction may be in a hole.
+    for (const id of this.#open.keys()) if (!state.open.has(id)) this.#open.delete(id)
+    if (hasLoss) this.#reportLoss('part of it is lost')
+    this.#deliverAll()
+  }
+
+  #note(entry: Stored & Pick<Entry, 'body' | 'size' | 'segment' | 'from'>): void {
+    const { position, end, body, size, segment: writer, from: epoch } = entry
+    const { producerId, isTransactional, isControl } = headerOf(body)
+    this.#end = end
+    const batches = (isTransactional && this.#open.get(producerId)) || []
+    if (isControl) this.#open.delete(producerId)
+    else batches.push({ position, end })
+    if (isTransactional && !isControl) return void this.#open.set(producerId, batches)
+    if (isControl && !isCommitMarker(body)) return
+    const sinceMs = this.log.env.host.clock.monotonicMs()
+    // Counted from the end, because a transaction's first batches may be truncated already.
+    for (const [nth, stored] of batches.entries()) {
+      const number = size - (batches.length - 1 - nth)
+      if (number > this.#delivered) this.#due.push({ ...stored, number, writer, epoch, dueAt: end, sinceMs })
+    }
+  }
+
+  #deliverAll(): void {
+    const { log } = this
+    if (this.#isDelivering || this.#due.length === 0) return
+    this.#isDelivering = true
+    const round = (): Promise<unknown> =>
+      log.memory.commitReads.run((reserve) => this.#round(reserve)).catch(unlessMoving)
+    void log.env.tasks.retry(log.task('delivering'), RETRIES, async () => {
+      if (this.#due.next!.dueAt > log.entries.segment.durableLength) {
+        log.container.expedite()
+        if ((await log.durable().catch(unlessMoving)) === false) return false
+      }
+      if ((await round()) === false) return false
+      this.#isDelivering = false
+      this.#deliverAll()
+      return true
+    })
+  }
+
+  /** Delivers the next durable batches. */
+  async #round(reserve: Reserve): Promise<void> {
+    const { log } = this
+    const { container, entries } = log
+    const { writer, epoch } = this.#due.next!
+    const parts: Part[] = []
+    let [taken, bytes] = [0, 0]
+    for (; taken < this.#due.length && bytes < ROUND_BYTES; taken++) {
+      const due = this.#due.at(taken)!
+      if (due.writer !== writer || due.epoch !== epoch || due.dueAt > entries.segment.durableLength) break
+      await reserve(due.end - due.position)
+      const from = due.position + ENTRY_HEADER_BYTES
+      const batch = await readLocal(container, entries.segment, from, due.end).catch(acceptedLoss)
+      if (Buffer.isBuffer(batch)) parts.push(partOf(batch, due.number, log))
+      else this.#reportLoss('part of it is lost')
+      const added = Buffer.isBuffer(batch) ? parts.at(-1)!.events.length : 0
+      bytes += added
+      // The events, and the copies for their segments.
+      await reserve(2 * added)
+    }
+    assert(taken > 0, 'A round begins with a durable batch')
+    await this.#router.send(parts, { writerId: writerIdOf(writer), epoch }).catch((error: unknown) => {
+      // A seal does not wait for an inbox that is corrupt.
+      if (!(error instanceof SealedError)) throw error
+      this.#reportLoss('the stream was sealed while it was unreadable')
+    })
+    for (; taken > 0; taken--) this.#delivered = this.#due.shift()!.number
+    this.#progress.notify()
+    if (log.isOver) return
+    const values = [{ id: DELIVERED, value: this.#delivered }]
+    container.submit({ kind: 'policy', name: entries.segment.name, values })
+    if ((log.snapshotAt ?? 0) > entries.segment.startOffset) this.#truncate()
+  }
+
+  /** Where the first batch begins that is not delivered. */
+  #neededFrom(): number {
+    let position = this.#end
+    for (const [first] of this.#open.values()) position = Math.min(position, first!.position)
+    for (let nth = 0; nth < this.#due.length; nth++)
+      position = Math.min(position, this.#due.at(nth)!.position)
+    return position
+  }
+
+  /** The state needs the entries from the last snapshot on. */
+  #truncate(): void {
+    const { container, entries, snapshotAt = 0 } = this.log
+    const offset = Math.min(this.#neededFrom(), snapshotAt)
+    if (offset > entries.segment.startOffset)
+      container.submit({ kind: 'truncate', name: entries.segment.name, offset })
+  }
+
+  #reportLoss(reason: string): void {
+    const problem = `Records in the inbox of ${this.log.name} may not have reached the stream, because ${reason}`
+    this.log.report('delivering', new KafkaError(Code.KAFKA_STORAGE_ERROR, problem))
+  }
+}
+
+/** The prefix is reserved, so no client can append as this writer. */
+function writerIdOf(writer: bigint): string {
+  const bytes = Buffer.alloc(8)
+  bytes.writeBigUInt64BE(writer)
+  return `millrace-${bytes.toString('latin1', 1)}`
+}

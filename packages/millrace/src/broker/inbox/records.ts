@@ -1,0 +1,116 @@
+/** Checks a producer's batch for a stream, and turns its records into the events that each segment gets. */
+import { firstIndexWhere } from '../../base/collections/binary-search.ts'
+import { routingKeyHash } from '../../protocol/hash.ts'
+import { envelopesOf, eventsOf, type MeasuredBatch } from '../../protocol/kafka/batch-events.ts'
+import { copy, Records, uncompressed, VALUE_BYTES_MAX } from '../../protocol/kafka/batch.ts'
+import { badRecords, Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import type { KeyRange } from '../../protocol/key-range.ts'
+import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
+import { ENVELOPE_BYTES, METADATA_BYTES_MAX, viewOf } from '../../protocol/segment/envelope.ts'
+import { APPEND_BYTES_MAX } from '../../segment-store/limits.ts'
+import type { OrderLog } from '../partition/order-log.ts'
+
+/** A delivery takes no further batch once its events have this size. With the last batch, they fit into one append. */
+export const ROUND_BYTES: number = 4 * 1024 * 1024
+const BATCH_EVENTS_BYTES_MAX = APPEND_BYTES_MAX - ROUND_BYTES
+/** Less than the key range of any segment. */
+const JUST_ABOVE = 1e-13
+
+type Stream = Pick<OrderLog, 'topic' | 'hasEnvelopes' | 'range'>
+
+export interface CheckedBatch extends MeasuredBatch {
+  /** Of the keys and values. It leaves out the timestamps, because a client may set new ones for a retry. */
+  readonly digest: number
+}
+
+/** Some events of one batch, in their order. `number` is the batch's event number in every segment. */
+export interface Part {
+  readonly number: number
+  readonly events: Buffer
+  /** The hash that routes each event. */
+  readonly hashes: readonly number[]
+}
+
+/** Checks every record of a batch that has passed `checkBatch`. Throws `KafkaError`. */
+export function checkForStream(batch: Buffer, { topic, hasEnvelopes }: Stream): CheckedBatch {
+  const records = new Records(batch)
+  const view = viewOf(records.input)
+  let [eventBytes, eventCount, digest] = [0, 0, 0]
+  for (; records.next(); eventCount++) {
+    const { keyAt, keyLength, valueAt, valueLength, metadataBytes } = records
+    records.check(eventCount)
+    if (!hasEnvelopes && (records.headerCount > 0 || valueLength < 0))
+      throw badRecords([
+        [
+          eventCount,
+          `has ${valueLength < 0 ? 'no value' : 'headers'}, but ${topic.name} is a plain stream, which stores only values. Use a topic, which keeps keys, headers and tombstones, and which Pravega's clients can read`,
+        ],
+      ])
+    const payloadBytes = Math.max(0, valueLength) + (hasEnvelopes ? ENVELOPE_BYTES + metadataBytes : 0)
+    if (metadataBytes > METADATA_BYTES_MAX && hasEnvelopes)
+      throw tooLarge('The key and headers of a record', METADATA_BYTES_MAX)
+    if (payloadBytes > VALUE_BYTES_MAX) throw tooLarge('A record', VALUE_BYTES_MAX - ENVELOPE_BYTES)
+    eventBytes += EVENT_HEADER_BYTES + payloadBytes
+    digest = mixed(mixed(digest, view, keyAt, keyLength), view, valueAt, valueLength)
+  }
+  if (eventBytes > BATCH_EVENTS_BYTES_MAX) throw tooLarge('The events of a batch', BATCH_EVENTS_BYTES_MAX)
+  const { minTimestamp, maxTimestamp, hasNullKey, maxRecordBytes } = records
+  digest >>>= 0
+  return { eventBytes, eventCount, minTimestamp, maxTimestamp, hasNullKey, maxRecordBytes, digest }
+}
+
+function mixed(digest: number, view: DataView, from: number, length: number): number {
+  const end = from + length
+  let [hash, at] = [digest ^ length, from]
+  for (; at + 4 <= end; at += 4)
+    hash = Math.imul((hash ^ (hash >>> 15)) + view.getInt32(at, true), 0x9e3779b1)
+  for (; at < end; at++) hash = Math.imul((hash ^ (hash >>> 15)) + view.getUint8(at), 0x9e3779b1)
+  return Math.imul(hash ^ (hash >>> 16), 0x85ebca6b)
+}
+
+function tooLarge(what: string, bytesMax: number): KafkaError {
+  return new KafkaError(Code.MESSAGE_TOO_LARGE, `${what} may have at most ${bytesMax} bytes in a stream`)
+}
+
+/** All events of a batch. Records without a key go to the partition's first segment, and so keep their order. */
+export function partOf(stored: Buffer, number: number, { hasEnvelopes, range }: Stream): Part {
+  const batch = uncompressed(stored)
+  const hashes: number[] = []
+  for (const records = new Records(batch); records.next(); ) {
+    const { keyAt, keyLength } = records
+    hashes.push(
+      keyLength < 0
+        ? range.low + JUST_ABOVE
+        : routingKeyHash(batch.toString('utf8', keyAt, keyAt + keyLength)),
+    )
+  }
+  return { number, hashes, events: (hasEnvelopes ? envelopesOf(batch) : eventsOf(batch)).bytes }
+}
+
+/** Divides a part among segments that are sorted by key. The events that none of them takes have the index -1. */
+export function divide(part: Part, segments: readonly KeyRange[]): Map<number, Part> {
+  const { number, events, hashes } = part
+  const shares = new Map<number, { hashes: number[]; starts: number[]; bytes: number }>()
+  let start = 0
+  for (const hash of hashes) {
+    // See `Route`.
+    const next = firstIndexWhere(segments.length, (nth) => segments[nth]!.high >= hash)
+    const low = segments[next]?.low ?? Infinity
+    const index = low < hash || low === 0 ? next : -1
+    const share = shares.get(index) ?? { hashes: [], starts: [], bytes: 0 }
+    if (share.bytes === 0) shares.set(index, share)
+    const bytes = EVENT_HEADER_BYTES + events.readUInt32BE(start + 4)
+    share.hashes.push(hash)
+    share.starts.push(start, start + bytes)
+    share.bytes += bytes
+    start += bytes
+  }
+  const parts = new Map<number, Part>()
+  for (const [index, { hashes: own, starts, bytes }] of shares) {
+    const target = shares.size === 1 ? events : Buffer.allocUnsafe(bytes)
+    for (let [nth, at] = [0, 0]; target !== events && nth < starts.length; nth += 2)
+      at = copy(events, starts[nth]!, starts[nth + 1]!, target, at)
+    parts.set(index, { number, events: target, hashes: own })
+  }
+  return parts
+}
