@@ -1,8 +1,9 @@
-import { deepStrictEqual, match } from 'node:assert/strict'
+import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { Code } from '../../../protocol/kafka/errors.ts'
 import { range } from '../../../test-support/harness/values.ts'
 import { batchOf, type NewRecord } from '../../../test-support/kafka/batches.ts'
+import { succeeded } from '../../../test-support/kafka/client.ts'
 import { withBroker } from '../../../test-support/kafka/sim-broker.ts'
 
 const CONFIGS = { 'cleanup.policy': 'compact', 'message.timestamp.before.max.ms': '60000' }
@@ -48,5 +49,22 @@ test(
       responses[0]!.partitionResponses.map(({ recordErrors }) => recordErrors.length),
       [2500, 2500, 2500, 2500],
     )
+  }),
+)
+
+test(
+  "produce: a stream's reply has no offset, also for a client that adds a record's index to it",
+  withBroker(async (broker) => {
+    await broker.store.stream('default/t').create({ metadata: true })
+    const offsetFor = async (clientSoftwareName: string | undefined): Promise<number> => {
+      const client = await broker.connect()
+      if (clientSoftwareName !== undefined)
+        await client.request('ApiVersions', 3, { clientSoftwareName, clientSoftwareVersion: '1.0' })
+      return succeeded(await client.produce('t', ['a', 'b'])).baseOffset
+    }
+    for (const name of ['apache-kafka-java', 'kgo', 'kafka-python'])
+      strictEqual(await offsetFor(name), -1, name)
+    for (const name of ['librdkafka', 'confluent-kafka-go', 'sarama', undefined])
+      strictEqual(await offsetFor(name), -(2 ** 40), name)
   }),
 )
