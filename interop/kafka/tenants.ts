@@ -94,7 +94,8 @@ async function guarantee({ server, store, pravega }: SlowScene): Promise<void> {
     `     worst 10 s: ${kept.toFixed(3)} of the guarantee; Kafka: ${(others / 1e6).toFixed(2)} MB/s`,
   )
   assert(kept >= 0.95)
-  assert(others >= 0.75 * (DISK - GUARANTEE), 'Kafka gets the rest')
+  // The disk gets each record twice: in the stream's inbox, and in its segment.
+  assert(2 * others >= 0.75 * (DISK - GUARANTEE), 'Kafka gets the rest')
   assert(
     server.admission.tenants.stats().some(({ scope, delayedMs }) => scope === SCOPE && delayedMs.write > 0),
   )
