@@ -120,7 +120,12 @@ async function fromKafka(scene: Scene): Promise<void> {
   for (const [sequence, codec] of CODECS.entries()) {
     await kafka.call('producer', { name: codec, codec })
     const plain = roundOf(0, sequence).map(recordOf)
-    await kafka.write(codec, topic, [...plain, { ...plain[0]!, value: null }])
+    for (const refused of [{ value: null }, { headers: { trace: '1' } }])
+      await assert.rejects(
+        kafka.write(codec, topic, [{ ...plain[0]!, ...refused }]),
+        /InvalidRecordException.*topic/,
+      )
+    await kafka.write(codec, topic, plain)
     for (const [end, writer] of [
       ['abort', 2],
       ['commit', 1],

@@ -87,9 +87,6 @@ async function run(scene: Scene, { isTopic }: { isTopic: boolean }): Promise<voi
     for (const writer of Object.keys(writers)) await write(writer as keyof typeof writers)
   }
 
-  // On a stream, Kafka's producers place a key by another hash than our writers.
-  const orderOf = ({ key, headers }: Read): string =>
-    `${key} ${!isTopic && headers['writer']!.startsWith('kafka')}`
   for (const [reader, read] of Object.entries(readersOf(scene, java, written.length))) {
     const events = (await read()).map(({ key, headers, time, value }) => ({
       key,
@@ -102,16 +99,15 @@ async function run(scene: Scene, { isTopic }: { isTopic: boolean }): Promise<voi
       written.length,
       `${reader} has read ${events.length} of ${written.length} events`,
     )
-    const found = Map.groupBy(events, orderOf)
-    for (const [order, due] of Map.groupBy(written, orderOf))
-      assert.deepEqual({ reader, events: found.get(order) }, { reader, events: due })
+    const found = Map.groupBy(events, ({ key }) => key)
+    for (const [key, due] of Map.groupBy(written, (event) => event.key))
+      assert.deepEqual({ reader, events: found.get(key) }, { reader, events: due })
   }
   const ofKey = scene.store.stream<number>(NAME).read({ key: 'key-7', until: 'tail' })
   assert.deepEqual(
-    (await Array.fromAsync(ofKey, ({ value }) => value)).toSorted((a, b) => a - b),
+    await Array.fromAsync(ofKey, ({ value }) => value),
     written.filter(({ key }) => key === 'key-7').map(({ value }) => value),
   )
-  if (!isTopic) return
   const places = (await readTopic(scene.brokers, topic)).map(({ key, partition }) => `${key} ${partition}`)
   assert.equal(new Set(places).size, KEYS, 'each key is in one partition')
 }

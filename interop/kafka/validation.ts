@@ -10,7 +10,7 @@ const schemaCases: readonly KafkaCase[] = [KAFKAJS, JAVA].map((client) => ({
   run: () =>
     onServer({}, async ({ store, brokers }) => {
       const orders = store.stream(`${SCOPE}/${topic}`, { key: null })
-      await orders.create({ scaling: { segments: 1 }, validate: 'full' })
+      await orders.create({ metadata: true, scaling: { segments: 1 }, validate: 'full' })
       const { id } = await store
         .subject(`${orders.name}-value`)
         .add({ schemaType: 'JSON', schema: '{"type":"integer"}' })

@@ -16,10 +16,9 @@ import { runMillrace, usePlainStreams, withDirectory } from '../server.ts'
 import { needSerializers, runSerializers } from './serializers.ts'
 
 const FORMATS = ['avro', 'json', 'protobuf']
-/** Those that end in `.topic` are topics. The others are plain streams. */
-const TOPICS = FORMATS.flatMap((format) => [`${format}.prefix`, `${format}.header`, `${format}.topic`])
-/** The events of a plain stream have no headers, and only JSON can be read without its schema. */
-const READABLE = TOPICS.filter((name) => !name.endsWith('.header') || name === 'json.header')
+/** By the end of a name: a plain stream, which takes no headers, a stream with metadata, and a topic. */
+const KINDS = { prefix: {}, header: { metadata: true }, topic: { partitions: 1 } }
+const TOPICS = FORMATS.flatMap((format) => Object.keys(KINDS).map((kind) => `${format}.${kind}`))
 const PASSWORD = 'a password for tests'
 
 /** Returns an API token of `reports`. */
@@ -61,17 +60,17 @@ await withDirectory(async (directory) => {
     for (const topic of [...TOPICS, 'moved.topic'])
       await store
         .stream(`shop/${topic}`, { key: null })
-        .create({ validate: 'full', ...(topic.endsWith('.topic') && { partitions: 1 }) })
+        .create({ validate: 'full', ...KINDS[topic.split('.')[1] as keyof typeof KINDS] })
   }
   const servers = deployment.servers()
   for (const [index, name] of [...FORMATS, 'api', 'moved', 'google'].entries()) {
     const registry = `${servers[index % servers.length]!.server.http}/registry/shop`
     await runSerializers([name, registry, brokers], env)
-    for (const stream of READABLE) if (stream.startsWith(name)) await expectOrders(uri, stream)
+    for (const stream of TOPICS) if (stream.startsWith(name)) await expectOrders(uri, stream)
     console.log(`ok   ${name} (after ${Math.round(process.uptime())} s)`)
   }
   await deployment.crash()
-  for (const stream of READABLE) await expectOrders(uri, stream)
+  for (const stream of TOPICS) await expectOrders(uri, stream)
   console.log('ok   after kill -9')
 })
 console.log('schemas passed')

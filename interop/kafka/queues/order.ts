@@ -26,7 +26,9 @@ async function keyOrder({ brokers, store, server }: Scene): Promise<void> {
   await assert.rejects(cat('after', 0), /Policy violation/)
   await streamOf('segments').create({ metadata: true, scaling: { segments: 2 } })
   await queueOf('segments').create()
-  await assert.rejects(cat('segments', 0, MURMUR2), /Policy violation/)
+  // On a stream, the server places the keys, so any partitioner will do.
+  await cat('segments', 0)
+  await cat('segments', 1, MURMUR2)
 
   const newProducer = (): kafkajs.Producer =>
     new kafkajs.Kafka({ brokers: brokers.split(','), logLevel: 0 }).producer({
@@ -48,7 +50,7 @@ async function keyOrder({ brokers, store, server }: Scene): Promise<void> {
       })
     }
   }
-  await assert.rejects(send('segments', 0), { type: 'POLICY_VIOLATION' })
+  await send('segments', 2)
   await cat('jobs', 0, MURMUR2)
   await queueOf('jobs').create()
   await send('jobs', 1)
@@ -57,10 +59,12 @@ async function keyOrder({ brokers, store, server }: Scene): Promise<void> {
   // KafkaJS still routes by two partitions. A cluster refuses that for good, and the guide says to restart the producer.
   await send('jobs', 3, server.cluster !== undefined)
   await cat('jobs', 4, [...MURMUR2, '-X', 'transactional.id=kcat'])
-  const got = new Map(KEYS.map((key) => [key, [] as number[]]))
-  await queueOf('jobs').consume(({ key, value }) => void got.get(key!)!.push(value), {
-    concurrency: 50,
-    until: 'tail',
-  })
-  for (const values of got.values()) assert.deepEqual(values, range(0, 5))
+  for (const [name, rounds] of Object.entries({ jobs: 5, segments: 3 })) {
+    const got = new Map(KEYS.map((key) => [key, [] as number[]]))
+    await queueOf(name).consume(({ key, value }) => void got.get(key!)!.push(value), {
+      concurrency: 50,
+      until: 'tail',
+    })
+    for (const values of got.values()) assert.deepEqual(values, range(0, rounds))
+  }
 }

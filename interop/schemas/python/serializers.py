@@ -136,7 +136,7 @@ def evolve(name, format):
 
     def send(topic, value, headers):
         errors = []
-        producer.produce(topic, value, headers=headers, on_delivery=lambda error, _: errors.append(error and error.code()))
+        producer.produce(topic, value, partition=0, headers=headers, on_delivery=lambda error, _: errors.append(error and error.code()))
         same(producer.flush(60), 0)
         return errors[0]
 
