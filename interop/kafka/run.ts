@@ -18,6 +18,9 @@ import { quotaCases } from './quotas.ts'
 import { recordCases } from './records.ts'
 import { validationCases } from './validation.ts'
 import { securityCases } from './security.ts'
+import { elasticCases } from './streams/elastic.ts'
+import { offsetCases } from './streams/offsets.ts'
+import { turnCases } from './streams/turns.ts'
 import { tenantCases } from './tenants.ts'
 import { toolCases } from './tools.ts'
 import { topicIdCases } from './topic-ids.ts'
@@ -28,6 +31,9 @@ await runKafkaCases([
   ...clientCases,
   ...toolCases,
   ...mixedCases,
+  ...turnCases,
+  ...elasticCases,
+  ...offsetCases,
   ...recordCases,
   ...tenantCases,
   ...securityCases,
