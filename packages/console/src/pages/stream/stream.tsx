@@ -94,8 +94,8 @@ function KeysNotice({ name }: { name: string }) {
   if (useTopic(name) === undefined) return null
   return (
     <Notice tone="warning" title="The keys of this stream do not cross protocols.">
-      Kafka's clients use it, but it is a plain stream. They get no key from other writers, and other readers
-      get neither their keys nor their headers. To share those, create a topic or a stream with metadata.
+      Kafka's clients use it, but it is a plain stream. A key only routes there, and headers are refused. To
+      keep both, create a topic or a stream with metadata.
     </Notice>
   )
 }

@@ -88,8 +88,8 @@ export function notesOnKafka({ metadata, partitions }: StreamPolicy): readonly s
   if (partitions !== undefined) return undefined
   return [
     metadata === true
-      ? "Kafka's producers and other writers can put the same key into different partitions."
-      : 'Keys do not cross protocols in a plain stream. Neither do headers and times.',
-    "Kafka's compressed batches are stored twice. To avoid both, create a topic with --partitions.",
+      ? "The server places the keys of Kafka's producers, and tells them no offsets."
+      : "A plain stream stores no keys, refuses headers, and tells Kafka's producers no offsets.",
+    "Records are stored uncompressed. For Kafka's exact rules, create a topic with --partitions.",
   ]
 }

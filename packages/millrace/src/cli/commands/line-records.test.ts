@@ -104,7 +104,7 @@ test(
     await output(run, 'stream create b --no-metadata')
     ok((await run(['stream', 'update', 'b', '--metadata'])).status !== 0)
     await output(run, 'group create g b --kafka')
-    match(await output(run, 'stream describe b'), /plain stream.*Keys do not cross protocols.*stored twice/s)
+    match(await output(run, 'stream describe b'), /plain stream.*stores no keys.*create a topic/s)
   }),
 )
 

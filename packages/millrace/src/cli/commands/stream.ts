@@ -63,7 +63,7 @@ write throughput, and keeps all events, unless the server was started with --ret
 
 A stream stores each event's key, headers and time, unless the server was started with --default-kind plain. With
 --no-metadata it stores only values, which Pravega's readers need. --partitions or --compact creates a topic, which
-always has metadata, and routes keys as Kafka does.
+has Kafka's exact rules, and does not scale by itself.
 
 Examples:
   millrace stream create shop/orders --segments 4
