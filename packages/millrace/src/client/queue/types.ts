@@ -48,7 +48,7 @@ export interface Job<T> extends Pick<Event<T>, 'value' | 'key' | 'headers' | 'ti
   /**
    * `partition:offset:tag`, which works as an idempotency key. It stays the same on each attempt, and after a restore or a
    * promotion. No other event of the stream gets it, even if the stream is restored or recreated. In a partition with several
-   * segments or a Kafka producer, a job that was written just before the backup or the outage can get a new id.
+   * segments, a job that was written just before the backup or the outage can get a new id.
    */
   readonly id: string
   /** Starts at 1. */
