@@ -5,6 +5,7 @@ import type { QueueRead, QueueRoom, QueueState, QueueWrite } from '../protocol/a
 import { Code, KafkaError } from '../protocol/kafka/errors.ts'
 import type { GroupOffsets, MirroredTopics, PartitionCut } from '../protocol/kafka/mirrors.ts'
 import type { Topic } from '../protocol/kafka/topics.ts'
+import type { Aliases } from './aliases.ts'
 import { planRescue } from './events/rescue.ts'
 import type { GroupCoordinator } from './groups/coordinator.ts'
 import type { Commit, SourceCommit } from './groups/offsets.ts'
@@ -57,6 +58,7 @@ type Calls = MirrorCalls & CopyCalls & Pick<QueueCalls, 'reportQueue'>
 interface Parts {
   readonly env: BrokerEnv
   readonly partitions: Partitions
+  readonly aliases: Aliases
   readonly groups: Shards<GroupCoordinator>
   call<N extends keyof Calls>(
     container: number,
@@ -206,9 +208,12 @@ export class Mirrors implements MirroredTopics {
     openForMirror: (name) =>
       this.#using(name, async ({ follower, log }) => {
         // The cut has fewer entries if this fails, and the next round has the others.
-        await withTimeout(log.env.host.clock, NUMBERING, (signal) => follower.catchUp(signal)).catch(
-          () => undefined,
-        )
+        await withTimeout(log.env.host.clock, NUMBERING, async (signal) => {
+          await follower.catchUp(signal)
+          // The mirror has no offsets under an alias until it gets the result of this.
+          if (follower.continues && log.state.switched?.shifts === undefined && !log.isCopy)
+            await orAborted(this.#parts.aliases.calls.takeOver(name), signal)
+        }).catch(() => undefined)
         return {}
       }),
 

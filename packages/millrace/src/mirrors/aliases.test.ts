@@ -4,11 +4,14 @@ import { toArray } from '../base/concurrency/queues.ts'
 import { codecs } from '../client/codecs.ts'
 import type { Identity } from '../protocol/access/identity.ts'
 import { batchOf } from '../test-support/kafka/batches.ts'
+import { routingKeyHash } from '../protocol/hash.ts'
 import { KafkaClient, succeeded } from '../test-support/kafka/client.ts'
 import { type SimSite, SimSites } from '../test-support/mirrors/sim-sites.ts'
 import { simulate } from '../testing/sim/simulate.ts'
 
 const [ALIAS, V1, V2, V3] = ['default/orders', 'default/v1', 'default/v2', 'default/v3'] as const
+/** The partition that has the tests' key. */
+const ORDERS = { topic: 'orders', partition: Math.floor(8 * routingKeyHash('one')) }
 
 class Site {
   readonly store: SimSite['store']
@@ -44,11 +47,15 @@ class Site {
   /** What a reader group and a Kafka group of this name have not read yet. Both must agree. */
   async consume(groupId: string): Promise<string[]> {
     const { kafka } = this
-    const asked = { groupId, topics: [{ name: 'orders', partitionIndexes: [0] }] }
+    const { partition } = ORDERS
+    const asked = { groupId, topics: [{ name: 'orders', partitionIndexes: [partition] }] }
     const from = (await kafka.request('OffsetFetch', 7, asked)).topics[0]!.partitions[0]!.committedOffset
-    const records = (await kafka.readAll('orders')).filter(({ offset }) => offset >= from)
+    const records = (await kafka.readAll(ORDERS)).filter(({ offset }) => offset >= from)
     const topics = [
-      { name: 'orders', partitions: [{ partitionIndex: 0, committedOffset: records.at(-1)!.offset + 1 }] },
+      {
+        name: 'orders',
+        partitions: [{ partitionIndex: partition, committedOffset: records.at(-1)!.offset + 1 }],
+      },
     ]
     succeeded((await kafka.request('OffsetCommit', 9, { groupId, topics })).topics[0]!.partitions[0]!)
     const values = await this.readAs(groupId)
@@ -118,7 +125,7 @@ for (const name of [V1, ALIAS, 'default/*'])
       await eu.stream().write('f')
       deepStrictEqual([await eu.consume('slow'), await eu.consume('fast')], [['e', 'f'], ['f']])
       await sites.world.sleep(2000)
-      deepStrictEqual(await us.kafka.readAll('orders'), await eu.kafka.readAll('orders'))
+      deepStrictEqual(await us.kafka.readAll(ORDERS), await eu.kafka.readAll(ORDERS))
     }),
   )
 
@@ -143,7 +150,7 @@ test(
       [await eu.events(), await eu.events(`${V2}.unreplicated`)],
       [['a', 'b', 'c', 'd'], ['lost']],
     )
-    deepStrictEqual(await eu.kafka.readAll('orders'), await us.kafka.readAll('orders'))
+    deepStrictEqual(await eu.kafka.readAll(ORDERS), await us.kafka.readAll(ORDERS))
   }),
 )
 
@@ -306,10 +313,11 @@ test(
     const { producerId, producerEpoch } = succeeded(await eu.kafka.request('InitProducerId', 4, init))
     const batch = batchOf(['aborted'], { producerId, producerEpoch, baseSequence: 0, isTransactional: true })
     succeeded(await eu.kafka.produce('orders', batch, { transactionalId: 'open' }))
+    succeeded(await eu.kafka.produce('orders', ['last']))
     await eu.switchTo(V2)
     await eu.stream().write('b')
     await sites.until(async () => (await us.events(V2)).includes('b'))
-    strictEqual(await us.kafka.offsetAt('v1', -1), 3, 'The marker of the abort has arrived')
+    deepStrictEqual((await us.kafka.valuesByPartition('v1')).flat().map(String).toSorted(), ['a', 'last'])
   }),
 )
 
@@ -354,7 +362,7 @@ for (const force of [false, true])
     withSites(async (eu, us, sites) => {
       await eu.switchTo(V2)
       await eu.switchTo(V3)
-      await eu.kafka.readAll('orders')
+      await eu.kafka.readAll(ORDERS)
       await us.store.mirror(V3).create({ from: 'eu' })
       await untilFollowing(sites, us)
       const { controller } = sites.at('us').server

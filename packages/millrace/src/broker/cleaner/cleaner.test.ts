@@ -126,52 +126,65 @@ async function grow({ client }: SimBroker, count: number): Promise<void> {
   )
 }
 
-for (const kind of ['topic', 'plain'] as const) {
-  const variant = ` (${kind})`
+test(
+  'retention: retention.ms removes old records, also after a restart without any request',
+  withBroker(async (broker) => {
+    await create(broker, 'topic', 1, { 'retention.ms': String(2 * MINUTE) })
+    await produce(broker, `a=${'x'.repeat(50_000)} b=2`)
+    await broker.world.sleep(1.5 * MINUTE)
+    await produce(broker, 'c=3')
+    deepStrictEqual(await bounds(broker), [0, 3])
+    await broker.restart()
+    await broker.world.sleep(1.25 * MINUTE)
+    broker.client = await broker.connect()
+    ok(storedBytes(broker) < 5000)
+    strictEqual(await contents(broker), '2:c=3')
+    strictEqual((await broker.client.fetch('t', 1)).errorCode, Code.OFFSET_OUT_OF_RANGE)
+    // These have no events that the stream's policy could remove.
+    await produce(broker, 'd=')
+    await (await begin(broker, 'one', 'e=5'))(false)
+    await broker.world.sleep(3 * MINUTE)
+    deepStrictEqual(await bounds(broker), [6, 6])
+    await broker.restart()
+    strictEqual(await produce(broker, 'f=6'), 6)
+  }),
+)
 
-  test(
-    `retention: retention.ms removes old records, also after a restart without any request${variant}`,
-    withBroker(async (broker) => {
-      await create(broker, kind, 1, { 'retention.ms': String(2 * MINUTE) })
-      await produce(broker, `a=${'x'.repeat(50_000)} b=2`)
-      await broker.world.sleep(1.5 * MINUTE)
-      await produce(broker, 'c=3')
-      deepStrictEqual(await bounds(broker), [0, 3])
-      await broker.restart()
-      await broker.world.sleep(1.25 * MINUTE)
-      broker.client = await broker.connect()
-      ok(storedBytes(broker) < 5000)
-      strictEqual(await contents(broker), '2:c=3')
-      strictEqual((await broker.client.fetch('t', 1)).errorCode, Code.OFFSET_OUT_OF_RANGE)
-      // These have no events that the stream's policy could remove.
-      await produce(broker, 'd=')
-      await (await begin(broker, 'one', 'e=5'))(false)
-      await broker.world.sleep(3 * MINUTE)
-      deepStrictEqual(await bounds(broker), [6, 6])
-      await broker.restart()
-      strictEqual(await produce(broker, 'f=6'), 6)
-    }),
-  )
+test(
+  'retention: retention.bytes keeps that much of each partition, and frees the rest',
+  withBroker(async (broker) => {
+    await create(broker, 'topic', 2, { 'retention.bytes': '30000' })
+    const second = { topic: 't', partition: 1 }
+    for (let nth = 0; nth < 20; nth++) await produce(broker, 'x'.repeat(10_000))
+    await produce(broker, 'small', second)
+    await broker.world.sleep(ROUND)
+    ok(storedBytes(broker) < 35_000)
+    deepStrictEqual(await bounds(broker), [17, 20])
+    deepStrictEqual(await broker.client.values(second), ['small'])
+    const { results } = await broker.client.request('DescribeLogDirs', 3, { topics: null })
+    const sizes = results[0]!.topics[0]!.partitions.map(({ partitionSize }) =>
+      Math.round(partitionSize / 1000),
+    )
+    deepStrictEqual(sizes, [30, 0])
+  }),
+)
 
-  test(
-    `retention: retention.bytes keeps that much of each partition, and frees the rest${variant}`,
-    withBroker(async (broker) => {
-      await create(broker, kind, 2, { 'retention.bytes': '30000' })
-      const second = { topic: 't', partition: 1 }
-      for (let nth = 0; nth < 20; nth++) await produce(broker, 'x'.repeat(10_000))
-      await produce(broker, 'small', second)
-      await broker.world.sleep(ROUND)
-      ok(storedBytes(broker) < 35_000)
-      deepStrictEqual(await bounds(broker), [17, 20])
-      deepStrictEqual(await broker.client.values(second), ['small'])
-      const { results } = await broker.client.request('DescribeLogDirs', 3, { topics: null })
-      const sizes = results[0]!.topics[0]!.partitions.map(({ partitionSize }) =>
-        Math.round(partitionSize / 1000),
-      )
-      deepStrictEqual(sizes, [30, 0])
-    }),
-  )
-}
+test(
+  "retention: retention.ms removes a stream's old records, and its inbox keeps none",
+  withBroker(async (broker) => {
+    await create(broker, 'metadata', 1, { 'retention.ms': String(2 * MINUTE) })
+    await produce(broker, `a=${'x'.repeat(50_000)} b=2`)
+    await broker.restart()
+    await broker.world.sleep(1.5 * MINUTE)
+    ok(storedBytes(broker) < 55_000)
+    broker.client = await broker.connect()
+    await produce(broker, 'c=3')
+    await broker.world.sleep(1.25 * MINUTE)
+    ok(storedBytes(broker) < 5000)
+    strictEqual(await contents(broker), '2:c=3')
+    strictEqual((await broker.client.fetch('t', 1)).errorCode, Code.OFFSET_OUT_OF_RANGE)
+  }),
+)
 
 test(
   'compaction: each key keeps its last record and that keeps its offset, round after round',
@@ -222,24 +235,23 @@ test(
   }),
 )
 
-for (const kind of KINDS)
-  test(
-    `retention: DeleteRecords moves the log start and the stream's head at once, also inside a batch (${kind})`,
-    withBroker(async (broker) => {
-      await create(broker, kind)
-      for (const texts of ['a b', 'c d', 'e f']) await produce(broker, texts)
-      strictEqual(await deleteRecords(broker, 7), -Code.OFFSET_OUT_OF_RANGE)
-      strictEqual(await deleteRecords(broker, 3), 3)
-      strictEqual(await deleteRecords(broker, 1), 3)
-      await broker.restart()
-      strictEqual(await contents(broker), '3:d 4:e 5:f')
-      strictEqual(await events(broker), 'd e f')
-      strictEqual(await deleteRecords(broker, -1), 6)
-      await broker.world.sleep(ROUND)
-      strictEqual(await events(broker), '')
-      strictEqual(await produce(broker, 'g'), 6)
-    }),
-  )
+test(
+  "retention: DeleteRecords moves the log start and the topic's head at once, also inside a batch",
+  withBroker(async (broker) => {
+    await create(broker, 'topic')
+    for (const texts of ['a b', 'c d', 'e f']) await produce(broker, texts)
+    strictEqual(await deleteRecords(broker, 7), -Code.OFFSET_OUT_OF_RANGE)
+    strictEqual(await deleteRecords(broker, 3), 3)
+    strictEqual(await deleteRecords(broker, 1), 3)
+    await broker.restart()
+    strictEqual(await contents(broker), '3:d 4:e 5:f')
+    strictEqual(await events(broker), 'd e f')
+    strictEqual(await deleteRecords(broker, -1), 6)
+    await broker.world.sleep(ROUND)
+    strictEqual(await events(broker), '')
+    strictEqual(await produce(broker, 'g'), 6)
+  }),
+)
 
 test(
   'retention: records that are deleted in an open transaction still reach the stream at its commit, and then go',
@@ -259,34 +271,14 @@ test(
 )
 
 test(
-  "retention: DeleteRecords moves the stream's head across splits, merges and new partitions",
+  'retention: a stream refuses DeleteRecords, because its partitions may share a segment',
   withBroker(async (broker) => {
-    await create(broker, 'plain')
-    const stream = streamOf(broker)
-    for (const [segments, values] of [
-      [3, 'a b c d'],
-      [1, 'e f g h'],
-      [1, 'i j k l'],
-    ] as const) {
-      await stream.writeAll(values.split(' '))
-      await bounds(broker)
-      await stream.scale(segments)
-    }
-    strictEqual(await deleteRecords(broker, 8), 8)
+    await streamOf(broker).create()
+    await streamOf(broker).writeAll(['a', 'b', 'c', 'd'])
+    for (let partition = 0; partition < 8; partition++)
+      strictEqual(await deleteRecords(broker, -1, partition), -Code.POLICY_VIOLATION)
     await broker.world.sleep(ROUND)
-    strictEqual(await events(broker), 'i j k l')
-
-    await grow(broker, 2)
-    await produce(broker, 'm', { topic: 't', partition: 1 })
-    await produce(broker, 'n')
-    // The older segment, which partition 0 still needs, holds the head back.
-    strictEqual(await deleteRecords(broker, -1, 1), 1)
-    await broker.world.sleep(ROUND)
-    strictEqual(await events(broker), 'i j k l m n')
-    strictEqual(await deleteRecords(broker, 12), 12)
-    await broker.world.sleep(2 * ROUND)
-    strictEqual(await events(broker), 'n')
-    strictEqual(await contents(broker), '12:n')
+    strictEqual(await events(broker), 'a b c d')
   }),
 )
 
@@ -505,18 +497,6 @@ test(
     },
     { archive: { url: URL } },
   ),
-)
-
-test(
-  'retention: on a plain stream, retention.bytes counts a compressed batch and its events',
-  withBroker(async (broker) => {
-    await create(broker, 'plain', 1, { 'retention.bytes': '30000' })
-    for (let nth = 0; nth < 20; nth++)
-      succeeded(await broker.client.produce('t', batchOf(['x'.repeat(10_000)], { gzip: true })))
-    await broker.world.sleep(ROUND)
-    deepStrictEqual(await bounds(broker), [17, 20])
-    ok(storedBytes(broker) < 35_000)
-  }),
 )
 
 test(

@@ -110,7 +110,7 @@ test(
 test(
   'lag in time: events of other protocols count from their arrival, and a read is neither repeated nor required',
   withBroker(async (broker) => {
-    await broker.store.stream('t', { key: null }).write(1)
+    await broker.store.stream('t', { key: null, create: { scaling: { segments: 1 } } }).write(1)
     await broker.world.sleep(2 * MINUTE)
     broker.client = await broker.connect()
     await produce(broker, 'ab')

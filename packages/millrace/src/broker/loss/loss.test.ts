@@ -11,6 +11,7 @@ import { lostName } from '../../segment-store/archive/losses.ts'
 import { acceptLosses, withDirectory } from '../../maintenance/repair/chunk-losses.ts'
 import { isServerFault } from '../../test-support/harness/events.ts'
 import { range } from '../../test-support/harness/values.ts'
+import { routingKeyHash } from '../../protocol/hash.ts'
 import { batchOf, type NewRecord } from '../../test-support/kafka/batches.ts'
 import { type FetchOptions, succeeded } from '../../test-support/kafka/client.ts'
 import { SimBroker } from '../../test-support/kafka/sim-broker.ts'
@@ -18,10 +19,13 @@ import { SimSites } from '../../test-support/mirrors/sim-sites.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { sized } from '../../test-support/size.ts'
 
+import { cutBefore } from '../cleaner/places.ts'
+
 const URL = 's3://archive'
 const HOME = 'default/t/0.#epoch.0'
 const LOG = `${HOME}#kafka.log`
 const TOPIC = { partitions: 1 }
+const STREAM = { scaling: { segments: 1 } }
 const COMMITTED = { isCommitted: true }
 const tiering = { archiveAfterMs: 500, keepLocalMs: 0 }
 /** A chunk with one such value is too large to be written again. */
@@ -161,18 +165,19 @@ test(
 )
 
 test('lost chunks: offsets at the end are not reused, with or without a snapshot', async () => {
-  for (const policy of [TOPIC, {}])
+  for (const policy of [TOPIC, STREAM])
     for (const hasSnapshot of [false, true])
       await scene(policy, async (own) => {
         await own.produce('a b c')
-        if (hasSnapshot) await (await own.partition()).cleaner.deleteBefore(1)
+        await own.records()
+        if (hasSnapshot) (await own.partition()).log.snapshot()
         await own.archived()
         await own.lose(...own.chunks())
-        strictEqual(await own.produce('d'), 3)
+        strictEqual(await own.produce('d'), policy === TOPIC ? 3 : -1)
         await own.archived()
         await own.restart()
         strictEqual(await own.records(), '3:d')
-        strictEqual(await own.values(), policy === TOPIC ? 'd' : hasSnapshot ? 'b c d' : 'a b c d')
+        strictEqual(await own.values(), policy === TOPIC ? 'd' : 'a b c d')
       })()
 })
 
@@ -263,7 +268,7 @@ test('lost chunks: consumers of a stream get a gap for lost events, whether or n
 
 test(
   'lost chunks: events that were written while the partition was closed get offsets',
-  scene({}, async (own) => {
+  scene(STREAM, async (own) => {
     await own.produce('a b')
     const lost = await own.archived()
     own.objects.delete(lost)
@@ -423,18 +428,50 @@ test(
 )
 
 test(
-  'lost chunks: DeleteRecords passes a scale whose entries are lost',
-  scene({}, async (own) => {
+  "lost chunks: a queue's hold passes a scale whose entries are lost",
+  scene({ metadata: false }, async (own) => {
     await own.produce('a')
     await own.stream.scale(2)
-    succeeded(await own.client.produce('t', [{ key: padded('b'), value: 'b' }]))
+    await own.stream.write('b')
     const lost = await own.archived()
-    await own.produce('c d')
-    ;(await own.partition()).log.snapshot()
-    await own.archived()
     await own.lose(lost)
-    await (await own.partition()).cleaner.deleteBefore(3)
-    strictEqual(await own.values(), 'd')
+    await own.produce('c c')
+    await own.records()
+    const cut = await cutBefore((await own.partition()).log, 3)
+    strictEqual(cut.get(0n), -1)
+  }),
+)
+
+test(
+  "lost chunks: an inbox that has lost a transaction's batch reports that, and takes new batches",
+  scene(STREAM, async (own) => {
+    const inbox = `${HOME}#kafka.inbox`
+    await own.produceIn(1, 'lost')
+    await own.lose(await own.archived(inbox))
+    await own.produceIn(1, 'new', 2)
+    await own.end(1, true, 2)
+    await own.produce('plain')
+    strictEqual(await own.values('throw'), 'new plain')
+    const faults = own.events.splice(0).filter(isServerFault)
+    match(String(faults.at(-1)!.error), /inbox of t-0 may not have reached the stream/)
+  }),
+)
+
+test(
+  'lost chunks: the picked records around a corrupt block keep their offsets',
+  scene({}, async (own) => {
+    const keyed = own.store.stream('default/t', { key: (value) => value[0]!, codec: codecs.text })
+    await keyed.writeAll('a1 c1 a2 c2 a3 c3 a4 c4 a5 c5'.split(' ').map(padded))
+    const read = async (): Promise<string[]> =>
+      (await own.client.readAll({ topic: 't', partition: Math.floor(8 * routingKeyHash('a')) })).map(
+        ({ offset, value }) => `${offset}:${value!.trim()}`,
+      )
+    deepStrictEqual(await read(), ['0:a1', '1:a2', '2:a3', '3:a4', '4:a5'])
+    const chunk = await own.archived(HOME)
+    own.corrupt(chunk, 1)
+    await own.restart()
+    await own.accept(chunk)
+    deepStrictEqual(await read(), ['0:a1', '1:a2', '4:a5'])
   }),
 )
 

@@ -368,7 +368,10 @@ for (const [kind, policy] of Object.entries(KINDS)) {
         const isStored = (await kafka.produce(name, [{ key: 'k', value: null }])).errorCode === Code.NONE
         await scene.world.sleep(PERIOD_MS - 1000)
         strictEqual(await scene.exists(name), isStored)
-        if (isStored) strictEqual((await kafka.produce(name, ['third'])).baseOffset, 2)
+        if (isStored) {
+          strictEqual((await kafka.produce(name, ['third'])).errorCode, Code.NONE)
+          strictEqual((await kafka.valuesByPartition(name)).flat().length, 3)
+        }
         await scene.expires(name)
         return isStored
       })

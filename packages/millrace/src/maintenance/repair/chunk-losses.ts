@@ -287,7 +287,8 @@ function partitionOf(
   members: readonly StoredSegment['segment'][],
 ): { partition: number | undefined; keepsValues: boolean } | undefined {
   const { scope, stream, home } = parsePartitionSegment(segment) ?? {}
-  if (home === undefined) return undefined
+  // No consumer has the offsets of an inbox.
+  if (home === undefined || segment.endsWith('#kafka.inbox')) return undefined
   const key = `s/${stream}`
   for (const { name, table } of members) {
     const value = name.startsWith(`_system/_tables/${scope}/`) && table?.get(Buffer.from(key))?.value
