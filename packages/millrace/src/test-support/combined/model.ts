@@ -327,12 +327,12 @@ export class Feed {
     return missing
   }
 
-  /** In a plain stream, metadata gets only from Kafka's producers to its consumers. */
+  /** A plain stream stores only values. */
   checkMetadata(where: string, view: View, { id, lane, metadata }: Found): void {
     const record = this.records.get(id)!
     if (view === 'topic' && record.partitions?.includes(Number(lane)) === false)
       fail(`misrouted: ${where} has ${this.show(id)} in partition ${lane}`)
-    if (this.kind === 'plain' && (view === 'stream' || record.protocol === 'client')) return
+    if (this.kind === 'plain') return
     if (!isDeepStrictEqual(metadata, metadataOf(record)))
       fail(`altered: ${where} has ${this.show(id)} with ${JSON.stringify(metadata)}`)
   }

@@ -13,18 +13,20 @@ export interface Value {
 /** The outcome of one write or transaction. It is `unknown` from the request that may commit it until the answer. */
 export interface Outcome {
   status: 'open' | 'unknown' | 'committed' | 'aborted'
+  /** The records from this id on were sent after the answer. */
+  confirmedBefore?: number
 }
 
 export interface Sent {
   readonly topic: string
   readonly key: string
-  /** Our writers store no key in a plain stream. */
+  /** A plain stream stores no key. */
   readonly hasNoKey?: boolean
   /** Records with the same sequence must stay in the order of their ids. */
   readonly sequence: string
   readonly outcome: Outcome
-  /** Undefined for an event of our writers. */
-  readonly partition?: number
+  /** Undefined in a stream, where the server places the keys, and for an event of our writers. */
+  readonly partition?: number | undefined
   readonly copyOf?: number | undefined
 }
 
@@ -33,7 +35,7 @@ export type View = number[]
 
 export interface FinalViews {
   readonly isCompacted: boolean
-  /** Whether both protocols also agree on the order between the records of Kafka's producers and of our writers. */
+  /** Whether both protocols agree on the order of a whole partition. Otherwise they agree on that of each key. */
   readonly hasOneOrder: boolean
   /** By partition. */
   readonly committed: readonly View[]
@@ -64,8 +66,16 @@ export class KafkaHistory {
     return this.sent.push(sent) - 1
   }
 
-  /** A broker has said that the record has this offset. */
-  place(id: number, { topic, partition }: TopicPartition, offset: number): void {
+  /** Call when the writer has the answer to its write or commit. */
+  confirm(outcome: Outcome): void {
+    outcome.status = 'committed'
+    outcome.confirmedBefore = this.sent.length
+  }
+
+  /** A broker has said that the record has this offset. Only a stream's reply to a producer has none. */
+  place(id: number, { topic, partition }: TopicPartition, offset: number | undefined): void {
+    if (offset === undefined)
+      return ok(this.sent[id]!.partition === undefined, `changed offset: ${this.#show(id)} has got none`)
     const name = `${topic}-${partition} at ${offset}`
     const [before, there] = [this.#places.get(id) ?? { partition, offset }, this.#ids.get(name) ?? id]
     ok(there === id, `changed offset: ${name} was record ${there}, and is now ${id}`)
@@ -113,6 +123,7 @@ export class KafkaHistory {
     for (const id of surviving) ok(kept.has(id), `lost: ${this.#show(id)} is not in ${topic}`)
     for (const { partition, isCommitted, view } of this.#consumed.filter((one) => one.topic === topic)) {
       this.#checkOrder(view, `${topic}-${partition}`)
+      if (!hasOneOrder) this.#checkKeyOrder(view, `${topic}-${partition}`)
       const all = (isCommitted ? committed : uncommitted)[partition]!
       const offsetOf = (id: number): number => this.#places.get(id)!.offset
       const [got, last] = [new Set(view), view.length === 0 ? -1 : offsetOf(view.at(-1)!)]
@@ -120,24 +131,21 @@ export class KafkaHistory {
       const skipped = all.find((id) => offsetOf(id) < last && !got.has(id))
       ok(skipped === undefined, `lost: a consumer of ${topic}-${partition} has skipped record ${skipped}`)
     }
-    if (!hasGrown) this.#checkKeysStay(committed)
+    if (!hasGrown) this.#checkKeysStay(committed, hasOneOrder ? 'sequence' : 'key')
     for (const { view } of this.#read.filter((one) => one.topic === topic)) {
       ok(new Set(view).size === view.length, `duplicate: the stream ${topic} has an event twice`)
       this.#checkOrder(view, `the stream ${topic}`)
+      if (!hasOneOrder) this.#checkKeyOrder(view, `the stream ${topic}`)
     }
     const events = new Set(stream)
     for (const id of surviving) ok(events.has(id), `lost: ${this.#show(id)} is not in the stream ${topic}`)
     for (const [partition, view] of committed.entries()) {
       // Compaction may have run between the two reads.
       const isProduced = (id: number): boolean =>
-        kept.has(id) &&
-        (!isCompacted || events.has(id)) &&
-        (hasOneOrder ? this.#places.get(id) : this.sent[id])!.partition === partition
-      deepStrictEqual(
-        stream.filter(isProduced),
-        view.filter(isProduced),
-        `order: the two views of ${topic} differ`,
-      )
+        kept.has(id) && (!isCompacted || events.has(id)) && this.#places.get(id)!.partition === partition
+      const lanesOf = (ids: View): Map<string, View> =>
+        Map.groupBy(ids.filter(isProduced), (id) => (hasOneOrder ? '' : this.sent[id]!.key))
+      deepStrictEqual(lanesOf(stream), lanesOf(view), `order: the two views of ${topic} differ`)
     }
   }
 
@@ -155,7 +163,7 @@ export class KafkaHistory {
       const outcomes = new Map<Outcome, Outcome>()
       for (const { outcome } of this.sent) {
         const isLater = outcome.status === 'committed' && !committed.has(outcome)
-        outcomes.set(outcome, { status: isLater ? 'unknown' : outcome.status })
+        outcomes.set(outcome, isLater ? { status: 'unknown' } : { ...outcome })
       }
       for (const sent of this.sent) restored.add({ ...sent, outcome: outcomes.get(sent.outcome)! })
       for (const [id, { partition, offset }] of this.#places) {
@@ -210,13 +218,27 @@ export class KafkaHistory {
     }
   }
 
-  #checkKeysStay(views: readonly View[]): void {
+  /** In a stream, a write that began after another was confirmed follows it, also across protocols. */
+  #checkKeyOrder(view: View, where: string): void {
+    const newest = new Map<string, number>()
+    for (const id of view) {
+      const { key, outcome } = this.sent[id]!
+      const other = newest.get(key) ?? -1
+      ok(
+        other < (outcome.confirmedBefore ?? Infinity),
+        `order: ${this.#show(id)} follows the later write ${other} in ${where}`,
+      )
+      newest.set(key, Math.max(id, other))
+    }
+  }
+
+  #checkKeysStay(views: readonly View[], by: 'sequence' | 'key'): void {
     const partitions = new Map<string, number>()
     for (const [partition, view] of views.entries())
       for (const id of view) {
-        const { sequence } = this.sent[id]!
-        ok((partitions.get(sequence) ?? partition) === partition, `order: ${sequence} is in two partitions`)
-        partitions.set(sequence, partition)
+        const name = this.sent[id]![by]
+        ok((partitions.get(name) ?? partition) === partition, `order: ${name} is in two partitions`)
+        partitions.set(name, partition)
       }
   }
 

@@ -3,7 +3,7 @@ import { Code } from '../../protocol/kafka/errors.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { batchOf, type NewRecord } from './batches.ts'
 import { succeeded } from './client.ts'
-import type { KafkaHistory, Value } from './history.ts'
+import type { Value } from './history.ts'
 import type { Router, TopicPartition } from './router.ts'
 
 export interface ProducerOptions {
@@ -15,20 +15,22 @@ export interface ProducerOptions {
   readonly recordOf?: (value: Value) => NewRecord
 }
 
+interface Replies {
+  /** A stream's reply has no offset. */
+  place(id: number, where: TopicPartition, offset: number | undefined): void
+}
+
 /** The methods retry, and reject with `KafkaError` for a code that a client does not retry. */
 export class Producer {
   readonly #world: World
   readonly #router: Router
-  readonly #history: Pick<KafkaHistory, 'place'>
+  readonly #history: Replies
   readonly #options: ProducerOptions
   readonly #coordinator: { key: string; keyType: 1 }
   readonly #sequences = new Map<string, number>()
   #id = { producerId: -1, producerEpoch: -1 }
 
-  constructor(
-    parts: { world: World; router: Router; history: Pick<KafkaHistory, 'place'> },
-    options: ProducerOptions,
-  ) {
+  constructor(parts: { world: World; router: Router; history: Replies }, options: ProducerOptions) {
     this.#world = parts.world
     this.#router = parts.router
     this.#history = parts.history
@@ -70,8 +72,9 @@ export class Producer {
         const response = await responding
         // The batches behind it are sent again too, whatever their responses say.
         if (response.errorCode !== Code.NONE) return response
+        const { baseOffset } = response
         for (const [nth, { id }] of pending.shift()!.values.entries())
-          this.#history.place(id, where, response.baseOffset + nth)
+          this.#history.place(id, where, baseOffset < 0 ? undefined : baseOffset + nth)
       }
       return { errorCode: Code.NONE }
     })

@@ -1,7 +1,7 @@
 /**
  * Simulation: Kafka's clients and ours share three topics, on one server or on a cluster, under crashes and network faults.
- * `orders` scales, gets more partitions and loses old records, `states` is compacted, and a transactional copier fills `copies`.
- * `orders` is a plain stream, a stream with metadata, or a topic.
+ * `orders` gets more partitions, `states` is compacted, and a transactional copier fills `copies`.
+ * `orders` is a plain stream or a stream with metadata, which scale, or a topic, which loses old records.
  * With `switches`, `orders` is an alias that is switched to new streams instead of growing and losing records.
  * With `restores`, the cluster is backed up meanwhile and loses no records. At the end it is destroyed, and each backup restored.
  * `KafkaHistory` has the rules. Once the faults stop, every client must finish and every transaction must end.
@@ -30,6 +30,7 @@ export const KINDS = ['topic', 'metadata', 'plain'] as const
 type Kind = (typeof KINDS)[number]
 
 const TOPICS = ['orders', 'states', 'copies'] as const
+const KEYS = 8
 const COPIER = 'copier'
 const COPIED = { topic: 'orders', partition: 0 }
 const [LATEST, EARLIEST] = [-1, -2]
@@ -263,7 +264,7 @@ class Scenario {
             outcomes.push({ status: 'unknown' })
             return outcomes.at(-1)!
           })
-          for (const outcome of outcomes) outcome.status = 'committed'
+          for (const outcome of outcomes) this.#history.confirm(outcome)
           await this.#pause(150)
         } while (!this.#isOver && this.#world.random.chance(0.9))
       }
@@ -304,7 +305,7 @@ class Scenario {
         const commits = random.chance(0.7)
         outcome.status = commits ? 'unknown' : 'aborted'
         await producer.end(commits)
-        if (commits) outcome.status = 'committed'
+        if (commits) this.#history.confirm(outcome)
         this.#seen[commits ? 'commits' : 'aborts']++
         await this.#pause(200)
       }
@@ -347,11 +348,16 @@ class Scenario {
     outcomeOfBatch: () => Outcome,
   ): Promise<void> {
     const { random } = this.#world
-    const sent = { ...where, sequence: `${sequence}/${where.topic}-${where.partition}` }
+    const { topic, partition } = where
+    const lane = `${sequence}/${topic}-${partition}`
+    const sentOf = (key: string): Omit<Sent, 'outcome'> =>
+      topic === 'orders' && this.#kind !== 'topic'
+        ? { topic, key, hasNoKey: this.#kind === 'plain', sequence: `${lane}/${key}` }
+        : { topic, key, partition, sequence: lane }
     const batch = (): Value[] => {
       const outcome = outcomeOfBatch()
       return range(0, random.between(1, 3)).map(() =>
-        this.#newValue({ ...sent, outcome, key: `key-${random.integer(8)}` }),
+        this.#newValue({ ...sentOf(`key-${random.integer(KEYS)}`), outcome }),
       )
     }
     return producer.send(where, range(0, random.pick([1, 1, 2, 5])).map(batch))
@@ -370,7 +376,7 @@ class Scenario {
       const hasNoKey = this.#kind === 'plain'
       const outcomes: Outcome[] = []
       const values = range(0, isLarge ? 3 : random.between(1, 6)).map(() => {
-        const key = `key-${isLarge ? 0 : random.integer(8)}`
+        const key = `key-${isLarge ? 0 : random.integer(KEYS)}`
         const outcome: Outcome = isTransaction ? shared : { status: 'unknown' }
         outcomes.push(outcome)
         const value = this.#newValue({ topic: 'orders', key, hasNoKey, sequence: `${name}/${key}`, outcome })
@@ -387,7 +393,7 @@ class Scenario {
           shared.status = 'unknown'
           await transaction.commit()
         } else await orders.writeAll(values)
-        for (const outcome of outcomes) outcome.status = 'committed'
+        for (const outcome of outcomes) this.#history.confirm(outcome)
       })
       await this.#pause(100)
     }
@@ -417,7 +423,7 @@ class Scenario {
           for (const record of succeeded(fetched).records) consumer.add(record)
           next = fetched.next
           const mayDelete = topic === 'orders' && where.partition !== COPIED.partition && !isCommitted
-          if (mayDelete && !this.#isAlias && !this.#restores && random.chance(0.1))
+          if (mayDelete && this.#kind === 'topic' && !this.#isAlias && !this.#restores && random.chance(0.1))
             await this.#deleteRecords(router, where, next - random.integer(10))
         }
       }
@@ -463,7 +469,7 @@ class Scenario {
     if (all.length === 0) return
     const first = random.integer(all.length)
     const seal = all.slice(first, first + random.between(1, 2))
-    const into = cutUp(this.#world, seal, random.between(1, all.length < 8 ? 3 : 1))
+    const into = cutUp(this.#world, seal, random.between(1, all.length < this.#partitions.orders + 6 ? 3 : 1))
     await unless(['segment-not-open', 'invalid-argument', 'disk-full', 'stream-sealed'], async () => {
       await orders.scale({ seal: seal.map(({ id }) => id), into })
       this.#seen.scales++

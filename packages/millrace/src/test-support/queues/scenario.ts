@@ -94,8 +94,7 @@ class Scenario {
     const load = Promise.all([
       this.#every(random.pick([500, 2000]), () => this.#injectFault()),
       this.#write(stream),
-      // With several partitions, only a topic takes Kafka's keyed records under an ordered queue.
-      (isTopic || partitions === 1) && this.#produce(partitions),
+      this.#produce(partitions),
       this.#every(1000, () => succeeds(stream.queue(SOURCE.queue).retry())),
       this.#every(2500, () => this.#cancel(stream)),
       this.#every(500, () => this.#fillBudget(stream)),

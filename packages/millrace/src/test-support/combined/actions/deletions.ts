@@ -40,7 +40,7 @@ export const DELETIONS: Actions = {
   'set retention.bytes': {
     needs: ['retention by size', 'kafka'],
     weight: 3,
-    when: (_, feed) => feed.isTopic && feed.deletes,
+    when: (_, feed) => feed.isTopic && feed.kind === 'topic' && feed.deletes,
     async play(run, feed, random) {
       const batchBytes = random.pick(SIZES)
       run.note(`  ${batchBytes}`)
@@ -95,7 +95,7 @@ export const DELETIONS: Actions = {
   DeleteRecords: {
     needs: ['truncation', 'kafka'],
     weight: 1,
-    when: (_, feed) => feed.isTopic && feed.deletes,
+    when: (_, feed) => feed.isTopic && feed.kind === 'topic' && feed.deletes,
     async play(run, feed, random) {
       const { kafka, name } = run.primary
       await checkCopy(run, run.primary, feed)

@@ -165,7 +165,7 @@ class Writer {
         if (!isMillraceError(error) && !(error instanceof KafkaError)) throw error
         this.#run.note(`  a ${this.#name} fails: ${error.message}`)
         if (this.#kind.isTransactional && ABORTED.has(error.code)) return
-        const mayMisplace = this.#feed.kind !== 'topic' || this.#feed.partitions.length > 1
+        const mayMisplace = this.#feed.partitions.length > 1
         if (error.code === Code.POLICY_VIOLATION && mayMisplace && this.#run.hasOrderedQueue(this.#feed))
           return this.#run.count('an ordered queue refuses a producer')
         ok(mayBeRefused && isRefusal(error), error)
@@ -211,12 +211,10 @@ class Writer {
     const producer = this.#producer
     const topic = this.#feed.name
     const partitions = await this.#site.kafka.partitionsOf(topic)
-    const isMisplaced = this.#feed.kind !== 'topic' && partitions > 1
-    if (isMisplaced || this.#feed.partitions.length > 1) this.#feed.mayHaveMisplacedKeys = true
+    if (this.#feed.partitions.length > 1) this.#feed.mayHaveMisplacedKeys = true
     const send = async (outcome?: Outcome): Promise<void> => {
       const partition = this.#random.integer(partitions)
       await producer.send({ topic, partition }, [this.#values(outcome, partition)])
-      ok(!isMisplaced || !this.#run.hasOrderedQueue(this.#feed), `accepted: ${topic} has an ordered queue`)
     }
     if (!this.#kind.isTransactional) return this.#commit(send())
     const outcome: Outcome = { status: 'open' }
@@ -248,8 +246,10 @@ class Writer {
         world: this.#run.world,
         router: this.#site.kafka,
         history: {
-          place: (id, { partition }, offset) =>
-            feed.place('topic', { id, position: positionOf(partition, offset) }),
+          place(id, { partition }, offset) {
+            ok((offset !== undefined) === (feed.kind === 'topic'), `moved: a reply has the offset ${offset}`)
+            if (offset !== undefined) feed.place('topic', { id, position: positionOf(partition, offset) })
+          },
         },
       },
       {
@@ -257,6 +257,7 @@ class Writer {
         timeoutMs: TRANSACTION_MS,
         isVersion2: this.#random.chance(0.5),
         recordOf(value) {
+          if (feed.kind === 'plain') return { key: value.key, value: JSON.stringify(value) }
           const { headers, timeMs: timestamp, isTombstone } = metadataOf(feed.records.get(value.id)!)
           return { key: value.key, value: isTombstone ? null : JSON.stringify(value), headers, timestamp }
         },
