@@ -77,7 +77,7 @@ for (const metadata of [true, false])
         const records = KEYS.map((key) => ({ key, value: valueOf(key, 2 * nth + 1) }))
         const where = { topic: 't', partition: metadata ? nth : 0 }
         const produced = await broker.client.produce(where, batchOf(records, { gzip: nth % 2 === 0 }))
-        strictEqual(succeeded(produced).baseOffset, -1)
+        strictEqual(succeeded(produced).baseOffset, -(2 ** 40))
       }
       const byKey = (values: readonly (string | null)[]) =>
         Map.groupBy(values, (value) => value!.split(' ')[0])
