@@ -4,7 +4,7 @@
  * and each is followed through its switches.
  */
 import { mapInParallel } from '../../base/concurrency/queues.ts'
-import { orAborted, pause } from '../../base/concurrency/waiting.ts'
+import { anyOf, orAborted, pause } from '../../base/concurrency/waiting.ts'
 import type { NameKind } from '../../protocol/controller/admin.ts'
 import { splitSegmentId } from '../../protocol/names.ts'
 import { invalidArgument } from '../errors.ts'
@@ -190,7 +190,8 @@ export class StreamSource implements EventSource {
           positionAt,
         }
       }
-      await this.#step(claim.progress, claim.progress.handle(taken, signal), signal)
+      // After a restore, a segment that has ended may be open again, and never get successors.
+      await this.#step(claim.progress, claim.progress.handle(taken, anyOf(signal, this.#era)), signal)
       if (chunk.kind !== 'limit' || key !== undefined) this.#positions = undefined
     }
   }

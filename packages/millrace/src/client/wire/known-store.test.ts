@@ -166,6 +166,34 @@ test(
 )
 
 test(
+  'restored store: a reader does not wait for the successors of a segment that is open again',
+  withSite(async (site, { world }) => {
+    const { host } = world.node('other')
+    const controller = connectLocalController(host, { host: 'eu', port: 9090 })
+    let restoring: Promise<void> | undefined
+    await using other = createStore({
+      host,
+      remote: { identity: undefined },
+      controller: {
+        ...controller,
+        async getSegmentsImmediatelyFollowing(...call) {
+          restoring ??= site.restore('backup')
+          await restoring
+          return controller.getSegmentsImmediatelyFollowing(...call)
+        },
+      },
+    })
+    const orders = site.store.stream<number>(NAME)
+    await orders.write(10)
+    await site.backUp('backup')
+    await orders.write(20)
+    await orders.seal()
+    const reading = valuesOf(other.stream(NAME).read())
+    await rejects(Promise.race([reading, world.sleep(60_000)]), { code: 'position-lost' })
+  }),
+)
+
+test(
   'restored store: open transactions and leases fail, and no id or version is used again',
   withSite(async (site) => {
     const [orders, stock] = [site.store.stream<number>(NAME), site.store.table<number>('shop/stock')]
