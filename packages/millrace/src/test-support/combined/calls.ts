@@ -3,7 +3,7 @@
  * product.
  */
 import { fail } from 'node:assert/strict'
-import type { Feed } from './model.ts'
+import { type Feed, precedes } from './model.ts'
 
 /** A reader may notice this late that an outage has cost it its segments. */
 const AFTERMATH_MS = 15_000
@@ -69,7 +69,9 @@ export class Calls {
             call.startMs < Math.min(endMs, abandonedMs) && !this.#hasOutage(startMs, call.startMs),
         )
         if (running !== undefined) fail(`overlap: ${this.#show(call)}, during ${this.#show(running)}`)
-        const later = earlier.find(({ id }) => id > call.id)
+        const later = earlier.find(({ feed, id }) =>
+          precedes(feed.records.get(call.id)!, feed.records.get(id)!),
+        )
         if (later !== undefined && !earlier.some(({ id }) => id === call.id))
           fail(`disorder: ${this.#show(call)}, after ${this.#show(later)}`)
       }

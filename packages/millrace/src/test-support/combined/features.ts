@@ -17,6 +17,10 @@ const FEATURES = {
   archive: [0.3],
   'accepted losses': [0.5, 'archive'],
   scaling: [0.5],
+  /** The streams that are not topics scale by themselves. With metadata, Kafka's clients then get eight partitions. */
+  'auto-scaling': [0.5],
+  /** A quota or a guarantee keeps the first Produce from cutting the segments at the partitions. */
+  'forbidden cuts': [0.4, 'auto-scaling'],
   'retention by age': [0.6],
   'retention by size': [0.3],
   /** `ageMsMax` and `bytesMax`. */
@@ -38,6 +42,7 @@ const FEATURES = {
   /** An offset from another history then falls between two events. */
   'equal sizes': [0.5],
   keeps: [0.6, 'groups'],
+  'share groups': [0.4, 'kafka'],
   queues: [0.5],
   'dead letters': [0.5, 'queues'],
   delays: [0.4, 'queues'],

@@ -1,8 +1,10 @@
 /** What Kafka's consumers and tools do at one site. The methods retry, and reject with `KafkaError` for a refusal. */
-import { Code } from '../../protocol/kafka/errors.ts'
+import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { range } from '../harness/values.ts'
-import { succeeded } from '../kafka/client.ts'
-import { Router, type TopicPartition } from '../kafka/router.ts'
+import { recordsOf } from '../kafka/batches.ts'
+import { type KafkaClient, succeeded } from '../kafka/client.ts'
+import { Router, type Target, type TopicPartition } from '../kafka/router.ts'
+import { ACK, configureGroup, setShareOffsets, ShareConsumer } from '../kafka/share-consumer.ts'
 import type { Found } from './model.ts'
 
 const [LATEST, EARLIEST] = [-1, -2]
@@ -10,6 +12,7 @@ const TOPIC_RESOURCE = 2
 const timeoutMs = 10_000
 
 export type FoundRecord = Found & { readonly partition: number; readonly offset: number }
+type Acknowledgement = { firstOffset: number; lastOffset: number; acknowledgeTypes: number[] }
 type Configs = Readonly<Record<string, string | number>>
 
 export function positionOf(partition: number, offset: number): string {
@@ -115,6 +118,58 @@ export class Kafka extends Router {
     return all
   }
 
+  /** Runs a new share group until `isDone` accepts the ids that it has got, and deletes it. No broker may fail meanwhile. */
+  async share(
+    groupId: string,
+    topic: string,
+    { ordered, isDone }: { ordered: boolean; isDone(ids: readonly number[]): boolean },
+  ): Promise<number[]> {
+    const coordinator = { key: groupId, keyType: 0 } as const
+    const on = (target: Target, use: (client: KafkaClient) => Promise<unknown>): Promise<unknown> =>
+      this.call(target, (client) => use(client).then(() => ({ errorCode: Code.NONE }), asResponse)).then(
+        succeeded,
+      )
+    let member!: ShareConsumer
+    await on('any', (client) => configureGroup(client, { 'millrace.ordered': String(ordered) }, groupId))
+    const starts = await Promise.all(
+      range(0, await this.partitionsOf(topic)).map((partition) =>
+        this.#offsetAt({ topic, partition }, EARLIEST),
+      ),
+    )
+    await on(coordinator, (client) => setShareOffsets(client, starts, topic, groupId))
+    await on(coordinator, async (client) => {
+      member = await new ShareConsumer(client, 'only', groupId).heartbeat(topic)
+    })
+    const ids: number[] = []
+    const drain = async (client: KafkaClient, partitionIndex: number): Promise<void> => {
+      const session = new ShareConsumer(client, 'only', groupId)
+      for (let acknowledgementBatches: Acknowledgement[] = []; ; ) {
+        const topics = [{ topicId: member.topicId, partitions: [{ partitionIndex, acknowledgementBatches }] }]
+        const { responses } = await session.request([], { topics, maxWaitMs: 20, minBytes: 1 })
+        const parts = responses.flatMap(({ partitions }) => partitions.map(succeeded))
+        for (const { acknowledgeErrorCode: errorCode } of parts) succeeded({ errorCode })
+        const acquired = parts.flatMap(({ acquiredRecords }) => acquiredRecords)
+        if (acquired.length === 0) return
+        for (const { offset, value, headers } of parts.flatMap(
+          ({ records }) => recordsOf({ records, abortedTransactions: null }, 0).records,
+        ))
+          if (acquired.some(({ firstOffset, lastOffset }) => firstOffset <= offset && offset <= lastOffset))
+            ids.push(idOf(value, headers))
+        acknowledgementBatches = acquired.map((one) => ({ ...one, acknowledgeTypes: [ACK.accept] }))
+      }
+    }
+    do {
+      for (const partition of starts.keys())
+        await on({ topic, partition }, (client) => drain(client, partition))
+    } while (!isDone(ids))
+    member.memberEpoch = -1
+    await on(coordinator, (client) => Object.assign(member, { client }).heartbeat())
+    await on(coordinator, async (client) =>
+      succeeded((await client.request('DeleteGroups', 2, { groupsNames: [groupId] })).results[0]!),
+    )
+    return ids
+  }
+
   /** Reads up to the last stable offset, with `auto.offset.reset=earliest`. */
   async #read(where: TopicPartition, from: number): Promise<{ records: FoundRecord[]; next: number }> {
     const { partition } = where
@@ -130,9 +185,8 @@ export class Kafka extends Router {
           : succeeded(fetched).next
       if (next <= at && at < end) this.obstacle = `a Fetch at ${at} of ${end}: ${JSON.stringify(fetched)}`
       for (const { offset, key, value, headers, timestamp } of fetched.records) {
-        const id = value === null ? Number(headers['id']) : (JSON.parse(value) as { id: number }).id
         records.push({
-          id,
+          id: idOf(value, headers),
           partition,
           offset,
           lane: String(partition),
@@ -153,6 +207,16 @@ export class Kafka extends Router {
     )
     return succeeded(result).offset
   }
+}
+
+/** A tombstone has its id only in a header. */
+function idOf(value: string | null, headers: Readonly<Record<string, string | null>>): number {
+  return value === null ? Number(headers['id']) : (JSON.parse(value) as { id: number }).id
+}
+
+function asResponse(error: unknown): { errorCode: number; errorMessage: string } {
+  if (!(error instanceof KafkaError)) throw error
+  return { errorCode: error.code, errorMessage: error.message }
 }
 
 function listOf(configs: Configs): { name: string; value: string }[] {

@@ -24,12 +24,16 @@ export type Deleter =
 /** The records of a transaction share one outcome. An `unknown` one is `committed` once a reader has got a record. */
 export interface Outcome {
   status: 'open' | 'unknown' | 'committed' | 'aborted'
+  /** The records with higher ids were sent after the writer had learned of the commit. */
+  confirmedAtId?: number
 }
 
 export interface Written {
-  /** Rises through all records. Each key has one writer at a time, so this is also the order of a key. */
+  /** Rises through all records, in the order in which they are sent. */
   readonly id: number
   readonly key: string
+  /** The records of a key that have the same sequence keep the order of their ids, also while several are in flight. */
+  readonly sequence: string
   /** `Feed.partitions` when it was written. */
   readonly partitionCounts: readonly number[]
   readonly isTombstone: boolean
@@ -40,12 +44,18 @@ export interface Written {
   readonly partitions: readonly number[] | undefined
   /** At least its stored size. */
   readonly bytes: number
-  readonly outcome: Outcome
+  outcome: Outcome
   /** The stream that has it. Either of two, if it was written during a switch. */
   readonly streams: string[]
   /** It arrived between these times. */
   readonly sentMs: number
   settledMs: number
+}
+
+/** The rule on order: a write that began after another of its key was confirmed is read after it, whatever their protocols. */
+export function precedes(one: Written, other: Written): boolean {
+  if (one.key !== other.key || one.id >= other.id) return false
+  return one.sequence === other.sequence || (one.outcome.confirmedAtId ?? Infinity) < other.id
 }
 
 /** A record as a reader got it. */
@@ -261,6 +271,9 @@ export class Feed {
   fork(site: string, nowMs: number): Written[] {
     const { owed, seen } = this.at(site)
     const all = [...this.records.values()]
+    // A stream may keep part of a Kafka transaction.
+    for (const record of this.kind === 'topic' ? [] : all)
+      if (record.protocol === 'kafka') record.outcome = { ...record.outcome }
     const safe = new Set(all.filter(({ id }) => owed.has(id)).map(({ outcome }) => outcome))
     const atRisk = all.filter(({ outcome }) => outcome.status === 'committed' && !safe.has(outcome))
     for (const { outcome } of atRisk) outcome.status = 'unknown'
@@ -300,15 +313,22 @@ export class Feed {
     const { owed, seen } = this.at(site)
     const where = `the ${view} ${this.name} at ${site}`
     const present = new Set<number>()
-    const lastOfKey = new Map<string, number>()
+    const earlier = new Map<string, Written[]>()
+    const lanes = new Map<string, string>()
     for (const one of found) {
-      const { id, key, outcome } = this.records.get(one.id) ?? fail(`phantom: ${where} has record ${one.id}`)
+      const record = this.records.get(one.id) ?? fail(`phantom: ${where} has record ${one.id}`)
+      const { id, key, outcome } = record
       if (outcome.status === 'unknown') outcome.status = 'committed'
       if (outcome.status !== 'committed') fail(`uncommitted: ${where} has ${this.show(id)}`)
       if (present.has(id)) fail(`duplicate: ${where} has ${this.show(id)} twice`)
-      if (id < (lastOfKey.get(`${one.lane} ${key}`) ?? 0))
-        fail(`disorder: ${where} has ${this.show(id)} too late`)
-      lastOfKey.set(`${one.lane} ${key}`, id)
+      const before = earlier.get(`${one.lane} ${key}`) ?? []
+      const later = before.find((other) => precedes(record, other))
+      if (later !== undefined) fail(`disorder: ${where} has ${this.show(id)} after ${this.show(later.id)}`)
+      earlier.set(`${one.lane} ${key}`, [...before, record])
+      // In a stream, the server places the keys.
+      if (this.kind !== 'topic' && !this.mayHaveMisplacedKeys && (lanes.get(key) ?? one.lane) !== one.lane)
+        fail(`misrouted: ${where} has ${key} in the partitions ${lanes.get(key)} and ${one.lane}`)
+      lanes.set(key, one.lane)
       this.place(view, one)
       this.checkMetadata(where, view, one)
       for (const set of [present, owed, seen[view]]) set.add(id)
@@ -381,8 +401,8 @@ export class Feed {
   }
 
   show(id: number): string {
-    const { key, isTombstone, outcome, sentMs } = this.records.get(id)!
-    return `${isTombstone ? 'tombstone' : 'record'} ${id} (${key}, ${outcome.status}, sent at ${(sentMs / 1000).toFixed(1)} s)`
+    const { key, protocol, isTombstone, outcome, sentMs } = this.records.get(id)!
+    return `${isTombstone ? 'tombstone' : 'record'} ${id} (${key}, ${protocol}, ${outcome.status}, sent at ${(sentMs / 1000).toFixed(1)} s)`
   }
 
   list(records: readonly { readonly id: number }[]): string {

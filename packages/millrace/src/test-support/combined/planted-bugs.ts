@@ -131,6 +131,61 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     symptom: /lost: the stream/,
     edits: [['mirrors/copying/copier.ts', 'if (hasGap) throw', 'if (hasGap && !round.topic) throw']],
   },
+  'a new leader delivers the batches of an earlier one as another writer': {
+    seed: 2435,
+    symptom: /duplicate: /,
+    edits: [['broker/inbox/inbox.ts', 'writerIdOf(writer), epoch', 'writerIdOf(this.#writer), epoch']],
+  },
+  'a repeated delivery begins in the latest epoch': {
+    seed: 2435,
+    symptom: /duplicate: /,
+    edits: [
+      [
+        'broker/inbox/inbox.ts',
+        'writerIdOf(writer), epoch',
+        'writerIdOf(writer), epoch: Math.max(epoch, this.#owner.follower.streamEpoch)',
+      ],
+    ],
+  },
+  'Produce is answered before the delivery': {
+    seed: 2435,
+    symptom: /disorder: /,
+    edits: [
+      ['broker/partition/partition.ts', 'this.#inbox?.untilDelivered(signal)', 'this.batchLog.durable()'],
+    ],
+  },
+  'EndTxn is answered before the delivery': {
+    seed: 786,
+    symptom: /disorder: /,
+    edits: [
+      [
+        'broker/partition/partition.ts',
+        'marker.commits && this.#inbox?.untilDelivered()',
+        'this.batchLog.durable()',
+      ],
+    ],
+  },
+  'a seal does not drain the inboxes': {
+    seed: 2435,
+    symptom: /lost: |reported: .*may not have reached/,
+    edits: [
+      [
+        'controller/stream/draining.ts',
+        "next.state.kind === 'sealing' ||",
+        "(isTopic && next.state.kind === 'sealing') ||",
+      ],
+    ],
+  },
+  'a planned promotion does not drain the inboxes': {
+    seed: 160,
+    symptom: /lost: |duplicate: |reported: /,
+    edits: [['controller/stream/draining.ts', '!isTopic && next.mirror !== undefined', 'false']],
+  },
+  'a drained inbox does not hand over its producers': {
+    seed: 160,
+    symptom: /duplicate: /,
+    edits: [['broker/native/leaders.ts', 'inbox.handOver()', '{}']],
+  },
   'the end of a turn drops an event': {
     seed: 472,
     symptom: /(skipped|disorder): .*slow-reader/,

@@ -101,7 +101,7 @@ export class Run {
   /** How often the writers have moved to the other site. */
   promotions = 0
   mirrorsCreated = 0
-  /** How often all processes were stopped. */
+  /** How often processes were stopped. */
   suspensions = 0
   /** The site that takes the writes. */
   primary: Site
@@ -123,6 +123,7 @@ export class Run {
         hasBucket: isCluster && this.has('a bucket beside the database'),
         keepsClient: this.has('connected clients') || (isCluster && this.has('rollbacks')),
         defaultKind: this.has('a plain default') ? 'plain' : 'metadata',
+        capacity: this.has('forbidden cuts') ? 100e6 : undefined,
         hasArchive: this.has('archive'),
         hasUsers: isCluster && this.has('users'),
         containers: random.between(2, 3),
@@ -155,6 +156,10 @@ export class Run {
 
   sitesOf(feed: Feed): Site[] {
     return this.sites.filter(({ name }) => feed.copies.has(name))
+  }
+
+  get lastId(): number {
+    return this.#lastId
   }
 
   nextId(): number {

@@ -10,9 +10,7 @@ import { COMBINED_BUGS } from './planted-bugs.ts'
 import { ACTIONS, COMBINED, playCombined } from './scenario.ts'
 
 /** Cheap seeds that together cover every feature, action and effect. */
-const SEEDS = [
-  4, 30, 45, 46, 52, 60, 61, 110, 322, 472, 1005, 1012, 1031, 1053, 1063, 1103, 1104, 1106, 1140, 2033,
-]
+const SEEDS = [4, 5, 30, 46, 52, 60, 168, 472, 1005, 1012, 1053, 1063, 1103, 1140, 2110, 2435]
 
 /** An action proves nothing unless these follow from it. */
 const EFFECTS = [
@@ -20,6 +18,15 @@ const EFFECTS = [
   'client transaction',
   'kafka write',
   'kafka transaction',
+  'kafka long transaction',
+  ...['quota', 'guarantee'].map((obstacle) => `a ${obstacle} forbids the cut`),
+  ...['switch', 'promotion'].map((move) => `a batch is repeated after a ${move}`),
+  'segments merge during a delivery',
+  'a leader dies between a delivery and its cursor',
+  'a replaced leader still delivers',
+  "a stream's job from Kafka runs in key order",
+  ...['stream', 'topic'].map((kind) => `a share group reads a ${kind}`),
+  'expiry waits for an inbox',
   'client transaction in a topic',
   'client tombstone',
   'kafka tombstone',

@@ -18,6 +18,7 @@ import { DELETIONS } from './actions/deletions.ts'
 import { expireStreams } from './actions/expiry.ts'
 import { FAILURES } from './actions/failures.ts'
 import { deleteAbandonedGroups, GROUPS, visit } from './actions/groups.ts'
+import { INBOXES } from './actions/inboxes.ts'
 import { KINDS } from './actions/kinds.ts'
 import { acceptLoss } from './actions/losses.ts'
 import { catchUp, MIRRORS } from './actions/mirrors.ts'
@@ -51,6 +52,7 @@ export const ACTIONS: Actions = {
   ...KINDS,
   ...ACTIVE_ACTIVE,
   ...DATABASE,
+  ...INBOXES,
 }
 export const COMBINED: SimulationOptions = { command: 'npm run sim -- combined', limitMs: 7 * DAY_MS }
 
@@ -105,7 +107,7 @@ async function start(run: Run): Promise<void> {
   await createFeeds(run, run.world.random.fork('feeds'))
   // Most faults need a policy and some history, so those should not take up the steps.
   for (const feed of run.feeds)
-    for (const name of ['retain by age', 'write'])
+    for (const name of ['retain by age', 'produce where the cut is forbidden', 'write'])
       if (isPossible(run, feed, ACTIONS[name]!))
         await play(run, feed, name, run.world.random.fork(`${name} ${feed.name}`))
 }

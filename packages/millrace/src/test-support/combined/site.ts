@@ -40,6 +40,7 @@ export interface SiteOptions {
   readonly database?: string | undefined
   /** Whether a cluster on a database keeps its chunks in a bucket. */
   readonly hasBucket?: boolean
+  readonly capacity?: number | undefined
   readonly keepsClient?: boolean
   readonly defaultKind?: DefaultKind
 }

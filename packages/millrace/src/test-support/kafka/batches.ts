@@ -83,7 +83,7 @@ export function batchOf(records: readonly NewRecord[], options: BatchOptions = {
  * response calls aborted. Throws if a CRC is wrong.
  */
 export function recordsOf(
-  { records: bytes, abortedTransactions }: FetchedPartition,
+  { records: bytes, abortedTransactions }: Pick<FetchedPartition, 'records' | 'abortedTransactions'>,
   from: number,
 ): { records: TextRecord[]; next: number } {
   const ahead = (abortedTransactions ?? []).toSorted((a, b) => a.firstOffset - b.firstOffset)

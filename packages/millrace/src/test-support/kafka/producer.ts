@@ -15,6 +15,11 @@ export interface ProducerOptions {
   readonly recordOf?: (value: Value) => NewRecord
 }
 
+interface Pending {
+  readonly values: readonly Value[]
+  readonly batch: Buffer
+}
+
 interface Replies {
   /** A stream's reply has no offset. */
   place(id: number, where: TopicPartition, offset: number | undefined): void
@@ -28,6 +33,7 @@ export class Producer {
   readonly #options: ProducerOptions
   readonly #coordinator: { key: string; keyType: 1 }
   readonly #sequences = new Map<string, number>()
+  #last: { readonly where: TopicPartition; readonly pending: readonly Pending[] } | undefined
   #id = { producerId: -1, producerEpoch: -1 }
 
   constructor(parts: { world: World; router: Router; history: Replies }, options: ProducerOptions) {
@@ -61,7 +67,19 @@ export class Producer {
       const options = { ...this.#id, baseSequence, isTransactional: transactionalId !== null }
       return { values, batch: batchOf(records, { ...options, gzip: random.chance(0.2) }) }
     })
-    const result = await this.#router.call(where, async (client) => {
+    this.#last = { where, pending: [...pending] }
+    await this.#produce(this.#router, where, pending)
+  }
+
+  /** Sends the last batches again, as if their replies had been lost. */
+  repeat(router: Router): Promise<void> {
+    return this.#produce(router, this.#last!.where, [...this.#last!.pending])
+  }
+
+  async #produce(router: Router, where: TopicPartition, pending: Pending[]): Promise<void> {
+    const { random } = this.#world
+    const { transactionalId, isVersion2 } = this.#options
+    const result = await router.call(where, async (client) => {
       const responses = []
       for (const { batch } of pending) {
         responses.push(client.produce(where, batch, { transactionalId, version: isVersion2 ? 12 : 9 }))

@@ -107,15 +107,16 @@ export async function configureGroup(
   succeeded((await client.request('IncrementalAlterConfigs', 1, { resources })).responses[0]!)
 }
 
-/** For the group `work`, by partition. Rejects with `KafkaError`. */
+/** By partition. Rejects with `KafkaError`. */
 export async function setShareOffsets(
   client: KafkaClient,
   offsets: readonly number[],
   topicName = 'jobs',
+  groupId = 'work',
 ): Promise<void> {
   const partitions = offsets.map((startOffset, partitionIndex) => ({ partitionIndex, startOffset }))
   const response = await client.request('AlterShareGroupOffsets', 0, {
-    groupId: 'work',
+    groupId,
     topics: [{ topicName, partitions }],
   })
   succeeded(response).responses[0]!.partitions.forEach(succeeded)

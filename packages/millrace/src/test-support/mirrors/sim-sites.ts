@@ -136,6 +136,15 @@ export class SimSite {
     return [...this.#servers.values()]
   }
 
+  serverOn(machine: string): Server {
+    return this.#servers.get(machine) ?? fail(`${machine} is down`)
+  }
+
+  /** Undefined unless one of the site's running servers has this store. */
+  machineOf(store: unknown): string | undefined {
+    return this.machines.find((machine) => this.#servers.get(machine)?.store === store)
+  }
+
   /** Starts the servers that are not running. */
   async start(): Promise<void> {
     for (const machine of this.machines)
@@ -149,9 +158,8 @@ export class SimSite {
     this.#servers.delete(machine)
   }
 
-  /** Kills the server that has the controller. With `power`, its disk may lose what was not fsynced. */
-  kill(options?: { power?: boolean }): void {
-    const machine = this.#controllerMachine
+  /** Kills a server, by default the one that has the controller. With `power`, its disk may lose what was not fsynced. */
+  kill(options?: { power?: boolean }, machine: string = this.#controllerMachine): void {
     this.#servers.delete(machine)
     this.#world.node(machine).crash(options)
   }
@@ -164,9 +172,9 @@ export class SimSite {
   }
 
   /** Kills the server or cuts its power, and starts it again after `downMs`. */
-  crash(downMs = 0): Promise<void> {
+  crash(downMs = 0, machine?: string): Promise<void> {
     this.#restarted = this.#restarted.then(async () => {
-      this.kill({ power: this.#world.random.chance(0.5) })
+      this.kill({ power: this.#world.random.chance(0.5) }, machine)
       await this.#world.sleep(downMs)
       await this.start()
     })

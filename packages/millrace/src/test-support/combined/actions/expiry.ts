@@ -2,7 +2,9 @@
 import { fail } from 'node:assert/strict'
 import { isMillraceError } from '../../../client/errors.ts'
 import type { SimRandom } from '../../../testing/sim/sim-random.ts'
+import { Producer } from '../../kafka/producer.ts'
 import type { Run } from '../run.ts'
+import { STRAY } from './writes.ts'
 
 const PERIOD_MS = 2000
 
@@ -47,7 +49,34 @@ export async function expireStreams(run: Run, random: SimRandom): Promise<void> 
     return undefined
   })
   run.count('a stream expires')
+  if (run.has('kafka') && run.has('transactions')) await expireAfterCommit(run, random.fork('commit'))
   if (run.has('keeps')) await expireUnread(run, random.fork('unread'))
+}
+
+/** The records of an open transaction are only in an inbox. The stream waits for them, and then expires. */
+async function expireAfterCommit(run: Run, random: SimRandom): Promise<void> {
+  const { world, primary } = run
+  const topic = `idle-${run.nextId()}`
+  const stream = primary.stream(topic)
+  const exists = async (): Promise<boolean> =>
+    (await run.retry(() => stream.info().catch(unless('stream-not-found')))) !== false
+  run.note(`expire ${topic} after a commit`)
+  const producer = new Producer(
+    { world, router: primary.kafka, history: { place: () => undefined } },
+    { transactionalId: topic, timeoutMs: 120_000, isVersion2: random.chance(0.5) },
+  )
+  await producer.init()
+  await stream.create({ metadata: true })
+  await producer.send({ topic, partition: random.integer(await primary.kafka.partitionsOf(topic)) }, [
+    [STRAY],
+  ])
+  await stream.update({ expireAfterMs: PERIOD_MS })
+  await run.withCrash(random, PERIOD_MS, () => world.sleep(3 * PERIOD_MS))
+  if (!(await exists())) fail(`deleted: ${topic} has an open transaction`)
+  await producer.end(true)
+  if ((await primary.read(topic, 'stream')).length !== 1) fail(`lost: the commit in ${topic}`)
+  await run.eventually(async () => ((await exists()) ? `unexpired: ${topic} at ${primary.name}` : undefined))
+  run.count('expiry waits for an inbox')
 }
 
 /** A group with `keeps` gets the events of an idle stream, also from the copy at a mirror. Then the stream expires. */

@@ -7,6 +7,7 @@ import { checkView } from '../checks.ts'
 import { checkVisit, type Feed, type Found, idsOf } from '../model.ts'
 import { type Actions, type Group, type Run, SET } from '../run.ts'
 import { idOf, SCOPE, scoped, type Site } from '../site.ts'
+import { write } from './writes.ts'
 
 const GROUPS_MAX = 4
 
@@ -38,6 +39,41 @@ export const GROUPS: Actions = {
     when: (run) => run.groups.length > 0,
     async play(run, _, random) {
       for (const group of run.groups) if (random.chance(0.6)) await visit(run, group, limitOf(random))
+    },
+  },
+
+  'read with a share group': {
+    needs: ['share groups'],
+    weight: 4,
+    when: (_, feed) => feed.isTopic && !feed.isAlias && feed.compaction === undefined,
+    async play(run, feed, random) {
+      const { primary, world } = run
+      const name = `share-${run.nextId()}`
+      // A delayed job would hold up its key.
+      const ordered =
+        feed.kind !== 'plain' && !feed.mayHaveMisplacedKeys && !run.has('delays') && random.chance(0.6)
+      const look = async (): Promise<Found[]> =>
+        (await checkView(run, primary, feed, 'topic')).flatMap((one) => {
+          const { key, isTombstone, notBeforeMs } = feed.records.get(one.id)!
+          return isTombstone || notBeforeMs !== undefined ? [] : { ...one, lane: `${one.lane} ${key}` }
+        })
+      const due = await look()
+      const endMs = world.nowMs + 10_000
+      const isDone = (ids: readonly number[]): boolean =>
+        world.nowMs > endMs || due.every(({ id }) => ids.includes(id))
+      const [got] = await Promise.all([
+        primary.kafka.share(name, feed.name, { ordered, isDone }),
+        write(run, feed, random, { rounds: 2 }),
+      ])
+      const present = await look()
+      const progress = { delivered: new Set<number>(), optional: new Set<number>() }
+      checkVisit(name, progress, feed, {
+        got,
+        due,
+        present,
+        kept: feed.kept(primary.name, 'topic', world.nowMs),
+      })
+      if (got.length > 0) run.count(`a share group reads a ${feed.kind === 'topic' ? 'topic' : 'stream'}`)
     },
   },
 }

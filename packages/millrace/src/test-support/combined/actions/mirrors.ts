@@ -6,9 +6,10 @@ import { allowRepeats, type Feed, idsOf, without, type Written } from '../model.
 import { type Actions, type Run, SET, SET_TAGS } from '../run.ts'
 import { scoped } from '../site.ts'
 import { visit } from './groups.ts'
+import { withSlowDeliveries } from './inboxes.ts'
 import { mirrorDeadLetters, moveQueue, moveQueueByForce, promoteWithQueue, workingQueue } from './moves.ts'
 import { work } from './work.ts'
-import { write } from './writes.ts'
+import { produceWithoutReply, write } from './writes.ts'
 import { unprotect } from './protection.ts'
 import { mirrorResults, promoteResults, workUntilOutage } from './progress.ts'
 
@@ -37,12 +38,16 @@ export const MIRRORS: Actions = {
       for (const feed of run.feeds) {
         const own = random.fork(feed.name)
         run.note(`  ${feed.name} moves to ${secondary.name}`)
-        const [, hasQueue] = await run.withCrash(own, 100, () =>
-          Promise.all([
-            write(run, feed, own, { rounds: own.pick([0, 5]), mayBeRefused: true }),
-            promoteWithQueue(run, feed),
-          ]),
+        const repeat = await produceWithoutReply(run, feed, own)
+        const [, hasQueue] = await withSlowDeliveries(run, own, () =>
+          run.withCrash(own, 100, () =>
+            Promise.all([
+              write(run, feed, own, { rounds: own.pick([0, 5, 5]), mayBeRefused: true }),
+              promoteWithQueue(run, feed),
+            ]),
+          ),
         )
+        await repeat(secondary)
         feed.promote(secondary.name, world.nowMs)
         if (hasQueue) moveQueue(run, { isExact: true })
       }

@@ -7,9 +7,10 @@ import { attempt, checkCopy, checkRefused, isRefusal, isUnsupported } from '../c
 import { Feed, type StreamKind } from '../model.ts'
 import { type Actions, DAY_MS, HOUR_MS, type Run, SET, SET_TAGS } from '../run.ts'
 import { scoped, type Site } from '../site.ts'
+import { withSlowDeliveries } from './inboxes.ts'
 import { catchUp } from './mirrors.ts'
 import { unprotect } from './protection.ts'
-import { STRAY, write, writeStray } from './writes.ts'
+import { produceWithoutReply, STRAY, write, writeStray } from './writes.ts'
 
 const SCHEMA = JSON.stringify({ type: 'object', properties: { id: { type: 'integer' } } })
 
@@ -36,8 +37,8 @@ export const STREAMS: Actions = {
       const scale = (): Promise<unknown> =>
         stream.scale({ seal: seal.map(({ id }) => id), into }).catch((error: unknown) => {
           // Auto-scaling may have sealed the segment first.
-          if ('segments' in policy.scaling! || !isMillraceError(error) || error.code !== 'conflict')
-            throw error
+          const isLate = isMillraceError(error) && ['conflict', 'segment-not-open'].includes(error.code)
+          if ('segments' in policy.scaling! || !isLate) throw error
         })
       // A merge across partitions is refused.
       if (seal.length > 1) await attempt(run, run.primary, feed, scale)
@@ -108,9 +109,15 @@ export const STREAMS: Actions = {
     when: (_, feed) => !feed.isSealed && !feed.isAlias && feed.records.size > 30,
     async play(run, feed, random) {
       await unprotect(run, run.primary, feed)
-      // Values that wait behind one of Kafka's transactions would not reach the sealed stream, unless it is a topic.
-      if (feed.kind !== 'topic') await checkCopy(run, run.primary, feed)
-      await run.withCrash(random, 20, () => run.retry(() => run.primary.stream(feed.name).seal()))
+      const seal = async (): Promise<void> => {
+        await run.world.sleep(random.exponential(100))
+        await run.retry(() => run.primary.stream(feed.name).seal())
+      }
+      await withSlowDeliveries(run, random, () =>
+        run.withCrash(random, 100, () =>
+          Promise.all([write(run, feed, random, { rounds: 6, mayBeRefused: true }), seal()]),
+        ),
+      )
       feed.isSealed = true
     },
   },
@@ -127,8 +134,12 @@ export const STREAMS: Actions = {
         await world.sleep(random.exponential(40))
         await run.retry(() => primary.store.alias(scoped(feed.name)).switch(scoped(next)))
       }
+      const repeat = await produceWithoutReply(run, feed, random)
       const sinceMs = world.nowMs
-      await run.withCrash(random, 60, () => Promise.all([write(run, feed, random, { rounds: 5 }), change()]))
+      await withSlowDeliveries(run, random, () =>
+        run.withCrash(random, 60, () => Promise.all([write(run, feed, random, { rounds: 5 }), change()])),
+      )
+      await repeat(primary)
       for (const { streams, settledMs } of feed.records.values()) if (settledMs >= sinceMs) streams.push(next)
       // The mirror of the new stream gets the retention of the old one's.
       const inherited = run.isMirrored ? feed.at(run.secondary.name).retention : undefined
@@ -205,8 +216,8 @@ export async function createFeeds(run: Run, random: SimRandom): Promise<void> {
   const { primary, feeds } = run
   const kindOf = (name: string): StreamKind => {
     const own = random.fork(name)
-    if (run.has('topics') && own.chance(0.75)) return 'topic'
-    return run.has('metadata') && own.chance(0.8) ? 'metadata' : 'plain'
+    if (run.has('topics') && own.chance(run.has('auto-scaling') ? 0.4 : 0.75)) return 'topic'
+    return (run.has('metadata') || run.has('auto-scaling')) && own.chance(0.8) ? 'metadata' : 'plain'
   }
   feeds.push(
     new Feed('my_orders', primary.name, {
@@ -258,7 +269,9 @@ async function createStream(run: Run, feed: Feed, name: string): Promise<number>
     await primary.stream(name).create({
       ...policy,
       ...(!isDefault && { metadata: feed.kind === 'metadata' }),
-      scaling: { segments: partitions },
+      scaling: run.has('auto-scaling')
+        ? { eventsPerSecond: random.fork('target').pick([2, 1000]), segmentsMin: partitions }
+        : { segments: partitions },
     })
   else if (compaction === undefined) await primary.stream(name).create({ ...policy, partitions })
   else {

@@ -16,7 +16,7 @@ import {
   isUnsupported,
   readDeadLetters,
 } from '../checks.ts'
-import { checkVisit, type Written } from '../model.ts'
+import { checkVisit, precedes, type Written } from '../model.ts'
 import { DELAY_MS_MAX, HOUR_MS, type Run, type Work } from '../run.ts'
 import { idOf, SCOPE, scoped } from '../site.ts'
 import { noteJobId } from './connected.ts'
@@ -128,7 +128,7 @@ async function visitQueue(run: Run, own: Work, random: SimRandom, limit: number)
     !run.has('dead letters') || (!failed.has(id) && !(notBeforeMs && run.has('maximums')))
   const checkDelivery = (job: Job<Value>): Written => {
     const record = feed.records.get(job.value.id) ?? fail(`phantom: ${name} got ${job.value.id}`)
-    const { id, key, outcome, notBeforeMs = 0 } = record
+    const { id, outcome, notBeforeMs = 0 } = record
     noteJobId(run, feed, id, job.id)
     ok(
       !progress.delivered.has(id) || account.repeatable.has(id),
@@ -139,9 +139,11 @@ async function visitQueue(run: Run, own: Work, random: SimRandom, limit: number)
     ok(world.nowMs >= (postponed.get(id) ?? 0), `early: ${name} got ${feed.show(id)} while it was postponed`)
     if (notBeforeMs > 0) run.count('a delayed job runs')
     feed.expire(world.nowMs)
-    if (ordered && account.needed().some((other) => other.key === key && other.id < id && isInOrder(other)))
+    if (ordered && account.needed().some((other) => precedes(other, record) && isInOrder(other)))
       fail(`disorder: ${name} got ${feed.show(id)} too early`)
     if (ordered) run.count('a job runs in key order')
+    if (ordered && record.protocol === 'kafka' && feed.kind !== 'topic')
+      run.count("a stream's job from Kafka runs in key order")
     if (ordered && record.partitionCounts[0]! < feed.partitions[0]!)
       run.count('an ordered job outlasts a growth')
     return record

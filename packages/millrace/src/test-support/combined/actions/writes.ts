@@ -106,12 +106,27 @@ export async function write(run: Run, feed: Feed, random: SimRandom, pace: Pace 
     ...(run.has('client') ? (['client'] as const) : []),
     ...(feed.isTopic ? (['kafka'] as const) : []),
   ]
-  const writers = protocols.flatMap((protocol) =>
-    (run.has('transactions') ? [false, true] : [false]).map(
-      (isTransactional) => new Writer(run, feed, random, { protocol, isTransactional }),
-    ),
+  const kinds: Kind[] = protocols.flatMap((protocol) =>
+    (run.has('transactions') ? [false, true] : [false]).map((isTransactional) => ({
+      protocol,
+      isTransactional,
+    })),
   )
-  await Promise.all(writers.map((writer) => writer.play(pace)))
+  if (feed.isTopic && feed.kind !== 'topic' && run.has('transactions') && random.fork('long').chance(0.3))
+    kinds.push({ protocol: 'kafka', isTransactional: true, isLong: true })
+  await Promise.all(kinds.map((kind) => new Writer(run, feed, random, kind).play(pace)))
+}
+
+/** Produces one batch. The result sends it again at a site, as if its reply had been lost. It must not be stored twice. */
+export async function produceWithoutReply(
+  run: Run,
+  feed: Feed,
+  random: SimRandom,
+): Promise<(site: Site) => Promise<void>> {
+  if (!feed.isTopic || feed.isSealed) return async () => undefined
+  const writer = new Writer(run, feed, random.fork('repeated'), { protocol: 'kafka', isTransactional: false })
+  await writer.play({ rounds: 1 })
+  return (site) => writer.repeat(site)
 }
 
 /** Writes a record that the model does not know, so the site must refuse it. */
@@ -129,6 +144,8 @@ export async function writeStray(site: Site, feed: Feed, random: SimRandom, id =
 interface Kind {
   readonly protocol: 'client' | 'kafka'
   readonly isTransactional: boolean
+  /** It has one transaction, which stays open while the other writers work. */
+  readonly isLong?: boolean
 }
 
 class Writer {
@@ -138,7 +155,7 @@ class Writer {
   readonly #random: SimRandom
   readonly #kind: Kind
   readonly #name: string
-  /** The prefix of its keys, which no other writer uses at the same time. */
+  /** In a topic, the prefix of its keys, which no other writer uses at the same time. */
   readonly #keys: string
   readonly #inFlight: Written[] = []
   #producer: Producer | undefined
@@ -148,7 +165,7 @@ class Writer {
     this.#feed = feed
     this.#site = run.primary
     this.#kind = kind
-    this.#name = `${kind.protocol} ${kind.isTransactional ? 'transaction' : 'write'}`
+    this.#name = `${kind.protocol} ${kind.isLong ? 'long ' : ''}${kind.isTransactional ? 'transaction' : 'write'}`
     this.#random = random.fork(this.#name)
     // A topic has one order for each key, so the protocols take over each other's keys.
     const side = random.fork('keys').chance(0.5) === (kind.protocol === 'client') ? 'left' : 'right'
@@ -157,7 +174,7 @@ class Writer {
 
   async play({ rounds = 3, pauseMs = 20, mayBeRefused = false }: Pace): Promise<void> {
     const { world } = this.#run
-    for (let round = 0; round < rounds; round++) {
+    for (let round = 0; round < (this.#kind.isLong ? 1 : rounds); round++) {
       await world.sleep(this.#random.exponential(pauseMs))
       try {
         await (this.#kind.protocol === 'client' ? this.#write() : this.#produce())
@@ -171,14 +188,17 @@ class Writer {
         ok(mayBeRefused && isRefusal(error), error)
         return this.#run.count(`a write is refused with ${error.code}`)
       } finally {
-        // Kafka's values, and all values of a topic, reach the stream only once the transactions before them have ended.
-        const delayMs =
-          (this.#kind.protocol === 'kafka' || this.#feed.kind === 'topic') && this.#run.has('transactions')
-            ? 2 * TRANSACTION_MS
-            : 0
+        // The values of a topic reach the stream only once the transactions before them have ended.
+        const delayMs = this.#feed.kind === 'topic' && this.#run.has('transactions') ? 2 * TRANSACTION_MS : 0
         for (const record of this.#inFlight.splice(0)) record.settledMs = world.nowMs + delayMs
       }
     }
+  }
+
+  async repeat(site: Site): Promise<void> {
+    await this.#producer!.repeat(site.kafka)
+    if (this.#feed.kind !== 'topic')
+      this.#run.count(`a batch is repeated after a ${site === this.#site ? 'switch' : 'promotion'}`)
   }
 
   async #write(): Promise<void> {
@@ -213,12 +233,14 @@ class Writer {
     const partitions = await this.#site.kafka.partitionsOf(topic)
     if (this.#feed.partitions.length > 1) this.#feed.mayHaveMisplacedKeys = true
     const send = async (outcome?: Outcome): Promise<void> => {
-      const partition = this.#random.integer(partitions)
+      // Producers often share an inbox.
+      const partition = this.#random.integer(this.#random.pick([Math.min(2, partitions), partitions]))
       await producer.send({ topic, partition }, [this.#values(outcome, partition)])
     }
     if (!this.#kind.isTransactional) return this.#commit(send())
     const outcome: Outcome = { status: 'open' }
     await send(outcome)
+    if (this.#kind.isLong) await this.#run.world.sleep(this.#random.integer(TRANSACTION_MS))
     await send(outcome)
     // The producer dies, and leaves its transaction open.
     if (this.#random.chance(0.1)) {
@@ -232,7 +254,8 @@ class Writer {
 
   async #commit(request: Promise<unknown>): Promise<void> {
     await request
-    for (const { outcome } of this.#inFlight) outcome.status = 'committed'
+    for (const { outcome } of this.#inFlight)
+      Object.assign(outcome, { status: 'committed', confirmedAtId: this.#run.lastId })
     this.#run.count(this.#name)
     if (this.#feed.kind === 'topic') this.#run.count(`${this.#name} in a topic`)
     if (this.#inFlight.some(({ isTombstone }) => isTombstone))
@@ -253,7 +276,7 @@ class Writer {
         },
       },
       {
-        transactionalId: this.#kind.isTransactional ? feed.name : null,
+        transactionalId: this.#kind.isTransactional ? `${feed.name} ${this.#name}` : null,
         timeoutMs: TRANSACTION_MS,
         isVersion2: this.#random.chance(0.5),
         recordOf(value) {
@@ -267,14 +290,16 @@ class Writer {
     return producer
   }
 
-  /** A few keys change often, and others hardly ever. Kafka's producer asks for a key of one partition. */
+  /** A few keys change often, and others hardly ever. In a topic, Kafka's producer asks for a key of one partition. */
   #key(id: number, partition: number | undefined): Pick<Written, 'key' | 'partitions'> {
     const { kind, compaction, partitions: counts } = this.#feed
     const isGrowing = counts.length > 1
     let number = this.#random.integer(this.#random.pick([3, 30]))
     const takesAnyKey = compaction === undefined && !this.#run.hasOrderedQueue(this.#feed)
-    if (kind !== 'topic' || (isGrowing && partition !== undefined && takesAnyKey))
-      return { key: `${this.#name} ${partition ?? ''}.${number}`, partitions: undefined }
+    // All writers of a stream share its keys, and Kafka's send them to any partition.
+    if (kind !== 'topic') return { key: `key ${number}`, partitions: undefined }
+    if (isGrowing && partition !== undefined && takesAnyKey)
+      return { key: `${this.#name} ${partition}.${number}`, partitions: undefined }
     // Partitions are compacted one by one, so a compacted key must not move when the topic grows.
     const suffix = compaction === undefined ? '' : isGrowing ? ` for ${id}` : ` of ${counts[0]}`
     for (; ; number++) {
@@ -305,6 +330,7 @@ class Writer {
       const record: Written = {
         id,
         key,
+        sequence: feed.kind === 'topic' ? key : `${this.#name} ${partition}`,
         protocol,
         partitions,
         partitionCounts: feed.partitions,
