@@ -223,6 +223,7 @@ export interface StreamRecord extends History {
 export type ChangeKind =
   | 'configure'
   | 'setRetention'
+  | 'trimPartition'
   | 'configureTopic'
   | 'compact'
   | 'scale'

@@ -192,6 +192,11 @@ interface Attempt {
 const ATTEMPTS: Record<ChangeKind, Attempt> = {
   configure: { keepsRoles: true, apply: (scene) => scene.stream().update({ tags: { team: 'a' } }) },
   setRetention: { keepsRoles: true, apply: (scene) => scene.stream().update({ retention: { ageMs: 2e9 } }) },
+  trimPartition: {
+    // For a topic, it is also a change of the retention.
+    applies: (has) => has('notTopic'),
+    apply: (scene) => scene.configure('retention.bytes', '1000'),
+  },
   configureTopic: { keepsRoles: true, apply: (scene) => scene.configure('max.message.bytes', '2000') },
   truncate: { keepsRoles: true, apply: (scene) => scene.stream().truncate('tail') },
   scale: { keepsRoles: true, apply: (scene) => scene.stream().scale(2) },

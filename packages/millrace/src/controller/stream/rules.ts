@@ -140,6 +140,12 @@ const NO_TOPIC: Refusal = [
   'conflict',
   () => "only a topic can be compacted. Create one with the policy `compact`, or through Kafka's API",
 ]
+/** Partitions of a stream may share a segment. The broker refuses DeleteRecords itself, before it hides any record. */
+const WHOLE_STREAM: Refusal = [
+  'conflict',
+  (_, stream) =>
+    `only a topic has retention.bytes. To limit the whole stream, run \`millrace stream update ${stream} --retention SIZE\``,
+]
 const PENDING_CUT: Refusal = [
   'conflict',
   () =>
@@ -171,102 +177,102 @@ type Row<Cell> = Readonly<Record<ChangeKind, Cell>>
 /* biome-ignore format: three lines a role */
 export const RULES: Readonly<Record<Role, Row<Refusal | undefined>> & { mirrorSource: Row<undefined> }> = {
   mirror: {
-    configure: OK, setRetention: OK, configureTopic: MIRROR, compact: MIRROR, addQueue: MIRROR,
+    configure: OK, setRetention: OK, trimPartition: OK, configureTopic: MIRROR, compact: MIRROR, addQueue: MIRROR,
     scale: MIRROR, addPartitions: MIRROR, truncate: OK, seal: MIRROR, delete: MIRROR, expire: MIRROR,
     point: MIRROR, switchFrom: MIRROR, switchTo: MIRROR, promote: OK, stepDown: MIRROR, deleteMirror: OK,
   },
   protected: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: OK, addQueue: OK,
+    configure: OK, setRetention: OK, trimPartition: OK, configureTopic: OK, compact: OK, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: OK, seal: PROTECTED, delete: PROTECTED, expire: PROTECTED,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: PROTECTED,
   },
   incompleteMirror: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: OK, addQueue: OK,
+    configure: OK, setRetention: OK, trimPartition: OK, configureTopic: OK, compact: OK, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: INCOMPLETE, stepDown: OK, deleteMirror: OK,
   },
   aliasTarget: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: OK, addQueue: OK,
+    configure: OK, setRetention: OK, trimPartition: OK, configureTopic: OK, compact: OK, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: OK, seal: TARGET, delete: TARGET, expire: TARGET,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   sealed: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: OK, addQueue: OK,
+    configure: OK, setRetention: OK, trimPartition: OK, configureTopic: OK, compact: OK, addQueue: OK,
     scale: SEALED, addPartitions: SEALED, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: SEALED, switchFrom: SEALED, switchTo: SEALED, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   open: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: OK, addQueue: OK,
+    configure: OK, setRetention: OK, trimPartition: OK, configureTopic: OK, compact: OK, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: NOT_SEALED, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   sharedState: {
-    configure: OK, setRetention: STATE, configureTopic: OK, compact: OK, addQueue: OK,
+    configure: OK, setRetention: STATE, trimPartition: OK, configureTopic: OK, compact: OK, addQueue: OK,
     scale: STATE, addPartitions: STATE, truncate: STATE, seal: OK, delete: OK, expire: STATE,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   compacted: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: OK, addQueue: NO_QUEUE,
+    configure: OK, setRetention: OK, trimPartition: OK, configureTopic: OK, compact: OK, addQueue: NO_QUEUE,
     scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: COMPACTED, switchTo: COMPACTED, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   compactedOnly: {
-    configure: OK, setRetention: LAST_VALUES, configureTopic: OK, compact: OK, addQueue: OK,
+    configure: OK, setRetention: LAST_VALUES, trimPartition: OK, configureTopic: OK, compact: OK, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: LAST_VALUES, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   continued: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: SWITCHED, addQueue: OK,
+    configure: OK, setRetention: OK, trimPartition: OK, configureTopic: OK, compact: SWITCHED, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   successor: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: SWITCHED, addQueue: OK,
+    configure: OK, setRetention: OK, trimPartition: OK, configureTopic: OK, compact: SWITCHED, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: NOT_OLDEST, expire: NOT_OLDEST,
     point: OK, switchFrom: OK, switchTo: TAKEN, promote: OK, stepDown: OK, deleteMirror: NOT_OLDEST,
   },
   setMember: {
-    configure: OK, setRetention: GOVERNED, configureTopic: OK, compact: OK, addQueue: OK,
+    configure: OK, setRetention: GOVERNED, trimPartition: OK, configureTopic: OK, compact: OK, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   setTarget: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: OK, addQueue: OK,
+    configure: OK, setRetention: OK, trimPartition: OK, configureTopic: OK, compact: OK, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: WRITES_TO,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   replica: {
-    configure: OK, setRetention: REPLICA, configureTopic: OK, compact: OK, addQueue: OK,
+    configure: OK, setRetention: REPLICA, trimPartition: OK, configureTopic: OK, compact: OK, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: REPLICA, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   topic: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: OK, addQueue: OK,
+    configure: OK, setRetention: OK, trimPartition: OK, configureTopic: OK, compact: OK, addQueue: OK,
     scale: PARTITIONED, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   notTopic: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: NO_TOPIC, addQueue: OK,
+    configure: OK, setRetention: OK, trimPartition: WHOLE_STREAM, configureTopic: OK, compact: NO_TOPIC, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   pendingCut: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: PENDING_CUT, addQueue: OK,
+    configure: OK, setRetention: OK, trimPartition: OK, configureTopic: OK, compact: PENDING_CUT, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   queued: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: LOSES_JOBS, addQueue: OK,
+    configure: OK, setRetention: OK, trimPartition: OK, configureTopic: OK, compact: LOSES_JOBS, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: HAS_QUEUE,
     point: OK, switchFrom: STRANDS_QUEUE, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   orderedQueue: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: OK, addQueue: OK,
+    configure: OK, setRetention: OK, trimPartition: OK, configureTopic: OK, compact: OK, addQueue: OK,
     scale: OK, addPartitions: KEY_ORDER, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
   mirrorSource: {
-    configure: OK, setRetention: OK, configureTopic: OK, compact: OK, addQueue: OK,
+    configure: OK, setRetention: OK, trimPartition: OK, configureTopic: OK, compact: OK, addQueue: OK,
     scale: OK, addPartitions: OK, truncate: OK, seal: OK, delete: OK, expire: OK,
     point: OK, switchFrom: OK, switchTo: OK, promote: OK, stepDown: OK, deleteMirror: OK,
   },
@@ -276,6 +282,7 @@ export const RULES: Readonly<Record<Role, Row<Refusal | undefined>> & { mirrorSo
 export const CHANGES: Row<string> = {
   configure: 'update',
   setRetention: 'change the retention of',
+  trimPartition: 'trim a partition of',
   configureTopic: 'change the topic configs of',
   compact: 'turn on compaction for',
   scale: 'scale',
@@ -368,6 +375,7 @@ function changesBetween(before: StreamRecord, after: StreamRecord): readonly Cha
       !(isState && retentionPolicy === undefined) &&
       (!isSameRetention(retentionPolicy, before.settings.retentionPolicy) ||
         old['retention.bytes'] !== configs['retention.bytes']),
+    trimPartition: Number(configs['retention.bytes']) >= 0,
     compact: isCompacted(configs) && !isCompacted(old),
     configureTopic: Object.keys({ ...old, ...configs }).some(
       (key) => old[key] !== configs[key] && !OWN_CONFIGS.has(key),

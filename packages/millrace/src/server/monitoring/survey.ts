@@ -111,7 +111,8 @@ async function scanAll(store: SegmentStore): Promise<Scan> {
   const visit = (segment: Segment): void => {
     const { name, type, lastModifiedMs } = segment
     if (store.isNode && type === 'table' && isScopeTable(name)) scopeTables.push(segment.table!)
-    if (type !== 'stream') return
+    // An inbox keeps records for a while after their delivery.
+    if (type !== 'stream' || name.endsWith('#kafka.inbox')) return
     const stream = owningStreamOf(name)
     if (stream !== undefined) {
       let size = sizes.get(stream)
