@@ -1,6 +1,7 @@
 /** What the metrics show of a broker. */
 import type { Histogram } from '../base/collections/histogram.ts'
 import { mapInParallel } from '../base/concurrency/queues.ts'
+import type { Problem } from '../protocol/admin/activity.ts'
 import { Code } from '../protocol/kafka/errors.ts'
 import type { Broker } from './broker.ts'
 import { withTimeout } from './env.ts'
@@ -24,6 +25,8 @@ export interface KafkaFigures {
   readonly members: Series<number>
   /** By scope, topic and group. */
   readonly lags: Series<Lag>
+  /** By `scope/group`. */
+  readonly problems: ReadonlyMap<string, readonly Problem[]>
   /** By scope, stream and queue. */
   readonly queues: Series<QueueFigures>
 }
@@ -47,16 +50,20 @@ export async function figuresOf(broker: Broker): Promise<KafkaFigures> {
   }
 }
 
-export async function groupFigures(broker: Broker): Promise<Pick<KafkaFigures, 'members' | 'lags'>> {
+export async function groupFigures(
+  broker: Broker,
+): Promise<Pick<KafkaFigures, 'members' | 'lags' | 'problems'>> {
   // Groups with members come first, because the time may not suffice for all.
   const groups = broker.localGroups().toSorted((a, b) => b.memberCount - a.memberCount)
   const lags: [string[], Lag][] = []
+  const problems = new Map<string, readonly Problem[]>()
   await withTimeout(broker.env.host.clock, { ms: LAGS_MS, code: Code.REQUEST_TIMED_OUT }, (signal) =>
     mapInParallel(groups, GROUPS_AT_ONCE, async ({ scope, id }) => {
       if (signal.aborted) return
       // A group may move or be deleted meanwhile.
-      const { offsets = [] } = (await broker.describeGroup(scope, id).catch(() => undefined)) ?? {}
-      for (const [topic, some] of Map.groupBy(offsets, (one) => one.topic))
+      const group = await broker.describeGroup(scope, id).catch(() => undefined)
+      if (group?.problems.length) problems.set(`${scope}/${id}`, group.problems)
+      for (const [topic, some] of Map.groupBy(group?.offsets ?? [], (one) => one.topic))
         if (!signal.aborted && some.every(({ lag }) => lag !== undefined))
           lags.push([
             [scope, topic, id],
@@ -67,5 +74,5 @@ export async function groupFigures(broker: Broker): Promise<Pick<KafkaFigures, '
           ])
     }),
   ).catch(() => undefined)
-  return { members: groups.map(({ scope, id, memberCount }) => [[scope, id], memberCount]), lags }
+  return { members: groups.map(({ scope, id, memberCount }) => [[scope, id], memberCount]), lags, problems }
 }

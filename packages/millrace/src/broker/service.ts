@@ -4,6 +4,7 @@ import { mapInParallel } from '../base/concurrency/queues.ts'
 import { type ErrorCode, MillraceError } from '../client/errors.ts'
 import { TOPIC_SERVICE_RIGHTS } from '../protocol/access/kafka-rights.ts'
 import { kafkaGroupResource, scopeResource } from '../protocol/access/resources.ts'
+import { showProblem } from '../protocol/admin/activity.ts'
 import { decodeRecords, encodeBatch, type KafkaRecord } from '../protocol/kafka/batch.ts'
 import { Code, isKafkaError, KafkaError } from '../protocol/kafka/errors.ts'
 import type {
@@ -193,6 +194,7 @@ class Service implements TopicService {
     const found = await this.#broker.describeGroup(scope, group).catch(unlessNoGroup)
     if (found === undefined) return undefined
     const isVisible = ({ topic }: { topic: string }): boolean => rights.may('topic', topic)
+    const problems = found.problems.filter(({ stream }) => rights.may('topic', stream!.split('/')[1]!))
     const info: GroupInfo = {
       group: `${scope}/${group}`,
       type: found.type,
@@ -214,6 +216,7 @@ class Service implements TopicService {
           lag,
           lagMs,
         })),
+      ...(problems.length > 0 && { problems: problems.map(showProblem) }),
     }
     if (withUnfinished !== true) return info
     const offsets = info.offsets.filter(({ topic }) => rights.may('topic', topic, TOPIC_SERVICE_RIGHTS.read))
@@ -378,7 +381,11 @@ class Service implements TopicService {
         ifFixed: true,
       }),
     )
-    return { ...info, partitions }
+    const count = partitions.length
+    const note = topic.isCut
+      ? `The stream keeps at least ${count} segments, because each partition needs its own.`
+      : `The ${count} partitions share segments until a Kafka write or a split cuts those. A quota, a guarantee, a seal, a mirror or fixed scaling can forbid that.`
+    return { ...info, partitions, ...(topic.kind !== 'topic' && count > 1 && { note }) }
   }
 
   async #create(rights: Rights, { scope, topic: name }: TopicName): Promise<Topic> {

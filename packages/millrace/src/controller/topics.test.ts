@@ -4,6 +4,7 @@ import { codecs } from '../client/codecs.ts'
 import { createStore } from '../client/store.ts'
 import { connectLocalController } from '../client/wire/local-controller.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
+import { splitEvenly } from '../protocol/key-range.ts'
 import { range, readAll } from '../test-support/harness/values.ts'
 import { succeeded } from '../test-support/kafka/client.ts'
 import { type SimBroker, withBroker } from '../test-support/kafka/sim-broker.ts'
@@ -53,8 +54,10 @@ test(
       succeeded(await broker.client.produce(where, [String(segments)]))
     }
     strictEqual(containers.size, 1)
-    const refusal = { code: 'invalid-argument', message: /the stream has 2 partitions/ }
-    await rejects(stream.scale(3), refusal)
+    const refusal = { code: 'invalid-argument', message: /has 2 partitions/ }
+    const seal = (await stream.info()).topology.segments.map(({ id }) => id)
+    await rejects(stream.scale({ seal, into: splitEvenly(3) }), refusal)
+    await rejects(stream.scale(1), refusal)
     await rejects(stream.update({ scaling: { segments: 1 } }), refusal)
     deepStrictEqual(await allValues(broker), [[], ['2', '4', '8', '2', '6', '4']])
   }),

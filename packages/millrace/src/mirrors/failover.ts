@@ -19,6 +19,7 @@ import {
   type RejoinOptions,
   UNREPLICATED_SUFFIX,
 } from '../protocol/admin/mirrors.ts'
+import { cutAt } from '../protocol/key-range.ts'
 import { scopedName, segmentNameOfId } from '../protocol/names.ts'
 import { CALL_CONCURRENCY } from '../controller/limits.ts'
 import { showHolder } from '../controller/retention/holds.ts'
@@ -41,7 +42,6 @@ import {
   withAttributesPending,
 } from '../controller/stream/lifecycle.ts'
 import type { MirrorRecord } from '../controller/stream/mirror.ts'
-import { cutAt } from '../controller/stream/partitions.ts'
 import { withSubscriptions } from '../controller/stream/queues.ts'
 import { refuse, rejectionOf } from '../controller/stream/refusal.ts'
 import type { ScopeTable, StreamOutcome } from '../controller/stream/streams.ts'

@@ -1,4 +1,5 @@
 /** Ranges of the key space. The hash of a routing key is a number in [0, 1); each segment holds the keys of one range. */
+import { firstIndexWhere } from '../base/collections/binary-search.ts'
 
 /** A range of the key space. Each routing key hashes to a number in [0, 1), and each segment covers one range. */
 export interface KeyRange {
@@ -22,6 +23,23 @@ export function splitEvenly(parts: number, { low, high }: KeyRange = ALL_KEYS): 
     i === parts ? high : low + ((high - low) * i) / parts,
   )
   return Array.from({ length: parts }, (_, i) => ({ low: boundaries[i]!, high: boundaries[i + 1]! }))
+}
+
+/** Divides a range at the borders inside it. */
+export function cutAt(borders: readonly number[], { low, high }: KeyRange): KeyRange[] {
+  const first = firstIndexWhere(borders.length, (nth) => borders[nth]! > low)
+  const end = firstIndexWhere(borders.length, (nth) => borders[nth]! >= high)
+  const lows = [low, ...borders.slice(first, end)]
+  return lows.map((one, nth) => ({ low: one, high: lows[nth + 1] ?? high }))
+}
+
+/** Divides all keys into `count` ranges, as evenly as the borders allow. There must be no more borders than that. */
+export function splitWithin(borders: readonly number[], count: number): KeyRange[] {
+  const parts = cutAt(borders, { low: 0, high: 1 }).map((range) => ({ range, count: 1 }))
+  const widthOf = ({ range, count: own }: (typeof parts)[number]): number => (range.high - range.low) / own
+  for (let left = count - parts.length; left > 0; left--)
+    parts.reduce((one, other) => (widthOf(other) > widthOf(one) ? other : one)).count++
+  return parts.flatMap(({ range, count: own }) => splitEvenly(own, range))
 }
 
 /** An unknown range is assumed to overlap everything. */

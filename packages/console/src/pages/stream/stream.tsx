@@ -223,6 +223,7 @@ function Partitions({ name }: { name: string }) {
         rows={topic.partitions}
         rowKey={({ partition }) => partition}
       />
+      {topic.note && <p>{topic.note}</p>}
     </Card>
   )
 }

@@ -31,7 +31,7 @@ export function showReset({ offsets }: KafkaReset): string {
   return showTable([['TOPIC', 'PARTITION', 'FROM', 'TO'], ...rows], { indent: '  ', right: [1, 2, 3] })
 }
 
-export function showGroup({ group, type, state, members, offsets }: GroupInfo): string {
+export function showGroup({ group, type, state, members, offsets, problems = [] }: GroupInfo): string {
   const owners = new Map(
     members.flatMap(({ id, assignment }) =>
       assignment.flatMap(({ topic, partitions }) =>
@@ -47,6 +47,7 @@ export function showGroup({ group, type, state, members, offsets }: GroupInfo): 
     ['state', state],
     ['lag', `${isPartial ? 'at least ' : ''}${showCount(total, 'offset')}`],
     ['behind', isPartial && behindMs === 0 ? '-' : showBehind(behindMs)],
+    ...problems.map((problem) => ['problem', problem]),
   ]
   const offsetRows = offsets.map(({ topic, partition, offset, end, lag, lagMs }) => [
     topic,
@@ -70,7 +71,7 @@ export function showGroup({ group, type, state, members, offsets }: GroupInfo): 
   ].join('\n')
 }
 
-export function showTopic({ topic, configs, partitions, pendingPartitions }: TopicInfo): string {
+export function showTopic({ topic, configs, partitions, pendingPartitions, note }: TopicInfo): string {
   const settings = Object.entries(configs).map(([name, value]) => `, ${name}=${value}`)
   const title = `  Kafka topic ${topic}${settings.join('')}`
   if (pendingPartitions !== undefined)
@@ -80,7 +81,7 @@ export function showTopic({ topic, configs, partitions, pendingPartitions }: Top
     indent: '  ',
     right: [0, 1, 2],
   })
-  return `${title}\n${table}`
+  return `${title}\n${table}${note === undefined ? '' : `\n  ${note}`}`
 }
 
 /** What a stream that Kafka's clients use loses by not being a topic. Undefined for a topic. */

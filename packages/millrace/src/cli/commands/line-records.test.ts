@@ -105,6 +105,13 @@ test(
     ok((await run(['stream', 'update', 'b', '--metadata'])).status !== 0)
     await output(run, 'group create g b --kafka')
     match(await output(run, 'stream describe b'), /plain stream.*stores no keys.*create a topic/s)
+    await output(run, 'stream create c')
+    await output(run, 'group create h c --kafka')
+    match(await output(run, 'stream describe c'), /8 partitions share segments until/)
+    await output(run, 'stream scale c 8')
+    match(await output(run, 'stream describe c'), /keeps at least 8 segments/)
+    match(await output(run, 'stream scale c 10'), /now has 10 segments/)
+    match((await run(['stream', 'scale', 'c', '7'])).stderr, /has 8 partitions/)
   }),
 )
 

@@ -1,5 +1,5 @@
 /** Plans a scale: which segments are sealed, and which key ranges the new segments get. */
-import { byKey, fitted, joined, type KeyRange, snapped, splitEvenly } from '../../protocol/key-range.ts'
+import { byKey, fitted, joined, type KeyRange, snapped, splitWithin } from '../../protocol/key-range.ts'
 import { SEGMENTS_MAX } from '../../protocol/limits.ts'
 import { invalidArgument, segmentNotOpen } from '../errors.ts'
 import type { Segment } from '../metadata/metadata.ts'
@@ -7,7 +7,8 @@ import { parseSegmentId } from '../metadata/topology.ts'
 
 /**
  * The target of `stream.scale()`. A number, from 1 to 10,000, asks for that many equal key ranges, and keeps segments
- * that already match. An object replaces specific segments.
+ * that already match. Once a stream keeps a segment for each partition, the ranges are as equal as those allow, and fewer
+ * reject `invalid-argument`. An object replaces specific segments.
  *
  * @example
  * ```ts
@@ -31,22 +32,35 @@ export interface ScalePlan {
 
 /**
  * `current` holds all open segments, sorted by key. Returns undefined if there is nothing to do. Throws `invalid-argument` and
- * `segment-not-open`.
+ * `segment-not-open`. No segment may span the `borders` of partitions.
  */
-export function planScale(stream: string, current: readonly Segment[], to: ScaleTo): ScalePlan | undefined {
+export function planScale(
+  stream: string,
+  current: readonly Segment[],
+  to: ScaleTo,
+  borders: readonly number[] = [],
+): ScalePlan | undefined {
   if (typeof to !== 'number' && (typeof to !== 'object' || to === null))
     throw invalidArgument('scale() expects a number of segments, or an object with `seal` and `into`')
-  return typeof to === 'number' ? planEven(current, to) : planRanges(stream, current, to)
+  return typeof to === 'number' ? planEven(current, to, borders) : planRanges(stream, current, to)
 }
 
 /** Divides the keys into `count` equal ranges. A segment that has exactly one of them stays; all others are replaced. */
-function planEven(current: readonly Segment[], count: number): ScalePlan | undefined {
+function planEven(
+  current: readonly Segment[],
+  count: number,
+  borders: readonly number[],
+): ScalePlan | undefined {
   if (!Number.isInteger(count) || count < 1 || count > SEGMENTS_MAX)
     throw invalidArgument(`A stream must have 1 to ${SEGMENTS_MAX} segments, not ${count}`)
+  if (count < borders.length)
+    throw invalidArgument(
+      `The stream has ${borders.length} partitions, so it needs that many segments or more`,
+    )
   const byLow = new Map(current.map((segment) => [segment.low, segment]))
   const kept = new Set<bigint>()
   const into: KeyRange[] = []
-  for (const range of snapped(splitEvenly(count), current)) {
+  for (const range of snapped(splitWithin(borders, count), current)) {
     const same = byLow.get(range.low)
     if (same?.high === range.high) kept.add(same.id)
     else into.push(range)

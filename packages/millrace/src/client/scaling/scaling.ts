@@ -35,7 +35,8 @@ export async function scaleStream(parts: ScalingParts, to: ScaleTo, wait: Wait):
     // After a lost response, the controller rejects the retry of a scale that it has already applied.
     const isDone =
       asked !== undefined && typeof to !== 'number' && (await wasCarriedOut(metadata, asked, wait))
-    const plan = isDone ? undefined : planScale(metadata.stream, current, to)
+    const borders = typeof to === 'number' ? (await metadata.config(wait)).borders : []
+    const plan = isDone ? undefined : planScale(metadata.stream, current, to, borders)
     if (plan === undefined) return topologyOf(metadata, current, wait)
     if (tries > TRIES_MAX) {
       const { stream } = metadata

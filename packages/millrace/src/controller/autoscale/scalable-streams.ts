@@ -3,7 +3,7 @@ import type { Clock } from '../../base/host.ts'
 import { type ScalingPolicy, ScaleType } from '../../protocol/controller/messages.ts'
 import { parseRejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
-import { byKey, type KeyRange } from '../../protocol/key-range.ts'
+import { byKey, cutAt, type KeyRange } from '../../protocol/key-range.ts'
 import type { StreamName } from '../../protocol/names.ts'
 import type { Scopes } from '../scopes.ts'
 import { bordersInForce, isElastic, isSealed, type StreamRecord } from '../stream/lifecycle.ts'
@@ -14,7 +14,7 @@ import {
   overlapping,
   segmentsBetweenEpochs,
 } from '../stream/history.ts'
-import { bordersOf, cutAt } from '../stream/partitions.ts'
+import { bordersOf } from '../stream/partitions.ts'
 import { refuse, type Refused } from '../stream/refusal.ts'
 import type { Epoch, StreamSegment } from '../stream/segment.ts'
 import type { ScopeTable, StreamOutcome, Streams } from '../stream/streams.ts'

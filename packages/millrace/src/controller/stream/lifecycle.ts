@@ -36,13 +36,13 @@ import type { Continuation, Continues } from '../../protocol/admin/aliases.ts'
 import type { Fork } from '../../protocol/admin/mirror-rounds.ts'
 import type { ExpiryObstacle, StreamKind } from '../../protocol/admin/policy.ts'
 import type { StreamQueues } from '../../protocol/admin/queues.ts'
-import { joined, type KeyRange } from '../../protocol/key-range.ts'
+import { cutAt, joined, type KeyRange, splitWithin } from '../../protocol/key-range.ts'
 import { SEGMENTS_MAX } from '../../protocol/limits.ts'
 import { showSegmentId } from '../../protocol/names.ts'
 import { STATE_TAG } from '../../protocol/serialization/state-changes.ts'
 import { isCompacted, isDeleting } from '../../protocol/kafka/topics.ts'
 import type { PermitFor } from './deleters.ts'
-import { bordersOf, cutAt, type Layout, numbering, splitWithin, type TopicRecord } from './partitions.ts'
+import { bordersOf, type Layout, numbering, type TopicRecord } from './partitions.ts'
 import type { MirrorRecord, StagedRound } from './mirror.ts'
 import { mayHangJavaWriter, partsOf, planScale, type ScaleRequest } from './plan.ts'
 import { refuse, type Refused } from './refusal.ts'
@@ -768,7 +768,7 @@ function scale(record: StreamRecord, event: Scale & { nowMs: number }): StreamCh
   if (spanning !== undefined)
     return refuse(
       'is-topic',
-      `For queues and Kafka's clients, the stream has ${borders.length} partitions, and a segment with the keys from ${spanning.low} to ${spanning.high} would span more than one. Change the number of segments in its scaling policy instead`,
+      `For queues and Kafka's clients, the stream has ${borders.length} partitions, and a segment with the keys from ${spanning.low} to ${spanning.high} would span more than one. Scale it to a number of segments instead`,
     )
   const next = { into: plan.into, began: { startedAtMs, cause, detail } }
   const change = { from: currentSegments(record).filter(({ id }) => plan.seal.has(id)), to: plan.into }

@@ -3,10 +3,9 @@
  * with metadata that is not cut at all borders yet. The segment that begins at a border, the partition's home, stays in one
  * container. So a topic's broker can append to it and to the partition's order log atomically.
  */
-import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import { containerOf } from '../../protocol/hash.ts'
 import type { Continuation, Partitioner, PartitionRange } from '../../protocol/kafka/topics.ts'
-import { type KeyRange, splitEvenly } from '../../protocol/key-range.ts'
+import type { KeyRange } from '../../protocol/key-range.ts'
 
 /** The part of a stream's record that makes it a topic. */
 export interface TopicRecord {
@@ -35,23 +34,6 @@ export interface Layout {
 /** Ascending. */
 export function bordersOf({ partitions }: Pick<Layout, 'partitions'>): number[] {
   return partitions.map(({ low }) => low).toSorted((a, b) => a - b)
-}
-
-/** Divides a range at the borders inside it. */
-export function cutAt(borders: readonly number[], { low, high }: KeyRange): KeyRange[] {
-  const first = firstIndexWhere(borders.length, (nth) => borders[nth]! > low)
-  const end = firstIndexWhere(borders.length, (nth) => borders[nth]! >= high)
-  const lows = [low, ...borders.slice(first, end)]
-  return lows.map((one, nth) => ({ low: one, high: lows[nth + 1] ?? high }))
-}
-
-/** Divides all keys into `count` ranges, as evenly as the borders allow. There must be no more borders than that. */
-export function splitWithin(borders: readonly number[], count: number): KeyRange[] {
-  const parts = cutAt(borders, { low: 0, high: 1 }).map((range) => ({ range, count: 1 }))
-  const widthOf = ({ range, count: own }: (typeof parts)[number]): number => (range.high - range.low) / own
-  for (let left = count - parts.length; left > 0; left--)
-    parts.reduce((one, other) => (widthOf(other) > widthOf(one) ? other : one)).count++
-  return parts.flatMap(({ range, count: own }) => splitEvenly(own, range))
 }
 
 export function areInSameContainer({ stream, containers }: Layout, one: number, other: number): boolean {

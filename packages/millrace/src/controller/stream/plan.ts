@@ -1,8 +1,7 @@
 /** Checks a requested scale against the current segments, and decides whether it needs an intermediate epoch. */
 import { INT32_MAX, SEGMENTS_MAX } from '../../protocol/limits.ts'
-import { coverSame, fitted, joined, type KeyRange } from '../../protocol/key-range.ts'
+import { coverSame, cutAt, fitted, joined, type KeyRange } from '../../protocol/key-range.ts'
 import { currentSegments, firstKnownEpoch, type History, nextSegmentNumber, overlapping } from './history.ts'
-import { cutAt } from './partitions.ts'
 import { refuse, type Refused } from './refusal.ts'
 import type { StreamSegment } from './segment.ts'
 

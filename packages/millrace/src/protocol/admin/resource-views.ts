@@ -114,6 +114,8 @@ export interface TopicInfo {
   readonly partitions: readonly PartitionOffsets[]
   /** Only until then: how many partitions the stream would get now. */
   readonly pendingPartitions?: number
+  /** For a stream with several partitions: a sentence on what they mean for its segments. */
+  readonly note?: string
 }
 
 export interface GroupOffset {
@@ -144,6 +146,8 @@ export interface GroupInfo {
   }[]
   /** The committed offsets of the topics that the caller may see. */
   readonly offsets: readonly GroupOffset[]
+  /** Absent if there are none. Each text begins with its code, `single-partition:`, and says what to do. */
+  readonly problems?: readonly string[] | undefined
   /** Only on request, and for the topics that the caller may read. */
   readonly unfinished?: readonly UnfinishedEvent[] | undefined
 }

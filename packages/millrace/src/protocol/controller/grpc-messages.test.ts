@@ -49,6 +49,7 @@ test('grpc messages: a stream configuration keeps the largest longs, and absent 
     tags: { tag: ['a', 'b'] },
     timestampAggregationTimeout: -1n,
     rolloverSizeBytes: LONG_MAX,
+    borders: [0, 1 / 3],
   }
   deepStrictEqual(roundTrip('createStream', config), config)
   const sizeLimit = { retentionParam: 5n, retentionMax: LONG_MAX }

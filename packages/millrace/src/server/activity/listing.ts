@@ -165,7 +165,9 @@ export class Listing {
         [...troubled]
           .slice(0, PROBLEMS_MAX)
           .flatMap(({ type, name, problems = [] }) =>
-            problems.map((one) => ({ ...one, group: { type, name } })),
+            problems
+              .filter((one) => one.stream === undefined || maySeeStream(one.stream))
+              .map((one) => ({ ...one, group: { type, name } })),
           ),
         // The advice to add readers would be wrong for a group whose cause is known.
         groups.flatMap((row): Problem[] | Problem =>

@@ -240,7 +240,7 @@ export class OwnActivity {
     const broker = await this.#server.loadedBroker()?.catch(() => undefined)
     if (broker === undefined) return []
     const { groupFigures } = await import('../kafka.ts')
-    const { members, lags } = await groupFigures(broker)
+    const { members, lags, problems } = await groupFigures(broker)
     const lagsOf = Map.groupBy(lags, ([[scope, , id]]) => `${scope}/${id}`)
     return members.map(([[scope, id], readers]) => {
       const name = `${scope}/${id}`
@@ -255,6 +255,7 @@ export class OwnActivity {
         readers,
         lag,
         lagMs: topics.reduce((max, [, { ms }]) => Math.max(max, ms), 0),
+        ...(problems.has(name) && { problems: problems.get(name)! }),
       }
     })
   }

@@ -65,6 +65,7 @@ const TOPIC = {
     ...COUNT,
     description: 'Until the partitions are fixed: how many the stream would get now',
   },
+  note: { ...TEXT, description: 'What the partitions of a stream mean for its segments' },
 }
 
 export function topicRoutes(app: Router, context: RouteContext): void {
@@ -78,7 +79,7 @@ export function topicRoutes(app: Router, context: RouteContext): void {
       operationId: 'describeTopic',
       summary: "Get a topic's partitions and their offsets",
       description: '`partitions` is empty until a Kafka client or a write of records has fixed them.',
-      response: ok('The topic', TOPIC, ['pendingPartitions']),
+      response: ok('The topic', TOPIC, ['pendingPartitions', 'note']),
     },
     async ({ caller, params }) => (await topics(caller)).describeTopic(params),
   )
@@ -90,7 +91,7 @@ export function topicRoutes(app: Router, context: RouteContext): void {
       summary: 'Find out whether a stream is used as a topic',
       response: ok(
         '`topic` is absent unless the stream is a topic',
-        { topic: object(TOPIC, ['pendingPartitions']) },
+        { topic: object(TOPIC, ['pendingPartitions', 'note']) },
         ['topic'],
       ),
     },
@@ -335,9 +336,10 @@ function addGroups(route: AddRoute, { topics }: RouteContext): void {
               ['end', 'lag', 'lagMs'],
             ),
           ),
+          problems: { ...arrayOf(TEXT), description: 'Each begins with `single-partition:`' },
           unfinished: UNFINISHED,
         },
-        ['unfinished'],
+        ['problems', 'unfinished'],
       ),
     },
     async ({ caller, params: { scope, groupId: group }, query }) =>

@@ -698,6 +698,13 @@ export declare type StreamConfig = Message<"io.pravega.controller.stream.api.grp
    * @generated from field: optional string problems = 1022;
    */
   problems?: string | undefined;
+
+  /**
+   * Ours, only in responses: the lowest keys of a stream's partitions, once no segment may span two.
+   *
+   * @generated from field: repeated double borders = 1023;
+   */
+  borders: number[];
 };
 
 /**
