@@ -11,7 +11,7 @@ import { splitSegmentId } from '../../protocol/names.ts'
 import { attributeOf, isFenced } from '../../segment-store/state/segment.ts'
 import { type BrokerEnv, isServed, outOfDate, untilDurable } from '../env.ts'
 import type { OrderLog } from '../partition/order-log.ts'
-import { divide, type Part } from './records.ts'
+import { divide, keylessIn, type Part } from './records.ts'
 
 const CALLS_AT_ONCE = 256
 /** Waits for the log's next file. */
@@ -21,7 +21,7 @@ export interface Delivery {
   readonly segment: string
   readonly writerId: string
   /** Their numbers never fall. */
-  readonly parts: readonly { readonly number: number; readonly count: number; readonly events: Buffer }[]
+  readonly parts: readonly (Omit<Part, 'hashes'> & { count: number; keyless: ReturnType<typeof keylessIn> })[]
 }
 
 export interface DeliveryCalls {
@@ -77,7 +77,10 @@ export class Router {
     const left: Part[] = []
     await inParallel([...Map.groupBy(divided, ([index]) => index)], CALLS_AT_ONCE, async ([index, own]) => {
       const id = segments[index]?.id
-      const sent = own.map(([, { number, hashes, events }]) => ({ number, count: hashes.length, events }))
+      const sent = own.map(([, part]) => {
+        const { number, hashes, events } = part
+        return { number, count: hashes.length, events, keyless: keylessIn(part, this.#log) }
+      })
       const { last } =
         id === undefined
           ? { last: 0 }
@@ -131,6 +134,7 @@ export async function storeDelivery(
     })
     if ('refused' in outcome)
       throw new KafkaError(Code.KAFKA_STORAGE_ERROR, `${name} has refused an append: ${outcome.refused.code}`)
+    for (const { keyless } of added) store.loads.appendedKeyless(segment!, ...keyless)
     container.expedite()
     // A node that has been replaced must not answer from its old state.
   } else if (store.isNode) container.touch()

@@ -87,6 +87,20 @@ export function partOf(stored: Buffer, number: number, { hasEnvelopes, range }: 
   return { number, hashes, events: (hasEnvelopes ? envelopesOf(batch) : eventsOf(batch)).bytes }
 }
 
+/** How many of a part's events have no key, and their size. */
+export function keylessIn({ events, hashes }: Part, { range }: Stream): [events: number, bytes: number] {
+  const last = hashes.lastIndexOf(range.low + JUST_ABOVE)
+  let [count, bytes] = [0, 0]
+  for (let [nth, at] = [0, 0]; nth <= last; nth++) {
+    const length = EVENT_HEADER_BYTES + events.readUInt32BE(at + 4)
+    at += length
+    if (hashes[nth] !== hashes[last]) continue
+    count++
+    bytes += length
+  }
+  return [count, bytes]
+}
+
 /** Divides a part among segments that are sorted by key. The events that none of them takes have the index -1. */
 export function divide(part: Part, segments: readonly KeyRange[]): Map<number, Part> {
   const { number, events, hashes } = part

@@ -41,6 +41,7 @@ import {
 } from './scalable-streams.ts'
 import { type AutoScaleSettings, autoScaleSettings, retryDelayMs } from './settings.ts'
 import {
+  divisibleOf,
   isOverTarget,
   type Sample,
   observe,
@@ -433,15 +434,10 @@ export class AutoScaler {
     const { policy, ignoresReaders } = description
     if (ignoresReaders || !this.#paces.has(scopedName(name.scope, name.stream))) return undefined
     // The slower average alone would be too low for a while after each scale.
-    const rates = Array.from(
-      loads,
-      ([
-        id,
-        {
-          eventsPerSecond: { over2s, over10s },
-        },
-      ]) => [id, Math.max(over2s, over10s)] as const,
-    )
+    const rates = Array.from(loads, ([id, load]) => {
+      const { over2s, over10s } = divisibleOf(load).eventsPerSecond
+      return [id, Math.max(over2s, over10s)] as const
+    })
     return this.#paces.demandOf(name, { policy, rates, nowMs: sampledAtMs })
   }
 
@@ -544,11 +540,15 @@ function samplesFor({ name, history, keys }: WatchedStream, sample: Sample): Wat
   const { policy, demand } = sample
   const own = demand?.policy ?? policy
   const samples = new Map<bigint, KeySample>()
-  for (const { id, low, high } of history!.segments.filter((one) => isOverTarget(one, policy.targetRate))) {
-    const isForWriters = demand === undefined || ownRatesOf(sample, id).over2s > own.targetRate
+  const hot = history!.segments.filter((one) => isOverTarget(one, policy.targetRate))
+  for (const { id, low, high } of hot) {
+    const load = sample.loads.get(id)
+    const isForWriters = demand === undefined || ownRatesOf(sample, load).over2s > own.targetRate
     const isByBytes = isForWriters && own.scaleType === ScaleType.BY_RATE_IN_KBYTES_PER_SEC
     const segment = { name: segmentNameOfId(name.scope, name.stream, id), low, high, isByBytes }
     samples.set(id, keys.get(id) ?? new KeySample(segment))
+    if (load?.keyless)
+      samples.get(id)!.keylessShare = load.keyless.eventsPerSecond.over10s / load.eventsPerSecond.over10s
   }
   return samples.size > 0 ? samples : NOTHING_MEASURED.keys
 }

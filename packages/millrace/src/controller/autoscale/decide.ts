@@ -4,6 +4,7 @@
  * **Split.** A segment that has been over its target for `sustainMs` is split at its sampled keys (key-samples.ts),
  * unless nearly all its load has one key. Without keys it is split evenly, into rate / target parts: at least 2, and at
  * most the policy's scale factor. Other segments that are nearly due are split in the same scale.
+ * Kafka's records without a key stay in one segment, so only the rest of the load counts towards a split.
  *
  * **Readers.** A slow group lowers the target (paces.ts). Splits that the policy's own target needs come first, and use
  * that target. All others are for the group, and stay within its limit.
@@ -25,6 +26,7 @@ import { type KeyShares, RANGE_MIN, splitByShares } from './key-samples.ts'
 import { segmentsMinOf } from './scalable-streams.ts'
 import type { AutoScaleSettings } from './settings.ts'
 import {
+  divisibleOf,
   isOverTarget,
   isStillHot,
   ownRatesOf,
@@ -118,8 +120,9 @@ export function problemsIn(history: LoadHistory, sample: Sample): readonly Scali
   const problems: ScalingProblem[] = []
   let refused: ScalingProblem | undefined
   for (const segment of history.segments) {
-    const { id, rates, hotKeySinceMs } = segment
-    const isForReaders = demand !== undefined && ownRatesOf(sample, id).over10s <= demand.policy.targetRate
+    const { id, rates, divisible, hotKeySinceMs } = segment
+    const isForReaders =
+      demand !== undefined && ownRatesOf(sample, sample.loads.get(id)).over10s <= demand.policy.targetRate
     // A group's target leaves half of a reader's time free, so a segment over it is no problem yet.
     if (isForReaders && !isTooMuchFor(demand.readerRate, rates)) continue
     if (hotKeySinceMs === undefined) {
@@ -135,7 +138,9 @@ export function problemsIn(history: LoadHistory, sample: Sample): readonly Scali
         segment: String(id),
         load,
         isForReaders,
-        ...(key !== undefined && { key }),
+        ...(isKeyless({ rate: rates.over10s, divisible: divisible.over10s }, policy.targetRate)
+          ? { isKeyless: true }
+          : key !== undefined && { key }),
       })
     }
   }
@@ -152,6 +157,8 @@ function isTooMuchFor(readerRate: number, { over10s, over60s }: SegmentHistory['
 interface Candidate {
   readonly segment: SegmentHistory
   readonly rate: number
+  /** See `SegmentHistory`. */
+  readonly divisible: number
   readonly hotMs: number
   readonly shares: KeyShares | undefined
   /** See `ALONE`. */
@@ -173,9 +180,14 @@ function decideSplit(before: LoadHistory, sample: Sample, settings: AutoScaleSet
   // `hotMs` refers to the group's target. The average over 10 s keeps a burst from counting against the policy's.
   const ofWriters = candidates.flatMap((candidate) => {
     if (demand === undefined) return candidate
-    const { id, rates } = candidate.segment
-    const { over10s } = ownRatesOf(sample, id)
-    const inOwnUnit = { ...candidate, rate: (candidate.rate * over10s) / rates.over10s }
+    const { id, rates, divisible } = candidate.segment
+    const load = sample.loads.get(id)
+    const { over10s } = ownRatesOf(sample, load && divisibleOf(load))
+    const inOwnUnit = {
+      ...candidate,
+      rate: (candidate.rate * ownRatesOf(sample, load).over10s) / rates.over10s,
+      divisible: (candidate.divisible * over10s) / divisible.over10s,
+    }
     return over10s > own.targetRate && !hasHotKey(inOwnUnit, own.targetRate) ? inOwnUnit : []
   })
   const asked = ofWriters.length > 0 ? { ...sample, policy: own, demand: undefined } : sample
@@ -278,11 +290,12 @@ function candidateOf(
 ): Candidate {
   // If load comes in batches, the rate over 2 s only tells the size of the last batch.
   const isFast = fastSplitProgress(segment, sample, settings) >= NEARLY_DUE
-  const rate = isFast ? segment.rates.over2s : segment.rates.over60s
+  const span = isFast ? 'over2s' : 'over60s'
   const shares = sample.keys?.get(segment.id)?.shares
   return {
     segment,
-    rate,
+    rate: segment.rates[span],
+    divisible: segment.divisible[span],
     hotMs: isFast ? segment.hotMs : segment.minuteHotMs,
     shares,
     isAlone: isAlone(segment),
@@ -290,14 +303,19 @@ function candidateOf(
 }
 
 /** Whether a split would bring nothing. */
-function hasHotKey({ segment, rate, shares, isAlone }: Candidate, targetRate: number): boolean {
-  if (partsMaxOf(segment) < 2) return true
-  return shares === undefined ? isAlone : (1 - shares.hottest.share) * rate < RELIEF_MIN * targetRate
+function hasHotKey({ segment, rate, divisible, shares, isAlone }: Candidate, targetRate: number): boolean {
+  if (partsMaxOf(segment) < 2 || isKeyless({ rate, divisible }, targetRate)) return true
+  return shares === undefined ? isAlone : (1 - shares.hottest.share) * divisible < RELIEF_MIN * targetRate
+}
+
+/** Whether the segment would be within its target without Kafka's records that have no key. */
+function isKeyless({ rate, divisible }: Pick<Candidate, 'rate' | 'divisible'>, targetRate: number): boolean {
+  return divisible < rate && divisible <= targetRate
 }
 
 /** At least two. */
 function partsOf(
-  { segment, rate, shares }: Candidate,
+  { segment, divisible: rate, shares }: Candidate,
   { targetRate, scaleFactor }: ScalingPolicy,
   partsMax: number,
 ): readonly KeyRange[] {
@@ -314,13 +332,13 @@ function partsMaxOf({ low, high }: KeyRange): number {
 /** See `ALONE`. It uses prefix sums, as thousands of segments may be hot. */
 function aloneAmong(segments: readonly SegmentHistory[]): (segment: SegmentHistory) => boolean {
   const sums = [0]
-  for (const { rates } of segments) sums.push(sums.at(-1)! + rates.over2s)
+  for (const { divisible: rates } of segments) sums.push(sums.at(-1)! + rates.over2s)
   const loadBelow = (hash: number): number => {
     const at = firstIndexWhere(segments.length - 1, (nth) => segments[nth]!.high > hash)
-    const { low, high, rates } = segments[at]!
+    const { low, high, divisible: rates } = segments[at]!
     return sums[at]! + (rates.over2s * (hash - low)) / (high - low)
   }
-  return ({ low, high, rates }) => {
+  return ({ low, high, divisible: rates }) => {
     const width = ALONE.widths * (high - low)
     const from = Math.max(0, Math.min((low + high - width) / 2, 1 - width))
     return width < 1 + RANGE_MIN && rates.over2s >= ALONE.share * (loadBelow(from + width) - loadBelow(from))
@@ -460,5 +478,8 @@ function whyMerged(
 
 function whyLeftAlone(candidate: Candidate, sample: Sample): string {
   const { low, high } = candidate.segment
-  return `${showLoad(candidate, sample)}: not split. The range from ${low} to ${high} has a single hot key`
+  const cause = isKeyless(candidate, sample.policy.targetRate)
+    ? "Kafka's records without a key"
+    : 'a single hot key'
+  return `${showLoad(candidate, sample)}: not split. The range from ${low} to ${high} has ${cause}`
 }

@@ -47,6 +47,8 @@ interface SampledEvent {
 export class KeySample {
   /** Undefined if the sample is too small, or most events were not routed by a stored key. */
   shares: KeyShares | undefined
+  /** The share of the events that are Kafka's records without a key. */
+  keylessShare = 0
   /** When the last read began. */
   readAtMs: number = -Infinity
   readonly #segment: KeyRange & { readonly name: string; readonly isByBytes: boolean }
@@ -90,7 +92,8 @@ export class KeySample {
   #sharesOf(keys: ReadonlyMap<number | undefined, string | undefined>): KeyShares | undefined {
     const { low, high } = this.#segment
     const inside = this.#events.filter(({ hash = -1 }) => hash >= low && hash <= high)
-    if (inside.length < Math.max(KEYS_MIN, this.#events.length / 2)) return undefined
+    if (inside.length < Math.max(KEYS_MIN, ((1 - this.keylessShare) * this.#events.length) / 2))
+      return undefined
     const weightOf = (events: readonly SampledEvent[]): number =>
       events.reduce((sum, { weight }) => sum + weight, 0)
     const total = weightOf(inside)

@@ -42,6 +42,8 @@ export interface SegmentHistory extends KeyRange {
   /** When measurement of its load began. */
   readonly sinceMs: number
   readonly rates: Rates
+  /** `rates` without Kafka's records that have no key. Only this part counts towards a split. */
+  readonly divisible: Rates
   /** Events per second over 2 s, also if the policy counts kilobytes. */
   readonly eventRate: number
   readonly cappedRate: number
@@ -124,11 +126,13 @@ export function observe(
     segments: segments.map((segment, i) => {
       const { id } = sample.segments[i]!
       const load = sample.loads.get(id)
+      const rates = ratesIn(sample, id, load)
       return advance(segment, {
         ...step,
         id,
         load,
-        rates: ratesIn(sample, id),
+        rates,
+        divisible: load?.keyless ? ratesIn(sample, id, divisibleOf(load)) : rates,
         stepMsMax: 2 * settings.pollMs,
       })
     }),
@@ -187,6 +191,7 @@ function newHistory(
     high,
     sinceMs: nowMs,
     rates: NO_RATES,
+    divisible: NO_RATES,
     eventRate: 0,
     cappedRate: 0,
     hotMs: 0,
@@ -213,6 +218,7 @@ interface Step {
   readonly id: bigint
   readonly load: Load | undefined
   readonly rates: Rates
+  readonly divisible: Rates
   readonly target: number
   /** That of a slow group. A burst raises `target` for a few seconds, which must not hide the burst. */
   readonly wantedRate: number | undefined
@@ -225,7 +231,7 @@ interface Step {
 }
 
 function advance(history: SegmentHistory, step: Step): SegmentHistory {
-  const { id, load, rates, target, wantedRate } = step
+  const { id, load, rates, divisible, target, wantedRate } = step
   // If the load was not measured at the previous sample, its rate has risen from zero since measuring began.
   const isContinuous =
     load === undefined || (history.id === id && history.rates !== NO_RATES && load.ageMs >= step.elapsedMs)
@@ -252,6 +258,7 @@ function advance(history: SegmentHistory, step: Step): SegmentHistory {
     ...history,
     id,
     rates,
+    divisible,
     eventRate,
     cappedRate,
     hotMs,
@@ -278,21 +285,30 @@ export function policyFor({ policy, targetRate }: Demand): ScalingPolicy {
 }
 
 /** In the unit of the stream's own policy. */
-export function ownRatesOf({ policy, demand, loads }: Sample, id: bigint): Rates {
-  const load = loads.get(id)
+export function ownRatesOf({ policy, demand }: Sample, load: Load | undefined): Rates {
   return load === undefined ? NO_RATES : ratesOf(load, (demand?.policy ?? policy).scaleType)
 }
 
 /** With a demand, the segment's load for the group. It is over that target too if the stream's own target is exceeded. */
-function ratesIn(sample: Sample, id: bigint): Rates {
+function ratesIn(sample: Sample, id: bigint, load: Load | undefined): Rates {
   const { demand } = sample
-  const own = ownRatesOf(sample, id)
-  const events = sample.loads.get(id)?.eventsPerSecond
+  const own = ownRatesOf(sample, load)
+  const events = load?.eventsPerSecond
   if (demand === undefined || events === undefined) return own
   const weight = demand.weightOf(id)
   const rateOf = (span: keyof Rates): number =>
     Math.max(weight * events[span], (own[span] * demand.targetRate) / demand.policy.targetRate)
   return { over2s: rateOf('over2s'), over10s: rateOf('over10s'), over60s: rateOf('over60s') }
+}
+
+export function divisibleOf(load: Load): Load {
+  const rest = (unit: 'eventsPerSecond' | 'bytesPerSecond'): Rates => {
+    const rateOf = (span: keyof Rates): number => load[unit][span] - load.keyless![unit][span]
+    return { over2s: rateOf('over2s'), over10s: rateOf('over10s'), over60s: rateOf('over60s') }
+  }
+  return load.keyless
+    ? { ...load, eventsPerSecond: rest('eventsPerSecond'), bytesPerSecond: rest('bytesPerSecond') }
+    : load
 }
 
 export function ratesOf(load: Load, unit: ScalingPolicy['scaleType']): Rates {

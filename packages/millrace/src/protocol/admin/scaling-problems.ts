@@ -31,6 +31,8 @@ export type ScalingProblem = {
       readonly load: string
       /** Absent if the stream stores no keys. Show it only to callers with `read`, and never log it. */
       readonly key?: string
+      /** The load is that of Kafka's records without a key. */
+      readonly isKeyless?: true
     }
 )
 
@@ -62,12 +64,13 @@ export function problemsOfStream(
     const key = mayRead && problem.key !== undefined ? shortened(problem.key) : undefined
     const id = BigInt(problem.segment)
     const cause = key === undefined ? 'a hot key' : `the hot key ${JSON.stringify(key)}`
+    const advice = `Choose a routing key with more values${problem.key === undefined ? ' (`key: null` if order does not matter)' : ''}`
     return {
       code,
       severity: 'warning',
       stream,
-      summary: `The segment ${stream}/${splitSegmentId(id).number} has ${cause}, which no split can divide (${withWrittenNames(problem.load)}).`,
-      remedy: `Choose a routing key with more values${problem.key === undefined ? ' (`key: null` if order does not matter)' : ''}, or ${otherwise}.`,
+      summary: `The segment ${stream}/${splitSegmentId(id).number} has ${problem.isKeyless ? "Kafka's records without a key" : cause}, which no split can divide (${withWrittenNames(problem.load)}).`,
+      remedy: `${problem.isKeyless ? 'Give the records keys (random ones if order does not matter)' : advice}, or ${otherwise}.`,
       hotKey: { segment: showSegmentId(id), key },
     }
   })

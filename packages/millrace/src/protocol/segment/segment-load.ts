@@ -12,6 +12,8 @@ export interface SegmentLoad {
   readonly segment: string
   readonly eventsPerSecond: Rates
   readonly bytesPerSecond: Rates
+  /** The part that Kafka's producers have sent without a key. It stays in the first segment of its partition. */
+  readonly keyless?: Pick<SegmentLoad, 'eventsPerSecond' | 'bytesPerSecond'>
   /** Time since its first event was measured. */
   readonly ageMs: number
   /** Time since its last event was measured. */

@@ -81,6 +81,15 @@ export class SegmentLoads {
     if (this.#onAppended !== undefined) this.#resume()
   }
 
+  /** Marks a part of the last append as `SegmentLoad.keyless`. */
+  appendedKeyless(segment: Segment, events: number, bytes: number): void {
+    const measure = events > 0 ? this.#measureOf(segment) : undefined
+    if (measure === undefined) return
+    measure.keyless ??= new Measure(measure, measure.beganAtMs)
+    measure.keyless.events += events
+    measure.keyless.bytes += bytes
+  }
+
   /** Counts a merge that was accepted, before it changes the source. */
   merged(merge: { readonly target: Segment; readonly source: Segment }): void {
     const { target, source } = merge
@@ -203,6 +212,7 @@ class Measure {
   /** Events and bytes since the last update of the rates. */
   events = 0
   bytes = 0
+  keyless: Measure | undefined
   /** Time of the last update that found events. */
   lastEventAtMs: number
   /** Events and bytes of transactions that will count evenly during the next `#spreadMs`. */
@@ -241,12 +251,14 @@ class Measure {
     this.byteRates.advance(step, this.bytes)
     this.events = 0
     this.bytes = 0
+    this.keyless?.advance(step, nowMs)
   }
 
   /** Lets time pass without events. */
   decay(step: TimeStep): void {
     this.eventRates.advance(step, 0)
     this.byteRates.advance(step, 0)
+    this.keyless?.decay(step)
   }
 
   isIdle(nowMs: number): boolean {
@@ -261,6 +273,7 @@ class Measure {
       segment: this.segment,
       eventsPerSecond: this.eventRates.rates,
       bytesPerSecond: this.byteRates.rates,
+      ...(this.keyless && { keyless: this.keyless.describe(nowMs) }),
       ageMs: nowMs - this.beganAtMs,
       quietMs: nowMs - this.lastEventAtMs,
     }
