@@ -203,7 +203,7 @@ const ATTEMPTS: Record<ChangeKind, Attempt> = {
   addPartitions: {
     keepsRoles: true,
     async apply(scene) {
-      const topics = [{ name: 's', count: 3, assignments: null }]
+      const topics = [{ name: 's', count: 12, assignments: null }]
       check(
         (await (await scene.kafka()).request('CreatePartitions', 3, { topics, timeoutMs: 10_000 }))
           .results[0]!,
