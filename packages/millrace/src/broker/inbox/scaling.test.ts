@@ -4,9 +4,12 @@ import { test } from 'node:test'
 import { codecs } from '../../client/codecs.ts'
 import type { StreamPolicy } from '../../protocol/admin/policy.ts'
 import { routingKeyHash } from '../../protocol/hash.ts'
+import { SimCluster } from '../../test-support/cluster/sim-cluster.ts'
 import { range } from '../../test-support/harness/values.ts'
 import { succeeded } from '../../test-support/kafka/client.ts'
+import { KAFKA_PORT, Router } from '../../test-support/kafka/router.ts'
 import { type SimBroker, withBroker } from '../../test-support/kafka/sim-broker.ts'
+import { simulate } from '../../testing/sim/simulate.ts'
 
 const SCALING = { scaling: { eventsPerSecond: 20 } }
 const KEYS = range(0, 4000).map((nth) => `key-${nth}`)
@@ -175,3 +178,24 @@ test(
     strictEqual((await stream.scale(8)).segments.length, 8)
   }),
 )
+
+test('stream scaling: in a cluster, the controller knows the records without a key on every node', async () => {
+  await simulate(1, async (world) => {
+    const cluster = new SimCluster(world, { containers: 4 })
+    for (const host of ['a', 'b'])
+      await cluster.start(host, { listen: { kafka: { address: { host, port: KAFKA_PORT } } } })
+    await world.sleep(20_000)
+    const store = cluster.client('client')
+    await store.stream('default/t').create(SCALING)
+    const router = new Router(world.node('kafka').host, ['a', 'b'])
+    const values = range(0, 100).map(String)
+    for (const _ of range(0, 15)) {
+      for (const where of range(0, 8).map((partition) => ({ topic: 't', partition })))
+        succeeded(await router.call(where, (client) => client.produce(where, values)))
+      await world.sleep(1000)
+    }
+    strictEqual((await store.stream('default/t').info()).topology.segments.length, 8)
+    await Promise.all([router.close(), store.close()])
+    for (const host of ['a', 'b']) await cluster.stop(host)
+  })
+})

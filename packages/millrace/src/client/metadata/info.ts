@@ -61,8 +61,8 @@ export interface StreamInfo {
   readonly damaged: readonly string[]
   /**
    * Why auto-scaling leaves segments over their target, and what to do; normally empty, and at most five. Each text begins with
-   * its code and a colon. `split-refused`: a quota or a limit has refused the last split. `hot-key`: a single key has kept a
-   * segment over its target for a minute. Only a caller with `read` gets that key.
+   * its code and a colon. `split-refused`: a quota or a limit has refused the last split. `hot-key`: a single key, or Kafka's
+   * records without one, have kept a segment over its target for a minute. Only a caller with `read` gets that key.
    */
   readonly problems: readonly string[]
   /** The current scaling, retention and tiering policies, and tags. */
