@@ -44,12 +44,13 @@ export class WantedKey {
   }
 
   /**
-   * Whether the key can so far be only in the segments that `isIn` selects. Kafka's producers choose partitions by rules
-   * of their own. Rejects `unsupported` if no event of the stream can have a key.
+   * Whether the key can so far be only in the segments that `isIn` selects. Kafka's producers choose a topic's
+   * partitions by rules of their own, and know nothing of a key that is derived from the value. Rejects `unsupported` if no event of the stream can have a key.
    */
   async isRoutedByHash(metadata: StreamMetadata, wait: Wait): Promise<boolean> {
     const { stream } = metadata
     const { kind, hasPartitions } = await metadata.config(wait)
+    if (kind === 'metadata' && !this.#isDerived) return true
     if (kind !== undefined || this.#isDerived) return hasPartitions !== true
     throw new MillraceError(
       'unsupported',
