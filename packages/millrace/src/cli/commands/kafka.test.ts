@@ -98,12 +98,15 @@ test('group: creates and resets either kind in a directory, and says which optio
 
     match(await run('create shop/billing shop/orders --kafka --from tail'), /^Created the Kafka group/)
     match(await run('create shop/billing shop/orders --kafka', 1), /already exists/)
-    match(await run('reset shop/billing --to 1h --yes'), /orders +0 +2 +0\n$/)
+    match(await run('reset shop/billing --to 1h --yes'), /TO\n +orders +0 +2 +0\n( +orders +\d +0 +0\n){7}$/)
 
     // From here on, the commands join this process instead of opening the directory each time.
     await using _owner = (await openDirectory(data, {})).store
     await run('create shop/a/b_c shop/refunds --kafka')
-    match(await run('reset shop/a/b_c --to tail --topic orders --yes'), /TO\n +orders +0 +- +2\n$/)
+    match(
+      await run('reset shop/a/b_c --to tail --topic orders --yes'),
+      /TO\n +orders +0 +- +2\n( +orders +\d +- +0\n){7}$/,
+    )
     match(
       await run(`reset shop/billing --to ${tail} --yes`, 2),
       /saved position applies only to reader groups/,
