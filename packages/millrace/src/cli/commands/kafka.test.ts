@@ -117,7 +117,10 @@ test('group: creates and resets either kind in a directory, and says which optio
     await run('create shop/billing shop/orders')
     match(await run('reset shop/billing --to tail --topic orders --yes', 2), /only to Kafka groups/)
     match(await run('reset shop/billing --to tail --yes'), /^Reset the group/)
-    match(await run('reset shop/billing --to tail --kafka --yes'), /orders +0 +0 +2\n$/)
+    match(
+      await run('reset shop/billing --to tail --kafka --yes'),
+      /orders +0 +0 +2\n( +orders +\d +0 +0\n){7}$/,
+    )
   }))
 
 test('group: shows and skips the event that holds up a group of either kind', () =>
