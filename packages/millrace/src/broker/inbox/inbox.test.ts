@@ -227,6 +227,19 @@ test(
   }),
 )
 
+test(
+  'inbox: a retry that the old stream of an alias refuses is no duplicate in the next one',
+  withBroker(async (broker) => {
+    for (const name of ['v1', 'v2']) await streamOf(broker, name).create()
+    await broker.store.alias('default/t').point('default/v1')
+    succeeded(await broker.client.produce('t', batchOfRound(0)))
+    await broker.store.alias('default/t').switch('default/v2')
+    strictEqual((await broker.client.produce('v1', batchOfRound(0))).errorCode, Code.POLICY_VIOLATION)
+    succeeded(await broker.client.produce('t', batchOfRound(0)))
+    deepStrictEqual(await orders(broker), ['0'])
+  }),
+)
+
 test('inbox: a planned promotion hands over the producers, there and back', () =>
   simulate(1, async (world) => {
     const sites = await SimSites.start(world, ['eu', 'us'], {

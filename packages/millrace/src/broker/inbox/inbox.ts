@@ -136,13 +136,11 @@ export class Inbox {
     while ((this.#due.next?.number ?? Infinity) <= size) await this.#progress.next(this.log.signal, signal)
   }
 
-  /** Takes the producer from the partition's order log, where a switch or a promotion may have left it. */
+  /** Copies the producer from the partition's order log, where a switch or a promotion may have left it. It stays there for the next one. */
   inherit(id: number): void {
-    const { producers } = this.#owner.log.state
-    const known = producers.get(id)
+    const known = this.#owner.log.state.producers.get(id)
     if (known !== undefined && hasLaterBatch(known, this.log.state.producers.get(id)))
       this.log.append({ kind: Kind.producers, body: Buffer.from(JSON.stringify([[id, known]])) })
-    producers.delete(id)
   }
 
   /** Call once it is drained. Mirrors and the next stream of an alias get only the partition's order log. */
