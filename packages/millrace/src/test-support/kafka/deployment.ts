@@ -53,8 +53,12 @@ function oneServer(world: World): Deployment {
         // A store whose fsync has failed fails all calls.
         if (!isServerFault(event) || server.store.failure !== undefined) return
         const { code } = event.error as { code?: unknown }
+        // Our commits and the deliveries of an inbox are never refused.
         const awaitsSpace =
-          code === 'disk-full' && event.kind === 'task-failed' && event.name === 'transactions'
+          event.kind === 'task-failed' &&
+          (event.name === 'transactions'
+            ? code === 'disk-full'
+            : /The disk is full/.test(String(event.error)))
         if (!fillsDisk || (code !== 'resource-exhausted' && !awaitsSpace)) failed.reject(event.error)
       },
     },
