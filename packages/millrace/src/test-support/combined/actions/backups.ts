@@ -73,6 +73,20 @@ export function restoreShape(feed: Feed, { streams, partitions, isSealed }: Shap
   feed.isSealed = isSealed
 }
 
+/** A mirror that was restored from before a switch makes a first copy of the later streams, which lacks what their source has deleted. */
+export async function awaitLaterStreams(run: Run, feed: Feed, { streams }: Shape): Promise<void> {
+  const later = feed.streams.slice(streams.length).flatMap((stream) => feed.in(stream))
+  if (later.length === 0) return
+  await awaitMirror(run, feed)
+  feed.expire(run.world.nowMs)
+  const { released } = feed.at(feed.source)
+  feed.release(
+    run.secondary.name,
+    later.filter(({ id }) => released.has(id)),
+    'source',
+  )
+}
+
 /** The secondary site was restored from before a promotion, or from before its mirrors were replaced. */
 export async function followAgain(
   run: Run,

@@ -10,7 +10,14 @@ import { truncate } from './deletions.ts'
 import { catchUp, introduceSites, replaceMirror } from './mirrors.ts'
 import { createOldSource, restoreOldSource } from './old-sources.ts'
 import { write } from './writes.ts'
-import { backUp, backUpLostHistory, followAgain, restoreShape, shapeOf } from './backups.ts'
+import {
+  awaitLaterStreams,
+  backUp,
+  backUpLostHistory,
+  followAgain,
+  restoreShape,
+  shapeOf,
+} from './backups.ts'
 import { unprotect } from './protection.ts'
 
 export const FAILURES: Actions = {
@@ -132,6 +139,7 @@ export async function restore(run: Run, any: Feed, random: SimRandom): Promise<v
   for (const feed of run.feeds)
     if (site !== run.primary) {
       run.mayHaveGap.add(feed)
+      await awaitLaterStreams(run, feed, shapes.get(feed)!)
       await catchUp(run, feed)
     } else if (run.isMirrored) {
       // A mirror that is ahead of its source must stop, and keep its records.
