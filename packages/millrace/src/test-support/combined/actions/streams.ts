@@ -182,6 +182,7 @@ function forbidden(run: Run, site: Site, feed: Feed): { site: Site; name: string
     kind: feed.kind === 'plain' ? 'topic' : 'plain',
     stream: feed.target,
   })
+  const isStream = feed.isTopic && feed.kind !== 'topic'
   const ownsHead = feed.deletes && !feed.isReplicaAt(site.name)
   const changes: [name: string, isForbidden: boolean, change: Change][] = [
     ['write', isClosed, (random) => writeStray(site, feed, random)],
@@ -194,6 +195,8 @@ function forbidden(run: Run, site: Site, feed: Feed): { site: Site; name: string
     ['set retention', !ownsHead, () => stream.update({ retention: { bytes: 1 } })],
     ['switch', !isMirror && feed.isAlias && feed.compaction !== undefined, () => switchAlias(feed)],
     ['switch to another kind', !isMirror && feed.isAlias, () => switchAlias(other)],
+    ['DeleteRecords', isStream, () => site.kafka.deleteRecords({ topic: feed.target, partition: 0 }, -1)],
+    ['set retention.bytes', isStream, () => site.kafka.configure(feed.target, { 'retention.bytes': 1 })],
     ['write headers', feed.kind === 'plain', () => stream.write(STRAY, { headers: { id: '-1' } })],
     [
       'write without a key',
