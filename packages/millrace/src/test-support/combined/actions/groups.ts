@@ -45,7 +45,12 @@ export const GROUPS: Actions = {
   'read with a share group': {
     needs: ['share groups'],
     weight: 4,
-    when: (_, feed) => feed.isTopic && !feed.isAlias && feed.compaction === undefined,
+    // A cluster does not tell KafkaJS the true leaders, and KafkaJS has no share consumer.
+    when: ({ primary }, feed) =>
+      feed.isTopic &&
+      !feed.isAlias &&
+      feed.compaction === undefined &&
+      !(primary.isCluster && primary.kafka.isKafkaJs),
     async play(run, feed, random) {
       const { primary, world } = run
       const name = `share-${run.nextId()}`
