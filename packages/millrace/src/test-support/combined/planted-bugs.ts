@@ -25,7 +25,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
       ['broker/partition/state.ts', 'this.hasForeignStart = true', '{}'],
       [
         'broker/cleaner/cleaner.ts',
-        '      if (log.isTopic) await this.#limitSize()\n',
+        '      await this.#limitSize()\n',
         'if (!log.isCopy) await this.deleteBefore(log.state.start)\n',
       ],
     ],
