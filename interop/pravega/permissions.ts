@@ -132,13 +132,7 @@ async function notesTime(shop: Shop): Promise<void> {
   const times = shop.admin.stream('shop/times', { key: null, codec: codecs.bytes })
   await times.create()
   await shop.java('till').command('note', 'shop', 'times', 1000)
-  await using reader = times.read()
-  const reading = (async () => {
-    for await (const _ of reader);
-  })()
-  const signal = AbortSignal.timeout(PATIENCE_MS)
-  while (reader.timeWindow().from === undefined && !signal.aborted) await Promise.race([sleep(50), reading])
-  assert.deepEqual(reader.timeWindow().from, new Date(1000))
+  await eventually(async () => assert.deepEqual((await times.info()).watermark?.time, new Date(1000)))
 }
 
 async function readsOnly(shop: Shop): Promise<void> {

@@ -56,6 +56,7 @@ export interface StreamInfo {
   readonly lastWriteAt?: string
   readonly expiryBlockedBy?: ExpiryObstacle
   readonly heldByQueue?: string
+  readonly watermark?: { readonly time: string; readonly writer?: string }
   readonly damaged: readonly string[]
   readonly policy: StreamPolicy
   readonly topology: {

@@ -152,7 +152,7 @@ export type Diagnostic =
       readonly readers: number
     }
   | {
-      /** A writer could not note its time, or a reader could not read watermarks. Published once until it works again. */
+      /** A writer could not send the time of `noteTime()`. Published once until it works again. */
       readonly kind: 'watermark-failed'
       /** The stream, as `scope/stream`. */
       readonly stream: string

@@ -67,8 +67,8 @@ export interface StoreContext {
   readonly heldWrites: HeldWrites
   /** Undefined if the store has many callers. */
   readonly keyOrder: KeyOrder | undefined
-  /** The times of writers, closed before the store. The key is a stream's name if its `write` calls share the time. */
-  readonly writerTimes: Map<string | symbol, WriterTime>
+  /** Of the writers that have noted a time. They are closed before the store. */
+  readonly writerTimes: Set<WriterTime>
   /** Writer identities for `ifTail`. They are reused, because the store keeps each one in memory for weeks. */
   readonly idleAuthors: Author[]
   /** The latest writes with `ifTail` that have failed but may be stored, each as its stream, position and key. */

@@ -338,7 +338,7 @@ class StoreHandle implements Store {
       sharedSinks: new SinkPool(host, parts.writerBudget ?? new WriterBudget()),
       heldWrites: new HeldWrites(),
       keyOrder: parts.hasManyCallers === true ? undefined : new KeyOrder(),
-      writerTimes: new Map(),
+      writerTimes: new Set(),
       idleAuthors: [],
       writesInDoubt: new Set(),
       updates: new KeyedQueue(),
@@ -460,8 +460,7 @@ class StoreHandle implements Store {
     queueWorkers.stop()
     await this.#finishWork()
     const { writerTimes } = this.#context
-    if (writerTimes.size > 0)
-      await Promise.all([...writerTimes.values()].map((time) => time.close(CLOSE_MS_MAX)))
+    if (writerTimes.size > 0) await Promise.all([...writerTimes].map((time) => time.close(CLOSE_MS_MAX)))
     this.#closing.abort(storeClosed())
     queueWorkers.guard?.close()
     this.#context.sharedSinks.close()

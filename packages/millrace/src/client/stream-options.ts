@@ -28,9 +28,8 @@ export interface StreamOptions<T> {
   /** Encodes events in a format other than JSON. */
   readonly codec?: Codec<T> | undefined
   /**
-   * Extracts the event time from a value, for watermarks. Writers then tell the server the latest time that they have
-   * written, and `reader.timeWindow()` shows up to which time a reader has seen everything. An event with an earlier time
-   * than its writer's latest is stored too, but may be read after the watermark has passed it.
+   * Extracts the event time from a value. Writes store it as the event's `time`, except in a plain stream, which stores only
+   * values. A write rejects with `invalid-argument` if the function throws, or returns no valid `Date`.
    */
   readonly time?: ((value: T) => Date) | undefined
   /**

@@ -746,6 +746,7 @@ function assemble(
       defaultKind: options.defaultKind ?? 'metadata',
       retainer,
       autoScaler,
+      watermarks,
       hasArchive: options.hasArchive === true,
       isCluster: options.isCluster === true,
     }),

@@ -175,6 +175,9 @@ function Summary({ stream }: { stream: StreamInfo }) {
               Created: when(stream.createdAt),
               'Oldest event': when(oldest),
               'Last write': when(stream.lastWriteAt),
+              "Pravega's watermark":
+                stream.watermark &&
+                `${format.time(stream.watermark.time)}, held back by ${stream.watermark.writer ? `the writer ${stream.watermark.writer}` : 'no writer'}`,
               'Head position': <span className="mono position">{stream.head}</span>,
               'Tail position': <span className="mono position">{stream.tail}</span>,
             }}

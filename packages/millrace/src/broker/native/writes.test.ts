@@ -494,27 +494,26 @@ test(
 test(
   'native writes: a watermark waits for held events, but not for later ones',
   withTopic(async (broker) => {
-    const timed = broker.store.stream('t', {
-      key: () => 'key',
-      codec: codecs.text,
-      time: (ms) => new Date(Number(ms) || 0),
-    })
-    const reader = timed.read()
-    const watermarkSoon = async (): Promise<number | undefined> => {
-      reader.timeWindow()
-      await broker.world.sleep(8000)
-      return reader.timeWindow().from?.getTime()
+    const timed = broker.store.stream('t', { key: () => 'key', codec: codecs.text })
+    const writer = timed.writer()
+    const write = async (ms: number): Promise<void> => {
+      await writer.push(String(ms))
+      writer.noteTime(new Date(ms))
+      await writer.flush()
     }
-    const reading = toArray(reader)
+    const watermarkSoon = async (): Promise<number | undefined> => {
+      await broker.world.sleep(8000)
+      return (await timed.info()).watermark?.time.getTime()
+    }
     const commit = await beginKafka(broker)
-    await timed.write('1000')
+    await write(1000)
     strictEqual(await watermarkSoon(), undefined)
     await beginKafka(broker, 'later')
-    await timed.write('2000')
+    await write(2000)
     await commit()
     strictEqual(await watermarkSoon(), 1000)
-    await reader.close()
-    strictEqual((await reading).length, 2)
+    await writer.close()
+    strictEqual((await toArray(timed.read({ until: 'tail' }))).length, 2)
   }),
 )
 

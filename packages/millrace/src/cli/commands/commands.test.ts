@@ -1,6 +1,7 @@
 import { deepStrictEqual, doesNotMatch, match, strictEqual } from 'node:assert/strict'
 import { Readable } from 'node:stream'
 import { test } from 'node:test'
+import { setTimeout } from 'node:timers/promises'
 import { connectController } from '../../client/wire/controller-client.ts'
 import { millrace, withServer } from '../../test-support/harness/command-line.ts'
 import { tagOf } from '../../protocol/position.ts'
@@ -200,6 +201,24 @@ test(
       )
     }
     match((await run(['stream', 'describe', 'demo/sealed'])).stdout, /state +sealed\n/)
+  }),
+)
+
+test(
+  "cli: describe shows Pravega's watermark and the writer that holds it back",
+  withServer(async (run, uri) => {
+    const describe = async (): Promise<string> => (await run(['stream', 'describe', 'shop/orders'])).stdout
+    await run(['stream', 'create', 'shop/orders'])
+    doesNotMatch(await describe(), /watermark/)
+    const controller = await connectController({ uri })
+    const position = { streamInfo: { scope: 'shop', stream: 'orders' }, cut: new Map() }
+    await controller.noteTimestampFromWriter({ writer: 'till-7', timestamp: 1000n, position })
+    await controller.close()
+    while (!(await describe()).includes('watermark')) await setTimeout(200)
+    match(
+      await describe(),
+      /watermark +1970-01-01T00:00:01.000Z for Pravega's readers, held back by the writer "till-7"\n/,
+    )
   }),
 )
 

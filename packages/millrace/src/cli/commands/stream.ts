@@ -331,6 +331,7 @@ function showInfo(info: StreamInfo, failing: readonly FailingTask[] = []): strin
     ...Object.entries({ oldest, written: info.lastWriteAt, created: info.createdAt }).flatMap(
       ([label, time]) => (time === undefined ? [] : [[label, showAgo(Date.now() - time.getTime())]]),
     ),
+    ...(info.watermark === undefined ? [] : [['watermark', showWatermark(info.watermark)]]),
     ...(info.damaged.length === 0 ? [] : [['corrupt', withSegmentNumbers(info.damaged.join(', '))]]),
     ['scaling', showScaling(policy.scaling)],
     ...info.problems.map((problem) => ['problem', problem]),
@@ -359,6 +360,11 @@ function showInfo(info: StreamInfo, failing: readonly FailingTask[] = []): strin
   ]
   const segments = segmentRows(info)
   return [name, showTable(facts, { indent: '  ' }), ...(segments === '' ? [] : [segments])].join('\n')
+}
+
+function showWatermark({ time, writer }: NonNullable<StreamInfo['watermark']>): string {
+  const holder = writer === undefined ? 'no writer' : `the writer ${JSON.stringify(writer)}`
+  return `${time.toISOString()} for Pravega's readers, held back by ${holder}`
 }
 
 function showFailure(task: FailingTask): string {

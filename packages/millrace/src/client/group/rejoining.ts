@@ -16,10 +16,6 @@ export class RejoiningSource implements EventSource {
     this.#join = join
   }
 
-  get position(): EventSource['position'] {
-    return this.#source.position
-  }
-
   async next(signal: AbortSignal): Promise<EventBatch | undefined> {
     for (;;) {
       try {

@@ -4,6 +4,7 @@ import { dateOf } from '../../base/date.ts'
 import { greatestOf, leastOf } from '../../base/collections/extremes.ts'
 import type { MirrorStatus } from '../../protocol/admin/mirrors.ts'
 import type { ExpiryObstacle } from '../../protocol/admin/policy.ts'
+import { WITH_WATERMARK } from '../../protocol/controller/service.ts'
 import { partitionPartsOf, partitionSegmentName } from '../../protocol/kafka/topics.ts'
 import { showSegmentId, writtenName } from '../../protocol/names.ts'
 import { ORDER_LOG } from '../../protocol/segment/segment-attributes.ts'
@@ -55,6 +56,11 @@ export interface StreamInfo {
   /** The queue whose unfinished or failed jobs hold back retention, or that keeps the stream from expiring, as of the server's last check. */
   readonly heldByQueue?: string
   /**
+   * The watermark of Pravega's readers, from the times that writers note. `writer` is the id of the writer that holds it back,
+   * and is absent if it waits for none. Absent before the first watermark, and on a Pravega server.
+   */
+  readonly watermark?: { readonly time: Date; readonly writer?: string }
+  /**
    * Ids of segments in corrupt containers; normally empty. They accept no writes, and `bytes` and `events` count only
    * their readable part.
    */
@@ -95,7 +101,7 @@ async function describeOnce(
   wait: Wait,
 ): Promise<StreamInfo> {
   const [config, head, current] = await Promise.all([
-    metadata.config(wait),
+    metadata.config(wait, { [WITH_WATERMARK]: 'true' }),
     metadata.head(wait),
     metadata.current(wait),
   ])
@@ -149,11 +155,22 @@ async function describeOnce(
     lastWriteAt: writtenMs < 0 ? undefined : dateOf(writtenMs),
     ...(config.expiryBlockedBy && { expiryBlockedBy: config.expiryBlockedBy as ExpiryObstacle }),
     ...(config.heldByQueue && { heldByQueue: config.heldByQueue }),
+    ...(config.watermark !== undefined && {
+      watermark: watermarkOf(config.watermark, config.watermarkWriter),
+    }),
     damaged: found.filter(({ isCorrupt }) => isCorrupt).map(({ id }) => showSegmentId(id)),
     problems: config.problems?.split('\n') ?? [],
     policy,
     topology,
   }
+}
+
+/** The end of the year 9999, the last time of RFC 3339. Java's writers may note any 64-bit number. */
+const WATERMARK_MS_MAX = 253_402_300_799_999
+
+function watermarkOf(time: bigint, writer: string | undefined): NonNullable<StreamInfo['watermark']> {
+  const ms = Math.min(Math.max(Number(time), 0), WATERMARK_MS_MAX)
+  return { time: dateOf(ms), ...(writer !== undefined && { writer }) }
 }
 
 interface Archived {

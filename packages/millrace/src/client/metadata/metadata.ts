@@ -293,8 +293,8 @@ export class StreamMetadata {
     }
   }
 
-  async config({ signal }: Wait = {}): Promise<StreamConfig> {
-    return this.#orNotFound(this.#controller.getStreamConfiguration(this.info, { signal }))
+  async config({ signal }: Wait = {}, metadata?: CallContext['metadata']): Promise<StreamConfig> {
+    return this.#orNotFound(this.#controller.getStreamConfiguration(this.info, { signal, metadata }))
   }
 
   /** Empty for an open segment, a final segment of a sealed stream, or a segment unknown to the controller. */

@@ -201,7 +201,6 @@ export class Committer {
       },
       keyOf: parts.form.keyOf === null ? null : undefined,
       metadataOf: ({ metadata }) => metadata,
-      timeOf: parts.form.timeOf && (({ timeMs }) => timeMs!),
     }
     const transaction = new TransactionHandle(
       { ...parts, form },

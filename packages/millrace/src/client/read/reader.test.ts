@@ -50,8 +50,6 @@ function bench(options: { signal?: AbortSignal; confirm?: (claim: { lost: boolea
     options: { signal: options.signal },
     context: {
       host: { clock } as never,
-      controller: undefined as never,
-      segments: undefined as never,
       report: () => undefined,
       closing: new AbortController().signal,
       open: new Set(),

@@ -1,4 +1,4 @@
-/** Reads the segment of a mark stream, for the controller and for readers. */
+/** Reads the segment of a mark stream, for the controller and for mirrors. */
 import { ProtocolError } from '../../protocol/protocol-error.ts'
 import { readChanges } from '../state/change-log.ts'
 import type { SegmentCalls, Wait } from '../wire/segment-calls.ts'

@@ -1,34 +1,40 @@
-/** Event time from writers to readers, on a simulated server. */
+/** Event times, and Pravega's watermark from a writer's notes, on a simulated server. */
 import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { callByName, serviceOf } from '../../protocol/controller/service.ts'
 import { failsWith } from '../../test-support/harness/client.ts'
 import { securedServer } from '../../test-support/harness/secured-server.ts'
+import { collect } from '../../test-support/harness/values.ts'
 import { CrashingServer, connect } from '../../test-support/product/crashing-server.ts'
 import { closeAll } from '../../test-support/product/leak-check.ts'
+import { assertNoLateEvent } from '../../test-support/mirrors/watermarks.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { sized } from '../../test-support/size.ts'
-import type { StreamPolicy } from '../metadata/policy.ts'
-import type { Reader } from '../read/reader.ts'
 import type { Store } from '../store.ts'
 import type { Stream, StreamOptions } from '../stream.ts'
+import type { Writer } from '../write/writer.ts'
 
 interface Click {
   readonly key: string
   readonly at: number
 }
 
-const UNTIMED: StreamOptions<Click> = { key: ({ key }) => key, create: { scaling: { segments: 2 } } }
-const TIMED: StreamOptions<Click> = { ...UNTIMED, time: ({ at }) => new Date(at) }
+const TIMED: StreamOptions<Click> = {
+  key: ({ key }) => key,
+  time: ({ at }) => new Date(at),
+  create: { scaling: { segments: 2 } },
+}
 
 const click = (at: number): Click => ({ key: `key ${at % 7}`, at })
-const fromOf = (reader: Reader<Click>): number | undefined => reader.timeWindow().from?.getTime()
 
-async function countOf(reader: Reader<Click>): Promise<number> {
-  let count = 0
-  for await (const _ of reader) count++
-  return count
+async function pushAndNote(writer: Writer<Click>, at: number): Promise<void> {
+  await writer.push(click(at))
+  writer.noteTime(new Date(at))
+}
+
+async function watermarkOf(stream: Stream<Click>): Promise<number | undefined> {
+  return (await stream.info()).watermark?.time.getTime()
 }
 
 interface Scene {
@@ -39,9 +45,7 @@ interface Scene {
   /** Delays the next controller call of a kind, in milliseconds. */
   readonly delays: Map<string, number>
   /** Opens the stream from another machine. */
-  on(machine: string, options?: StreamOptions<Click>): Stream<Click> & { readonly store: Store }
-  /** Reads in the background, and checks that no event arrives after the watermark has passed it. */
-  follow(reader: Reader<Click>): Reader<Click>
+  on(machine: string): Stream<Click> & { readonly store: Store }
 }
 
 async function play(seed: number, scenario: (scene: Scene) => Promise<void>): Promise<void> {
@@ -49,7 +53,6 @@ async function play(seed: number, scenario: (scene: Scene) => Promise<void>): Pr
     const server = new CrashingServer(world)
     await server.start()
     const stores = new Map<string, Store>()
-    const loops = new Map<Reader<Click>, Promise<void>>()
     const calls: string[] = []
     const delays = new Map<string, number>()
     await scenario({
@@ -57,7 +60,7 @@ async function play(seed: number, scenario: (scene: Scene) => Promise<void>): Pr
       server,
       calls,
       delays,
-      on(machine, options = TIMED) {
+      on(machine) {
         const store = connect(world.node(machine).host, {
           controller: (real) => ({
             close: () => real.close(),
@@ -70,19 +73,9 @@ async function play(seed: number, scenario: (scene: Scene) => Promise<void>): Pr
           }),
         })
         stores.set(machine, store)
-        return Object.assign(store.stream('web/clicks', options), { store })
-      },
-      follow(reader) {
-        const loop = async (): Promise<void> => {
-          for await (const { value } of reader)
-            ok(value.at >= (fromOf(reader) ?? 0), `Event ${value.at} is late`)
-        }
-        loops.set(reader, loop())
-        loops.get(reader)!.catch(() => undefined)
-        return reader
+        return Object.assign(store.stream('web/clicks', TIMED), { store })
       },
     })
-    for (const [reader, loop] of loops) await Promise.all([reader.close(), loop])
     await closeAll(
       world,
       [...stores].flatMap(([machine, store]) => (world.node(machine).running ? [store] : [])),
@@ -91,27 +84,16 @@ async function play(seed: number, scenario: (scene: Scene) => Promise<void>): Pr
   })
 }
 
-test('event time: readers get the time of the slowest writer, until it closes or dies', () =>
-  play(1, async ({ world, on, follow }) => {
-    const [closing, dying, fast] = [
-      on('closing').writer(),
-      on('dying').writer(),
-      on('fast', UNTIMED).writer(),
-    ]
-    await closing.push(click(100))
-    await dying.push(click(200))
-    await fast.push(click(300))
-    fast.noteTime(new Date(300))
+test('noteTime: the watermark is the time of the slowest writer, until it closes or dies', () =>
+  play(1, async ({ world, on }) => {
+    const [closing, dying, fast] = [on('closing').writer(), on('dying').writer(), on('fast').writer()]
+    await pushAndNote(closing, 100)
+    await pushAndNote(dying, 200)
+    await pushAndNote(fast, 300)
     const clicks = on('reader')
-    const readers = [clicks.read(), clicks.group('g').reader(), on('peer', UNTIMED).group('g').reader()].map(
-      follow,
-    )
-    // The third reader has no `time` option, so it starts to fetch watermarks at its first call.
-    const expect = async (afterMs: number, from: number): Promise<void> => {
-      await world.sleep(afterMs - 1000)
-      readers.forEach(fromOf)
-      await world.sleep(1000)
-      deepStrictEqual(readers.map(fromOf), [from, from, from])
+    const expect = async (afterMs: number, time: number): Promise<void> => {
+      await world.sleep(afterMs)
+      strictEqual(await watermarkOf(clicks), time)
     }
     await expect(15_000, 100)
     await expect(60_000, 100)
@@ -121,135 +103,45 @@ test('event time: readers get the time of the slowest writer, until it closes or
     await expect(6000, 200)
     world.node('dying').crash()
     await expect(20_000, 300)
+    await assertNoLateEvent(clicks.store, clicks, ({ at }) => at)
   }))
 
-test('event time: a replay has the window of its position, and a reset group goes back', () =>
-  play(1, async ({ world, on, follow }) => {
-    const clicks = on('one', { ...TIMED, key: () => 'same' })
-    for (const at of [100, 200, 300]) {
-      await clicks.write(click(at))
-      await world.sleep(5000)
-    }
-    const reader = clicks.read({ until: 'tail' })
-    deepStrictEqual(reader.timeWindow(), { from: undefined, to: undefined })
-    const windows = []
-    for await (const _ of reader) windows.push([fromOf(reader), reader.timeWindow().to?.getTime()])
-    deepStrictEqual(windows, [
-      [undefined, 100],
-      [100, 200],
-      [200, 300],
-    ])
-    deepStrictEqual(reader.timeWindow(), { from: new Date(300), to: undefined })
-    const member = follow(clicks.group('g').reader())
-    await world.sleep(5000)
-    strictEqual(fromOf(member), 300)
-    // `follow` fails if the events are redelivered under the old watermark.
-    await clicks.group('g').reset('head')
-    await world.sleep(15_000)
-    strictEqual(fromOf(member), 300)
-  }))
-
-test('event time: the window of a group waits for its slowest reader', () =>
-  play(1, async ({ world, on, follow }) => {
-    const clicks = on('one')
-    const fast = follow(clicks.group('g').reader())
-    const slow = on('two').group('g').reader()
-    const events = slow[Symbol.asyncIterator]()
-    const first = events.next()
-    await world.sleep(30_000)
-    await clicks.writeAll(Array.from({ length: 20 }, (_, at) => click(at)))
-    await first
-    await world.sleep(30_000)
-    deepStrictEqual([fromOf(fast), fromOf(slow)], [undefined, undefined])
-    await slow.close()
-    await world.sleep(15_000)
-    strictEqual(fromOf(fast), 19)
-  }))
-
-test('event time: a time is noted only when the events before it are durable', () =>
-  play(1, async ({ world, on, follow, delays }) => {
-    const reader = follow(on('reader').read())
-    await world.sleep(1000)
+test('noteTime: a time is noted only when the events before it are durable', () =>
+  play(1, async ({ world, on, delays }) => {
+    const clicks = on('reader')
+    await clicks.create()
     const writer = on('writer').writer()
     writer.noteTime(new Date(100))
-    const other = on('other').writer()
-    await other.push(click(900))
+    await pushAndNote(on('other').writer(), 900)
     await world.sleep(10_000)
     // The writer's first event waits for the stream's segments.
     delays.set('getCurrentSegments', 31_000)
     await writer.push(click(200))
     writer.noteTime(new Date(300))
     await world.sleep(30_000)
-    strictEqual(fromOf(reader), 100)
+    strictEqual(await watermarkOf(clicks), 100)
     await world.sleep(10_000)
-    strictEqual(fromOf(reader), 300)
+    strictEqual(await watermarkOf(clicks), 300)
+    await assertNoLateEvent(clicks.store, clicks, ({ at }) => at)
   }))
 
-test('event time: an open transaction holds the time back, and only a commit advances it', () =>
-  play(1, async ({ world, on, follow }) => {
-    const clicks = on('one')
-    const reader = follow(clicks.read())
-    await clicks.write(click(100))
-    await world.sleep(5000)
-    const [committed, aborted] = [await clicks.transaction(), await clicks.transaction()]
-    await committed.writeAll([click(200), click(400)])
-    await aborted.write(click(900))
-    await clicks.write(click(300))
-    await world.sleep(30_000)
-    strictEqual(fromOf(reader), 100)
-    await aborted.abort()
-    await committed.commit()
-    await world.sleep(10_000)
-    strictEqual(fromOf(reader), 400)
-  }))
-
-test('event time: the transaction of a new or an idle writer holds the time back', async () => {
-  for (const idleMs of [undefined, 8000, 20_000])
-    await play(1, async ({ world, on, follow }) => {
-      const clicks = on('one')
-      await clicks.create(UNTIMED.create as StreamPolicy)
-      const reader = follow(clicks.read())
-      if (idleMs !== undefined) await clicks.write(click(100)).then(() => world.sleep(idleMs))
-      const transaction = await clicks.transaction()
-      await transaction.write(click(200))
-      await on('other').write(click(900))
-      await world.sleep(20_000)
-      await transaction.commit()
-      await world.sleep(30_000)
-      strictEqual(fromOf(reader), 900)
-    })
-})
-
-test('event time: a recreated stream starts its time over', async () => {
-  for (const deleter of ['one', 'other'])
-    await play(1, async ({ world, on, follow }) => {
-      const clicks = on('one')
-      await clicks.write(click(9000))
-      if (deleter === 'one') await clicks.delete()
-      else await world.sleep(20_000).then(() => on(deleter).delete())
-      await clicks.write(click(100))
-      const reader = follow(clicks.read())
-      await world.sleep(10_000)
-      strictEqual(fromOf(reader), 100)
-    })
-})
-
-test('event time: closing the store notes the last time', () =>
-  play(1, async ({ world, on, follow }) => {
+test('noteTime: closing the store notes the last time, and removes the writer', () =>
+  play(1, async ({ world, on }) => {
     const clicks = on('writer')
-    await clicks.write(click(100))
-    await clicks.write(click(200))
+    const writer = clicks.writer()
+    await pushAndNote(writer, 100)
+    await writer.flush()
+    await pushAndNote(writer, 200)
     await clicks.store.close()
-    const reader = follow(on('reader').read())
     await world.sleep(8000)
-    strictEqual(fromOf(reader), 200)
+    deepStrictEqual((await on('reader').info()).watermark, { time: new Date(200) })
   }))
 
-test('event time: a bad time is a typed error, and a late event is stored', () =>
+test('event time: a bad time is a typed error, and an earlier event is stored', () =>
   play(1, async ({ on }) => {
     const clicks = on('one')
     const writer = clicks.writer()
-    await writer.push(click(2000))
+    await pushAndNote(writer, 2000)
     await writer.push(click(1000))
     const isInvalid = (message: RegExp) => failsWith('invalid-argument', message)
     throws(() => writer.noteTime(new Date(1500)), isInvalid(/already reached 1970-01-01T00:00:02.000Z/))
@@ -263,25 +155,39 @@ test('event time: a bad time is a typed error, and a late event is stored', () =
     writer.noteTime(new Date(2000))
     await writer.close()
     throws(() => writer.noteTime(new Date(3000)), failsWith('closed'))
-    strictEqual(await countOf(clicks.read({ until: 'tail' })), 2)
+    strictEqual((await collect(clicks.read({ until: 'tail' }))).length, 2)
   }))
 
-test('event time: a stream without it makes no call for watermarks', () =>
+test('event time: every kind of write stores the time, and makes no call for watermarks', () =>
   play(1, async ({ world, on, calls }) => {
     const isUsed = (): boolean => calls.some((call) => /Writer|_MARK/.test(call))
-    const clicks = on('one', UNTIMED)
+    const clicks = on('one')
+    await clicks.create({ metadata: true })
     await using writer = clicks.writer()
     await writer.push(click(1))
+    await writer.flush()
     await clicks.write(click(2))
-    await countOf(clicks.read({ until: 'tail' }))
-    await countOf(clicks.group('g').reader({ until: 'tail' }))
+    await clicks.writeAll([click(3)])
+    await clicks.write(click(4), { idempotencyKey: 'once' })
+    const transaction = await clicks.transaction()
+    await transaction.write(click(5))
+    await transaction.commit()
+    await clicks
+      .group('g')
+      .process(({ value }, step) => step.write(clicks, click(value.at + 5)), { until: 'tail' })
+    const events = await collect(clicks.read({ until: 'tail' }))
+    deepStrictEqual(
+      events.map(({ time }) => Number(time)),
+      [1, 2, 3, 4, 5, 6, 7, 8, 9, 10],
+    )
     await world.sleep(10_000)
     strictEqual(isUsed(), false)
-    await countOf(on('two').read({ until: 'tail' }))
+    writer.noteTime(new Date(5))
+    await world.sleep(1000)
     strictEqual(isUsed(), true)
   }))
 
-test('event time: noting a time needs the write permission, and a window only the read permission', async () => {
+test('noteTime: it needs the write permission, and the description only the read permission', async () => {
   await simulate(1, async (world) => {
     const secured = await securedServer(world, {
       admin: 'prn::*,READ_UPDATE',
@@ -293,32 +199,25 @@ test('event time: noting a time needs the write permission, and a window only th
       secured.connect(user).stream('web/clicks', { ...TIMED, create: false })
     const [producer, consumer] = [open('producer'), open('consumer')]
     consumer.writer().noteTime(new Date(50))
-    await producer.write(click(100))
+    await pushAndNote(producer.writer(), 100)
     await world.sleep(5000)
-    const reader = consumer.read({ until: 'tail' })
-    await countOf(reader)
-    strictEqual(fromOf(reader), 100)
+    strictEqual(await watermarkOf(consumer), 100)
     ok(secured.audit.some((line) => line.startsWith('consumer noteTimestampFromWriter')))
     await secured.close()
   })
 })
 
-test('event time: no event is late through scales and crashes, and the watermark reaches the last time', async () => {
+test('noteTime: no event is late through scales and crashes, and the watermark reaches the last time', async () => {
   for (let seed = 0; seed < sized(1, 30); seed++)
-    await play(seed, async ({ world, server, on, follow }) => {
+    await play(seed, async ({ world, server, on }) => {
       const { random } = world
       const admin = on('admin')
       await admin.create()
-      const readers = [
-        on('plain').read(),
-        on('first').group('g').reader(),
-        on('second').group('g').reader(),
-      ].map(follow)
       const LAST = 60
       const write = async (machine: string, pauseMs: number): Promise<void> => {
         await using writer = on(machine).writer()
         for (let at = 0; at <= LAST; at++) {
-          await writer.push(click(at))
+          await pushAndNote(writer, at)
           await world.sleep(random.integer(pauseMs))
         }
       }
@@ -331,11 +230,12 @@ test('event time: no event is late through scales and crashes, and the watermark
       while (isWriting) {
         await (random.chance(0.3) ? server.crash() : admin.scale(random.between(2, 5)))
         await world.sleep(random.integer(8000))
-        seen.add(fromOf(readers[0]!))
+        seen.add(await watermarkOf(admin))
       }
       await writing
       await world.sleep(30_000)
       ok(seen.size > 3, 'The watermark advances while the writers run')
-      deepStrictEqual(readers.map(fromOf), [LAST, LAST, LAST])
+      strictEqual(await watermarkOf(admin), LAST)
+      await assertNoLateEvent(admin.store, admin, ({ at }) => at)
     })
 })

@@ -23,7 +23,7 @@ export interface EventOptions {
   readonly headers?: EventHeaders | undefined
   /**
    * The time to store. The default is the result of the stream's `time` function, or else this machine's clock when the
-   * event is queued for its segment. It does not affect watermarks. A plain stream rejects it with `unsupported`.
+   * event is queued for its segment. A plain stream rejects it with `unsupported`.
    */
   readonly time?: Date | undefined
   /**

@@ -51,13 +51,13 @@ export interface Writer<T> extends Closeable {
    */
   flush(options?: Wait): Promise<void>
   /**
-   * Promises that this writer's later events have no earlier event time, so that watermarks can advance to it. The time
+   * Promises that this writer's later events have no earlier event time, so that Pravega's watermark can advance to it. The time
    * is sent in the background, once all events pushed so far are durable. From then on the stream's watermark waits for
    * this writer, until it is closed or its process has been unreachable for 10 s.
    *
-   * With the stream's `time` option every event notes its own time, and you need this only while the writer is idle.
+   * Only Pravega's readers use that watermark. The stream's `time` option does not move it.
    *
-   * @throws `invalid-argument` if the time is not a valid `Date`, or is before the writer's current time.
+   * @throws `invalid-argument` if the time is not a valid `Date`, or is before the last one that this writer has noted.
    * @throws `closed` if the writer is closed.
    */
   noteTime(time: Date): void
@@ -155,16 +155,12 @@ export class EventWriter<T> implements Writer<T> {
       throw invalidArgument(
         `Cannot note ${time.toISOString()} for ${this.#parts.stream}: this writer has already reached ${dateOf(latestMs).toISOString()}, and its time cannot go backwards`,
       )
-    this.advanceTime(ms)
+    this.#time ??= this.#parts.newTime(() => this.#durable())
+    this.#time.advance(ms)
   }
 
   stats(): WriterStats {
     return this.#parts.meter.writerStats(this.#parts.sink.bytes)
-  }
-
-  advanceTime(ms: number): void {
-    this.#time ??= this.#parts.newTime(() => this.#durable())
-    this.#time.advance(ms)
   }
 
   close(): Promise<void> {
@@ -196,7 +192,7 @@ export class EventWriter<T> implements Writer<T> {
     if (this.#failure !== failure) return
     this.#failure = undefined
     this.#flushed = Promise.resolve()
-    // A failure ends the writer's time. The next event begins a new one.
+    // A failure ends the writer's time. The next `noteTime` begins a new one.
     this.#time?.close().catch(() => undefined)
     this.#time = undefined
   }

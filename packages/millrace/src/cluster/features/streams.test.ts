@@ -4,6 +4,7 @@ import type { Stream } from '../../client/stream.ts'
 import { FAILOVERS, withThreeNodes } from '../../test-support/cluster/failovers.ts'
 import { failsWith } from '../../test-support/harness/client.ts'
 import { readAll } from '../../test-support/harness/values.ts'
+import { assertNoLateEvent } from '../../test-support/mirrors/watermarks.ts'
 import { limitScope } from '../../test-support/tenants/scope-size.ts'
 
 const MIB = 1024 * 1024
@@ -102,9 +103,9 @@ test('cluster: transactions, idempotency keys and large events outlast the contr
     ok((await readAll(scans)).join() === scan)
   }))
 
-test('cluster: a group keeps its readers and positions, and their watermark advances', () =>
+test("cluster: a group keeps its readers and positions, and the stream's watermark advances", () =>
   withThreeNodes(async ({ world, store, replaceController }) => {
-    const clicks = store.stream<number>('shop/clicks', { ...WIDE, time: (second) => new Date(1000 * second) })
+    const clicks = store.stream<number>('shop/clicks', WIDE)
     await clicks.create()
     const group = clicks.group('billing')
     const readers = ['x', 'y'].map((id) => group.reader({ id }))
@@ -114,12 +115,15 @@ test('cluster: a group keeps its readers and positions, and their watermark adva
     })
     const writer = clicks.writer()
     for (const [nth, how] of [undefined, ...FAILOVERS].entries()) {
-      for (const second of range(20 * nth, 20)) await writer.push(second)
+      for (const time of range(20 * nth, 20)) await writer.push(time)
+      const last = 20 * nth + 19
+      writer.noteTime(new Date(last))
       if (how !== undefined) await replaceController(how)
-      const isComplete = (): boolean =>
-        readers.every((reader) => Number(reader.timeWindow().from) >= 1000 * (20 * nth + 19))
-      while (!isComplete()) await world.sleep(500)
+      while (Number((await clicks.info()).watermark?.time) !== last || read.length <= last)
+        await world.sleep(500)
+      ok((await clicks.info()).watermark?.writer)
     }
+    await assertNoLateEvent(store, clicks, (time) => time)
     await group.checkpoint()
     deepStrictEqual(sorted(read), range(0, 60))
     const lag = await group.lag()

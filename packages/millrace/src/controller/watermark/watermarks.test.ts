@@ -4,6 +4,7 @@ import { test } from 'node:test'
 import { readMarks } from '../../client/time/marks.ts'
 import { connectLocalController } from '../../client/wire/local-controller.ts'
 import { createSegmentCalls } from '../../client/wire/segment-client.ts'
+import { withHeaders } from '../../client/write/event-queue.ts'
 import { RemoveWriterResponse, TimestampResponse } from '../../protocol/controller/messages.ts'
 import { decodeWatermark } from '../../protocol/serialization/watermark.ts'
 import { cutOf, fixed, openController, streamConfig } from '../../test-support/harness/controller.ts'
@@ -63,6 +64,42 @@ async function setUp(world: World, timeoutMs = 0) {
     },
   }
 }
+
+test('watermarks: a description has the last one and the slowest live writer, and creates no mark stream', async () => {
+  await simulate(1, async (world) => {
+    const { server, controller, segments, create, markSegment, orders, note, finish } = await setUp(world)
+    const described = async (afterMs: number): Promise<unknown> => {
+      await world.sleep(afterMs)
+      return (await orders.info()).watermark
+    }
+    strictEqual(await described(0), undefined)
+    await note('fast', 300)
+    await note('slow', 100)
+    deepStrictEqual(await described(4000), { time: new Date(100), writer: 'slow' })
+    await server.crash()
+    deepStrictEqual(await described(0), { time: new Date(100), writer: 'slow' })
+    await controller.removeWriter({ stream: streamInfo, writer: 'slow' })
+    deepStrictEqual(await described(4000), { time: new Date(300), writer: 'fast' })
+    deepStrictEqual(await described(60_000), { time: new Date(300) })
+    await note('nanoseconds', 1e18)
+    deepStrictEqual(await described(30_000), { time: new Date('9999-12-31T23:59:59.999Z') })
+
+    const segment = await markSegment()
+    const { writeOffset: expectedOffset } = await segments.segmentState(segment)
+    await segments.appendAt(segment, { event: withHeaders([Buffer.from('garbage')]), expectedOffset })
+    strictEqual(await described(0), undefined)
+
+    await orders.delete()
+    await create()
+    strictEqual(await described(0), undefined)
+    const { streams } = await controller.listStreamsInScope({
+      scope: { scope: 'shop' },
+      continuationToken: { token: '' },
+    })
+    deepStrictEqual(streams, [streamInfo])
+    await finish()
+  })
+})
 
 test('watermarks: a silent writer holds the watermark back until timestampAggregationTimeout', async () => {
   await simulate(1, async (world) => {

@@ -4,13 +4,19 @@
  */
 import { inParallel, KeyedQueue, mapInParallel } from '../../base/concurrency/queues.ts'
 import type { Task, Tasks } from '../../base/concurrency/tasks.ts'
-import { knownState, type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
-import type { CutMap } from '../../protocol/controller/messages.ts'
+import {
+  isSegmentError,
+  knownState,
+  type SegmentCalls,
+  unlessMissing,
+} from '../../client/wire/segment-calls.ts'
+import type { CutMap, StreamConfig } from '../../protocol/controller/messages.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { readOnlyReason } from '../stream/mirror.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import type { HeldRange } from '../../protocol/kafka/topics.ts'
-import { scopedName, segmentNameOfId, type StreamName } from '../../protocol/names.ts'
+import { markStreamOf, scopedName, segmentNameOfId, type StreamName } from '../../protocol/names.ts'
+import { ProtocolError } from '../../protocol/protocol-error.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import { currentEpoch, currentSegments, firstNumber } from '../stream/history.ts'
 import type { StreamRecord } from '../stream/lifecycle.ts'
@@ -150,6 +156,37 @@ export class Watermarks {
     return known !== undefined
   }
 
+  /** The last watermark, and the live writer with the earliest time. Undefined without a readable watermark. */
+  async describe(
+    open: ScopeTable,
+    stream: string,
+    record: StreamRecord,
+  ): Promise<Pick<StreamConfig, 'watermark' | 'watermarkWriter'> | undefined> {
+    const name = { scope: open.scope, stream }
+    const last = await this.#lastOf(open, name, record).catch((error: unknown) => {
+      // The rounds report corrupt watermarks. They must not hide the rest of the description.
+      if (error instanceof ProtocolError || isSegmentError(error, 'data-loss')) return undefined
+      if (error instanceof ControllerError && error.code === 'data-loss') return undefined
+      throw error
+    })
+    if (last === undefined) return undefined
+    const timed = this.#streams.get(keyOfIncarnation({ ...name, firstNumber: firstNumber(record) }))
+    const [slowest] = (timed === undefined ? [] : notesOf(timed))
+      .filter((writer) => !hasGone(writer, record))
+      .toSorted((one, other) => Number(one.record.time - other.record.time))
+    return { watermark: last.lower, ...(slowest && { watermarkWriter: slowest.record.writer }) }
+  }
+
+  async #lastOf(open: ScopeTable, name: StreamName, record: StreamRecord): Promise<MarkLog['last']> {
+    const { streams, segments } = this.#parts
+    await this.resume()
+    // In a store where no writer has ever noted a time, only a present or former mirror has watermarks.
+    if (this.#table === undefined && record.mirror === undefined && record.term === undefined)
+      return undefined
+    const segment = markSegmentOf(name, await streams.read(open, markStreamOf(name.stream)))
+    return segment === undefined ? undefined : (await unlessMissing(MarkLog.open(segments, segment)))?.last
+  }
+
   /** Writes the watermarks that the notes so far allow. Reports failures instead of rejecting, so that they stop no promotion. */
   async flush(name: StreamName): Promise<void> {
     const { findScope, streams, onFailure } = this.#parts
@@ -262,9 +299,8 @@ export class Watermarks {
     }
     const { log } = stream
     const { last } = log
-    const timeoutMs = Math.max(Number(record.settings.timestampAggregationTimeout), TIMEOUT_MS_MIN)
     const noted = writers.map((writer) => {
-      const isGone = writer.record.isRemoved || writer.silentMs >= timeoutMs
+      const isGone = hasGone(writer, record)
       if (stream.waiting === undefined) writer.silentMs += elapsedMs
       return { writer, time: writer.record.time, isGone }
     })
@@ -289,9 +325,7 @@ export class Watermarks {
     }
     stream.waiting = undefined
     // A repeated note may have arrived meanwhile.
-    return forget
-      .map(({ writer }) => writer)
-      .filter(({ record, silentMs }) => record.isRemoved || silentMs >= timeoutMs)
+    return forget.map(({ writer }) => writer).filter((writer) => hasGone(writer, record))
   }
 
   /** Whether all events before these notes are in the record's segments. */
@@ -336,6 +370,12 @@ export class Watermarks {
     })
     return new Map(ends)
   }
+}
+
+function hasGone({ record, silentMs }: Writer, { settings }: StreamRecord): boolean {
+  return (
+    record.isRemoved || silentMs >= Math.max(Number(settings.timestampAggregationTimeout), TIMEOUT_MS_MIN)
+  )
 }
 
 function taskOf({ scope, stream, firstNumber }: Incarnation): Task {

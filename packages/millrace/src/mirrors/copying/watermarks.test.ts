@@ -20,21 +20,17 @@ const MARKS = 'shop/_MARKtimes/0.#epoch.0'
 
 /** Each event is its own time. */
 function timesAt({ store }: { store: Store }, name = NAME): Stream<number> {
-  return store.stream<number>(name, { key: String, time: (ms) => new Date(ms) })
+  return store.stream<number>(name, { key: String })
 }
 
 async function write(stream: Stream<number>, ms: number): Promise<void> {
   await using writer = stream.writer()
   await writer.push(ms)
+  writer.noteTime(new Date(ms))
 }
 
-/** Reads from the head until the watermark is this time. */
-async function untilWatermark(sites: SimSites, stream: Stream<number>, ms: number): Promise<void> {
-  const reader = stream.read({ from: 'head' })
-  const reading = valuesOf(reader)
-  await sites.until(() => reader.timeWindow().from?.getTime() === ms, 30_000)
-  await reader.close()
-  await reading
+function untilWatermark(sites: SimSites, stream: Stream<number>, ms: number): Promise<void> {
+  return sites.until(async () => (await stream.info()).watermark?.time.getTime() === ms, 30_000)
 }
 
 function following(sites: SimSites, { store }: SimSite): Promise<void> {

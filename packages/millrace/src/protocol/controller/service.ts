@@ -52,6 +52,9 @@ export const WITH_PREFIX = 'millrace-prefix'
 /** Metadata key: a listing of streams omits the internal ones. */
 export const WITHOUT_INTERNAL = 'millrace-without-internal'
 
+/** Metadata key: `getStreamConfiguration` also reads the stream's last watermark. */
+export const WITH_WATERMARK = 'millrace-with-watermark'
+
 /** Metadata key: if the requested epoch is forgotten, `getEpochSegments` returns the oldest known one. */
 export const OR_FIRST_KNOWN = 'millrace-or-first-known'
 

@@ -87,13 +87,9 @@ test('access control: a writer appends, commits and notes times through a scale,
     const writer = till.writer()
     await writer.push(4)
     writer.noteTime(new Date(1000))
-    const reader = admin.read()
-    const reading = (async () => {
-      for await (const _ of reader);
-    })()
-    while (reader.timeWindow().from === undefined && world.nowMs < MINUTE) await world.sleep(1000)
-    deepStrictEqual(reader.timeWindow().from, new Date(1000))
-    await Promise.all([writer.close(), reader.close(), reading])
+    await world.sleep(5000)
+    deepStrictEqual((await admin.info()).watermark?.time, new Date(1000))
+    await writer.close()
     deepStrictEqual(await till.transactionStatus(transaction.id), 'committed')
     deepStrictEqual(await till.cut('tail'), await admin.cut('tail'))
     deepStrictEqual(await till.info(), await admin.info())

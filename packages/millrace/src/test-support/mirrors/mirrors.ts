@@ -1,6 +1,6 @@
 /**
  * Simulation: writers and transactions use both sites of a stream while it scales, servers crash, the link is cut, and
- * the source moves by planned and forced promotions. An event's id is also its time, for watermarks.
+ * the source moves by planned and forced promotions. Other writers note the latest id as their time, for watermarks.
  */
 import { deepStrictEqual, ok } from 'node:assert/strict'
 import { isMillraceError } from '../../client/errors.ts'
@@ -28,7 +28,7 @@ export async function mirrors(
   const sites = await SimSites.start(world, ['eu', 'us'], options)
   let [source, mirror] = [sites.at('eu'), sites.at('us')]
   const open = ({ store }: SimSite, name = NAME): Stream<Order> =>
-    store.stream<Order>(name, { key: ({ key }) => key, time: ({ id }) => new Date(id), create: false })
+    store.stream<Order>(name, { key: ({ key }) => key, create: false })
   await source.store.site('us').add({ uri: mirror.uri })
   await mirror.store.site('eu').add({ uri: source.uri })
   await open(source).create({ scaling: { segments: 1 } })
@@ -62,6 +62,10 @@ export async function mirrors(
       await transaction.commit()
       acknowledged.push(...orders)
     }),
+    repeat(500, async (site) => {
+      await using writer = open(site).writer()
+      writer.noteTime(new Date(lastId))
+    }),
     repeat(400, (site) => open(site).scale(random.between(1, 4))),
     repeat(options.cluster === undefined ? 1500 : 8000, (site) => site.crash(random.integer(200))),
     (async () => {
@@ -90,7 +94,10 @@ export async function mirrors(
   const last = { key: 'last', id: ++lastId }
   await open(source).write(last)
   acknowledged.push(last)
+  const noting = open(source).writer()
+  noting.noteTime(new Date(last.id))
   await sites.until(async () => (await watermarkAt(mirror)) === last.id, 120_000, 1000)
+  await noting.close()
 
   const read = async (site: SimSite, name = NAME): Promise<(Order & { pointer: string })[]> => {
     const events = await collect(open(site, name).read({ from: 'head', until: 'tail' })).catch(

@@ -1,9 +1,5 @@
 /** What a reader of a group knows when it decides what to do next. */
-import { segmentIdOfName } from '../../../protocol/names.ts'
-import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import type { Long } from '../../../protocol/wire/commands.ts'
-import type { Cut } from '../../metadata/metadata.ts'
-import { isMarked } from './reader-id.ts'
 import type { Assignment } from './assignment.ts'
 import type { ReadingBounds } from './reading-bounds.ts'
 import type { Workload } from './workload.ts'
@@ -98,27 +94,4 @@ export function nextDueMs(timers: Timers, nowMs: number): number {
   const record = timers.recordMs > nowMs ? timers.recordMs : nowMs + RECORD_MS
   const heartbeat = timers.heartbeatMs > nowMs ? timers.heartbeatMs : record
   return Math.min(acquireMs ?? record, releaseMs ?? record, record, heartbeat, checkpointMs)
-}
-
-/** The group's position in a stream, with this reader's latest acknowledgements. It changes `offsets`, the saved ones. */
-export function positionIn(
-  state: GroupState,
-  { reader, assignments }: Pick<Member, 'reader' | 'assignments'>,
-  stream: string,
-  offsets: Map<string, number>,
-): Cut {
-  // Java readers record their offsets only at checkpoints, but report them with their lag.
-  const ofJava = state.readers.flatMap((other) =>
-    isMarked(other) ? [] : [...state.segmentsOf(other)!.keys()],
-  )
-  if (ofJava.length > 0) {
-    const reported = state.lastReadPositions(stream)
-    for (const segment of ofJava)
-      if ((reported.get(segment) ?? -1) > (offsets.get(segment) ?? Number.POSITIVE_INFINITY))
-        offsets.set(segment, reported.get(segment)!)
-  }
-  for (const segment of state.segmentsOf(reader)?.keys() ?? [])
-    if (offsets.has(segment))
-      offsets.set(segment, assignments.get(segment)?.position ?? offsets.get(segment)!)
-  return new Map([...offsets].map(([segment, offset]) => [segmentIdOfName(segment), offset]))
 }

@@ -1,6 +1,7 @@
 import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { Transactions } from '../../../controller/transaction/transactions.ts'
+import { Watermarks } from '../../../controller/watermark/watermarks.ts'
 import { answer, type Call, refusal, type ServedHttp, serveHttp } from '../../../test-support/harness/http.ts'
 import { slowTest } from '../../../test-support/size.ts'
 
@@ -101,6 +102,17 @@ test('lists over HTTP: pages continue across scopes, and show only what the call
   await refusal(http.call('/api/streams?scope=a&after=b/x', admin), 400)
   await refusal(http.call('/api/streams/a.b/X', { ...DELETE, as: 'shop' }), 403)
   await refusal(http.call('/api/tables/a/x/entries/key', { as: 'shop' }), 403)
+})
+
+test("streams over HTTP: the description has Pravega's watermark", async (t) => {
+  const { call, store } = await serveHttp(t)
+  await store.stream('shop/orders').create()
+  t.mock.method(Watermarks.prototype, 'describe', async () => ({
+    watermark: 1000n,
+    watermarkWriter: 'till-7',
+  }))
+  const { watermark } = await answer<{ watermark: unknown }>(call('/api/streams/shop/orders'))
+  deepStrictEqual(watermark, { time: '1970-01-01T00:00:01.000Z', writer: 'till-7' })
 })
 
 test('streams over HTTP: from creation through scaling to deletion', async (t) => {

@@ -138,6 +138,11 @@ const INFO = object(
       ...TEXT,
       description: 'The queue that holds back retention or expiry, as of the last check',
     },
+    watermark: {
+      ...object({ time: TIME, writer: TEXT }, ['writer']),
+      description:
+        "The watermark of Pravega's readers, and the writer that holds it back. Absent if no writer has noted a time",
+    },
     expiryBlockedBy: {
       ...TEXT,
       enum: Object.keys(EXPIRY_OBSTACLES),
@@ -151,7 +156,7 @@ const INFO = object(
     policy: STORED_POLICY,
     topology: object(TOPOLOGY),
   },
-  ['continuedIn', 'mirror', 'tiers', 'oldest', 'lastWriteAt', 'expiryBlockedBy', 'heldByQueue'],
+  ['continuedIn', 'mirror', 'tiers', 'oldest', 'lastWriteAt', 'expiryBlockedBy', 'heldByQueue', 'watermark'],
 )
 const EPOCH = object(
   {

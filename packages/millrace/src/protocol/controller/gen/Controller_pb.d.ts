@@ -705,6 +705,18 @@ export declare type StreamConfig = Message<"io.pravega.controller.stream.api.grp
    * @generated from field: repeated double borders = 1023;
    */
   borders: number[];
+
+  /**
+   * Ours, only in responses: the lower bound of the last watermark, and the writer that the next one waits for.
+   *
+   * @generated from field: optional int64 watermark = 1024;
+   */
+  watermark?: bigint | undefined;
+
+  /**
+   * @generated from field: optional string watermarkWriter = 1025;
+   */
+  watermarkWriter?: string | undefined;
 };
 
 /**
