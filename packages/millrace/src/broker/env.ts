@@ -11,7 +11,7 @@ import type { Identity } from '../protocol/access/identity.ts'
 import type { UserReference } from '../protocol/access/user-reference.ts'
 import { ControllerError } from '../protocol/controller/service.ts'
 import { Code, isKafkaError, KafkaError } from '../protocol/kafka/errors.ts'
-import type { TopicCall } from '../protocol/kafka/topics.ts'
+import type { Delivery, TopicCall } from '../protocol/kafka/topics.ts'
 import type { Validator } from '../protocol/admin/schemas.ts'
 import type { Container } from '../segment-store/container/container.ts'
 import type { SegmentStore } from '../segment-store/segment-store.ts'
@@ -24,6 +24,8 @@ export interface BrokerEnv {
   /** Reaches the segments of all nodes. */
   readonly segments: SegmentCalls
   readonly topics: TopicCall
+  /** Resolves with the writer's last number in the segment, once that is durable. It stays lower if the segment is sealed. */
+  readonly deliver: (delivery: Delivery, signal?: AbortSignal) => Promise<{ last: number }>
   /** Opens our own client, which reaches all nodes. */
   readonly connect: () => Store
   readonly tenants: Tenants

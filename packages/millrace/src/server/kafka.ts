@@ -16,7 +16,7 @@ export { queueService } from '../broker/queues/service.ts'
 export { topicService } from '../broker/service.ts'
 
 export async function openBroker(
-  env: Omit<BrokerEnv, 'cluster' | 'connect'>,
+  env: Omit<BrokerEnv, 'cluster' | 'connect' | 'deliver'>,
   node: ClusterNode | undefined,
   insideHost: BrokerEnv['host'],
 ): Promise<Broker> {

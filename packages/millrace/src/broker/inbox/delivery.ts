@@ -5,7 +5,7 @@
 import { inParallel } from '../../base/concurrency/queues.ts'
 import { sleep } from '../../base/concurrency/waiting.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
-import type { Routes } from '../../protocol/kafka/topics.ts'
+import type { Delivery, Routes } from '../../protocol/kafka/topics.ts'
 import { byKey } from '../../protocol/key-range.ts'
 import { splitSegmentId } from '../../protocol/names.ts'
 import { attributeOf, isFenced } from '../../segment-store/state/segment.ts'
@@ -17,30 +17,16 @@ const CALLS_AT_ONCE = 256
 /** Waits for the log's next file. */
 const POLL_MS = 5
 
-export interface Delivery {
-  readonly segment: string
-  readonly writerId: string
-  /** Their numbers never fall. */
-  readonly parts: readonly (Omit<Part, 'hashes'> & { count: number; keyless: ReturnType<typeof keylessIn> })[]
-}
-
-export interface DeliveryCalls {
-  /** Resolves with the writer's last number in the segment, once that is durable. It stays lower if the segment is sealed. */
-  deliver(delivery: Delivery, signal?: AbortSignal): Promise<{ last: number }>
-}
-
 /** The stream was sealed before it had all events. */
 export class SealedError extends Error {}
 
 export class Router {
   readonly #log: OrderLog
-  readonly #deliver: DeliveryCalls['deliver']
   /** The segments that were open in the epoch `since`, and all later ones. */
   #routes: (Routes & { readonly since: number }) | undefined
 
-  constructor(log: OrderLog, deliver: DeliveryCalls['deliver']) {
+  constructor(log: OrderLog) {
     this.#log = log
-    this.#deliver = deliver
   }
 
   /** The latest epoch that it knows. */
@@ -72,7 +58,7 @@ export class Router {
 
   /** Resolves with the events that these segments have not taken. */
   async #sendTo(segments: Routes['segments'], parts: readonly Part[], writerId: string): Promise<Part[]> {
-    const { source, signal } = this.#log
+    const { env, source, signal } = this.#log
     const divided = parts.flatMap((part) => [...divide(part, segments)])
     const left: Part[] = []
     await inParallel([...Map.groupBy(divided, ([index]) => index)], CALLS_AT_ONCE, async ([index, own]) => {
@@ -84,7 +70,7 @@ export class Router {
       const { last } =
         id === undefined
           ? { last: 0 }
-          : await this.#deliver({ segment: source.nameOf(id), writerId, parts: sent }, signal)
+          : await env.deliver({ segment: source.nameOf(id), writerId, parts: sent }, signal)
       for (const [, part] of own) if (part.number > last) left.push(part)
     })
     return left.toSorted((a, b) => a.number - b.number)

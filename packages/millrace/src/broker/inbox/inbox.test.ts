@@ -4,13 +4,13 @@ import { toArray } from '../../base/concurrency/queues.ts'
 import { codecs } from '../../client/codecs.ts'
 import type { Store } from '../../client/store.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import type { Delivery } from '../../protocol/kafka/topics.ts'
 import { range } from '../../test-support/harness/values.ts'
 import { batchOf } from '../../test-support/kafka/batches.ts'
 import { KafkaClient, succeeded } from '../../test-support/kafka/client.ts'
 import { type SimBroker, withBroker } from '../../test-support/kafka/sim-broker.ts'
 import { SimSites } from '../../test-support/mirrors/sim-sites.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
-import type { Delivery } from './delivery.ts'
 
 const KEYS = range(0, 40).map((nth) => `key-${nth}`)
 const PRODUCER = { producerId: 7, producerEpoch: 0 }

@@ -18,7 +18,7 @@ import type { Follower } from '../partition/follower.ts'
 import type { Reserve } from '../partition/memory.ts'
 import { OrderLog } from '../partition/order-log.ts'
 import { hasLaterBatch, PRODUCERS_PER_ENTRY } from '../partition/state.ts'
-import { type DeliveryCalls, Router, SealedError } from './delivery.ts'
+import { Router, SealedError } from './delivery.ts'
 import { type Part, partOf, ROUND_BYTES } from './records.ts'
 
 const RETRIES = { delayMsMin: 10, delayMsMax: 1000, growth: 2 }
@@ -43,7 +43,6 @@ interface Due extends Stored {
 interface Owner {
   readonly log: OrderLog
   readonly follower: Follower
-  readonly deliver: DeliveryCalls['deliver']
 }
 
 export class Inbox {
@@ -84,7 +83,7 @@ export class Inbox {
     const { segment } = log.entries
     this.log = log
     this.#owner = owner
-    this.#router = new Router(log, owner.deliver)
+    this.#router = new Router(log)
     this.#writer = log.env.host.random.bytes(8).readBigUInt64BE() >> 8n
     this.#delivered = Number(segment.attributes.get(DELIVERED) ?? 0)
     this.#end = segment.startOffset
