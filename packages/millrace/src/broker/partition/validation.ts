@@ -1,5 +1,5 @@
 /** Checks a producer's records against the schemas of their stream. Tombstones pass, and keys are not checked. */
-import { valuesOf } from '../../protocol/kafka/batch-events.ts'
+import { eventsOf } from '../../protocol/kafka/batch-events.ts'
 import { decodeRecords } from '../../protocol/kafka/batch.ts'
 import { InvalidRecordsError } from '../../protocol/kafka/errors.ts'
 import { type EventsToCheck, SCHEMA_ID_HEADER } from '../../protocol/admin/schemas.ts'
@@ -14,7 +14,7 @@ export function checkRecords(
   validation: Pick<EventsToCheck, 'stream' | 'validate'>,
   batch: Buffer,
 ): { readonly bytes: number; readonly done: Promise<void> } | undefined {
-  const events = valuesOf(batch)
+  const events = eventsOf(batch, { toValidate: true }).bytes
   if (validator.accepts({ ...validation, data: [events] })) return undefined
   const records = decodeRecords(batch).filter(({ value }) => value !== null)
   const indexes = records.map(({ offset }) => offset - Number(batch.readBigInt64BE(0)))

@@ -4,7 +4,7 @@ import fc from 'fast-check'
 import { batchOf } from '../../test-support/kafka/batches.ts'
 import { changed, compressed, COMPRESSORS } from '../../test-support/kafka/compressors.ts'
 import { sized } from '../../test-support/size.ts'
-import { valuesOf } from './batch-events.ts'
+import { eventsOf } from './batch-events.ts'
 import {
   BATCH_HEADER_BYTES,
   batchOfEvents,
@@ -40,7 +40,7 @@ function encoded(all: readonly KafkaRecord[]): Buffer {
 /** What a partition does with a producer's batch. */
 function accept(batch: Buffer): Buffer {
   checkBatch(batch)
-  return valuesOf(batch)
+  return eventsOf(batch, { toValidate: true }).bytes
 }
 
 test('kafka batch: records survive encoding, every codec, and the way through events', () => {
