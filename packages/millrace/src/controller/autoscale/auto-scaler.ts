@@ -462,7 +462,8 @@ export class AutoScaler {
     const { kind: direction, seal, into, detail, isForReaders = false } = scale
     const startedMs = this.#clock.monotonicMs()
     watched.described = undefined
-    const outcome = await this.#parts.streams.scale(name, { seal, into, cause: 'load', detail, isForReaders })
+    const asked = { seal, into, cause: 'load', detail, isOptional: isForReaders } as const
+    const outcome = await this.#parts.streams.scale(name, asked)
     if (outcome === 'done') {
       watched.failures = 0
       const tookMs = this.#clock.monotonicMs() - startedMs

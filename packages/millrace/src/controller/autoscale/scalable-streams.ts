@@ -32,7 +32,7 @@ export interface LoadScale {
   readonly cause: 'load'
   /** The reason, in one line. */
   readonly detail: string
-  readonly isForReaders?: boolean | undefined
+  readonly isOptional?: boolean | undefined
 }
 
 export interface StreamDescription {
@@ -122,7 +122,7 @@ export async function cutAtPartitions(
       into,
       cause: 'policy',
       detail: `${borders.length} partitions`,
-      isForReaders: true,
+      isOptional: true,
     })
     .catch((error: unknown) => {
       const isFull = error instanceof ControllerError && error.code === 'resource-exhausted'

@@ -293,8 +293,8 @@ export type StreamUpdate =
 export interface Scale extends ScaleRequest {
   readonly cause: EpochCause
   readonly detail?: string | undefined
-  /** Such a split may use only half of the scope's quota of segments. */
-  readonly isForReaders?: boolean | undefined
+  /** No writer needs this split, so it may use only half of the scope's quota of segments. */
+  readonly isOptional?: boolean | undefined
   /** No new segment gets a lower number. */
   readonly leastNumber?: number
 }

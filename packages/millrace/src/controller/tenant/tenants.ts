@@ -183,7 +183,7 @@ export class Tenants {
     name: StreamName,
     record: StreamRecord | undefined,
     next: StreamRecord,
-    isForReaders = false,
+    isOptional = false,
   ): Promise<void> {
     const { scope, stream } = name
     const [before, after] = [countsOf(stream, record), countsOf(stream, next)]
@@ -196,7 +196,7 @@ export class Tenants {
     if (tenant === undefined) return
     const { quota } = tenant.record
     const total = tenant.ledger.totalWith(stream, after)
-    if (isForReaders && total.segments > (quota.segments ?? Infinity) / 2)
+    if (isOptional && total.segments > (quota.segments ?? Infinity) / 2)
       throw rejection(
         'quota-exceeded',
         `Splits for slow readers stop at half of the quota of ${quota.segments} segments of the scope ${scope}`,
