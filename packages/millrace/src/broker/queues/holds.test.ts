@@ -78,6 +78,27 @@ test(
 )
 
 test(
+  'queue holds: the cut has exactly the finished jobs of many keys, across splits and merges',
+  withBroker(async (broker) => {
+    const stream = broker.store.stream<string>('default/jobs', { key: (value) => value, create: BY_AGE })
+    const queue = stream.queue('work', { leaseMs: 3_600_000 })
+    await queue.create()
+    for (const [values, segments] of Object.entries({ abc: 3, defghijk: 2, lmnop: 1, qrs: 1 })) {
+      await stream.writeAll(values.split(''))
+      await stream.scale(segments)
+    }
+    const unfinished = new Set('abcdefghijklmnopqrs')
+    while (unfinished.size > 0) {
+      const [job] = await queue.receive()
+      await job!.ack()
+      unfinished.delete(job!.value)
+      await broker.world.sleep(MINUTE_MS)
+      deepStrictEqual(new Set(await kept(stream)), unfinished)
+    }
+  }),
+)
+
+test(
   'queue holds: the maximum of a policy deletes unfinished jobs, which count as lost',
   withBroker(async (broker) => {
     const { stream } = await setUp(broker, { retention: { ageMs: 5000, ageMsMax: MINUTE_MS } })
