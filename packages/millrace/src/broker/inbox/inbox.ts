@@ -24,6 +24,8 @@ import { type Part, partOf, ROUND_BYTES } from './records.ts'
 const RETRIES = { delayMsMin: 10, delayMsMax: 1000, growth: 2 }
 /** While deliveries are this far behind, new batches wait. Otherwise each retry of a producer would be stored. */
 const BEHIND_MS = 1000
+/** Smaller inboxes cannot fill a disk. */
+const SMALL_BYTES = 1024 * 1024
 
 /** Where a batch is in the inbox. */
 interface Stored {
@@ -60,6 +62,8 @@ export class Inbox {
   /** The end of the last batch or marker. */
   #end: number
   #isDelivering = false
+  /** Its part of `inboxBytes`. */
+  #bytes = 0
 
   /** Undefined if the partition has none. With `creates`, it gets one. */
   static async load(owner: Owner, { creates }: { readonly creates: boolean }): Promise<Inbox | undefined> {
@@ -95,6 +99,7 @@ export class Inbox {
     ] as const)
       if (one.signal.aborted) other.close(one.signal.reason)
       else one.signal.addEventListener('abort', () => other.close(one.signal.reason))
+    log.signal.addEventListener('abort', () => this.#countBytes())
   }
 
   /** The batches that are not delivered yet, with one for each open transaction. */
@@ -127,6 +132,17 @@ export class Inbox {
     return env.host.clock.monotonicMs() - sinceMs > BEHIND_MS
       ? this.#progress.next(closing, signal)
       : undefined
+  }
+
+  /** No truncation frees an inbox, so inboxes that had filled the disk could never be delivered. A cluster's disks are only caches. */
+  async requireRoomToCommit(): Promise<void> {
+    const { env, memory } = this.log
+    if (env.store.isNode || memory.inboxBytes < SMALL_BYTES) return
+    if (2 * memory.inboxBytes < (await env.store.freeBytes())) return
+    throw new KafkaError(
+      Code.KAFKA_STORAGE_ERROR,
+      'The disk is too full to commit more records. End the transaction, or truncate or delete streams',
+    )
   }
 
   /** Resolves when the batches that are due at the call are durable in their segments. */
@@ -179,6 +195,7 @@ export class Inbox {
     const { position, end, body, size, segment: writer, from: epoch } = entry
     const { producerId, isTransactional, isControl } = headerOf(body)
     this.#end = end
+    this.#countBytes()
     const batches = (isTransactional && this.#open.get(producerId)) || []
     if (isControl) this.#open.delete(producerId)
     else batches.push({ position, end })
@@ -259,6 +276,14 @@ export class Inbox {
     const offset = Math.min(this.#neededFrom(), snapshotAt)
     if (offset > entries.segment.startOffset)
       container.submit({ kind: 'truncate', name: entries.segment.name, offset })
+    this.#countBytes()
+  }
+
+  #countBytes(): void {
+    const { memory, entries, signal } = this.log
+    const bytes = signal.aborted ? 0 : this.#end - entries.segment.startOffset
+    memory.inboxBytes += bytes - this.#bytes
+    this.#bytes = bytes
   }
 
   #reportLoss(reason: string): void {

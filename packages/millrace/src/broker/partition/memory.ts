@@ -12,6 +12,8 @@ export interface BatchMemory {
   readonly remoteReads: Reads
   /** Of local batches whose transaction has ended. Producers wait for these. */
   readonly commitReads: Reads
+  /** What all inboxes keep on the disk. */
+  inboxBytes: number
 }
 
 export function batchMemory(clock: Clock, budget: BrokerBudget): BatchMemory {
@@ -20,6 +22,7 @@ export function batchMemory(clock: Clock, budget: BrokerBudget): BatchMemory {
     localReads: new Reads(clock, budget.localReads),
     remoteReads: new Reads(clock, budget.remoteReads),
     commitReads: new Reads(clock, budget.commitReads),
+    inboxBytes: 0,
   }
 }
 

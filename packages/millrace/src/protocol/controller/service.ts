@@ -39,6 +39,7 @@ export const SEGMENT_NUMBER = 'millrace-segment-number'
 /**
  * With this metadata, `deleteStream` also deletes a stream that is not sealed. A seal completes the stream's commits, and a full
  * disk may have no room for those of a topic. A prepared transaction refuses a seal too, and with this metadata does so at once.
+ * So does a stream with inboxes, which a deletion drops.
  */
 export const WITHOUT_SEAL = 'millrace-without-seal'
 

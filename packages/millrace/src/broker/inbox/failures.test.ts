@@ -1,0 +1,90 @@
+/** A stream with Kafka's producers on a full disk, with a corrupt container, and with a node that does not answer. */
+import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { Code } from '../../protocol/kafka/errors.ts'
+import { range } from '../../test-support/harness/values.ts'
+import { batchOf } from '../../test-support/kafka/batches.ts'
+import { succeeded } from '../../test-support/kafka/client.ts'
+import { type SimBroker, withBroker } from '../../test-support/kafka/sim-broker.ts'
+
+const MIB = 1024 * 1024
+
+function recordsOf(count: number) {
+  return range(0, count).map((nth) => ({ key: `key-${nth}`, value: 'x'.repeat(10_000) }))
+}
+
+async function begin({ client }: SimBroker, topic = 't') {
+  const transactionalId = 'import'
+  const asked = { transactionalId, transactionTimeoutMs: 600_000 }
+  const { producerId, producerEpoch } = succeeded(await client.request('InitProducerId', 5, asked))
+  const producer = { transactionalId, producerId, producerEpoch }
+  return {
+    /** Sends the `nth` batch of 50 records. */
+    send(nth: number, partitions = 1) {
+      const baseSequence = 50 * Math.floor(nth / partitions)
+      const batch = batchOf(recordsOf(50), { ...producer, baseSequence, isTransactional: true })
+      return client.produce({ topic, partition: nth % partitions }, batch, producer)
+    },
+    commit: async () => (await client.request('EndTxn', 5, { ...producer, committed: true })).errorCode,
+  }
+}
+
+/** Resolves with a stream that has filled the disk, and has a commit in its inbox. */
+async function stuckCommit(broker: SimBroker) {
+  const { store, machine, world } = broker
+  const stream = store.stream('default/t')
+  await stream.create()
+  const transaction = await begin(broker)
+  for (const nth of range(0, 4)) succeeded(await transaction.send(nth))
+  machine.disk.capacityBytes = machine.disk.usedBytes + 24 * MIB
+  for (let failures = 0; failures < 3; )
+    await stream.write('y'.repeat(200_000)).catch(() => world.sleep(5000 * ++failures))
+  strictEqual(await transaction.commit(), Code.CONCURRENT_TRANSACTIONS)
+  return stream
+}
+
+for (const api of ['our client', 'DeleteTopics'])
+  test(
+    `inbox: ${api} deletes a stream at once, although the disk is too full for its commit`,
+    withBroker(async (broker) => {
+      const stream = await stuckCommit(broker)
+      const topics = { topicNames: ['t'], timeoutMs: 60_000 }
+      const deleting =
+        api === 'our client' ? stream.delete() : broker.client.request('DeleteTopics', 5, topics)
+      await Promise.race([deleting, broker.world.sleep(5000)])
+      await rejects(stream.info(), { code: 'stream-not-found' })
+      broker.events.length = 0
+    }),
+  )
+
+test(
+  'inbox: a full disk refuses a seal before the commit is delivered, and a truncation lets both complete',
+  withBroker(async (broker) => {
+    const stream = await stuckCommit(broker)
+    const sealing = Promise.race([stream.seal(), broker.world.sleep(30_000)])
+    await rejects(sealing, { code: 'disk-full', message: /Truncate or delete streams/ })
+    await stream.truncate('tail')
+    await broker.world.sleep(60_000)
+    await stream.seal()
+    ok((await stream.info()).events! >= 150)
+    broker.events.length = 0
+  }),
+)
+
+for (const partitions of [1, 8])
+  test(
+    `inbox: a transaction in ${partitions} of the partitions is refused while the disk still has room for its commit`,
+    withBroker(async (broker) => {
+      const { store, machine, world } = broker
+      await store.stream('default/t').create()
+      machine.disk.capacityBytes = machine.disk.usedBytes + 24 * MIB
+      const transaction = await begin(broker)
+      let stored = 0
+      while ((await transaction.send(stored, partitions)).errorCode === Code.NONE) stored++
+      ok(stored > 8)
+      match((await transaction.send(stored, partitions)).errorMessage!, /End the transaction/)
+      await transaction.commit()
+      await world.sleep(60_000)
+      strictEqual((await store.stream('default/t').info()).events, 50 * stored)
+    }),
+  )
