@@ -24,7 +24,10 @@ export interface BrokerEnv {
   /** Reaches the segments of all nodes. */
   readonly segments: SegmentCalls
   readonly topics: TopicCall
-  /** Resolves with the writer's last number in the segment, once that is durable. It stays lower if the segment is sealed. */
+  /**
+   * Resolves with the writer's last number in the segment, once that is durable. It stays lower if the segment is sealed.
+   * Rejects with CORRUPT_MESSAGE if its container is corrupt.
+   */
   readonly deliver: (delivery: Delivery, signal?: AbortSignal) => Promise<{ last: number }>
   /** Opens our own client, which reaches all nodes. */
   readonly connect: () => Store

@@ -95,7 +95,7 @@ export async function storeDelivery(
   while (store.diskSpace(bytesOf(parts)) === 'wait') await sleep(host.clock, POLL_MS, tasks.signal)
   const container = store.containerOf(name)
   const { failure } = container
-  if (failure?.code === 'damaged') throw new KafkaError(Code.KAFKA_STORAGE_ERROR, failure.message)
+  if (failure?.code === 'damaged') throw new KafkaError(Code.CORRUPT_MESSAGE, failure.message)
   const segment = container.find(name)
   if (!isServed(store, container) || (segment !== undefined && isFenced(segment)))
     throw new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, `${name} is moving, or may be expiring. Retry`)

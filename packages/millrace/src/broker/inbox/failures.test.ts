@@ -1,7 +1,8 @@
 /** A stream with Kafka's producers on a full disk, with a corrupt container, and with a node that does not answer. */
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import { Code } from '../../protocol/kafka/errors.ts'
+import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { LogError } from '../../segment-store/log/durable-log.ts'
 import { range } from '../../test-support/harness/values.ts'
 import { batchOf } from '../../test-support/kafka/batches.ts'
 import { succeeded } from '../../test-support/kafka/client.ts'
@@ -14,7 +15,7 @@ function recordsOf(count: number) {
 }
 
 async function begin({ client }: SimBroker, topic = 't') {
-  const transactionalId = 'import'
+  const transactionalId = 'load'
   const asked = { transactionalId, transactionTimeoutMs: 600_000 }
   const { producerId, producerEpoch } = succeeded(await client.request('InitProducerId', 5, asked))
   const producer = { transactionalId, producerId, producerEpoch }
@@ -88,3 +89,48 @@ for (const partitions of [1, 8])
       strictEqual((await store.stream('default/t').info()).events, 50 * stored)
     }),
   )
+
+test(
+  'inbox: a corrupt segment keeps no stream from being sealed and deleted, and the seal reports the records that wait for it',
+  withBroker(
+    async (broker) => {
+      const { store, server, client, world, events } = broker
+      const stream = store.stream('default/t')
+      await stream.create()
+      succeeded(await client.produce('t', ['first']))
+      const open = await begin(broker)
+      succeeded(await open.send(0))
+      const { id } = (await stream.info()).topology.segments[2]!
+      server.store.containerOf(`default/t/${id}`).fail(new LogError('damaged', 'a bad sector'))
+      strictEqual((await client.produce('t', recordsOf(50))).errorCode, Code.REQUEST_TIMED_OUT)
+      ok(await Promise.race([stream.seal().then(() => true), world.sleep(30_000)]))
+      const reports = events.filter(
+        (event) => 'error' in event && /may not have reached/.test(String(event.error)),
+      )
+      deepStrictEqual([reports.length, await open.commit()], [1, Code.PRODUCER_FENCED])
+      await stream.delete()
+      events.length = 0
+    },
+    { containers: 16 },
+  ),
+)
+
+test(
+  'inbox: a Produce fails if its stream is sealed without its records',
+  withBroker(async (broker) => {
+    const stream = broker.store.stream('default/t')
+    await stream.create()
+    const node = await broker.server.broker()
+    const call = node.call.bind(node)
+    node.call = (container, name, request, signal) =>
+      name === 'deliver'
+        ? Promise.reject(new KafkaError(Code.CORRUPT_MESSAGE, 'a bad sector'))
+        : call(container, name, request, signal)
+    const producing = broker.client.produce('t', ['lost'])
+    await broker.world.sleep(100)
+    await Promise.race([stream.seal(), broker.world.sleep(1000)])
+    node.call = call
+    strictEqual((await producing).errorCode, Code.POLICY_VIOLATION)
+    broker.events.length = 0
+  }),
+)

@@ -9,7 +9,7 @@
 import { assert } from '../../base/assert.ts'
 import { Fifo } from '../../base/concurrency/queues.ts'
 import { headerOf, isCommitMarker } from '../../protocol/kafka/batch.ts'
-import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
+import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
 import { ARCHIVE_AFTER, DELIVERED, KEEP_LOCAL } from '../../protocol/segment/segment-attributes.ts'
 import { Changes, unlessMoving } from '../env.ts'
 import { acceptedLoss } from '../loss/holes.ts'
@@ -49,6 +49,8 @@ interface Owner {
 
 export class Inbox {
   readonly log: OrderLog
+  /** Whether the stream was sealed before it had all batches. */
+  isCutOff = false
   readonly #owner: Owner
   readonly #router: Router
   /** Each leader draws its own, so that an inbox that went back in time repeats no writer's numbers. */
@@ -62,6 +64,8 @@ export class Inbox {
   /** The end of the last batch or marker. */
   #end: number
   #isDelivering = false
+  /** Set while deliveries fail because a segment is corrupt. */
+  #corruption: { isReported: boolean } | undefined
   /** Its part of `inboxBytes`. */
   #bytes = 0
 
@@ -158,8 +162,17 @@ export class Inbox {
       this.log.append({ kind: Kind.producers, body: Buffer.from(JSON.stringify([[id, known]])) })
   }
 
-  /** Call once it is drained. Mirrors and the next stream of an alias get only the partition's order log. */
-  handOver(): void {
+  /** Call while it is fenced. Returns how much a drain must still wait for. As in a topic, that is nothing that corruption holds up. */
+  drain(): number {
+    if (this.backlog === 0) this.#handOver()
+    if (this.#corruption === undefined) return this.backlog
+    if (!this.#corruption.isReported) this.#reportLoss('its writes are ending while a segment is corrupt')
+    this.#corruption.isReported = true
+    return this.#open.size
+  }
+
+  /** Mirrors and the next stream of an alias get only the partition's order log. */
+  #handOver(): void {
     const { log } = this.#owner
     const changed = [...this.log.state.producers]
       .slice(-PRODUCERS_PER_ENTRY)
@@ -249,10 +262,14 @@ export class Inbox {
     }
     assert(taken > 0, 'A round begins with a durable batch')
     await this.#router.send(parts, { writerId: writerIdOf(writer), epoch }).catch((error: unknown) => {
-      // A seal does not wait for an inbox that is corrupt.
+      const isCorrupt = isKafkaError(error, Code.CORRUPT_MESSAGE)
+      this.#corruption = isCorrupt ? (this.#corruption ?? { isReported: false }) : undefined
+      // A seal does not wait for an inbox or a segment that is corrupt.
       if (!(error instanceof SealedError)) throw error
-      this.#reportLoss('the stream was sealed while it was unreadable')
+      this.isCutOff = true
+      this.#reportLoss('the stream was sealed while part of it was corrupt')
     })
+    this.#corruption = undefined
     for (; taken > 0; taken--) this.#delivered = this.#due.shift()!.number
     this.#progress.notify()
     if (log.isOver) return

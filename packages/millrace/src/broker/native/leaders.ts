@@ -183,10 +183,9 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
         const { log, native, follower, inbox } = await partitions.open(request, signal)
         const open = request.fence && native.fence(request.fence.admitted)
         const held = inbox
-          ? { from: 0, to: inbox.backlog }
+          ? { from: 0, to: request.fence ? inbox.drain() : inbox.backlog }
           : { from: log.state.copiedTo, to: log.state.heldTo }
         const range = follower.isSealed ? NOTHING : held
-        if (request.fence && inbox?.backlog === 0) inbox.handOver()
         await orAborted(log.confirm(), signal)
         return { ...range, ...(open && { open }) }
       }),

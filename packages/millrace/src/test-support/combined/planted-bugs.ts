@@ -184,7 +184,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
   'a drained inbox does not hand over its producers': {
     seed: 160,
     symptom: /duplicate: /,
-    edits: [['broker/native/leaders.ts', 'inbox.handOver()', '{}']],
+    edits: [['broker/inbox/inbox.ts', 'this.#handOver()', '{}']],
   },
   'the end of a turn drops an event': {
     seed: 472,
