@@ -36,6 +36,8 @@ export interface BrokerBudget {
   readonly remoteReads: number
   /** Local batches that are being read because their transaction has ended. */
   readonly commitReads: number
+  /** Records on their way from an inbox to the segments. */
+  readonly deliveries: number
   /** The markers of transactions in flight. */
   readonly markers: number
   /** The cache of topics' descriptions. */
@@ -85,6 +87,7 @@ export function budgetOf(memoryBytes: number = MEMORY_BYTES_DEFAULT): Budget {
       localReads: buffer(1 / 8),
       remoteReads: buffer(1 / 8),
       commitReads: buffer(1 / 8),
+      deliveries: buffer(1 / 8),
       markers: onHeap(1 / 8),
       topics: onHeap(1 / 8),
       subscriptions: onHeap(3 / 16),

@@ -7,6 +7,7 @@ import { range } from '../../test-support/harness/values.ts'
 import { batchOf } from '../../test-support/kafka/batches.ts'
 import { succeeded } from '../../test-support/kafka/client.ts'
 import { type SimBroker, withBroker } from '../../test-support/kafka/sim-broker.ts'
+import type { Delivery } from '../env.ts'
 
 const MIB = 1024 * 1024
 
@@ -132,5 +133,32 @@ test(
     node.call = call
     strictEqual((await producing).errorCode, Code.POLICY_VIOLATION)
     broker.events.length = 0
+  }),
+)
+
+test(
+  'inbox: a stream whose deliveries hang delays no other stream, and no commit in a topic',
+  withBroker(async (broker) => {
+    const { store, client, world } = broker
+    for (const name of ['t', 'other']) await store.stream(`default/${name}`).create()
+    await broker.createTopic('topic')
+    const transaction = await begin(broker, 'topic')
+    succeeded(await transaction.send(0))
+    const node = await broker.server.broker()
+    const call = node.call.bind(node)
+    node.call = (container, name, request, signal) =>
+      name === 'deliver' && (request as Delivery).segment.startsWith('default/t/')
+        ? world.sleep(20_000).then(() => call(container, name, request, signal))
+        : call(container, name, request, signal)
+    const hanging = range(0, 8).map(async (partition) =>
+      (await broker.connect()).produce({ topic: 't', partition }, batchOf(recordsOf(220), { gzip: true })),
+    )
+    await world.sleep(500)
+    const startMs = world.nowMs
+    succeeded(await client.produce('other', ['x']))
+    strictEqual(await transaction.commit(), Code.NONE)
+    ok(world.nowMs - startMs < 1000, `It took ${world.nowMs - startMs} ms`)
+    node.call = call
+    for (const produced of hanging) succeeded(await produced)
   }),
 )

@@ -227,7 +227,7 @@ export class Inbox {
     if (this.#isDelivering || this.#due.length === 0) return
     this.#isDelivering = true
     const round = (): Promise<unknown> =>
-      log.memory.commitReads.run((reserve) => this.#round(reserve)).catch(unlessMoving)
+      log.memory.deliveries.run(log.topic.id, (reserve) => this.#round(reserve)).catch(unlessMoving)
     void log.env.tasks.retry(log.task('delivering'), RETRIES, async () => {
       if (this.#due.next!.dueAt > log.entries.segment.durableLength) {
         log.container.expedite()

@@ -12,6 +12,7 @@ export interface BatchMemory {
   readonly remoteReads: Reads
   /** Of local batches whose transaction has ended. Producers wait for these. */
   readonly commitReads: Reads
+  readonly deliveries: Deliveries
   /** What all inboxes keep on the disk. */
   inboxBytes: number
 }
@@ -22,6 +23,7 @@ export function batchMemory(clock: Clock, budget: BrokerBudget): BatchMemory {
     localReads: new Reads(clock, budget.localReads),
     remoteReads: new Reads(clock, budget.remoteReads),
     commitReads: new Reads(clock, budget.commitReads),
+    deliveries: new Deliveries(clock, budget.deliveries),
     inboxBytes: 0,
   }
 }
@@ -92,6 +94,10 @@ export class Reads {
     this.#clock = clock
   }
 
+  get isIdle(): boolean {
+    return this.#running.size === 0
+  }
+
   async run<T>(work: (reserve: Reserve) => Promise<T>): Promise<T> {
     const read: Read = { bytes: 0 }
     this.#running.add(read)
@@ -130,5 +136,29 @@ export class Reads {
       this.#running.values().next().value?.grant?.()
       while (this.#waiting.length > 0 && this.#bytes < this.#bytesMax) this.#waiting.shift()!.grant?.()
     })
+  }
+}
+
+/** A delivery keeps its memory while it waits for another node. So one stream gets only a part of it. */
+class Deliveries {
+  readonly #all: Reads
+  readonly #byStream = new Map<string, Reads>()
+  readonly #newPart: () => Reads
+
+  constructor(clock: Clock, bytesMax: number) {
+    this.#all = new Reads(clock, bytesMax)
+    this.#newPart = () => new Reads(clock, bytesMax / 4)
+  }
+
+  async run<T>(stream: string, work: (reserve: Reserve) => Promise<T>): Promise<T> {
+    const part = this.#byStream.get(stream) ?? this.#newPart()
+    this.#byStream.set(stream, part)
+    try {
+      return await part.run((inPart) =>
+        this.#all.run((inAll) => work((bytes) => inPart(bytes)?.then(() => inAll(bytes)) ?? inAll(bytes))),
+      )
+    } finally {
+      if (part.isIdle && this.#byStream.get(stream) === part) this.#byStream.delete(stream)
+    }
   }
 }
