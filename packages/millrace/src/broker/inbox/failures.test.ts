@@ -7,7 +7,6 @@ import { range } from '../../test-support/harness/values.ts'
 import { batchOf } from '../../test-support/kafka/batches.ts'
 import { succeeded } from '../../test-support/kafka/client.ts'
 import { type SimBroker, withBroker } from '../../test-support/kafka/sim-broker.ts'
-import type { Delivery } from '../env.ts'
 
 const MIB = 1024 * 1024
 
@@ -147,7 +146,7 @@ test(
     const node = await broker.server.broker()
     const call = node.call.bind(node)
     node.call = (container, name, request, signal) =>
-      name === 'deliver' && (request as Delivery).segment.startsWith('default/t/')
+      name === 'deliver' && (request as { segment: string }).segment.startsWith('default/t/')
         ? world.sleep(20_000).then(() => call(container, name, request, signal))
         : call(container, name, request, signal)
     const hanging = range(0, 8).map(async (partition) =>
