@@ -13,7 +13,7 @@ export interface HandlerEvent<T> extends Event<T> {
 }
 
 /** A handler that ignores its signal is given up after this many times the limit. */
-const LIMITS_MAX = 4
+export const LIMITS_MAX = 4
 
 export interface TimeLimitParts {
   readonly clock: Clock

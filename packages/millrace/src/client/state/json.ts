@@ -31,7 +31,7 @@ export function decodeJsonChange(payload: Buffer): JsonChange {
  * Throws `encode` for anything that JSON would change, such as a `Set` or `NaN`. A process that starts from a snapshot
  * would otherwise have another state than one that applied every change.
  */
-function exactJson(stream: string, value: unknown): string {
+export function exactJson(stream: string, value: unknown): string {
   try {
     return JSON.stringify(value, function (this: Record<string, unknown>, name, converted: unknown) {
       const given = this[name]

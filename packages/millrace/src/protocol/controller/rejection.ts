@@ -7,6 +7,7 @@ import { ControllerError, type ControllerErrorCode } from './service.ts'
 const CODES = [
   'not-found',
   'conflict',
+  'group-mismatch',
   'stream-sealed',
   'quota-exceeded',
   'no-capacity',

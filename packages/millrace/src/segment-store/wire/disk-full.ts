@@ -2,11 +2,12 @@
 import { groupOfStream, SYSTEM_SCOPE } from '../../protocol/names.ts'
 import { type AnyMessage, type CommandKind, LONG_MIN } from '../../protocol/wire/commands.ts'
 import type { Container } from '../container/container.ts'
-import { SMALL_CHANGE_BYTES_MAX } from '../limits.ts'
+import { SMALL_CHANGE_BYTES_MAX, TABLE_ENTRY_BYTES, TABLE_KEYS_MAX } from '../limits.ts'
 import type { DiskSpace } from '../log/durable-log.ts'
 import type { SegmentStore } from '../segment-store.ts'
 import { segmentsOf } from '../../protocol/access/rights.ts'
 import { fencesStep } from '../../protocol/steps.ts'
+import { isKeyOf } from '../../protocol/windows.ts'
 
 /** With no more than this in flight, small changes do not wait for the next log file. They fit into the smallest reserve, 4 MiB. */
 const UNCERTAIN_BYTES_MAX = 4 * SMALL_CHANGE_BYTES_MAX
@@ -66,6 +67,32 @@ export function addsToMemory(container: Pick<Container, 'find'>, message: AnyMes
     default:
       return false
   }
+}
+
+/**
+ * Why a change may not store its windows. They stop before the scope's limit, because closing them takes memory too. New windows
+ * stop first, so that the open ones can still get their events.
+ */
+export function windowsShortage(
+  { stateMemory }: SegmentStore,
+  container: Container,
+  message: AnyMessage,
+): string | undefined {
+  if (message.kind !== 'change-table') return undefined
+  const { segment, entries, puts } = message
+  const table = container.find(segment)?.table
+  const windows = entries.slice(0, puts).filter(({ key }) => isKeyOf('window', key))
+  if (table === undefined || windows.length === 0) return undefined
+  const opened = windows.filter(({ key }) => table.versionOf(key) === undefined)
+  const opens = opened.length > 0
+  const reserve = Math.min(stateMemory.bytesMax, Number.MAX_SAFE_INTEGER) / (opens ? 16 : 32)
+  const bytes = opened.reduce(
+    (sum, { key, value }) => sum + TABLE_ENTRY_BYTES + key.length + value.length,
+    reserve,
+  )
+  const hasRoom = stateMemory.shortage(segment, { bytes }) === undefined
+  if (hasRoom && (!opens || table.size < TABLE_KEYS_MAX * (15 / 16))) return undefined
+  return `the table of the open windows is full at ${table.size} entries; give the server's process a larger heap, or use a new group with fewer keys, smaller values or a shorter graceMs`
 }
 
 /** The requests that a full volume may refuse. */

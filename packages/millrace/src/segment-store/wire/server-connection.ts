@@ -47,7 +47,7 @@ import {
   unsupportedReply,
   wrongHostReply,
 } from './replies.ts'
-import { addsToMemory, waitsForDiskSpace, isDiskFull } from './disk-full.ts'
+import { addsToMemory, waitsForDiskSpace, isDiskFull, windowsShortage } from './disk-full.ts'
 import { answerSegmentRequest, finalAnswer, isDurableAnswer } from './segment-requests.ts'
 import { serverOwnedReply } from './server-owned.ts'
 import { answerTableRequest } from './table-requests.ts'
@@ -580,7 +580,9 @@ export class ServerConnection implements ClientConnection {
       if (refusal !== undefined) return this.reply(refusal)
       if (isDiskFull(this.store, message, { bytes: this.#requestBytes, from: this.#from }))
         return this.reply(fullReply(this.store, requestId, segment))
-      const shortage = addsToMemory(container, message) ? this.memoryShortage(segment) : undefined
+      const shortage = addsToMemory(container, message)
+        ? (windowsShortage(this.store, container, message) ?? this.memoryShortage(segment))
+        : undefined
       if (shortage !== undefined) return this.reply(memoryFullReply(requestId, segment, shortage))
       if (
         message.kind === 'merge-segments-batch' &&

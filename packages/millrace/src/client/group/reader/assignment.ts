@@ -24,7 +24,7 @@ export class Assignment implements Claim {
   end: AssignmentEnd | undefined
   /** The segment no longer belongs to the reader: acknowledgements have no effect. */
   lost = false
-  /** The segment is not being read, because the reader may be about to release it. */
+  /** The segment is not being read, as when the reader may be about to release it. */
   paused = false
   delivered: Claim['delivered']
   #position: number

@@ -1,0 +1,21 @@
+/** Pauses the segments that are far ahead of the others. Otherwise a replay would have the windows of its whole history open at once. */
+import { leastOf } from '../../base/collections/extremes.ts'
+import type { WindowsParts } from './adding.ts'
+import { backlogsOf } from './backlog.ts'
+
+/** A segment waits while it is this many windows ahead of the slowest backlog, or of the first window that is due. */
+const AHEAD_WINDOWS = 10
+
+/** The segments of the whole group that must wait now. */
+export async function segmentsAhead<T, A>(parts: WindowsParts<T, A>): Promise<ReadonlySet<string>> {
+  const { watermark, segments, firstEnd } = await parts.entries.times()
+  const timeOf = (segment: string): number =>
+    Math.max(segments.get(segment)?.watermark ?? -Infinity, watermark.ms)
+  const aheadOf = (ms: number): ReadonlySet<string> =>
+    new Set([...segments.keys()].filter((one) => timeOf(one) > ms + AHEAD_WINDOWS * parts.windows.sizeMs))
+  const due = firstEnd <= watermark.ms ? firstEnd : Infinity
+  // No backlog is behind the watermark, so most calls need not look for one.
+  if (aheadOf(Math.min(due, watermark.ms)).size === 0) return new Set()
+  const behind = (await backlogsOf(parts)).filter(({ hasEvents }) => hasEvents)
+  return aheadOf(Math.min(due, leastOf(behind.map(({ segment }) => timeOf(segment)))))
+}
