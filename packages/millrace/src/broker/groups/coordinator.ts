@@ -7,6 +7,7 @@ import { orAborted } from '../../base/concurrency/waiting.ts'
 import type { Era } from '../../protocol/era.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { GroupOffsets } from '../../protocol/kafka/mirrors.ts'
+import { partitionCounts, type Topic } from '../../protocol/kafka/topics.ts'
 import type { StoreTime } from '../../segment-store/store-time.ts'
 import type { Marker } from '../partition/partition.ts'
 import type { Change, Shard } from '../shards.ts'
@@ -43,6 +44,7 @@ import {
 } from './membership.ts'
 import { checkGroupId } from './names.ts'
 import {
+  BEGINNING,
   type Commit,
   type OffsetParts,
   type OffsetRecord,
@@ -341,6 +343,28 @@ export class GroupCoordinator {
     })
   }
 
+  /**
+   * The first partition that a stream got after the group began to read it. Call it before a consumer starts without an offset.
+   * Keys move to such partitions before consumers learn of them, so `auto.offset.reset=latest` would skip records there.
+   */
+  firstAdded(id: string, stream: Topic): Promise<number> {
+    return this.#durably(() => {
+      const { membership, offsets } = this.#groups.get(id) ?? {}
+      const beginning = { topic: stream.name, topicId: stream.id, partition: BEGINNING }
+      const known = offsets?.find(beginning)
+      if (offsets === undefined || known !== undefined) return known?.offset ?? Infinity
+      // Offsets from a mirror, a tool or a consumer outside the group may be older than every growth.
+      const own = offsets.all().filter(({ topicId }) => topicId === stream.id)
+      let offset = own.length > 0 ? partitionCounts(stream)[0]! : stream.partitions.length
+      // A switch forgets the growths of the earlier stream.
+      if (own.length > 0 && stream.continues)
+        offset = Math.min(offset, 1 + Math.max(...own.map((one) => one.partition)))
+      if (!membership!.subscribedTopics()?.has(stream.name)) return own.length > 0 ? offset : Infinity
+      offsets.commit([{ ...beginning, offset, leaderEpoch: -1, metadata: '' }], this.#parts.time.now())
+      return offset
+    })
+  }
+
   /** Resolves with the topics that members subscribe to. Their offsets stay (KIP-496). */
   deleteOffsets(
     id: string,
@@ -350,7 +374,9 @@ export class GroupCoordinator {
       const { membership, offsets } = this.#existing(id)
       const subscribed = membership.subscribedTopics()
       if (subscribed === undefined) throw notEmpty(id)
-      const asked = new Set(partitions.map(({ topic, partition }) => `${topic}/${partition}`))
+      const asked = new Set(
+        partitions.flatMap(({ topic, partition }) => [`${topic}/${partition}`, `${topic}/${BEGINNING}`]),
+      )
       offsets.remove(({ topic, partition }) => !subscribed.has(topic) && asked.has(`${topic}/${partition}`))
       return subscribed
     })

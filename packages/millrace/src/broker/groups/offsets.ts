@@ -1,6 +1,9 @@
 /** The committed offsets of one group, and those that wait for the end of a transaction. */
 import type { Marker } from '../partition/partition.ts'
 
+/** A record with this partition is no offset. Its `offset` is the number of partitions that a stream had when the group began there. */
+export const BEGINNING = -1
+
 export interface Commit {
   readonly topic: string
   /** Tells the topic from a later one of the same name. */
@@ -27,6 +30,8 @@ export interface OffsetRecord extends Commit {
   readonly transaction?: Transaction | undefined
 }
 
+type Place = Pick<OffsetRecord, 'topic' | 'partition' | 'transaction'>
+
 /** Undefined removes the key. */
 type OffsetChanges = readonly (readonly [key: string, record: OffsetRecord | undefined])[]
 
@@ -41,6 +46,7 @@ export class Offsets {
   readonly #parts: OffsetParts
   readonly #committed = new Map<string, OffsetRecord>()
   readonly #pending = new Map<string, OffsetRecord>()
+  readonly #beginnings = new Map<string, OffsetRecord>()
   #order = 0
 
   constructor(parts: OffsetParts, records: readonly OffsetRecord[]) {
@@ -57,8 +63,8 @@ export class Offsets {
   }
 
   /** The committed offset that this commit would replace. */
-  find(commit: Commit): OffsetRecord | undefined {
-    const record = this.#committed.get(keyOf(commit))
+  find(commit: Pick<Commit, 'topic' | 'topicId' | 'partition'>): OffsetRecord | undefined {
+    const record = this.#mapOf(commit).get(keyOf(commit))
     return record?.topicId === commit.topicId ? record : undefined
   }
 
@@ -96,7 +102,7 @@ export class Offsets {
   }
 
   remove(isGone: (record: OffsetRecord) => boolean): void {
-    this.#change([], this.all().filter(isGone))
+    this.#change([], [...this.all(), ...this.#beginnings.values()].filter(isGone))
   }
 
   /** Additions come first. If a crash cuts off the rest, the marker is sent again and completes the change. */
@@ -109,11 +115,12 @@ export class Offsets {
     ])
   }
 
-  #mapOf({ transaction }: OffsetRecord): Map<string, OffsetRecord> {
+  #mapOf({ partition, transaction }: Place): Map<string, OffsetRecord> {
+    if (partition === BEGINNING) return this.#beginnings
     return transaction === undefined ? this.#committed : this.#pending
   }
 }
 
-function keyOf({ topic, partition, transaction }: Commit & Pick<OffsetRecord, 'transaction'>): string {
+function keyOf({ topic, partition, transaction }: Place): string {
   return `${topic}/${partition}${transaction === undefined ? '' : `/${transaction.producerId}`}`
 }

@@ -173,12 +173,18 @@ async function checkPartitions<P extends { readonly partitionIndex: number }, T>
   return { accepted, reply }
 }
 
-/** Java's consumer retries a refused ListOffsets forever, but throws if OffsetFetch is refused. A failing controller must not hold groups up. */
-async function requireNoSet({ broker: { topics }, scope }: Call, name: string): Promise<void> {
+/** See `GroupCoordinator.firstAdded`. A failing controller must not hold groups up. */
+async function firstAddedIn(call: Call, groupId: string, name: string): Promise<number> {
+  const {
+    broker: { topics },
+    scope,
+  } = call
   const topic =
     topics.cached(scope, name) ??
     (await topics.promptly<Topic | undefined | null>(() => topics.find(scope, name), null))
+  // Java's consumer retries a refused ListOffsets forever, but throws if OffsetFetch is refused.
   if (topic?.alias?.isSet) throw unreadableSet(name)
+  return topic && topic.kind !== 'topic' ? coordinatorOf(call, groupId).firstAdded(groupId, topic) : Infinity
 }
 
 async function fetchOffsets(
@@ -189,6 +195,8 @@ async function fetchOffsets(
   const claim = { generation, memberId: memberId ?? '', instanceId: null }
   const records = await coordinatorOf(call, groupId).offsets(groupId, claim)
   const byPartition = Map.groupBy(records, ({ topic, partition }) => `${topic}/${partition}`)
+  const committedIn = (name: string, index: number): Commit | undefined =>
+    byPartition.get(`${name}/${index}`)?.find(({ transaction }) => transaction === undefined)
   if (named === null) await call.resolve(records.map(({ topic }) => topic))
   const asked =
     named ??
@@ -201,18 +209,23 @@ async function fetchOffsets(
   const afterGaps = await call.broker.passGaps(call.scope, [...new Set(wanted)])
   const topics = await call.map([...Map.groupBy(asked, (one) => one.name)], async ([name, some]) => {
     const partitionIndexes = some.flatMap((one) => one.partitionIndexes)
+    let firstAdded = Infinity
     const refusal = await codeOf(call, async () => {
       await call.requireOnTopic(name)
-      if (!byPartition.has(`${name}/${partitionIndexes[0]}`)) await requireNoSet(call, name)
+      if (partitionIndexes.some((index) => committedIn(name, index) === undefined))
+        firstAdded = await firstAddedIn(call, groupId, name)
     })
     // Clients retry this code only if the whole group has it.
     if (refusal === Code.COORDINATOR_NOT_AVAILABLE) throw noController()
+    if (refusal === Code.NOT_COORDINATOR) throw new KafkaError(refusal, `The group ${groupId} has moved`)
     const partitions = partitionIndexes.map((partitionIndex) => {
       const found = byPartition.get(`${name}/${partitionIndex}`) ?? []
       const isUnstable = requireStable && found.some(({ transaction }) => transaction !== undefined)
       const errorCode = refusal || (isUnstable ? Code.UNSTABLE_OFFSET_COMMIT : Code.NONE)
-      const record = found.find(({ transaction }) => transaction === undefined)
-      if (errorCode !== Code.NONE || record === undefined) return { ...NO_OFFSET, partitionIndex, errorCode }
+      const record = committedIn(name, partitionIndex)
+      if (errorCode !== Code.NONE) return { ...NO_OFFSET, partitionIndex, errorCode }
+      if (record === undefined)
+        return { ...NO_OFFSET, partitionIndex, committedOffset: partitionIndex < firstAdded ? -1 : 0 }
       return {
         partitionIndex,
         committedOffset: afterGaps.get(record) ?? record.offset,
