@@ -1,4 +1,5 @@
 /** The hashes of routing keys and segment names. They must match Pravega's clients and servers bit for bit. */
+import { isUtf8 } from 'node:buffer'
 import { assert } from '../base/assert.ts'
 import { type Hash128, murmur3OfText } from './murmur3.ts'
 import { primarySegmentName } from './names.ts'
@@ -9,6 +10,17 @@ const CONTAINER_MAPPER = javaHashCode('SegmentToContainerMapper')
 /** The position of a routing key in the key space [0, 1). */
 export function routingKeyHash(key: string): number {
   return fraction(murmur3OfText(key, EVENT_ROUTER))
+}
+
+/**
+ * The routing key of a stored key. Decoding would make many binary keys equal, so a key that is not UTF-8 gets one character for
+ * each byte. The lone surrogate before them is in no decoded text. See docs/formats/envelopes.md.
+ */
+export function routingKeyOf(key: string | Buffer, from = 0, to: number = key.length): string {
+  if (typeof key === 'string') return key
+  const text = key.toString('utf8', from, to)
+  const isText = !text.includes('\ufffd') || isUtf8(key.subarray(from, to))
+  return isText ? text : `\ud800${key.toString('latin1', from, to)}`
 }
 
 /** The container of a segment: a number from 0 up to, but not including, `containerCount`. */

@@ -1,6 +1,6 @@
 /** Checks a producer's batch for a stream, and turns its records into the events that each segment gets. */
 import { firstIndexWhere } from '../../base/collections/binary-search.ts'
-import { routingKeyHash } from '../../protocol/hash.ts'
+import { routingKeyHash, routingKeyOf } from '../../protocol/hash.ts'
 import { envelopesOf, eventsOf, type MeasuredBatch } from '../../protocol/kafka/batch-events.ts'
 import { copy, Records, uncompressed, VALUE_BYTES_MAX } from '../../protocol/kafka/batch.ts'
 import { badRecords, Code, KafkaError } from '../../protocol/kafka/errors.ts'
@@ -79,9 +79,7 @@ export function partOf(stored: Buffer, number: number, { hasEnvelopes, range }: 
   for (const records = new Records(batch); records.next(); ) {
     const { keyAt, keyLength } = records
     hashes.push(
-      keyLength < 0
-        ? range.low + JUST_ABOVE
-        : routingKeyHash(batch.toString('utf8', keyAt, keyAt + keyLength)),
+      keyLength < 0 ? range.low + JUST_ABOVE : routingKeyHash(routingKeyOf(batch, keyAt, keyAt + keyLength)),
     )
   }
   return { number, hashes, events: (hasEnvelopes ? envelopesOf(batch) : eventsOf(batch)).bytes }

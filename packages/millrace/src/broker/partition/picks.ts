@@ -2,7 +2,7 @@
  * A segment of a stream with metadata may have the keys of several partitions. The follower of each then picks its own events by
  * their stored keys, and the body of a run lists them.
  */
-import { routingKeyHash } from '../../protocol/hash.ts'
+import { routingKeyHash, routingKeyOf } from '../../protocol/hash.ts'
 import type { Events } from '../../protocol/kafka/envelopes.ts'
 import type { PartitionSegment } from '../../protocol/kafka/topics.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
@@ -22,7 +22,7 @@ export function pickerOf(
   )
   if (!hasEnvelopes || (low <= segment.low && segment.high <= high)) return undefined
   return (data, { keyAt, keyLength }) => {
-    const hash = keyLength < 0 ? -1 : routingKeyHash(data.toString('utf8', keyAt, keyAt + keyLength))
+    const hash = keyLength < 0 ? -1 : routingKeyHash(routingKeyOf(data, keyAt, keyAt + keyLength))
     // Events that no stored key has routed go to the segment's first partition, and so keep their order.
     if (hash <= segment.low || hash > segment.high) return low <= segment.low
     return low < hash && hash <= high

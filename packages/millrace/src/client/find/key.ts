@@ -1,7 +1,7 @@
 /** Finds the events of one key, and the segments that can hold them. */
 import { isUtf8 } from 'node:buffer'
 import { ControllerError } from '../../protocol/controller/service.ts'
-import { routingKeyHash } from '../../protocol/hash.ts'
+import { routingKeyHash, routingKeyOf } from '../../protocol/hash.ts'
 import type { KeyRange } from '../../protocol/key-range.ts'
 import { ENVELOPE_BYTES, keyBytesOf } from '../../protocol/segment/envelope.ts'
 import { invalidArgument, MillraceError } from '../errors.ts'
@@ -22,7 +22,7 @@ export class WantedKey {
     if (typeof key !== 'string' && !isBytes(key))
       throw invalidArgument(`The key to read must be a string or a Uint8Array, not ${typeof key}`)
     this.#bytes = Buffer.from(key)
-    const text = typeof key === 'string' ? key : this.#bytes.toString()
+    const text = routingKeyOf(typeof key === 'string' ? key : this.#bytes)
     this.text = isUtf8(this.#bytes) ? text : null
     this.#hash = routingKeyHash(text)
     this.#isDerived = isDerived

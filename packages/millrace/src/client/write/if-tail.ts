@@ -202,7 +202,7 @@ class ConditionalWrite<T> {
       if (refusal !== undefined) throw refusal
       return routing.hasEnvelopes ? envelopeOf(event, nowMs) : event.bytes
     })
-    const hash = this.#key === undefined ? SINGLE_ORDER : context.keyHashes.of(this.#key.toString())
+    const hash = this.#key === undefined ? SINGLE_ORDER : context.keyHashes.of(this.#key)
     const segment = routeOf(open, routing.hashOf(hash, this.#events[0]!.metadata))!
     return { target, open: open.map(({ id }) => id), segment, data: oneAppendOf(payloads, metadata.stream) }
   }

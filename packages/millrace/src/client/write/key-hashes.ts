@@ -2,7 +2,7 @@
  * A cache of routing key hashes. Keys usually repeat, and a lookup is much cheaper than hashing. The cache is bypassed
  * for a while when its hit rate is low.
  */
-import { routingKeyHash } from '../../protocol/hash.ts'
+import { routingKeyHash, routingKeyOf } from '../../protocol/hash.ts'
 
 const KEYS_MAX = 4096
 /** Longer keys are not kept, which bounds the cache at 2 MiB. */
@@ -15,7 +15,8 @@ export class KeyHashes {
   #found = 0
   #pause = 0
 
-  of(key: string): number {
+  of(given: string | Buffer): number {
+    const key = routingKeyOf(given)
     if (this.#pause > 0) {
       this.#pause--
       return routingKeyHash(key)

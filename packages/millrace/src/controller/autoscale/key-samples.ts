@@ -3,7 +3,7 @@
  * its last read. So appends pay nothing, and the segment may be on any node.
  */
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
-import { routingKeyHash } from '../../protocol/hash.ts'
+import { routingKeyHash, routingKeyOf } from '../../protocol/hash.ts'
 import type { KeyRange } from '../../protocol/key-range.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import {
@@ -77,8 +77,8 @@ export class KeySample {
     const keys = new Map<number | undefined, string | undefined>()
     const added = spreadOver(payloadsIn(data)).map(({ start, end }) => {
       const key = keyAt(data, start, end)
-      const hash = key === undefined ? undefined : routingKeyHash(key)
-      keys.set(hash, key)
+      const hash = key === undefined ? undefined : routingKeyHash(routingKeyOf(key))
+      keys.set(hash, key?.toString())
       return { hash, weight: isByBytes ? EVENT_HEADER_BYTES + end - start : 1, atMs: nowMs }
     })
     const all = [...this.#events, ...added].slice(-EVENTS_MAX)
@@ -129,13 +129,12 @@ function spreadOver<T>(all: readonly T[]): readonly T[] {
   })
 }
 
-/** Writers route a binary key by its text too. */
-function keyAt(data: Buffer, start: number, end: number): string | undefined {
+function keyAt(data: Buffer, start: number, end: number): Buffer | undefined {
   const keyStart = start + ENVELOPE_BYTES
   if (keyStart > data.length || !isEnvelope(data, start, end)) return undefined
   const keyEnd = keyStart + keyBytesOf(data, start)
   if (statedValueStartOf(data, start, end) < 0 || keyEnd < keyStart || keyEnd > data.length) return undefined
-  return data.toString('utf8', keyStart, keyEnd)
+  return data.subarray(keyStart, keyEnd)
 }
 
 /** The fewest parts of at most `shareMax`, as equal as possible. A larger key gets a part of its own. No part is empty. */

@@ -1,7 +1,5 @@
 package io.millrace.connectors;
 
-import static java.nio.charset.StandardCharsets.UTF_8;
-
 import io.millrace.serializer.Envelope;
 import io.pravega.client.segment.impl.Segment;
 import io.pravega.client.stream.impl.ByteBufferSerializer;
@@ -37,7 +35,7 @@ public final class EventWriter implements AutoCloseable {
     return new Output() {
       @Override
       public CompletableFuture<Void> write(byte[] key, ByteBuffer payload) {
-        return key == null ? events.writeEvent(payload) : events.writeEvent(new String(key, UTF_8), payload);
+        return key == null ? events.writeEvent(payload) : events.writeEvent(Envelope.routingKeyOf(key), payload);
       }
 
       @Override

@@ -1,7 +1,5 @@
 package io.millrace.connectors;
 
-import static java.nio.charset.StandardCharsets.UTF_8;
-
 import io.millrace.serializer.Envelope;
 import io.pravega.client.segment.impl.Segment;
 import io.pravega.client.segment.impl.SegmentOutputStream;
@@ -52,7 +50,7 @@ public final class Transaction implements AutoCloseable {
     byte[] key = event.key();
     Segment segment = partitioner != null && key != null
         ? partitioner.homeOf(key)
-        : begun.getStreamSegments().getSegmentForKey(key == null ? defaultKey : new String(key, UTF_8));
+        : begun.getStreamSegments().getSegmentForKey(key == null ? defaultKey : Envelope.routingKeyOf(key));
     CompletableFuture<Void> ack = new CompletableFuture<>();
     try {
       outputs.computeIfAbsent(segment, this::open).write(PendingEvent.withHeader(null, stream.payloadOf(event), ack));

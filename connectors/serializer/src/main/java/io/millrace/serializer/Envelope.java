@@ -1,9 +1,11 @@
 package io.millrace.serializer;
 
+import static java.nio.charset.StandardCharsets.ISO_8859_1;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.List;
 
 /** An event with its key, headers and time. It does not copy its arrays. docs/formats/envelopes.md has the encoding. */
@@ -37,6 +39,13 @@ public final class Envelope {
   /** A value without a key, headers or a time. */
   public static Envelope of(byte[] value) {
     return new Envelope(null, List.of(), NO_TIMESTAMP, value);
+  }
+
+  /** The routing key for {@code writeEvent} that puts a key where all other writers put it, also if it is not UTF-8. */
+  public static String routingKeyOf(byte[] key) {
+    String text = new String(key, UTF_8);
+    boolean isText = text.indexOf(0xfffd) < 0 || Arrays.equals(key, text.getBytes(UTF_8));
+    return isText ? text : Character.MIN_HIGH_SURROGATE + new String(key, ISO_8859_1);
   }
 
   /** Null if the event has none. */
