@@ -23,7 +23,8 @@ async function begin({ client }: SimBroker, topic = 't') {
     /** Sends the `nth` batch of 50 records. */
     send(nth: number, partitions = 1) {
       const baseSequence = 50 * Math.floor(nth / partitions)
-      const batch = batchOf(recordsOf(50), { ...producer, baseSequence, isTransactional: true })
+      const records = recordsOf(50).map(({ key, value }) => ({ key: `${key}-${nth % partitions}`, value }))
+      const batch = batchOf(records, { ...producer, baseSequence, isTransactional: true })
       return client.produce({ topic, partition: nth % partitions }, batch, producer)
     },
     commit: async () => (await client.request('EndTxn', 5, { ...producer, committed: true })).errorCode,

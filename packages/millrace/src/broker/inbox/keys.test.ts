@@ -1,9 +1,11 @@
-import { deepStrictEqual, ok } from 'node:assert/strict'
+import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { toArray } from '../../base/concurrency/queues.ts'
 import { codecs } from '../../client/codecs.ts'
 import { encodeBatch } from '../../protocol/kafka/batch.ts'
+import { Code } from '../../protocol/kafka/errors.ts'
 import { range } from '../../test-support/harness/values.ts'
+import { batchOf } from '../../test-support/kafka/batches.ts'
 import { succeeded } from '../../test-support/kafka/client.ts'
 import { withBroker } from '../../test-support/kafka/sim-broker.ts'
 
@@ -42,5 +44,45 @@ test(
         roundsOf(nth),
       )
     }
+  }),
+)
+
+test(
+  'stream keys: a transaction cannot send a key to a second partition',
+  withBroker(async (broker) => {
+    const { store, client } = broker
+    const stream = store.stream('default/t', { codec: codecs.text })
+    await Promise.all([
+      stream.create(),
+      store.stream('default/other').create(),
+      broker.createTopic('topic', 2),
+    ])
+    const transactionalId = 'tx'
+    const asked = { transactionalId, transactionTimeoutMs: 60_000 }
+    let producer = succeeded(await client.request('InitProducerId', 5, asked))
+    const send = (topic: string, partition: number, baseSequence: number, keys: (string | null)[]) => {
+      const records = keys.map((key) => ({ key, value: `${key} ${partition}` }))
+      const batch = batchOf(records, { ...producer, baseSequence, isTransactional: true, gzip: true })
+      return client.produce({ topic, partition }, batch, { transactionalId })
+    }
+    const end = async (committed: boolean): Promise<void> => {
+      const response = await client.request('EndTxn', 5, { ...producer, transactionalId, committed })
+      producer = { ...producer, ...succeeded(response) }
+    }
+    succeeded(await send('t', 0, 0, ['a', null]))
+    succeeded(await send('t', 1, 0, ['b', null]))
+    succeeded(await send('t', 0, 2, ['a']))
+    succeeded(await send('other', 1, 0, ['a']))
+    for (const partition of [0, 1]) succeeded(await send('topic', partition, 0, ['a']))
+    const refused = await send('t', 1, 2, ['c', 'a'])
+    strictEqual(refused.errorCode, Code.POLICY_VIOLATION)
+    match(refused.errorMessage!, /partitions 0 and 1 of t.* partitioner that hashes the key/)
+    await end(false)
+    succeeded(await send('t', 1, 0, ['a']))
+    await end(true)
+    deepStrictEqual(
+      (await toArray(stream.read({ until: 'tail' }))).map(({ value }) => value),
+      ['a 1'],
+    )
   }),
 )

@@ -2,7 +2,7 @@
 import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import { routingKeyHash, routingKeyOf } from '../../protocol/hash.ts'
 import { envelopesOf, eventsOf, type MeasuredBatch } from '../../protocol/kafka/batch-events.ts'
-import { copy, Records, uncompressed, VALUE_BYTES_MAX } from '../../protocol/kafka/batch.ts'
+import { copy, headerOf, Records, uncompressed, VALUE_BYTES_MAX } from '../../protocol/kafka/batch.ts'
 import { badRecords, Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { KeyRange } from '../../protocol/key-range.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
@@ -18,9 +18,25 @@ const JUST_ABOVE = 1e-13
 
 type Stream = Pick<OrderLog, 'topic' | 'hasEnvelopes' | 'range'>
 
+/** How many keys are checked in one transaction, and in all of a broker. Each takes about 70 bytes. */
+export const CLAIMED_KEYS = { each: 10_000, all: 120_000 } as const
+
+/** The hashes of the keys that a batch of a transaction sends to a partition of a stream. */
+export interface KeyClaim {
+  /** These three name the transaction. */
+  readonly id: string
+  readonly producerId: number
+  readonly number: number
+  readonly topic: string
+  readonly partition: number
+  readonly hashes: readonly number[]
+}
+
 export interface CheckedBatch extends MeasuredBatch {
   /** Of the keys and values. It leaves out the timestamps, because a client may set new ones for a retry. */
   readonly digest: number
+  /** The distinct hashes of the first keys. Empty outside a transaction. */
+  readonly hashes: readonly number[]
 }
 
 /** Some events of one batch, in their order. `number` is the batch's event number in every segment. */
@@ -35,6 +51,8 @@ export interface Part {
 export function checkForStream(batch: Buffer, { topic, hasEnvelopes }: Stream): CheckedBatch {
   const records = new Records(batch)
   const view = viewOf(records.input)
+  const hashes = new Set<number>()
+  const hashesMax = headerOf(batch).isTransactional ? CLAIMED_KEYS.each : 0
   let [eventBytes, eventCount, digest] = [0, 0, 0]
   for (; records.next(); eventCount++) {
     const { keyAt, keyLength, valueAt, valueLength, metadataBytes } = records
@@ -52,11 +70,22 @@ export function checkForStream(batch: Buffer, { topic, hasEnvelopes }: Stream): 
     if (payloadBytes > VALUE_BYTES_MAX) throw tooLarge('A record', VALUE_BYTES_MAX - ENVELOPE_BYTES)
     eventBytes += EVENT_HEADER_BYTES + payloadBytes
     digest = mixed(mixed(digest, view, keyAt, keyLength), view, valueAt, valueLength)
+    if (keyLength >= 0 && hashes.size < hashesMax)
+      hashes.add(routingKeyHash(routingKeyOf(records.input, keyAt, keyAt + keyLength)))
   }
   if (eventBytes > BATCH_EVENTS_BYTES_MAX) throw tooLarge('The events of a batch', BATCH_EVENTS_BYTES_MAX)
   const { minTimestamp, maxTimestamp, hasNullKey, maxRecordBytes } = records
   digest >>>= 0
-  return { eventBytes, eventCount, minTimestamp, maxTimestamp, hasNullKey, maxRecordBytes, digest }
+  return {
+    eventBytes,
+    eventCount,
+    minTimestamp,
+    maxTimestamp,
+    hasNullKey,
+    maxRecordBytes,
+    digest,
+    hashes: [...hashes],
+  }
 }
 
 function mixed(digest: number, view: DataView, from: number, length: number): number {

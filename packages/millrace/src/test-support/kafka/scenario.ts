@@ -319,8 +319,16 @@ class Scenario {
   }
 
   async #fill(producer: Producer, part: Part): Promise<boolean> {
-    for (let left = this.#world.random.between(1, 3); left > 0; left--)
-      await this.#send(producer, this.#anyPartition(), part.sequence, () => part.outcome)
+    const { random } = this.#world
+    // A stream refuses a transaction that sends a key to two partitions. The next transaction may choose another one.
+    const partitions = range(0, KEYS).map(() => random.integer(this.#partitions.orders))
+    for (let left = random.between(1, 3); left > 0; left--) {
+      let where = this.#anyPartition()
+      const isStream = where.topic === 'orders' && this.#kind !== 'topic'
+      if (isStream) where = { ...where, partition: random.pick(partitions) }
+      const keys = range(0, KEYS).filter((key) => !isStream || partitions[key] === where.partition)
+      await this.#send(producer, where, part.sequence, () => part.outcome, keys)
+    }
     return true
   }
 
@@ -346,18 +354,24 @@ class Scenario {
     where: TopicPartition,
     sequence: string,
     outcomeOfBatch: () => Outcome,
+    keysOfTransaction?: readonly number[],
   ): Promise<void> {
     const { random } = this.#world
     const { topic, partition } = where
     const lane = `${sequence}/${topic}-${partition}`
     const sentOf = (key: string): Omit<Sent, 'outcome'> =>
       topic === 'orders' && this.#kind !== 'topic'
-        ? { topic, key, hasNoKey: this.#kind === 'plain', sequence: `${lane}/${key}` }
+        ? {
+            topic,
+            key,
+            hasNoKey: this.#kind === 'plain',
+            sequence: `${keysOfTransaction ? sequence : lane}/${key}`,
+          }
         : { topic, key, partition, sequence: lane }
     const batch = (): Value[] => {
       const outcome = outcomeOfBatch()
       return range(0, random.between(1, 3)).map(() =>
-        this.#newValue({ ...sentOf(`key-${random.integer(KEYS)}`), outcome }),
+        this.#newValue({ ...sentOf(`key-${random.pick(keysOfTransaction ?? range(0, KEYS))}`), outcome }),
       )
     }
     return producer.send(where, range(0, random.pick([1, 1, 2, 5])).map(batch))

@@ -159,6 +159,7 @@ class Writer {
   readonly #keys: string
   readonly #inFlight: Written[] = []
   #producer: Producer | undefined
+  readonly #partitionsOfKeys = new Map<number, number>()
 
   constructor(run: Run, feed: Feed, random: SimRandom, kind: Kind) {
     this.#run = run
@@ -230,6 +231,7 @@ class Writer {
     this.#producer ??= await this.#newProducer()
     const producer = this.#producer
     const topic = this.#feed.name
+    this.#partitionsOfKeys.clear()
     const partitions = await this.#site.kafka.partitionsOf(topic)
     if (this.#feed.partitions.length > 1) this.#feed.mayHaveMisplacedKeys = true
     const send = async (outcome?: Outcome): Promise<void> => {
@@ -296,8 +298,12 @@ class Writer {
     const isGrowing = counts.length > 1
     let number = this.#random.integer(this.#random.pick([3, 30]))
     const takesAnyKey = compaction === undefined && !this.#run.hasOrderedQueue(this.#feed)
-    // All writers of a stream share its keys, and Kafka's send them to any partition.
-    if (kind !== 'topic') return { key: `key ${number}`, partitions: undefined }
+    // All writers of a stream share its keys, and Kafka's send them to any partition, but to only one in a transaction.
+    if (kind !== 'topic') {
+      while ((this.#partitionsOfKeys.get(number) ?? partition) !== partition) number++
+      if (partition !== undefined) this.#partitionsOfKeys.set(number, partition)
+      return { key: `key ${number}`, partitions: undefined }
+    }
     if (isGrowing && partition !== undefined && takesAnyKey)
       return { key: `${this.#name} ${partition}.${number}`, partitions: undefined }
     // Partitions are compacted one by one, so a compacted key must not move when the topic grows.
@@ -330,7 +336,8 @@ class Writer {
       const record: Written = {
         id,
         key,
-        sequence: feed.kind === 'topic' ? key : `${this.#name} ${partition}`,
+        sequence:
+          feed.kind === 'topic' ? key : `${this.#name} ${this.#kind.isTransactional ? '' : partition}`,
         protocol,
         partitions,
         partitionCounts: feed.partitions,
