@@ -1,11 +1,12 @@
 import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { showProblem } from '../../protocol/admin/activity.ts'
+import { range } from '../../test-support/harness/values.ts'
 import { succeeded } from '../../test-support/kafka/client.ts'
 import { configureGroup, ShareConsumer } from '../../test-support/kafka/share-consumer.ts'
 import { type SimBroker, withBroker } from '../../test-support/kafka/sim-broker.ts'
 
-/** Three consumers of the topic `t`. The result lets them settle, and gives the group's problems. */
+/** Three consumers of the topic `t`. The result lets them settle, and gives the group's problems. They commit all records. */
 function consumers({ client, server, world }: SimBroker): () => Promise<readonly string[]> {
   const members = ['a', 'b', 'c'].map((memberId) => ({
     memberId,
@@ -23,6 +24,17 @@ function consumers({ client, server, world }: SimBroker): () => Promise<readonly
       }
       await world.sleep(5000)
     }
+    const partitions = (await client.valuesByPartition('t')).map(({ length }, partitionIndex) => ({
+      partitionIndex,
+      committedOffset: length,
+    }))
+    const commit = {
+      groupId: 'g',
+      memberId: 'a',
+      generationIdOrMemberEpoch: members[0]!.memberEpoch,
+      topics: [{ name: 't', partitions }],
+    }
+    succeeded((await client.request('OffsetCommit', 9, commit)).topics[0]!.partitions[0]!)
     const controller = server.connectController()
     const { info } = await controller.describeKafkaGroup({ scope: 'default', group: 'g' })
     strictEqual(info!.state, 'Stable')
@@ -71,5 +83,25 @@ test(
   withBroker(async (broker) => {
     await broker.createTopic('t', 1)
     deepStrictEqual(await consumers(broker)(), [])
+  }),
+)
+
+test(
+  'kafka group problems: events without a key reach one consumer, until the stream is scaled',
+  withBroker(async (broker) => {
+    const stream = broker.store.stream<number>('default/t', { key: null })
+    await stream.create()
+    const problems = consumers(broker)
+    await stream.writeAll(range(0, 999))
+    deepStrictEqual(await problems(), [])
+    await stream.write(999)
+    match(
+      (await problems()).join(),
+      /^single-partition: .* all its records are in partition 0\. .*`millrace stream scale default\/t 8`/,
+    )
+    await stream.scale(8)
+    for (const value of range(0, 200)) await stream.write(value)
+    deepStrictEqual(await problems(), [])
+    ok((await broker.client.valuesByPartition('t')).every(({ length }) => length > 0))
   }),
 )
