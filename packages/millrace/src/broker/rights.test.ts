@@ -623,6 +623,19 @@ test(
 )
 
 test(
+  'kafka rights: Metadata fixes the partitions of a stream that scales only for a reader or a writer',
+  withUsers(async (broker, logIn, admin) => {
+    await admin.request('DeleteTopics', 6, { topics: [{ name }] })
+    await broker.store.stream(name).create()
+    const { topics } = await broker.server.broker()
+    for (const topic of ['describe', 'write'] as const) {
+      await (await logIn(topic, only({ topic }))).request('Metadata', 12, { topics: [{ name }] })
+      equal((await topics.current('default', name))!.isFixed, topic === 'write')
+    }
+  }),
+)
+
+test(
   'kafka rights: a Fetch by id needs `read`, and neither reveals a hidden topic nor reaches another scope',
   withUsers(async (broker, logIn, admin) => {
     const idOf = async (topic: string): Promise<string> =>

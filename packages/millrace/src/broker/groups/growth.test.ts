@@ -99,3 +99,20 @@ test(
     }
   }),
 )
+
+test(
+  'growth: a stream keeps the partitions that Metadata has reported for its name',
+  withBroker(async ({ store, client }) => {
+    const countOf = async (name: string | undefined): Promise<number[]> => {
+      const { topics } = await client.request('Metadata', 9, {
+        topics: name === undefined ? null : [{ name }],
+      })
+      return topics.map(({ partitions }) => partitions.length)
+    }
+    const streams = ['listed', 'named'].map((name) => store.stream(`default/${name}`))
+    for (const stream of streams) await stream.create()
+    deepStrictEqual([await countOf(undefined), await countOf('named')], [[8, 8], [8]])
+    for (const [nth, stream] of streams.entries()) await stream.queue(`jobs-${nth}`).create()
+    deepStrictEqual([await countOf('listed'), await countOf('named')], [[1], [8]])
+  }),
+)

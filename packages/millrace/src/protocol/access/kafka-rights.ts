@@ -44,7 +44,8 @@ export const API_RIGHTS: Readonly<Record<ApiName, KafkaRights>> = {
   SaslAuthenticate: { beforeLogin: true },
   DescribeCluster: ANY_USER,
   FindCoordinator: ANY_USER,
-  Metadata: { topic: 'describe', newTopic: 'update' },
+  // Only of a stream that it names, and that scales automatically. Partitions can share its segments, so it still scales freely.
+  Metadata: { topic: 'describe', newTopic: 'update', fixesPartitions: true },
 
   Produce: { topic: 'write', fixesPartitions: true },
   Fetch: { topic: 'read', fixesPartitions: true },

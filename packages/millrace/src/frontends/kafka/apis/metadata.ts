@@ -35,7 +35,7 @@ export const METADATA_APIS: Handlers = {
       const topic = found.get(name)
       if (topic === undefined && !isFresh) throw noController()
       call.requireOnStream(name, topic?.stream)
-      if (topic !== undefined) return topic
+      if (topic !== undefined) return isFresh ? withFixedPartitions(call, topic) : topic
       if (!mayCreate || !call.may('newTopic', name)) throw unknownTopic(name)
       if (++creations > CREATED_MAX) throw new KafkaError(Code.LEADER_NOT_AVAILABLE, 'Ask again')
       const created = await createTopic(call, {
@@ -94,6 +94,19 @@ export const METADATA_APIS: Handlers = {
     }
     return call.version < 4 ? find(key) : { coordinators: coordinatorKeys.map(find) }
   },
+}
+
+/** A client keeps the count that it is told, and a queue's first use would lower that of a stream that scales. */
+async function withFixedPartitions(call: Call, topic: Topic): Promise<Topic> {
+  const { scope, stream, name, isElastic, isFixed, mirrorOf } = topic
+  if (isFixed || !isElastic || mirrorOf !== undefined || !call.mayFixPartitions(name)) return topic
+  const { env, topics } = call.broker
+  const fix = async (): Promise<Topic> => {
+    await env.topics('open', { scope, stream, id: (topic.alias ?? topic).id, partition: 0 })
+    return (await topics.current(scope, name)) ?? topic
+  }
+  // A full disk or a slow controller must not hide the stream.
+  return topics.promptly(fix, topic).catch(() => topic)
 }
 
 /** Null if the client asks by id. Java's client sends an empty name with it, and others send none. */
