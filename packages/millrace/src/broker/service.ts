@@ -384,7 +384,7 @@ class Service implements TopicService {
     const count = partitions.length
     const note = topic.isCut
       ? `The stream keeps at least ${count} segments, because each partition needs its own.`
-      : `The ${count} partitions share segments until a Kafka write or a split cuts those. A quota, a guarantee, a seal, a mirror or fixed scaling can forbid that.`
+      : `The ${count} partitions share segments until a Kafka producer writes or the stream splits. They go on sharing if the stream is sealed, fixed or a mirror, has a guarantee, or is near its quota.`
     return { ...info, partitions, ...(topic.kind !== 'topic' && count > 1 && { note }) }
   }
 
