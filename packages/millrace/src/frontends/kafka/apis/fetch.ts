@@ -1,5 +1,5 @@
 /** Fetch and ListOffsets. There are no fetch sessions: clients then send full requests (KIP-227). */
-import { untilAborted } from '../../../base/concurrency/waiting.ts'
+import { orAborted, untilAborted } from '../../../base/concurrency/waiting.ts'
 import type { RequestOf } from '../../../protocol/kafka/codec.ts'
 import { Code, isKafkaError, KafkaError } from '../../../protocol/kafka/errors.ts'
 import { isRepeated } from '../../../protocol/kafka/repeats.ts'
@@ -25,6 +25,8 @@ const READS_AT_ONCE = 256
 export const WAIT_MS_MAX = 60_000
 /** How long a request waits for a partition that is moving or catching up. */
 const OPEN_MS = 10_000
+/** How long a Fetch at a mirror waits to learn the lengths of segments on other nodes. */
+const BACKLOG = { ms: 1000, code: Code.REQUEST_TIMED_OUT }
 
 type PartitionReply = NonNullable<NonNullable<Reply<'Fetch'>['responses']>[number]['partitions']>[number]
 
@@ -44,6 +46,8 @@ interface Fetch {
   /** What the partition had when the batches were read. */
   base?: Base | undefined
   error?: unknown
+  /** Whether a mirror has events after these that wait for their offsets. */
+  isBehind?: boolean
 }
 
 export const FETCH_APIS: Handlers = {
@@ -127,6 +131,17 @@ export const FETCH_APIS: Handlers = {
       if (!isDone && !fetches.some((fetch) => hasNews(fetch, isCommitted)))
         await untilChanged(call, fetches, waitMs)
     }
+    const mirrored = fetches.filter(({ view, next }) => view && isMirroredStream(view) && next >= view.stable)
+    if (mirrored.length > 0)
+      await call.mapAll(mirrored, async (fetch) => {
+        const backlog = fetch.view!.partition.follower.backlogOfCopy()
+        fetch.isBehind = await call
+          .withTimeout(BACKLOG, (signal) => orAborted(backlog, signal))
+          .then(
+            (isBehind) => isBehind(),
+            () => true,
+          )
+      })
     if (call.isRevoked) for (const fetch of fetches) checkAgain(call, fetch)
     tenants.chargeRead(scope, bytes)
     return {
@@ -153,6 +168,11 @@ export const FETCH_APIS: Handlers = {
       try {
         const found = await call.withTimeout({ ms: OPEN_MS, code: notYet }, async (signal) => {
           const view = await call.open(topic, partitionIndex, signal)
+          if (timestamp !== TIMESTAMP.earliest && isMirroredStream(view)) {
+            const { log, follower } = view.partition
+            const isBehind = await orAborted(follower.backlogOfCopy(), signal)
+            while (isBehind()) await log.changes.next(log.signal, signal)
+          }
           return offsetAt(broker, view, timestamp, {
             isCommitted: isolationLevel === READ_COMMITTED,
             signal,
@@ -170,6 +190,10 @@ export const FETCH_APIS: Handlers = {
     }))
     return { topics: replies }
   },
+}
+
+function isMirroredStream({ partition: { log } }: View): boolean {
+  return log.isCopy && !log.isTopic
 }
 
 /** Whether `readInto` would find records or an error. */
@@ -309,7 +333,7 @@ function replyOf(call: Call, fetch: Fetch, isCommitted: boolean): PartitionReply
     }
   const { start, end, stable, logStart } = view!
   // A consumer takes the high watermark for the end, as `kcat -e` does. So it counts one of the events that have no offset yet.
-  const waiting = view!.partition.follower.isBehind ? 1 : 0
+  const waiting = fetch.isBehind || view!.partition.follower.isBehind ? 1 : 0
   return {
     partitionIndex,
     highWatermark: end + waiting,
