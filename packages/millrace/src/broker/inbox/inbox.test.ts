@@ -240,31 +240,34 @@ test(
   }),
 )
 
-test('inbox: a planned promotion hands over the producers, there and back', () =>
-  simulate(1, async (world) => {
-    const sites = await SimSites.start(world, ['eu', 'us'], {
-      settings: (host) => ({ listen: { kafka: { address: { host, port: 9092 } } } }),
-    })
-    const [eu, us] = [sites.at('eu'), sites.at('us')]
-    await eu.store.site('us').add({ uri: us.uri })
-    await us.store.site('eu').add({ uri: eu.uri })
-    const produce = async (host: string, ...rounds: number[]): Promise<void> => {
-      const client = await KafkaClient.connect(world.node('kafka').host, { host, port: 9092 })
-      for (const nth of rounds) succeeded(await client.produce('t', batchOfRound(nth)))
-    }
-    await streamOf(eu).create()
-    await produce('eu', 0)
-    await us.store.mirror('default/t').create({ from: 'eu' })
-    await sites.until(async () => (await us.store.mirrors())[0]?.isComplete)
-    await produce('eu', 1)
-    await us.store.mirror('default/t').promote()
-    await rejects(produce('eu', 2), /read-only mirror/)
-    await produce('us', 1, 2, 3)
-    await eu.store.mirror('default/t').promote()
-    await produce('eu', 3, 4)
-    deepStrictEqual(await orders(eu), ['01234'])
-    await sites.close()
-  }).then(() => undefined))
+for (const force of [false, true])
+  test(`inbox: a planned promotion hands over the producers, there and back${force ? ' by force' : ''}`, () =>
+    simulate(1, async (world) => {
+      const sites = await SimSites.start(world, ['eu', 'us'], {
+        settings: (host) => ({ listen: { kafka: { address: { host, port: 9092 } } } }),
+      })
+      const [eu, us] = [sites.at('eu'), sites.at('us')]
+      await eu.store.site('us').add({ uri: us.uri })
+      await us.store.site('eu').add({ uri: eu.uri })
+      const produce = async (host: string, ...rounds: number[]): Promise<void> => {
+        const client = await KafkaClient.connect(world.node('kafka').host, { host, port: 9092 })
+        for (const nth of rounds) succeeded(await client.produce('t', batchOfRound(nth)))
+      }
+      await streamOf(eu).create()
+      await produce('eu', 0)
+      await us.store.mirror('default/t').create({ from: 'eu' })
+      await sites.until(async () => (await us.store.mirrors())[0]?.isComplete)
+      await produce('eu', 1)
+      await us.store.mirror('default/t').promote()
+      await rejects(produce('eu', 2), /read-only mirror/)
+      await produce('us', 1, 2, 3)
+      if (force) await world.sleep(30_000)
+      await eu.store.mirror('default/t').promote({ force })
+      // A forced promotion cannot tell a retry.
+      await produce('eu', ...(force ? [4] : [3, 4]))
+      deepStrictEqual(await orders(eu), ['01234'])
+      await sites.close()
+    }).then(() => undefined))
 
 test(
   'inbox: a plain stream refuses headers and tombstones, and names the topic as the alternative',

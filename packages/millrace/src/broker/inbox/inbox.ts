@@ -158,7 +158,10 @@ export class Inbox {
   /** Copies the producer from the partition's order log, where a switch or a promotion may have left it. It stays there for the next one. */
   inherit(id: number): void {
     const known = this.#owner.log.state.producers.get(id)
-    if (known !== undefined && hasLaterBatch(known, this.log.state.producers.get(id)))
+    if (known === undefined) return
+    const own = this.log.state.producers.get(id)
+    const isStale = known.mayHaveGap && own !== undefined && !own.mayHaveGap && !hasLaterBatch(own, known)
+    if (isStale || hasLaterBatch(known, own))
       this.log.append({ kind: Kind.producers, body: Buffer.from(JSON.stringify([[id, known]])) })
   }
 
