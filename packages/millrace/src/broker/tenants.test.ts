@@ -99,6 +99,21 @@ test(
 )
 
 test(
+  'kafka tenants: the write rate does not count the delivery of a record again',
+  withBroker(
+    async ({ store, client, world }) => {
+      await store.stream('t').create({ scaling: { segments: 1 } })
+      await store.scope('default').update({ quota: { writeBytesPerSecond: RATE } })
+      const startMs = world.nowMs
+      for (let nth = 0; nth < 30; nth++) succeeded(await client.produce('t', [VALUE]))
+      const ms = world.nowMs - startMs
+      ok(ms > 4000 && ms < 7000, `600 KB took ${ms} ms`)
+    },
+    { capacity: 100 * RATE },
+  ),
+)
+
+test(
   'kafka tenants: the write rate counts the compressed batches of a topic',
   withBroker(async (broker) => {
     const { client, world } = broker

@@ -87,11 +87,21 @@ export class Router {
 }
 
 /** Serves `deliver` on the node that has the segment. The inbox has checked the quota, the rate and the schema. */
-export async function storeDelivery(
+export async function storeDelivery(env: BrokerEnv, delivery: Delivery): Promise<{ last: number }> {
+  const { tenants, tasks } = env
+  if (tenants.capacity === undefined) return append(env, delivery)
+  const turn = await tenants.turn(delivery.segment, bytesOf(delivery.parts), tasks.signal, true)
+  return append(env, delivery).finally(turn?.end)
+}
+
+function bytesOf(parts: Delivery['parts']): number {
+  return parts.reduce((sum, { events }) => sum + events.length, 0)
+}
+
+async function append(
   { store, host, tasks }: BrokerEnv,
   { segment: name, writerId, parts }: Delivery,
 ): Promise<{ last: number }> {
-  const bytesOf = (some: Delivery['parts']): number => some.reduce((sum, one) => sum + one.events.length, 0)
   while (store.diskSpace(bytesOf(parts)) === 'wait') await sleep(host.clock, POLL_MS, tasks.signal)
   const container = store.containerOf(name)
   const { failure } = container

@@ -249,8 +249,10 @@ export class Inbox {
     const { container, entries } = log
     const { writer, epoch } = this.#due.next!
     const parts: Part[] = []
+    // A delivery takes one turn, and guaranteed writes queue behind it in the log.
+    const bytesMax = Math.min(ROUND_BYTES, (log.env.tenants.capacity ?? Infinity) / 10)
     let [taken, bytes] = [0, 0]
-    for (; taken < this.#due.length && bytes < ROUND_BYTES; taken++) {
+    for (; taken < this.#due.length && bytes < bytesMax; taken++) {
       const due = this.#due.at(taken)!
       if (due.writer !== writer || due.epoch !== epoch || due.dueAt > entries.segment.durableLength) break
       await reserve(due.end - due.position)

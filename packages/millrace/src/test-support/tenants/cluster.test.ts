@@ -2,6 +2,7 @@ import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { sleep } from '../../base/concurrency/waiting.ts'
 import { totalLength } from '../../base/parsing/received-bytes.ts'
+import { routingKeyHash } from '../../protocol/hash.ts'
 import { onObjects } from '../archive/archive-checks.ts'
 import { SimCluster, type SimNodeSettings } from '../cluster/sim-cluster.ts'
 import { range } from '../harness/values.ts'
@@ -50,15 +51,17 @@ async function contend(world: World, { nodes = ['a'], segments = 1, uploadMs = 0
   const loads = new Loads(world.node('shop').host)
   const send: Send = (event) => orders.write(event)
   const clients = {
-    Millrace(name: string): Send[] {
+    Millrace(name: string, _key?: string): Send[] {
       const flood = bytesOf(cluster.client(name), 'default/flood')
       return range(0, segments).map((key) => (event) => flood.write(event, { key: `${name} ${key}` }))
     },
-    Kafka(name: string): Send[] {
+    Kafka(name: string, key?: string): Send[] {
       const router = new Router(world.node(name).host, nodes)
       return range(0, segments).map((partition) => (value) => {
         const where = { topic: 'flood', partition }
-        return router.call(where, (client) => client.produce(where, [{ value }]))
+        return router.call(where, (client) =>
+          client.produce(where, [{ value, ...(key !== undefined && { key }) }]),
+        )
       })
     },
   }
@@ -70,9 +73,9 @@ async function contend(world: World, { nodes = ['a'], segments = 1, uploadMs = 0
     send,
     start,
     steady: () => loads.steady(send, guarantee, guarantee / 25),
-    flood: (kind: keyof typeof clients, count: number, eventBytes: number) =>
+    flood: (kind: keyof typeof clients, count: number, eventBytes: number, key?: string) =>
       loads.greedy(
-        range(0, count).flatMap((nth) => clients[kind](`greedy${nth}`)),
+        range(0, count).flatMap((nth) => clients[kind](`greedy${nth}`, key)),
         eventBytes,
       ),
     async checkKept(writer: Load, ms: number, warmUpMs = 3000) {
@@ -148,6 +151,26 @@ slowTest(
     })
   },
 )
+
+test("guarantees: Kafka's producers on all nodes take turns on the node that stores their key", async () => {
+  await simulate(1, async (world) => {
+    const setup = { capacity: 200_000, segments: 6, nodes: ['a', 'b', 'c'] }
+    const { cluster, store, flood, steady, checkKept } = await contend(world, setup)
+    await world.sleep(30_000)
+    const ownerOf = (segment: string) =>
+      [...cluster.servers.values()].find((server) => !server.store.containerOf(segment).failure)
+    const { segments } = (await store.stream('default/flood').info()).topology
+    const hot = segments.find(
+      ({ id }) => ownerOf(`default/flood/${id}`) === ownerOf('shop/orders/0.#epoch.0'),
+    )!
+    const isHot = (key: string): boolean =>
+      routingKeyHash(key) > hot.range.low && routingKeyHash(key) < hot.range.high
+    flood('Kafka', 8, 32_000, range(0, 1000).map(String).find(isHot))
+    await checkKept(steady(), 30_000, 15_000)
+    const { bytes } = await store.stream('default/flood').info()
+    ok(bytes > 2e6, `Only ${bytes} bytes were delivered`)
+  })
+})
 
 // These last long enough for the nodes to compact their journals.
 for (const kind of ['Millrace', 'Kafka'] as const) {
