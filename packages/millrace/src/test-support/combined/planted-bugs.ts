@@ -19,7 +19,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     edits: [['mirrors/topics.ts', 'if (isCompacted(topic.configs)) {', '{']],
   },
   "a promotion repeats the former source's deletions": {
-    seed: 38,
+    seed: 1012,
     symptom: /lost: the stream/,
     edits: [
       ['broker/partition/state.ts', 'this.hasForeignStart = true', '{}'],
@@ -36,7 +36,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     edits: [['protocol/era.ts', 'return one !== other &&', 'return false &&']],
   },
   'retention does not wait for a queue': {
-    seed: 11,
+    seed: 5,
     symptom: /(deleted|skipped): queues/,
     edits: [['broker/queues/holds.ts', 'return first\n', 'return undefined\n']],
   },
@@ -46,7 +46,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     edits: [['broker/queues/partition-queue.ts', 'records[at]?.offset ?? end', 'end']],
   },
   'retention.bytes does not wait for a group': {
-    seed: 26,
+    seed: 7049,
     symptom: /deleted: group/,
     edits: [['controller/calls/topics.ts', "excess ? 'retention' : 'deleteRecords'", "'deleteRecords'"]],
   },
@@ -56,7 +56,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     edits: [['broker/queues/operations/cancel.ts', 'cursor.cancelled = cancelled', '']],
   },
   'an ordered queue does not wait for the jobs from before a growth': {
-    seed: 61,
+    seed: 5,
     symptom: /disorder: queues/,
     edits: [['broker/queues/order/generations.ts', 'if (!this.#applies) return Infinity', 'return Infinity']],
   },
@@ -71,7 +71,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     edits: [['broker/queues/monitoring/history.ts', 'earlier + jobs.totals.acked', 'done.length']],
   },
   'a worker starts all its handlers in one turn of the event loop': {
-    seed: 127,
+    seed: 60,
     symptom: /(starved|rewound|overlap): queues/,
     edits: [['client/queue/pacer.ts', 'return this.#wasShort && nowMs < this.#turnEndMs', 'return true']],
   },
@@ -127,7 +127,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     edits: [['client/metadata/mirror.ts', 'members, policy, writesTo', 'members, writesTo']],
   },
   'the mirror of a topic skips a gap': {
-    seed: 38,
+    seed: 244,
     symptom: /lost: the stream/,
     edits: [['mirrors/copying/copier.ts', 'if (hasGap) throw', 'if (hasGap && !round.topic) throw']],
   },
