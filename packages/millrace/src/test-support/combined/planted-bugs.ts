@@ -14,8 +14,8 @@ interface Bug {
 
 export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
   'a mirror drops the entries that its source has dropped': {
-    seed: 41,
-    symptom: /lost: the topic/,
+    seed: 997,
+    symptom: /lost: the topic|are lost: .*#kafka\.log/,
     edits: [['mirrors/topics.ts', 'if (isCompacted(topic.configs)) {', '{']],
   },
   "a promotion repeats the former source's deletions": {
