@@ -193,6 +193,8 @@ async function splitAndMerge(run: Run, feed: Feed, random: SimRandom, name = '')
         () => true,
         (error: unknown) => {
           if (isMillraceError(error) && ['segment-not-open', 'conflict'].includes(error.code)) return false
+          // Half of a segment that is not cut yet can have the keys of several partitions.
+          if (isMillraceError(error) && error.message.includes('would span more than one')) return false
           throw error
         },
       )
