@@ -229,7 +229,7 @@ test(
     const scaled = await run(['stream', 'scale', 'shop/orders', '4'])
     strictEqual(scaled.stdout, 'The stream shop/orders now has 4 segments, in epoch 1\n')
     await run(['stream', 'create', 'shop/clicks'])
-    match((await run(['stream', 'scale', 'shop/clicks', '4'])).stdout, /will merge .* --segments-min 4\n$/)
+    match((await run(['stream', 'scale', 'shop/clicks', '4'])).stdout, /may merge .* --segments-min 4\n$/)
     const updated = await run(['stream', 'update', 'shop/orders', '--segments', '2'])
     strictEqual(updated.stdout, 'Updated the stream shop/orders\n')
     const { stdout } = await run(['stream', 'describe', 'shop/orders', '--epochs'])

@@ -314,7 +314,7 @@ async function scale(terminal: Terminal, name: string, to: string, options: Opti
   const text = `The stream ${stream} now has ${segments}, in epoch ${topology.epoch}`
   const { scaling = { segments: 1 } } = policy
   const mayMerge = !('segments' in scaling) && Number(to) > (scaling.segmentsMin ?? 1)
-  const advice = `. Auto-scaling will merge those that the load does not need. To keep them, set --segments-min ${to}`
+  const advice = `. Auto-scaling may merge those that neither the load nor Kafka's partitions need. To keep them, set --segments-min ${to}`
   await terminal.result(options, { stream, ...topology }, mayMerge ? text + advice : text)
 }
 
