@@ -195,6 +195,17 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The reader group {{ $labels.scope }}/{{ $labels.group }} is {{ $value | humanizeDuration }} behind. Check its readers or add more. Delete the group if it is abandoned.
+      - alert: MillraceWatermarkStalled
+        # The lag is high during a replay or an import of old events too, but then it falls.
+        # The series moves between the nodes of a cluster.
+        expr: >-
+          max without (instance) (millrace_group_watermark_lag_seconds) > 300
+          unless max without (instance) (millrace_group_watermark_lag_seconds)
+          < max without (instance) (millrace_group_watermark_lag_seconds offset 5m)
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: The windows of the reader group {{ $labels.scope }}/{{ $labels.group }} are {{ $value | humanizeDuration }} overdue, and it is not catching up. Run "millrace group describe" for what its watermark waits for.
       - alert: MillraceHandlerStuck
         # The series moves between the nodes of a cluster, and is absent for a moment after a snapshot of the group's state.
         expr: max without (instance) (max_over_time(millrace_group_problem{problem="handler-stuck"}[2m])) > 0

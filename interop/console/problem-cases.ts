@@ -1,6 +1,7 @@
-/** The case of the problems of streams and groups. Each needs a minute to appear, so they share that wait. */
+/** The cases of what holds up streams and groups. Each problem needs a minute to appear, so they share that wait. */
 import { deepStrictEqual } from 'node:assert/strict'
 import { setTimeout } from 'node:timers/promises'
+import { countSealed } from '../../packages/millrace/src/test-support/harness/windows.ts'
 import type { Scene } from './cases.ts'
 
 const HOT_KEY = '<b>crawler</b>'
@@ -48,5 +49,25 @@ export const PROBLEMS: Readonly<Record<string, (scene: Scene) => Promise<void>>>
     await stopLoad()
     await sending.delete()
     for (const stream of [views, mails]) await stream.delete()
+  },
+
+  async 'watermark: a group of windows() shows it, and a reset warns of the open windows'({
+    tab,
+    store,
+    api,
+  }) {
+    await countSealed(store)
+    await tab.go('')
+    await tab.logIn('ada')
+    await tab.go('groups/reader/iot/count', 'Watermark', 'Mar 2020', 'no worker is running')
+    await tab.audit('watermark')
+    await tab.click('Reset')
+    await tab.see('Open windows', 'Discarded')
+    await tab.audit('reset-windows')
+    await tab.click('Cancel')
+    await tab.go('groups', 'iot/count')
+    await store.stream('iot/readings').group('count').delete()
+    for (const name of ['readings', 'totals']) await store.stream(`iot/${name}`).delete()
+    for (const path of ['tables/iot/windows', 'scopes/iot']) await api('DELETE', path)
   },
 }

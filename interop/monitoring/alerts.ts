@@ -70,6 +70,10 @@ const HEALTHY: Series = {
   millrace_mirror_failing: '0x59 1',
   millrace_mirror_lag_seconds: '1x60',
   millrace_group_lag_seconds: '20x60',
+  'millrace_group_watermark_lag_seconds{group="live"}': '0x55 1 0 2 0 1',
+  // An import of last year's events has begun, and closes a day's windows each minute.
+  'millrace_group_watermark_lag_seconds{group="import"}': '0x47 31536000-86400x12',
+  'millrace_group_watermark_lag_seconds{group="replay"}': '86400-600x60',
   // A peak of some minutes.
   'millrace_stream_problem{problem="split-refused"}': '_x55 1x5',
   'millrace_stream_problem{problem="hot-key"}': '_x45 1x15',
@@ -141,6 +145,11 @@ const PROBLEMS: Readonly<Record<string, Series>> = {
   MillraceSplitRefused: { 'millrace_stream_problem{problem="split-refused"}': '1x60' },
   MillraceHotKey: { 'millrace_stream_problem{problem="hot-key"}': '1x60' },
   MillraceGroupLagging: { millrace_group_lag_seconds: '0+60x60' },
+  // The group moves to another node.
+  MillraceWatermarkStalled: {
+    'millrace_group_watermark_lag_seconds{instance="a"}': '0+60x54 stale',
+    'millrace_group_watermark_lag_seconds{instance="b"}': '_x55 3300+60x5',
+  },
   // One scrape misses the problem, and then the group moves to another node.
   MillraceHandlerStuck: {
     'millrace_group_problem{problem="handler-stuck",instance="a"}': '1x56 stale',

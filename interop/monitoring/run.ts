@@ -101,6 +101,12 @@ async function checkServer(
   await store.site('eu').add({ uri: await source.ready })
   await store.mirror('depot/parcels').create({ from: 'eu' })
   await store.scope('shop').update({ quota: { streams: 10, writeBytesPerSecond: 100_000_000 } })
+  const ignore = (): void => undefined
+  const counting = { sizeMs: 60_000, graceMs: 0, initial: 0, add: (count: number) => count + 1 }
+  await store
+    .stream('shop/orders')
+    .group('totals')
+    .windows({ ...counting, onClose: ignore, onUncounted: ignore, until: 'tail' })
   await store.alias('shop/current').point('shop/orders')
   await store.set('shop/all').create({ prefix: 'orders' })
   const kafka = new Kafka({

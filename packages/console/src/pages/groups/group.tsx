@@ -149,6 +149,12 @@ export function GroupPage({ type, name }: Group) {
                 <Stat label="Readers" value={listed?.job ? 'A job' : group.readers.length} />
                 {reads}
               </Stats>
+              {group.watermarkStatus && (
+                <p className="wrapped">
+                  <strong>Watermark</strong> {group.watermark ? format.time(group.watermark) : 'none yet'},{' '}
+                  {group.watermarkStatus}
+                </p>
+              )}
               {unfinished}
               {trend}
               <Segments assignment={group} isJob={listed?.job === true} />

@@ -35,7 +35,7 @@ export function ResetDialog({ name, path, kafka, onClose }: ResetProps) {
     <ActionDialog
       title={`Reset ${name}`}
       action="Reset"
-      danger={(preview.data?.skipped ?? 0) > 0}
+      danger={(preview.data?.skipped ?? 0) > 0 || preview.data?.discardsWindows === true}
       disabled={hasMembers || !preview.isSuccess || settled !== to}
       run={() => call('POST', `${path}/reset`, { json }).then(() => `${name} is reset.`)}
       onClose={onClose}
@@ -45,9 +45,14 @@ export function ResetDialog({ name, path, kafka, onClose }: ResetProps) {
         ) : (
           settled !== '' && (
             <Loaded query={preview}>
-              {({ skipped, repeated, lag }) => (
+              {({ skipped, repeated, lag, discardsWindows }) => (
                 <Facts
-                  of={{ 'Read again': amount(repeated), Skipped: amount(skipped), 'Lag after': amount(lag) }}
+                  of={{
+                    'Read again': amount(repeated),
+                    Skipped: amount(skipped),
+                    'Lag after': amount(lag),
+                    'Open windows': discardsWindows && 'Discarded',
+                  }}
                 />
               )}
             </Loaded>

@@ -2,8 +2,10 @@ import { deepStrictEqual, doesNotMatch, match, strictEqual } from 'node:assert/s
 import { Readable } from 'node:stream'
 import { test } from 'node:test'
 import { setTimeout } from 'node:timers/promises'
+import { connect } from '../../client/connect.ts'
 import { connectController } from '../../client/wire/controller-client.ts'
 import { millrace, withServer } from '../../test-support/harness/command-line.ts'
+import { countSealed } from '../../test-support/harness/windows.ts'
 import { tagOf } from '../../protocol/position.ts'
 
 const NOWHERE = ['--server', 'tcp://127.0.0.1:1']
@@ -517,6 +519,23 @@ test('cli: every command has help, and --version matches the package', async () 
   match((await millrace(['help', 'stream', 'scale'])).stdout, /^Usage: millrace stream scale /)
   match((await millrace(['--version'])).stdout, /^\d+\.\d+\.\d+\n$/)
 })
+
+test(
+  'cli: group describe shows the watermark of windows(), and group reset warns of its open windows',
+  withServer(async (run, uri) => {
+    await using store = await connect(uri)
+    await countSealed(store)
+    match(
+      (await run(['group', 'describe', 'iot/count'])).stdout,
+      /\n {2}watermark +2020-03-01T12:01:00.000Z, no worker is running\n/,
+    )
+    const question = async (group: string): Promise<string> =>
+      (await run(['group', 'reset', group, '--to', 'head'])).stderr
+    match(await question('iot/count'), /to head, and discard its open windows\?/)
+    await run(['group', 'create', 'iot/plain', 'iot/readings'])
+    match(await question('iot/plain'), /to head\?/)
+  }),
+)
 
 test(
   'cli: stream truncate, stream seal and group reset take effect after confirmation',

@@ -3,6 +3,7 @@ import { Command, Option } from 'commander'
 import type { GroupHandle } from '../../client/group/group.ts'
 import type { Assignment, UnfinishedEvent } from '../../protocol/admin/resource-views.ts'
 import type { Lag } from '../../client/group/lag.ts'
+import { windowsOf } from '../../client/process/offsets.ts'
 import { type Position, writtenPosition } from '../../client/read/positions.ts'
 import { fromMessage, type Kept } from '../../client/group/state/configuration.ts'
 import { groupPages } from '../../protocol/controller/listing.ts'
@@ -201,8 +202,12 @@ async function reset(terminal: Terminal, text: string, options: ResetOptions): P
   const stream = await streamToMove({ scope, name }, 'reset', options)
   if (options.topic !== undefined)
     throw new CommandError(Exit.usage, `--topic applies only to Kafka groups, and ${group} is a reader group`)
+  const windows = await withController(options, async (controller) => {
+    const config = fromMessage(await configOf(controller, { scope, name }))
+    return windowsOf({ context: { controller }, name: scopedName(scope, storedName(name)) }, config, {})
+  })
   await terminal.confirm(
-    `Reset the group ${group} to ${writtenPosition(options.to, Date.now())}?`,
+    `Reset the group ${group} to ${writtenPosition(options.to, Date.now())}${windows ? ', and discard its open windows' : ''}?`,
     options.yes === true,
   )
   await withStore(options, (store) => handle(store, stream).group(name).reset(options.to))
@@ -298,10 +303,12 @@ async function describe(terminal: Terminal, text: string, options: KindOptions):
         })
   const group = scopedName(scope, name)
   const job = isJobGroup(fromMessage(config))
+  const watermark = lag?.watermark?.toJSON() ?? 'none yet'
   const facts = [['reads', streams.join(', ')]]
   if (lag !== undefined)
     facts.push(
       ['lag', showLag(lag)],
+      ...(lag.watermarkStatus === undefined ? [] : [['watermark', `${watermark}, ${lag.watermarkStatus}`]]),
       ...(lag.damaged.length === 0 ? [] : [['corrupt', withSegmentNumbers(lag.damaged.join(', '))]]),
       [
         'readers',

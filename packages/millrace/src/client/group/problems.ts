@@ -12,7 +12,7 @@ import type { StuckEvent } from './state/stuck-events.ts'
 
 const BEHIND_MS = 60_000
 /** Saved positions trail by up to 5 s, so a reader that keeps up with a segment has a younger lag than this. */
-const BACKLOG_MS = 10_000
+export const BACKLOG_MS = 10_000
 /** Stuck events usually share their cause. */
 const STUCK_MAX = 4
 const USE_QUEUE = 'an ordered queue, which divides one segment among workers'

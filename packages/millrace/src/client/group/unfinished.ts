@@ -22,6 +22,7 @@ import type { GroupIdentity } from './state/access.ts'
 import { noteOf } from './state/notes.ts'
 import { progressOf } from './state/progress.ts'
 import type { GroupSynchronizer } from './state/synchronizer.ts'
+import { watermarkStatusOf } from './watermark-status.ts'
 
 /** Options of `group.skip()`. */
 export interface SkipOptions extends Wait {
@@ -69,7 +70,9 @@ export async function describeGroup(
     ]),
   )
   const assignment = await assignmentOf(identity, state, { unread, hosts }, wait)
-  return { ...assignment, unfinished: events.filter(Boolean) }
+  const status = await watermarkStatusOf(identity, { name: identity.name, state, unread, nowMs }, wait)
+  const shown = status && { ...status.shown, watermark: status.shown.watermark?.toJSON() }
+  return { ...assignment, ...shown, unfinished: events.filter(Boolean) }
 }
 
 /**

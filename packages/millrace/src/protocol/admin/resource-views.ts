@@ -17,6 +17,8 @@ export interface ResetPreview {
   readonly skipped: number
   /** Already read, and read again after the reset. */
   readonly repeated: number
+  /** The group is used by `windows()`, and loses its open windows. */
+  readonly discardsWindows?: true
 }
 
 export interface KafkaReset extends ResetPreview {
@@ -63,6 +65,9 @@ export interface UnfinishedEvent {
 export interface Assignment {
   readonly stream: string
   readonly lag: Unread
+  /** These two are as in `group.lag()`. */
+  readonly watermark?: string | undefined
+  readonly watermarkStatus?: string
   readonly readers: readonly {
     readonly id: string
     /** The address from which it is connected. Absent while it has no connection. */

@@ -29,7 +29,7 @@ export interface ReaderFigures {
   readonly read: { events: number; bytes: number }
 }
 
-export interface GroupFigures extends ReaderFigures {
+export interface GroupFigures extends ReaderFigures, Pick<Measured, 'watermarkLagMs'> {
   /** `scope/stream` */
   readonly streams: readonly string[]
   readonly readerCount: number
@@ -55,6 +55,8 @@ export interface Measured {
   readonly positions: Offsets
   readonly unread: readonly UnreadPart[]
   readonly problems: readonly Problem[]
+  /** Only for a group of `windows()`. */
+  readonly watermarkLagMs: number | undefined
 }
 
 interface Source {
@@ -69,7 +71,7 @@ export async function figuresOf(
   measured: Measured,
   before?: GroupFigures,
 ): Promise<GroupFigures> {
-  const { state, unread, problems } = measured
+  const { state, unread, problems, watermarkLagMs } = measured
   const nowMs = source.store.host.clock.now()
   const lagOf = (parts: readonly UnreadPart[]): Pick<ReaderFigures, 'events' | 'bytes' | 'ms'> => {
     const { events, bytes, ms } = totalOf(parts, nowMs)
@@ -116,6 +118,7 @@ export async function figuresOf(
     readerCount: state.readers.length,
     isJob,
     problems,
+    watermarkLagMs,
     read,
     detail,
   }

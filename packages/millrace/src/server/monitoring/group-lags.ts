@@ -7,6 +7,7 @@ import { nextLoopIteration, orAborted } from '../../base/concurrency/waiting.ts'
 import { unreadOfGroup } from '../../client/group/lag.ts'
 import { problemsOfGroup } from '../../client/group/problems.ts'
 import { progressOf } from '../../client/group/state/progress.ts'
+import { watermarkStatusOf } from '../../client/group/watermark-status.ts'
 import { StreamMetadata } from '../../client/metadata/metadata.ts'
 import { Locations } from '../../client/wire/locations.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
@@ -190,5 +191,7 @@ async function measure(
     unread,
     nowMs: client.host.clock.now(),
   }
-  return { state, positions, unread, problems: await problemsOfGroup(metadata, facts, { signal }) }
+  const problems = await problemsOfGroup(metadata, facts, { signal })
+  const status = await watermarkStatusOf({ context: client, metadata }, facts, { signal })
+  return { state, positions, unread, problems, watermarkLagMs: status?.lagMs }
 }

@@ -169,6 +169,7 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
     gauge('group_lag_events', GROUP, 'Events that the group has not read yet', (g) => g.events),
     gauge('group_lag_bytes', GROUP, 'Unread bytes, including event headers', (g) => g.bytes),
     gauge('group_lag_seconds', GROUP, 'Age of the oldest unread event; 0 if there is none', (g) => seconds(g.ms)),
+    gauge('group_watermark_lag_seconds', GROUP, 'For a group of `windows()`: how long its first open window is overdue, or the age of its oldest unprocessed event if that is greater; about 0 while it keeps up', (g) => seconds(g.watermarkLagMs)),
     counter('group_read_events_total', GROUP, 'Estimated events by which the saved positions have advanced', (g) => Math.round(g.read.events)),
     counter('group_read_bytes_total', GROUP, 'Bytes by which the saved positions have advanced', (g) => g.read.bytes),
     gauge('group_readers', GROUP, 'Readers in the group', (g) => g.readerCount),

@@ -47,6 +47,14 @@ export function countReadings(
   })
 }
 
+/** Leaves the group `iot/count` with the watermark 2020-03-01T12:01:00Z. A seal needs no wait, so this suits real time. */
+export async function countSealed(store: Store): Promise<void> {
+  const readings = store.stream<Reading>('iot/readings', READINGS)
+  await readings.write({ device: 'a', at: Date.parse('2020-03-01T12:00:10Z') })
+  await readings.seal()
+  await countReadings(store)
+}
+
 /** Runs `countReadings` until the result is called. */
 export function startCounting(
   store: Store,

@@ -2,7 +2,7 @@ import { deepStrictEqual, notStrictEqual, ok, strictEqual } from 'node:assert/st
 import { test, type TestContext } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Lag } from '../../../client/group/lag.ts'
-import type { Assignment } from '../../../protocol/admin/resource-views.ts'
+import type { Assignment, ResetPreview } from '../../../protocol/admin/resource-views.ts'
 import type { Stream } from '../../../client/stream.ts'
 import {
   answer,
@@ -11,6 +11,7 @@ import {
   type ServedHttp,
   serveHttp,
 } from '../../../test-support/harness/http.ts'
+import { countSealed } from '../../../test-support/harness/windows.ts'
 import { slowTest } from '../../../test-support/size.ts'
 
 const GROUP = '/api/groups/shop/billing'
@@ -64,6 +65,18 @@ test('groups over HTTP: create, describe, release and delete', async (t) => {
   await refusal(call(`${GROUP}/release`, { json: { before: 'tail' } }), 400)
   await answer(call(path, DELETE))
   strictEqual((await refusal(call(path), 404)).code, 'group-not-found')
+})
+
+test('groups over HTTP: a group of windows() has its watermark, and a dry run says that a reset discards windows', async (t) => {
+  const { call, store } = await serveGroup(t, [])
+  await countSealed(store)
+  const path = '/api/groups/iot/count'
+  const { lag } = await answer<{ lag: Assignment }>(call(path))
+  for (const { watermark, watermarkStatus } of [lag, await answer<Assignment>(call(`${path}/assignment`))])
+    deepStrictEqual([watermark, watermarkStatus], ['2020-03-01T12:01:00.000Z', 'no worker is running'])
+  const discards = async (group: string): Promise<true | undefined> =>
+    (await answer<ResetPreview>(call(`${group}/reset?dryRun=true`, { json: { to: 'head' } }))).discardsWindows
+  deepStrictEqual([await discards(path), await discards(GROUP)], [true, undefined])
 })
 
 test('polling: a batch is repeated until it is acknowledged, and every call is safe to repeat', async (t) => {

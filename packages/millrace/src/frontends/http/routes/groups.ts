@@ -41,7 +41,12 @@ import {
 } from './resources.ts'
 import { rawStream } from '../../../client/records.ts'
 
-const LAG = object({
+const WATERMARK = {
+  watermark: { ...TIME, description: 'For a group of `windows()`, once it has one' },
+  watermarkStatus: { ...TEXT, description: 'For a group of `windows()`: what its watermark waits for' },
+}
+const DISCARDS = { ...BOOLEAN, description: 'The group is used by `windows()`, and loses its open windows' }
+const LAG = {
   bytes: COUNT,
   events: COUNT,
   ms: { type: 'number', description: 'The age of the oldest unread event' },
@@ -51,7 +56,7 @@ const LAG = object({
     description: 'What holds up the group. Each begins with `handler-stuck:` or `backlog-undivided:`',
   },
   readers: arrayOf(object({ id: TEXT, lastSeen: TIME, events: COUNT })),
-})
+}
 const UNREAD = object({ events: COUNT, bytes: COUNT, ms: COUNT })
 const SEGMENTS = arrayOf(object({ id: TEXT, range: RANGE, offset: COUNT, lag: UNREAD }, ['range', 'offset']))
 const RECEIPT = { type: 'string', pattern: '^[0-9a-f]{16}(\\.[0-9]{1,15}){1,2}$' }
@@ -142,7 +147,11 @@ export function groupRoutes(app: Router, context: GroupContext): void {
       summary: 'Get the streams, lag, problems and readers of a group',
       response: ok(
         'A Java group that reads several streams or another scope has no `lag`',
-        { group: TEXT, streams: arrayOf(TEXT), lag: LAG },
+        {
+          group: TEXT,
+          streams: arrayOf(TEXT),
+          lag: object({ ...LAG, ...WATERMARK }, Object.keys(WATERMARK)),
+        },
         ['lag'],
       ),
     },
@@ -164,15 +173,20 @@ export function groupRoutes(app: Router, context: GroupContext): void {
     {
       operationId: 'describeAssignment',
       summary: 'Get the host, segments and lag of each reader, and the oldest unfinished events',
-      response: ok('Segments are sorted by key. `ms` is the age of the oldest unread event', {
-        group: TEXT,
-        stream: TEXT,
-        lag: UNREAD,
-        readers: arrayOf(object({ id: TEXT, host: TEXT, lastSeen: TIME, segments: SEGMENTS }, ['host'])),
-        unassigned: { ...SEGMENTS, description: 'Any reader may take these' },
-        waiting: { ...SEGMENTS, description: 'These wait until their predecessors have been read' },
-        unfinished: UNFINISHED,
-      }),
+      response: ok(
+        'Segments are sorted by key. `ms` is the age of the oldest unread event',
+        {
+          group: TEXT,
+          stream: TEXT,
+          lag: UNREAD,
+          readers: arrayOf(object({ id: TEXT, host: TEXT, lastSeen: TIME, segments: SEGMENTS }, ['host'])),
+          unassigned: { ...SEGMENTS, description: 'Any reader may take these' },
+          waiting: { ...SEGMENTS, description: 'These wait until their predecessors have been read' },
+          unfinished: UNFINISHED,
+          ...WATERMARK,
+        },
+        Object.keys(WATERMARK),
+      ),
     },
     async (request, reply) => {
       const group = handleOf(request, await existing(request))
@@ -209,8 +223,8 @@ export function groupRoutes(app: Router, context: GroupContext): void {
       querystring: DRY_RUN,
       response: ok(
         'Reset. A dry run instead counts what would change',
-        { group: TEXT, reset: BOOLEAN, ...RESET_PREVIEW },
-        Object.keys(RESET_PREVIEW),
+        { group: TEXT, reset: BOOLEAN, ...RESET_PREVIEW, discardsWindows: DISCARDS },
+        [...Object.keys(RESET_PREVIEW), 'discardsWindows'],
       ),
     },
     async (request, reply) => {
