@@ -61,13 +61,12 @@ const PARTS: Readonly<Record<string, Part>> = {
     steps: [['interop/limits/run.ts']],
   },
   crash: {
-    about: 'kill -9 and power cuts under load, a planted fsync bug, the exactly-once example',
+    about: 'kill -9 and power cuts under load, and a planted fsync bug',
     peers: ['pravega-java'],
     steps: [
       [CRASH, '--cycles', '20'],
       [CRASH, '--cycles', '20', '--power'],
       [CRASH, '--cycles', '3', '--sync-does-nothing'],
-      ['examples/run.ts', 'exactly-once'],
     ],
   },
   'previous-version': {
@@ -277,6 +276,11 @@ const PARTS: Readonly<Record<string, Part>> = {
     about: 'examples/from-bullmq: the same tasks with BullMQ on Redis and with Millrace',
     peers: ['redis'],
     steps: [['interop/recipes/bullmq.ts']],
+  },
+  'recipe-flights': {
+    about: "examples/flights on three nodes, with three protocols and kill -9: its totals equal DuckDB's",
+    peers: ['chromium'],
+    steps: [['interop/recipes/flights.ts']],
   },
   nginx: {
     about: "the guide's nginx over three nodes, with curl and Chromium, through crashes and restarts",

@@ -10,7 +10,7 @@ const PATTERNS = [
   'interop/{docs,soak}/*.test.ts',
 ]
 /** These examples have their own dependencies, so interop/recipes runs them. */
-const RECIPES = 'examples/{from-bullmq,nextjs,postgres}/**'
+const RECIPES = 'examples/{flights,from-bullmq,nextjs,postgres}/**'
 const LONG_LIST = join(ROOT, 'scripts/long-tests.txt')
 /** The fastest files are short, up to this share of the time of all files. Unlike seconds, a share fits every machine. */
 const SHORT_SHARE = 0.1

@@ -60,6 +60,7 @@ const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
   [/^zod$/, /\.test\.ts$|^examples\/nextjs\//],
   [/^@platformatic\/kafka$/, /^interop\/kafka\/node\//],
   [/^bullmq$/, /^bench\/bullmq\/|^examples\/from-bullmq\//],
+  [/^(hyparquet(-compressors)?|vega-datasets)$/, /^examples\/flights\//],
   [/^pg$/, /^(packages|examples|interop|bench)\/postgres\//],
   [/^(next|ai|@ai-sdk)(\/|$)/, /^examples\/nextjs\//],
   [/^@nats-io\//, /^bench\/nats\//],

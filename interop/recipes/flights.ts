@@ -1,0 +1,302 @@
+/**
+ * `node interop/recipes/flights.ts [CASE...]`: runs examples/flights, and compares its totals with those that DuckDB computes from the file.
+ * The case `one writer` takes 14 minutes, because segments merge only ten minutes after a split.
+ */
+import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
+import { randomUUID } from 'node:crypto'
+import { createRequire } from 'node:module'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import kafkajs from 'kafkajs'
+import { connect, open, type Store } from '../../packages/millrace/src/index.ts'
+import { Child, endOnSignals } from '../../scripts/harness/child.ts'
+import { eventually, until } from '../../scripts/harness/wait.ts'
+import { installCached } from '../../scripts/package/commands.ts'
+import { Cluster, startStorage } from '../cluster/nodes.ts'
+import { freePorts, withDirectory } from '../server.ts'
+import { casesOf, choose, runSuite } from '../suite.ts'
+import { launchChromium } from '../web/chromium.ts'
+import { checkTypes, installRecipe } from './install.ts'
+
+interface Flight {
+  readonly date: string
+  readonly origin: string
+  readonly delay: number
+}
+
+interface Total {
+  readonly airport: string
+  readonly hour: string
+  readonly flights: number
+  readonly minutes: number
+}
+
+/** The example's flights.ts. */
+interface Data {
+  readonly FILE: string
+  readonly FIRST_ROW: number
+  loadFlights(count: number): Promise<Flight[]>
+  replay(flights: readonly Flight[], speed: number): AsyncIterable<Flight[]>
+}
+
+/** The part of `@duckdb/node-api` that is used here. */
+interface DuckDb {
+  readonly DuckDBConnection: {
+    create(): Promise<{
+      runAndReadAll(sql: string): Promise<{ getRowObjectsJson(): Total[] }>
+      closeSync(): void
+    }>
+  }
+}
+
+const DEPARTURES = 'flights/departures'
+const MINUTE_MS = 60_000
+
+endOnSignals()
+const folder = await installRecipe('flights')
+const data = (await import(join(folder, 'flights.ts'))) as Data
+
+async function totalsOfDuckDb(count: number): Promise<Total[]> {
+  const home = installCached('duckdb', { '@duckdb/node-api': '2.0.0-r.1' }, ['--ignore-scripts'])
+  const { DuckDBConnection } = createRequire(join(home, 'package.json'))('@duckdb/node-api') as DuckDb
+  const connection = await DuckDBConnection.create()
+  const result = await connection.runAndReadAll(`
+    SELECT origin AS airport, strftime(date, '%Y-%m-%dT%H:00:00.000Z') AS hour,
+      count(*)::INTEGER AS flights, sum(delay)::INTEGER AS minutes
+    FROM read_parquet('${data.FILE}', file_row_number = true)
+    WHERE file_row_number >= ${data.FIRST_ROW} AND file_row_number < ${data.FIRST_ROW + count}
+    GROUP BY ALL`)
+  connection.closeSync()
+  return result.getRowObjectsJson()
+}
+
+async function valuesOf<T>(store: Store, name: string): Promise<T[]> {
+  return Array.fromAsync(store.stream<T>(name).read({ until: 'tail' }), ({ value }) => value)
+}
+
+function sumsOf(totals: readonly Total[]): Map<string, readonly [flights: number, minutes: number]> {
+  const sums = new Map<string, readonly [number, number]>()
+  for (const { airport, hour, flights, minutes } of totals) {
+    const [flightsBefore, minutesBefore] = sums.get(`${airport} ${hour}`) ?? [0, 0]
+    sums.set(`${airport} ${hour}`, [flightsBefore + flights, minutesBefore + minutes])
+  }
+  return sums
+}
+
+/** Checks that each of the first `count` flights is in one total of the group, or uncounted. Resolves with the uncounted ones. */
+async function checkTotals(store: Store, group: string, count: number): Promise<Flight[]> {
+  const totals = await valuesOf<Total>(store, `flights/${group}`)
+  const uncounted = await valuesOf<Flight>(store, `flights/${group}-uncounted`)
+  console.log(`${group}: ${count} flights in ${totals.length} windows, ${uncounted.length} uncounted`)
+  for (const [airport, own] of Map.groupBy(totals, (total) => total.airport)) {
+    const hours = own.map(({ hour }) => hour)
+    deepStrictEqual(hours, [...new Set(hours)].sort(), `The windows of ${airport} must close once, in order`)
+  }
+  const singles = uncounted.map(({ origin, date, delay }) => ({
+    airport: origin,
+    hour: `${date.slice(0, 13)}:00:00.000Z`,
+    flights: 1,
+    minutes: delay,
+  }))
+  const ours = sumsOf([...totals, ...singles])
+  const expected = sumsOf(await totalsOfDuckDb(count))
+  for (const window of new Set([...ours.keys(), ...expected.keys()]))
+    deepStrictEqual({ window, sums: ours.get(window) }, { window, sums: expected.get(window) })
+  return uncounted
+}
+
+function start(args: readonly string[], env: Readonly<Record<string, string>> = {}): Child {
+  return new Child({ name: args[0]!, command: process.execPath, args, cwd: folder, env })
+}
+
+function untilPrinted(main: Child, text: string, timeoutMs: number): Promise<void> {
+  return main.untilReady(async () => main.lastOutput.includes(text), timeoutMs)
+}
+
+/** The workers share the program's output, so one that fails adds lines to it. */
+async function untilSealed(main: Child, timeoutMs: number): Promise<void> {
+  await untilPrinted(main, 'The stream is sealed', timeoutMs)
+  strictEqual(main.lastOutput.split('\n').length, 3, main.lastOutput)
+}
+
+/** Notes each change of the number of segments, until the stream is sealed. */
+async function segmentCounts(store: Store): Promise<number[]> {
+  const counts: number[] = []
+  for (; ; await sleep(500)) {
+    const { length } = (await eventually(() => store.stream(DEPARTURES).info())).topology.segments
+    if (length === 0) return counts
+    if (length === counts.at(-1)) continue
+    counts.push(length)
+    console.log(`${length} segments`)
+  }
+}
+
+function checkSplitAndMerge(counts: readonly number[]): void {
+  const changes = counts.slice(1).map((count, nth) => Math.sign(count - counts[nth]!))
+  ok(changes.includes(1) && changes.includes(-1), `The segments must split and merge: ${counts.join(', ')}`)
+}
+
+async function checkReplay(cluster: Cluster, store: Store, count: number): Promise<Flight[]> {
+  const env = { MILLRACE_SERVER: cluster.uri, GROUP: 'again' }
+  await Promise.all([1, 2].map(() => start(['delays.ts'], env).finish(5 * MINUTE_MS)))
+  return checkTotals(store, 'again', count)
+}
+
+function onThreeNodes(play: (cluster: Cluster, store: Store) => Promise<void>): Promise<void> {
+  return withDirectory(async (directory) => {
+    await using storage = await startStorage('directory')
+    const args = [...storage.settingsFor(directory).args, '--kafka-scope', 'flights']
+    await using cluster = await Cluster.start({ directory, args, kafka: true, http: true })
+    await cluster.untilServedBy()
+    await using store = await connect(cluster.uri)
+    await play(cluster, store)
+  })
+}
+
+async function showsThePage(): Promise<void> {
+  const count = 3000
+  const [port] = await freePorts(1)
+  {
+    await using main = start(['main.ts', '--flights', `${count}`, '--speed', '3600', '--port', `${port}`])
+    await untilPrinted(main, 'Open http', MINUTE_MS)
+    const browser = await launchChromium()
+    try {
+      const page = await browser.newPage()
+      await page.goto(`http://127.0.0.1:${port}`)
+      await untilSealed(main, 2 * MINUTE_MS)
+      for (const text of ['3,000', 'The stream is sealed.', 'ORD', /^2001-01-02 \d\d:00$/])
+        await page.getByText(text).waitFor()
+    } finally {
+      await browser.close()
+    }
+  }
+  await using store = await open(join(folder, 'example-data'))
+  deepStrictEqual(await checkTotals(store, 'hourly', count), [])
+}
+
+/** The example as it is, with its default length and speed. */
+async function oneWriter(cluster: Cluster, store: Store): Promise<void> {
+  const count = 55_000
+  await using main = start(['main.ts', '--port', '0'], { MILLRACE_SERVER: cluster.uri })
+  await untilPrinted(main, 'Open http', MINUTE_MS)
+  const [counts] = await Promise.all([segmentCounts(store), untilSealed(main, 20 * MINUTE_MS)])
+  deepStrictEqual(await checkTotals(store, 'hourly', count), [])
+  deepStrictEqual(await checkReplay(cluster, store, count), [])
+  checkSplitAndMerge(counts)
+}
+
+/** Tries one node after the other. The idempotency key makes that safe. */
+async function post({ nodes }: Cluster, flights: readonly Flight[]): Promise<void> {
+  const headers = { 'content-type': 'application/x-ndjson', 'idempotency-key': randomUUID() }
+  const body = flights.map((flight) => JSON.stringify(flight)).join('\n')
+  let attempts = 0
+  await eventually(async () => {
+    const { host, ports } = nodes[attempts++ % nodes.length]!
+    const url = `http://${host}:${ports.http}/api/streams/${DEPARTURES}/events?key=/origin`
+    const response = await fetch(url, { method: 'POST', headers, body })
+    ok(response.ok, await response.text())
+  })
+}
+
+/** Writes at the pace of the replay. What becomes due during a write goes into the next one. */
+async function writeShare(
+  flights: readonly Flight[],
+  speed: number,
+  write: (flights: Flight[]) => Promise<unknown>,
+): Promise<void> {
+  const due: Flight[] = []
+  let writing: Promise<unknown> = Promise.resolve()
+  for await (const minute of data.replay(flights, speed)) {
+    due.push(...minute)
+    writing = writing.then(() => (due.length > 0 ? write(due.splice(0)) : undefined))
+    writing.catch(() => undefined)
+  }
+  await writing
+}
+
+async function threeWriters(cluster: Cluster, store: Store): Promise<void> {
+  // Two days in 100 s.
+  const count = 33_000
+  const speed = 1500
+  const all = await data.loadFlights(count)
+  const heldBack = all.splice(200, 30)
+  const env = { MILLRACE_SERVER: cluster.uri }
+  const workers = [start(['delays.ts'], env), start(['delays.ts'], env)]
+  const departures = store.stream<Flight>(DEPARTURES, { key: ({ origin }) => origin })
+  const group = departures.group('hourly')
+  const untilWatermark = (date: string): Promise<void> =>
+    until(
+      `the watermark reaches ${date}`,
+      async () => ((await eventually(() => group.lag())).watermark ?? 0) >= new Date(`${date}Z`),
+      { everyMs: 500, timeoutMs: 3 * MINUTE_MS },
+    )
+  const producer = new kafkajs.Kafka({
+    brokers: cluster.brokers.split(','),
+    logLevel: kafkajs.logLevel.NOTHING,
+    retry: { maxRetryTime: 1000, retries: 120 },
+  }).producer({
+    idempotent: true,
+    maxInFlightRequests: 1,
+    createPartitioner: kafkajs.Partitioners.DefaultPartitioner,
+  })
+  const produce = (flights: readonly Flight[]): Promise<unknown> =>
+    producer.send({
+      topic: 'departures',
+      messages: flights.map((flight) => ({ key: flight.origin, value: JSON.stringify(flight) })),
+    })
+  const writers = [
+    (some: Flight[]) => departures.writeAll(some),
+    (some: Flight[]) => post(cluster, some),
+    produce,
+  ]
+
+  async function disturb(): Promise<void> {
+    await untilWatermark('2001-01-02T10:00')
+    await post(cluster, heldBack)
+    console.log('killing a worker')
+    await workers[0]!.kill()
+    strictEqual(await workers[0]!.ended, 'SIGKILL', workers[0]!.lastOutput)
+    workers[0] = start(['delays.ts'], env)
+    await untilWatermark('2001-01-02T15:00')
+    const node = await cluster.untilServedBy()
+    console.log(`killing ${node.name}, which has the controller`)
+    await node.server.child.kill()
+    await cluster.untilServedBy(cluster.nodes.filter((other) => other !== node))
+    await node.start()
+  }
+
+  try {
+    // The workers create the stream, with the example's policy.
+    await eventually(() => departures.info())
+    await producer.connect()
+    const shareOf = (nth: number): Flight[] => all.filter((_, row) => row % writers.length === nth)
+    const writing = writers.map((write, nth) => writeShare(shareOf(nth), speed, write))
+    const sealing = Promise.all([...writing, disturb()]).then(() => departures.seal())
+    const [counts] = await Promise.all([segmentCounts(store), sealing])
+    await Promise.all(workers.map((worker) => worker.finish(5 * MINUTE_MS)))
+    ok(
+      Math.max(...counts) > 8,
+      "The load must split the stream beyond its eight partitions for Kafka's clients",
+    )
+  } finally {
+    await Promise.all([producer.disconnect(), ...workers.map((worker) => worker.kill())])
+  }
+  for (const uncounted of [
+    await checkTotals(store, 'hourly', count),
+    await checkReplay(cluster, store, count),
+  ]) {
+    const texts = new Set(uncounted.map((flight) => JSON.stringify(flight)))
+    strictEqual(heldBack.filter((flight) => texts.has(JSON.stringify(flight))).length, heldBack.length)
+    ok(uncounted.length < count / 4, 'Only the flights around the kill of the node may be late')
+  }
+}
+
+const CASES: Readonly<Record<string, () => Promise<void>>> = {
+  'flights: the example compiles': async () => checkTypes(folder),
+  'flights: a short replay shows its totals in the page': showsThePage,
+  'flights: three writers, and kills of a worker and a node, lose and repeat no flight': () =>
+    onThreeNodes(threeWriters),
+  'flights: with one writer, every flight counts while the stream splits and merges': () =>
+    onThreeNodes(oneWriter),
+}
+await runSuite(choose(casesOf(CASES, (play) => play())))
