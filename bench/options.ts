@@ -17,6 +17,7 @@ const PARTS = [
   'small-writes',
   'P11',
   'process',
+  'windows',
   'retention',
   'archive',
   'history',
@@ -102,13 +103,16 @@ export interface Options {
   readonly backupBytes: number
   /** The number of streams that the part `million` creates, and the most for `many-streams`. */
   readonly streams: number
+  /** The number of windows that the part `windows` keeps open. */
+  readonly windows: number
   readonly profile: boolean
   /** The file for the results. By default its name has the time and the commit. */
   readonly out: string | undefined
 }
 
 export const USAGE: string = `Usage: npm run bench -- [PART...] [--full] [--pairs N] [--warmup SECONDS] [--measure SECONDS]
-         [--target NAME...] [--client NAME...] [--against COMMIT] [--gigabytes N] [--streams N] [--profile] [--out FILE]
+         [--target NAME...] [--client NAME...] [--against COMMIT] [--gigabytes N] [--streams N] [--windows N]
+         [--profile] [--out FILE]
        npm run bench -- --page
 
 Parts: ${PARTS.join(' ')}; default: all.
@@ -121,6 +125,7 @@ Parts: ${PARTS.join(' ')}; default: all.
               only ${COMPARABLE.join(', ')}
   --gigabytes of events that the part recovery backs up and restores; default: 5
   --streams   that the part million creates, and the most for many-streams; default: 1000000
+  --windows   that the part windows keeps open; default: 1000000
   --profile   prints the functions with the most CPU time, and keeps the profiles in .cache/profiles
   --page      measures nothing, but writes bench/RESULTS.md and its plots from the sessions in bench/results`
 
@@ -147,6 +152,9 @@ export function readOptions(args: readonly string[], resolveCommit: typeof findC
   const streams = Number(values.streams ?? 1_000_000)
   if (!Number.isInteger(streams) || streams < 1000)
     throw new UsageError(`--streams must be a whole number of at least 1000, not '${values.streams}'`)
+  const windows = Number(values.windows ?? 1_000_000)
+  if (!Number.isInteger(windows) || windows < 1)
+    throw new UsageError(`--windows must be a whole number, not '${values.windows}'`)
   const against = values.against === undefined ? undefined : resolveCommit(values.against)
   if (against === undefined && values.against !== undefined)
     throw new UsageError(`Commit '${values.against}' is not in this repository`)
@@ -170,6 +178,7 @@ export function readOptions(args: readonly string[], resolveCommit: typeof findC
     measureMs: Math.max(seconds(values.measure, full ? 60 : 10, '--measure'), 100),
     backupBytes: gigabytes * 1e9,
     streams,
+    windows,
     profile: values.profile === true,
     out: values.out,
   }
@@ -190,6 +199,7 @@ function parse(args: readonly string[]) {
         against: { type: 'string' },
         gigabytes: { type: 'string' },
         streams: { type: 'string' },
+        windows: { type: 'string' },
         profile: { type: 'boolean' },
         page: { type: 'boolean' },
         out: { type: 'string' },

@@ -28,6 +28,7 @@ import { runWorkloads } from './runs.ts'
 import { measureScaleOut } from './cluster/scale-out.ts'
 import { measureGrowth } from './scale/growth.ts'
 import { measureShares } from './work/shares.ts'
+import { measureWindows } from './work/windows.ts'
 import { measureStart } from './server/start.ts'
 import { measureManyStreams, measureStreams } from './scale/streams.ts'
 
@@ -37,6 +38,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   P9: measureBacklog,
   P11: measureElasticity,
   process: measureProcess,
+  windows: measureWindows,
   retention: measureRetention,
   archive: measureArchive,
   history: measureHistory,

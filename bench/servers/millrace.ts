@@ -9,7 +9,7 @@ import { type Counts, LOCAL, plainTarget, type Target } from '../../interop/serv
 import { deferred } from '../../packages/millrace/src/base/concurrency/deferred.ts'
 import { type Child, within } from '../../scripts/harness/child.ts'
 import { ownProgram } from '../program.ts'
-import { startProfile } from './profile.ts'
+import { liveMemory, startProfile } from './profile.ts'
 
 const READY_MS_MAX = 120_000
 
@@ -132,6 +132,11 @@ export class MillraceServer implements Target {
 
   async profile(): Promise<Profiling | undefined> {
     return this.#inspector === undefined ? undefined : startProfile(this.#inspector)
+  }
+
+  /** The memory after a full collection. It needs the option `profile`, which opens the inspector. */
+  liveMemory(): Promise<NodeJS.MemoryUsage> {
+    return liveMemory(this.#inspector!)
   }
 
   async kill(): Promise<void> {

@@ -18,8 +18,12 @@ export interface CpuProfile {
   readonly timeDeltas?: readonly number[]
 }
 
-/** Starts the profiler of the process with this inspector URL. */
-export async function startProfile(inspector: string): Promise<Profiling> {
+interface Session {
+  call(this: void, method: string, params?: object): Promise<unknown>
+  close(this: void): void
+}
+
+async function openSession(inspector: string): Promise<Session> {
   const socket = new WebSocket(inspector)
   await new Promise<void>((resolve, reject) => {
     socket.addEventListener('open', () => resolve())
@@ -39,6 +43,21 @@ export async function startProfile(inspector: string): Promise<Profiling> {
       socket.addEventListener('message', onMessage)
     })
   }
+  return { call, close: () => socket.close() }
+}
+
+/** The memory of the process with this inspector URL, after a full collection. */
+export async function liveMemory(inspector: string): Promise<NodeJS.MemoryUsage> {
+  const { call, close } = await openSession(inspector)
+  await call('HeapProfiler.collectGarbage')
+  const answer = await call('Runtime.evaluate', { expression: 'process.memoryUsage()', returnByValue: true })
+  close()
+  return (answer as { result: { value: NodeJS.MemoryUsage } }).result.value
+}
+
+/** Starts the profiler of the process with this inspector URL. */
+export async function startProfile(inspector: string): Promise<Profiling> {
+  const { call, close } = await openSession(inspector)
   await call('Profiler.enable')
   await call('Profiler.setSamplingInterval', { interval: SAMPLE_US })
   await call('Profiler.start')
@@ -46,7 +65,7 @@ export async function startProfile(inspector: string): Promise<Profiling> {
     save: async (path) => {
       const { profile } = (await call('Profiler.stop')) as { profile: CpuProfile }
       writeFileSync(path, JSON.stringify(profile))
-      socket.close()
+      close()
     },
   }
 }
