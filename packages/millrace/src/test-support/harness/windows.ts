@@ -7,6 +7,8 @@ import type { World } from '../../testing/sim/world.ts'
 import { valuesOf } from './values.ts'
 
 export const MINUTE = 60_000
+/** The segment of the default table. */
+export const TABLE = 'iot/windows_kvtable/0.#epoch.0'
 
 export interface Reading {
   readonly device: string
@@ -119,7 +121,6 @@ export async function appOf(world: World, store: Store): Promise<App> {
     totals: () => totalsOf(store, startMs),
     uncounted: () => uncountedOf(store),
     entries: async () =>
-      (await contextOf(store).segments.listTable('iot/windows_kvtable/0.#epoch.0', { count: 100_000 }))
-        .entries.length,
+      (await contextOf(store).segments.listTable(TABLE, { count: 100_000 })).entries.length,
   }
 }
