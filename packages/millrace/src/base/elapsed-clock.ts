@@ -14,6 +14,7 @@ export function elapsedClock(clock: Clock): Clock {
   /** Last known offset of the wall clock from the monotonic clock. */
   let aheadMs = clock.now() - clock.monotonicMs()
   return {
+    ...(clock.watch && { watch: clock.watch.bind(clock) }),
     now: () => clock.now(),
     monotonicMs() {
       const awakeMs = clock.monotonicMs()

@@ -40,12 +40,12 @@ export interface Clock {
 export interface ClockWait {
   /**
    * A running `handler` may do real I/O. A `required` delay keeps a call from ending, whereas another `delay` does not.
-   * The wait for a schedule's `tick` is never skipped, because another one follows.
+   * The wait for a schedule's `tick` is never skipped, because another one follows. Nor is the wait for a `window` to close.
    */
-  readonly kind: 'handler' | 'required' | 'delay' | 'tick'
+  readonly kind: 'handler' | 'required' | 'delay' | 'tick' | 'window'
   /** Until the end of the delay, or the handler's time limit. */
   readonly ms: number
-  /** For a tick, the schedule. */
+  /** For a tick, the schedule. For a window, the group. */
   readonly queue: string
 }
 

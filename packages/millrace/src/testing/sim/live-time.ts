@@ -7,7 +7,8 @@
  * of a lease, waits for `advance`.
  *
  * Queues report what they wait for. Time skips the delays that a call needs in order to end. While a handler runs, it passes
- * at its real speed instead, so that real I/O does not time out and a hung handler does.
+ * at its real speed instead, so that real I/O does not time out and a hung handler does. Schedules and windows report
+ * their waits too, so that a long `advance` can jump to them.
  */
 import { assert } from '../../base/assert.ts'
 import type { ClockWait } from '../../base/host.ts'
@@ -76,8 +77,11 @@ export class LiveTime {
     if (timeline.hasUrgent) return this.#step()
     const waits = this.#waits().toSorted((a, b) => a.ms - b.ms)
     const hasHandler = waits.some(({ kind }) => kind === 'handler')
-    const first = waits.find(({ kind, ms }) => (kind === 'delay' ? ms < PAUSE_MS_MAX : kind !== 'tick'))
-    if (targetUs === undefined && first === undefined) return this.#warnLater(waits[0])
+    const first = waits.find(({ kind, ms }) =>
+      kind === 'delay' ? ms < PAUSE_MS_MAX : kind === 'handler' || kind === 'required',
+    )
+    if (targetUs === undefined && first === undefined)
+      return this.#warnLater(waits.find(({ kind }) => kind !== 'window'))
     if (targetUs === undefined && hasHandler) return this.#passInRealTime(first!.ms)
     const idleMs = Math.min(waits[0]?.ms ?? 0, ((targetUs ?? Infinity) - nowUs) / 1000)
     if (!hasHandler && idleMs > JUMP.fromMs) timeline.moveTo(nowUs + Math.floor(idleMs - JUMP.tailMs) * 1000)

@@ -28,6 +28,7 @@ export interface CallHooks {
 const HANDLES: ReadonlySet<string | symbol> = new Set([
   'stream',
   'streams',
+  'set',
   'writer',
   'read',
   'segments',
@@ -104,7 +105,7 @@ export class Calls {
     }
   }
 
-  /** Likewise, each batch of `ingest` and each tick of `schedule` is a call, so that faults fall around their commits. */
+  /** Likewise, each batch of `ingest`, each tick of `schedule`, and each event and result of `windows` is a call, so that faults fall around their commits. */
   #withSteps(key: string | symbol, args: readonly unknown[], owner: string): readonly unknown[] {
     const counted = (make: unknown): unknown =>
       typeof make !== 'function'
@@ -117,7 +118,27 @@ export class Calls {
     if (key === 'ingest') return [first, counted(second), ...rest]
     if (key === 'schedule' && typeof second === 'object' && second !== null && 'value' in second)
       return [first, { ...second, value: counted(second.value) }]
+    if (key === 'windows' && typeof first === 'object' && first !== null) {
+      const { add, onClose, onUncounted } = first as Record<string, unknown>
+      return [
+        {
+          ...first,
+          add: this.#countedNow(add),
+          onClose: counted(onClose),
+          onUncounted: counted(onUncounted),
+        },
+      ]
+    }
     return args
+  }
+
+  /** For a function that must be synchronous. */
+  #countedNow(make: unknown): unknown {
+    if (typeof make !== 'function') return make
+    return (...given: unknown[]): unknown => {
+      if (!this.#ended) this.#hooks.onCall()
+      return make(...given)
+    }
   }
 
   #call(call: () => unknown, key: string | symbol, name: string): unknown {

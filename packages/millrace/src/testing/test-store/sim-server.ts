@@ -28,7 +28,7 @@ export interface TestClock {
  *
  * With `testStore`, disk and network take no time, so most calls finish without help. The clock skips brief internal
  * pauses, such as the wait for a scale operation. Anything longer needs `clock.advance`: leases, delays of jobs from 1 s on, auto-scaling, the
- * polling of `watch`, and changes made by readers of other `group` handles.
+ * polling of `watch`, the closing of windows, and changes made by readers of other `group` handles.
  *
  * `queue.consume()` with `until: 'tail'` skips all delays of its jobs. A handler's `timeoutMs` and `graceMs` also pass in real time.
  *
