@@ -71,7 +71,8 @@ async function totalsOfDuckDb(count: number): Promise<Total[]> {
 }
 
 async function valuesOf<T>(store: Store, name: string): Promise<T[]> {
-  return Array.fromAsync(store.stream<T>(name).read({ until: 'tail' }), ({ value }) => value)
+  const stream = store.stream<T>(name, { create: {} })
+  return Array.fromAsync(stream.read({ until: 'tail' }), ({ value }) => value)
 }
 
 function sumsOf(totals: readonly Total[]): Map<string, readonly [flights: number, minutes: number]> {
