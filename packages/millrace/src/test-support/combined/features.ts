@@ -53,6 +53,8 @@ const FEATURES = {
   process: [0.25],
   /** After the other steps, workers with slow handlers come and go during further actions. */
   'slow workers': [0.2],
+  /** Workers of `windows()` run during all actions. */
+  windows: [0.2],
   relays: [0.25],
   schedules: [0.15],
   'idempotency keys': [0.3],

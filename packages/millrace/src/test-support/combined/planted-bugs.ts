@@ -203,6 +203,21 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     symptom: /(overlap|rewound): .*slow-/,
     edits: [['client/group/reader/balancing.ts', 'return offered.some(', 'return false && offered.some(']],
   },
+  'an unprocessed event does not hold the watermark': {
+    seed: 21,
+    symptom: /late: windows/,
+    edits: [['client/windows/backlog.ts', 'sinceMs: sinceMs ?? NEVER', 'sinceMs: nowMs']],
+  },
+  'a mirror that lags closes its windows': {
+    seed: 21,
+    symptom: /late: windows/,
+    edits: [['client/windows/backlog.ts', 'Math.min(nowMs, copiedMs)', 'nowMs']],
+  },
+  'a step overwrites what another worker has added to a window': {
+    seed: 21,
+    symptom: /unclosed: windows/,
+    edits: [['client/windows/adding.ts', "condition: entry?.version ?? 'absent'", "condition: 'any'"]],
+  },
 }
 
 const planted = process.env['PLANTED_BUG']

@@ -10,7 +10,7 @@ import { COMBINED_BUGS } from './planted-bugs.ts'
 import { ACTIONS, COMBINED, playCombined } from './scenario.ts'
 
 /** Cheap seeds that together cover every feature, action and effect. */
-const SEEDS = [4, 5, 30, 46, 52, 60, 168, 472, 1005, 1012, 1053, 1063, 1103, 1140, 2110, 2435]
+const SEEDS = [4, 5, 27, 30, 46, 52, 60, 116, 168, 407, 472, 473, 1012, 1053, 1063, 1103, 1140, 2110, 2435]
 
 /** An action proves nothing unless these follow from it. */
 const EFFECTS = [
@@ -70,6 +70,10 @@ const EFFECTS = [
   'a relay continues after a conflict',
   'process() continues',
   'process() moves to another site',
+  ...['late', 'future', 'no-time'].map((reason) => `an event is uncounted as ${reason}`),
+  ...['a mirror', 'a set', 'an alias', "Kafka's records"].map((input) => `windows count ${input}`),
+  ...['a promotion', 'a stream restore', 'a restore'].map((change) => `windows continue after ${change}`),
+  'a worker of windows dies at a commit point',
   'a turn of a loop is cut',
   'a turn of process() is cut',
   'a segment is handed over by busy time',
@@ -114,7 +118,15 @@ test('simulation: all features work together', async () => {
 })
 
 test('simulation: the model and the ledger import nothing from the product', () => {
-  for (const file of ['model.ts', 'ledger.ts', 'calls.ts', 'positions.ts', 'job-ids.ts', 'write-results.ts'])
+  for (const file of [
+    'model.ts',
+    'ledger.ts',
+    'calls.ts',
+    'positions.ts',
+    'job-ids.ts',
+    'write-results.ts',
+    'windows.ts',
+  ])
     doesNotMatch(
       readFileSync(join(import.meta.dirname, file), 'utf8'),
       /from '(?!node:|\.\/(model|positions|job-ids)\.ts)/,

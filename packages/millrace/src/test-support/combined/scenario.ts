@@ -30,6 +30,7 @@ import { useRelays } from './actions/relays.ts'
 import { STREAM_RESTORES } from './actions/stream-restores.ts'
 import { createFeeds, STREAMS } from './actions/streams.ts'
 import { changeUsers, checkUsers } from './actions/users.ts'
+import { finishWindows, superviseWindows, WINDOWS } from './actions/windows.ts'
 import { finishWork, work } from './actions/work.ts'
 import { Crew } from './actions/workers.ts'
 import { WRITES } from './actions/writes.ts'
@@ -53,6 +54,7 @@ export const ACTIONS: Actions = {
   ...ACTIVE_ACTIVE,
   ...DATABASE,
   ...INBOXES,
+  ...WINDOWS,
 }
 export const COMBINED: SimulationOptions = { command: 'npm run sim -- combined', limitMs: 7 * DAY_MS }
 
@@ -165,6 +167,7 @@ async function play(run: Run, feed: Feed, name: string, random: SimRandom): Prom
   run.note(`${name}: ${feed.name}`)
   await ACTIONS[name]!.play(run, feed, random)
   run.count(name)
+  if (run.has('windows')) await superviseWindows(run, random.fork('windows'))
 }
 
 async function finish(run: Run): Promise<void> {
@@ -176,6 +179,7 @@ async function finish(run: Run): Promise<void> {
   await checkUsers(run)
   await checkAll()
   for (const group of run.groups) await visit(run, group, Infinity)
+  await finishWindows(run)
   await finishWork(run)
   await useRelays(run, run.world.random.fork('last relays'))
   for (const feed of run.feeds) await replayPositions(run, feed)

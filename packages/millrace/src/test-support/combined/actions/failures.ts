@@ -19,6 +19,7 @@ import {
   shapeOf,
 } from './backups.ts'
 import { unprotect } from './protection.ts'
+import { totalsOf } from './windows.ts'
 
 export const FAILURES: Actions = {
   wait: { needs: [], weight: 2, play: (run) => run.passTime(CLEANING_MS) },
@@ -114,6 +115,7 @@ export async function restore(run: Run, any: Feed, random: SimRandom): Promise<v
   const resume = site === run.primary ? await acrossRestore(run, any, random.fork('across')) : undefined
   const checkRefusal =
     !standby && random.fork('newer').chance(0.4) ? await backUpLostHistory(run, site) : undefined
+  if (site === run.primary) totalsOf(run).moving?.beforeRollback()
   run.ledger.declareRollback(site.name, { backupMs: backup.atMs, nowMs: run.world.nowMs })
   await restoreOldSource(run, backup, random.fork('old source'))
   if (++backup.restores > 1) run.count('a backup is restored twice')

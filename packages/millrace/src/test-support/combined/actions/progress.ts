@@ -1,4 +1,4 @@
-/** What moves with the writers besides the feeds: the output of `process()`, relays, idempotency keys and a shared state. */
+/** What moves with the writers besides the feeds: the outputs of `process()` and `windows()`, relays, idempotency keys and a shared state. */
 import { fail, rejects } from 'node:assert/strict'
 import type { SimRandom } from '../../../testing/sim/sim-random.ts'
 import { valuesOf } from '../../harness/values.ts'
@@ -7,6 +7,7 @@ import { idsOf } from '../model.ts'
 import type { Run, Work } from '../run.ts'
 import { scoped } from '../site.ts'
 import { relayedStreams, useRelays } from './relays.ts'
+import { totalsOf } from './windows.ts'
 import { work } from './work.ts'
 import { write } from './writes.ts'
 
@@ -45,9 +46,11 @@ export async function mirrorResults(run: Run): Promise<string[]> {
   await useKeysAndState(run)
   await useRelays(run, world.random.fork(`relays before ${run.promotions}`))
   const process = run.work.get('process')
+  const totals = totalsOf(run).moving
   const streams = [
     ...relayedStreams(run),
     ...(process ? [`${process.name}-out`] : []),
+    ...(totals ? [totals.output] : []),
     ...(run.has('idempotency keys') ? [PAYMENTS] : []),
     ...(run.has('shared states') ? [STATE] : []),
   ]

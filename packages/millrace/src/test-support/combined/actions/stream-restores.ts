@@ -7,6 +7,7 @@ import { replaceMirror } from './mirrors.ts'
 import { workingQueue } from './moves.ts'
 import { followAdvice } from './progress.ts'
 import { unprotect } from './protection.ts'
+import { totalsOf } from './windows.ts'
 import { storedName } from '../../../protocol/names.ts'
 
 export const STREAM_RESTORES: Actions = {
@@ -38,6 +39,7 @@ export const STREAM_RESTORES: Actions = {
       feed.expire(world.nowMs)
       const { retention } = feed.at(primary.name)
       retention.set(feed.name, { batchBytes: retention.get(feed.name)?.batchBytes })
+      totalsOf(run).moving?.declareRestoreOf(feed)
       const process = run.work.get('process')
       if (process?.feed === feed) await followAdvice(run, process)
       if (run.isMirrored) await replaceMirror(run, feed)

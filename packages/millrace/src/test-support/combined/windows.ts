@@ -1,0 +1,138 @@
+/** What `group.windows()` promises about its output. Like the model, this file shares no code with the product. */
+import { fail } from 'node:assert/strict'
+import { type Feed, metadataOf, type Written } from './model.ts'
+
+export const SIZE_MS = 4000
+const FUTURE_MS = 300_000
+
+/** An event of the output. All times are dates in milliseconds. */
+export type Result =
+  | { readonly kind: 'window'; readonly key: string; readonly end: number; readonly ids: readonly number[] }
+  | { readonly kind: 'uncounted'; readonly id: number; readonly reason: string }
+  /** The operator has reset the group, as the error of a promotion or a stream restore advises. */
+  | { readonly kind: 'reset'; readonly lastId: number; readonly wasSealed: boolean }
+
+/** A key of the windows is in all segments. */
+export function keyOf(id: number): string {
+  return String(id % 3)
+}
+
+/** The end of the last window. */
+export function lastEndOf(results: readonly Result[]): number {
+  return results.findLast((result) => result.kind === 'window')?.end ?? -Infinity
+}
+
+export interface Terms {
+  readonly name: string
+  readonly feeds: readonly Feed[]
+  readonly site: () => string
+  readonly graceMs: number
+  /** The date at which the simulation began. */
+  readonly startMs: number
+  /** How far a record's time is ahead of its sending. NaN if it has no time. */
+  readonly skewOf: (id: number) => number
+}
+
+export class WindowsAccount {
+  readonly #terms: Terms
+
+  constructor(terms: Terms) {
+    this.#terms = terms
+  }
+
+  timeOf(id: number): number {
+    const { startMs, skewOf } = this.#terms
+    const record = this.recordOf(id)
+    return record.isTombstone ? metadataOf(record).timeMs : Math.floor(startMs + record.sentMs + skewOf(id))
+  }
+
+  recordOf(id: number): Written {
+    return this.#feedOf(id).records.get(id)!
+  }
+
+  /** Takes a whole read of the output. Returns the ids that it has. */
+  check(results: readonly Result[]): Set<number> {
+    const { name } = this.#terms
+    const [taken, counted, closed] = [new Set<number>(), new Set<number>(), new Set<string>()]
+    // A reset repeats the calls of `onUncounted`.
+    const sinceReset = new Set<number>()
+    const lastReset = results.findLastIndex(({ kind }) => kind === 'reset')
+    let lastEnd = -Infinity
+    for (const [at, result] of results.entries()) {
+      if (result.kind === 'reset') {
+        sinceReset.clear()
+        continue
+      }
+      for (const id of result.kind === 'window' ? result.ids : [result.id]) {
+        const { status } = this.recordOf(id).outcome
+        // A forced promotion may lose the input of an earlier result.
+        if (at > lastReset && (status === 'open' || status === 'aborted'))
+          fail(`uncommitted: ${name} got ${this.#show(id)}`)
+        if (sinceReset.has(id)) fail(`duplicate: ${name} got ${this.#show(id)} twice`)
+        sinceReset.add(id)
+        taken.add(id)
+      }
+      if (result.kind === 'uncounted') {
+        const { id, reason } = result
+        const due = Number.isNaN(this.timeOf(id)) ? 'no-time' : this.#isFuture(id) ? 'future' : 'late'
+        if (reason !== due) fail(`misjudged: ${name} calls ${this.#show(id)} ${reason}`)
+        if (this.#isInTime(id)) fail(`late: ${name} has not counted ${this.#show(id)}`)
+        continue
+      }
+      const { key, end, ids } = result
+      if (closed.has(`${key} ${end}`)) fail(`duplicate: ${name} has closed ${key} at ${end} twice`)
+      if (end < lastEnd) fail(`disorder: ${name} has closed ${end} after ${lastEnd}`)
+      closed.add(`${key} ${end}`)
+      lastEnd = end
+      for (const id of ids) {
+        if (keyOf(id) !== key || this.#endOf(id) !== end || this.#isFuture(id) || counted.has(id))
+          fail(`misplaced: ${name} has ${this.#show(id)} in the window of ${key} at ${end}`)
+        counted.add(id)
+      }
+    }
+    return taken
+  }
+
+  /** Takes a whole read of the output, and the records of the input whose windows have ended. */
+  problemWith(results: readonly Result[], due: readonly number[]): string | undefined {
+    const taken = this.check(results)
+    // After a reset, the application skips the windows up to its last result. Only a seal closes those before their grace.
+    const isSkipped = (id: number): boolean =>
+      results.some(
+        (result, at) =>
+          result.kind === 'reset' &&
+          this.#endOf(id) <= lastEndOf(results.slice(0, at)) &&
+          (!this.#isInTime(id) || (result.wasSealed && id > result.lastId)),
+      )
+    const missing = due.filter((id) => !taken.has(id) && !isSkipped(id))
+    return missing.length === 0
+      ? undefined
+      : `unclosed: ${this.#terms.name} has no result for ${missing.length} records, from ${this.#show(missing[0]!)}`
+  }
+
+  /** Whether the record is known to have arrived within the grace. A deletion also takes its time of arrival. */
+  #isInTime(id: number): boolean {
+    const { startMs, graceMs, site } = this.#terms
+    const { settledMs, outcome } = this.recordOf(id)
+    if (outcome.confirmedAtId === undefined || this.#feedOf(id).at(site()).released.has(id)) return false
+    return !this.#isFuture(id) && startMs + settledMs < this.#endOf(id) + graceMs
+  }
+
+  #isFuture(id: number): boolean {
+    return this.timeOf(id) > this.#terms.startMs + this.recordOf(id).sentMs + FUTURE_MS
+  }
+
+  #endOf(id: number): number {
+    return (Math.floor(this.timeOf(id) / SIZE_MS) + 1) * SIZE_MS
+  }
+
+  #feedOf(id: number): Feed {
+    const { name, feeds } = this.#terms
+    return feeds.find(({ records }) => records.has(id)) ?? fail(`phantom: ${name} got record ${id}`)
+  }
+
+  #show(id: number): string {
+    const endMs = this.#endOf(id) - this.#terms.startMs
+    return `${this.#feedOf(id).show(id)}, whose window ends at ${(endMs / 1000).toFixed(1)} s`
+  }
+}
