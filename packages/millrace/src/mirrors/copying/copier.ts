@@ -272,15 +272,18 @@ export class Copier {
     }
     const onOverdue = (): void =>
       fail(new Error(`The groups of site ${this.site} were not copied within ${OVERDUE_MS / 1000} s`))
-    let held: CutMap | 'head' | undefined
+    let held: unknown
     for (; !signal.aborted; await pause(host.clock, PERIOD_MS, signal, { weak: true })) {
       const overdue = host.clock.setTimer(OVERDUE_MS, onOverdue, { weak: true })
       try {
         const cut = this.#cut
         const context = await this.context(signal)
         const hold = cut ?? (context.record.mirror.isComplete ? undefined : 'head')
-        if (hold !== undefined && !isDeepStrictEqual(hold, held)) await context.source.hold(hold, { signal })
-        held = hold
+        // A restore of the source takes the hold back, and begins another era.
+        const wanted = { hold, era: this.#last?.era }
+        if (hold !== undefined && !isDeepStrictEqual(wanted, held))
+          await context.source.hold(hold, { signal })
+        held = wanted
         this.#warning = this.#last && (await warningOf(this.#parts, context, this.#last))
         if (cut !== undefined && context.fullRound !== undefined)
           for (const hook of this.#parts.hooks) await hook.periodic?.(context, cut)
