@@ -1,5 +1,6 @@
 /** Decompresses the records of a batch, with a bound on the output. Millrace never compresses them. */
 import { gunzipSync, zstdDecompressSync } from 'node:zlib'
+import { viewOf } from '../segment/envelope.ts'
 import { Code, KafkaError } from './errors.ts'
 
 /** The values of one batch are one append. */
@@ -10,6 +11,8 @@ const TOO_LARGE = 'ERR_BUFFER_TOO_LARGE'
 /** Java wraps Snappy's blocks in the framing of snappy-java. Other clients send one bare block. */
 const SNAPPY_JAVA = Buffer.from('\x82SNAPPY\0', 'latin1')
 const LZ4_MAGIC = 0x184d2204
+/** A native copy takes longer to start than a loop takes for this many bytes. */
+const LOOP_BYTES_MAX = 128
 
 const CODECS: readonly (((input: Buffer) => Buffer) | undefined)[] = [
   (input) => input,
@@ -47,20 +50,24 @@ export function decompress(codec: number, input: Buffer): Buffer {
 class Output {
   length = 0
   readonly #input: Buffer
+  readonly #inputView: DataView
   #bytes: Buffer
+  #view: DataView
 
   constructor(input: Buffer) {
     this.#input = input
+    this.#inputView = viewOf(input)
     this.#bytes = Buffer.allocUnsafe(Math.min(4 * input.length, RECORDS_BYTES_MAX))
+    this.#view = viewOf(this.#bytes)
   }
 
   /** Copies from the input at `at`, but not beyond `end`. Returns the position after them. */
   literals(at: number, length: number, end: number): number {
     if (at + length > end) throw new Error('Literals exceed their block')
-    const [input, to] = [this.#input, this.length]
+    const to = this.length
     const bytes = this.#extend(length)
-    if (length > 32) input.copy(bytes, to, at, at + length)
-    else for (let nth = 0; nth < length; nth++) bytes[to + nth] = input[at + nth]!
+    if (length > LOOP_BYTES_MAX) this.#input.copy(bytes, to, at, at + length)
+    else copyWords(this.#inputView, at, this.#view, to, length)
     return at + length
   }
 
@@ -69,7 +76,8 @@ class Output {
     const from = this.length
     if (distance === 0 || distance > from) throw new Error('A match is out of range')
     const bytes = this.#extend(length)
-    for (let to = from; to < from + length; to++) bytes[to] = bytes[to - distance]!
+    if (distance >= 4) copyWords(this.#view, from - distance, this.#view, from, length)
+    else for (let to = from; to < from + length; to++) bytes[to] = bytes[to - distance]!
   }
 
   finish(): Buffer {
@@ -83,10 +91,18 @@ class Output {
       const larger = Buffer.allocUnsafe(Math.min(2 * needed, RECORDS_BYTES_MAX))
       this.#bytes.copy(larger, 0, 0, this.length)
       this.#bytes = larger
+      this.#view = viewOf(larger)
     }
     this.length = needed
     return this.#bytes
   }
+}
+
+/** Copies four bytes at a time, from the first to the last. */
+function copyWords(source: DataView, from: number, target: DataView, to: number, length: number): void {
+  let nth = 0
+  for (; nth + 4 <= length; nth += 4) target.setInt32(to + nth, source.getInt32(from + nth, true), true)
+  for (; nth < length; nth++) target.setUint8(to + nth, source.getUint8(from + nth))
 }
 
 /**
