@@ -67,7 +67,11 @@ class Scene extends SimBroker {
       baseSequence,
       isTransactional: true,
     })
-    await partition.append(batch, { signal: partition.log.signal, join: async () => number })
+    await partition.append(batch, {
+      signal: partition.log.signal,
+      join: async () => number,
+      claimKeys: async () => ({}),
+    })
   }
 
   async end(number: number, commits: boolean, producerId = 1): Promise<void> {
