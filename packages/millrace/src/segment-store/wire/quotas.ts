@@ -55,14 +55,23 @@ export function chargeEntries({ tenants }: Writer, message: AnyMessage, answer: 
   return tenants.chargeWrite(message.segment, entryBytesOf(message), TABLE_DELAY_MS_MAX)
 }
 
-/** A shorter value takes no more room. It gives none to the other entries, because a request may repeat its key. */
+/** A shorter value takes no more room. It gives none to the other entries, because a request may repeat its key. A removal does, so windows can close. */
 function growthOf({ table }: Segment, message: AnyMessage): number {
   if (!('entries' in message)) return 0
   const puts = message.kind === 'change-table' ? message.entries.slice(0, message.puts) : message.entries
-  return puts.reduce(
+  let bytes = puts.reduce(
     (sum, { key, value }) => sum + Math.max(0, value.length - (table?.get(key)?.value.length ?? -key.length)),
     0,
   )
+  if (message.kind !== 'change-table' || message.removals === 0) return bytes
+  const seen = new Set(puts.map(({ key }) => key.toString('latin1')))
+  for (const { key } of message.entries.slice(message.puts, message.puts + message.removals)) {
+    if (bytes <= 0) break
+    const removed = seen.has(key.toString('latin1')) ? undefined : table?.get(key)
+    seen.add(key.toString('latin1'))
+    if (removed !== undefined) bytes -= key.length + removed.value.length
+  }
+  return Math.max(0, bytes)
 }
 
 function attributeGrowthOf({ attributes }: Segment, message: AnyMessage): number {
