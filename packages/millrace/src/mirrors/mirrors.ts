@@ -108,7 +108,7 @@ export class Mirrors implements Mirroring {
     const rules = this.#rules
     const mirrors = (): Promise<MirrorStatus[]> => this.resume().then(() => this.statuses())
     this.calls = {
-      ...new Rounds({ ...parts, isStalled: (name) => copiers.isStalled(name) }).calls,
+      ...new Rounds({ ...parts, statusOf: (name) => copiers.statusOf(name) }).calls,
       ...progressCalls(parts),
       ...queueSourceCalls(parts),
       stepDown: (request, call) => failover.stepDown(request, call),

@@ -16,6 +16,8 @@ export async function segmentsAhead<T, A>(parts: WindowsParts<T, A>): Promise<Re
   const due = firstEnd <= watermark.ms ? firstEnd : Infinity
   // No backlog is behind the watermark, so most calls need not look for one.
   if (aheadOf(Math.min(due, watermark.ms)).size === 0) return new Set()
-  const behind = (await backlogsOf(parts)).filter(({ hasEvents }) => hasEvents)
-  return aheadOf(Math.min(due, leastOf(behind.map(({ segment }) => timeOf(segment)))))
+  const behind = (await backlogsOf(parts)).filter(({ hasEvents }) => hasEvents).map(({ segment }) => segment)
+  const ahead = aheadOf(Math.min(due, leastOf(behind.map(timeOf))))
+  // A sealed segment without a backlog must reach its end, because the watermark and a topic's later segments wait for that.
+  return new Set(behind.filter((segment) => ahead.has(segment)))
 }

@@ -110,6 +110,8 @@ export class Copier {
   /** On the monotonic clock. */
   #contactMs: number | undefined
   #caughtUpMs: number
+  /** The `behindMs` of the round with which it has caught up. */
+  #upstreamLagMs: number | undefined
   readonly #startedMs: number
 
   constructor(parts: CopierParts, open: ScopeTable, stream: string, record: MirroredRecord) {
@@ -168,6 +170,7 @@ export class Copier {
       // The name may belong to a new stream, of any size.
       lagBytes: isSourceGone(mirror) ? undefined : this.#lagBytes,
       lagMs: isCurrent ? 0 : Math.round(this.#nowMs - this.#caughtUpMs),
+      ...(this.#upstreamLagMs !== undefined && { upstreamLagMs: this.#upstreamLagMs }),
       lastContactAgoMs: this.#contactMs === undefined ? undefined : silentMs,
       copiedBytes: this.#copiedBytes,
     }
@@ -329,6 +332,7 @@ export class Copier {
         : given
     this.#contactMs = this.#nowMs
     const takenMs = this.#contactMs
+    if (round.behindMs !== undefined) this.#upstreamLagMs ??= Number.MAX_SAFE_INTEGER
     await this.#check(context, round, lengths)
 
     const isTopic = record.settings.kind === 'topic'
@@ -399,6 +403,7 @@ export class Copier {
         retention,
         isFinal: successor === this.#parts.storeId,
       }
+      this.#upstreamLagMs = round.behindMs
       await this.#noteCaughtUp(takenMs)
     }
     this.#isIdle = !round.isPartial && this.#lagBytes === 0

@@ -76,9 +76,8 @@ export class Copiers {
     return this.#copiers.get(name)?.fullRound
   }
 
-  isStalled(name: string): boolean {
-    const state = this.#copiers.get(name)?.status().state
-    return state === 'failing' || state === 'stopped'
+  statusOf(name: string): MirrorStatus | undefined {
+    return this.#copiers.get(name)?.status()
   }
 
   /** Continues a mirror of an earlier controller. */

@@ -12,6 +12,7 @@ import type {
   Round,
   RoundRequest,
 } from '../../protocol/admin/mirror-rounds.ts'
+import { behindOriginMs, type MirrorStatus } from '../../protocol/admin/mirror-health.ts'
 import { murmur3OfText } from '../../protocol/murmur3.ts'
 import { markStreamOf, scopedName, segmentName, type StreamName } from '../../protocol/names.ts'
 import { randomUuid, uuidHex } from '../../protocol/uuid.ts'
@@ -38,7 +39,7 @@ import { measureMarks } from './source.ts'
 
 interface RoundsParts extends MirrorParts {
   /** Whether this store's mirror of that name is failing or stopped. */
-  isStalled(name: string): boolean
+  statusOf(name: string): MirrorStatus | undefined
 }
 
 const WAIT_MS = 1000
@@ -135,6 +136,8 @@ export class Rounds {
     const { segments, transactions } = this.#parts
     // A mirror that got the new epoch of a forced promotion before its fork would take that epoch for its own.
     if (record.mirror?.stop?.code === 'promoting') return 'committing'
+    // Before the lengths, so that those include all that the status counts as copied.
+    const status = record.mirror && this.#parts.statusOf(scopedName(name.scope, name.stream))
     const current = currentEpoch(record)
     const first = Math.min(Math.max(sinceEpoch, firstKnownEpoch(record)), current)
     const bound = Math.min(current, first + EPOCHS_MAX)
@@ -188,7 +191,7 @@ export class Rounds {
       originId: isWritable ? this.#parts.storeId : record.mirror.originId,
       forks: record.forks,
       isMirror: record.mirror !== undefined,
-      isStalled: record.mirror && this.#parts.isStalled(scopedName(name.scope, name.stream)),
+      isStalled: record.mirror && (status?.state === 'failing' || status?.state === 'stopped'),
       successor: record.mirror?.successor,
       epochs,
       segments: measured,
@@ -216,7 +219,8 @@ export class Rounds {
         expireAfterMs: periodOf(record),
       },
     }
-    return { ...round, digest: Object.values(murmur3OfText(JSON.stringify(round), 0)).join() }
+    const digest = Object.values(murmur3OfText(JSON.stringify(round), 0)).join()
+    return { ...round, digest, behindMs: record.mirror && behindOriginMs(status) }
   }
 
   async #hold({ scope, stream, holder, cut }: HoldRequest): Promise<object> {

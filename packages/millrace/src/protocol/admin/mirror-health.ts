@@ -43,6 +43,8 @@ export interface MirrorStatus {
   readonly lagBytes?: number | undefined
   /** The time since the mirror last had everything that the source had. It grows while the source is unreachable. */
   readonly lagMs?: number | undefined
+  /** If the source is itself a mirror: how far that was behind the site that takes the writes, when this one last had everything. */
+  readonly upstreamLagMs?: number | undefined
   /** The time since the source last answered. Absent if it has not answered since the controller started. */
   readonly lastContactAgoMs?: number | undefined
   /** The bytes that have arrived since the controller started. */
@@ -76,4 +78,11 @@ export function healthOf({ state, lagMs = 0, lastContactAgoMs = Infinity }: Mirr
   // A request that hangs leaves the state as it was, so the state alone is not enough.
   if (state === 'waiting' || state === 'failing' || lastContactAgoMs > SILENCE_MS_MAX) return 'failing'
   return lagMs > LAG_MS_MAX ? 'lagging' : 'healthy'
+}
+
+/** The mirror has all events that are older than this. `Number.MAX_SAFE_INTEGER` if that is unknown, as during its first copy. */
+export function behindOriginMs(status: MirrorStatus | undefined): number {
+  const { isComplete, lagMs = Infinity, lastContactAgoMs = Infinity, upstreamLagMs = 0 } = status ?? {}
+  const ms = isComplete === true ? Math.max(lagMs, lastContactAgoMs) + upstreamLagMs : Infinity
+  return Math.min(ms, Number.MAX_SAFE_INTEGER)
 }

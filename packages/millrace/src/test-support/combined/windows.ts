@@ -34,6 +34,8 @@ export interface Terms {
 }
 
 export class WindowsAccount {
+  /** Events were deleted before a reset, so the application has left out `resumeAt`. */
+  mayBePartial = false
   readonly #terms: Terms
 
   constructor(terms: Terms) {
@@ -102,7 +104,7 @@ export class WindowsAccount {
         (result, at) =>
           result.kind === 'reset' &&
           this.#endOf(id) <= lastEndOf(results.slice(0, at)) &&
-          (!this.#isInTime(id) || (result.wasSealed && id > result.lastId)),
+          ((this.mayBePartial && !this.#isInTime(id)) || (result.wasSealed && id > result.lastId)),
       )
     const missing = due.filter((id) => !taken.has(id) && !isSkipped(id))
     return missing.length === 0

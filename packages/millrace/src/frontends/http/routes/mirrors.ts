@@ -30,10 +30,21 @@ export const MIRROR_STATUS: Schema = object(
     isComplete: { ...BOOLEAN, description: 'False until the first copy is done' },
     lagBytes: { ...COUNT, description: 'What the source had at the last contact, and has not arrived' },
     lagMs: { ...MS, description: 'The time since the mirror last had everything' },
+    upstreamLagMs: { ...MS, description: 'How far a source that is itself a mirror was behind' },
     lastContactAgoMs: MS,
     copiedBytes: { ...COUNT, description: 'Since the controller started' },
   },
-  ['reason', 'warning', 'term', 'isComplete', 'lagBytes', 'lagMs', 'lastContactAgoMs', 'copiedBytes'],
+  [
+    'reason',
+    'warning',
+    'term',
+    'isComplete',
+    'lagBytes',
+    'lagMs',
+    'upstreamLagMs',
+    'lastContactAgoMs',
+    'copiedBytes',
+  ],
 )
 const STATUSES = ok('Sorted by name', { items: arrayOf(MIRROR_STATUS) })
 const PROMOTION = object(

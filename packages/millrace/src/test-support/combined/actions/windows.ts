@@ -260,14 +260,26 @@ export class Totals {
   }
 
   async #count(store: Store, until: 'tail' | undefined): Promise<void> {
+    try {
+      await this.#countOnce(store, until)
+    } catch (error) {
+      if (!isMillraceError(error) || !error.message.includes('leave out resumeAt')) throw error
+      this.#account.mayBePartial = true
+      await this.#countOnce(store, until)
+    }
+  }
+
+  async #countOnce(store: Store, until: 'tail' | undefined): Promise<void> {
     const output = this.#outputIn(store)
     const results = await this.#results(store)
     const earlier = results.slice(0, results.findLastIndex(({ kind }) => kind === 'reset') + 1)
     const isKnown = (key: string, end: number): boolean =>
       earlier.some((one) => one.kind === 'window' && (one.end > end || (one.end === end && one.key === key)))
+    const resumeMs = this.#account.mayBePartial ? -Infinity : lastEndOf(earlier) - SIZE_MS
     await this.#groupIn(store).windows<readonly number[]>({
       sizeMs: SIZE_MS,
       graceMs: this.#graceMs,
+      resumeAt: resumeMs === -Infinity ? undefined : new Date(resumeMs),
       tombstones: true,
       key: (event) => keyOf(idOf(event)),
       initial: [],
