@@ -6,6 +6,7 @@ import { spawnSync } from 'node:child_process'
 import { cpSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, isAbsolute, join } from 'node:path'
 import { build as rolldown } from 'rolldown'
+import { dts } from 'rolldown-plugin-dts'
 import { buildConsole, CONSOLE } from './build-console.ts'
 import { bundledLicences, licences } from './licences.ts'
 import { bundleCode } from './package/code.ts'
@@ -129,8 +130,11 @@ export async function build(): Promise<void> {
   for (const { folder, built } of OPTIONAL_PACKAGES) await buildOptional(folder, built)
 }
 
-/** Only the server imports such a package, so it needs no declarations. Its files stay separate, for worker threads. */
-async function buildOptional(folder: string, built: string): Promise<void> {
+/** The source file that has a package's API for applications. Only the server imports the rest, so that needs no declarations. */
+const PUBLIC_FILES: Readonly<Record<string, string>> = { postgres: 'outbox.ts' }
+
+/** The files of such a package stay separate, for worker threads. */
+export async function buildOptional(folder: string, built: string): Promise<void> {
   const source = join(ROOT, 'packages', folder)
   const files = globSync('**/*.ts', { cwd: join(source, 'src'), exclude: ['**/*.test.ts'] })
   await rolldown({
@@ -140,6 +144,15 @@ async function buildOptional(folder: string, built: string): Promise<void> {
     external: isPackage,
     output: { format: 'esm', dir: join(built, 'dist'), comments: false, minifyInternalExports: false },
   })
+  const api = PUBLIC_FILES[folder]
+  if (api !== undefined)
+    await rolldown({
+      input: { index: join(source, 'src', api) },
+      cwd: source,
+      external: isPackage,
+      plugins: [dts({ dtsOnly: true, tsconfig: false, generator: 'oxc' })],
+      output: { dir: join(built, 'dist') },
+    })
   cpSync(join(ROOT, 'LICENSE'), join(built, 'LICENSE'))
   cpSync(join(source, 'README.md'), join(built, 'README.md'))
   writeFileSync(join(built, 'LICENSES.md'), licences(ROOT, folder))

@@ -149,7 +149,7 @@ const PARTS: Readonly<Record<string, Part>> = {
   },
   'recipe-postgres': {
     about: "the guide's outbox and projection as two replicas on PostgreSQL, through kill -9 and restores",
-    peers: ['postgresql'],
+    peers: ['postgresql', 'pgbouncer'],
     steps: [['interop/recipes/postgres.ts']],
   },
   python: {

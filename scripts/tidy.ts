@@ -150,6 +150,7 @@ function importProblem(file: string, specifier: string, isType: boolean): string
   }
   if (!specifier.startsWith('.')) {
     if (specifier === 'millrace' || specifier.startsWith('millrace/')) return undefined
+    if (specifier === '@millrace/postgres' && file.startsWith('examples/postgres/')) return undefined
     if (specifier.startsWith('@millrace/')) return `imports ${specifier}; load it with importOptional()`
     const rule = PACKAGES.find(([name]) => name.test(specifier))
     if (rule === undefined) return `imports ${specifier}, which has no rule in scripts/tidy.ts`

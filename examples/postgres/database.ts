@@ -1,8 +1,7 @@
 import { Pool, type PoolClient } from 'pg'
 
 export function openDatabase(url: string | undefined): Pool {
-  // The timeout releases the locks of a replica that hangs or has lost its network.
-  const pool = new Pool({ connectionString: url, idle_in_transaction_session_timeout: 10_000 })
+  const pool = new Pool({ connectionString: url })
   // Without listeners, a broken connection ends the process. The next query reports it anyway.
   pool.on('error', () => undefined)
   pool.on('connect', (client) => client.on('error', () => undefined))
@@ -12,7 +11,10 @@ export function openDatabase(url: string | undefined): Pool {
 export async function inTransaction<T>(pool: Pool, work: (sql: PoolClient) => Promise<T>): Promise<T> {
   const sql = await pool.connect()
   try {
-    await sql.query('BEGIN ISOLATION LEVEL READ COMMITTED')
+    // The timeout releases the locks of a replica that hangs or has lost its network. PgBouncer refuses it as an option of the pool.
+    await sql.query(
+      `BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL idle_in_transaction_session_timeout = '10s'`,
+    )
     const result = await work(sql)
     await sql.query('COMMIT')
     sql.release()

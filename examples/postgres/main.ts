@@ -1,8 +1,8 @@
 /** One replica: it relays the outbox, and keeps the totals. Needs DATABASE_URL, and MILLRACE_SERVER for a server. */
 import { setTimeout as sleep } from 'node:timers/promises'
+import { OUTBOX_SQL, pruneOutbox, relayOutbox } from '@millrace/postgres'
 import { connect, open } from 'millrace'
 import { openDatabase } from './database.ts'
-import { prune, relay } from './outbox.ts'
 import { project } from './projection.ts'
 import { type Order, totals } from './shop.ts'
 
@@ -22,12 +22,13 @@ async function repeat(pauseMs: number, work: () => Promise<void>): Promise<void>
   }
 }
 
-const orders = store.stream<Order>('shop/orders', { key: (order) => order.customer })
-const cursors = store.table<number>('shop/cursors')
+await pool.query(OUTBOX_SQL)
+const orders = store.stream<Order>('shop/orders')
 await orders.create()
+const outbox = { pool, store, stream: 'shop/orders', cursors: 'shop/cursors' }
 await Promise.all([
-  repeat(1000, () => relay(pool, cursors, orders, signal)),
+  repeat(1000, () => relayOutbox(outbox, { signal })),
+  repeat(3_600_000, () => pruneOutbox(outbox, { ageMs: 30 * 86_400_000, signal })),
   repeat(1000, () => project(pool, orders, totals, signal)),
-  repeat(3_600_000, () => prune(pool, cursors, '30 days')),
 ])
 await Promise.all([store.close(), pool.end()])

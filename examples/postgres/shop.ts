@@ -15,7 +15,7 @@ export async function placeOrder(sql: PoolClient, customer: string, cents: numbe
     [customer],
   )
   const order: Order = { customer, number: rows[0].orders, cents }
-  await sql.query('INSERT INTO outbox (event) VALUES ($1)', [JSON.stringify(order)])
+  await sql.query('INSERT INTO outbox (key, event) VALUES ($1, $2)', [customer, JSON.stringify(order)])
 }
 
 export const totals: Projection<Order> = {

@@ -5,6 +5,7 @@
 import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
+import { buildOptional, OPTIONAL_PACKAGES } from '../../scripts/build.ts'
 import { ROOT } from '../../scripts/jobs.ts'
 import { run } from '../../scripts/package/commands.ts'
 import { needTarball } from '../../scripts/package/install.ts'
@@ -24,6 +25,12 @@ export async function installRecipe(name: string): Promise<string> {
   const file = join(folder, 'package.json')
   const manifest = JSON.parse(readFileSync(file, 'utf8')) as { dependencies: Record<string, string> }
   manifest.dependencies['millrace'] = `file:${await needTarball(scratch)}`
+  for (const { folder: optional, built } of OPTIONAL_PACKAGES) {
+    if (manifest.dependencies[`@millrace/${optional}`] === undefined) continue
+    await buildOptional(optional, built)
+    const tarball = run('npm', ['pack', '--silent', built], { cwd: scratch }).trim()
+    manifest.dependencies[`@millrace/${optional}`] = `file:${join(scratch, tarball)}`
+  }
   writeFileSync(file, JSON.stringify(manifest))
   run('npm', ['install', '--ignore-scripts', '--no-audit', '--no-fund'], { cwd: folder })
   return folder

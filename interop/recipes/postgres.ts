@@ -1,4 +1,4 @@
-/** `node interop/recipes/postgres.ts [CASE...]`: runs examples/postgres as two replicas, on a real PostgreSQL. */
+/** `node interop/recipes/postgres.ts [CASE...]`: runs examples/postgres as two replicas, and the cases of its outbox, on a real PostgreSQL. */
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { randomInt } from 'node:crypto'
 import { readFileSync } from 'node:fs'
@@ -7,6 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { connect, type Store } from '../../packages/millrace/src/index.ts'
 import { Child, endOnSignals } from '../../scripts/harness/child.ts'
 import { eventually, until } from '../../scripts/harness/wait.ts'
+import { asInProduction, OUTBOX_CASES } from '../postgres/outbox.ts'
 import { Postgres } from '../postgres/server.ts'
 import { runMillrace, ServerProcess, withDirectory } from '../server.ts'
 import { casesOf, choose, runSuite } from '../suite.ts'
@@ -21,9 +22,7 @@ endOnSignals()
 const folder = await installRecipe('postgres')
 const IMPORTS = `
   import { setTimeout as sleep } from 'node:timers/promises'
-  import { connect } from 'millrace'
   import { inTransaction, openDatabase } from './database.ts'
-  import { prune } from './outbox.ts'
   import { placeOrder } from './shop.ts'
   const pool = openDatabase(process.env.DATABASE_URL)`
 /** Transactions that commit out of order. One in ten rolls back. */
@@ -43,9 +42,16 @@ class Shop {
   readonly server: ServerProcess
   readonly store: Store
   readonly #directory: string
+  readonly #url: string
   readonly #children: Child[] = []
 
-  constructor(directory: string, database: Postgres, server: ServerProcess, store: Store) {
+  constructor(
+    directory: string,
+    { database, url }: { database: Postgres; url: string },
+    server: ServerProcess,
+    store: Store,
+  ) {
+    this.#url = url
     this.#directory = directory
     this.database = database
     this.server = server
@@ -54,7 +60,7 @@ class Shop {
 
   start(...args: string[]): Child {
     const env = {
-      DATABASE_URL: this.database.url,
+      DATABASE_URL: this.#url,
       MILLRACE_SERVER: String(this.server.announced!['controller']),
     }
     this.#children.push(new Child({ name: args[0]!, command: process.execPath, args, cwd: folder, env }))
@@ -75,11 +81,6 @@ class Shop {
   async order(...customers: string[]): Promise<void> {
     for (const customer of customers) await this.start('order.ts', customer).finish(60_000)
     await this.untilExact()
-  }
-
-  prune(): Promise<void> {
-    const cursors = `(await connect(process.env.MILLRACE_SERVER)).table('shop/cursors')`
-    return this.script(`await prune(pool, ${cursors}, '0 days')`).finish(60_000)
   }
 
   backUp(): void {
@@ -123,25 +124,28 @@ class Shop {
   }
 }
 
+async function killEverything(shop: Shop): Promise<void> {
+  const load = shop.script(LOAD)
+  const position = (): Promise<string> => shop.database.sql('SELECT position FROM projections')
+  for (let round = 0; round < 12; round++) {
+    const before = await position()
+    await until('the projection advances', async () => (await position()) !== before)
+    await sleep(randomInt(2000))
+    if (round === 3) await shop.store.stream('shop/orders').scale(4)
+    if (round === 5) await shop.server.restart()
+    else if (round === 8) await shop.database.restart()
+    else await shop.restartReplicas([round % 2])
+  }
+  await load.kill()
+  await shop.untilExact()
+  const late =
+    'SELECT count(*) FROM (SELECT batch < lag(batch) OVER (ORDER BY id) AS late FROM outbox) t WHERE late'
+  ok(Number(await shop.database.sql(late)) > 0, 'Some rows must have committed after a higher id was sent')
+}
+
 const CASES: Record<string, (shop: Shop) => Promise<void>> = {
-  async 'kill: both directions are exact through kills of the replicas, the server and the database'(shop) {
-    const load = shop.script(LOAD)
-    const position = (): Promise<string> => shop.database.sql('SELECT position FROM projections')
-    for (let round = 0; round < 12; round++) {
-      const before = await position()
-      await until('the projection advances', async () => (await position()) !== before)
-      await sleep(randomInt(2000))
-      if (round === 3) await shop.store.stream('shop/orders').scale(4)
-      if (round === 5) await shop.server.restart()
-      else if (round === 8) await shop.database.restart()
-      else await shop.restartReplicas([round % 2])
-    }
-    await load.kill()
-    await shop.untilExact()
-    const late =
-      'SELECT count(*) FROM (SELECT batch < lag(batch) OVER (ORDER BY id) AS late FROM outbox) t WHERE late'
-    ok(Number(await shop.database.sql(late)) > 0, 'Some rows must have committed after a higher id was sent')
-  },
+  'kill: both directions are exact through kills of the replicas, the server and the database':
+    killEverything,
 
   async 'restore: the outbox refills the store, and the projection starts again'(shop) {
     shop.backUp()
@@ -150,16 +154,6 @@ const CASES: Record<string, (shop: Shop) => Promise<void>> = {
     await shop.untilExact()
     await shop.order('bob')
     for (const replica of shop.replicas) strictEqual(await replica.stop(), 0)
-  },
-
-  async 'restore: the relay stops at a batch that the outbox has deleted'(shop) {
-    shop.backUp()
-    await shop.order('bob')
-    await shop.prune()
-    await shop.order('bob')
-    await shop.restore()
-    await shop.untilReported(/needs batch 2, which the outbox has deleted/)
-    strictEqual((await shop.store.stream('shop/orders').info()).events, 1)
   },
 
   async 'restore: a projection whose first events are deleted keeps its tables'(shop) {
@@ -171,15 +165,6 @@ const CASES: Record<string, (shop: Shop) => Promise<void>> = {
     await shop.restore()
     await shop.untilReported(/needs events that shop\/orders has deleted/)
     ok(await isWhole())
-  },
-
-  async 'rollback: the relay stops when the database has lost a batch, and continues from a new cursor'(
-    shop,
-  ) {
-    await shop.database.sql('DELETE FROM outbox; UPDATE outbox_state SET last_batch = 0')
-    await shop.untilReported(/has batch 1, but the outbox ends at 0/)
-    await shop.store.table<number>('shop/cursors').put('outbox', 0)
-    await shop.order('bob')
   },
 
   async 'text: a name that ends in half an emoji does not stop the projection'(shop) {
@@ -201,17 +186,24 @@ const CASES: Record<string, (shop: Shop) => Promise<void>> = {
   },
 }
 
-const cases = casesOf(CASES, (play) =>
-  withDirectory(async (directory) => {
-    await using database = await Postgres.start()
-    await database.sql(readFileSync(join(folder, 'schema.sql'), 'utf8'))
+function inShop(play: (shop: Shop) => Promise<void>, { isPooled = false } = {}): Promise<void> {
+  return withDirectory(async (directory) => {
+    await using database = await Postgres.start({ wal_level: 'logical' })
+    await using pooler = isPooled ? await asInProduction(database) : undefined
+    const url = pooler?.url ?? database.url
+    await database.run('psql', [url, '-Xqc', readFileSync(join(folder, 'schema.sql'), 'utf8')])
     await using server = new ServerProcess({ data: join(directory, 'data') })
     await using store = await connect(await server.ready)
-    await using shop = new Shop(directory, database, server, store)
+    await using shop = new Shop(directory, { database, url }, server, store)
     await shop.restartReplicas()
     await shop.order('ada')
     await play(shop)
-  }),
-)
+  })
+}
+
+const pooled = {
+  name: 'pooler: both directions are exact through those kills behind PgBouncer, and under a publication',
+  run: () => inShop(killEverything, { isPooled: true }),
+}
 const compiles = { name: 'types: the example compiles', run: () => Promise.resolve(checkTypes(folder)) }
-await runSuite(choose([compiles, ...cases]))
+await runSuite(choose([compiles, ...OUTBOX_CASES, ...casesOf(CASES, inShop), pooled]))

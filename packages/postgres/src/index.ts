@@ -11,6 +11,8 @@ import { explain, Failure, refusalOf } from './errors.ts'
 import { readSettings, type Settings } from './settings.ts'
 import { type Call, Table } from './table.ts'
 
+export * from './outbox.ts'
+
 interface Wait {
   readonly signal?: AbortSignal | undefined
 }
