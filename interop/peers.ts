@@ -28,7 +28,7 @@ import { needAzurite, needFakeGcs } from './object-stores/emulators.ts'
 import { needMc, needMinio, needRclone, needSeaweedFs, needTinyproxy } from './object-stores/servers.ts'
 import { needBundlers, needWine } from './platforms/peers.ts'
 import { needPgBouncer } from './postgres/pgbouncer.ts'
-import { needPostgres } from './postgres/server.ts'
+import { needOldestPostgres, needPostgres } from './postgres/server.ts'
 import { needPython } from './python.ts'
 import { needRust } from './rust.ts'
 import { needSchemaRegistry } from './schema-registry/registry.ts'
@@ -75,6 +75,7 @@ const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Prom
   nginx: { needs: 'apt-get or micromamba, or nginx on the PATH', install: needNginx },
   pgbouncer: { needs: 'apt-get, or pgbouncer on the PATH', install: needPgBouncer },
   postgresql: { needs: 'micromamba, or an installed PostgreSQL', install: needPostgres },
+  'postgresql-12': { needs: 'micromamba', install: needOldestPostgres },
   rclone: { needs: 'micromamba', install: needRclone },
   redis: { needs: 'micromamba, or redis-server on the PATH', install: needRedis },
   seaweedfs: { needs: 'micromamba, or weed on the PATH', install: needSeaweedFs },

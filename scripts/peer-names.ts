@@ -32,6 +32,7 @@ export type PeerName =
   | 'nginx'
   | 'pgbouncer'
   | 'postgresql'
+  | 'postgresql-12'
   | 'rclone'
   | 'redis'
   | 'seaweedfs'

@@ -180,8 +180,8 @@ const PARTS: Readonly<Record<string, Part>> = {
   },
   'postgres-tools': {
     about:
-      'every command on PostgreSQL with and without a bucket, bad input, copies of the database, and its password',
-    peers: ['postgresql'],
+      'every command on PostgreSQL with and without a bucket, bad input, copies and upgrades of the database, and its password',
+    peers: ['postgresql', 'postgresql-12'],
     steps: [['interop/postgres/tools.ts']],
   },
   'deploy-postgres': {

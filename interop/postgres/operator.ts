@@ -43,6 +43,7 @@ export class Operator {
   readonly #directory: string
   readonly #log: string[] = []
   #nodes = 0
+  #taken = 0
 
   constructor(directory: string) {
     this.#directory = directory
@@ -67,9 +68,21 @@ export class Operator {
     return withoutSecret(output)
   }
 
-  async startNode(flags: readonly string[], env: Env = {}): Promise<ServerProcess> {
+  /** The lines that nodes have logged since the last call. */
+  takeLog(): string {
+    const lines = this.#log.slice(this.#taken)
+    this.#taken = this.#log.length
+    return lines.join('\n')
+  }
+
+  /** Without `directory`, the node gets a new one. */
+  async startNode(
+    flags: readonly string[],
+    env: Env = {},
+    directory = `node-${++this.#nodes}`,
+  ): Promise<ServerProcess> {
     const node = new ServerProcess({
-      data: this.path(`node-${++this.#nodes}`),
+      data: this.path(directory),
       httpPort: 0,
       args: [...NODE_FLAGS, '--log-level', 'debug', ...flags],
       env,

@@ -1,6 +1,15 @@
 /** Installs and runs a real PostgreSQL server. */
 import { execFile } from 'node:child_process'
-import { appendFileSync, globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  appendFileSync,
+  cpSync,
+  globSync,
+  mkdtempSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
@@ -13,6 +22,11 @@ import { freePorts } from '../server.ts'
 export async function needPostgres(): Promise<string> {
   const installed = globSync('/usr/lib/postgresql/*/bin/postgres').at(-1)
   return dirname(installed ?? (await needProgram('postgres', { conda: ['postgresql'] })))
+}
+
+/** The same for the oldest supported version. Later ones have no `pg_standby`, so none of them is found instead. */
+export async function needOldestPostgres(): Promise<string> {
+  return dirname(await needProgram('pg_standby', { conda: ['postgresql=12'] }))
 }
 
 /** PostgreSQL refuses to run as root. In a user namespace it has another id, and can still read root's files. */
@@ -30,7 +44,7 @@ export class Postgres implements AsyncDisposable {
   readonly url: string
   /** The data directory. */
   readonly data: string = mkdtempSync(join(tmpdir(), 'millrace-postgres-'))
-  readonly #programs: string
+  #programs: string
   #child: Child | undefined
   /** The URL from which a standby streams. */
   #source = ''
@@ -42,19 +56,9 @@ export class Postgres implements AsyncDisposable {
   }
 
   /** The role `postgres` needs no password. All others do. */
-  static async start(settings: Settings = {}): Promise<Postgres> {
-    const server = new Postgres(await needPostgres(), (await freePorts(1))[0]!)
-    await server.run('initdb', [
-      '-D',
-      server.data,
-      '-U',
-      'postgres',
-      '-A',
-      'trust',
-      '-E',
-      'UTF8',
-      '--no-sync',
-    ])
+  static async start(settings: Settings = {}, programs?: string): Promise<Postgres> {
+    const server = new Postgres(programs ?? (await needPostgres()), (await freePorts(1))[0]!)
+    await server.#initialize()
     writeFileSync(
       join(server.data, 'pg_hba.conf'),
       'host all,replication postgres all trust\nhost all all all scram-sha-256\nlocal all all scram-sha-256\n',
@@ -63,10 +67,42 @@ export class Postgres implements AsyncDisposable {
       port: server.port,
       listen_addresses: '127.0.0.1',
       unix_socket_directories: '',
+      password_encryption: 'scram-sha-256',
       ...settings,
     })
     await server.restart()
     return server
+  }
+
+  /** Replaces the server by one of the usual version, with the same port and settings. Without `pg_upgrade`, it is empty. */
+  async replace({ upgrades }: { upgrades: boolean }): Promise<void> {
+    await this.stop()
+    const work = mkdtempSync(join(tmpdir(), 'millrace-upgrade-'))
+    const [old, oldPrograms] = [join(work, 'old'), this.#programs]
+    try {
+      renameSync(this.data, old)
+      this.#programs = await needPostgres()
+      await this.#initialize()
+      cpSync(join(old, 'pg_hba.conf'), join(work, 'pg_hba.conf'))
+      // `pg_upgrade` connects through a Unix socket.
+      writeFileSync(join(old, 'pg_hba.conf'), 'local all all trust\n')
+      const places = ['-b', oldPrograms, '-B', this.#programs, '-d', old, '-D', this.data]
+      if (upgrades)
+        await this.run(
+          'pg_upgrade',
+          [...places, '-U', 'postgres', '-p', `${this.port}`, '-P', `${this.port}`],
+          work,
+        )
+      cpSync(join(work, 'pg_hba.conf'), join(this.data, 'pg_hba.conf'))
+      cpSync(join(old, 'postgresql.conf'), join(this.data, 'postgresql.conf'))
+    } finally {
+      rmSync(work, { recursive: true, force: true })
+    }
+    await this.restart()
+  }
+
+  async #initialize(): Promise<void> {
+    await this.run('initdb', ['-D', this.data, '-U', 'postgres', '-A', 'trust', '-E', 'UTF8', '--no-sync'])
   }
 
   /** Changes settings that need no restart, and waits until the server has loaded them. */
@@ -216,8 +252,8 @@ export class Postgres implements AsyncDisposable {
   }
 
   /** Runs one of PostgreSQL's programs, such as pg_dump, and returns its output. */
-  async run(program: string, given: readonly string[]): Promise<string> {
+  async run(program: string, given: readonly string[], cwd?: string): Promise<string> {
     const { command, args } = unprivileged(join(this.#programs, program), given)
-    return (await promisify(execFile)(command, args)).stdout
+    return (await promisify(execFile)(command, args, { cwd })).stdout
   }
 }

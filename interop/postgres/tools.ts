@@ -19,7 +19,8 @@ import {
   urlOf,
   withoutSecret,
 } from './operator.ts'
-import { Postgres } from './server.ts'
+import { needOldestPostgres, Postgres } from './server.ts'
+import { checkUpgrade } from './upgrade.ts'
 
 /** What the advice of a command says to set. */
 const env = { PGPASSWORD: PASSWORD }
@@ -265,6 +266,7 @@ const PARTS: Readonly<Record<string, (cli: Operator, server: Postgres) => Promis
   'bad-input': checkBadInput,
   dump: (cli, server) => checkCopy(cli, server, 'dump'),
   'base-backup': (cli, server) => checkCopy(cli, server, 'base backup'),
+  'upgrade-12': checkUpgrade,
 }
 
 endOnSignals()
@@ -272,7 +274,10 @@ for (const name of process.argv.length > 2 ? process.argv.slice(2) : Object.keys
   await withDirectory(async (directory) => {
     const check = PARTS[name]
     ok(check !== undefined, `Choose among the parts ${Object.keys(PARTS).join(', ')}`)
-    await using server = await Postgres.start()
+    await using server = await Postgres.start(
+      {},
+      name.endsWith('-12') ? await needOldestPostgres() : undefined,
+    )
     await server.sql(`CREATE ROLE app LOGIN PASSWORD '${PASSWORD}'`)
     await server.sql('CREATE DATABASE app OWNER app')
     const cli = new Operator(directory)

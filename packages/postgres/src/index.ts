@@ -134,6 +134,13 @@ function inspector(table: Table, attempt: Attempt): Omit<Database, 'on'> {
         return row && Number(row[0])
       }),
 
+    // `pg_upgrade` and vacuum keep each row's `xmin`.
+    wereLoadedTogether: (one, other, wait) =>
+      attempt(`read ${one}`, wait, async (call) => {
+        const text = `SELECT FROM ${table.name} a JOIN ${table.name} b ON a.xmin = b.xmin WHERE a.name = $1 AND b.name = $2`
+        return (await table.select([text, one, other], call)).length > 0
+      }),
+
     health: (wait) =>
       attempt('measure the table', wait, async (call) => {
         // Without pg_monitor, a role sees that a standby is connected, but not its state.

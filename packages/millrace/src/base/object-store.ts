@@ -91,6 +91,8 @@ export interface Database {
   on(run: string): ObjectStore
   /** When the newest object below `prefix` that is not empty was created, in milliseconds since 1970. */
   lastCreatedMs(prefix: string, wait?: Wait): Promise<number | undefined>
+  /** Whether one transaction has stored both objects. Only a bulk load does that, such as the restore of a dump. */
+  wereLoadedTogether(one: string, other: string, wait?: Wait): Promise<boolean>
   /** It may read all names, so call it at most once a minute. */
   health(wait?: Wait): Promise<DatabaseHealth>
 }

@@ -484,6 +484,9 @@ export class ClusterNode {
       await this.#leave(self.id, new Error('it was stopped'))
       await Promise.all(this.peers.all.map(({ heartbeats }) => heartbeats.run()))
     })
+    await this.#tasks.run({ name: 'cluster', part: 'remember roster' }, async () =>
+      this.#opened.database?.remember(rosters.current),
+    )
   }
 
   /** Gives up after a while. The next owners then replay the journal. */
@@ -613,6 +616,7 @@ export class ClusterNode {
           checkRoster(next)
           return admitted(withLocation(next, objects.store, runObject.name), member, kafkaAddress())
         })
+        await this.#opened.database?.remember(rosters.current)
         // A change that was made before the admission has not been sent to this node.
         await this.users.refresh()
         return tenure

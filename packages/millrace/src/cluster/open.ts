@@ -142,7 +142,13 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
     await options.onHeld?.()
     const scratch = await emptyScratch(host, `${directory}/${SCRATCH_NAME}`, localBytesMax)
     bucket = await openClusterStore(host, urls, (store) => {
-      database = new NodeDatabase(store, { host, restarts: options.restarts!, closing, onEvent })
+      database = new NodeDatabase(store, {
+        host,
+        scratch: { disk: host.disk, directory: scratch.directory },
+        restarts: options.restarts!,
+        closing,
+        onEvent,
+      })
       return database.store
     })
     const dependency = database === undefined ? 'bucket' : 'database'

@@ -60,7 +60,7 @@ async function refuseOtherBucket(
 }
 
 const NEW_ADDRESS =
-  'If the database only has a new address, such as a pooler or another list of hosts, stop all nodes, and run `millrace cluster take-over --moved --yes` with the new --cluster'
+  'If the database only has a new address, such as a pooler or another list of hosts, stop all nodes, and run `millrace cluster take-over --moved --yes` with the new --cluster. After pg_upgrade, pass --upgraded instead of --moved'
 const TAKE_OVER =
   'To use the copy, run `millrace cluster take-over --yes` with the same --cluster and --archive'
 

@@ -2,7 +2,6 @@
  * Rules D5 and D6. A bucket is neither copied nor rolled back with the database, so it records which database owns its chunks,
  * and the highest term that they may have. Like rosters, the records are numbered and created only once.
  */
-import { crc32 } from 'node:zlib'
 import { sleep } from '../../base/concurrency/waiting.ts'
 import type { Clock } from '../../base/host.ts'
 import { type DatabaseServer, ObjectStoreError } from '../../base/object-store.ts'
@@ -12,6 +11,7 @@ import { OWNERS } from '../../segment-store/archive/ownership.ts'
 import { decodeChecked, encodeChecked } from '../../segment-store/shared-log/checked-json.ts'
 import { REPAIR_FIRST, rosterName } from '../../segment-store/shared-log/names.ts'
 import type { Roster } from '../roster.ts'
+import { accountsFor, crcOfRoster } from './known-roster.ts'
 
 /** How often each node looks for a new record. */
 export const OWNER_CHECK_MS = 2000
@@ -66,9 +66,8 @@ export class BucketOwner {
   }
 
   /** Whether the database has the recorded roster, or has accounted for its loss. */
-  async isOwn(record: OwnerRecord | undefined, { rollback }: Roster): Promise<boolean> {
-    if (record === undefined || record.version < (rollback?.version ?? 0)) return true
-    return (await this.#crcOf(record.version)) === record.rosterCrc
+  isOwn(record: OwnerRecord | undefined, stored: Roster): Promise<boolean> {
+    return accountsFor(this.#objects, record, stored)
   }
 
   /** Permits chunks up to the roster's version, and answers a probe. Rejects if another database owns the bucket. */
@@ -79,7 +78,7 @@ export class BucketOwner {
       if (record !== undefined && record.version >= roster.version && record.isProbe !== true) return
       const { version, takenOverAt } =
         record !== undefined && record.version > roster.version ? record : roster
-      const rosterCrc = await this.#crcOf(version)
+      const rosterCrc = await crcOfRoster(this.#objects, version)
       if (rosterCrc === undefined)
         throw this.#error(`cannot be used while ${rosterName(version)} is missing. ${REPAIR_FIRST}`)
       await this.#append({ version, rosterCrc, takenOverAt, server: server(), bucket: this.#location })
@@ -116,11 +115,6 @@ export class BucketOwner {
 
   async #append(record: OwnerRecord): Promise<void> {
     await this.#objects.create(nameOf((this.#newest?.number ?? 0) + 1), [encodeChecked(record)])
-  }
-
-  async #crcOf(version: number): Promise<number | undefined> {
-    const bytes = await this.#objects.read(rosterName(version))
-    return bytes && crc32(bytes)
   }
 
   #error(problem: string): ObjectStoreError {

@@ -6,10 +6,12 @@ import type { Host } from '../../base/host.ts'
 import type { DatabaseServer, ObjectStore } from '../../base/object-store.ts'
 import type { Archive } from '../../segment-store/archive/archive.ts'
 import { Objects } from '../../segment-store/archive/objects.ts'
+import type { DiskDirectory } from '../../segment-store/log/files/files.ts'
 import { ClusterError, type ClusterEvent } from '../options.ts'
 import type { Roster } from '../roster.ts'
 import type { Rosters } from '../rosters.ts'
 import { BucketOwner, OWNER_CHECK_MS } from './bucket-owner.ts'
+import { recallRoster, rememberRoster } from './known-roster.ts'
 import { PinnedDatabase } from './pinned.ts'
 import { DatabaseRecovery, type NodeMemory } from './recovery.ts'
 import { withBucket } from './stores.ts'
@@ -29,6 +31,7 @@ export interface Restarts {
 
 interface Parts {
   readonly host: Host
+  readonly scratch: DiskDirectory
   readonly restarts: Restarts
   readonly closing: AbortController
   onEvent(event: ClusterEvent): void
@@ -77,9 +80,15 @@ export class NodeDatabase {
 
   /** Call after `refuseCopy`. Resolves with the roster to join. */
   async recover(objects: Objects, before: Roster): Promise<Roster> {
-    const roster = await new DatabaseRecovery(this.#parts.host, objects, this.server).beforeJoining()
+    const known = await recallRoster(this.#parts.scratch, before)
+    const roster = await new DatabaseRecovery(this.#parts.host, objects, this.server, known).beforeJoining()
     this.#report(roster, before)
     return roster
+  }
+
+  /** Rule D9. Call before a new member writes, and after it has left. Rejects with `DiskError`. */
+  remember(roster: Roster): Promise<void> {
+    return rememberRoster(this.#parts.scratch, roster)
   }
 
   /** Rule D5. While the database is away no chunk is removed, so the time for a restore does not run out. */

@@ -6,8 +6,11 @@ import { takeOverCluster } from '../../maintenance/cluster/take-over.ts'
 import { repairCluster } from '../../maintenance/repair/repair.ts'
 import { verifyCluster } from '../../maintenance/verify/cluster/verify.ts'
 import { type ObjectStore, ObjectStoreError } from '../../base/object-store.ts'
+import { replaceFile } from '../../segment-store/log/files/files.ts'
+import { SCRATCH_NAME } from '../../segment-store/identity.ts'
+import type { Server } from '../../server/server.ts'
 import { onObjects } from '../../test-support/archive/archive-checks.ts'
-import { BACKUPS, restoreAs, startRestored } from '../../test-support/cluster/backups.ts'
+import { BACKUPS, hostOf, restoreAs, startRestored } from '../../test-support/cluster/backups.ts'
 import {
   CHUNKS,
   DATABASE,
@@ -15,6 +18,7 @@ import {
   GRACE_MS,
   playDatabase,
 } from '../../test-support/cluster/database.ts'
+import type { SimNodeSettings } from '../../test-support/cluster/sim-cluster.ts'
 import { adding, removing } from '../../test-support/cluster/stored-users.ts'
 import { readAll } from '../../test-support/harness/values.ts'
 import { sized } from '../../test-support/size.ts'
@@ -482,4 +486,244 @@ test('database: a late answer of a former primary acknowledges nothing', async (
     database.onChange = () => pinned.learn({ ...database.server, timeline: 2 })
     await rejects(pinned.store.create('late', []), /former primary/)
   })
+})
+
+/** Its nodes keep their directories. */
+class LastingCluster extends DatabaseCluster {
+  override start(name: string, own?: SimNodeSettings): Promise<Server> {
+    return super.start(name, { ...own, data: 'lasting' })
+  }
+
+  async startAtOnce(names: string): Promise<void> {
+    await Promise.all(Array.from(names, (name) => this.start(name)))
+  }
+
+  async startInTurn(names: string): Promise<void> {
+    for (const name of names) await this.startAtOnce(name)
+  }
+
+  async stopInTurn(names: string): Promise<void> {
+    for (const name of names) await this.stop(name)
+  }
+
+  /** As `pg_upgrade` does. `objects` stands for an earlier copy of the server's files. */
+  upgrade(objects?: Map<string, Buffer>): void {
+    this.database.restart({ system: `${this.database.server.system}0`, timeline: 1 }, objects)
+  }
+
+  confirm(): Promise<unknown> {
+    return takeOverCluster({ ...this.storage, isUpgraded: true })
+  }
+
+  /** Resolves with the state of the database after a first stop. Only `a` and `b` then write the event 2. */
+  async stopTwice(): Promise<Map<string, Buffer>> {
+    await this.stopInTurn('abc')
+    const earlier = this.snapshot()
+    await this.startInTurn('ab')
+    await append(this, 2)
+    await this.stopInTurn('ab')
+    return earlier
+  }
+}
+
+/** The nodes `a`, `b` and `c` run, and have the event 1. */
+function upgradeTest(
+  name: string,
+  archives: readonly string[],
+  play: (cluster: LastingCluster, world: World) => Promise<void>,
+): void {
+  test(`database upgrade: ${name}`, async () => {
+    for (let seed = 1; seed <= sized(1, 10); seed++)
+      for (const archive of archives)
+        await simulate(seed, async (world) => {
+          const cluster = new LastingCluster(world, archive)
+          await cluster.startInTurn('abc')
+          await append(cluster, 1)
+          await play(cluster, world)
+        })
+  })
+}
+
+const BOTH = [DATABASE, CHUNKS]
+
+upgradeTest('nodes may stop and start in any order, and keep their era', BOTH, async (cluster) => {
+  const era = eraOf(rosterOf(cluster))
+  for (const stopping of ['abc', 'at once'])
+    for (const starting of ['abc', 'bca', 'cab', 'at once']) {
+      if (stopping === 'at once') await Promise.all(Array.from('abc', (name) => cluster.stop(name)))
+      else await cluster.stopInTurn(stopping)
+      cluster.upgrade()
+      await (starting === 'at once' ? cluster.startAtOnce('abc') : cluster.startInTurn(starting))
+      deepStrictEqual(
+        [cluster.takeReports(), eraOf(rosterOf(cluster))],
+        ['', era],
+        `${stopping}, ${starting}`,
+      )
+    }
+  deepStrictEqual(await append(cluster, 2), [1, 2])
+})
+
+upgradeTest('commands may write before and after it', BOTH, async (cluster) => {
+  await cluster.stopInTurn('abc')
+  await backUpCluster({ ...cluster.storage, to: BACKUPS })
+  await cluster.tool.update(adding('ada'))
+  cluster.upgrade()
+  await backUpCluster({ ...cluster.storage, to: BACKUPS })
+  await takeOverCluster({ ...cluster.storage, isMoved: true })
+  await cluster.serve('a')
+  deepStrictEqual([cluster.takeReports(), await cluster.answersTo('ada')], ['', 'ok'])
+})
+
+upgradeTest('a node without proof waits for one that has it', BOTH, async (cluster, world) => {
+  await cluster.stopTwice()
+  cluster.upgrade()
+  const starting = cluster.startAtOnce('cd')
+  await world.sleep(5000)
+  await cluster.startAtOnce('a')
+  await starting
+  strictEqual(cluster.takeReports(), '')
+})
+
+upgradeTest(
+  'a missing, corrupt, outdated or foreign record proves nothing',
+  [DATABASE],
+  async (cluster, world) => {
+    const scratchOf = (name: string) => ({
+      disk: hostOf(world, name).disk,
+      directory: `lasting/${SCRATCH_NAME}`,
+    })
+    const other = new LastingCluster(world, STAGING, STAGING)
+    await other.startInTurn('xyz')
+    await other.stopInTurn('xyz')
+    await scratchOf('x').disk.remove(`${scratchOf('x').directory}/cluster`)
+    await cluster.stopInTurn('abc')
+    await replaceFile(scratchOf('a'), 'roster', [Buffer.from('{"version":1')])
+    // The first three meet the same state, for which `b` could vouch.
+    const stopped = cluster.snapshot()
+    for (const name of 'xadb') {
+      cluster.upgrade(name === 'b' ? undefined : stopped)
+      await cluster.startAtOnce(name)
+      strictEqual(cluster.takeReports(), 'maybe lost', name)
+      await cluster.stop(name)
+    }
+  },
+)
+
+upgradeTest('a killed node is harmless only if others have evicted it', BOTH, async (cluster, world) => {
+  cluster.kill('c')
+  await world.sleep(10_000)
+  await cluster.stopInTurn('ab')
+  cluster.upgrade()
+  await cluster.startInTurn('abc')
+  strictEqual(cluster.takeReports(), '')
+  await cluster.stopInTurn('ab')
+  cluster.kill('c')
+  cluster.upgrade()
+  await rejects(cluster.confirm(), /has not stopped cleanly/)
+  // This evicts the member, but cannot know whether its journal is complete.
+  await takeOverCluster({ ...cluster.storage, isMoved: true })
+  await rejects(cluster.confirm(), /has not stopped cleanly/)
+  await cluster.startInTurn('abc')
+  strictEqual(cluster.takeReports(), 'maybe lost')
+})
+
+upgradeTest(
+  'a dump from an earlier stop is a rollback, whichever node starts first',
+  BOTH,
+  async (cluster) => {
+    const dump = await cluster.stopTwice()
+    const isBucketWitness = cluster.storage.archive === CHUNKS
+    for (const [name, report] of [
+      ['a', 'lost'],
+      ['c', isBucketWitness ? 'lost' : 'maybe lost'],
+      ['d', isBucketWitness ? 'lost' : 'maybe lost'],
+    ] as const) {
+      cluster.database.restoreDump({ system: `for ${name}` }, dump)
+      await cluster.startAtOnce(name)
+      strictEqual(cluster.takeReports(), report, name)
+      deepStrictEqual(await append(cluster, 3), [1, 3])
+      await cluster.stop(name)
+    }
+  },
+)
+
+upgradeTest(
+  'a later node reports an earlier state that others have accepted',
+  [DATABASE],
+  async (cluster, world) => {
+    const earlier = await cluster.stopTwice()
+    for (const [accepting, knowing] of ['ca', 'db']) {
+      cluster.upgrade(earlier)
+      if (accepting === 'd') await cluster.confirm()
+      await cluster.startAtOnce(accepting!)
+      await append(cluster, 3)
+      const era = eraOf(rosterOf(cluster))
+      strictEqual(cluster.takeReports(), '')
+      await cluster.startAtOnce(knowing!)
+      await world.sleep(10_000)
+      strictEqual(cluster.takeReports(), 'lost')
+      for (const { node } of cluster.servers.values()) notStrictEqual(eraOf(node!.roster), era)
+      strictEqual(rosterOf(cluster).rollback!.sinceMs, 0)
+      deepStrictEqual(await append(cluster, 4), [1, 3, 4])
+      await cluster.stopInTurn(accepting! + knowing!)
+    }
+  },
+)
+
+upgradeTest('a killed node notices a return to the old server', [DATABASE], async (cluster) => {
+  await cluster.stopInTurn('abc')
+  const [old, server] = [cluster.snapshot(), cluster.database.server]
+  cluster.upgrade()
+  await cluster.startAtOnce('a')
+  await append(cluster, 2)
+  cluster.kill('a', { power: true })
+  cluster.database.restart(server, old)
+  await cluster.startAtOnce('a')
+  strictEqual(cluster.takeReports(), 'lost')
+})
+
+upgradeTest('a node may crash after each write of its start', BOTH, async (cluster, world) => {
+  const era = eraOf(rosterOf(cluster))
+  for (let writes = 1; writes <= 6; writes++) {
+    await cluster.stopInTurn('abc')
+    cluster.upgrade()
+    let left = writes
+    cluster.database.onChange = () => {
+      if (--left === 0) cluster.kill('a', { power: true })
+    }
+    cluster.startAtOnce('a').catch(() => undefined)
+    await world.sleep(15_000)
+    ok(left <= 0)
+    await cluster.startInTurn('abc')
+    deepStrictEqual([cluster.takeReports(), eraOf(rosterOf(cluster))], ['', era])
+  }
+})
+
+upgradeTest(
+  'an operator confirms it for nodes without directories, also at a new address',
+  BOTH,
+  async (cluster, world) => {
+    const era = eraOf(rosterOf(cluster))
+    await rejects(cluster.confirm(), /is running/)
+    await cluster.stopInTurn('abc')
+    await rejects(cluster.confirm(), /has not been upgraded/)
+    cluster.database.failOver()
+    await rejects(cluster.confirm(), /has not been upgraded/)
+    world.bucket(STAGING).restart({ system: 'new' }, cluster.snapshot())
+    const { archive } = cluster.storage
+    const moved = new LastingCluster(world, archive === CHUNKS ? CHUNKS : STAGING, STAGING)
+    await rejects(moved.serve('s'), /pass --upgraded/)
+    await moved.confirm()
+    await moved.confirm()
+    await moved.serve('st')
+    deepStrictEqual([moved.takeReports(), eraOf(rosterOf(moved))], ['', era])
+    deepStrictEqual(await append(moved, 2), [1, 2])
+  },
+)
+
+upgradeTest('a bucket contradicts the confirmation of an earlier state', [CHUNKS], async (cluster) => {
+  cluster.upgrade(await cluster.stopTwice())
+  await rejects(cluster.confirm(), /the bucket shows/)
+  await cluster.startAtOnce('c')
+  strictEqual(cluster.takeReports(), 'lost')
 })

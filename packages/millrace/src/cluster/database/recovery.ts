@@ -1,6 +1,6 @@
 /**
- * Decides whether a database has lost commits, and makes its earlier state usable if so (rules D2 to D4). Each step is one
- * write of the roster, so any number of processes may take part, and may crash at any time.
+ * Decides whether a database has lost commits, and makes its earlier state usable if so (rules D2 to D4, D9 and D10). Each
+ * step is one write of the roster, so any number of processes may take part, and may crash at any time.
  */
 import { sleep } from '../../base/concurrency/waiting.ts'
 import type { Host } from '../../base/host.ts'
@@ -8,14 +8,17 @@ import { type DatabaseServer, ObjectStoreError } from '../../base/object-store.t
 import { newEra } from '../../protocol/era.ts'
 import { historyOf, TERMS_PER_HISTORY } from '../../segment-store/archive/chunk-format.ts'
 import type { Objects } from '../../segment-store/archive/objects.ts'
+import { CLUSTER_IDENTITY_NAME } from '../../segment-store/archive/ownership.ts'
 import { withRevision } from '../../segment-store/identity.ts'
 import type { ClusterBackend } from '../../segment-store/shared-log/backend.ts'
 import { bucketBackend } from '../../segment-store/shared-log/bucket.ts'
-import { encodeChecked } from '../../segment-store/shared-log/checked-json.ts'
+import { decodeChecked, encodeChecked } from '../../segment-store/shared-log/checked-json.ts'
 import { JOURNALS, rosterName } from '../../segment-store/shared-log/names.ts'
+import { ClusterError } from '../options.ts'
 import { evicted, type Member, nextRoster, numberOfUsers, type Roster } from '../roster.ts'
 import { createVersion, markCommitted, type UsersVersion } from '../users/versions.ts'
 import { BucketOwner } from './bucket-owner.ts'
+import { accountsFor, type KnownRoster } from './known-roster.ts'
 import type { Created } from './pinned.ts'
 
 const POLL_MS = 100
@@ -39,10 +42,12 @@ export class DatabaseRecovery {
   readonly #server: DatabaseServer
   readonly #backend: ClusterBackend<Roster>
   readonly #owner: BucketOwner | undefined
+  readonly #known: KnownRoster | undefined
   readonly #startMs: number
 
-  /** `objects` must reach only this run of the server. */
-  constructor(host: Host, objects: Objects, server: DatabaseServer) {
+  /** `objects` must reach only this run of the server. `known` is from the directory of a node that starts. */
+  constructor(host: Host, objects: Objects, server: DatabaseServer, known?: KnownRoster) {
+    this.#known = known
     this.#host = host
     this.#objects = objects
     this.#server = server
@@ -59,7 +64,10 @@ export class DatabaseRecovery {
       const record = await this.#owner?.newest()
       const stored = await this.#read()
       if ((await this.#owner?.isOwn(record, stored)) === false) await this.#rollBack(stored, true)
+      else if (!(await accountsFor(this.#objects, this.#known, stored))) await this.#rollBack(stored, true)
       else if (stored.database?.run === this.#server.run) return this.#evictEarlierMembers()
+      else if (this.#isNewSystem(stored) && (await this.#hasStoppedCleanly(stored)))
+        await this.#decideUpgrade(stored)
       else await this.#decide(stored, () => PATIENCE_MS.unknown)
     }
   }
@@ -97,6 +105,22 @@ export class DatabaseRecovery {
       if (await this.#owner!.isOwn(record, stored)) return stored
       await this.#beginHistory(stored, { above: record!.version, isCertain: true })
     }
+  }
+
+  /** For an operator who confirms an upgrade. Rejects with `ClusterError` if anything contradicts that. */
+  async requireUpgrade(stored: Roster): Promise<void> {
+    const refuse = (problem: string): never => {
+      throw new ClusterError(
+        `Cannot confirm an upgrade of ${this.#objects.store.url}: ${problem}. Check --cluster. To use the database as it is, start the nodes, which report any possible rollback. If its address is new, first run this command with --moved instead`,
+      )
+    }
+    const isRepeated = stored.takenOverAt === stored.version && stored.database?.run === this.#server.run
+    if (!this.#isNewSystem(stored) && !isRepeated)
+      refuse('its server has the same system identifier as before, so it has not been upgraded')
+    if (!(await this.#hasStoppedCleanly(stored)))
+      refuse('a node has not stopped cleanly, or the database is from a time when nodes ran')
+    if ((await this.#owner?.isOwn(await this.#owner.newest(), stored)) === false)
+      refuse('the bucket shows that nodes have run after this state of the database')
   }
 
   /** For a rollback that only the operator knows of. Resolves with a roster that has recorded it. */
@@ -142,6 +166,37 @@ export class DatabaseRecovery {
     else await this.#rollBack(stored, false)
   }
 
+  /** Rule D10. Takes one step. The database must account for the known roster. */
+  async #decideUpgrade(stored: Roster): Promise<void> {
+    const [{ clock }, objects, known] = [this.#host, this.#objects, this.#known]
+    // A directory cannot know whether other nodes have run since, so it never vouches for a dump.
+    const isDump = (name: string): Promise<boolean> =>
+      objects.retry('read', () =>
+        objects.store.database!.wereLoadedTogether(name, CLUSTER_IDENTITY_NAME, objects.wait),
+      )
+    if (await isDump(rosterName(known?.version ?? stored.version))) await this.#rollBack(stored, false)
+    else if (known?.lastMember === stored.lastMember)
+      await this.#propose(stored, { database: this.#server, verified: undefined })
+    // A node that starts at the same time may have the proof.
+    else if (clock.monotonicMs() - this.#startMs < PATIENCE_MS.unknown)
+      await sleep(clock, POLL_MS, objects.wait.signal)
+    else await this.#rollBack(stored, false)
+  }
+
+  #isNewSystem({ database = this.#server }: Roster): boolean {
+    return database.system !== this.#server.system
+  }
+
+  /** Whether all members have left. A take-over removes them too, but from any state of their journals. */
+  async #hasStoppedCleanly(roster: Roster): Promise<boolean> {
+    if (roster.members.length > 0) return false
+    const previous = decodeChecked<Roster>(await this.#objects.read(rosterName(roster.version - 1)))
+    if (previous === undefined) return false
+    return previous.members.length > 0
+      ? roster.takenOverAt !== roster.version
+      : this.#hasStoppedCleanly(previous)
+  }
+
   async #rollBack(stored: Roster, isCertain: boolean, memory?: NodeMemory): Promise<void> {
     const record = await this.#owner?.newest()
     if (record !== undefined && !(await this.#owner!.isOwn(record, stored))) {
@@ -149,7 +204,8 @@ export class DatabaseRecovery {
       const isFormerPrimary = record.server.system === system && record.server.timeline > timeline
       if (isFormerPrimary || record.takenOverAt !== stored.takenOverAt) throw this.#owner!.otherOwnerError()
     }
-    await this.#beginHistory(stored, { above: record?.version ?? 0, isCertain, memory })
+    const above = Math.max(record?.version ?? 0, this.#known?.version ?? 0)
+    await this.#beginHistory(stored, { above, isCertain, memory })
   }
 
   /** Rule D3. It has no effect if the roster has changed meanwhile. */
@@ -171,6 +227,8 @@ export class DatabaseRecovery {
     const sinceMs = await objects.retry('list', () =>
       objects.store.database!.lastCreatedMs(JOURNALS, objects.wait),
     )
+    // If other nodes have accepted this run, its last record may be from after the loss.
+    const isLate = this.#known !== undefined && stored.database?.run === this.#server.run
     const users = memory?.users()
     const hasNewerUsers = users !== undefined && numberOfUsers(users.name) > numberOfUsers(stored.users)
     if (hasNewerUsers) await createVersion(objects, users)
@@ -187,7 +245,7 @@ export class DatabaseRecovery {
         lastMember,
         histories,
         atMs: Math.floor(host.clock.now()),
-        sinceMs: Math.floor(sinceMs ?? 0),
+        sinceMs: isLate ? 0 : Math.floor(sinceMs ?? 0),
         isCertain,
       },
       unchecked: this.#owner && [...stored.owners.keys()],

@@ -3,6 +3,7 @@
  * of members that do not run on this back end, so they can be repeated.
  */
 import { sleep } from '../../base/concurrency/waiting.ts'
+import type { DatabaseServer } from '../../base/object-store.ts'
 import type { OnProgress } from '../../base/progress.ts'
 import { foldCase, STREAMS_PREFIX } from '../../segment-store/archive/chunk-format.ts'
 import { listLosses } from '../../segment-store/archive/losses.ts'
@@ -32,6 +33,8 @@ const ALIVE = { looks: 20, pauseMs: 1000 }
 export interface TakeOverOptions {
   /** The archive only has a new address, and the old one is never used again. The cluster keeps its instance. */
   readonly isMoved?: boolean | undefined
+  /** The operator confirms that an upgraded database has the cluster's last state (rule D10). Implies `isMoved`. */
+  readonly isUpgraded?: boolean | undefined
   readonly onProgress?: OnProgress | undefined
 }
 
@@ -57,7 +60,8 @@ export async function takeOverCluster(options: StorageOptions & TakeOverOptions)
 
 async function takeOver(storage: Storage, options: TakeOverOptions): Promise<TakenOver> {
   const { host, objects, backend, kind } = storage
-  const { isMoved = false, onProgress } = options
+  const { isUpgraded = false, onProgress } = options
+  const isMoved = isUpgraded || options.isMoved === true
   const archive = objects.store.url
   const runObject = new RunObject(host.random, objects)
   for (;;) {
@@ -65,6 +69,7 @@ async function takeOver(storage: Storage, options: TakeOverOptions): Promise<Tak
     onProgress?.('Looking for running nodes', 0)
     await checkStorage(objects, host.random)
     await requireStopped({ ...storage, identity, runObject }, found, isMoved)
+    const upgraded = isUpgraded ? await upgradedServer(storage, found) : undefined
     const bucket = objects.store.bucket && (await prepareBucket(storage, isMoved))
     const roster = bucket?.roster ?? found
     if (roster.members.some(({ id }) => id > found.lastMember)) continue
@@ -80,6 +85,7 @@ async function takeOver(storage: Storage, options: TakeOverOptions): Promise<Tak
       const { backedUpMs: _, backups: __, ...inherited } = withEra(emptied, newEra(host)) ?? emptied
       return {
         ...(isMoved ? emptied : { ...inherited, instance: host.random.bytes(8).toString('hex') }),
+        ...(upgraded && { database: upgraded, verified: undefined }),
         locations: [{ url: archive }],
         runObject: runObject.name,
         takenOverAt: unchanged.version,
@@ -94,6 +100,12 @@ async function takeOver(storage: Storage, options: TakeOverOptions): Promise<Tak
     await bucket?.claim(next)
     return { archive, instance: next.instance, fenced: roster.members.map(({ name }) => name) }
   }
+}
+
+async function upgradedServer({ host, objects }: Storage, roster: Roster): Promise<DatabaseServer> {
+  const server = await objects.retry('read', () => objects.store.database!.server(objects.wait))
+  await new DatabaseRecovery(host, objects, server).requireUpgrade(roster)
+  return server
 }
 
 /** Rule D6: for a database whose chunks are in a bucket. */

@@ -61,6 +61,7 @@ export class SimBucket {
   readonly #random: SimRandom
   /** Owns the requests in flight, which outlive the process that sent them. */
   readonly #process = new SimProcess('bucket')
+  #loaded = new Set<string>()
 
   constructor(url: string, timeline: Timeline, random: SimRandom) {
     this.#url = url
@@ -76,6 +77,12 @@ export class SimBucket {
     this.server = { ...this.server, ...change, run: this.#random.bytes(8).toString('hex') }
     this.objects.clear()
     for (const [name, content] of objects) this.objects.set(name, content)
+  }
+
+  /** Like `restart`, but the objects come from a dump. */
+  restoreDump(change: Partial<DatabaseServer>, objects: ReadonlyMap<string, Buffer>): void {
+    this.restart(change, objects)
+    this.#loaded = new Set(objects.keys())
   }
 
   /** Promotes a standby. Pass an earlier copy of `objects` for one that is behind. */
@@ -111,6 +118,8 @@ export class SimBucket {
               )
               return last && this.#createdMs.get(last[1])
             }),
+          wereLoadedTogether: (one, other, { signal } = {}) =>
+            send('read', signal, () => this.#loaded.has(one) && this.#loaded.has(other)),
           health: ({ signal } = {}) =>
             send('list', signal, () => {
               const liveBytes = [...objects.values()].reduce((sum, { length }) => sum + length, 0)
