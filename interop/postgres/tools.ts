@@ -9,6 +9,7 @@ import { FIRST_OWNER_NAME } from '../../packages/millrace/src/segment-store/arch
 import { endOnSignals } from '../../scripts/harness/child.ts'
 import { eventually, until } from '../../scripts/harness/wait.ts'
 import { freePorts, withDirectory } from '../server.ts'
+import { checkLog } from './log.ts'
 import {
   adviceIn,
   expectEvents,
@@ -266,6 +267,8 @@ const PARTS: Readonly<Record<string, (cli: Operator, server: Postgres) => Promis
   'bad-input': checkBadInput,
   dump: (cli, server) => checkCopy(cli, server, 'dump'),
   'base-backup': (cli, server) => checkCopy(cli, server, 'base backup'),
+  log: checkLog,
+  'log-12': checkLog,
   'upgrade-12': checkUpgrade,
 }
 

@@ -8,8 +8,9 @@ import type {
   ObjectStoreError as StoreError,
 } from '../../millrace/src/base/object-store.ts'
 import { explain, Failure, refusalOf } from './errors.ts'
+import { LOG_SETTINGS, type LogSettings, logWarningOf } from './log-settings.ts'
 import { readSettings, type Settings } from './settings.ts'
-import { type Call, Table } from './table.ts'
+import { type Call, firstPermitted, Table } from './table.ts'
 
 export * from './outbox.ts'
 
@@ -139,6 +140,12 @@ function inspector(table: Table, attempt: Attempt): Omit<Database, 'on'> {
       attempt(`read ${one}`, wait, async (call) => {
         const text = `SELECT FROM ${table.name} a JOIN ${table.name} b ON a.xmin = b.xmin WHERE a.name = $1 AND b.name = $2`
         return (await table.select([text, one, other], call)).length > 0
+      }),
+
+    logWarning: (wait) =>
+      attempt('read the settings', wait, async (call) => {
+        const found = await firstPermitted([LOG_SETTINGS], (statement) => table.query(statement, call))
+        return found && logWarningOf(JSON.parse(found) as LogSettings)
       }),
 
     health: (wait) =>

@@ -177,7 +177,7 @@ export class Table {
 }
 
 /** Some providers deny or remove functions that PostgreSQL grants to everyone. */
-async function firstPermitted(
+export async function firstPermitted(
   texts: readonly string[],
   query: (statement: Statement) => Promise<Row[]>,
 ): Promise<string | undefined> {

@@ -167,6 +167,7 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
     const withGrace = (graceMs: number): Objects => new Objects({ ...requesting, failsFast: true, graceMs })
     const known = await readIdentity(withGrace(FIRST_GRACE_MS))
     const first = withGrace(known === undefined ? FIRST_GRACE_MS : Infinity)
+    if (database !== undefined) await database.checkLog(first)
     const kind = kindOf(cluster)
     if (known !== undefined) checkIdentity(known, options, kind)
     backend = await openBackend(host, cluster, {

@@ -57,6 +57,8 @@ export type ClusterEvent =
   | { readonly kind: 'database-restarted'; readonly timeline: number }
   /** Writes after `sinceMs` may be lost. A running node drops its state and its clients, and starts again. */
   | { readonly kind: 'rolled-back'; readonly sinceMs: number; readonly isCertain: boolean }
+  /** The database's settings would write events and keys to its log. */
+  | { readonly kind: 'database-log'; readonly warning: string }
   | { readonly kind: 'controller'; readonly isHere: boolean }
   | { readonly kind: 'format'; readonly format: number }
   /** These nodes have had other users than this one for several seconds. Empty when all agree again. */

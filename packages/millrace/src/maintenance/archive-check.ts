@@ -33,6 +33,8 @@ export interface Checked {
   readonly latencies: Latency[]
   /** Only for a database. See `DatabaseHealth`. */
   readonly hasSynchronousStandby?: boolean
+  /** See `Database.logWarning`. */
+  readonly logWarning?: string | undefined
 }
 
 /** Uses only names below `probes/`, and removes them even if it fails. Rejects with `ObjectStoreError`. */
@@ -73,7 +75,8 @@ export async function checkArchive(options: CheckOptions): Promise<Checked> {
     refuseExpiry(objects)
     if (database === undefined) return { url, latencies }
     const { hasSynchronousStandby } = await objects.retry('list', () => database.health())
-    return { url, latencies, hasSynchronousStandby }
+    const logWarning = await objects.retry('read', () => database.logWarning())
+    return { url, latencies, hasSynchronousStandby, logWarning }
   } finally {
     await Promise.allSettled([...created].map((name) => store.remove(name)))
     store.close()

@@ -78,6 +78,12 @@ export class NodeDatabase {
     if (server !== undefined) this.#pinned.learn(server)
   }
 
+  /** Reports settings that would write events and keys to the database's log. */
+  async checkLog(objects: Objects): Promise<void> {
+    const warning = await objects.retry('read', () => this.store.database!.logWarning(objects.wait))
+    if (warning !== undefined) this.#parts.onEvent({ kind: 'database-log', warning })
+  }
+
   /** Call after `refuseCopy`. Resolves with the roster to join. */
   async recover(objects: Objects, before: Roster): Promise<Roster> {
     const known = await recallRoster(this.#parts.scratch, before)

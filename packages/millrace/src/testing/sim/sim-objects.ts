@@ -120,6 +120,7 @@ export class SimBucket {
             }),
           wereLoadedTogether: (one, other, { signal } = {}) =>
             send('read', signal, () => this.#loaded.has(one) && this.#loaded.has(other)),
+          logWarning: async () => undefined,
           health: ({ signal } = {}) =>
             send('list', signal, () => {
               const liveBytes = [...objects.values()].reduce((sum, { length }) => sum + length, 0)

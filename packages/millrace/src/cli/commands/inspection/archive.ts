@@ -10,6 +10,7 @@ import { addS3Options, hostOf, type S3Flags } from '../../s3-options.ts'
 const HELP = `
 The test writes only below probes/, and removes what it wrote. It is safe on an archive that is in use.
 In PostgreSQL, it creates Millrace's table if that is missing, and says whether a synchronous standby is visible.
+It warns if the server's settings would write events or keys to its log.
 
 Examples:
   millrace archive test s3://my-bucket/millrace
@@ -50,7 +51,12 @@ export function archiveCommand(terminal: Terminal): Command {
         result.hasSynchronousStandby === undefined
           ? 'can be an archive'
           : `can hold a cluster\n${showStandby(result.hasSynchronousStandby)}`
-      await terminal.result(options, { ...result, samples }, `\n${table}\n\n${result.url} ${verdict}`)
+      const warning = result.logWarning === undefined ? '' : `\nWarning: ${result.logWarning}`
+      await terminal.result(
+        options,
+        { ...result, samples },
+        `\n${table}\n\n${result.url} ${verdict}${warning}`,
+      )
     })
   return archive
 }
