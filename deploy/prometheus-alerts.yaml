@@ -249,6 +249,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The queue {{ $labels.scope }}/{{ $labels.queue }} has {{ $value }} failed jobs, which hold back retention. Retry or skip them.
+      - alert: MillraceScheduleOverdue
+        # The schedules of a stream that has become a mirror run at another site.
+        expr: max without (instance) (millrace_schedule_overdue_seconds) > 300 unless on (scope, stream) millrace_mirror_stopped
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: The schedule {{ $labels.schedule }} of {{ $labels.scope }}/{{ $labels.stream }} is {{ $value | humanizeDuration }} overdue. Check that a process calls schedule(), and whether that call has rejected. "millrace schedule list" says how to end it for good.
       - alert: MillraceQueueJobsLost
         # The count moves with its partition, and is absent while that loads.
         expr: >-

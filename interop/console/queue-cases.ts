@@ -76,6 +76,19 @@ export const QUEUES: Readonly<Record<string, (scene: Scene) => Promise<void>>> =
     await rejects(api('GET', ROUTE), /404/)
   },
 
+  async 'queues: schedules show their ticks, and one that is overdue'({ tab, store }) {
+    const schedules = store.table('mail/schedules')
+    await using _ = { [Symbol.asyncDispose]: async () => void (await schedules.deleteTable()) }
+    const ticking = { cron: '* * * * * *', value: () => 1, signal: AbortSignal.timeout(2500) }
+    await store.stream('mail/digests').schedule('often', ticking)
+    const { value } = (await schedules.get('digests/often'))!
+    await schedules.put('digests/stopped', { ...(value as object), nextMs: Date.now() - 3_600_000 })
+    await tab.go('queues')
+    await tab.logIn('ada')
+    await tab.see('often', 'On time', 'stopped', 'Overdue')
+    await tab.audit('schedules')
+  },
+
   async 'queues: from the overview to a failed job, then pause, limit and cancel'({ tab, store }) {
     const invoices = store.stream<{ to: string; text: string }>('mail/invoices', { key: ({ to }) => to })
     await invoices.create({ partitions: 1 })

@@ -70,6 +70,10 @@ const HEALTHY: Series = {
   millrace_mirror_failing: '0x59 1',
   millrace_mirror_lag_seconds: '1x60',
   millrace_group_lag_seconds: '20x60',
+  'millrace_schedule_overdue_seconds{scope="shop",stream="reports"}': '0x57 20 80 0',
+  // The stream was promoted at another site.
+  'millrace_schedule_overdue_seconds{scope="shop",stream="moved"}': '0+60x60',
+  'millrace_mirror_stopped{scope="shop",stream="moved"}': '0x60',
   'millrace_group_watermark_lag_seconds{group="live"}': '0x55 1 0 2 0 1',
   // An import of last year's events has begun, and closes a day's windows each minute.
   'millrace_group_watermark_lag_seconds{group="import"}': '0x47 31536000-86400x12',
@@ -144,6 +148,7 @@ const PROBLEMS: Readonly<Record<string, Series>> = {
   MillraceMirrorLagging: { millrace_mirror_failing: '0x60', millrace_mirror_lag_seconds: '0+10x60' },
   MillraceSplitRefused: { 'millrace_stream_problem{problem="split-refused"}': '1x60' },
   MillraceHotKey: { 'millrace_stream_problem{problem="hot-key"}': '1x60' },
+  MillraceScheduleOverdue: { 'millrace_schedule_overdue_seconds{scope="shop",stream="reports"}': '0+60x60' },
   MillraceGroupLagging: { millrace_group_lag_seconds: '0+60x60' },
   // The group moves to another node.
   MillraceWatermarkStalled: {

@@ -107,6 +107,8 @@ async function checkServer(
     .stream('shop/orders')
     .group('totals')
     .windows({ ...counting, onClose: ignore, onUncounted: ignore, until: 'tail' })
+  const ticking = { cron: '* * * * * *', value: () => 1, signal: AbortSignal.timeout(2500) }
+  await store.stream('shop/reports').schedule('often', ticking)
   await store.alias('shop/current').point('shop/orders')
   await store.set('shop/all').create({ prefix: 'orders' })
   const kafka = new Kafka({

@@ -17,6 +17,7 @@ export type { RedriveCounts } from '../../../millrace/src/protocol/admin/queue-o
 export type * from '../../../millrace/src/protocol/admin/queue-views.ts'
 export type { JobStatus } from '../../../millrace/src/protocol/admin/queues.ts'
 export type * from '../../../millrace/src/protocol/admin/resource-views.ts'
+export type { ScheduleView } from '../../../millrace/src/protocol/admin/schedules.ts'
 export type * from '../../../millrace/src/protocol/admin/sets.ts'
 export type * from '../../../millrace/src/protocol/admin/stream-history.ts'
 export type * from '../../../millrace/src/protocol/admin/tenants.ts'

@@ -55,6 +55,10 @@ export const COMMANDS: Readonly<Record<string, Readonly<Record<string, Entry>>>>
       summary: 'manage work queues, and skip, retry or redrive their jobs',
       load: async () => (await import('./commands/queue/queue.ts')).queueCommand,
     },
+    schedule: {
+      summary: 'list schedules with their last and next ticks',
+      load: async () => (await import('./commands/queue/schedule.ts')).scheduleCommand,
+    },
     table: {
       summary: 'read, write, list and delete key-value tables',
       load: async () => (await import('./commands/table.ts')).tableCommand,

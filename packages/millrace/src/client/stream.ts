@@ -132,14 +132,15 @@ export interface Stream<T = Json> {
   queue(name: string, options?: QueueOptions): Queue<T>
   /**
    * Writes one event for each tick of a cron expression, and resolves when the `signal` aborts. Every replica of an
-   * application can run the same call. A new schedule starts now. After more than 10 s of downtime, only the latest missed
-   * tick is written. The last tick is stored in the table `schedules` of the stream's scope.
+   * application can run the same call. A new schedule or expression starts now. Ticks have `name` as their key, so an ordered
+   * queue never runs two at once. Without `catchUp`, only the latest tick is due after the replicas or the workers were away. The last
+   * and the next tick are stored in the table `schedules` of the stream's scope.
    *
    * @param name Unique among the schedules of this stream. Up to 250 ASCII letters, digits, `_`, `.` and `-`.
    * @throws `invalid-argument` at once for a bad name, cron expression or time zone, and for a stream with `sites`.
    * @throws The error of `value`. That tick then counts as missed.
    * @throws `conflict` if the last tick is more than an hour ahead of the server's clock.
-   * @throws `unsupported` on a Pravega server, and the codes of {@link Stream.write}.
+   * @throws `unsupported` on a Pravega server, and on a plain stream without `catchUp`. Also the codes of {@link Stream.write}.
    * @example
    * ```ts
    * await reports.schedule('daily', { cron: '0 6 * * *', value: (tick) => ({ at: tick.toISOString() }), signal })

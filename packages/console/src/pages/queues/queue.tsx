@@ -225,7 +225,13 @@ function Summary({ view }: { view: QueueView }) {
           {view.policy.ordered && (
             <Stat label="Blocked" value={alarming(view.blocked)} note="by earlier jobs" />
           )}
-          <Stat label="Completed" value={format.count(view.completed)} note="in total" />
+          <Stat
+            label="Completed"
+            value={format.count(view.completed)}
+            note={
+              view.skippedTicks > 0 ? `and ${format.plural(view.skippedTicks, 'tick')} skipped` : 'in total'
+            }
+          />
         </Stats>
       </div>
     </>

@@ -18,6 +18,7 @@ import {
 } from '../../ui/index.ts'
 import { StreamLinks } from '../groups/group.tsx'
 import { COUNT_COLUMNS, QueuePage } from './queue.tsx'
+import { Schedules } from './schedules.tsx'
 
 /** Each row costs a request. */
 const LIMIT = 20
@@ -31,11 +32,17 @@ export function queuesPage([scope, name]: readonly string[]) {
   return (
     <Page title="Queues">
       <QueueList />
+      <Schedules />
     </Page>
   )
 }
 
-export const QueuesTab = ({ stream }: { stream: StreamInfo }) => <QueueList of={stream.name} />
+export const QueuesTab = ({ stream }: { stream: StreamInfo }) => (
+  <>
+    <QueueList of={stream.name} />
+    <Schedules of={stream.name} />
+  </>
+)
 
 const COLUMNS: readonly Column<Row>[] = [
   {

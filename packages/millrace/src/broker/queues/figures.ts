@@ -17,6 +17,7 @@ export interface QueueFigures {
   readonly jobs: Readonly<Record<JobStatus | 'blocked', number>>
   readonly totals: Jobs['totals']
   readonly lost: number
+  readonly skippedTicks: number
   readonly workers: number
   readonly waits: Histogram
   readonly runs: Histogram
@@ -39,7 +40,8 @@ export async function queueFigures(broker: Broker): Promise<[labels: string[], Q
   const byQueue = Map.groupBy(reports, ({ queue }) => `${queue.log.topic.id} ${queue.id}`)
   return Array.from(byQueue.values(), (some) => {
     const { log, name } = some[0]!.queue
-    const { lost, ...jobs } = sumsOf(some, ['waiting', 'delayed', 'active', 'failed', 'blocked', 'lost'])
+    const jobs = sumsOf(some, ['waiting', 'delayed', 'active', 'failed', 'blocked'])
+    const removed = sumsOf(some, ['lost', 'skippedTicks'])
     const totals = sumsOf(
       some.map(({ queue }) => queue.jobs.totals),
       ['delivered', 'acked', 'retried', 'expired', 'failed'],
@@ -49,7 +51,10 @@ export async function queueFigures(broker: Broker): Promise<[labels: string[], Q
     const runs = jobHistogram(some.map(({ queue }) => queue.history.runs))
     const known = some.flatMap(({ queue }) => lags.get(queue) ?? [])
     const lagMs = known.length === some.length ? Math.max(...known) : undefined
-    return [[log.topic.scope, log.topic.stream, name], { jobs, totals, lost, workers, waits, runs, lagMs }]
+    return [
+      [log.topic.scope, log.topic.stream, name],
+      { jobs, totals, ...removed, workers, waits, runs, lagMs },
+    ]
   })
 }
 

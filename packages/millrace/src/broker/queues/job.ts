@@ -21,10 +21,12 @@ export interface JobState {
   readonly isAlone?: true | undefined
   /** An attempt that had to run alone has expired beside long jobs, and did not count. The next one counts wherever it runs. */
   readonly isExcused?: true | undefined
-  /** The leases that have expired without a verdict. Each can still acknowledge the job. */
+  /** The leases that have expired without a verdict, or whose verdict had `isRunning`. Each can still acknowledge the job. */
   readonly expired?: readonly string[] | undefined
   /** An earlier delivery has acknowledged the job. It holds its key until this delivery ends, and then finishes. */
   readonly isAcked?: true | undefined
+  /** The job is a tick of a schedule, so it gives up its key if it fails. One that an operator has retried is never skipped. */
+  readonly tick?: 'scheduled' | 'retried' | undefined
 }
 
 export interface Job {

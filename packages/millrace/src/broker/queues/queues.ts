@@ -242,7 +242,7 @@ export class Queues {
       for (const {
         lease,
         offset,
-        verdict: { outcome, delayMs, error, stack },
+        verdict: { outcome, delayMs, error, stack, isRunning },
       } of own) {
         const last = batches.at(-1)
         if (
@@ -250,10 +250,11 @@ export class Queues {
           last.outcome === outcome &&
           last.delayMs === delayMs &&
           last.error === error &&
-          last.stack === stack
+          last.stack === stack &&
+          last.isRunning === isRunning
         )
           last.offsets.push(offset)
-        else batches.push({ lease, outcome, delayMs, error, stack, offsets: [offset] })
+        else batches.push({ lease, outcome, delayMs, error, stack, isRunning, offsets: [offset] })
       }
       const short = batches.map((one) => ({
         ...one,

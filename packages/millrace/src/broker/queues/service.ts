@@ -194,7 +194,8 @@ export function queueService(broker: Broker, client: Client): QueueService {
           `jobs must be a list of up to ${QUEUE_LIMITS.batch}`,
         )
         for (const job of jobs) {
-          const { receipt, outcome, delayMs = 0, error = '', stack = '' } = { ...job }
+          const { receipt, outcome, delayMs = 0, error = '', stack = '', isRunning = false } = { ...job }
+          check(typeof isRunning === 'boolean', 'isRunning must be true or false')
           check(typeof stack === 'string', 'stack must be a string')
           check(typeof receipt === 'string' && typeof error === 'string', 'receipt and error must be strings')
           check(

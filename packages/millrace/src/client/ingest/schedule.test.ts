@@ -1,5 +1,6 @@
 import { deepStrictEqual, fail, ok, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import { stored, withSites } from '../../test-support/harness/relays.ts'
 import { interruptStep } from '../../test-support/harness/steps.ts'
 import { range } from '../../test-support/harness/values.ts'
@@ -7,7 +8,8 @@ import { sized } from '../../test-support/size.ts'
 import { START_MS } from '../../testing/sim/sim-clock.ts'
 import { crashTest } from '../../testing/test-store/crash-test.ts'
 import { testStore } from '../../testing/test-store/test-store.ts'
-import type { Store } from '../store.ts'
+import { contextOf, type Store } from '../store.ts'
+import { listSchedules } from './listing.ts'
 
 const start = new Date(START_MS)
 const EACH_SECOND = '* * * * * *'
@@ -70,6 +72,8 @@ test('schedule: refuses bad arguments before it stores anything', async () => {
     { timeZone: 'Mars/Base' },
     { timeZone: '' },
     { value: 1 },
+    { catchUp: 'yes' },
+    { cron: 'H(5-1) * * * *' },
     { tz: 'UTC' },
   ])
     await rejects(stream.schedule('tick', { ...good, ...bad } as never), { code: 'invalid-argument' })
@@ -105,6 +109,81 @@ test('schedule: a new expression starts from now, and runs beside the old one', 
     [5, 8, 10, 12, 14, 15].map((minute) => 60 * minute),
   )
 })
+
+test('schedule: a new expression writes no tick from before its start, also after downtime', async () => {
+  await using store = await testStore({ start })
+  await tick(store, '*/5 * * * *', store.clock.advance(310_000))
+  await store.clock.advance(3_595_000)
+  await tick(store, EACH_MINUTE, store.clock.advance(70_000))
+  await tick(store, '*/5 * * * *', store.clock.advance(1000))
+  deepStrictEqual(await stored(store), [300, 3960])
+})
+
+test('schedule: a replica records its expression again when the other one has stopped', async () => {
+  await using store = await testStore({ start })
+  const stopping = deferred<void>()
+  const staying = tick(store, '@daily', stopping.promise)
+  await store.clock.advance(1000)
+  await tick(store, '@hourly', store.clock.advance(1000))
+  const shown = async () =>
+    (await store.table<{ cron: string }>('shop/schedules').get('out/tick'))!.value.cron
+  deepStrictEqual(await shown(), '@hourly')
+  for (const _ of range(0, 62)) await store.clock.advance(60_000)
+  deepStrictEqual([await shown(), await stored(store)], ['@daily', []])
+  stopping.resolve()
+  await staying
+})
+
+test('schedule: with catchUp, it writes every missed tick, also to a plain stream', async () => {
+  await using store = await testStore({ start })
+  const stream = store.stream<number>('shop/out', { create: { metadata: false } })
+  const options = { cron: EACH_MINUTE, value: (date: Date) => (date.getTime() - START_MS) / 60_000 }
+  await rejects(stream.schedule('tick', options), { code: 'unsupported', message: /catchUp: true/ })
+  for (const awayMs of [0, 250 * 60_000]) {
+    await store.clock.advance(awayMs)
+    const stop = new AbortController()
+    const running = stream.schedule('tick', { ...options, catchUp: true, signal: stop.signal })
+    await store.clock.advance(61_000)
+    stop.abort()
+    await running
+  }
+  deepStrictEqual(await stored(store), range(1, 253))
+})
+
+test("schedule: a tick has the schedule's name as its key, whatever the handle's key function", async () => {
+  await using store = await testStore({ start })
+  const stop = new AbortController()
+  const running = store
+    .stream<string>('shop/out', { key: (value) => value })
+    .schedule('nightly', { cron: EACH_MINUTE, value: () => 'a', signal: stop.signal })
+  await store.clock.advance(61_000)
+  stop.abort()
+  await running
+  const [event] = await Array.fromAsync(store.stream('shop/out').read({ until: 'tail' }))
+  deepStrictEqual(
+    [event!.key, event!.headers['millrace-tick']],
+    ['nightly', new Date(START_MS + 60_000).toISOString()],
+  )
+})
+
+test(
+  'schedule: the list shows the last and the next tick, an overdue one, and one that has moved',
+  withSites({}, async ({ world, eu, us, moveTo }) => {
+    const shown = (): Promise<unknown[]> =>
+      Array.fromAsync(listSchedules(contextOf(eu.store), { scope: 'shop', stream: 'out' }), ({ view }) => [
+        (Date.parse(view.lastTick!) - START_MS) / 1000,
+        (Date.parse(view.nextTick) - START_MS) / 1000,
+        view.status,
+      ])
+    await tick(eu.store, EACH_MINUTE, world.sleep(70_000 - world.nowMs))
+    await eu.store.table('shop/schedules').put('out/other', 'no schedule')
+    deepStrictEqual(await shown(), [[60, 120, 'ok']])
+    await world.sleep(120_000)
+    deepStrictEqual(await shown(), [[60, 120, 'overdue']])
+    await moveTo(us)
+    deepStrictEqual(await shown(), [[60, 120, 'mirror']])
+  }),
+)
 
 test('schedule: a tick outlasts an exception and the deletion of its stream', async () => {
   await using store = await testStore({ start })

@@ -2,16 +2,24 @@
 import { pause } from '../../base/concurrency/waiting.ts'
 import { dateOf } from '../../base/date.ts'
 import { isDeepStrictEqual } from '../../base/equal.ts'
+import { TICK_HEADER } from '../../protocol/admin/queues.ts'
+import {
+  type Expression,
+  isScheduleCursor,
+  type ScheduleCursor,
+  SCHEDULES_TABLE,
+} from '../../protocol/admin/schedules.ts'
 import { localMemberOf } from '../../protocol/admin/sets.ts'
 import { parseScopedName, storedName } from '../../protocol/names.ts'
 import { invalidArgument, MillraceError } from '../errors.ts'
 import { checkOptions, untilStopped } from '../options.ts'
-import type { TableParts } from '../process/handles.ts'
+import { type OutputParts, partsOf, type TableParts } from '../process/handles.ts'
 import { type Lifetime, runSteps } from '../process/lifetime.ts'
 import type { Step, StepOutput } from '../process/step.ts'
 import type { StoreContext } from '../store-context.ts'
 import { TableHandle } from '../table/table.ts'
 import { unlessPravega } from '../metadata/changes.ts'
+import type { Segment } from '../metadata/metadata.ts'
 import type { Wait } from '../wire/segment-calls.ts'
 import type { Output } from './outputs.ts'
 import { Relay } from './relay.ts'
@@ -26,6 +34,11 @@ export interface ScheduleOptions<T> extends Wait {
   readonly timeZone?: string | undefined
   /** Returns the event of a tick. It can run several times for one tick, so it must have no side effects. */
   readonly value: (tick: Date) => T
+  /**
+   * Runs every tick: the schedule writes all those that it has missed, and queues treat them as ordinary jobs. By default only the
+   * latest tick is due, so a queue skips an older one that still waits. A plain stream needs `true`, because it cannot mark ticks.
+   */
+  readonly catchUp?: boolean | undefined
 }
 
 /** A schedule that is later than this has been down. */
@@ -34,30 +47,24 @@ const LATE_MS_MAX = 10_000
 const SLEEP_MS_MAX = 60_000
 /** A schedule waits for a clock that has gone back by up to this. */
 const AHEAD_MS_MAX = 3_600_000
-
-interface Expression {
-  readonly cron: string
-  readonly timeZone: string
-}
-
-/** No tick up to `lastMs` remains to be written. The expression is that of the replica that has stored it. */
-interface Cursor extends Expression {
-  readonly lastMs: number
-}
+const TICKS_PER_STEP = 100
 
 interface StreamParts<T> {
   readonly context: StoreContext
   readonly stream: StepOutput<T>
-  readonly ensureStream: (wait: Wait) => Promise<unknown>
+  /** Resolves with its open segments. */
+  readonly ensureStream: (wait: Wait) => Promise<readonly Segment[]>
 }
 
 interface Schedule<T> extends StreamParts<T> {
   /** `crashTest` makes it asynchronous. */
   readonly value: (tick: Date) => T | Promise<T>
-  readonly table: TableParts<Cursor>
+  readonly table: TableParts<ScheduleCursor>
+  readonly name: string
   readonly key: string
+  readonly catchUp: boolean
   readonly expression: Expression
-  readonly ticksOf: (expression: Expression) => Ticks
+  readonly newTicks: () => Ticks
 }
 
 type Call = Wait & Pick<Schedule<unknown>, 'value'> & { readonly name: string }
@@ -75,8 +82,15 @@ export async function schedule<T>(
     throw invalidArgument(
       `Invalid schedule name '${name}': use 1 to 250 ASCII letters, digits, '_', '.' and '-'`,
     )
-  checkOptions('schedule()', options, { cron: true, timeZone: true, value: true, signal: true })
-  const { cron, timeZone = 'UTC', value, signal } = options
+  checkOptions('schedule()', options, {
+    cron: true,
+    timeZone: true,
+    value: true,
+    catchUp: true,
+    signal: true,
+  })
+  const { cron, timeZone = 'UTC', value, catchUp = false, signal } = options
+  if (typeof catchUp !== 'boolean') throw invalidArgument('catchUp must be true or false')
   if (typeof value !== 'function')
     throw invalidArgument('The `value` of schedule() must be a function: (tick) => event')
   context.closing.throwIfAborted()
@@ -84,12 +98,17 @@ export async function schedule<T>(
   const { scope, name: own } = parseScopedName(stream.name)
   const all: Schedule<T> = {
     ...parts,
+    stream: withoutKeyFunction(context, stream),
     value,
-    table: new TableHandle<Cursor>(context, { scope, name: 'schedules' }, {}).stepParts,
+    table: new TableHandle<ScheduleCursor>(context, { scope, name: SCHEDULES_TABLE }, {}).stepParts,
+    name,
     key: `${own}/${name}`,
+    catchUp,
     expression: { cron, timeZone },
-    ticksOf: (expression) => new loaded.Ticks(expression),
+    newTicks: () => new loaded.Ticks({ cron, timeZone }, name),
   }
+  // This checks the expression.
+  all.newTicks()
   const calls = running.get(context.closing) ?? new Set<Call>()
   const call = { name: `${stream.name}/${name}`, value, signal }
   const replica = [...calls].find((one) => one.name === call.name && one.signal?.aborted !== true)
@@ -105,9 +124,17 @@ export async function schedule<T>(
   }
 }
 
+/** Ticks have the schedule's name as their key, whatever the handle's `key` option. */
+function withoutKeyFunction<T>(context: StoreContext, stream: StepOutput<T>): StepOutput<T> {
+  const parts = partsOf<OutputParts>(stream, 'stream', context)
+  const stepParts = { ...parts, form: { ...parts.form, keyOf: undefined } }
+  const output = { name: stream.name, write: (value: T) => stream.write(value), stepParts }
+  return output
+}
+
 /** Calls of one name share their ticks, so each would miss some of its events. */
 async function requireSameEvents<T>(own: Schedule<T>, replica: Call): Promise<void> {
-  const tickMs = own.ticksOf(own.expression).after(own.context.host.clock.now())
+  const tickMs = own.newTicks().after(own.context.host.clock.now())
   if (isDeepStrictEqual(await own.value(dateOf(tickMs)), await replica.value(dateOf(tickMs)))) return
   const problem = `The schedule ${replica.name} already runs with another value, and each tick is written only once. Give this schedule its own name, or stop the other first`
   throw new MillraceError('conflict', problem, { stream: own.stream.name })
@@ -116,10 +143,13 @@ async function requireSameEvents<T>(own: Schedule<T>, replica: Call): Promise<vo
 class Scheduler<T> {
   readonly #schedule: Schedule<T>
   readonly #lifetime: Lifetime
-  readonly #ticks: Ticks
   /** The server's time when this replica first looked for ticks. */
   #startedMs: number | undefined
-  /** The first tick of the batch in flight. */
+  /** Since when this replica's expression has been in force. */
+  #sinceMs = Infinity
+  /** Whether the table has had this replica's expression. */
+  #isRecorded = false
+  /** The first tick of the batch in flight, or else the next tick. */
   #firstMs = 0
   /** Another site may have written the ticks up to this time. */
   #promotedMs = -Infinity
@@ -129,19 +159,22 @@ class Scheduler<T> {
   constructor(parts: Schedule<T>, lifetime: Lifetime) {
     this.#schedule = parts
     this.#lifetime = lifetime
-    this.#ticks = parts.ticksOf(parts.expression)
   }
 
   async run(): Promise<never> {
-    const { table, key, ensureStream } = this.#schedule
+    const { table, key, stream, catchUp, ensureStream } = this.#schedule
     const { context, signal } = this.#lifetime
     const { clock } = context.host
     const relay = new Relay(table, key, this.#lifetime, ([output]) => this.#onChanged(output!))
     const leftMs = (): number => Math.max(this.#dueMs - clock.monotonicMs(), 0)
     signal.throwIfAborted()
     // The first tick may be months away, which is too late to learn of a wrong name.
-    await ensureStream({ signal })
+    const [segment] = await ensureStream({ signal })
     await this.#requireOneSite()
+    if (segment!.kind === undefined && !catchUp) {
+      const problem = `Cannot run a schedule on ${stream.name}: it is a plain stream, in which a queue cannot tell ticks from other jobs. Pass catchUp: true to run every tick, or use a stream with metadata: true`
+      throw new MillraceError('unsupported', problem, { stream: stream.name })
+    }
     const unwatch = clock.watch?.(() => ({ kind: 'tick', ms: leftMs(), queue: key }))
     try {
       for (;;) {
@@ -170,44 +203,52 @@ class Scheduler<T> {
     throw new MillraceError('invalid-argument', problem, { stream })
   }
 
-  async #next(cursor: Cursor | undefined, step: Pick<Step, 'write'>): Promise<Cursor | undefined> {
-    const { table, stream, value, expression, ticksOf } = this.#schedule
+  async #next(
+    cursor: ScheduleCursor | undefined,
+    step: Pick<Step, 'write'>,
+  ): Promise<ScheduleCursor | undefined> {
+    const { table, stream, name, value, catchUp, expression, newTicks } = this.#schedule
     const { context, signal } = this.#lifetime
-    const ticks = this.#ticks
     const nowMs = (await context.segments.ask(table.segment.name, { about: 'clock', value: 0 }, { signal }))!
-    if (cursor === undefined) return { ...expression, lastMs: nowMs }
-    this.#check(cursor, nowMs)
-    // A new expression has missed nothing while the old one was on time. Replicas with both can run, so each asks only once.
-    if (
-      this.#startedMs === undefined &&
-      (cursor.cron !== expression.cron || cursor.timeZone !== expression.timeZone)
-    ) {
-      const onTimeMs = Math.min(ticksOf(cursor).after(cursor.lastMs) - 1, nowMs - LATE_MS_MAX)
-      if (onTimeMs > cursor.lastMs) return { ...expression, lastMs: onTimeMs }
-    }
+    if (cursor !== undefined) this.#check(cursor, nowMs)
+    const isOwn = cursor?.cron === expression.cron && cursor.timeZone === expression.timeZone
     this.#startedMs ??= nowMs
-    let tickMs = ticks.after(Math.max(cursor.lastMs, this.#promotedMs))
-    if (nowMs - tickMs > LATE_MS_MAX) tickMs = ticks.last(tickMs, nowMs)
-    this.#firstMs = tickMs
-    this.#dueMs = context.host.clock.monotonicMs() + (tickMs - nowMs)
-    let after: Cursor | undefined
-    for (; tickMs <= nowMs; tickMs = ticks.after(tickMs)) {
-      step.write(stream, await value(dateOf(tickMs)))
-      after = { ...expression, lastMs: tickMs }
+    this.#isRecorded ||= isOwn
+    this.#sinceMs =
+      cursor === undefined ? nowMs : Math.min(this.#sinceMs, isOwn ? cursor.sinceMs : nowMs, nowMs)
+    if (isOwn && nowMs < Math.min(this.#firstMs, cursor.nextMs)) {
+      this.#dueMs = context.host.clock.monotonicMs() + (this.#firstMs - nowMs)
+      return undefined
     }
-    return after
+    const ticks = newTicks()
+    let nextMs = ticks.after(Math.max(cursor?.lastMs ?? -Infinity, this.#sinceMs, this.#promotedMs))
+    if (!catchUp && nowMs - nextMs > LATE_MS_MAX) nextMs = ticks.last(nextMs, nowMs)
+    this.#firstMs = nextMs
+    this.#dueMs = context.host.clock.monotonicMs() + (nextMs - nowMs)
+    let lastMs = cursor?.lastMs
+    for (let count = 0; nextMs <= nowMs && count < TICKS_PER_STEP; count++) {
+      const headers = catchUp ? undefined : { [TICK_HEADER]: dateOf(nextMs).toISOString() }
+      step.write(stream, await value(dateOf(nextMs)), { key: name, headers })
+      lastMs = nextMs
+      nextMs = ticks.after(nextMs)
+    }
+    // Replicas with two expressions can run during a deployment. Each replaces the other's only at a tick, or if that one has stopped.
+    const isCurrent = this.#isRecorded && cursor !== undefined && nowMs - cursor.nextMs <= LATE_MS_MAX
+    if (lastMs === cursor?.lastMs && isCurrent) return undefined
+    return { ...expression, sinceMs: this.#sinceMs, ...(lastMs !== undefined && { lastMs }), nextMs }
   }
 
-  #check(cursor: Cursor, nowMs: number): void {
+  #check(cursor: ScheduleCursor, nowMs: number): void {
     const {
       table: { segment },
       key,
       stream,
     } = this.#schedule
-    const isValid = Number.isFinite(cursor?.lastMs)
-    if (isValid && cursor.lastMs - nowMs <= AHEAD_MS_MAX) return
+    const isValid = isScheduleCursor(cursor)
+    const aheadMs = isValid ? Math.max(cursor.sinceMs, cursor.lastMs ?? 0) - nowMs : Infinity
+    if (aheadMs <= AHEAD_MS_MAX) return
     const why = isValid
-      ? `its last tick is ${Math.round((cursor.lastMs - nowMs) / 60_000)} minutes ahead of the server's clock. Check that clock`
+      ? `its last tick is ${Math.round(aheadMs / 60_000)} minutes ahead of the server's clock. Check that clock`
       : 'its entry was overwritten'
     const problem = `Cannot continue the schedule ${key}: ${why}. To start from now, call store.table('${segment.table}').delete('${key}')`
     throw new MillraceError('conflict', problem, { stream: stream.name })

@@ -78,3 +78,40 @@ test('schedule: finds the latest of a year of missed seconds in a few steps', ({
   strictEqual(ticks.last(Date.UTC(2026, 0), Date.UTC(2027, 0) + 999), Date.UTC(2027, 0))
   ok(after.mock.callCount() < 40)
 })
+
+/** The first ticks after noon on Monday, 4 January 2027, as day and time. */
+function firstTicks(cron: string, name?: string): string {
+  const ticks = new Ticks({ cron, timeZone: 'UTC' }, name)
+  const times = [ticks.after(Date.UTC(2027, 0, 4, 12))]
+  while (times.length < 3) times.push(ticks.after(times.at(-1)!))
+  return times.map((ms) => new Date(ms).toISOString().slice(8, 16)).join(' ')
+}
+
+test("schedule: the forms of BullMQ's parser tick as they do there", () => {
+  for (const [cron, expected] of Object.entries({
+    '0/5 * * * *': '04T12:05 04T12:10 04T12:15',
+    '1,40/15 * * * *': '04T12:01 04T12:40 04T12:55',
+    '*/90 * * * *': '04T13:00 04T14:00 04T15:00',
+    '0 0 * * 3/2': '06T00:00 08T00:00 10T00:00',
+    '0 0 1 JAN/3 *': '01T00:00 01T00:00 01T00:00',
+    '0 0 12 ? * WED': '06T12:00 13T12:00 20T12:00',
+    '0 0 L * *': '31T00:00 28T00:00 31T00:00',
+    '0 0 * * 5L': '29T00:00 26T00:00 26T00:00',
+    '0 0 * * 1#2': '11T00:00 08T00:00 08T00:00',
+    '@minutely': '04T12:01 04T12:02 04T12:03',
+    '@secondly': '04T12:00 04T12:00 04T12:00',
+    '@weekdays': '05T00:00 06T00:00 07T00:00',
+    '@weekends': '09T00:00 10T00:00 16T00:00',
+  }))
+    strictEqual(firstTicks(cron), expected, cron)
+})
+
+test("schedule: H takes a value from the schedule's name", () => {
+  const all = Array.from({ length: 40 }, (_, nth) => firstTicks('H(10-13) 13 * * *', `customer-${nth}`))
+  deepStrictEqual([...new Set(all.map((ticks) => ticks.slice(6, 8)))].toSorted(), ['10', '11', '12', '13'])
+  strictEqual(firstTicks('H(10-13) 13 * * *', 'customer-0'), all[0])
+  const minutes = firstTicks('H/20 13 * * *', 'a')
+    .split(' ')
+    .map((time) => Number(time.slice(6)))
+  deepStrictEqual(minutes, [minutes[0], minutes[0]! + 20, minutes[0]! + 40])
+})

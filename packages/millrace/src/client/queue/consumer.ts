@@ -1,5 +1,6 @@
 /** The loop of one `queue.consume()`. */
 import { assert } from '../../base/assert.ts'
+import { deferred } from '../../base/concurrency/deferred.ts'
 import {
   anyOf,
   isAbortOf,
@@ -16,7 +17,7 @@ import type { Wait } from '../wire/segment-calls.ts'
 import type { Decision, Lease } from './leases.ts'
 import { Pacer } from './pacer.ts'
 import { Prefetch, PREFETCH_MS_MAX } from './prefetch.ts'
-import { type Slot, Slots } from './slots.ts'
+import { Slots } from './slots.ts'
 import type { Job } from './types.ts'
 import { type Delivery, QueueWorker, type WorkerParts } from './worker.ts'
 
@@ -253,17 +254,12 @@ export class Consumer<T> {
     const { job, lease } = leased
     return new Promise((resolve) => {
       let decide: (decision: Decision) => void = resolve
-      const abandon: Slot['abandon'] = (why) =>
-        resolve(
-          this.#abandon(
-            leased,
-            new Promise((late) => {
-              decide = late
-            }),
-            why,
-          ),
-        )
-      const slot = { lease, startMs, abandon }
+      const abandon = (): void => {
+        const late = deferred<Decision>()
+        decide = late.resolve
+        resolve(this.#abandon(lease, late.promise))
+      }
+      const slot = { lease, startMs, onTimeout: () => this.#onTimeout(leased), abandon }
       const finish = (): void => {
         this.#slots.free(slot)
         decide(ACK)
@@ -296,24 +292,30 @@ export class Consumer<T> {
     return { outcome: 'retry', error: error ?? `The handler threw ${String(error)}` }
   }
 
-  async #abandon(
-    { job, lease }: Leased<T>,
-    handling: Promise<Decision>,
-    why: 'timeout' | 'stop',
-  ): Promise<Decision | undefined> {
-    const { host, report } = this.#context
-    if (why === 'timeout') {
-      const problem = `The handler of job ${job.id} in the queue ${this.#queue} has exceeded its timeoutMs of ${this.#options.timeoutMs}`
-      lease.overdue = Object.assign(new Error(problem), { name: 'TimeoutError' })
-      report({ kind: 'job-timed-out', queue: this.#queue, job: job.id, attempt: job.attempt })
-    }
-    lease.aborter.abort(lease.overdue ?? this.#stop.reason)
-    const decision: Decision = why === 'stop' ? RELEASE : { outcome: 'retry', error: lease.overdue }
-    if (!this.#isOrdered) return decision
-    // A handler that ends at the abort was interrupted, even if it returns.
-    if (await Promise.race([handling, nextLoopIteration(host.clock)])) return decision
-    // This handler may still have effects, so the next job of its key must wait for it.
+  #onTimeout({ job, lease }: Leased<T>): void {
+    const problem = `The handler of job ${job.id} in the queue ${this.#queue} has exceeded its timeoutMs of ${this.#options.timeoutMs}`
+    lease.overdue = Object.assign(new Error(problem), { name: 'TimeoutError' })
+    this.#context.report({ kind: 'job-timed-out', queue: this.#queue, job: job.id, attempt: job.attempt })
+    lease.aborter.abort(lease.overdue)
     this.#worker.leases.renew(lease)
+  }
+
+  async #abandon(lease: Lease, handling: Promise<Decision>): Promise<Decision | undefined> {
+    const decision: Decision =
+      lease.overdue === undefined ? RELEASE : { outcome: 'retry', error: lease.overdue }
+    if (decision === RELEASE) {
+      lease.aborter.abort(this.#stop.reason)
+      // A handler that ends at the abort was interrupted, even if it returns.
+      if (await Promise.race([handling, nextLoopIteration(this.#context.host.clock)])) return decision
+    }
+    if (!this.#isOrdered) {
+      // If this acknowledgement fails, the job only runs again.
+      handling
+        .then((late) => (late === ACK ? this.#worker.leases.settle(lease, ACK) : undefined))
+        .catch(() => undefined)
+      return { ...decision, isRunning: true }
+    }
+    // This handler may still have effects, so the next job of its key must wait for it.
     this.#abandoned++
     handling
       .then((late) => {

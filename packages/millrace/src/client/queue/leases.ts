@@ -48,6 +48,8 @@ export class Lease {
   onSkipped: (() => void) | undefined
   /** Set by the first verdict other than `renew`. */
   settlement: { readonly outcome: Verdict['outcome']; readonly done: Promise<void> } | undefined
+  /** The worker has returned the job with `isRunning`, and its handler has given no verdict since. */
+  mayAckLate = false
   /** The application has asked for `job.signal`. */
   isWatched = false
   /** Why a call that was to return the job has failed. Its handler may not have awaited it, and must not acknowledge the job. */
@@ -125,6 +127,8 @@ export class Leases {
   /** Retries until the server has answered. Repeating a job's outcome returns the first call's result. */
   settle(lease: Lease, verdict: Decision): Promise<void> {
     const { outcome } = verdict
+    if (lease.mayAckLate && outcome === 'ack') lease.settlement = undefined
+    if (outcome !== 'renew') lease.mayAckLate = false
     if (lease.settlement !== undefined)
       return lease.settlement.outcome === outcome
         ? lease.settlement.done
@@ -133,6 +137,7 @@ export class Leases {
     if (this.#pending.push(pending) === 1) this.#track(this.#sendPending())
     if (outcome === 'renew') return pending.promise
     lease.settlement = { outcome, done: pending.promise }
+    lease.mayAckLate = verdict.isRunning === true
     this.held.delete(lease)
     return pending.promise
   }
@@ -205,10 +210,11 @@ export class Leases {
         const sentMs = host.clock.monotonicMs()
         let stacks = 0
         const jobs = left.map(
-          ({ lease: { receipt, isLastAttempt }, verdict: { outcome, delayMs, error } }) => ({
+          ({ lease: { receipt, isLastAttempt }, verdict: { outcome, delayMs, isRunning, error } }) => ({
             receipt,
             outcome,
             delayMs,
+            isRunning,
             error: error === undefined ? undefined : errorText(error),
             stack:
               error !== undefined && (isLastAttempt || outcome === 'reject') && stacks++ < stacksMax

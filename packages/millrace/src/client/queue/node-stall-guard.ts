@@ -6,6 +6,7 @@ import { performance } from 'node:perf_hooks'
 import { MessageChannel, type MessagePort, receiveMessageOnPort, type Worker } from 'node:worker_threads'
 import { workerProgram } from '../../base/node/workers.ts'
 import { localLeases, type QueueSource } from '../../protocol/admin/queues.ts'
+import { LIMITS_MAX } from '../group/time-limit.ts'
 import { nodeReport } from '../node-diagnostics.ts'
 import type { Command, Renewed, ThreadData } from './node-renewal-thread.ts'
 
@@ -52,7 +53,7 @@ export class StallGuard {
   /** Takes the leases of one receive. */
   hold(leases: readonly Lease[], source: QueueSource, timeoutMs: number): void {
     const { id, lengthMs, endMs } = leases[0]!
-    const stallMsMax = timeoutMs === Infinity ? STALL_MS_MAX : timeoutMs
+    const stallMsMax = timeoutMs === Infinity ? STALL_MS_MAX : LIMITS_MAX * timeoutMs
     for (const lease of leases) this.#held.set(lease.receipt, lease)
     if (this.#options.isOwner) localLeases.set(id, leases.length)
     this.#onLoopTurn()

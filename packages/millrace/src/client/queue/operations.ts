@@ -2,6 +2,7 @@
 import { dateOf } from '../../base/date.ts'
 import { redriveAll } from '../../protocol/admin/queue-operations.ts'
 import type { QueueSource } from '../../protocol/admin/queues.ts'
+import { parseRejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import { called, invalidArgument } from '../errors.ts'
 import { checkOptions } from '../options.ts'
@@ -11,11 +12,20 @@ import type { Wait } from '../wire/segment-calls.ts'
 import { isBytes } from '../write/headers.ts'
 import type { JobInfo, Queue, RedriveCounts, RedriveOptions } from './types.ts'
 
+export interface AdminParts {
+  readonly context: StoreContext
+  readonly source: QueueSource
+  /** Creates a missing stream, unless its options forbid that. */
+  readonly ensureStream: (wait: Wait) => Promise<unknown>
+}
+
 export class QueueAdmin {
   readonly #controller: StoreContext['controller']
   readonly #source: QueueSource
+  readonly #ensureStream: AdminParts['ensureStream']
 
-  constructor({ context, source }: { readonly context: StoreContext; readonly source: QueueSource }) {
+  constructor({ context, source, ensureStream }: AdminParts) {
+    this.#ensureStream = ensureStream
     this.#controller = context.controller
     this.#source = source
   }
@@ -57,7 +67,13 @@ export class QueueAdmin {
       if (typeof key !== 'string' && !isBytes(key))
         throw invalidArgument('cancel() expects the key of the jobs, as a string or a Uint8Array')
       const request = { ...this.#source, key: Buffer.from(key).toString('base64') }
-      await this.#controller.cancelJobs(request, options).catch(explainOutage)
+      const cancel = (): Promise<unknown> =>
+        this.#controller.cancelJobs(request, options).catch(explainOutage)
+      await cancel().catch(async (error: unknown) => {
+        if (parseRejection(error)?.code !== 'not-found') throw error
+        await this.#ensureStream(options)
+        await cancel()
+      })
     })
   }
 

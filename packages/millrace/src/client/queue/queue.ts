@@ -19,7 +19,7 @@ import { TailStart } from '../metadata/tail-start.ts'
 import { checkOptions, untilStopped, timeoutMsOf } from '../options.ts'
 import { checkedTime } from '../time/writer-time.ts'
 import type { Wait } from '../wire/segment-calls.ts'
-import { explainOutage, QueueAdmin } from './operations.ts'
+import { type AdminParts, explainOutage, QueueAdmin } from './operations.ts'
 import type { Job, Queue, QueueConsumeOptions, QueueInfo, QueueOptions, ReceiveOptions } from './types.ts'
 import type { QueueWorker, WorkerParts } from './worker.ts'
 import { writtenScopedName } from '../../protocol/names.ts'
@@ -30,10 +30,7 @@ const loadWorker = lazyModule(() => import('./worker.ts'))
 /** Kubernetes kills a process 30 s after it has asked it to stop. */
 const GRACE_MS = 25_000
 
-interface QueueParts<T> extends WorkerParts<T> {
-  /** Creates a missing stream, unless its options forbid that. */
-  ensureStream(wait: Wait): Promise<unknown>
-}
+type QueueParts<T> = WorkerParts<T> & AdminParts
 
 export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
   readonly name: string
@@ -149,7 +146,7 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
     return called(this.#parts.form.stream, async () => {
       checkOptions('info()', options, { signal: true })
       const { partitions, policy } = await this.#report(options)
-      const count = (status: JobStatus | 'blocked' | 'lost'): number =>
+      const count = (status: JobStatus | 'blocked' | 'lost' | 'skippedTicks'): number =>
         partitions.reduce((sum, one) => sum + one[status], 0)
       return {
         waiting: count('waiting'),
@@ -160,6 +157,7 @@ export class QueueHandle<T> extends QueueAdmin implements Queue<T> {
         paused: policy.paused === true,
         lost: count('lost'),
         completed: partitions.reduce((sum, { completed }) => sum + completed, 0),
+        skippedTicks: count('skippedTicks'),
         problems: partitions.flatMap(({ problem }) => problem ?? []),
       }
     })

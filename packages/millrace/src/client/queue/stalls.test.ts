@@ -88,7 +88,7 @@ test('queue: handlers block the event loop', { concurrency: true }, async (group
     group.test('queue: a worker that blocks for ever loses its lease', async (t) => {
       const data = directoryFor(t)
       await using owner = await open(data)
-      const code = `await queue.consume(() => { console.log('blocked'); block(Infinity) }, { timeoutMs: 1500 })`
+      const code = `await queue.consume(() => { console.log('blocked'); block(Infinity) }, { timeoutMs: 400 })`
       const running = run(t, `open(${JSON.stringify(data)})`, code)
       await Promise.race([running, once(running.child.stdout!, 'data')])
       const attempts: number[] = []

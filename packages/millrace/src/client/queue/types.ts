@@ -55,7 +55,7 @@ export interface Job<T> extends Pick<Event<T>, 'value' | 'key' | 'headers' | 'ti
   readonly attempt: number
   /**
    * Aborts when the lease ends before the job is settled. In `consume()` it also aborts at `timeoutMs`, and at `graceMs` after
-   * a stop or `store.close()`. Another worker may then get the job.
+   * a stop or `store.close()`. A handler that uses it, and returns after the abort, counts as interrupted unless it calls `ack()`.
    */
   readonly signal: AbortSignal
   /** Finishes the job. It also works after the lease has ended, unless the job was finished, reset or sent back meanwhile. */
@@ -88,8 +88,9 @@ export interface QueueConsumeOptions extends Wait {
   /** How many handlers run at a time. The default is 1. On a backlog of jobs below 10 ms, the worker leases up to 8 times as many. */
   readonly concurrency?: number | undefined
   /**
-   * How long a handler may run. Then `job.signal` aborts with a `TimeoutError`, the slot is free, and the attempt fails. In an
-   * ordered queue, the job keeps its key until its handler ends. The default is 900,000, and `Infinity` disables the limit.
+   * After this time, `job.signal` aborts with a `TimeoutError`. A handler that ignores the signal keeps its job, and the queue reports
+   * a problem. At four times the limit its slot is free, and the attempt fails, but a later success still completes the job. In an
+   * ordered queue, the job stays with its handler until that ends. The default is 900,000, and `Infinity` disables the limit.
    */
   readonly timeoutMs?: number | undefined
   /**
@@ -125,6 +126,8 @@ export interface QueueInfo {
   readonly lost: number
   /** Jobs that workers have acknowledged since the queue's creation. Skipped and cancelled jobs do not count. */
   readonly completed: number
+  /** Ticks of `stream.schedule()` that were skipped for later ones since the queue's creation. */
+  readonly skippedTicks: number
   /** Why the queue makes no progress, and what to do. Usually empty. */
   readonly problems: readonly string[]
 }
@@ -201,7 +204,7 @@ export interface Queue<T> {
   /**
    * Lists the unfinished and failed jobs, by partition and offset.
    *
-   * @throws `not-found` if there is no such queue. So do `skip`, `cancel`, `pause`, `resume`, `retry`, `redrive` and `reset`.
+   * @throws `not-found` if there is no such queue. So do `skip`, `pause`, `resume`, `retry`, `redrive` and `reset`.
    */
   jobs(options?: Wait & { readonly status?: JobInfo['status'] | undefined }): AsyncIterable<JobInfo>
   /**
@@ -211,7 +214,7 @@ export interface Queue<T> {
   skip(id: string, options?: Wait): Promise<boolean>
   /**
    * Removes the jobs of a key that were written before the call, including failed ones. A job that a worker has stays, with its
-   * retries. After a failure, some jobs may be removed, so repeat the call.
+   * retries. After a failure, some jobs may be removed, so repeat the call. It also works before a worker has created the queue.
    *
    * @throws `unsupported` on a plain stream, which stores no keys.
    * @throws `invalid-argument` if a partition has 1,000 cancelled keys whose events no worker has reached.

@@ -1,4 +1,5 @@
 import { deepStrictEqual, match, ok, rejects, strictEqual } from 'node:assert/strict'
+import { once } from 'node:events'
 import { test } from 'node:test'
 import { deferred } from '../../base/concurrency/deferred.ts'
 import { sleep } from '../../base/concurrency/waiting.ts'
@@ -362,30 +363,74 @@ for (const ordered of [false, true]) {
     return { ...rest, queue: stream.queue('work') }
   }
 
+  /** The first run of `a1` ignores its signal, and ends when the test says so. */
+  const withLongJob = async (world: World, options: { timeoutMs: number }) => {
+    const { queue, reports } = await queueWith(world, ['a1', 'a2', 'b1'])
+    const long = deferred<void>()
+    const started: string[] = []
+    const consuming = queue.consume(({ value, attempt }) => {
+      started.push(value)
+      if (value === 'a1' && attempt > 1) throw new Error('It has run again')
+      return value === 'a1' && long.promise
+    }, options)
+    consuming.catch(() => undefined)
+    return { queue, reports, long, started }
+  }
+
+  const reportedOverdue = (events: Parameters<typeof isServerFault>[0][]): boolean =>
+    events
+      .splice(0)
+      .filter(isServerFault)
+      .every(({ error }) => /exceeded its timeoutMs/.test(String(error)))
+
   test(
-    `queue: a handler that times out frees its slot, and ${ordered ? 'holds its key' : 'is retried'}`,
+    `queue: a handler that ignores its time limit keeps its ${ordered ? 'ordered ' : ''}job, and its success counts`,
     withBroker(async ({ world, events }) => {
-      const { queue, reports } = await queueWith(world, ['a1', 'a2', 'b1'])
-      const hung = deferred<void>()
-      const signals: AbortSignal[] = []
-      const done: string[] = []
-      const consuming = queue.consume(
-        ({ value, signal }) => (signals.push(signal) === 1 ? hung.promise : done.push(value)),
+      const { queue, reports, long, started } = await withLongJob(world, { timeoutMs: 20_000 })
+      await world.sleep(78_000)
+      deepStrictEqual(reports, [{ kind: 'job-timed-out', queue: 'shop/work', job: '0:0', attempt: 1 }])
+      match((await queue.info()).problems.join(), /job 0:0 has exceeded its timeoutMs/)
+      strictEqual(started.join(), 'a1')
+      long.resolve()
+      await world.sleep(1000)
+      const { completed, problems } = await queue.info()
+      deepStrictEqual([started.toSorted(), completed, problems], [['a1', 'a2', 'b1'], 3, []])
+      ok(reportedOverdue(events))
+      world.node('worker').crash()
+    }),
+  )
+
+  for (const outcome of ['succeeds', 'fails'])
+    test(
+      `queue: at four times the limit a slot is free, the job ${ordered ? 'holds its key' : 'is retried'}, and its handler ${outcome} later`,
+      withBroker(async ({ world, events }) => {
+        const { queue, long, started } = await withLongJob(world, { timeoutMs: 500 })
+        await world.sleep(70_000)
+        match(started.join(), ordered ? /^a1,b1$/ : /^a1,a2,b1,a1,a1/)
+        match((await queue.info()).problems.join(), ordered ? /0:0 .* holds the job's key/ : /^$/)
+        if (outcome === 'succeeds') long.resolve()
+        else long.reject(new Error('The socket has closed'))
+        await world.sleep(1000)
+        const { completed, problems } = await queue.info()
+        deepStrictEqual([completed, problems], [outcome === 'succeeds' ? 3 : ordered ? 1 : 2, []])
+        ok(reportedOverdue(events))
+        world.node('worker').crash()
+      }),
+    )
+
+  test(
+    `queue: a handler that returns at the abort of its ${ordered ? 'ordered ' : ''}job is retried`,
+    withBroker(async ({ world }) => {
+      const { queue } = await queueWith(world, ['a1'])
+      const reasons: string[] = []
+      await queue.consume(
+        async ({ signal, attempt }) => {
+          if (attempt === 1) await once(signal, 'abort')
+          reasons.push(String(signal.reason))
+        },
         { timeoutMs: 500, until: 'tail' },
       )
-      await world.sleep(70_000)
-      match(String(signals[0]!.reason), /^TimeoutError: .* 0:0:\w{10} .* 500$/)
-      deepStrictEqual(reports[0], { kind: 'job-timed-out', queue: 'shop/work', job: '0:0', attempt: 1 })
-      match((await queue.info()).problems.join(), ordered ? /0:0 has exceeded its timeoutMs/ : /^$/)
-      strictEqual(done.join(), ordered ? 'b1' : 'a2,b1,a1')
-      hung.reject(new Error('The socket has closed'))
-      await consuming
-      const failing = events
-        .splice(0)
-        .filter(isServerFault)
-        .map(({ error }) => /exceeded its timeoutMs/.test(String(error)))
-      deepStrictEqual([...new Set(failing)], ordered ? [true] : [])
-      deepStrictEqual([done.join(), (await queue.info()).problems], [ordered ? 'b1,a1,a2' : 'a2,b1,a1', []])
+      match(reasons.join(), /^TimeoutError: .* 0:0:\w{10} .* 500,undefined$/)
     }),
   )
 
@@ -415,6 +460,47 @@ for (const ordered of [false, true]) {
     }),
   )
 }
+
+for (const verdict of ['returns', 'acknowledges', 'rejects'] as const)
+  test(
+    `queue: a handler that outlasts a stop and then ${verdict} ${verdict === 'rejects' ? 'leaves' : 'completes'} its returned job`,
+    withBroker(async ({ world }) => {
+      const { stream } = workerIn(world)
+      const queue = stream.queue('work')
+      await stream.write('a')
+      const stop = new AbortController()
+      await queue.consume(
+        async (job) => {
+          stop.abort()
+          await world.sleep(5000)
+          if (verdict === 'acknowledges') await job.ack()
+          if (verdict === 'rejects') await job.reject().catch(() => undefined)
+        },
+        { graceMs: 1000, signal: stop.signal },
+      )
+      strictEqual((await queue.info()).waiting, 1)
+      await world.sleep(5000)
+      const { waiting, completed } = await queue.info()
+      deepStrictEqual([waiting, completed], verdict === 'rejects' ? [1, 0] : [0, 1])
+    }),
+  )
+
+test(
+  'queue: a handler times out while an earlier one is overdue, and the problem names both',
+  withBroker(async ({ world, events }) => {
+    const { stream, reports, node } = workerIn(world)
+    const queue = stream.queue('work')
+    await stream.write('a')
+    void queue.consume(() => deferred().promise, { timeoutMs: 10_000, concurrency: 2 })
+    await world.sleep(12_000)
+    await stream.write('b')
+    await world.sleep(12_000)
+    strictEqual(reports.length, 2)
+    match((await queue.info()).problems.join(), /job 0:0, 0:1 has exceeded/)
+    events.length = 0
+    node.crash()
+  }),
+)
 
 test(
   'queue: the time limit also frees the slot of a handler that has settled its job',

@@ -187,6 +187,7 @@ const TABLE = {
   'POST /api/groups/:scope/:group/readers/:reader/ack': group('read') as OfPath,
   'DELETE /api/groups/:scope/:group/readers/:reader': group('read') as OfPath,
 
+  'GET /api/schedules': 'filtered',
   'GET /api/queues': 'filtered',
   'GET /api/queues/:scope/:queue': queue('describe') as OfPath,
   'PUT /api/queues/:scope/:queue': queue('read') as OfPath,

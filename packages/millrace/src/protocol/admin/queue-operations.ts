@@ -1,5 +1,12 @@
 /** What an operator does to a queue, and the headers of dead letters. */
-import { type JobReport, type JobStatus, QUEUE_LIMITS, type QueueSource, type QueueStart } from './queues.ts'
+import {
+  type JobReport,
+  type JobStatus,
+  QUEUE_LIMITS,
+  type QueueSource,
+  type QueueStart,
+  TICK_HEADER,
+} from './queues.ts'
 
 /** Their values are text. A dead letter has `queue` and `incarnation`, or `group`. */
 export const DEAD_LETTER_HEADERS = {
@@ -14,7 +21,8 @@ export const DEAD_LETTER_HEADERS = {
   group: 'millrace-origin-group',
 } as const
 
-const HEADER_NAMES = new Set<string>(Object.values(DEAD_LETTER_HEADERS))
+/** A dead letter is no tick, or a queue on its stream would skip it. */
+const HEADER_NAMES = new Set<string>([...Object.values(DEAD_LETTER_HEADERS), TICK_HEADER])
 
 export type DeadLetterFacts = Partial<Record<keyof typeof DEAD_LETTER_HEADERS, string | number>>
 

@@ -54,6 +54,7 @@ export interface QueueView extends QueueSummary, JobCounts {
   readonly discarded: number
   readonly lost: number
   readonly completed: number
+  readonly skippedTicks: number
   readonly history?: readonly QueueSample[] | undefined
   readonly problems: readonly string[]
   /** Of the partitions' oldest unfinished jobs, the one with the earliest time. Those that wait for their `notBefore` come last. */
@@ -103,7 +104,7 @@ export function jobView(
 export function queueView(report: QueueReport): QueueView {
   const { scope } = report
   const partitions = report.partitions.map((one) => ({ ...one, stream: writtenName(one.stream) }))
-  const total = (count: keyof JobCounts | 'discarded' | 'lost'): number =>
+  const total = (count: keyof JobCounts | 'discarded' | 'lost' | 'skippedTicks'): number =>
     partitions.reduce((sum, one) => sum + one[count], 0)
   const unfinished = partitions.flatMap(
     ({ stream, oldest }): (Omit<ListedJob, 'id'> & { stream: string })[] =>
@@ -125,6 +126,7 @@ export function queueView(report: QueueReport): QueueView {
     discarded: total('discarded'),
     lost: total('lost'),
     completed: partitions.reduce((sum, { completed }) => sum + completed, 0),
+    skippedTicks: total('skippedTicks'),
     history: histories.length > 0 ? queueSamples(histories) : undefined,
     problems: [...new Set(partitions.flatMap(({ problem }) => problem ?? []))],
     oldest: first && jobView({ scope, stream: first.stream }, first),

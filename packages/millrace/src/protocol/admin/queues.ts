@@ -4,6 +4,8 @@ import type { PartitionHistory } from './queue-history.ts'
 
 /** Its value is a time in milliseconds since 1970, as decimal text. */
 export const NOT_BEFORE_HEADER = 'millrace-not-before'
+/** Marks a tick that a queue may skip for a later one with the same key. Its value is the tick's time, in ISO 8601. */
+export const TICK_HEADER = 'millrace-tick'
 /** A stream with this tag gets no retention or expiry from the server or a set, and may exceed its scope's quota. */
 export const DEAD_LETTER_TAG = 'millrace-dead-letters'
 
@@ -247,6 +249,8 @@ export interface Verdict {
   readonly error?: string | undefined
   /** Kept only if the job fails. */
   readonly stack?: string | undefined
+  /** With `retry` or `release`: the handler still runs, so this delivery can still acknowledge the job. */
+  readonly isRunning?: boolean | undefined
 }
 
 /**
@@ -352,6 +356,8 @@ export interface PartitionReport extends Readonly<Record<JobStatus, number>> {
   readonly lost: number
   /** Acknowledged jobs. */
   readonly completed: number
+  /** Ticks of schedules that were skipped for later ones. */
+  readonly skippedTicks: number
   readonly history?: PartitionHistory | undefined
   /** The first job that is due or was attempted. Without one, the first unfinished job. */
   readonly oldest?: JobReport | undefined

@@ -2,6 +2,7 @@ import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { dateOf } from '../../base/date.ts'
 import { SimSites } from '../../test-support/mirrors/sim-sites.ts'
+import { START_MS } from '../../testing/sim/sim-clock.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { ActivityService } from '../activity/service.ts'
 import type { Server } from '../server.ts'
@@ -103,6 +104,30 @@ test('metrics: a queue at its limit is a problem in the statuses, until it has r
     match(await problems(), /shop\/emails.*sending.*no room/)
     await queue.reset('tail')
     strictEqual(await problems(), '')
+    await site.close()
+  })
+})
+
+test('metrics: a schedule has its last and next tick, and is overdue once it has stopped', async () => {
+  await simulate('schedule-metrics', async (world) => {
+    const site = (await SimSites.start(world, ['eu'])).at('eu')
+    const stop = new AbortController()
+    await Promise.all([
+      site.store
+        .stream('shop/my_reports')
+        .schedule('often', { cron: '* * * * *', value: Number, signal: stop.signal }),
+      world.sleep(70_000 - world.nowMs).then(() => stop.abort()),
+    ])
+    await site.store.table('shop/schedules').put('my/other', 'no schedule')
+    await world.sleep(420_000 - world.nowMs)
+    const metrics = new Metrics(site.server)
+    const families = (await metrics.collect()).filter(({ name }) => name.startsWith('schedule_'))
+    await metrics.close()
+    const labels = { scope: 'shop', stream: 'my_reports', schedule: 'often' }
+    deepStrictEqual(
+      families.map(({ samples }) => [...samples].map((one) => [one.labels, Math.round(one.value as number)])),
+      [START_MS / 1000 + 60, START_MS / 1000 + 120, 300].map((value) => [[labels, value]]),
+    )
     await site.close()
   })
 })

@@ -16,6 +16,7 @@ import type { Server, ServerStats } from '../running.ts'
 import type { GroupFigures, ReaderFigures } from './group-figures.ts'
 import type { GroupLags } from './group-lags.ts'
 import type { Requests, RouteCounts } from './requests.ts'
+import { type ScheduleFigures, scheduleFigures } from './schedules.ts'
 import { type Labeled, OTHER } from './series.ts'
 import { type StreamSize, type Survey, surveyOf } from './survey.ts'
 import type { Utilization } from './utilization.ts'
@@ -41,6 +42,7 @@ export interface Sources {
   readonly readers: readonly Labeled<ReaderFigures>[]
   readonly writers: readonly Labeled<Readonly<WriterCounts>>[]
   readonly mirrors: readonly Labeled<MirrorStatus>[]
+  readonly schedules: readonly Labeled<ScheduleFigures>[]
   readonly names: readonly NameOverview[]
   readonly routes: readonly RouteCounts[]
   readonly followers: number
@@ -90,6 +92,7 @@ export async function sourcesOf(parts: {
     readers,
     writers,
     mirrors: server.mirrors().map((mirror) => [[mirror.site, ...mirror.name.split('/')], mirror]),
+    schedules: await scheduleFigures(server.store, survey.scheduleTables),
     names: await namesOf(server),
     routes: parts.requests.all(),
     followers: parts.requests.followers,

@@ -5,8 +5,9 @@
  */
 import { visitInSlices } from '../../base/concurrency/slices.ts'
 import { isScopeTable } from '../../controller/scopes.ts'
+import { SCHEDULES_TABLE } from '../../protocol/admin/schedules.ts'
 import { isBrokerSegment, owningStreamOf } from '../../protocol/kafka/topics.ts'
-import { groupOfSegment } from '../../protocol/names.ts'
+import { groupOfSegment, segmentNameOfId, tableStreamOf } from '../../protocol/names.ts'
 import { eventsIn } from '../../segment-store/state/attributes.ts'
 import { eventsBefore } from '../../segment-store/state/segment-index.ts'
 import { isComputed, type Segment } from '../../segment-store/state/segment.ts'
@@ -22,6 +23,9 @@ export const STREAMS_SCANNED_MAX = 20_000
 const LARGEST_KEPT = 2 * STREAMS_MAX
 /** A scan takes about 2 µs for each stream, so this keeps it below 1% of a core. */
 const REUSE_MS_PER_STREAM = 0.3
+
+/** Its name without the scope. */
+const SCHEDULES_SEGMENT = segmentNameOfId('', tableStreamOf(SCHEDULES_TABLE), 0n)
 
 /** Long enough for a monitoring system to see the count of scales rise. */
 const SCALED_MS = 3_600_000
@@ -56,9 +60,10 @@ export interface Survey {
   readonly groupCount: number
   /** The most recently active groups, at most `GROUPS_MAX`, the latest first. */
   readonly groups: readonly GroupName[]
+  readonly scheduleTables: readonly Segment[]
 }
 
-interface Scan extends Pick<Survey, 'groups' | 'groupCount' | 'streamCount'> {
+interface Scan extends Pick<Survey, 'groups' | 'groupCount' | 'streamCount' | 'scheduleTables'> {
   /** Of the streams with a segment on this node, by name. */
   readonly sizes: ReadonlyMap<string, Readonly<StreamSize>>
   /** The sum of the streams that `sizes` lacks, if any. */
@@ -107,10 +112,12 @@ async function scanAll(store: SegmentStore): Promise<Scan> {
   const sizes = new Map<string, StreamSize>()
   const groups = new Highest<GroupName>(GROUPS_MAX)
   const scopeTables: Table[] = []
+  const scheduleTables: Segment[] = []
   let [groupCount, recordCount, busyMs] = [0, 0, 0]
   const visit = (segment: Segment): void => {
     const { name, type, lastModifiedMs } = segment
     if (store.isNode && type === 'table' && isScopeTable(name)) scopeTables.push(segment.table!)
+    if (type === 'table' && name.endsWith(SCHEDULES_SEGMENT)) scheduleTables.push(segment)
     // An inbox keeps records for a while after their delivery.
     if (type !== 'stream' || name.endsWith('#kafka.inbox')) return
     const stream = owningStreamOf(name)
@@ -132,11 +139,11 @@ async function scanAll(store: SegmentStore): Promise<Scan> {
   for (const table of scopeTables)
     busyMs += await visitInSlices(store.host.clock, streamKeysIn(table), () => recordCount++)
   const streamCount = store.isNode ? recordCount : sizes.size
-  return { sizes, omitted: undefined, groups: groups.take(), groupCount, streamCount, busyMs }
+  return { sizes, omitted: undefined, groups: groups.take(), groupCount, streamCount, scheduleTables, busyMs }
 }
 
 export async function surveyOf(store: SegmentStore): Promise<Survey> {
-  const { sizes, omitted, groups, groupCount, streamCount } = await scan(store)
+  const { sizes, omitted, groups, groupCount, streamCount, scheduleTables } = await scan(store)
   const all = [...sizes]
   // The controller counts the scales, also of streams that have no segment on its node.
   if (store.isNode)
@@ -144,7 +151,15 @@ export async function surveyOf(store: SegmentStore): Promise<Survey> {
       if (!sizes.has(stream)) all.push([stream, nothing()])
   const { streams, others } = await largestOf(store, all, STREAMS_MAX)
   if (omitted !== undefined) add(others, omitted)
-  return { streamCount, hasOthers: all.length > STREAMS_MAX, streams, others, groupCount, groups }
+  return {
+    streamCount,
+    hasOthers: all.length > STREAMS_MAX,
+    streams,
+    others,
+    groupCount,
+    groups,
+    scheduleTables,
+  }
 }
 
 async function largestOf(

@@ -66,6 +66,7 @@ const SOFT_LIMIT = per(['scope', 'limit'], (s) =>
     }),
   ),
 )
+const SCHEDULE = per(['scope', 'stream', 'schedule'], (s) => s.schedules)
 const MIRROR = per(['site', 'scope', 'stream'], (s) => s.mirrors)
 const ARCHIVE = per([], ({ archive }) => (archive === undefined ? [] : [[[], archive]]))
 const TIERED_STREAM = per(['scope', 'stream'], (s) => (s.archive === undefined ? [] : s.streams))
@@ -195,6 +196,7 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
     gauge('queue_lag_seconds', QUEUE, 'How long the oldest unfinished job has been due, including its retries; 0 if there is none', (q) => q.lagMs && seconds(q.lagMs)),
     gauge('queue_workers', QUEUE, 'Workers that hold a lease, or have asked for jobs in the last minute', (q) => q.workers),
     gauge('queue_lost_jobs', QUEUE, 'Offsets that were deleted before they were finished, since the queue was created', (q) => q.lost),
+    gauge('queue_skipped_ticks', QUEUE, 'Ticks of schedules that were skipped for later ones, since the queue was created', (q) => q.skippedTicks),
     counter('queue_deliveries_total', QUEUE, 'Deliveries, including repeated ones', (q) => q.totals.delivered),
     counter('queue_acked_jobs_total', QUEUE, 'Jobs that a worker has acknowledged', (q) => q.totals.acked),
     counter('queue_retries_total', QUEUE, 'Deliveries after which the worker asked for a retry', (q) => q.totals.retried),
@@ -202,6 +204,9 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
     counter('queue_failures_total', QUEUE, 'Jobs that were rejected or have used all attempts, including dead letters', (q) => q.totals.failed),
     histogram('queue_wait_duration_seconds', QUEUE, "Time from a job's event time, or its notBefore, until its first delivery", (q) => q.waits),
     histogram('queue_run_duration_seconds', QUEUE, 'Time from the delivery of a job until its acknowledgement', (q) => q.runs),
+    gauge('schedule_last_tick_timestamp_seconds', SCHEDULE, 'The last tick that was written, since 1970; absent before the first', (s) => seconds(s.lastMs)),
+    gauge('schedule_next_tick_timestamp_seconds', SCHEDULE, 'The next tick to write, since 1970', (s) => seconds(s.nextMs)),
+    gauge('schedule_overdue_seconds', SCHEDULE, 'How long that tick has been due; about 0 while a process runs the schedule', (s) => seconds(s.overdueMs)),
   ],
   Writers: [
     counter('writer_written_events_total', WRITER, 'Events that have become durable', (w) => w.events),

@@ -54,6 +54,7 @@ const EFFECTS = [
   'a queue pauses',
   'a handler blocks',
   'a handler hangs',
+  'a handler succeeds after its time limit',
   'a handler throws',
   'an ordered job outlasts a growth',
   ...['group', 'queue'].flatMap((holder) => [
@@ -68,6 +69,8 @@ const EFFECTS = [
   'a delayed job runs',
   'a replica dies at its commit point',
   'a relay continues after a conflict',
+  'a queue skips ticks',
+  'ticks are cancelled before their queue exists',
   'process() continues',
   'process() moves to another site',
   ...['late', 'future', 'no-time'].map((reason) => `an event is uncounted as ${reason}`),

@@ -20,9 +20,16 @@ export function shiftedPage(page: Page, ms: number): Page {
 /** Running jobs wait again, and their attempt does not count. A job that must not run twice keeps its lease until that expires. */
 export function withoutLeases(page: Page, { attempts }: QueuePolicy): Page {
   return mapStates(page, (state) => {
-    const { status, attempt, isAcked, lease, expired, worker, error } = state
+    const { status, attempt, isAcked, lease, expired, worker, error, tick } = state
     if (status !== 'active' || isAcked || attempts === 1) return state
-    return { status: 'waiting', attempt: attempt - 1, worker, error, expired: withExpired(expired, lease!) }
+    return {
+      status: 'waiting',
+      attempt: attempt - 1,
+      worker,
+      error,
+      tick,
+      expired: withExpired(expired, lease!),
+    }
   })
 }
 

@@ -2,8 +2,10 @@
 import { nextLoopIteration } from '../../../base/concurrency/waiting.ts'
 import { QUEUE_LIMITS } from '../../../protocol/admin/queues.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
+import type { Partition } from '../../partition/partition.ts'
 import { hashOfKey, pruneRemoved, REMOVED_MAX } from '../delivery/removed.ts'
 import type { Job } from '../jobs.ts'
+import type { QueueLeader } from '../leader.ts'
 import { digestOf, type PartitionQueue } from '../partition-queue.ts'
 import { readCommitted } from '../records.ts'
 
@@ -20,6 +22,36 @@ export async function cancelKey(queue: PartitionQueue, key: Buffer): Promise<voi
   await readKeys(queue, candidates, (job, own) => own.equals(key) && found.push(job))
   for (const job of found)
     if (jobs.all.get(job.offset) === job && job.state.status !== 'active') jobs.remove(job)
+}
+
+/** For a queue that no worker has created yet. Creating it here would fix its `ordered` and its `from`. False if it exists. */
+export async function cancelEarly(
+  leader: QueueLeader,
+  partition: Partition,
+  queue: string,
+  key: Buffer,
+): Promise<boolean> {
+  const { log, follower } = partition
+  await follower.catchUp(log.signal)
+  const isStored = await leader.beforeCreation(partition, queue, (table) => {
+    const { start, end } = log.state
+    if (start === end) return
+    const kept = Object.entries(table.cancelledFor(queue) ?? {}).filter(([, until]) => until > start)
+    const cancelled = { ...Object.fromEntries(kept), [hashOfKey(key)]: end }
+    const names = new Set([...table.earlyCancellations(), queue])
+    const { isScopeFull, problem } = table.room()
+    if (Object.keys(cancelled).length > REMOVED_MAX || names.size > QUEUE_LIMITS.perStream || isScopeFull)
+      throw new KafkaError(
+        Code.INVALID_REQUEST,
+        `The queue ${queue} does not exist yet, and ${log.name} cannot store more cancellations for it. ${problem ?? 'Create the queue, and repeat the call'}`,
+      )
+    table.setCancelledFor(queue, cancelled)
+  })
+  if (!isStored) return false
+  await Promise.all([log.durable(), log.confirm()])
+  // A closed log has dropped the write.
+  if (log.isOver) throw log.signal.reason
+  return true
 }
 
 function isFull({ jobs }: PartitionQueue): boolean {

@@ -13,7 +13,7 @@ function showFacts(facts: Readonly<Record<string, string | false | undefined>>):
 }
 
 export function showQueue(view: QueueView, nowMs: number): string {
-  const { queue, streams, policy, oldest, lost, discarded } = view
+  const { queue, streams, policy, oldest, lost, discarded, skippedTicks } = view
   const statuses = ['waiting', 'active', 'delayed', 'failed'] as const
   const within = (stream: string, place: string | number): string =>
     streams.length > 1 ? `${stream}:${place}` : `${place}`
@@ -27,6 +27,7 @@ export function showQueue(view: QueueView, nowMs: number): string {
     failed: view.failed > 0 && `see their errors with: millrace queue jobs ${queue} --status failed`,
     blocked: view.blocked > 0 && showCount(view.blocked, 'job'),
     completed: showCount(view.completed, 'job'),
+    skipped: skippedTicks > 0 && showCount(skippedTicks, 'tick'),
     discarded: discarded > 0 && showCount(discarded, 'failed job'),
     lost: lost > 0 && `${showCount(lost, 'event')}, deleted before the work was finished`,
     workers: view.workers.length === 0 && 'none',

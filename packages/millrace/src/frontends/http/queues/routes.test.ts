@@ -238,3 +238,31 @@ test('queues over HTTP: an Idempotency-Key accepts the same delay again, and ref
   await answer(call(`${EVENTS}?records=true`, { json: { value: 1, delayMs: 5000 }, headers }))
   await refusal(call(`${EVENTS}?delayMs=6000`, { json: 1, headers }), 422)
 })
+
+test('schedules over HTTP: the list has pages, and only the scopes whose table the caller may read', async (t) => {
+  const users = { admin: ADMIN, ada: 'prn::/scope:shop/*,READ;prn::/scope:shop,READ;prn::/scope:hr,READ' }
+  const { call, store } = await serveQueue(t, { users })
+  const cursor = { cron: '@daily', timeZone: 'UTC', sinceMs: 0, nextMs: 4e12 }
+  for (const name of ['hr/pay', 'shop/one', 'shop/two']) {
+    const [scope, schedule] = name.split('/')
+    await store.table(`${scope}/schedules`).put(`reports/${schedule}`, cursor)
+  }
+  const names = async (as: string): Promise<string[]> => {
+    const found = []
+    for (let after: string | undefined = ''; after !== undefined; ) {
+      const path: string = `/api/schedules?limit=1${after && `&after=${after}`}`
+      const { items, next } = await answer<Page<{ schedule: string }>>(call(path, { as }))
+      found.push(...items.map(({ schedule }) => schedule))
+      after = next
+    }
+    return found
+  }
+  deepStrictEqual(
+    [await names('admin'), await names('ada')],
+    [
+      ['pay', 'one', 'two'],
+      ['one', 'two'],
+    ],
+  )
+  await refusal(call('/api/schedules?scope=hr', { as: 'ada' }), 403)
+})

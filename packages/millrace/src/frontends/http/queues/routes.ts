@@ -24,6 +24,7 @@ import {
 } from '../routes/resources.ts'
 import { addJobRoutes } from './jobs.ts'
 import { IN_STREAM, type InStream, JOB, JOB_ID, POLICY, QUEUE, SUMMARY } from './schemas.ts'
+import { addSchedules } from './schedules.ts'
 import { addWorkerRoutes, openQueue } from './workers.ts'
 
 export function queueRoutes(app: Router, context: RouteContext): void {
@@ -32,6 +33,7 @@ export function queueRoutes(app: Router, context: RouteContext): void {
   addWorkerRoutes(route, context)
   addJobRoutes(route, context)
   addOperations(route, context)
+  addSchedules(route)
 }
 
 function addQueues(route: AddRoute, { queues }: RouteContext): void {

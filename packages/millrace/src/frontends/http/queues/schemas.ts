@@ -109,6 +109,7 @@ const SAMPLE: Properties<QueueSample> = {
 export const QUEUE: Properties<QueueView> = {
   ...SUMMARY,
   ...COUNTS,
+  skippedTicks: { ...COUNT, description: 'Ticks of schedules that were skipped for later ones' },
   discarded: { ...COUNT, description: 'Failed jobs that were not kept' },
   lost: { ...COUNT, description: 'Events that were deleted before their jobs were finished' },
   completed: { ...COUNT, description: 'Jobs that workers have acknowledged' },

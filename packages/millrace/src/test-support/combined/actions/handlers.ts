@@ -9,6 +9,8 @@ import type { Written } from '../model.ts'
 import type { Run, Work } from '../run.ts'
 
 const HANG_MS = 4000
+/** Beyond the time limit, but within four times of it. */
+const SLOW_MS = 1200
 
 /** `checkDelivery` throws if the job may not run now. */
 export async function consumeJobs(
@@ -29,6 +31,7 @@ export async function consumeJobs(
   const stopAfterMs = random.fork('stop').pick([300, 3000, 6000]) + (blocksLeft * leaseMs) / 6
   const stop = new AbortController()
   const hungKeys = new Set<string>()
+  const slowIds = new Set<number>()
 
   /** Resolves with whether the job has succeeded. */
   async function attempt(job: Job<Value>): Promise<boolean> {
@@ -38,6 +41,7 @@ export async function consumeJobs(
       !(ordered && hungKeys.has(key)),
       `overlap: ${name} got ${feed.show(id)} while a handler of its key runs`,
     )
+    ok(!slowIds.has(id), `duplicate: ${name} has started ${feed.show(id)} again, whose handler was only slow`)
     const draw = failed.has(id) || job.attempt > 1 ? 1 : random.fork(`job ${id}`).ratio()
     if (draw < 0.3 && job.attempt >= attempts) failed.add(id)
     if (draw < 0.15) {
@@ -56,6 +60,13 @@ export async function consumeJobs(
         run.count('a handler hangs')
         return false
       }
+    } else if (draw < 0.4 && options.timeoutMs !== undefined && blocksLeft <= 0) {
+      slowIds.add(id)
+      await sleep(node.host.clock, SLOW_MS)
+      // The worker may have returned the job, and the next action would meet its acknowledgement.
+      if (stop.signal.aborted && job.attempt >= attempts) failed.add(id)
+      if (stop.signal.aborted) return false
+      run.count('a handler succeeds after its time limit')
     } else if (blocksLeft-- > 0) {
       node.compute(leaseMs / 6)
       run.count('a handler blocks')

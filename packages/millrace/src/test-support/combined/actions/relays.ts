@@ -1,4 +1,5 @@
 /** Replicas compete in `ingest()` and `schedule()`, and one of them is killed. Their streams move with the writers. */
+import { ok } from 'node:assert/strict'
 import { isMillraceError } from '../../../client/errors.ts'
 import type { Store } from '../../../client/store.ts'
 import type { SimRandom } from '../../../testing/sim/sim-random.ts'
@@ -96,4 +97,38 @@ async function schedule(run: Run, random: SimRandom): Promise<void> {
       .finally(() => stop.abort()),
   ])
   run.ledger.relays.checkTicks(await read(), { fromSecond, nowSecond: run.dateMs / 1000 })
+  await runTicks(run, random.fork('queue'), await read())
+}
+
+/** A new queue runs only the latest tick, or none if they were cancelled before it existed. */
+async function runTicks(run: Run, random: SimRandom, ticks: readonly number[]): Promise<void> {
+  const stream = run.primary.store.stream<number>(scoped(TICKS))
+  const queue = stream.queue(`ticks-${run.log.length}`, { ordered: random.chance(0.5), from: 'head' })
+  const isCancelled = random.chance(0.3)
+  if (isCancelled) await run.retry(() => queue.cancel('seconds'))
+  await run.retry(() =>
+    queue.create().catch((error: unknown) => {
+      const term = /--term (\d+)/.exec(String(error))?.[1]
+      if (term === undefined) throw error
+      return queue.create({ term: Number(term) })
+    }),
+  )
+  const ran = new Set<number>()
+  await run.withCrash(random, 200, () =>
+    run.retry(() => queue.consume(({ value }) => ran.add(value), { until: 'tail' })),
+  )
+  // A killed replica's last tick can become visible after the read.
+  const all = await run.retry(() => stored(run.primary.store, stream.name))
+  const due = all.slice(isCancelled ? ticks.length : ticks.length - 1)
+  ok(
+    [...ran].every((tick) => due.includes(tick)),
+    `stale: ${queue.name} has run the ticks ${[...ran].join()}`,
+  )
+  const { skippedTicks, completed } = await run.retry(() => queue.info())
+  ok(
+    isCancelled || (ran.size > 0 && skippedTicks + completed >= ticks.length),
+    `skipped: ${queue.name} accounts for ${skippedTicks + completed} of ${ticks.length} ticks`,
+  )
+  run.count(isCancelled ? 'ticks are cancelled before their queue exists' : 'a queue skips ticks')
+  await run.retry(() => queue.delete())
 }
