@@ -82,7 +82,7 @@ async function schedule(run: Run, random: SimRandom): Promise<void> {
   const { store, name } = run.primary
   const read = (): Promise<number[]> => run.retry(() => stored(store, scoped(TICKS)))
   run.note(`  schedules run at ${name}`)
-  await run.retry(() => store.stream(scoped(TICKS)).create({ retention: null }))
+  await run.retry(() => store.stream(scoped(TICKS)).create({ metadata: true, retention: null }))
   const fromSecond = run.dateMs / 1000
   const stop = new AbortController()
   const options = { cron: '* * * * * *', value: (tick: Date) => tick.getTime() / 1000, signal: stop.signal }
