@@ -1,6 +1,7 @@
 /** Cases of the outbox in `@millrace/postgres`, which interop/recipes/postgres.ts runs. Each follows the advice of its errors. */
 import { deepStrictEqual, fail, match, ok, rejects, strictEqual } from 'node:assert/strict'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { Pool } from 'pg'
 import {
   codecs,
@@ -242,6 +243,8 @@ const CASES: Record<string, (scene: Scene) => Promise<void>> = {
     const restore = () => scene.database.run('pg_restore', ['--clean', '-d', scene.database.url, dump])
     await restore()
     await scene.insert('c1 a4')
+    await rejects(scene.relay(), { code: 'position-lost' })
+    strictEqual(await scene.database.sql('SELECT max(number) FROM outbox_batches'), '1')
     await scene.follow('position-lost', RESTORED)
     await scene.expect('a1 a2 a3 a4 b1 b2 c1')
     // A replica with an old cursor can give the numbers of the lost batches to other rows.
@@ -299,10 +302,65 @@ const CASES: Record<string, (scene: Scene) => Promise<void>> = {
     await scene.expect('a1 a2 b1 b2')
   },
 
+  async 'outbox: reconciling sends the batch at which the relay had stopped, whatever its age'(scene) {
+    await scene.send('a1')
+    await scene.orders.delete()
+    await scene.insert('a2 b1')
+    await rejects(scene.relay(), { code: 'conflict' })
+    await sleep(20)
+    scene.since = new Date()
+    await scene.follow('conflict', CHANGED)
+    await scene.expect('a2 b1')
+    // An earlier `since` still finds a row that a later one of its key has passed.
+    await reconcileOutbox(scene, { since: new Date(0) })
+    await scene.expect('a2 a1 b1')
+  },
+
+  async 'outbox: a relay with other names is refused, and a second schema has its own outbox'(scene) {
+    await scene.send('a1')
+    await scene.insert('a2')
+    const { pool, store, stream, cursors } = scene
+    const renamed = { pool, store, stream, cursors: 'shop/other' }
+    for (const other of [renamed, { pool, store, stream: 'shop/ordres', cursors }])
+      await rejects(relayOutbox(other, { until: 'tail' }), {
+        code: 'conflict',
+        message: /go to shop\/orders,/,
+      })
+    await reconcileOutbox(renamed, { since: new Date(0) })
+    await relayOutbox(renamed, { until: 'tail' })
+    await scene.follow('conflict', /cursors in shop\/other/)
+    await scene.expect('a1 a2')
+    const sql = `CREATE SCHEMA billing; SET search_path = billing, public; ${OUTBOX_SQL}; SELECT count(*) FROM billing.outbox`
+    match(await scene.database.sql(sql), /0$/)
+  },
+
+  async 'outbox: reconciliations beside running relays and each other repeat no row and skip none'(scene) {
+    await scene.send('a0')
+    const stopping = new AbortController()
+    const { signal } = stopping
+    const repeat = async (work: () => Promise<unknown>): Promise<void> => {
+      while (!signal.aborted)
+        await work().catch((error: unknown) => {
+          if (!isMillraceError(error) || !['conflict', 'position-lost'].includes(error.code)) throw error
+        })
+    }
+    const relays = [0, 1].map(() => repeat(() => relayOutbox(scene, { pollMs: 0, signal })))
+    const reconcilers = [70, 110].map((ms) =>
+      repeat(() => sleep(ms).then(() => reconcileOutbox(scene, scene))),
+    )
+    const names = Array.from({ length: 600 }, (_, nth) => `a${nth}`)
+    for (const name of names.slice(1)) await scene.insert(name).then(() => sleep(5))
+    stopping.abort()
+    await Promise.all([...relays, ...reconcilers])
+    await reconcileOutbox(scene, scene)
+    await scene.expect(names.join(' '))
+  },
+
   async 'outbox: reconciling sends no row that compaction has removed'(scene) {
     await scene.send('a1', 'a2')
     const [, last] = await scene.events()
     await scene.orders.delete()
+    await scene.orders.create({ compact: true })
     await scene.orders.write(last!.value, last!.raw)
     await scene.insert('b1')
     await scene.follow('conflict', CHANGED)

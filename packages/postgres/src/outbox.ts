@@ -6,10 +6,10 @@ import { addAbortListener } from 'node:events'
 import type { Codec, ErrorCode, EventOptions, IngestOptions, Store, Stream, Wait } from 'millrace'
 import { escapeLiteral, type Pool, type QueryResult } from 'pg'
 
-/** Creates the tables `outbox` and `outbox_batches`, unless they exist. Insert rows with `event`, and optionally `key`. Needs PostgreSQL 13. */
+/** Creates the tables `outbox` and `outbox_batches` in the first schema of the `search_path`, unless an earlier run has done so. Insert rows with `event`, and optionally `key`. Needs PostgreSQL 13. */
 export const OUTBOX_SQL = `DO $$ BEGIN
   PERFORM pg_advisory_xact_lock(hashtext('millrace outbox'));
-  IF to_regclass('outbox_batches') IS NOT NULL THEN RETURN; END IF;
+  IF to_regclass(quote_ident(current_schema()) || '.outbox_batches') IS NOT NULL THEN RETURN; END IF;
   CREATE TABLE outbox (
     id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
     uuid uuid NOT NULL DEFAULT gen_random_uuid(),
@@ -23,7 +23,8 @@ export const OUTBOX_SQL = `DO $$ BEGIN
   CREATE TABLE outbox_batches (
     number bigint PRIMARY KEY,
     uuid uuid NOT NULL DEFAULT gen_random_uuid(),
-    created timestamptz NOT NULL DEFAULT now()
+    relay text,
+    sent timestamptz
   );
   INSERT INTO outbox_batches VALUES (0, '00000000-0000-0000-0000-000000000000');
 END $$`
@@ -35,7 +36,7 @@ export interface Outbox {
   readonly store: Store
   /** As `scope/name`. A missing stream is created. */
   readonly stream: string
-  /** The table of the store that holds the cursor, as `scope/name`. Each outbox needs its own. */
+  /** The table of the store that holds the cursor, as `scope/name`. Each outbox needs its own. The outbox refuses other names than those of its last batch. */
   readonly cursors: string
 }
 
@@ -88,9 +89,13 @@ export async function relayOutbox(outbox: Outbox, options: IngestOptions = {}): 
   const stream = outbox.store.stream(outbox.stream, { codec: TEXT })
   const cursors = outbox.store.table<string>(outbox.cursors)
   let [sent, rows]: [string, readonly Row[]] = [START, []]
+  let isOtherRelay = false
   const next: Parameters<typeof cursors.ingest>[1] = async (cursor = START, step) => {
     sent = cursor
-    const batch = await batchAfter(outbox, cursor)
+    const batch = await batchAfter(outbox, cursor).catch((error: unknown) => {
+      isOtherRelay = codeOf(error) === 'conflict'
+      throw error
+    })
     rows = batch.rows
     for (const row of rows) step.write(stream, row.event!, optionsOf(row))
     return batch.cursor
@@ -101,7 +106,7 @@ export async function relayOutbox(outbox: Outbox, options: IngestOptions = {}): 
     } catch (error) {
       const code = codeOf(error)
       if (REFUSALS.has(code)) await nameRefused(outbox, stream, rows, wait)
-      if (code === 'conflict')
+      if (code === 'conflict' && !isOtherRelay)
         throw await failure(outbox, code, `The stream was promoted, restored or created again. ${RECONCILE}`)
       // Another replica may have moved the cursor, and pruned the batch that this one has asked for.
       if (code !== 'position-lost' || ((await cursors.get(CURSOR, wait))?.value ?? START) === sent)
@@ -126,7 +131,7 @@ export async function pruneOutbox(outbox: Outbox, options: Wait & { readonly age
   // The last of these batches keeps its entry, because its cursor needs none of the deleted rows.
   const text = `${READ_COMMITTED};
     WITH last AS (SELECT max(number) FROM outbox_batches
-      WHERE number <= (${find(sent)}) AND extract(epoch FROM now() - created) * 1000 >= ${ageMs}),
+      WHERE number <= (${find(sent)}) AND extract(epoch FROM now() - sent) * 1000 >= ${ageMs}),
     batches AS (DELETE FROM outbox_batches WHERE number < (TABLE last))
     DELETE FROM outbox WHERE batch <= (TABLE last)`
   await query(outbox, text, { signal })
@@ -152,7 +157,8 @@ export async function reconcileOutbox(
   const ifVersion = await cursors.put(CURSOR, RECONCILING, { signal })
   await cursors.ingest(CURSOR, () => undefined, { until: 'tail', signal })
 
-  const recent = `SELECT min(number) FROM outbox_batches WHERE extract(epoch FROM created) * 1000 >= ${since.getTime()}`
+  // A batch is formed before it is sent, and the relay may have stopped in between.
+  const recent = `SELECT min(number) FROM outbox_batches WHERE sent IS NULL OR extract(epoch FROM sent) * 1000 >= ${since.getTime()}`
   const isCompared = `(batch IS NULL OR batch >= (${recent}))`
   const stream = outbox.store.stream(outbox.stream, { codec: TEXT, create: {} })
   const found: string[] = []
@@ -163,17 +169,23 @@ export async function reconcileOutbox(
     for (const { id } of await query<{ id: string }>(outbox, text, { signal })) found.push(id)
   }
 
-  // A stream loses only the last events of a key. So a row was sent if the stream has a later one, even if compaction has removed it.
+  // Compaction removes a row if the stream has a later one of its key.
+  const { policy } = await stream.info({ signal })
+  const isSent =
+    policy.compact === true
+      ? 'bool_or(found IS NOT NULL) OVER (PARTITION BY key ORDER BY batch DESC NULLS FIRST, id DESC)'
+      : 'found IS NOT NULL'
   // The new UUIDs refuse all earlier cursors, which a restore of the store could bring back.
   const text = `${READ_COMMITTED};
     LOCK outbox_batches IN EXCLUSIVE MODE;
     UPDATE outbox_batches SET uuid = DEFAULT;
-    INSERT INTO outbox_batches SELECT max(number) + 1 FROM outbox_batches;
+    INSERT INTO outbox_batches (number, relay) SELECT max(number) + 1, ${relayOf(outbox)} FROM outbox_batches;
     WITH compared AS (
-      SELECT id, bool_or(found IS NOT NULL) OVER (PARTITION BY key ORDER BY batch DESC NULLS FIRST, id DESC) AS sent
+      SELECT DISTINCT id, ${isSent} AS sent
       FROM outbox LEFT JOIN unnest('{${found.join()}}'::bigint[]) AS found ON id = found WHERE ${isCompared})
     UPDATE outbox SET batch = CASE WHEN sent THEN (SELECT max(number) FROM outbox_batches) END
       FROM compared WHERE outbox.id = compared.id AND sent = (batch IS NULL);
+    UPDATE outbox_batches SET sent = now() WHERE sent IS NULL;
     SELECT number || ':' || uuid AS cursor FROM outbox_batches ORDER BY number DESC LIMIT 1`
   const [last] = await query<{ cursor: string }>(outbox, text, { signal })
   await cursors.put(CURSOR, last!.cursor, { ifVersion, signal })
@@ -183,23 +195,31 @@ export async function reconcileOutbox(
 async function batchAfter(outbox: Outbox, sent: string): Promise<{ cursor: string; rows: readonly Row[] }> {
   const number = numberOf(sent) + 1
   // The primary key lets one replica create the batch. No transaction spans two requests, so a replica that hangs holds no lock.
+  const lastRelay = 'SELECT relay FROM outbox_batches ORDER BY number DESC LIMIT 1'
+  const isOwn = `coalesce((${lastRelay}) = ${relayOf(outbox)}, true)`
   const create = `${READ_COMMITTED};
+    UPDATE outbox_batches SET sent = now() WHERE number = (${find(sent)}) AND sent IS NULL AND ${isOwn};
     WITH oldest AS (SELECT id, bytes FROM outbox WHERE batch IS NULL ORDER BY id LIMIT ${BATCH_ROWS}),
     ids AS (SELECT min(id), max(id) FROM (SELECT id, sum(bytes) OVER (ORDER BY id) - bytes AS before FROM oldest) AS sums
       WHERE before < ${BATCH_BYTES}),
-    created AS (INSERT INTO outbox_batches SELECT ${number} FROM ids WHERE min IS NOT NULL AND EXISTS (${find(sent)})
-      ON CONFLICT DO NOTHING RETURNING number)
+    created AS (INSERT INTO outbox_batches (number, relay) SELECT ${number}, ${relayOf(outbox)} FROM ids
+      WHERE min IS NOT NULL AND EXISTS (${find(sent)}) AND ${isOwn} ON CONFLICT DO NOTHING RETURNING number)
     UPDATE outbox SET batch = ${number}
       WHERE EXISTS (TABLE created) AND batch IS NULL AND id BETWEEN (SELECT min FROM ids) AND (SELECT max FROM ids)`
   await query(outbox, create)
   // One snapshot, so that rows which are pruned meanwhile do not look like an empty batch.
   const read = `SET TRANSACTION ISOLATION LEVEL REPEATABLE READ;
     SELECT (${find(sent)})::text AS sent, (SELECT min(number) FROM outbox_batches)::text AS first,
+      CASE WHEN NOT ${isOwn} THEN (${lastRelay}) END AS other,
       (SELECT number || ':' || uuid FROM outbox_batches WHERE number = ${number}) AS next;
     SELECT id || ':' || uuid AS name, key, CASE WHEN bytes <= ${EVENT_BYTES_MAX} THEN event::text END AS event
       FROM outbox WHERE batch = ${number} ORDER BY id`
   const [, batches, { rows }] = (await resultsOf(outbox, read)) as [unknown, QueryResult, QueryResult<Row>]
-  const known = batches.rows[0] as Readonly<Record<'sent' | 'first' | 'next', string | null>>
+  const known = batches.rows[0] as Readonly<Record<'sent' | 'first' | 'other' | 'next', string | null>>
+  if (known.other !== null) {
+    const problem = `Its rows go to ${known.other}. Pass those names, and give each service's outbox its own schema. To change the names on purpose, stop all relays first. ${RECONCILE}`
+    throw await failure(outbox, 'conflict', problem)
+  }
   if (known.sent === null) throw await failure(outbox, 'position-lost', whyLost(sent, Number(known.first)))
   const large = rows.find(({ event }) => event === null)
   if (large !== undefined)
@@ -209,7 +229,7 @@ async function batchAfter(outbox: Outbox, sent: string): Promise<{ cursor: strin
 
 function whyLost(sent: string, first: number): string {
   if (sent === RECONCILING)
-    return `reconcileOutbox() has not finished. Wait for it, unless it has failed. ${RECONCILE}`
+    return `A reconciliation has not finished. If it still runs, the relay can start after it. If it has failed: ${RECONCILE}`
   if (numberOf(sent) < first)
     return `The store needs batch ${numberOf(sent) + 1}, which was pruned. Restore a newer backup of the store, or continue without the pruned rows. ${RECONCILE}`
   return `The outbox does not have the batch that the store's cursor names. The database or the store was restored. ${RECONCILE}`
@@ -238,6 +258,11 @@ function refusal(outbox: Outbox, row: Row, code: ErrorCode, reason: string): Pro
   const [id] = row.name.split(':')
   const remedy = `Correct its event or key, or run: DELETE FROM outbox WHERE id = ${id}; Then start the relay again`
   return failure(outbox, code, `The stream refuses row ${id}. ${reason}. ${remedy}`)
+}
+
+/** As an SQL literal. */
+function relayOf({ store, stream, cursors }: Outbox): string {
+  return escapeLiteral(`${store.stream(stream).name}, with the cursors in ${store.table(cursors).name}`)
 }
 
 function optionsOf({ key, name }: Row): EventOptions {
