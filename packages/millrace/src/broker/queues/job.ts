@@ -25,8 +25,11 @@ export interface JobState {
   readonly expired?: readonly string[] | undefined
   /** An earlier delivery has acknowledged the job. It holds its key until this delivery ends, and then finishes. */
   readonly isAcked?: true | undefined
-  /** The job is a tick of a schedule, so it gives up its key if it fails. One that an operator has retried is never skipped. */
-  readonly tick?: 'scheduled' | 'retried' | undefined
+  /**
+   * The job is a tick, so it gives up its key if it fails. The number tells apart the schedules of one name. A tick that an operator
+   * has retried is never skipped, and gets one attempt.
+   */
+  readonly tick?: number | 'retried' | undefined
 }
 
 export interface Job {

@@ -44,7 +44,7 @@ async function* schedulesIn(
   { stream, after, signal }: ScheduleQuery,
 ): AsyncGenerator<Listed> {
   const table = new TableHandle(context, { scope, name: SCHEDULES_TABLE }, { codec: codecs.bytes })
-  const prefix = stream === undefined ? undefined : `${storedName(stream)}/`
+  const prefix = stream === undefined ? undefined : `${stream}/`
   const from = after?.startsWith(`${scope}/`) === true ? after.slice(scope.length + 1) : undefined
   const mirrors = new Map<string, boolean>()
   let nowMs: number | undefined
@@ -59,7 +59,10 @@ async function* schedulesIn(
     const view = scheduleView(scope, stored, nowMs)
     if (view.status === 'overdue' && !mirrors.has(stored.stream)) {
       // The stream may be deleted, or the caller may not see it.
-      const config = new StreamMetadata(context.controller, { scope, stream: stored.stream }).config({
+      const config = new StreamMetadata(context.controller, {
+        scope,
+        stream: storedName(stored.stream),
+      }).config({
         signal,
       })
       mirrors.set(

@@ -128,7 +128,7 @@ test('schedule: a replica records its expression again when the other one has st
   const shown = async () =>
     (await store.table<{ cron: string }>('shop/schedules').get('out/tick'))!.value.cron
   deepStrictEqual(await shown(), '@hourly')
-  for (const _ of range(0, 62)) await store.clock.advance(60_000)
+  await store.clock.advance(61_000)
   deepStrictEqual([await shown(), await stored(store)], ['@daily', []])
   stopping.resolve()
   await staying
@@ -162,7 +162,7 @@ test("schedule: a tick has the schedule's name as its key, whatever the handle's
   const [event] = await Array.fromAsync(store.stream('shop/out').read({ until: 'tail' }))
   deepStrictEqual(
     [event!.key, event!.headers['millrace-tick']],
-    ['nightly', new Date(START_MS + 60_000).toISOString()],
+    ['nightly', `${new Date(START_MS + 60_000).toISOString()} shop/out`],
   )
 })
 
@@ -182,6 +182,23 @@ test(
     deepStrictEqual(await shown(), [[60, 120, 'overdue']])
     await moveTo(us)
     deepStrictEqual(await shown(), [[60, 120, 'mirror']])
+  }),
+)
+
+test(
+  'schedule: the list finds a stream with _ in its name, and knows that it is a mirror',
+  withSites({}, async ({ world, eu, us }) => {
+    await tick(eu.store, EACH_SECOND, world.sleep(3000), 'shop/my_out')
+    await us.store.site('eu').add({ uri: eu.uri })
+    await eu.store.site('us').add({ uri: us.uri })
+    await us.store.mirror('shop/my_out').create({ from: 'eu' })
+    await world.sleep(70_000)
+    await us.store.mirror('shop/my_out').promote()
+    const listed = await Array.fromAsync(listSchedules(contextOf(eu.store), { stream: 'my_out' }))
+    deepStrictEqual(
+      listed.map(({ view }) => `${view.stream} ${view.status}`),
+      ['shop/my_out mirror'],
+    )
   }),
 )
 

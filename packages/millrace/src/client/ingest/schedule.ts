@@ -147,8 +147,6 @@ class Scheduler<T> {
   #startedMs: number | undefined
   /** Since when this replica's expression has been in force. */
   #sinceMs = Infinity
-  /** Whether the table has had this replica's expression. */
-  #isRecorded = false
   /** The first tick of the batch in flight, or else the next tick. */
   #firstMs = 0
   /** Another site may have written the ticks up to this time. */
@@ -213,7 +211,6 @@ class Scheduler<T> {
     if (cursor !== undefined) this.#check(cursor, nowMs)
     const isOwn = cursor?.cron === expression.cron && cursor.timeZone === expression.timeZone
     this.#startedMs ??= nowMs
-    this.#isRecorded ||= isOwn
     this.#sinceMs =
       cursor === undefined ? nowMs : Math.min(this.#sinceMs, isOwn ? cursor.sinceMs : nowMs, nowMs)
     if (isOwn && nowMs < Math.min(this.#firstMs, cursor.nextMs)) {
@@ -227,13 +224,16 @@ class Scheduler<T> {
     this.#dueMs = context.host.clock.monotonicMs() + (nextMs - nowMs)
     let lastMs = cursor?.lastMs
     for (let count = 0; nextMs <= nowMs && count < TICKS_PER_STEP; count++) {
-      const headers = catchUp ? undefined : { [TICK_HEADER]: dateOf(nextMs).toISOString() }
-      step.write(stream, await value(dateOf(nextMs)), { key: name, headers })
+      const time = dateOf(nextMs)
+      const marked = catchUp
+        ? {}
+        : { time, headers: { [TICK_HEADER]: `${time.toISOString()} ${stream.name}` } }
+      step.write(stream, await value(dateOf(nextMs)), { key: name, ...marked })
       lastMs = nextMs
       nextMs = ticks.after(nextMs)
     }
-    // Replicas with two expressions can run during a deployment. Each replaces the other's only at a tick, or if that one has stopped.
-    const isCurrent = this.#isRecorded && cursor !== undefined && nowMs - cursor.nextMs <= LATE_MS_MAX
+    // During a deployment, replicas with two expressions take turns. So the cursor soon has the one that remains.
+    const isCurrent = isOwn && nowMs - cursor.nextMs <= LATE_MS_MAX
     if (lastMs === cursor?.lastMs && isCurrent) return undefined
     return { ...expression, sinceMs: this.#sinceMs, ...(lastMs !== undefined && { lastMs }), nextMs }
   }

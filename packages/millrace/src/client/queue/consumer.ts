@@ -267,7 +267,8 @@ export class Consumer<T> {
       // A handler that watches its signal may have returned early because of it.
       const onReturn = (): void => {
         const problem: unknown = lease.refusal ?? (lease.isWatched ? job.signal.reason : undefined)
-        return problem === undefined ? finish() : onError(problem)
+        if (problem === undefined) return finish()
+        return onError(problem === lease.overdue ? returnedLate(problem as Error) : problem)
       }
       const onError = (error: unknown): void => {
         this.#slots.free(slot)
@@ -286,7 +287,11 @@ export class Consumer<T> {
 
   #decisionAfter(lease: Lease, error: unknown): Decision {
     const stop = this.#stop
-    if (lease.overdue !== undefined) return { outcome: 'retry', error: lease.overdue }
+    if (lease.overdue !== undefined)
+      return {
+        outcome: 'retry',
+        error: isAbortOf(lease.aborter.signal, error) ? lease.overdue : (error ?? lease.overdue),
+      }
     // A handler that fails because of a shutdown says nothing about its job.
     if (stop.aborted && (lease.aborter.signal.aborted || isAbortOf(stop, error))) return RELEASE
     return { outcome: 'retry', error: error ?? `The handler threw ${String(error)}` }
@@ -349,4 +354,9 @@ export class Consumer<T> {
       [signal],
     )
   }
+}
+
+function returnedLate({ name, message }: Error): Error {
+  const problem = `${message}. It has used job.signal and returned after the abort, so it counts as interrupted. Raise timeoutMs, or call job.ack() once the work is complete`
+  return Object.assign(new Error(problem), { name })
 }

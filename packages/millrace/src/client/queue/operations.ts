@@ -61,18 +61,21 @@ export class QueueAdmin {
     })
   }
 
-  cancel(key: string | Uint8Array, options: Wait = {}): Promise<void> {
+  cancel(key: string | Uint8Array, options: Wait = {}): Promise<boolean> {
     return this.#call(async () => {
       checkOptions('cancel()', options, { signal: true })
       if (typeof key !== 'string' && !isBytes(key))
         throw invalidArgument('cancel() expects the key of the jobs, as a string or a Uint8Array')
       const request = { ...this.#source, key: Buffer.from(key).toString('base64') }
-      const cancel = (): Promise<unknown> =>
-        this.#controller.cancelJobs(request, options).catch(explainOutage)
-      await cancel().catch(async (error: unknown) => {
+      const cancel = async (): Promise<boolean> =>
+        (await this.#controller.cancelJobs(request, options).catch(explainOutage)).queueExists
+      return cancel().catch(async (error: unknown) => {
         if (parseRejection(error)?.code !== 'not-found') throw error
+        const { scope, queue } = this.#source
+        // The name is that of another stream's queue.
+        if ((await this.#controller.listQueues({ scope, queue }, options)).definitions.length > 0) throw error
         await this.#ensureStream(options)
-        await cancel()
+        return cancel()
       })
     })
   }

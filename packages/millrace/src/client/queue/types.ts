@@ -214,12 +214,13 @@ export interface Queue<T> {
   skip(id: string, options?: Wait): Promise<boolean>
   /**
    * Removes the jobs of a key that were written before the call, including failed ones. A job that a worker has stays, with its
-   * retries. After a failure, some jobs may be removed, so repeat the call. It also works before a worker has created the queue.
+   * retries. After a failure, some jobs may be removed, so repeat the call.
+   * Resolves with false if no worker has created the queue yet. The jobs are then removed when one does.
    *
    * @throws `unsupported` on a plain stream, which stores no keys.
    * @throws `invalid-argument` if a partition has 1,000 cancelled keys whose events no worker has reached.
    */
-  cancel(key: string | Uint8Array, options?: Wait): Promise<void>
+  cancel(key: string | Uint8Array, options?: Wait): Promise<boolean>
   /** Stops deliveries to all workers until `resume()`, also through restarts. Workers finish the jobs that they have, and writes continue. */
   pause(options?: Wait): Promise<void>
   /** Ends a pause. It does nothing if the queue is not paused. */

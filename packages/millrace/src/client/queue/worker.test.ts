@@ -421,7 +421,7 @@ for (const ordered of [false, true]) {
   test(
     `queue: a handler that returns at the abort of its ${ordered ? 'ordered ' : ''}job is retried`,
     withBroker(async ({ world }) => {
-      const { queue } = await queueWith(world, ['a1'])
+      const { queue, reports } = await queueWith(world, ['a1'])
       const reasons: string[] = []
       await queue.consume(
         async ({ signal, attempt }) => {
@@ -431,6 +431,8 @@ for (const ordered of [false, true]) {
         { timeoutMs: 500, until: 'tail' },
       )
       match(reasons.join(), /^TimeoutError: .* 0:0:\w{10} .* 500,undefined$/)
+      const failure = reports.find((one) => one.kind === 'job-failed')
+      match(String(failure?.error), /^TimeoutError: .* call job\.ack\(\)/)
     }),
   )
 

@@ -136,7 +136,7 @@ export const QUEUE_SERVICE_RIGHTS: Readonly<Record<keyof QueueService, KafkaRigh
   listCompletedJobs: { group: 'describe', topic: 'describe' },
   listJobs: { group: 'describe', topic: 'describe' },
   skipJob: API_RIGHTS.OffsetCommit,
-  cancelJobs: API_RIGHTS.OffsetCommit,
+  cancelJobs: { ...API_RIGHTS.OffsetCommit, fixesPartitions: true },
   pauseQueue: API_RIGHTS.OffsetCommit,
   retryJobs: API_RIGHTS.OffsetCommit,
   redriveJobs: API_RIGHTS.OffsetCommit,

@@ -4,7 +4,7 @@ import type { PartitionHistory } from './queue-history.ts'
 
 /** Its value is a time in milliseconds since 1970, as decimal text. */
 export const NOT_BEFORE_HEADER = 'millrace-not-before'
-/** Marks a tick that a queue may skip for a later one with the same key. Its value is the tick's time, in ISO 8601. */
+/** Marks a tick that a queue may skip for a later one with the same key. Its value is the event's time in ISO 8601, a space, and the schedule's stream. */
 export const TICK_HEADER = 'millrace-tick'
 /** A stream with this tag gets no retention or expiry from the server or a set, and may exceed its scope's quota. */
 export const DEAD_LETTER_TAG = 'millrace-dead-letters'

@@ -1,6 +1,5 @@
 /** What `stream.schedule()` stores, and how the command line, HTTP and the metrics show it. See docs/formats/tables.md. */
 import { dateOf } from '../../base/date.ts'
-import { writtenScopedName } from '../stored-names.ts'
 
 /** Each scope has one. Its keys are `STREAM/NAME`. */
 export const SCHEDULES_TABLE = 'schedules'
@@ -39,6 +38,7 @@ export function isScheduleCursor(value: unknown): value is ScheduleCursor {
 }
 
 export interface StoredSchedule extends ScheduleCursor {
+  /** As users write it. */
   readonly stream: string
   readonly name: string
 }
@@ -58,7 +58,7 @@ export function scheduleView(scope: string, stored: StoredSchedule, nowMs: numbe
   const { stream, name, cron, timeZone, lastMs, nextMs } = stored
   return {
     schedule: name,
-    stream: writtenScopedName({ scope, stream }),
+    stream: `${scope}/${stream}`,
     cron,
     timeZone,
     lastTick: lastMs === undefined ? undefined : dateOf(lastMs).toISOString(),

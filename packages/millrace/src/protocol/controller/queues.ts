@@ -34,7 +34,7 @@ export interface QueueOperations {
   /** Finishes a job in any status, without a dead letter. False if it is finished, or there is no such event. */
   skipJob(request: QueueSource & { readonly job: string }, call?: CallContext): Promise<{ readonly wasSkipped: boolean }>
   /** Removes the jobs of a key that were written before the call, except running ones. `key` is in base64. Repeat it after a failure. */
-  cancelJobs(request: QueueSource & { readonly key: string }, call?: CallContext): Promise<object>
+  cancelJobs(request: QueueSource & { readonly key: string }, call?: CallContext): Promise<{ queueExists: boolean }>
   /** Pauses or resumes the queue in all its streams. Resolves when every partition obeys. */
   pauseQueue(request: QueueName & Partial<QueueSource> & { readonly paused: boolean }, call?: CallContext): Promise<object>
   /** Gives one failed job, or all of them, their attempts again. */

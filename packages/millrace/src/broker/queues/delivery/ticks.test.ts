@@ -2,19 +2,25 @@ import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { QueueOptions } from '../../../client/queue/types.ts'
 import type { Store } from '../../../client/store.ts'
-import { TICK_HEADER } from '../../../protocol/admin/queues.ts'
+import { DEFAULT_QUEUE_POLICY, TICK_HEADER } from '../../../protocol/admin/queues.ts'
 import { range } from '../../../test-support/harness/values.ts'
 import { withBroker } from '../../../test-support/kafka/sim-broker.ts'
+import { withoutLeases } from '../copies/image.ts'
+import type { JobState } from '../job.ts'
+
+const TIME = new Date('2026-01-01')
 
 /** `A1` is a tick of the schedule `a`, and `a1` another job with that key. */
 async function queueOf(store: Store, options: QueueOptions) {
   const stream = store.stream<string>('shop/jobs', { create: { metadata: true } })
   const queue = stream.queue('work', options)
   await queue.create()
-  const write = async (values: string): Promise<void> => {
+  const write = async (values: string, schedule = 'shop/jobs'): Promise<void> => {
     const writes = values.split(' ').map((value) => {
-      const headers = /^[A-Z]/.test(value) ? { [TICK_HEADER]: '' } : undefined
-      return stream.write(value, { key: value[0]!.toLowerCase(), headers })
+      const tick = /^[A-Z]/.test(value)
+        ? { time: TIME, headers: { [TICK_HEADER]: `${TIME.toISOString()} ${schedule}` } }
+        : {}
+      return stream.write(value, { key: value[0]!.toLowerCase(), ...tick })
     })
     await Promise.all(writes)
   }
@@ -92,7 +98,7 @@ for (const ordered of [false, true]) {
       await queue.retry()
       await write('A5')
       const retried = (await take())!
-      await retried.reject()
+      await retried.retry({ error: 'Still down' })
       deepStrictEqual([retried.value, await drain(), await left()], ['A1', 'A5', 'A1 failed'])
       await queue.cancel('a')
       strictEqual(await left(), '')
@@ -179,3 +185,56 @@ test(
     deepStrictEqual(letters, ['A1', 'A2'])
   }),
 )
+
+test(
+  'ticks: neither events that inherit their header nor those of another schedule are skipped',
+  withBroker(async ({ store }) => {
+    const { write, take, drain } = await queueOf(store, {})
+    await write('A1')
+    const tick = (await take())!
+    await store.stream('shop/jobs').writeAll(['a2', 'a3'], { key: 'a', headers: tick.headers })
+    await tick.ack()
+    await write('A4', 'shop/alias')
+    await write('A5')
+    strictEqual(await drain(), 'a2 a3 A4 A5')
+  }),
+)
+
+test(
+  'ticks: one whose worker has died fails when the next one replaces it',
+  withBroker(async ({ store, world }) => {
+    const { write, take, left } = await queueOf(store, { ordered: true })
+    await write('A1')
+    await take()
+    await world.sleep(60_000)
+    await write('A2')
+    await take()
+    strictEqual(await left(), 'A1 failed,A2 active')
+  }),
+)
+
+test(
+  "ticks: a delivery is in the order of its offsets, as Kafka's share consumers need",
+  withBroker(async ({ store }) => {
+    const { queue, write } = await queueOf(store, {})
+    await write('A1 x y z A2')
+    strictEqual((await queue.receive({ limit: 2 })).map(({ value }) => value).join(), 'x,A2')
+  }),
+)
+
+test(
+  'ticks: the queue keeps a bounded part of a backlog while it looks for the latest',
+  withBroker(async ({ store }) => {
+    const { write, take } = await queueOf(store, {})
+    await write('A1')
+    await store.stream('shop/jobs').writeAll(range(0, 120_000))
+    await write('A2')
+    strictEqual((await take())!.value, 'A1')
+  }),
+)
+
+test('ticks: one that runs during a promotion is a tick at the new site too', () => {
+  const active: JobState = { status: 'active', attempt: 1, lease: 'one', tick: 7 }
+  const [[, , state] = []] = withoutLeases([[0, 1, active]], DEFAULT_QUEUE_POLICY)
+  deepStrictEqual([state?.status, state?.tick], ['waiting', 7])
+})

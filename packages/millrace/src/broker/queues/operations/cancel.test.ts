@@ -1,6 +1,7 @@
-import { deepStrictEqual, rejects } from 'node:assert/strict'
+import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Queue } from '../../../client/queue/types.ts'
+import { QUEUE_LIMITS } from '../../../protocol/admin/queues.ts'
 import { withBroker } from '../../../test-support/kafka/sim-broker.ts'
 import { REMOVED_MAX } from '../delivery/removed.ts'
 
@@ -17,17 +18,19 @@ test(
       key: (value) => value[0]!,
       create: { metadata: true },
     })
-    await stream.queue('work').cancel('a')
+    strictEqual(await stream.queue('work').cancel('a'), false)
     await stream.writeAll(['a1', 'b1', 'c1'])
-    for (const key of ['a', 'c']) await stream.queue('work').cancel(key)
+    await stream.queue('work').cancel('a')
     await stream.queue('late').cancel('b')
     await stream.write('a2')
     await rejects(stream.queue('work').info(), { code: 'not-found' })
+    await stream.queue('work').cancel('c')
     broker.machine.crash()
     await broker.start()
     deepStrictEqual(await drain(stream.queue('other')), ['a1', 'b1', 'c1', 'a2'])
     deepStrictEqual(await drain(stream.queue('late', { from: 'tail' })), [])
     deepStrictEqual(await drain(stream.queue('work', { ordered: true })), ['b1', 'a2'])
+    strictEqual(await stream.queue('work').cancel('b'), true)
     await stream.queue('work').delete()
     deepStrictEqual(await drain(stream.queue('work')), ['a1', 'b1', 'c1', 'a2'])
   }),
@@ -55,6 +58,11 @@ test(
     await store.alias('shop/current').point('shop/jobs')
     await rejects(stream.queue('taken').cancel('a'), { code: 'not-found' })
     await rejects(store.stream('shop/current').queue('work').cancel('a'), { code: 'not-found' })
+    await rejects(store.stream('shop/missing').queue('taken').cancel('a'), { code: 'not-found' })
+    await rejects(store.stream('shop/missing', { create: false }).info(), { code: 'stream-not-found' })
+    for (let nth = 1; nth < QUEUE_LIMITS.perStream; nth++) await stream.queue(`name${nth}`).cancel('a')
+    await stream.queue('work').cancel('0')
+    await rejects(stream.queue('further').cancel('a'), { code: 'invalid-argument' })
     for (let nth = 0; nth < REMOVED_MAX; nth++) await stream.queue('work').cancel(`${nth}`)
     await rejects(stream.queue('work').cancel('a'), { code: 'invalid-argument', message: /Create the queue/ })
   }),

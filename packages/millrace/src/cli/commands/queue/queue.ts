@@ -313,7 +313,12 @@ async function cancel(call: Call, key: string | undefined): Promise<void> {
   const source = await sourceOf(call)
   const what = `the jobs of the key ${showInLine(key!)} in ${queue}`
   await terminal.confirm(`Cancel ${what}? They will not be delivered.`, options.yes === true)
-  await controller.cancelJobs({ ...source, key: Buffer.from(key!).toString('base64') })
+  const { queueExists } = await controller.cancelJobs({
+    ...source,
+    key: Buffer.from(key!).toString('base64'),
+  })
+  if (!queueExists)
+    terminal.note(`There is no queue ${queue} yet, so this applies once it is created. Check its name.`)
   await terminal.result(options, { queue, key, cancelled: true }, `Cancelled ${what}, except running ones`)
 }
 
