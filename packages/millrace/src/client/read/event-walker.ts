@@ -1,6 +1,12 @@
 /** Steps through the events of a batch of any form, without allocating. */
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
-import { isEnvelope, isTombstone, valueStartOf } from '../../protocol/segment/envelope.ts'
+import {
+  isEnvelope,
+  isTombstone,
+  usualValueStartOf,
+  valueStartOf,
+  viewOf,
+} from '../../protocol/segment/envelope.ts'
 import { Form } from '../../protocol/segment/segment-attributes.ts'
 
 /** Whole events of one segment: `uint32 gap | uint32 length | payload`. Only compaction leaves gaps. */
@@ -31,12 +37,13 @@ export class EventWalker {
   offset: number
   endOffset: number
   readonly #data: Buffer
-  readonly #isPlain: boolean
+  /** Undefined for a plain stream. */
+  readonly #view: DataView | undefined
   readonly #isOfTopic: boolean
 
   constructor({ data, offset, form = Form.plain }: StoredEvents) {
     this.#data = data
-    this.#isPlain = form === Form.plain
+    this.#view = form === Form.plain ? undefined : viewOf(data)
     this.#isOfTopic = isOfTopic(form)
     this.offset = offset
     this.endOffset = offset
@@ -55,17 +62,19 @@ export class EventWalker {
     this.end = this.start + length
     this.offset = this.endOffset
     this.endOffset += EVENT_HEADER_BYTES + length
-    if (!this.#isPlain) this.#openEnvelope()
+    if (this.#view !== undefined) this.#openEnvelope(this.#view)
     return true
   }
 
-  #openEnvelope(): void {
+  #openEnvelope(view: DataView): void {
     const data = this.#data
     const { start, end } = this
-    if (isEnvelope(data, start, end)) this.valueStart = valueStartOf(data, start, end)
-    this.isTombstone = this.valueStart > start && isTombstone(data, start)
+    const usual = usualValueStartOf(view, start, end)
+    if (usual >= 0) this.valueStart = usual
+    else if (isEnvelope(data, start, end)) this.valueStart = valueStartOf(data, start, end)
+    this.isTombstone = usual < 0 && this.valueStart > start && isTombstone(data, start)
     if (!this.#isOfTopic) return
-    this.offset += data.readUInt32BE(start - EVENT_HEADER_BYTES)
+    this.offset += view.getUint32(start - EVENT_HEADER_BYTES)
     this.endOffset =
       this.offset + EVENT_HEADER_BYTES + (this.isTombstone ? TOMBSTONE_BYTES : end - this.valueStart)
   }

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { isEnvelope, pack, unpack, valueStartOf } from './envelope.ts'
+import { isEnvelope, pack, unpack, usualValueStartOf, valueStartOf, viewOf } from './envelope.ts'
 
 const bytes = fc.uint8Array().map((array) => Buffer.from(array))
 const PLAIN = { noNullPrototype: true }
@@ -43,4 +43,18 @@ test('envelope: a damaged one is malformed, or unpacks to exactly its bytes', ()
     }),
     { numRuns: 1000 },
   )
+})
+
+test('envelope: the fast check accepts exactly the valid ones without headers that are no tombstones', () => {
+  for (const key of [null, Buffer.alloc(0), Buffer.from('key')]) {
+    const intact = pack({ key, timestamp: 1_700_000_000_000, headers: [], value: Buffer.from('12345678') })
+    for (let at = 0; at < intact.length; at++)
+      for (const byte of [intact[at]!, 0, 1, 2, 8, 0x7f, 0xfe, 0xff])
+        for (const end of [at + 1, intact.length]) {
+          const data = Buffer.from(intact.with(at, byte).subarray(0, end))
+          const start = isEnvelope(data, 0, end) ? valueStartOf(data, 0, end) : -1
+          const isUsual = start >= 0 && unpack(data).headers.length === 0 && unpack(data).value !== null
+          assert.equal(usualValueStartOf(viewOf(data), 0, end), isUsual ? start : -1, data.toString('hex'))
+        }
+  }
 })

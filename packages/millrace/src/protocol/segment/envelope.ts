@@ -61,6 +61,20 @@ export function valueStartOf(data: Buffer, start: number, end: number): number {
   return at === valueStart ? at : -1
 }
 
+/**
+ * A faster `valueStartOf` for the usual payload: a valid envelope without headers that is no tombstone. Returns -1 for any
+ * other payload.
+ */
+export function usualValueStartOf(data: DataView, start: number, end: number): number {
+  if (end - start < ENVELOPE_BYTES) return -1
+  if (data.getUint32(start) !== MAGIC.first || data.getUint16(start + 4) !== MAGIC.last) return -1
+  if (data.getUint8(start + AT.flags) !== 0 || data.getUint32(start + AT.headersBytes) !== 0) return -1
+  const keyBytes = data.getInt32(start + AT.keyBytes)
+  const valueStart = start + ENVELOPE_BYTES + Math.max(0, keyBytes)
+  if (keyBytes < ABSENT || valueStart > end) return -1
+  return Number.isInteger(data.getFloat64(start + AT.time)) ? valueStart : -1
+}
+
 export function isTombstone(data: Buffer, start: number): boolean {
   return data[start + AT.flags] === TOMBSTONE
 }
@@ -117,7 +131,7 @@ export interface EnvelopeHead {
   readonly isTombstone: boolean
 }
 
-/** A `DataView` writes numbers faster than a `Buffer`, which checks their ranges. */
+/** A `DataView` reads and writes numbers faster than a `Buffer`, which checks their ranges. */
 export function viewOf({ buffer, byteOffset, length }: Buffer): DataView {
   return new DataView(buffer, byteOffset, length)
 }
