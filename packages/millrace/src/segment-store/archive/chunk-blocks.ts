@@ -9,6 +9,8 @@ export const CHUNK_BLOCK_BYTES: number = 64 * 1024
 const ENTRY_BYTES = 16
 /** A smaller saving is not worth a decompression at every read. */
 const SAVING_MIN = 1 / 16
+/** After blocks that did not shrink, up to so many are stored without an attempt. */
+const SKIPS_MAX = 16
 /** With this `chunkSize`, the result of a block takes one allocation. */
 const ZSTD = {
   chunkSize: 65 * 1024,
@@ -72,6 +74,29 @@ function crcOf(seed: number, offset: number, { stored, length }: StoredBlock): n
   return crc32(stored, crc32(place, seed))
 }
 
+/** Skips attempts to compress data that has not shrunk lately. The pause begins at the second miss in a row, and doubles. */
+export class CompressionBackoff {
+  readonly #skipsMax: number
+  #nextSkips = 0
+  #skipsLeft = 0
+
+  constructor(skipsMax: number) {
+    this.#skipsMax = skipsMax
+  }
+
+  /** Call it once for each piece of data. If it returns false, compress the piece and call `note`. */
+  skip(): boolean {
+    if (this.#skipsLeft === 0) return false
+    this.#skipsLeft--
+    return true
+  }
+
+  note(hasShrunk: boolean): void {
+    this.#skipsLeft = hasShrunk ? 0 : this.#nextSkips
+    this.#nextSkips = hasShrunk ? 0 : Math.min(this.#skipsMax, 2 * this.#nextSkips + 1)
+  }
+}
+
 interface Compression {
   readonly seed: number
   readonly chunk: ByteRange
@@ -82,15 +107,20 @@ interface Compression {
 export function compressBlocks({ seed, chunk, savingMin = SAVING_MIN }: Compression, object: Buffer): number {
   const start = indexEndOf(chunk)
   const content = object.subarray(start, objectBytesMaxOf(chunk))
+  const backoff = new CompressionBackoff(SKIPS_MAX)
   let [entry, position] = [HEADER_BYTES, start]
   for (let at = 0; at < content.length; at += CHUNK_BLOCK_BYTES) {
     const input = content.subarray(at, at + CHUNK_BLOCK_BYTES)
     const { length } = input
-    const frame = zstdCompressSync(input, ZSTD)
-    const stored = frame.length <= length * (1 - savingMin) ? frame : input
+    const frame = backoff.skip() ? undefined : zstdCompressSync(input, ZSTD)
+    const hasShrunk = frame !== undefined && frame.length <= length * (1 - savingMin)
+    const stored = hasShrunk ? frame : input
     for (const field of [position, stored.length, length, crcOf(seed, chunk.from + at, { stored, length })])
       entry = object.writeUInt32BE(field, entry)
-    position += stored.copy(object, position)
+    if (hasShrunk || position < start + at) stored.copy(object, position)
+    position += stored.length
+    if (frame === undefined) continue
+    backoff.note(hasShrunk)
     freeResult(frame)
   }
   return position

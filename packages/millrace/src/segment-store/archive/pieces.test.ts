@@ -8,7 +8,14 @@ import { loadChunk } from '../../maintenance/verify/server/check-chunks.ts'
 import type { LogError } from '../log/durable-log.ts'
 import { Chunks } from '../state/chunks.ts'
 import type { Segment } from '../state/segment.ts'
-import { CHUNK_BLOCK_BYTES as BLOCK, compressBlocks, indexEndOf } from './chunk-blocks.ts'
+import {
+  CHUNK_BLOCK_BYTES as BLOCK,
+  checkedBlocks,
+  compressBlocks,
+  decompressBlock,
+  entriesOf,
+  indexEndOf,
+} from './chunk-blocks.ts'
 import { ChunkFormat } from './chunk-format.ts'
 import { openObjects } from './objects.ts'
 import { isComplete, Pieces } from './pieces.ts'
@@ -114,4 +121,21 @@ test('chunks: the memory of a dropped piece is used again, but only after its re
     ok(held.bytes.equals(content.subarray(3 * BLOCK, 4 * BLOCK)))
     held.release()
     strictEqual(held.bytes.length, 0)
+  }))
+
+test('chunks: compression pauses during noise, and resumes after it', () =>
+  play(async (world) => {
+    const chunk = { from: 0, to: 12 * BLOCK }
+    const content = Buffer.alloc(chunk.to, '{"total":42}')
+    content.set(world.node('a').host.random.bytes(5 * BLOCK))
+    const object = Buffer.concat([Buffer.alloc(indexEndOf(chunk)), content])
+    compressBlocks({ seed: 0, chunk }, object)
+    const entries = entriesOf(object, chunk)
+    // The attempts are at the blocks 0, 1, 3 and 7.
+    strictEqual(
+      entries.findIndex((entry) => entry!.to - entry!.from < BLOCK),
+      7,
+    )
+    const blocks = checkedBlocks({ seed: 0, entries, position: 0 }, object)
+    ok(Buffer.concat(blocks.map((block) => decompressBlock(block)!)).equals(content))
   }))
