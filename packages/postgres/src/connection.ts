@@ -18,6 +18,11 @@ interface BackendKey {
 }
 
 const TEXT_RESULTS = Buffer.alloc(2)
+/** Execute of the unnamed portal without a row limit, and Sync. */
+const EXECUTE = Buffer.from([0x45, 0, 0, 0, 9, 0, 0, 0, 0, 0])
+const SYNC = Buffer.from([0x53, 0, 0, 0, 4])
+/** A socket takes longer for the pieces of a smaller transaction than a copy of them does. */
+const JOINED_BYTES_MAX = 32 * 1024
 const CANCEL_REQUEST = 80_877_102
 const CANCEL = { attempts: 6, everyMs: 500 }
 const KEEPALIVE_MS = 30_000
@@ -165,19 +170,26 @@ export class Connection {
   }
 
   #send(wire: pg.Connection, statements: readonly Statement[]): void {
+    const pieces: Buffer[] = []
+    const flush = (): void => {
+      const joined = bytesOf(pieces) <= JOINED_BYTES_MAX ? [Buffer.concat(pieces)] : pieces
+      for (const piece of joined) wire.stream.write(piece)
+      pieces.length = 0
+    }
     wire.stream.cork()
     for (const [text, ...values] of statements) {
       const known = this.#prepared?.get(text)
       const name = known ?? (this.#prepared === undefined ? '' : `s${this.#prepared.size}`)
       if (known === undefined) {
+        flush()
         if (name !== '') wire.close({ type: 'S', name }, true)
         wire.parse({ name, text: `${this.tag} ${text}`, types: [] }, true)
         this.#prepared?.set(text, name)
       }
-      for (const piece of bindMessage(name, values)) wire.stream.write(piece)
-      wire.execute({}, true)
+      pieces.push(...bindMessage(name, values), EXECUTE)
     }
-    wire.sync()
+    pieces.push(SYNC)
+    flush()
     wire.stream.uncork()
   }
 

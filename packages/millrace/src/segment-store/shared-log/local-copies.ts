@@ -24,6 +24,8 @@ import { type ReadRecord, type StoredRecord, verifyBlocks } from './record.ts'
 const COPIES_MAX = 256
 /** The journal waits while the disk is this far behind it. */
 const UNWRITTEN_BYTES_MAX = 32 * 1024 * 1024
+/** Each write wakes another thread. So small blocks stay in memory until there are this many, or until a read needs them. */
+const BUFFERED = { bytes: 256 * 1024, pieces: 256 }
 /** A download that has not helped is repeated at most this often. */
 const RETRY_MS = 10_000
 const NO_STORE_ID = Buffer.alloc(16)
@@ -55,6 +57,9 @@ class Copy {
   downloadedMs = Number.NEGATIVE_INFINITY
   /** Why blocks may be missing. */
   problem: LogError | undefined
+  /** The last pieces before `bytes`, for which no write is queued yet. */
+  buffered: Buffer[] = []
+  bufferedBytes = 0
   /** The pieces of the next write. */
   queued: Buffer[] | undefined
   /** Resolves when all queued writes have ended. Never rejects. */
@@ -187,6 +192,7 @@ export class LocalCopies {
   /** The file is not removed before `body` has ended. */
   async #whenWritten<T>(copy: Copy, body: () => Promise<T>): Promise<T> {
     if (copy.isDropped) throw new LogError('not-found', `${copy.path} was removed`)
+    this.#flush(copy)
     const read = copy.written.then(body)
     copy.reads.add(read)
     return read.finally(() => copy.reads.delete(read))
@@ -275,13 +281,25 @@ export class LocalCopies {
     if (blocks.length === 0) return
     for (const { container, table, position } of frames)
       copy.index!.add(container, table, copy.bytes + position)
-    this.#write(copy, [blocks])
     copy.bytes += blocks.length
+    copy.bufferedBytes += blocks.length
+    const isFull = copy.bufferedBytes >= BUFFERED.bytes || copy.buffered.length >= BUFFERED.pieces
+    // A view would keep the whole record in memory.
+    copy.buffered.push(isFull ? blocks : Buffer.from(blocks))
+    if (isFull) this.#flush(copy)
+  }
+
+  #flush(copy: Copy): void {
+    if (copy.buffered.length === 0) return
+    this.#write(copy, copy.buffered, copy.bytes - copy.bufferedBytes)
+    copy.buffered = []
+    copy.bufferedBytes = 0
   }
 
   #complete(copy: Copy): void {
     const pieces = [...copy.index!.encode({ storeId: NO_STORE_ID, fileNumber: copy.fileNumber })]
-    this.#write(copy, pieces)
+    this.#flush(copy)
+    this.#write(copy, pieces, copy.bytes)
     copy.indexBytes = pieces.reduce((sum, { length }) => sum + length, 0)
     copy.index = undefined
     let bytes = 0
@@ -294,12 +312,12 @@ export class LocalCopies {
     }
   }
 
-  /** Appends at `copy.bytes`. Pieces that arrive during a write share the next one. */
-  #write(copy: Copy, pieces: readonly Buffer[]): void {
+  /** Appends at `position`. Pieces that arrive during a write share the next one. */
+  #write(copy: Copy, pieces: readonly Buffer[], position: number): void {
     for (const { length } of pieces) this.#unwrittenBytes += length
     if (copy.queued !== undefined) return void copy.queued.push(...pieces)
-    copy.queued = [...pieces]
-    const { queued, bytes: position } = copy
+    const queued = [...pieces]
+    copy.queued = queued
     copy.written = copy.written.then(async () => {
       copy.queued = undefined
       try {
