@@ -1,5 +1,7 @@
 /** The `ObjectStore` of `millrace` on a table in PostgreSQL. */
 import { setImmediate } from 'node:timers/promises'
+import { promisify } from 'node:util'
+import { constants, zstdCompress } from 'node:zlib'
 import type { withTimeout as timed } from '../../millrace/src/base/node/objects/calls.ts'
 import type {
   ByteRange,
@@ -72,6 +74,7 @@ function storeOn(shared: Shared, run: string | undefined): ObjectStore {
   return {
     url,
     pace: PACE,
+    compress,
     database: { ...inspector(table, attempt), on: (pinned) => storeOn(shared, pinned) },
 
     // The existing row may not have reached the standby. Unlike DO NOTHING, this locks it, which writes to the WAL. So the
@@ -253,4 +256,10 @@ function batched<T>(
 
 function join(pieces: readonly Buffer[]): Buffer {
   return pieces.length === 1 ? pieces[0]! : Buffer.concat(pieces)
+}
+
+/** With room for the whole result, zlib needs only one turn in its thread pool. */
+function compress(bytes: Buffer): Promise<Buffer> {
+  const params = { [constants.ZSTD_c_compressionLevel]: 1 }
+  return promisify(zstdCompress)(bytes, { chunkSize: bytes.length + 64 * 1024, params })
 }

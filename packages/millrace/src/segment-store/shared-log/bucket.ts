@@ -7,6 +7,7 @@ import type { Host } from '../../base/host.ts'
 import { Mutex } from '../../base/concurrency/mutex.ts'
 import { inParallel } from '../../base/concurrency/queues.ts'
 import { orAborted, sleep } from '../../base/concurrency/waiting.ts'
+import { CompressionBackoff } from '../archive/chunk-blocks.ts'
 import type { Objects } from '../archive/objects.ts'
 import { type FileNumber, LogError } from '../log/durable-log.ts'
 import {
@@ -33,9 +34,12 @@ import {
   rosterName,
   ROSTERS,
 } from './names.ts'
+import { splitRecord } from './record.ts'
 
 const ENVELOPE_BYTES = 21
 const MIB = 1024 * 1024
+/** A small record gains less than the turn in another thread costs. A small saving is not worth the CPU time. */
+const COMPRESSION = { bytesMin: 64 * 1024, shareMax: 0.75, skipsMax: 64 }
 const AHEAD = { records: 32, bytes: 32 * MIB }
 /** Of all files together. Records share the S3 client's 50 connections with removals, and must not wait for one. */
 const REMOVALS_MAX = 32
@@ -278,6 +282,7 @@ export function encodeEnvelope(
 class BucketWriter implements JournalWriter {
   readonly #options: BucketOptions
   readonly #closing = new AbortController()
+  readonly #backoff = new CompressionBackoff(COMPRESSION.skipsMax)
   #next: Position
   #durable: Position
   #last: Promise<unknown> = Promise.resolve()
@@ -316,11 +321,24 @@ class BucketWriter implements JournalWriter {
   async #store(position: Position, record: Buffer, isLast: boolean): Promise<void> {
     const { host, objects } = this.#options
     const name = recordName(position)
+    const { compress } = objects.store
+    const isLarge = compress !== undefined && record.length >= COMPRESSION.bytesMin
+    const pieces = isLarge ? await this.#compressed(record, compress) : [record]
     const envelope = encodeEnvelope(host, position, { isLast, durableThrough: this.#durable })
-    if ((await objects.create(name, [envelope, record], this.#closing.signal)) === 'created') return
+    if ((await objects.create(name, [envelope, ...pieces], this.#closing.signal)) === 'created') return
     // An earlier attempt may have created it.
     if ((await objects.read(name, { from: 0, to: ENVELOPE_BYTES }))?.equals(envelope) === true) return
     throw new LogError('fenced', 'Another node has fenced it')
+  }
+
+  /** Only the blocks are compressed. So if they are corrupt, the operations of the record can still be replayed. */
+  async #compressed(record: Buffer, compress: (bytes: Buffer) => Promise<Buffer>): Promise<Buffer[]> {
+    const { head, blocks } = splitRecord(record)
+    if (blocks.length < COMPRESSION.bytesMin || this.#backoff.skip()) return [record]
+    const frame = await compress(blocks)
+    const hasShrunk = frame.length <= COMPRESSION.shareMax * blocks.length
+    this.#backoff.note(hasShrunk)
+    return hasShrunk ? [head, frame] : [record]
   }
 }
 

@@ -1,5 +1,5 @@
 /** A record of a journal: the frames that the containers of a node had queued at one moment. See docs/formats/cluster.md. */
-import { crc32 } from 'node:zlib'
+import { constants, crc32, zstdDecompressSync } from 'node:zlib'
 import { writeSafeInt64 } from '../../base/parsing/bytes.ts'
 import { type Frame, LogError, type RecoveredFrame } from '../log/durable-log.ts'
 import { blockCrc } from '../log/format/block-crc.ts'
@@ -38,7 +38,7 @@ export interface FrameCounts {
 export interface StoredRecord {
   readonly before: FrameCounts
   readonly frames: readonly StoredFrame[]
-  /** Not verified: each block has its checksum in its table. */
+  /** Decompressed, but not verified: each block has its checksum in its table. */
   readonly blocks: Buffer
 }
 
@@ -75,6 +75,12 @@ export function encodeRecord(format: number, frames: readonly TakenFrame[], befo
   return record
 }
 
+/** Splits an encoded record. A writer may replace `blocks` with a zstd frame, if that is shorter. */
+export function splitRecord(record: Buffer): { readonly head: Buffer; readonly blocks: Buffer } {
+  const start = record.readUInt32BE(1) + CRC_BYTES
+  return { head: record.subarray(0, start), blocks: record.subarray(start) }
+}
+
 /** Throws `LogError` `damaged`, or `unknown-version` for a format above `formatMax`. */
 export function decodeRecord(record: Buffer, formatMax: number, where: Position): StoredRecord {
   const end = record.length < PREFACE_BYTES ? Infinity : record.readUInt32BE(1)
@@ -87,7 +93,8 @@ export function decodeRecord(record: Buffer, formatMax: number, where: Position)
   if (record[0]! > formatMax) throw tooNew(recordName(where), record[0]!, formatMax)
   const before = countsOf(record)
   const frames: StoredFrame[] = []
-  for (let at = startOfFrames(before.latest.length), position = 0; at < end; ) {
+  let position = 0
+  for (let at = startOfFrames(before.latest.length); at < end; ) {
     const container = record.readUInt32BE(at)
     const tableAt = at + FRAME_HEAD_BYTES + record.readUInt32BE(at + 4)
     const table = record.subarray(tableAt, tableAt + record.readUInt32BE(at + 8) * ENTRY_BYTES)
@@ -95,7 +102,18 @@ export function decodeRecord(record: Buffer, formatMax: number, where: Position)
     for (let entry = 0; entry < table.length; entry += ENTRY_BYTES) position += table.readUInt32BE(entry + 16)
     at = tableAt + table.length
   }
-  return { before, frames, blocks: record.subarray(end + CRC_BYTES) }
+  return { before, frames, blocks: decompressed(record.subarray(end + CRC_BYTES), position) }
+}
+
+/** `length` has passed the record's checksum. Corrupt bytes are returned as they are, and fail the checksums of their blocks. */
+function decompressed(stored: Buffer, length: number): Buffer {
+  if (stored.length >= length) return stored
+  try {
+    const chunkSize = Math.max(length + 1, constants.Z_MIN_CHUNK)
+    return zstdDecompressSync(stored, { chunkSize, maxOutputLength: length })
+  } catch {
+    return stored
+  }
 }
 
 function startOfFrames(latestCount: number): number {

@@ -56,7 +56,7 @@ export async function playDatabase(world: World): Promise<number> {
   await cluster.serve('abc')
   const store = cluster.client('client')
   const streams = ['plain', 'atomic'].map((name) =>
-    store.stream<[write: number, part: number]>(`shop/${name}`, {
+    store.stream<[write: number, part: number, padding: string]>(`shop/${name}`, {
       key: ([write, part]) => `${(write + part) % 5}`,
     }),
   )
@@ -68,12 +68,14 @@ export async function playDatabase(world: World): Promise<number> {
     while (!stop.signal.aborted) {
       const write: Write = { sentMs: world.nowMs, doneMs: Infinity }
       const number = writes.push(write) - 1
+      // The record of a large write is compressed.
+      const padding = number % 8 === 0 ? '-'.repeat(70_000) : ''
       const commit = async (): Promise<void> => {
         await using transaction = await stream.transaction()
-        for (let part = 0; part < TRANSACTION_EVENTS; part++) await transaction.write([number, part])
+        for (let part = 0; part < TRANSACTION_EVENTS; part++) await transaction.write([number, part, padding])
         await transaction.commit()
       }
-      await (isAtomic ? commit() : stream.write([number, 0])).then(
+      await (isAtomic ? commit() : stream.write([number, 0, padding])).then(
         () => {
           write.doneMs = world.nowMs
         },

@@ -1,4 +1,5 @@
 /** Simulated object stores. A request and its answer each take time, and either can be lost. */
+import { zstdCompressSync } from 'node:zlib'
 import { assert } from '../../base/assert.ts'
 import type { Clock } from '../../base/host.ts'
 import {
@@ -108,6 +109,7 @@ export class SimBucket {
       ...(this.#url.startsWith('s3:') && { pace: { intervalMs: 100 } }),
       ...(isDatabaseUrl(this.#url) && {
         pace: { intervalMs: 0, recordCost: 16 * 1024 },
+        compress: async (bytes) => zstdCompressSync(bytes),
         database: {
           server: ({ signal } = {}) => send('read', signal, () => this.server),
           on: (pinned) => this.connect(clock, pinned),
