@@ -2,7 +2,7 @@
 import pg from 'pg'
 import { PgBoss } from 'pg-boss'
 import { tuneCollector } from '../../packages/millrace/src/cli/v8-settings.ts'
-import { EVENTS, JOBS, medianMsOf, nextBody, rateOf, SMALL_BYTES } from './loads.ts'
+import { BODIES, JOBS, medianMsOf, nextBody, SMALL_BYTES, writeFor } from './loads.ts'
 
 const { name, url, seconds, ...variant } = JSON.parse(process.argv[2])
 const pool = new pg.Pool({ connectionString: url })
@@ -13,12 +13,12 @@ function latency() {
   return medianMsOf(seconds, () => pool.query({ ...statement, values: ['0', nextBody(SMALL_BYTES)] }))
 }
 
-function events({ rows }) {
+function events({ rows, bodies }) {
   const tuples = Array.from({ length: rows }, (_, row) => `($${2 * row + 1}, $${2 * row + 2})`)
   const statement = { name: 'many', text: `${INSERT} ${tuples.join()}` }
-  return rateOf(seconds, async () => {
+  return writeFor(seconds, async () => {
     const values = []
-    for (let row = 0; row < rows; row++) values.push(`${row}`, nextBody(EVENTS.bytes))
+    for (let row = 0; row < rows; row++) values.push(`${row}`, BODIES[bodies]())
     return (await pool.query({ ...statement, values })).rowCount
   })
 }

@@ -1,5 +1,5 @@
 /** The data and the loops that Millrace and its baselines share. Each loop first warms up for half of its time. */
-import { randomBytes } from 'node:crypto'
+import { randomBytes, randomInt, randomUUID } from 'node:crypto'
 import { median } from '../activity.ts'
 
 export const SMALL_BYTES = 100
@@ -20,6 +20,30 @@ export function nextBody(bytes: number): Buffer {
   return NOISE.subarray(used - bytes, used)
 }
 
+/** An order of `EVENTS.bytes`. Its ids, amounts and products vary, and the names of its fields repeat. */
+function makeOrder(): Buffer {
+  const items = Array.from({ length: 8 }, () => ({
+    product: `SKU-${randomInt(100_000)}`,
+    category: ['books', 'garden', 'kitchen', 'toys'][randomInt(4)],
+    quantity: randomInt(1, 10),
+    price: { amount: randomInt(10_000) / 100, currency: 'EUR' },
+  }))
+  const order = { id: randomUUID(), customer: randomUUID(), placedAt: new Date(), status: 'paid', items }
+  return Buffer.from(JSON.stringify(order).padEnd(EVENTS.bytes))
+}
+
+let orders: Buffer[] | undefined
+let ordersUsed = 0
+
+/** The bodies of the parts that write events. */
+export const BODIES: Readonly<Record<'random' | 'json', () => Buffer>> = {
+  random: () => nextBody(EVENTS.bytes),
+  json: () => {
+    orders ??= Array.from({ length: NOISE.length / EVENTS.bytes }, makeOrder)
+    return orders[ordersUsed++ % orders.length]!
+  },
+}
+
 export async function medianMsOf(seconds: number, write: () => Promise<unknown>): Promise<number> {
   const run = async (ms: number): Promise<number> => {
     const times: number[] = []
@@ -34,12 +58,22 @@ export async function medianMsOf(seconds: number, write: () => Promise<unknown>)
   return run(1000 * seconds)
 }
 
-/** Events a second. Each writer has one batch in flight. `writeBatch` resolves with its size when it is durable. */
-export async function rateOf(
+export interface Written {
+  /** Including those of the warm-up. */
+  readonly events: number
+  readonly perSecond: number
+}
+
+/**
+ * Each writer has one batch in flight. `writeBatch` resolves with its size when it is durable. `settle` does the work that the
+ * writes have left behind, and its time counts, so the rate can be sustained.
+ */
+export async function writeFor(
   seconds: number,
   writeBatch: (writer: number) => Promise<number>,
-): Promise<number> {
-  const run = async (ms: number): Promise<number> => {
+  settle: () => Promise<void> = async () => undefined,
+): Promise<Written> {
+  const run = async (ms: number): Promise<Written> => {
     const startMs = performance.now()
     const counts = await Promise.all(
       Array.from({ length: EVENTS.writers }, async (_, writer) => {
@@ -48,8 +82,11 @@ export async function rateOf(
         return count
       }),
     )
-    return (1000 * counts.reduce((sum, count) => sum + count)) / (performance.now() - startMs)
+    await settle()
+    const events = counts.reduce((sum, count) => sum + count)
+    return { events, perSecond: (1000 * events) / (performance.now() - startMs) }
   }
-  await run(500 * seconds)
-  return run(1000 * seconds)
+  const warmUp = await run(500 * seconds)
+  const { events, perSecond } = await run(1000 * seconds)
+  return { events: warmUp.events + events, perSecond }
 }

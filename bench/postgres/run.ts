@@ -3,6 +3,7 @@
  * server. bench/README.md describes the parts.
  */
 import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { Cluster } from '../../interop/cluster/nodes.ts'
@@ -15,13 +16,15 @@ import { tuneCollector } from '../../packages/millrace/src/cli/v8-settings.ts'
 import { codecs, connect, type Store, type Stream } from '../../packages/millrace/src/index.ts'
 import { endOnSignals, within } from '../../scripts/harness/child.ts'
 import { needNodePackages } from '../../scripts/harness/programs.ts'
+import { until } from '../../scripts/harness/wait.ts'
 import { median } from '../activity.ts'
 import { drain } from '../measures/work/queues.ts'
 import { ownProgram } from '../program.ts'
-import { EVENTS, JOBS, medianMsOf, nextBody, rateOf, SMALL_BYTES } from './loads.ts'
+import { BODIES, EVENTS, JOBS, medianMsOf, nextBody, SMALL_BYTES, type Written, writeFor } from './loads.ts'
 
 const DATABASE = 'bench'
 const SEGMENTS = 16
+const TICK_MICROSECONDS = 10_000
 const RUN_MS_MAX = 600_000
 const SIZE = { bytesPerSecond: 5e6, batch: 100, samples: 40 }
 
@@ -39,7 +42,14 @@ if (!(seconds > 0 && pairs >= 1 && minutes > 0)) {
   process.exit(2)
 }
 const parts = choose(
-  Object.entries({ latency, events, jobs, size, 'fail-over': failOver }).map(([name, run]) => ({
+  Object.entries({
+    latency,
+    random: () => events('random'),
+    json: () => events('json'),
+    jobs,
+    size,
+    'fail-over': failOver,
+  }).map(([name, run]) => ({
     name,
     run,
   })),
@@ -71,22 +81,77 @@ async function latency(): Promise<void> {
   report(`one write takes ${show(ratio)} times as long as an INSERT`)
 }
 
-async function events(): Promise<void> {
-  const baselines = { 'INSERTs of 100 rows': { rows: 100 }, 'INSERTs of 1,000 rows': { rows: EVENTS.batch } }
-  const ratio = await compare('events', '/s', baselines, async (store) => {
-    const stream = await streamIn(store, SEGMENTS)
-    const writers = Array.from({ length: EVENTS.writers }, () => stream.writer())
-    let written = 0
-    const rate = await rateOf(seconds, async (nth) => {
-      await push(writers[nth]!, EVENTS.batch)
-      await writers[nth]!.flush()
-      written += EVENTS.batch
-      return EVENTS.batch
-    })
-    assert.equal(await countOf(stream), written)
-    return rate
-  })
-  report(`events of 1 KiB have ${show(ratio)} times the rate of the faster INSERTs`)
+async function events(bodies: keyof typeof BODIES): Promise<void> {
+  const inserts = async (rows: number): Promise<Costs> => {
+    const url = await emptyDatabase()
+    return costsOf(() => runBaseline(url, { name: 'events', rows, bodies }))
+  }
+  const sides = Object.entries({
+    Millrace: () => onNode((store) => writeEvents(store, BODIES[bodies])),
+    'INSERTs of 100 rows': () => inserts(100),
+    'INSERTs of 1,000 rows': () => inserts(EVENTS.batch),
+  }).map(([title, run]) => ({ title, run, runs: [] as Costs[] }))
+  for (let pair = 0; pair < pairs; pair++)
+    for (const side of pair % 2 === 0 ? sides : sides.toReversed()) side.runs.push(await side.run())
+  for (const [field, what, best] of [
+    ['perSecond', 'sustained events a second', Math.max],
+    ['walBytes', 'bytes of WAL per event', Math.min],
+    ['cpuMicroseconds', "µs of the database's CPU time per event", Math.min],
+  ] as const) {
+    const [ours, ...theirs] = sides.map(({ runs }) => runs.map((run) => run[field]))
+    const ratio = median(ours!.map((own, pair) => own / best(...theirs.map((figures) => figures[pair]!))))
+    const figures = [ours!, ...theirs].map((one, nth) => `${sides[nth]!.title} ${show(median(one))}`)
+    report(`${what}: ${show(ratio)} times the better INSERTs (${figures.join('; ')})`)
+  }
+}
+
+async function writeEvents(store: Store, body: () => Buffer): Promise<Costs> {
+  const stream = await streamIn(store, SEGMENTS)
+  const writers = Array.from({ length: EVENTS.writers }, () => stream.writer())
+  const writeBatch = async (nth: number): Promise<number> => {
+    await push(writers[nth]!, EVENTS.batch, body)
+    await writers[nth]!.flush()
+    return EVENTS.batch
+  }
+  // The database also gets the chunks. A short run would leave most of them for later.
+  const archiveAll = async (): Promise<void> => {
+    await stream.update({ tiering: { archiveAfterMs: 0 } })
+    await until('all is archived', async () => (await stream.info()).tiers!.waiting === 0)
+    await stream.update({ tiering: { archiveAfterMs: RUN_MS_MAX } })
+  }
+  const costs = await costsOf(() => writeFor(seconds, writeBatch, archiveAll))
+  assert.equal(await countOf(stream), costs.events)
+  return costs
+}
+
+/** The WAL and the CPU time are per event. */
+interface Costs extends Written {
+  readonly walBytes: number
+  readonly cpuMicroseconds: number
+}
+
+async function costsOf(write: () => Promise<Written>): Promise<Costs> {
+  const position = await postgres.sql('SELECT pg_current_wal_lsn()')
+  const ticks = databaseTicks()
+  const written = await write()
+  const cpuMicroseconds = (TICK_MICROSECONDS * (databaseTicks() - ticks)) / written.events
+  const walBytes = Number(await postgres.sql(`SELECT pg_current_wal_lsn() - '${position}'`)) / written.events
+  return { ...written, walBytes, cpuMicroseconds }
+}
+
+/** The CPU time of all of the server's processes. The postmaster's own count includes those that have ended. */
+function databaseTicks(): number {
+  const postmaster = Number.parseInt(readFileSync(`${postgres.data}/postmaster.pid`, 'utf8'), 10)
+  for (;;)
+    try {
+      const children = readFileSync(`/proc/${postmaster}/task/${postmaster}/children`, 'utf8').match(/\d+/g)!
+      return [postmaster, ...children]
+        .flatMap((pid) => readFileSync(`/proc/${pid}/stat`, 'utf8').split(') ')[1]!.split(' ').slice(11, 15))
+        .reduce((sum, ticks) => sum + Number(ticks), 0)
+    } catch (error) {
+      // A process has ended meanwhile.
+      if (!['ENOENT', 'ESRCH'].includes((error as NodeJS.ErrnoException).code!)) throw error
+    }
 }
 
 async function jobs(): Promise<void> {
@@ -188,7 +253,7 @@ async function compare(
   const theirs = Object.entries(baselines).map(([title, variant]) => ({
     title,
     figures: [] as number[],
-    run: () => runBaseline({ name, ...variant }),
+    run: async () => runBaseline<number>(await emptyDatabase(), { name, ...variant }),
   }))
   const sides = [ours, ...theirs]
   for (let pair = 0; pair < pairs; pair++)
@@ -200,7 +265,7 @@ async function compare(
   )
 }
 
-async function onNode(measure: (store: Store) => Promise<number>): Promise<number> {
+async function onNode<T>(measure: (store: Store) => Promise<T>): Promise<T> {
   using directory = temporaryDirectory('node')
   const args = ['--cluster', await emptyDatabase(), '--peer-port', `${(await freePorts(1))[0]}`]
   await using node = new ServerProcess({ data: directory.path, args })
@@ -208,10 +273,9 @@ async function onNode(measure: (store: Store) => Promise<number>): Promise<numbe
   return await measure(store)
 }
 
-async function runBaseline(settings: object): Promise<number> {
-  const url = await emptyDatabase()
+async function runBaseline<T>(url: string, settings: object): Promise<T> {
   await using child = ownProgram('postgres/baselines.js', [JSON.stringify({ ...settings, url, seconds })])
-  return Number((await child.event('result', RUN_MS_MAX))['value'])
+  return (await child.event('result', RUN_MS_MAX))['value'] as T
 }
 
 /** Returns its URL. No run pays for the vacuum or the checkpoint of the one before. */
@@ -228,8 +292,12 @@ async function streamIn(store: Store, segments: number): Promise<Stream<Uint8Arr
   return stream
 }
 
-async function push(writer: ReturnType<Stream<Uint8Array>['writer']>, count: number): Promise<void> {
-  for (let key = 0; key < count; key++) await writer.push(nextBody(EVENTS.bytes), { key: `${key}` })
+async function push(
+  writer: ReturnType<Stream<Uint8Array>['writer']>,
+  count: number,
+  body = BODIES.random,
+): Promise<void> {
+  for (let key = 0; key < count; key++) await writer.push(body(), { key: `${key}` })
 }
 
 async function countOf(stream: Stream<Uint8Array>): Promise<number> {
