@@ -1,5 +1,6 @@
 /** What one request holds of its connection's flow. The listener releases it, however the request ends. */
 import type { Flow } from '../../../admission/flow.ts'
+import { free } from '../../../base/offload.ts'
 import type { Broker } from '../../../broker/broker.ts'
 import { Changes } from '../../../broker/env.ts'
 
@@ -16,6 +17,8 @@ const TEXT_FACTOR = 4
 const WIDE_ELEMENTS = 2500
 /** No handler gives up on an element sooner. */
 const TIMEOUT_MS_MIN = 900
+/** A smaller buffer may be a slab of Node's pool, which other requests use too. */
+const FREED_BYTES_MIN = 256 * 1024
 
 /** Shared by the connections of all Kafka ports. */
 export interface WideRequests {
@@ -44,6 +47,7 @@ export class Charges {
   #relayedBytes = 0
   #request = { inFlight: 0, session: 0 }
   #response = { reply: 0, session: 0 }
+  #owned: Set<ArrayBufferLike> | undefined
 
   constructor(connection: Connection, frame: Buffer) {
     this.#connection = connection
@@ -96,6 +100,20 @@ export class Charges {
     const pool = !flow.isAnonymous && flow.hasCapacity('reply') ? 'reply' : 'session'
     this.#response[pool] += bytes
     flow.charge(pool, bytes)
+  }
+
+  /** Only the response uses the memory of these bytes, so `sent` can free it. Otherwise a backlog keeps the garbage collector busy. */
+  own({ buffer }: Buffer): void {
+    if (buffer.byteLength < Math.max(FREED_BYTES_MIN, Buffer.poolSize + 1)) return
+    this.#owned ??= new Set()
+    this.#owned.add(buffer)
+  }
+
+  /** The socket no longer reads the response. */
+  sent(): void {
+    this.release()
+    this.#owned?.forEach(free)
+    this.#owned = undefined
   }
 
   release(): void {

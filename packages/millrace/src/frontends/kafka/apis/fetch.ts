@@ -254,10 +254,11 @@ async function readInto(
     // The stream's head has moved, and the log start may have to follow it.
     if (read.isTruncated) await cleaner.trim().then(requireInRange)
     // A view keeps all that was read with it, and only its own bytes are charged.
-    for (const batch of view.shifted(read.batches))
-      fetch.batches.push(
-        batch.buffer.byteLength > 2 * read.bytes + Buffer.poolSize ? Buffer.from(batch) : batch,
-      )
+    for (const batch of view.shifted(read.batches)) {
+      const kept = batch.buffer.byteLength > 2 * read.bytes + Buffer.poolSize ? Buffer.from(batch) : batch
+      fetch.batches.push(kept)
+      call.charges.own(kept)
+    }
     partition.countRead(read.batches)
     fetch.next = read.end + shift
     fetch.bytesLeft -= read.bytes
