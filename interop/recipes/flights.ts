@@ -282,14 +282,13 @@ async function threeWriters(cluster: Cluster, store: Store): Promise<void> {
   } finally {
     await Promise.all([producer.disconnect(), ...workers.map((worker) => worker.kill())])
   }
-  for (const uncounted of [
-    await checkTotals(store, 'hourly', count),
-    await checkReplay(cluster, store, count),
-  ]) {
-    const texts = new Set(uncounted.map((flight) => JSON.stringify(flight)))
-    strictEqual(heldBack.filter((flight) => texts.has(JSON.stringify(flight))).length, heldBack.length)
-    ok(uncounted.length < count / 4, 'Only the flights around the kill of the node may be late')
-  }
+  const textsOf = (flights: readonly Flight[]): string[] => flights.map((flight) => JSON.stringify(flight))
+  const uncounted = textsOf(await checkTotals(store, 'hourly', count))
+  const isCounted = (text: string): boolean => !uncounted.includes(text)
+  deepStrictEqual(textsOf(heldBack).filter(isCounted), [])
+  ok(uncounted.length < count / 4, 'Only the flights around the kill of the node may be late')
+  // A replay may also count late flights, but it must count all that were in time.
+  deepStrictEqual(textsOf(await checkReplay(cluster, store, count)).filter(isCounted), [])
 }
 
 const CASES: Readonly<Record<string, () => Promise<void>>> = {
