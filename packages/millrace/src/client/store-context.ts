@@ -7,9 +7,8 @@ import type { QueueWorkers } from './queue/workers.ts'
 import type { Meter } from './stats.ts'
 import type { Author } from './write/conditional-writer.ts'
 import type { EventSink } from './write/event-sink.ts'
-import type { HeldWrites } from './write/held-writes.ts'
 import type { KeyHashes } from './write/key-hashes.ts'
-import type { KeyOrder } from './write/key-order.ts'
+import type { WriteQueue } from './write/write-queue.ts'
 import type { KnownStore } from './wire/known-store.ts'
 import type { Locations } from './wire/locations.ts'
 import type { Reachability } from './wire/reachability.ts'
@@ -19,7 +18,7 @@ import type { SlabPool } from './write/slabs.ts'
 import { StorePool } from './wire/store-pool.ts'
 import type { Tokens } from './wire/tokens.ts'
 import type { WriterTime } from './time/writer-time.ts'
-import type { CreatingWriter } from './write/creating-writer.ts'
+import type { CreatingWriter } from './write/creation.ts'
 import type { SinkPool } from './write/sink-pool.ts'
 
 /** A resource to release with `close()` or `await using`. */
@@ -64,9 +63,9 @@ export interface StoreContext {
   readonly closing: AbortSignal
   /** For `stream.write` and `stream.writeAll`. */
   readonly sharedSinks: SinkPool<CreatingWriter>
-  readonly heldWrites: HeldWrites
-  /** Undefined if the store has many callers. */
-  readonly keyOrder: KeyOrder | undefined
+  readonly writeQueue: WriteQueue
+  /** See `StoreParts`. */
+  readonly hasManyCallers: boolean
   /** Of the writers that have noted a time. They are closed before the store. */
   readonly writerTimes: Set<WriterTime>
   /** Writer identities for `ifTail`. They are reused, because the store keeps each one in memory for weeks. */

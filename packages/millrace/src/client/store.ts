@@ -29,9 +29,8 @@ import { Reachability } from './wire/reachability.ts'
 import { retryingController } from './wire/retrying-controller.ts'
 import type { SegmentCalls, Wait } from './wire/segment-calls.ts'
 import { segmentCalls } from './wire/segment-client.ts'
-import { HeldWrites } from './write/held-writes.ts'
 import { KeyHashes } from './write/key-hashes.ts'
-import { KeyOrder } from './write/key-order.ts'
+import { WriteQueue } from './write/write-queue.ts'
 import { Tokens } from './wire/tokens.ts'
 import { SlabPool } from './write/slabs.ts'
 import { type Closeable, openPool, type StoreContext } from './store-context.ts'
@@ -336,8 +335,8 @@ class StoreHandle implements Store {
       reads: new Meter(),
       closing,
       sharedSinks: new SinkPool(host, parts.writerBudget ?? new WriterBudget()),
-      heldWrites: new HeldWrites(),
-      keyOrder: parts.hasManyCallers === true ? undefined : new KeyOrder(),
+      writeQueue: new WriteQueue(),
+      hasManyCallers: parts.hasManyCallers === true,
       writerTimes: new Set(),
       idleAuthors: [],
       writesInDoubt: new Set(),
@@ -476,12 +475,9 @@ class StoreHandle implements Store {
   async #finishWork(): Promise<void> {
     const { clock } = this.#parts.host
     const startMs = clock.monotonicMs()
-    const { heldWrites, keyOrder, queueWorkers } = this.#context
+    const { writeQueue, queueWorkers } = this.#context
     const isPending = (): boolean =>
-      this.stats().pendingBytes > 0 ||
-      !heldWrites.isEmpty ||
-      keyOrder?.isEmpty === false ||
-      queueWorkers.isBusy
+      this.stats().pendingBytes > 0 || !writeQueue.isEmpty || queueWorkers.isBusy
     while (isPending() && clock.monotonicMs() - startMs < CLOSE_MS_MAX) await sleep(clock, CLOSE_STEP_MS)
   }
 }

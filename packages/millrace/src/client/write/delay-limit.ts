@@ -8,7 +8,7 @@ import type { StoreContext } from '../store-context.ts'
 import type { StreamOptions } from '../stream-options.ts'
 import { Preparation } from '../values.ts'
 import type { EventOptions } from './event-metadata.ts'
-import type { Form } from './held-writes.ts'
+import type { Form } from './write-queue.ts'
 
 /** A job that passes an outdated limit fails in its queue instead. */
 const CACHE = { ms: 60_000, streams: 10_000 }
@@ -34,7 +34,7 @@ export class DelayLimit {
     this.#create = create
   }
 
-  /** What `HeldWrites` must prepare for a write. It is `form` itself unless the server has to be asked. */
+  /** What must be prepared before a write starts. It is `form` itself unless the server has to be asked. */
   formFor(form: Form, options: EventOptions | undefined): Form {
     if (options?.notBefore === undefined && options?.delayMs === undefined) return form
     const { notBefore, delayMs } = options

@@ -8,7 +8,7 @@ import type { DelayLimit } from './delay-limit.ts'
 import { EVENT_OPTIONS } from './event-pusher.ts'
 import type { EventOptions } from './event-metadata.ts'
 import type { EventSink } from './event-sink.ts'
-import { type Form, type HeldWrites, keptOptions } from './held-writes.ts'
+import { type Form, keptOptions, keptValue, type WriteQueue } from './write-queue.ts'
 import type { KindGuard } from './kind-guard.ts'
 import type { ValueForm } from '../values.ts'
 import type { Meter, WriterStats } from '../stats.ts'
@@ -72,7 +72,7 @@ export interface EventWriterParts<T> {
   readonly meter: Meter
   readonly values: ValueForm<T>
   readonly delayLimit: DelayLimit
-  readonly heldWrites: HeldWrites
+  readonly writeQueue: WriteQueue
   /** Pushes a value into the sink. Throws if the value is not valid. */
   readonly push: (value: T, options: EventOptions | undefined, completion: Completion) => void
   /** Creates the writer's time. `flush` resolves when the events pushed so far are durable. */
@@ -114,27 +114,23 @@ export class EventWriter<T> implements Writer<T> {
     if (options !== undefined && !hasPlainKey(options)) checkOptions('push()', options, EVENT_OPTIONS)
     const { values, delayLimit } = this.#parts
     const form = options === undefined ? values : delayLimit.formFor(values, options)
-    if (this.#parts.heldWrites.mustHold(this, form, this.#parts.stream))
+    if (this.#parts.writeQueue.mustHold(this, form, this.#parts.stream))
       return this.#hold(form, value, keptOptions(options ?? {}))
     this.#parts.push(value, options, this.#pushed)
     return this.#parts.sink.capacity
   }
 
   #hold(form: Form, value: T, options: EventOptions): Promise<void> {
-    const { heldWrites, values, sink, push, stream } = this.#parts
+    const { writeQueue, values, sink, push, stream } = this.#parts
     values.check(value)
     const completion = this.#pushed
-    const held = heldWrites.hold(this, form, { value, stream }, (copy) => {
-      try {
-        if (this.#failure !== undefined || sink.closed) throw this.#failure ?? storeClosed()
-        push(copy, options, completion)
-      } catch (error) {
-        // At once, so that the next held event is not pushed.
-        this.#onFailed(error as Error)
-        throw error
-      }
+    const copy = keptValue(value)
+    const held = writeQueue.add(this, { preparation: form.preparation, stream }, () => {
+      if (this.#failure !== undefined || sink.closed) throw this.#failure ?? storeClosed()
+      push(copy, options, completion)
     })
     completion.add()
+    // A failure is recorded before the next held event starts, so that event is not pushed.
     held.then(
       () => completion.markMoved(),
       (error: unknown) => completion.fail(asMillraceError(error, stream) as Error, 1),

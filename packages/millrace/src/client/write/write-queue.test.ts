@@ -2,6 +2,7 @@ import { deepStrictEqual, rejects, strictEqual, throws } from 'node:assert/stric
 import { test } from 'node:test'
 import { deferred } from '../../base/concurrency/deferred.ts'
 import { failsWith, withClient } from '../../test-support/harness/client.ts'
+import { testStore } from '../../testing/test-store/test-store.ts'
 import { codecs } from '../codecs.ts'
 import type { Stream } from '../stream.ts'
 import type { Codec } from '../values.ts'
@@ -94,6 +95,45 @@ test(
     deepStrictEqual(await numbersOf(stream), [1])
   }),
 )
+
+test('write queue: a writer stores no event after a held one whose delay is refused', async () => {
+  await using store = await testStore()
+  const stream = store.stream<Item>('a/b', { key })
+  await stream.create({ metadata: true, retention: { ageMs: 3_600_000, ageMsMax: 3_600_000 } })
+  const writer = stream.writer()
+  void writer.push({ n: 1 }, { delayMs: 1 })
+  void writer.push({ n: 2 }, { delayMs: 7_200_000 })
+  void writer.push({ n: 3 })
+  await rejects(writer.flush(), failsWith('invalid-argument', /ageMsMax/))
+  // A failed flush does not wait for the other events.
+  while (store.stats().pendingBytes > 0) await stream.info()
+  deepStrictEqual(await numbersOf(stream), [1])
+})
+
+test('write queue: a key keeps its call order through a preparation, atomic writes, aborts and iterators', async () => {
+  for (let seed = 0; seed < 5; seed++) {
+    await using store = await testStore({ seed })
+    const held = store.stream('a/b', { key, codec: preparing(() => Promise.resolve()) })
+    const plain = store.stream<Item>('a/b', { key })
+    const patience = new AbortController()
+    const { signal } = patience
+    const writes = [
+      plain.write({ n: 1 }, { idempotencyKey: 'first' }),
+      plain.writeAll([{ n: 2 }].values()),
+      plain.write({ n: 3 }),
+      held.write({ n: 4 }, { idempotencyKey: 'second' }),
+      rejects(held.write({ n: 99 }, { signal }), /too slow/),
+      plain.writeAll([{ n: 5 }, { n: 6 }]),
+      held.writeAll([{ n: 7 }].values(), { idempotencyKey: 'third' }),
+      plain.write({ n: 8 }),
+    ]
+    patience.abort(new Error('too slow'))
+    await writes[0]
+    writes.push(plain.write({ n: 9 }))
+    await Promise.all(writes)
+    deepStrictEqual(await numbersOf(plain), [1, 2, 3, 4, 5, 6, 7, 8, 9])
+  }
+})
 
 test(
   'prepareDecode: sees each batch first, and its failure skips no event',
