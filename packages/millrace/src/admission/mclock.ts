@@ -16,6 +16,11 @@ const CATCH_UP_MS = 500
 const BURST_MS = 1000
 /** The same for the capacity, while writes are paced. */
 const PACED_BURST_MS = 100
+/**
+ * A reservation is this multiple of its guarantee. At exactly the guarantee, a writer would never clear the backlog of a
+ * fail-over, and one of its large batches would be missing from many windows.
+ */
+export const RESERVED_PER_GUARANTEED = 1.2
 
 /** A token bucket that can go into debt, so that a request of any size passes. It serves as a reservation or limit tag. */
 export class Rate {
@@ -87,7 +92,7 @@ export class MClock {
     this.#windowBytes = (bytesPerSecond * windowMs) / 1000
     this.#catchUpBytes = (bytesPerSecond * CATCH_UP_MS) / 1000
     this.#pace = new Rate(bytesPerSecond, PACED_BURST_MS)
-    this.#reservedPace = new Rate(bytesPerSecond / 2)
+    this.#reservedPace = new Rate((RESERVED_PER_GUARANTEED * bytesPerSecond) / 2)
   }
 
   /** Returns false if the write has to wait for `resume`. In both cases, call `leave` once. */

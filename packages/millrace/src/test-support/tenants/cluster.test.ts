@@ -122,6 +122,20 @@ test('guarantees: a write does not wait for the upload of earlier ones before it
   })
 })
 
+test('guarantees: a writer with a backlog keeps its rate although its batches are large, and catches up', async () => {
+  await simulate(1, async (world) => {
+    const { store, loads, send, flood, checkKept } = await contend(world, { capacity: 200_000 })
+    await store.scope('default').update({ weight: 100 })
+    flood('Millrace', 6, 8000)
+    // The writes of 5 s, as after a fail-over.
+    const backlog = Promise.all(range(0, 5).map(() => send(world.node('shop').host.random.bytes(100_000))))
+    const writer = loads.steady(send, 100_000, 4000)
+    await backlog
+    await checkKept(writer, 25_000, 0)
+    ok(writer.inFlight.size < 10, `${writer.inFlight.size} writes still wait`)
+  })
+})
+
 slowTest("guarantees: 40 MB/s fit into a writer's window beside a greedy tenant", async () => {
   await simulate(1, async (world) => {
     const { cluster, flood, loads, send, checkKept } = await contend(world, { capacity: 80e6, segments: 16 })
@@ -136,7 +150,8 @@ slowTest("guarantees: chunks that are complete together do not take the journal'
     const setup = { capacity: 1e6, segments: 6, archive: { chunkBytes: 4 * MIB } }
     const { cluster, flood, steady, checkKept } = await contend(world, setup)
     flood('Kafka', 4, 32_000)
-    await checkKept(steady(), 62_000)
+    // A stream writes Kafka's records twice, so they get half of the remaining capacity.
+    await checkKept(steady(), 120_000)
     ok(cluster.servers.get('a')!.store.archive!.stats().contentBytes > 36e6, 'Both streams have chunks')
   })
 })
