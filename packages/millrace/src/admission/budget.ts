@@ -104,8 +104,11 @@ export function budgetOf(memoryBytes: number = MEMORY_BYTES_DEFAULT): Budget {
 /** A flow stops reading when it has this much in flight. */
 export const FLOW_IN_FLIGHT_BYTES_MAX: number = 16 * MIB
 
-/** Light clients may overdraw `receive` and `inFlight` by this much each, so that heavy ones do not hold them up. */
-export const OVERDRAFT_BYTES: number = 16 * MIB
+/** Light clients and guaranteed writers may overdraw `receive` and `inFlight` by this much each, so that others do not hold them up. */
+export const OVERDRAFT_BYTES: Readonly<Record<'light' | 'guaranteed', number>> = {
+  light: 16 * MIB,
+  guaranteed: 24 * MIB,
+}
 
 /** What all anonymous flows together may hold of the `session` and `inFlight` pools. */
 export const ANONYMOUS_SESSION_BYTES_MAX: number = 16 * MIB
@@ -118,7 +121,8 @@ export const ANONYMOUS_FLOW_BYTES: number = MIB
  * is admitted to each may exceed it by its own size.
  */
 export function totalBytesOf(budget: Budget): number {
-  const pools = budget.receive + budget.inFlight + budget.reply + budget.session + 2 * OVERDRAFT_BYTES
+  const pools =
+    budget.receive + budget.inFlight + budget.reply + budget.session + 2 * OVERDRAFT_BYTES.guaranteed
   const broker = Object.values({ ...budget.broker }).reduce((sum, bytes) => sum + bytes)
   return (
     budget.cache +

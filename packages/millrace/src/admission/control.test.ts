@@ -77,7 +77,7 @@ test('budget: every limit follows from the memory setting', () => {
     [128, 64, 64, 32, 256, 32],
   )
   strictEqual(budget.connections, 8192)
-  strictEqual(totalBytesOf(budget) / MIB, 832 + 320 + 64 + 32 + 128)
+  strictEqual(totalBytesOf(budget) / MIB, 848 + 320 + 64 + 32 + 128)
   deepStrictEqual([budgetOf(1).session / MIB, budgetOf(1).inFlight / MIB], [64, 4])
 })
 

@@ -178,23 +178,23 @@ export class Pools {
     if (isWithinShare(principal, principal.bytes.inFlight, this.budget.inFlight - this.used.inFlight))
       return true
     // Light flows may overdraw the pool. Otherwise writers that wait for the disk would hold up every reader.
-    return mayOverdraw(flow, held <= LIGHT_BYTES) && this.#hasOverdraft(principal, 'inFlight')
+    return mayOverdraw(flow, held <= LIGHT_BYTES) && this.#hasOverdraft(principal, flow, 'inFlight')
   }
 
   /** Whether a request of this length may be reserved. */
   grants(principal: Principal, flow: Holder, length: number): boolean {
     if (this.hasCapacity(principal, 'receive')) return true
     const isLight = length <= LIGHT_REQUEST_BYTES || principal.bytes.receive === 0
-    return mayOverdraw(flow, isLight) && this.#hasOverdraft(principal, 'receive')
+    return mayOverdraw(flow, isLight) && this.#hasOverdraft(principal, flow, 'receive')
   }
 
-  /** Each new stream or connection is light, so a principal could otherwise fill the pool and the overdraft alone. */
-  #hasOverdraft(principal: Principal, pool: Pool): boolean {
-    return isWithinShare(
-      principal,
-      principal.bytes[pool],
-      this.budget[pool] + OVERDRAFT_BYTES - this.used[pool],
-    )
+  /**
+   * Each new stream or connection is light, so many of them can fill the overdraft. The rule of shares therefore applies to
+   * it too, and guaranteed writers get more of it.
+   */
+  #hasOverdraft(principal: Principal, { backlog }: Holder, pool: Pool): boolean {
+    const overdraft = backlog?.hasGuarantee === true ? OVERDRAFT_BYTES.guaranteed : OVERDRAFT_BYTES.light
+    return isWithinShare(principal, principal.bytes[pool], this.budget[pool] + overdraft - this.used[pool])
   }
 
   /** Evicts flows if the `session` pool is overfull. Backpressure cannot help: only its clients can release it. */
