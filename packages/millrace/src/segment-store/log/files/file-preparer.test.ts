@@ -1,4 +1,4 @@
-import { strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Disk } from '../../../base/host.ts'
 import { wrapDisk, wrapFile } from '../../../test-support/disks/wrapped-disk.ts'
@@ -7,27 +7,30 @@ import { LogStore, putDurably } from '../../../test-support/stores/log-store.ts'
 
 const KIB = 1024
 
-/** The most zeros that one fsync of the third log file covers, if the log pauses this long after each frame. */
-async function largestStep(pauseMs: number): Promise<number> {
-  let largest = 0
+/** The most zeros that one fsync of the third log file covers, and the longest pause after one. The log waits `pauseMs` after each frame. */
+async function stepsOf(pauseMs: number): Promise<{ bytes: number; pauseMs: number }> {
+  const largest = { bytes: 0, pauseMs: 0 }
   await simulate(1, async (world) => {
     const { host } = world.node('a')
     const open: Disk['open'] = async (path, mode) => {
       const file = await host.disk.open(path, mode)
       if (!path.endsWith('log-0000000003.new')) return file
-      let unsynced = 0
+      let [unsynced, syncedMs] = [0, Infinity]
       return wrapFile(file, {
         write(pieces, position) {
           if (position > 0) {
+            if (unsynced === 0)
+              largest.pauseMs = Math.max(largest.pauseMs, Math.round(world.nowMs - syncedMs))
             unsynced += pieces[0]!.length
-            largest = Math.max(largest, unsynced)
+            largest.bytes = Math.max(largest.bytes, unsynced)
           }
           return file.write(pieces, position)
         },
         async sync() {
           unsynced = 0
           await world.sleep(500)
-          return file.sync()
+          await file.sync()
+          syncedMs = world.nowMs
         },
       })
     }
@@ -43,10 +46,10 @@ async function largestStep(pauseMs: number): Promise<number> {
   return largest
 }
 
-test('log: zero-fills the next file in small steps, so that writes do not wait behind a large fsync', async () => {
-  strictEqual(await largestStep(1000), 512 * KIB)
+test('log: zero-fills the next file in small steps with pauses, so that writes wait neither for a large fsync nor for a quota', async () => {
+  deepStrictEqual(await stepsOf(1000), { bytes: 512 * KIB, pauseMs: 10 })
 })
 
 test('log: zero-fills in large steps once the next file would be late', async () => {
-  strictEqual(await largestStep(20), (2048 - 4 - 512) * KIB)
+  strictEqual((await stepsOf(20)).bytes, (2048 - 4 - 512) * KIB)
 })

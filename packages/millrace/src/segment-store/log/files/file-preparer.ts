@@ -29,6 +29,11 @@ const SPARE_SIZE_MAX = 4
 /** A file may be sparse only if this many would fit, so that it fills up long before the volume does. */
 const SPARSE_AMONG = 16
 const RETRY_MS = 500
+/**
+ * The pause after each small step limits zeros to 50 MB/s. A cloud volume delays all writes for the rest of a time slice once its
+ * quota is used up, so zero-filling at full speed would stall the log for about 100 ms in each file.
+ */
+const STEP_PAUSE_MS = 10
 /** Slack after the frame in a minimal file, which is used when a larger file does not fit. */
 const SMALL_FILE_REST_BYTES: number = 2 * PAGE_BYTES
 /** Between the largest small change (256 KiB) and a typical compaction chunk (512 KiB). */
@@ -226,17 +231,23 @@ export class FilePreparer {
     const { run, clock, fileBytesMax } = this.#options
     const spare = this.#spares.shift()
     const isSparse = spare === undefined && !isLent && (await this.#maySparse(bytes))
-    const startMs = clock.monotonicMs()
+    const { signal } = this.#stopping
+    let startMs = clock.monotonicMs()
     const made = await createLogFile(run, {
       fileNumber: this.#fileNumber,
       bytes: Math.max(spare?.bytes ?? 0, bytes),
       isSparse,
       spare,
       hasTime: (filled) => this.#hasTime(filled),
-      signal: this.#stopping.signal,
+      onSmallStep() {
+        // The pauses do not count against the disk's speed.
+        startMs += STEP_PAUSE_MS
+        return pause(clock, STEP_PAUSE_MS, signal)
+      },
+      signal,
     })
     if (spare === undefined && !isSparse && made.bytes >= fileBytesMax / 2)
-      this.#recordZeros(made.bytes / (clock.monotonicMs() - startMs))
+      this.#recordZeros(made.bytes / Math.max(1, clock.monotonicMs() - startMs))
     try {
       if (!isLent) await run.reserve.grow(made.bytes)
     } catch (error) {

@@ -162,6 +162,8 @@ export interface NewLogFile {
   readonly fill?: (file: File) => Promise<number>
   /** Asked with the fraction of the file that is zero-filled. While it returns true, zeros are written in small steps. */
   readonly hasTime?: (filled: number) => boolean
+  /** Awaited after each small step. */
+  readonly onSmallStep?: () => Promise<void>
   /** Makes `createLogFile` remove the file and reject with the signal's reason. */
   readonly signal?: AbortSignal
 }
@@ -198,7 +200,7 @@ export async function createLogFile(run: LogRun, options: NewLogFile): Promise<L
 async function writeLogFile(
   run: LogRun,
   path: string,
-  { fileNumber, bytes: bytesLeast, isSparse, spare, fill, hasTime, signal }: NewLogFile,
+  { fileNumber, bytes: bytesLeast, isSparse, spare, fill, ...pace }: NewLogFile,
 ): Promise<{ position: number; bytes: number }> {
   const { disk, directory } = run
   if (spare !== undefined) {
@@ -214,7 +216,7 @@ async function writeLogFile(
     const start = fill === undefined ? position : position + LAST_MARKER_BYTES
     const bytes = Math.max(bytesLeast, spare?.bytes ?? 0, start)
     if (isSparse === true) await file.truncate(bytes)
-    else await writeZeros(file, { start: Math.max(start, spare?.bytes ?? 0), end: bytes, hasTime, signal })
+    else await writeZeros(file, { start: Math.max(start, spare?.bytes ?? 0), end: bytes, ...pace })
     await file.sync()
     return { position, bytes }
   })
@@ -241,7 +243,7 @@ const STEP_BYTES = { small: 512 * 1024, large: 4 * 1024 * 1024 }
 
 async function writeZeros(
   file: File,
-  range: { start: number; end: number; hasTime?: NewLogFile['hasTime']; signal?: AbortSignal | undefined },
+  range: { start: number; end: number } & Pick<NewLogFile, 'hasTime' | 'onSmallStep' | 'signal'>,
 ): Promise<void> {
   let unsynced = 0
   for (let at = range.start; at < range.end; ) {
@@ -250,6 +252,7 @@ async function writeZeros(
     if (unsynced >= stepBytes) {
       await file.sync()
       unsynced = 0
+      if (stepBytes === STEP_BYTES.small) await range.onSmallStep?.()
     }
     const length = Math.min(ZEROS.length, stepBytes, range.end - at)
     await file.write([ZEROS.subarray(0, length)], at)
