@@ -156,7 +156,7 @@ const FIGURE_BARS: readonly (Pick<Bar, 'part' | 'name' | 'bar'> & Partial<Pick<B
   { part: 'cluster', name: 'minio, pause at a kill, our client', bar: 5000 },
   { part: 'cluster', name: 'minio, P4 rate to plain parallel puts', bar: 0.6, better: 'more' },
   { part: 'recovery', name: 'restore, rate to a plain copy', bar: 0.5, better: 'more' },
-  { part: 'guarantees', name: 'worst 10 s to the guarantee, beside our client', bar: 0.95, better: 'more' },
+  { part: 'guarantees', name: 'worst 10 s to the guarantee, beside our client', bar: 0.98, better: 'more' },
   { part: 'mirrors', name: 'lag p99 at 20 MB/s and 80 ms', bar: 1000 },
   { part: 'queues', name: 'jobs, to BullMQ', bar: 3, better: 'more' },
   { part: 'http', name: 'rate of single events to an empty fastify route', bar: 0.33, better: 'more' },

@@ -49,12 +49,14 @@ export async function measureKafkaRates(results: Results, options: Options): Pro
     const rates = await withTarget(SERVERS[name], (server) => measureRates(server, options))
     add(`producer, ${name}`, 'MB/s', rates.produced, { activity: rates.producing })
     add(`consumer, ${name}`, 'MB/s', rates.consumed, { activity: rates.consuming })
+    add(`server's CPU time for 100 MB of Fetch, ${name}`, 'ms', rates.fetchCpuMs)
     return rates
   })
-  const ratiosOf = (rate: 'produced' | 'consumed'): number[] =>
+  const ratiosOf = (rate: 'produced' | 'consumed' | 'fetchCpuMs'): number[] =>
     pairs.map(([ours, kafka]) => ours[rate] / kafka[rate])
   add('producer, to Kafka without fsync', '', ratiosOf('produced'))
   add('consumer, to Kafka without fsync', '', ratiosOf('consumed'))
+  add("server's CPU time for a fetched byte, to Kafka", '', ratiosOf('fetchCpuMs'))
 }
 
 export async function measureKafka(results: Results, options: Options): Promise<void> {
@@ -129,6 +131,8 @@ async function measure(
 interface Rates {
   readonly produced: number
   readonly consumed: number
+  /** The server's CPU time for 100 MB that the consumer reads. */
+  readonly fetchCpuMs: number
   readonly producing: Activity
   readonly consuming: Activity
 }
@@ -144,6 +148,7 @@ async function measureRates(
   const producing = watched()
   watched = watch()
   const records = Math.min(events, BACKLOG_RECORDS_MAX)
+  const before = server.usage()
   const report = await tool(
     'ConsumerPerformance',
     { uri, topic },
@@ -153,7 +158,9 @@ async function measureRates(
   )
   // Its columns end with the MiB and the records per second, without the time to join the group.
   const [, mibPerSecond] = /, ([\d.]+), [\d.]+$/m.exec(report)!
-  return { produced: rate, consumed: (Number(mibPerSecond) * MIB) / 1e6, producing, consuming: watched() }
+  const fetchCpuMs = (1000 * (server.usage().cpuSeconds - before.cpuSeconds)) / ((records * 1024) / 1e8)
+  const consumed = (Number(mibPerSecond) * MIB) / 1e6
+  return { produced: rate, consumed, fetchCpuMs, producing, consuming: watched() }
 }
 
 function uriOf(server: Target): string {
