@@ -34,6 +34,8 @@ const RETRY_MS = 500
  * quota is used up, so zero-filling at full speed would stall the log for about 100 ms in each file.
  */
 const STEP_PAUSE_MS = 10
+/** In bytes per millisecond. For a faster log, pauses would only make the next file late. */
+const PACED_RATE_MAX = 50_000
 /** Slack after the frame in a minimal file, which is used when a larger file does not fit. */
 const SMALL_FILE_REST_BYTES: number = 2 * PAGE_BYTES
 /** Between the largest small change (256 KiB) and a typical compaction chunk (512 KiB). */
@@ -69,8 +71,8 @@ export class FilePreparer {
   #making: Promise<void> | undefined
   /** Zero-fill speed for large files, in bytes per millisecond. Infinite until one has been created. */
   #zerosRate = Number.POSITIVE_INFINITY
-  /** The log consumes files about as fast as they can be zero-filled, or faster. */
-  #isHurried = false
+  /** How fast the log has consumed its last file, in bytes per millisecond. */
+  #logRate = 0
   /** The last file handed to the writer, and when. */
   #taken: { readonly file: LogFile; readonly atMs: number } | undefined
   #noSpace = false
@@ -134,10 +136,8 @@ export class FilePreparer {
   take(): LogFile {
     const file = this.#ready
     assert(file !== undefined, 'The next file is ready')
-    const { clock, sparseFrom } = this.#options
-    const atMs = clock.monotonicMs()
-    if (this.#taken !== undefined)
-      this.#isHurried = this.#taken.file.bytes >= (atMs - this.#taken.atMs) * this.#zerosRate * sparseFrom
+    const atMs = this.#options.clock.monotonicMs()
+    if (this.#taken !== undefined) this.#logRate = this.#taken.file.bytes / (atMs - this.#taken.atMs)
     this.#taken = { file, atMs }
     this.#ready = undefined
     this.#expectedBytes = 0
@@ -239,10 +239,11 @@ export class FilePreparer {
       isSparse,
       spare,
       hasTime: (filled) => this.#hasTime(filled),
-      onSmallStep() {
+      onSmallStep: async () => {
+        if (this.#logRate > PACED_RATE_MAX) return
         // The pauses do not count against the disk's speed.
         startMs += STEP_PAUSE_MS
-        return pause(clock, STEP_PAUSE_MS, signal)
+        await pause(clock, STEP_PAUSE_MS, signal)
       },
       signal,
     })
@@ -271,8 +272,9 @@ export class FilePreparer {
   }
 
   async #maySparse(bytes: number): Promise<boolean> {
-    const { run } = this.#options
-    if (!this.#isHurried || run.reserve.isShort) return false
+    const { run, sparseFrom } = this.#options
+    const isHurried = this.#logRate >= this.#zerosRate * sparseFrom
+    if (!isHurried || run.reserve.isShort) return false
     return ((await freeBytesOf(run)) ?? 0) >= SPARSE_AMONG * bytes
   }
 
