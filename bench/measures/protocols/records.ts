@@ -24,8 +24,8 @@ type Add = ReturnType<Results['figuresOf']>
 export async function measureRecords(results: Results, options: Options): Promise<void> {
   const add = results.figuresOf('records')
   await measureTopics(add, options)
-  for (const workload of ['P2', 'P4'] as const)
-    await compare(add, `${workload} with metadata`, options, (metadata, pair) =>
+  for (const workload of ['P2', 'P4'] as const) {
+    const pairs = await inPairs(options, [false, true], (metadata, pair) =>
       withTarget(
         () => MillraceServer.start({ profile: options.profile }),
         async (server) => {
@@ -39,10 +39,24 @@ export async function measureRecords(results: Results, options: Options): Promis
             ...options,
           })
           if (run.problem !== undefined) throw new Error(run.problem)
-          return run.eventsPerSecond
+          return {
+            written: run.eventsPerSecond,
+            read: (1e6 * run.readBack!.megabytesPerSecond) / parameters.eventBytes,
+          }
         },
       ),
     )
+    compare(
+      add,
+      `${workload} with metadata`,
+      pairs.map(([plain, named]) => [plain.written, named.written]),
+    )
+    compare(
+      add,
+      `reading ${workload} with metadata`,
+      pairs.map(([plain, named]) => [plain.read, named.read]),
+    )
+  }
 }
 
 async function measureTopics(add: Add, options: Options): Promise<void> {
@@ -68,19 +82,13 @@ async function measureTopics(add: Add, options: Options): Promise<void> {
   await using store = await connect(server.uri)
   const plain = store.stream('default/plain', { create: { scaling: { segments: 1 } } })
   for (let written = 0; written < RECORDS; written += PAYLOADS) await plain.writeAll(orders)
-  await compare(add, 'reading a zstd topic', options, (isTopic) =>
+  const pairs = await inPairs(options, [false, true], (isTopic) =>
     readRate(isTopic ? store.stream('default/zstd') : plain),
   )
+  compare(add, 'reading a zstd topic', pairs)
 }
 
-/** `rate` gets false for the plain stream. */
-async function compare(
-  add: Add,
-  name: string,
-  options: Options,
-  rate: (isNamed: boolean, pair: number) => Promise<number>,
-): Promise<void> {
-  const pairs = await inPairs(options, [false, true], rate)
+function compare(add: Add, name: string, pairs: readonly (readonly [plain: number, named: number])[]): void {
   add(
     name,
     '/s',
