@@ -46,6 +46,17 @@ test('tenants: a guaranteed segment keeps its rate in every 10 s beside a tenant
     ok(statsOf(tenants, 'greedy').delayedMs.write > 0)
   }))
 
+test("tenants: a guaranteed writer stays within its scope's write limit", () =>
+  contend(async (tenants) => {
+    const store = tenants.connect()
+    await bytesOf(store, 'shop/orders').create({ guarantee: { bytesPerSecond: 100_000 } })
+    await store.scope('shop').update({ quota: { writeBytesPerSecond: 100_000 } })
+    const orders = await tenants.saturate('shop/orders', [store], 4)
+    await tenants.measure([], 5)
+    const [rates] = await tenants.measure([orders], 20)
+    near(meanOf(rates!), 100_000, 0.05)
+  }))
+
 test('tenants: on a disk that is slower than declared, the missed time is counted', () =>
   contend(
     async (tenants) => {
