@@ -10,6 +10,7 @@ import { decodeRecord, splitRecord } from '../../segment-store/shared-log/record
 import { BACKUPS, restoreAs, startRestored, TARGETS } from '../../test-support/cluster/backups.ts'
 import { ENVELOPE_BYTES, positionOf } from '../../test-support/cluster/bucket-monitor.ts'
 import { CHUNKS, DATABASE, DatabaseCluster } from '../../test-support/cluster/database.ts'
+import { UsersCluster } from '../../test-support/cluster/stored-users.ts'
 import { readAll } from '../../test-support/harness/values.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 
@@ -75,6 +76,28 @@ test('compression: a record that does not shrink is stored as it is', () =>
     strictEqual(splitRecord(object.subarray(ENVELOPE_BYTES)).blocks.length, blockBytesOf(name, object))
   }))
 
+test('compression: after a fail-over, a file whose events are mostly deleted is compacted', () =>
+  simulate(1, async (world) => {
+    world.network.conditions.rechunkChance = 0
+    const cluster = new UsersCluster(world, DATABASE, {
+      cluster: { backend: DATABASE, fileCostMax: 2 ** 23 },
+    })
+    await cluster.serve('a')
+    await using store = cluster.client('client')
+    const [large, small] = ['large', 'small'].map((name) => store.stream(`shop/${name}`, { key: null }))
+    for (const stream of [large!, small!])
+      await stream.create({ scaling: { segments: 1 }, tiering: { archiveAfterMs: 86_400_000 } })
+    for (let nth = 0; nth < 6; nth++) await Promise.all([large!.write(EVENT.repeat(6)), small!.write(EVENT)])
+    cluster.kill('a')
+    await cluster.serve('a')
+    await large!.seal()
+    await large!.delete()
+    await world.sleep(1_500_000)
+    const names = [...world.bucket(DATABASE).objects.keys()]
+    const left = names.filter((name) => name.startsWith('cluster/journals/0000000001/0000000000/'))
+    ok(left.length <= 1, `${left.length} records are left`)
+  }))
+
 const DAMAGES: Record<string, (blocks: Buffer) => Buffer> = {
   'has a changed byte': (blocks) => Buffer.from(blocks.with(blocks.length - 12, ~blocks.at(-12)!)),
   'is cut short': (blocks) => blocks.subarray(0, -1),
@@ -88,7 +111,11 @@ for (const [damage, change] of Object.entries(DAMAGES))
       cluster.killAll()
       const damaged = withBlocks(object, change)
       cluster.database.objects.set(name, damaged)
-      ok(blockBytesOf(name, damaged) <= blockBytesOf(name, object))
+      strictEqual(
+        blockBytesOf(name, damaged),
+        blockBytesOf(name, object),
+        'Later records keep their positions',
+      )
       const { damage: found } = await verifyCluster(cluster.storage)
       deepStrictEqual(
         found.map(({ object: where, problem }) => [where, problem]),

@@ -192,7 +192,7 @@ export class RecordWriter {
     const record = encodeRecord(this.#parts.format(), frames, this.#sent)
     const begun = { monotonicMs: clock.monotonicMs(), wallMs: clock.now() }
     this.#begunMs = begun.monotonicMs
-    this.#file.cost += costOf(pace, record, frames.length)
+    this.#file.cost += costOf(pace, record.length, frames.length)
     for (const { frame } of frames) this.#file.blocks += frame.blocks.length
     const isLast = endsFile || this.#file.cost >= fileCostMax || this.#file.blocks >= FILE_BLOCKS_MAX
     if (isLast) this.#file = { cost: 0, blocks: 0 }
@@ -243,7 +243,7 @@ export class RecordWriter {
   }
 }
 
-/** An empty record costs enough for an idle node to end a file every 17 minutes. */
-export function costOf(pace: Pace, record: Buffer, frames: number): number {
-  return record.length + (frames === 0 ? 128 * 1024 : pace.recordCost)
+/** `bytes` is the length before compression. An empty record costs enough for an idle node to end a file every 17 minutes. */
+export function costOf(pace: Pace, bytes: number, frames: number): number {
+  return bytes + (frames === 0 ? 128 * 1024 : pace.recordCost)
 }

@@ -105,14 +105,16 @@ export function decodeRecord(record: Buffer, formatMax: number, where: Position)
   return { before, frames, blocks: decompressed(record.subarray(end + CRC_BYTES), position) }
 }
 
-/** `length` has passed the record's checksum. Corrupt bytes are returned as they are, and fail the checksums of their blocks. */
+/** `length` has passed the record's checksum. Corrupt bytes are padded to it, because the positions of later blocks depend on it. */
 function decompressed(stored: Buffer, length: number): Buffer {
   if (stored.length >= length) return stored
   try {
     const chunkSize = Math.max(length + 1, constants.Z_MIN_CHUNK)
-    return zstdDecompressSync(stored, { chunkSize, maxOutputLength: length })
+    const blocks = zstdDecompressSync(stored, { chunkSize, maxOutputLength: length })
+    return blocks.length === length ? blocks : Buffer.concat([blocks], length)
   } catch {
-    return stored
+    // The checksums of the blocks tell what is intact.
+    return Buffer.concat([stored], length)
   }
 }
 

@@ -11,7 +11,7 @@ import {
 } from './backend.ts'
 import { type CheckpointId, checkpointName, type Checkpoints, type FileSize } from './checkpoints.ts'
 import { lossError, recordName, truncationError } from './names.ts'
-import { blocksOf, type FrameCounts, isDamage, readRecords, wasEmpty } from './record.ts'
+import { blocksOf, type FrameCounts, isDamage, readRecords, splitRecord, wasEmpty } from './record.ts'
 import { costOf } from './record-writer.ts'
 
 const LOADS_MAX = 16
@@ -164,7 +164,8 @@ async function replayJournal(
       if (hole !== undefined) endHole(hole, at, record.before)
       frames = record.before.frames + record.frames.length
       bytes += record.blocks.length
-      cost += costOf(parts.journals.pace, read.bytes, record.frames.length)
+      const recordBytes = splitRecord(read.bytes).head.length + record.blocks.length
+      cost += costOf(parts.journals.pace, recordBytes, record.frames.length)
       for (const frame of record.frames) {
         const one = byId.get(frame.container)
         if (one === undefined || isBefore(at, one.from!)) continue

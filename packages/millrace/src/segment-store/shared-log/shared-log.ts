@@ -305,7 +305,7 @@ export class SharedLog implements DurableLog {
     assert(memberOfFile(file) === this.#writer?.member, 'Only the current journal acknowledges records')
     this.#durable = position
     const stored = decodeRecord(record, Infinity, position)
-    const cost = costOf(this.#parts.journals.pace, record, frames.length)
+    const cost = costOf(this.#parts.journals.pace, record.length, frames.length)
     if (file !== this.#openFile) {
       this.#endFile()
       this.#openFile = file
