@@ -76,8 +76,8 @@ test('compression: a record that does not shrink is stored as it is', () =>
     strictEqual(splitRecord(object.subarray(ENVELOPE_BYTES)).blocks.length, blockBytesOf(name, object))
   }))
 
-test('compression: after a fail-over, a file whose events are mostly deleted is compacted', () =>
-  simulate(1, async (world) => {
+test('compression: after a fail-over, a file whose events are mostly deleted is compacted', async () => {
+  await simulate(1, async (world) => {
     world.network.conditions.rechunkChance = 0
     const cluster = new UsersCluster(world, DATABASE, {
       cluster: { backend: DATABASE, fileCostMax: 2 ** 23 },
@@ -96,7 +96,8 @@ test('compression: after a fail-over, a file whose events are mostly deleted is 
     const names = [...world.bucket(DATABASE).objects.keys()]
     const left = names.filter((name) => name.startsWith('cluster/journals/0000000001/0000000000/'))
     ok(left.length <= 1, `${left.length} records are left`)
-  }))
+  })
+})
 
 const DAMAGES: Record<string, (blocks: Buffer) => Buffer> = {
   'has a changed byte': (blocks) => Buffer.from(blocks.with(blocks.length - 12, ~blocks.at(-12)!)),

@@ -58,7 +58,7 @@ export function journalSink({
       onDurable({ position: { file }, record, frames }) {
         let { bytes, cost } = sizes.get(file) ?? { bytes: 0, cost: 0 }
         for (const { frame } of frames) for (const block of frame.blocks) bytes += block.bytes.length
-        cost += costOf(journals.pace, record, frames.length)
+        cost += costOf(journals.pace, record.length, frames.length)
         sizes.set(file, { file, bytes, cost })
         for (const { frame } of frames) frame.durable(file)
       },
