@@ -282,8 +282,8 @@ export interface Connection {
   start(handler: ConnectionHandler): void
   /**
    * Queues bytes; those of one loop iteration are sent together. The buffer must not change until `release` is called,
-   * which happens exactly once: when the bytes are sent, or when the connection closes. Without `release` the buffer must never
-   * change again. Returns false if the caller should wait for `drain` before it writes more.
+   * which happens exactly once: when the bytes are sent, or when the connection closes. Writes are released in order, so a buffer
+   * without `release` must not change until a later one is released. Returns false if the caller should wait for `drain` before it writes more.
    */
   write(data: Uint8Array, release?: () => void): boolean
   /** Sends what is queued now, instead of at the end of this loop iteration. Absent where that would gain nothing. */

@@ -94,7 +94,9 @@ export class StreamWrites<T> {
     if (isAtomic(options)) return this.#writeAtomically(values, options)
     if (!writeQueue.hasKeys(stream)) return this.#push(values, options)
     // Other iterables can be consumed only once, so they may have any key.
-    const keys = isCollection(values) ? this.#pusher.keyHashesOf(values, options) : writeQueue.keysOf(stream)
+    const keys = isCollection(values)
+      ? this.#pusher.keyHashesOf(values, options)
+      : writeQueue.everyKeyOf(stream)
     if (!keys.some((key) => writeQueue.has(stream, key))) return this.#push(values, options)
     return this.#hold(values, options, { keys }, (all, kept) => this.#push(all, kept))
   }

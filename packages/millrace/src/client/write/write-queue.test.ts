@@ -135,6 +135,23 @@ test('write queue: a key keeps its call order through a preparation, atomic writ
   }
 })
 
+test('write queue: no key overtakes an iterator that waits for an atomic write', async () => {
+  await using store = await testStore()
+  const stream = store.stream<Item>('a/b', { key: ({ n }) => (n === 0 ? 'other' : 'one') })
+  await Promise.all([
+    stream.write({ n: 0 }, { idempotencyKey: 'first' }),
+    stream.writeAll([{ n: 1 }, { n: 2 }].values()),
+    stream.write({ n: 3 }),
+  ])
+  deepStrictEqual(await numbersOf(stream), [0, 1, 2, 3])
+})
+
+test('write queue: close() waits for an atomic write without a key', async () => {
+  const store = await testStore()
+  const written = store.stream<Item>('a/b', { key: null }).write({ n: 1 }, { idempotencyKey: 'first' })
+  await Promise.all([written, store.close()])
+})
+
 test(
   'prepareDecode: sees each batch first, and its failure skips no event',
   withClient(async ({ store }) => {

@@ -32,9 +32,11 @@ export interface QueuedWrite extends Wait {
 export class WriteQueue {
   /** For each order and key, a promise that resolves when its last write has left the queue. */
   readonly #last = new Map<Order, Map<number, Promise<void>>>()
+  /** Also counts the writes without a key. */
+  #length = 0
 
   get isEmpty(): boolean {
-    return this.#last.size === 0
+    return this.#length === 0
   }
 
   /** Whether a write must wait before it is encoded. This runs for every event. */
@@ -53,8 +55,9 @@ export class WriteQueue {
     return last !== undefined && last.size > (last.has(UNKNOWN_KEY) ? 1 : 0)
   }
 
-  keysOf(order: Order): readonly number[] {
-    return [...(this.#last.get(order)?.keys() ?? [])].filter((key) => key !== UNKNOWN_KEY)
+  /** The keys of a write that waits for all writes in the queue, and for which all later ones wait. */
+  everyKeyOf(order: Order): readonly number[] {
+    return [UNKNOWN_KEY, ...(this.#last.get(order)?.keys() ?? [])]
   }
 
   /**
@@ -87,7 +90,9 @@ export class WriteQueue {
     const left = deferred<void>()
     for (const key of keys) last.set(key, left.promise)
     if (last.size > 0) this.#last.set(order, last)
+    this.#length++
     return () => {
+      this.#length--
       for (const key of keys) if (last.get(key) === left.promise) last.delete(key)
       if (last.size === 0 && this.#last.get(order) === last) this.#last.delete(order)
       left.resolve()
