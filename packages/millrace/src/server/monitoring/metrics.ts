@@ -7,7 +7,7 @@ import { Series } from './series.ts'
 import type { Family } from './snapshot.ts'
 import { sourcesOf } from './sources.ts'
 import { METRICS } from './table.ts'
-import { Utilization } from './utilization.ts'
+import { Utilization, workOf } from './utilization.ts'
 import { VolumeWatch } from './volume-watch.ts'
 
 export class Metrics {
@@ -26,7 +26,10 @@ export class Metrics {
     const { host, store } = server
     this.#server = server
     this.#lags = new GroupLags(server)
-    this.#utilization = new Utilization(server.admission.tenants.capacity)
+    this.#utilization = new Utilization(
+      workOf(store.stats().log.frameBytes),
+      server.admission.tenants.capacity,
+    )
     this.#volume = new VolumeWatch({ clock: host.clock, disk: host.disk, directory: store.directory })
     this.#volumeMeasured = this.#volume.start()
   }

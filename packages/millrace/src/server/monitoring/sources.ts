@@ -19,7 +19,7 @@ import type { Requests, RouteCounts } from './requests.ts'
 import { type ScheduleFigures, scheduleFigures } from './schedules.ts'
 import { type Labeled, OTHER } from './series.ts'
 import { type StreamSize, type Survey, surveyOf } from './survey.ts'
-import type { Utilization } from './utilization.ts'
+import { type Utilization, workOf } from './utilization.ts'
 import type { Volume, VolumeWatch } from './volume-watch.ts'
 
 /** The protocol has no message for closing a writer, and its connection may be shared. So an idle writer counts as closed. */
@@ -80,10 +80,7 @@ export async function sourcesOf(parts: {
     archive: server.store.archive?.stats(),
     held: server.stats(),
     pools: server.admission.stats(),
-    utilization: parts.utilization.measure({
-      ...performance.eventLoopUtilization(),
-      bytes: store.log.frameBytes,
-    }),
+    utilization: parts.utilization.measure(workOf(store.log.frameBytes)),
     volume: parts.volume.volume,
     certificateExpiresMs: expiryOf(server),
     survey,
