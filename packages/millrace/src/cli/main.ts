@@ -12,7 +12,7 @@ const TUNE_AFTER_MS = 1000
 
 /** Resolves with the exit status. Never rejects. */
 export async function main(args: readonly string[]): Promise<number> {
-  const isServer = args[0] === 'serve' || args[0] === 'gateway'
+  const isServer = args[0] === 'serve' || args[0] === 'gateway' || args[0] === 'mesos'
   if (isServer) tuneCollector()
   else setTimeout(tuneCollector, TUNE_AFTER_MS).unref()
   const terminal = new Terminal(

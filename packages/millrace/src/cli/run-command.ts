@@ -103,6 +103,10 @@ export const COMMANDS: Readonly<Record<string, Readonly<Record<string, Entry>>>>
       summary: 'show the state of a cluster, or convert a store into one',
       load: async () => (await import('./commands/cluster/cluster.ts')).clusterCommand,
     },
+    mesos: {
+      summary: 'run a cluster on Apache Mesos, and scale it with its load',
+      load: async () => (await import('./commands/mesos/mesos.ts')).mesosCommand,
+    },
     site: {
       summary: 'add, list and remove the stores that this one can mirror',
       load: async () => (await import('./commands/mirror.ts')).siteCommand,

@@ -1,0 +1,297 @@
+/** All decisions of the scheduler. They depend only on their arguments, so tests need neither Mesos nor a clock. */
+import type { Saved } from './state-file.ts'
+import { type NodeSpec, type Offer, parseTaskId, taskOf } from './tasks.ts'
+
+/** After a node has started or ended, the loads of the others are still changing. */
+const SETTLE_MS = 25_000
+const SILENT_MS = 120_000
+/** Mesos can lose a call, and repeats none. */
+const REPEAT_MS = 10_000
+const BACKOFF_MS_MAX = 60_000
+/** A node may have failed because of its agent, so other agents get this head start. */
+const AVOID_MS = 10_000
+/** A node is removed only if the others would stay below this share of the target. */
+const SHRINK_SHARE = 0.75
+const REFUSE_SECONDS = 5
+/** An unreachable task may return. It is then adopted, and one node is too many. */
+const ENDED = /^TASK_(FINISHED|FAILED|KILLED|ERROR|LOST|DROPPED|GONE|GONE_BY_OPERATOR|UNKNOWN|UNREACHABLE)$/
+
+export interface Policy {
+  readonly node: NodeSpec
+  readonly min: number
+  readonly max: number
+  /** The mean utilization above which a node is added. */
+  readonly target: number
+  readonly upAfterMs: number
+  readonly downAfterMs: number
+}
+
+export interface Status {
+  readonly task_id: { readonly value: string }
+  readonly agent_id?: { readonly value: string }
+  readonly state: string
+  readonly message?: string
+  readonly uuid?: string
+}
+
+/** The answer of a node to a request for its metrics. */
+export type Reading =
+  | { readonly utilization: number; readonly containers: number }
+  | { readonly problem: string; readonly isSilent?: boolean }
+
+export type Event =
+  | { readonly kind: 'subscribed'; readonly framework: string }
+  | { readonly kind: 'offer'; readonly offer: Offer }
+  | { readonly kind: 'update'; readonly status: Status }
+  | { readonly kind: 'tick'; readonly readings: Readonly<Record<string, Reading>> }
+
+export type Action =
+  | { readonly call: string; readonly fields: object }
+  | { readonly log: string; readonly level: 'info' | 'warn'; readonly fields: object }
+
+export interface State {
+  readonly saved: Saved
+  /** The tasks that the master has not confirmed since the last subscription. */
+  readonly unconfirmed: Set<string>
+  /** By task, whether it has ever answered, and since when it counts as silent. */
+  readonly heard: Map<string, { atMs: number; hasAnswered: boolean }>
+  /** By agent or task, the last reason that was logged. A reason that lasts is logged once. */
+  readonly reported: Map<string, string>
+  isSuppressed: boolean
+  changedMs: number
+  repeatedMs: number
+  backoff: { failures: number; untilMs: number; agent?: string }
+  trend: { direction: number; sinceMs: number }
+}
+
+interface Step {
+  readonly policy: Policy
+  readonly state: State
+  readonly actions: Action[]
+  readonly nowMs: number
+}
+
+export function initialState(saved: Saved): State {
+  return {
+    saved,
+    unconfirmed: new Set(),
+    heard: new Map(),
+    reported: new Map(),
+    isSuppressed: true,
+    changedMs: 0,
+    repeatedMs: 0,
+    backoff: { failures: 0, untilMs: 0 },
+    trend: { direction: 0, sinceMs: 0 },
+  }
+}
+
+/** Save `state.saved` before any of the actions. `nowMs` is monotonic. */
+export function decide(
+  policy: Policy,
+  before: State,
+  event: Event,
+  nowMs: number,
+): Pick<Step, 'state' | 'actions'> {
+  const step: Step = { policy, state: structuredClone(before), actions: [], nowMs }
+  if (event.kind === 'subscribed') onSubscribed(step, event.framework)
+  else if (event.kind === 'offer') onOffer(step, event.offer)
+  else if (event.kind === 'update') onUpdate(step, event.status)
+  else onTick(step, event.readings)
+  const { state, actions } = step
+  if (needsNode(step) === state.isSuppressed) {
+    state.isSuppressed = !state.isSuppressed
+    const reason = `${stayingOf(state).length} of ${state.saved.wanted} nodes are launched`
+    log(step, state.isSuppressed ? 'suppressing offers' : 'reviving offers', { reason })
+    call(step, state.isSuppressed ? 'SUPPRESS' : 'REVIVE')
+  }
+  return { state, actions }
+}
+
+/** The tasks that are not being removed, oldest first. */
+export function stayingOf({ saved: { tasks } }: State): string[] {
+  const ids = Object.keys(tasks).filter((id) => !tasks[id]!.isLeaving)
+  return ids.toSorted((one, other) => parseTaskId(one)!.number - parseTaskId(other)!.number)
+}
+
+function needsNode({ state, nowMs }: Step): boolean {
+  const isMissing = stayingOf(state).length < state.saved.wanted
+  return isMissing && state.unconfirmed.size === 0 && nowMs >= state.backoff.untilMs
+}
+
+function onSubscribed(step: Step, framework: string): void {
+  const { policy, state, nowMs } = step
+  const { saved } = state
+  saved.framework = framework
+  saved.wanted = Math.min(policy.max, Math.max(policy.min, saved.wanted))
+  for (const id of Object.keys(saved.tasks)) state.unconfirmed.add(id)
+  // The scheduler may have been cut off from the nodes too.
+  for (const heard of state.heard.values()) heard.atMs = nowMs
+  state.isSuppressed = true
+  state.changedMs = nowMs
+  log(step, 'subscribed', { framework, reason: `the state file has ${state.unconfirmed.size} tasks` })
+  repeatCalls(step)
+  // An empty list asks for all tasks that the master knows.
+  call(step, 'RECONCILE', { reconcile: { tasks: [] } })
+}
+
+function onOffer(step: Step, offer: Offer): void {
+  const { policy, state, nowMs } = step
+  const { saved } = state
+  const agent = offer.agent_id.value
+  const answer = { offer_ids: [offer.id], filters: { refuse_seconds: REFUSE_SECONDS } }
+  const task = objectionTo(step, offer) ?? taskOf(policy.node, offer, saved.launches + 1)
+  if (typeof task === 'string') {
+    if (needsNode(step)) warnOnce(step, agent, 'declined', { agent, reason: `${offer.hostname}: ${task}` })
+    return call(step, 'DECLINE', { decline: answer })
+  }
+  const reason = `${stayingOf(state).length} of ${saved.wanted} nodes are launched`
+  saved.launches++
+  saved.tasks[task.id] = { agent, state: 'TASK_STAGING', isLeaving: false }
+  state.changedMs = nowMs
+  state.reported.clear()
+  log(step, 'launching', { task: task.id, agent, reason })
+  const operations = [{ type: 'LAUNCH', launch: { task_infos: [task.info] } }]
+  call(step, 'ACCEPT', { accept: { ...answer, operations } })
+}
+
+function objectionTo(step: Step, offer: Offer): string | undefined {
+  const { saved, backoff } = step.state
+  const agent = offer.agent_id.value
+  if (!needsNode(step)) return 'no node is needed'
+  if (Object.values(saved.tasks).some((task) => task.agent === agent)) return 'it has a node already'
+  if (offer.unavailability !== undefined) return 'it is due for maintenance'
+  if (agent === backoff.agent && step.nowMs < backoff.untilMs + AVOID_MS)
+    return 'a node has just failed on it'
+  return undefined
+}
+
+function onUpdate(step: Step, status: Status): void {
+  const { state, nowMs } = step
+  const { saved } = state
+  const { task_id, agent_id, uuid } = status
+  const id = task_id.value
+  // The master's own updates, such as answers to RECONCILE, have no uuid.
+  if (uuid !== undefined) call(step, 'ACKNOWLEDGE', { acknowledge: { agent_id, task_id, uuid } })
+  state.unconfirmed.delete(id)
+  const [known, parsed, hasEnded] = [saved.tasks[id], parseTaskId(id), ENDED.test(status.state)]
+  if (parsed === undefined || known?.state === status.state) return
+  const hasFailed = hasEnded && known?.isLeaving === false
+  log(
+    step,
+    'task changed',
+    { task: id, state: status.state, reason: status.message },
+    hasFailed ? 'warn' : 'info',
+  )
+  state.changedMs = nowMs
+  if (!hasEnded) {
+    // An operator can drain an agent too. The replacement then starts at once.
+    const isLeaving = known?.isLeaving === true || status.state === 'TASK_KILLING'
+    saved.tasks[id] = { agent: known?.agent ?? agent_id!.value, state: status.state, isLeaving }
+    saved.launches = Math.max(saved.launches, parsed.number)
+    return
+  }
+  delete saved.tasks[id]
+  state.heard.delete(id)
+  if (!hasFailed) return
+  const { failures } = state.backoff
+  const delayMs = Math.min(BACKOFF_MS_MAX, 1000 * (2 ** failures - 1))
+  state.backoff = { failures: failures + 1, untilMs: nowMs + delayMs, agent: known.agent }
+}
+
+function onTick(step: Step, readings: Readonly<Record<string, Reading>>): void {
+  const { state, nowMs } = step
+  if (nowMs - state.repeatedMs >= REPEAT_MS) repeatCalls(step)
+  const nodes = stayingOf(state)
+  if (state.unconfirmed.size > 0 || nodes.some((id) => readings[id] === undefined)) return
+  const loads = []
+  for (const id of nodes) {
+    const reading = readings[id]!
+    const hasAnswered = !('problem' in reading && reading.isSilent === true)
+    if (hasAnswered || !state.heard.has(id)) state.heard.set(id, { atMs: nowMs, hasAnswered })
+    if (!('problem' in reading)) loads.push(reading)
+    if (!('problem' in reading)) state.reported.delete(id)
+    else if (nowMs - state.changedMs >= SETTLE_MS)
+      warnOnce(step, id, 'not scaling', { task: id, reason: reading.problem })
+  }
+  removeSilent(step, nodes)
+  const isSteady = loads.length > 0 && loads.length === Object.keys(state.saved.tasks).length
+  if (isSteady && nowMs - state.changedMs >= SETTLE_MS) scale(step, nodes, loads)
+  else state.trend = { direction: 0, sinceMs: nowMs }
+}
+
+/** If no node answers, the fault may be the scheduler's own, such as a firewall. It must not kill a healthy cluster then. */
+function removeSilent(step: Step, nodes: readonly string[]): void {
+  const { heard } = step.state
+  const isReachable = (id: string): boolean =>
+    heard.get(id)!.hasAnswered && (nodes.length === 1 || heard.get(id)!.atMs === step.nowMs)
+  if (!nodes.some(isReachable)) for (const one of heard.values()) one.atMs = step.nowMs
+  const silent = nodes.find((id) => step.nowMs - heard.get(id)!.atMs >= SILENT_MS)
+  if (silent !== undefined) remove(step, silent, `it has not answered for ${SILENT_MS / 1000} s`)
+}
+
+function scale(
+  step: Step,
+  nodes: readonly string[],
+  loads: readonly { utilization: number; containers: number }[],
+): void {
+  const { policy, state, nowMs } = step
+  const { saved } = state
+  state.backoff.failures = 0
+  if (nodes.length > saved.wanted)
+    return remove(step, nodes.at(-1)!, `one node too many, since ${saved.wanted} are wanted`)
+  const sum = loads.reduce((total, { utilization }) => total + utilization, 0)
+  const isLow = sum < SHRINK_SHARE * policy.target * (nodes.length - 1)
+  const direction = sum > policy.target * nodes.length ? 1 : isLow ? -1 : 0
+  if (direction !== state.trend.direction) state.trend = { direction, sinceMs: nowMs }
+  const isDue = nowMs - state.trend.sinceMs >= (direction > 0 ? policy.upAfterMs : policy.downAfterMs)
+  // A node without a container would have nothing to do.
+  const max = Math.min(policy.max, loads[0]!.containers)
+  // This counts from the nodes that run, so a wish for which no offer came ends with its load.
+  const wanted = Math.max(policy.min, Math.min(max, nodes.length + (isDue ? direction : 0)))
+  if (wanted === saved.wanted || (wanted < saved.wanted && direction > 0)) return
+  const mean = `the mean utilization is ${(sum / nodes.length).toFixed(2)}`
+  log(step, 'scaling', { from: saved.wanted, to: wanted, reason: `${mean}, and ${wanted} nodes are wanted` })
+  saved.wanted = wanted
+  if (wanted < nodes.length) remove(step, nodes.at(-1)!, `the load is low: ${mean}`)
+}
+
+function remove(step: Step, id: string, reason: string): void {
+  step.state.saved.tasks[id]!.isLeaving = true
+  step.state.changedMs = step.nowMs
+  log(step, 'removing', { task: id, reason })
+  call(step, 'KILL', { kill: idsOf(step, id) })
+}
+
+function repeatCalls(step: Step): void {
+  const { saved, unconfirmed } = step.state
+  const ids = Object.keys(saved.tasks)
+  const unsure = ids.filter((id) => unconfirmed.has(id) || saved.tasks[id]!.state === 'TASK_STAGING')
+  if (unsure.length > 0)
+    call(step, 'RECONCILE', { reconcile: { tasks: unsure.map((id) => idsOf(step, id)) } })
+  for (const [id, { isLeaving, state }] of Object.entries(saved.tasks))
+    if (isLeaving && state !== 'TASK_KILLING') call(step, 'KILL', { kill: idsOf(step, id) })
+  step.state.repeatedMs = step.nowMs
+}
+
+function idsOf({ state }: Step, id: string): object {
+  return { task_id: { value: id }, agent_id: { value: state.saved.tasks[id]!.agent } }
+}
+
+function call({ actions }: Step, type: string, fields: object = {}): void {
+  actions.push({ call: type, fields })
+}
+
+function log({ actions }: Step, message: string, fields: object, level: 'info' | 'warn' = 'info'): void {
+  actions.push({ log: message, level, fields })
+}
+
+function warnOnce(
+  step: Step,
+  subject: string,
+  message: string,
+  fields: Record<string, string> & { reason: string },
+): void {
+  const { reported } = step.state
+  if (reported.get(subject) !== fields.reason) log(step, message, fields, 'warn')
+  reported.set(subject, fields.reason)
+}
