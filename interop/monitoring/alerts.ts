@@ -148,7 +148,6 @@ const PROBLEMS: Readonly<Record<string, Series>> = {
   MillraceMirrorLagging: { millrace_mirror_failing: '0x60', millrace_mirror_lag_seconds: '0+10x60' },
   MillraceSplitRefused: { 'millrace_stream_problem{problem="split-refused"}': '1x60' },
   MillraceHotKey: { 'millrace_stream_problem{problem="hot-key"}': '1x60' },
-  MillraceScheduleOverdue: { 'millrace_schedule_overdue_seconds{scope="shop",stream="reports"}': '0+60x60' },
   MillraceGroupLagging: { millrace_group_lag_seconds: '0+60x60' },
   // The group moves to another node.
   MillraceWatermarkStalled: {
@@ -164,6 +163,7 @@ const PROBLEMS: Readonly<Record<string, Series>> = {
   MillraceKafkaGroupLagging: { 'millrace_kafka_group_lag_seconds{topic="orders",group="billing"}': '600x60' },
   MillraceQueueLagging: { millrace_queue_lag_seconds: '0+60x60' },
   MillraceQueueJobsFailed: { millrace_queue_failed_jobs: '1x60' },
+  MillraceScheduleOverdue: { 'millrace_schedule_overdue_seconds{scope="shop",stream="reports"}': '0+60x60' },
   MillraceQueueJobsLost: { 'millrace_queue_lost_jobs{instance="a"}': '7x50 0x3 1x6' },
   MillraceProcessConflicts: { millrace_process_conflicts_total: '0+200x60' },
   MillraceQuotaExceeded: { millrace_scope_used: '101x60' },
