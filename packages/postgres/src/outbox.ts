@@ -242,13 +242,16 @@ async function nameRefused(
   rows: readonly Row[],
   wait: Wait,
 ): Promise<void> {
+  // Not `await using`, which Node 22 cannot parse.
+  const trial = await stream.transaction(wait)
   try {
-    await using trial = await stream.transaction(wait)
     await Promise.all(rows.map((row) => trial.write(row.event!, { ...optionsOf(row), ...wait })))
     return
   } catch (error) {
     if (!REFUSALS.has(codeOf(error))) throw error
     if (rows.length === 1) throw await refusal(outbox, rows[0]!, codeOf(error)!, (error as Error).message)
+  } finally {
+    await trial[Symbol.asyncDispose]()
   }
   await nameRefused(outbox, stream, rows.slice(0, rows.length >> 1), wait)
   await nameRefused(outbox, stream, rows.slice(rows.length >> 1), wait)
