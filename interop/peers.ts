@@ -21,6 +21,7 @@ import {
   needKcat,
 } from './kafka/clients.ts'
 import { needKubernetes } from './kubernetes/programs.ts'
+import { needMesos } from './mesos/mesos.ts'
 import { needApicurio, needJq, needKafkaBroker } from './migration/source.ts'
 import { needCollector, needPromtool, needStatsdExporter } from './monitoring/programs.ts'
 import { needNginx } from './nginx/nginx.ts'
@@ -69,6 +70,7 @@ const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Prom
   kubernetes: { needs: 'micromamba, apt-get', install: needKubernetes },
   libnfs: { needs: 'apt-get', install: needLibnfs },
   linux: { needs: 'apt-get on x86-64, for QEMU and a kernel', install: needLinux },
+  mesos: { needs: 'micromamba and apt-get, on x86-64 with Debian 12', install: needMesos },
   minio: { needs: 'micromamba, or minio and mc on the PATH', install: () => needMinio().then(needMc) },
   nats: { needs: 'Go 1.26, or nats-server 2.15 on the PATH', install: needNats },
   nftables: { needs: 'apt-get, or nft and ip on the PATH', install: needNetworkTools },

@@ -26,6 +26,7 @@ export type PeerName =
   | 'kubernetes'
   | 'libnfs'
   | 'linux'
+  | 'mesos'
   | 'minio'
   | 'nats'
   | 'nftables'

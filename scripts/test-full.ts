@@ -195,6 +195,11 @@ const PARTS: Readonly<Record<string, Part>> = {
     peers: ['kubernetes', 'minio', 'pravega-java'],
     steps: [['interop/kubernetes/run.ts']],
   },
+  mesos: {
+    about: 'millrace mesos on a real Mesos: scaling under three clients, kills of every part, and bad input',
+    peers: ['mesos', 'postgresql', 'pravega-java'],
+    steps: [['interop/mesos/run.ts']],
+  },
   migration: {
     about: 'the guide for moving from Kafka, with a real broker, MirrorMaker 2 and a registry, under load',
     peers: ['apicurio', 'jq', 'kafka-broker', 'kafka-connect', 'kafka-java'],
