@@ -28,8 +28,9 @@ export async function post(
   const response = await send(url, { ...options, method: 'POST', headers }, JSON.stringify(body))
   const status = response.statusCode!
   if (status < 300) return { response, url }
-  const problem =
-    `${url.origin} answered ${body.type} with ${status} ${(await text(response)).slice(0, 300)}`.trim()
+  // Mesos can repeat the status, and end with a full stop: "401 Unauthorized."
+  const said = (await text(response)).slice(0, 300).replaceAll(/^\d{3} |\.\s*$/g, '')
+  const problem = `${url.origin} answered ${body.type} with ${status} ${said}`.trim()
   // The location has no scheme, and older masters leave out the path.
   if (status === 307 && redirects < REDIRECTS_MAX)
     return post(new URL(url.pathname, new URL(response.headers.location!, url)), body, options, redirects + 1)

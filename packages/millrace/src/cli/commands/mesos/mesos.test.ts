@@ -80,11 +80,13 @@ test('mesos: a teardown keeps the state file if the master is unreachable or ref
     match(unreachable.stderr, /Cannot reach a master: .*127\.0\.0\.1:1/)
     strictEqual(unreachable.status, 3)
 
-    await using master = createServer((_request, response) => response.writeHead(401).end())
+    await using master = createServer((_request, response) =>
+      response.writeHead(401).end('401 Unauthorized.'),
+    )
     await once(master.listen(0, '127.0.0.1'), 'listening')
     const masters = `127.0.0.1:1,127.0.0.1:${(master.address() as AddressInfo).port}`
     const refused = await mesos(state, `--teardown -- --cluster ${CLUSTER}`, masters)
-    match(refused.stderr, /answered SUBSCRIBE with 401\. Pass --login-file/)
+    match(refused.stderr, /answered SUBSCRIBE with 401 Unauthorized\. Pass --login-file/)
     strictEqual(refused.status, 1)
     ok(existsSync(state))
   }))
