@@ -82,10 +82,15 @@ export class Scheduler {
     // A framework whose id could not be saved would stay registered.
     writeState(statePath, this.#state.saved)
     for (let nth = 0; !signal.aborted; nth++) {
-      await this.#follow(masters[nth % masters.length]!).catch((error: Error) => {
+      const master = masters[nth % masters.length]!
+      await this.#follow(master).catch((error: Error) => {
         if (error instanceof CommandError) throw error
         if (!signal.aborted)
-          log('warn', { reason: `${error.message}. The nodes keep running` }, 'disconnected')
+          log(
+            'warn',
+            { reason: `${master.origin}: ${error.message}. The nodes keep running` },
+            'disconnected',
+          )
       })
       await pause(clock, TICK_MS, signal)
     }
@@ -129,7 +134,7 @@ export class Scheduler {
         for (const offer of offers?.offers ?? []) await handle({ kind: 'offer', offer })
         if (update !== undefined) await handle({ kind: 'update', status: update.status })
       }
-      throw new Error(`${master.origin} has closed the connection`)
+      throw new Error('It has closed the connection')
     } finally {
       // After a lost call, a new subscription gets new offers, and reconciles.
       ended.abort()
