@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { existsSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -118,7 +118,7 @@ async function meetBadInput(scene: Scene): Promise<void> {
   await until('the node has ended', () => mesos.pidWith('--node-name') === undefined, PATIENCE)
   await until('no processor is held', async () => (await mesos.metric('master/cpus_used')) === 0, PATIENCE)
   assert.deepEqual(await scene.tasks(), [])
-  assert.equal(existsSync(scene.stateFile), false)
+  await assertEnds(scene.startScheduler({}), 1, /was torn down/)
 }
 
 async function growByCpu(scene: Scene): Promise<void> {

@@ -77,6 +77,7 @@ test("misplaced secrets: every flag and variable for a path refuses a file's con
   for (const [name, entry] of Object.values(COMMANDS).flatMap((group) => Object.entries(group)))
     for (const [verb, words] of verbsOf((await entry.load())({} as Terminal), [name])) {
       const args = [...words, ...verb.registeredArguments.filter(({ required }) => required).map(() => 'a')]
+      for (const { mandatory, long } of verb.options) if (mandatory) args.push(long!, 'a')
       for (const { flags, long, envVar } of verb.options) {
         if (!/<(dir|file)>/i.test(flags) || seen.has(`${long} ${envVar}`)) continue
         seen.add(`${long} ${envVar}`)

@@ -26,7 +26,7 @@ const POLICY: Policy = {
   upAfterMs: 30_000,
   downAfterMs: 300_000,
 }
-const SILENT: Reading = { problem: 'no answer', isSilent: true }
+const SILENT: Reading = { problem: 'no answer' }
 
 function offerOf(agent: string, more: Partial<Offer> = {}): Offer {
   const scalars = Object.entries({ cpus: 2, mem: 2048, disk: 4096 }).map(([name, value]) => ({
@@ -171,7 +171,7 @@ test('mesos: the cluster grows neither beyond --max nor beyond its containers, n
   deepStrictEqual(Scene.on('abc').run(100, 1), [])
   deepStrictEqual(Scene.on('abcd', { max: 9 }).run(100, 1), [])
   const scene = Scene.on('ab')
-  deepStrictEqual(scene.run(200, 1.5, { problem: 'not ready' }), [])
+  deepStrictEqual(scene.run(100, 1.5, { problem: 'not ready' }), [])
   deepStrictEqual(scene.reasonsOf('not scaling'), ['not ready'])
 })
 
@@ -237,18 +237,68 @@ test('mesos: when an unreachable node returns after its replacement, one node is
   scene.update('node-1_a_31001', 'TASK_UNREACHABLE')
   scene.offer('b')
   for (const id of ['node-2_b_31001', 'node-1_a_31001']) scene.update(id, 'TASK_RUNNING')
-  deepStrictEqual([scene.run(25, 0.5), scene.nodes], [['KILL'], ['node-1_a_31001']])
+  deepStrictEqual([scene.run(25, 0.3), scene.nodes], [['KILL'], ['node-1_a_31001']])
 })
 
-test('mesos: a node that is silent for two minutes is replaced, unless the scheduler reaches none', () => {
-  for (const agents of ['a', 'ab']) {
-    const scene = Scene.on(agents)
-    deepStrictEqual([...scene.run(1, 0.5), ...scene.run(119, SILENT, 0.5)], [])
-    deepStrictEqual(scene.run(1, SILENT, 0.5), ['KILL', 'REVIVE'])
-  }
+test('mesos: nodes beyond the wanted number stay if their load needs them, but only up to --max', () => {
+  const scene = new Scene()
+  for (const id of ['node-1_a_1', 'node-2_b_1', 'node-3_c_1']) scene.update(id, 'TASK_RUNNING')
+  deepStrictEqual([scene.run(100, 0.5), scene.state.saved.wanted], [[], 3])
+  scene.update('node-4_d_1', 'TASK_RUNNING')
+  deepStrictEqual(scene.run(25, 0.9), ['KILL'])
+  strictEqual(new Scene({ max: 2 }, scene.state.saved).state.saved.wanted, 2)
+})
+
+test('mesos: a node that is not ready for two minutes is replaced, unless none is ready', () => {
+  const scene = Scene.on('ab')
+  deepStrictEqual([...scene.run(1, 0.5), ...scene.run(119, SILENT, 0.5)], [])
+  deepStrictEqual(scene.run(1, SILENT, 0.5), ['KILL', 'REVIVE'])
   const cutOff = Scene.on('ab')
-  cutOff.run(1, 0.5)
-  deepStrictEqual([cutOff.run(300, SILENT), Scene.on('a').run(300, SILENT)], [[], []])
+  deepStrictEqual([...cutOff.run(1, 0.5), ...cutOff.run(300, SILENT)], [])
   deepStrictEqual(cutOff.run(5, 0.5, SILENT), [], 'The other node has two minutes from now')
   strictEqual(cutOff.reasonsOf('not scaling').length, 2)
+})
+
+test('mesos: the time without a master does not count against a node', () => {
+  const scene = Scene.on('ab')
+  scene.run(1, 0.5)
+  scene.send({ kind: 'subscribed', framework: 'f' })
+  scene.run(600, 0.5)
+  for (const id of scene.nodes) scene.update(id, 'TASK_RUNNING')
+  deepStrictEqual(scene.run(5, SILENT, 0.5), [])
+})
+
+test('mesos: the delay of a node that keeps failing grows although the others are healthy', () => {
+  const scene = Scene.on('a', { min: 2 })
+  for (const [nth, seconds] of [0, 1, 3, 7, 15, 31, 60, 60].entries()) {
+    scene.offer(`agent${nth}`)
+    scene.update(scene.nodes[1]!, 'TASK_FAILED')
+    strictEqual(scene.state.backoff.untilMs - scene.nowMs, 1000 * seconds)
+    scene.run(seconds, 0.5)
+  }
+})
+
+test('mesos: a node that is removed while it starts stays removed', () => {
+  const tasks = { 'node-1_a_31001': { agent: 'a', state: 'TASK_STAGING', isLeaving: true } }
+  const scene = new Scene({}, { cluster: 'x', wanted: 1, launches: 1, tasks })
+  scene.update('node-1_a_31001', 'TASK_RUNNING')
+  deepStrictEqual(scene.nodes, [])
+})
+
+test('mesos: a tick that began before a launch is skipped', () => {
+  const scene = new Scene()
+  scene.offer('a')
+  deepStrictEqual(scene.send({ kind: 'tick', readings: {} }), [])
+})
+
+test('mesos: a high load does not cancel the replacement of a node', () => {
+  const scene = Scene.on('abc')
+  scene.update(scene.nodes[2]!, 'TASK_FAILED')
+  deepStrictEqual(scene.run(40, 0.9), [])
+})
+
+test('mesos: a volume does not count as room for the sandbox', () => {
+  const { resources } = offerOf('')
+  const volume = { ...resources![2]!, disk: {} }
+  deepStrictEqual(new Scene().offer('a', { resources: resources!.with(2, volume) }), ['DECLINE'])
 })

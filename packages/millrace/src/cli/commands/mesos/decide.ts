@@ -4,7 +4,7 @@ import { type NodeSpec, type Offer, parseTaskId, taskOf } from './tasks.ts'
 
 /** After a node has started or ended, the loads of the others are still changing. */
 const SETTLE_MS = 25_000
-const SILENT_MS = 120_000
+const UNREADY_MS = 120_000
 /** Mesos can lose a call, and repeats none. */
 const REPEAT_MS = 10_000
 const BACKOFF_MS_MAX = 60_000
@@ -13,7 +13,7 @@ const AVOID_MS = 10_000
 /** A node is removed only if the others would stay below this share of the target. */
 const SHRINK_SHARE = 0.75
 const REFUSE_SECONDS = 5
-/** An unreachable task may return. It is then adopted, and one node is too many. */
+/** An unreachable task may return. It is then adopted, and one node leaves unless the load needs it. */
 const ENDED = /^TASK_(FINISHED|FAILED|KILLED|ERROR|LOST|DROPPED|GONE|GONE_BY_OPERATOR|UNKNOWN|UNREACHABLE)$/
 
 export interface Policy {
@@ -35,9 +35,12 @@ export interface Status {
 }
 
 /** The answer of a node to a request for its metrics. */
-export type Reading =
-  | { readonly utilization: number; readonly containers: number }
-  | { readonly problem: string; readonly isSilent?: boolean }
+export type Reading = Load | { readonly problem: string }
+
+interface Load {
+  readonly utilization: number
+  readonly containers: number
+}
 
 export type Event =
   | { readonly kind: 'subscribed'; readonly framework: string }
@@ -53,8 +56,8 @@ export interface State {
   readonly saved: Saved
   /** The tasks that the master has not confirmed since the last subscription. */
   readonly unconfirmed: Set<string>
-  /** By task, whether it has ever answered, and since when it counts as silent. */
-  readonly heard: Map<string, { atMs: number; hasAnswered: boolean }>
+  /** By task, when it was last ready, or had an excuse. */
+  readonly readyMs: Map<string, number>
   /** By agent or task, the last reason that was logged. A reason that lasts is logged once. */
   readonly reported: Map<string, string>
   isSuppressed: boolean
@@ -75,7 +78,7 @@ export function initialState(saved: Saved): State {
   return {
     saved,
     unconfirmed: new Set(),
-    heard: new Map(),
+    readyMs: new Map(),
     reported: new Map(),
     isSuppressed: true,
     changedMs: 0,
@@ -125,7 +128,7 @@ function onSubscribed(step: Step, framework: string): void {
   saved.wanted = Math.min(policy.max, Math.max(policy.min, saved.wanted))
   for (const id of Object.keys(saved.tasks)) state.unconfirmed.add(id)
   // The scheduler may have been cut off from the nodes too.
-  for (const heard of state.heard.values()) heard.atMs = nowMs
+  state.readyMs.clear()
   state.isSuppressed = true
   state.changedMs = nowMs
   log(step, 'subscribed', { framework, reason: `the state file has ${state.unconfirmed.size} tasks` })
@@ -176,12 +179,9 @@ function onUpdate(step: Step, status: Status): void {
   const [known, parsed, hasEnded] = [saved.tasks[id], parseTaskId(id), ENDED.test(status.state)]
   if (parsed === undefined || known?.state === status.state) return
   const hasFailed = hasEnded && known?.isLeaving === false
-  log(
-    step,
-    'task changed',
-    { task: id, state: status.state, reason: status.message },
-    hasFailed ? 'warn' : 'info',
-  )
+  const hint = status.state === 'TASK_FAILED' ? `. The file stderr in the task's sandbox has its log` : ''
+  const reason = status.message && `${status.message}${hint}`
+  log(step, 'task changed', { task: id, state: status.state, reason }, hasFailed ? 'warn' : 'info')
   state.changedMs = nowMs
   if (!hasEnded) {
     // An operator can drain an agent too. The replacement then starts at once.
@@ -191,7 +191,7 @@ function onUpdate(step: Step, status: Status): void {
     return
   }
   delete saved.tasks[id]
-  state.heard.delete(id)
+  state.readyMs.delete(id)
   if (!hasFailed) return
   const { failures } = state.backoff
   const delayMs = Math.min(BACKOFF_MS_MAX, 1000 * (2 ** failures - 1))
@@ -203,49 +203,36 @@ function onTick(step: Step, readings: Readonly<Record<string, Reading>>): void {
   if (nowMs - state.repeatedMs >= REPEAT_MS) repeatCalls(step)
   const nodes = stayingOf(state)
   if (state.unconfirmed.size > 0 || nodes.some((id) => readings[id] === undefined)) return
-  const loads = []
+  const loads = nodes.flatMap((id) => ('problem' in readings[id]! ? [] : readings[id]!))
+  const isSettled = nowMs - state.changedMs >= SETTLE_MS
   for (const id of nodes) {
     const reading = readings[id]!
-    const hasAnswered = !('problem' in reading && reading.isSilent === true)
-    if (hasAnswered || !state.heard.has(id)) state.heard.set(id, { atMs: nowMs, hasAnswered })
-    if (!('problem' in reading)) loads.push(reading)
+    // If no node is ready, the fault may be the database's or the scheduler's own. A replacement would not help.
+    if (!('problem' in reading) || loads.length === 0 || !state.readyMs.has(id)) state.readyMs.set(id, nowMs)
     if (!('problem' in reading)) state.reported.delete(id)
-    else if (nowMs - state.changedMs >= SETTLE_MS)
-      warnOnce(step, id, 'not scaling', { task: id, reason: reading.problem })
+    else if (nowMs - state.readyMs.get(id)! >= UNREADY_MS)
+      return remove(step, id, `it has not been ready for ${UNREADY_MS / 1000} s: ${reading.problem}`)
+    else if (isSettled) warnOnce(step, id, 'not scaling', { task: id, reason: reading.problem })
   }
-  removeSilent(step, nodes)
-  const isSteady = loads.length > 0 && loads.length === Object.keys(state.saved.tasks).length
-  if (isSteady && nowMs - state.changedMs >= SETTLE_MS) scale(step, nodes, loads)
+  if (isSettled && loads.length > 0 && loads.length === Object.keys(state.saved.tasks).length)
+    scale(step, nodes, loads)
   else state.trend = { direction: 0, sinceMs: nowMs }
 }
 
-/** If no node answers, the fault may be the scheduler's own, such as a firewall. It must not kill a healthy cluster then. */
-function removeSilent(step: Step, nodes: readonly string[]): void {
-  const { heard } = step.state
-  const isReachable = (id: string): boolean =>
-    heard.get(id)!.hasAnswered && (nodes.length === 1 || heard.get(id)!.atMs === step.nowMs)
-  if (!nodes.some(isReachable)) for (const one of heard.values()) one.atMs = step.nowMs
-  const silent = nodes.find((id) => step.nowMs - heard.get(id)!.atMs >= SILENT_MS)
-  if (silent !== undefined) remove(step, silent, `it has not answered for ${SILENT_MS / 1000} s`)
-}
-
-function scale(
-  step: Step,
-  nodes: readonly string[],
-  loads: readonly { utilization: number; containers: number }[],
-): void {
+function scale(step: Step, nodes: readonly string[], loads: readonly Load[]): void {
   const { policy, state, nowMs } = step
   const { saved } = state
-  state.backoff.failures = 0
-  if (nodes.length > saved.wanted)
-    return remove(step, nodes.at(-1)!, `one node too many, since ${saved.wanted} are wanted`)
+  if (nodes.length >= saved.wanted) state.backoff.failures = 0
+  // A node without a container would have nothing to do.
+  const max = Math.min(policy.max, loads[0]!.containers)
   const sum = loads.reduce((total, { utilization }) => total + utilization, 0)
-  const isLow = sum < SHRINK_SHARE * policy.target * (nodes.length - 1)
+  const othersMean = sum / (nodes.length - 1)
+  if (nodes.length > saved.wanted && (nodes.length > max || othersMean <= policy.target))
+    return remove(step, nodes.at(-1)!, `one node too many, since ${saved.wanted} are wanted`)
+  const isLow = othersMean < SHRINK_SHARE * policy.target
   const direction = sum > policy.target * nodes.length ? 1 : isLow ? -1 : 0
   if (direction !== state.trend.direction) state.trend = { direction, sinceMs: nowMs }
   const isDue = nowMs - state.trend.sinceMs >= (direction > 0 ? policy.upAfterMs : policy.downAfterMs)
-  // A node without a container would have nothing to do.
-  const max = Math.min(policy.max, loads[0]!.containers)
   // This counts from the nodes that run, so a wish for which no offer came ends with its load.
   const wanted = Math.max(policy.min, Math.min(max, nodes.length + (isDue ? direction : 0)))
   if (wanted === saved.wanted || (wanted < saved.wanted && direction > 0)) return

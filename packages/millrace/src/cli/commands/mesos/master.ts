@@ -14,8 +14,6 @@ const REFUSALS: Readonly<Record<number, string>> = {
   401: 'Pass --login-file, with a line PRINCIPAL:SECRET that the master knows',
   403: "Check that the master's ACLs allow this principal to use --role",
 }
-/** These errors come from the network. Any other, such as a bad certificate, shows that a node is there. */
-const SILENCES = /^(ABORT_ERR|ECONNREFUSED|ECONNRESET|ETIMEDOUT|EHOSTUNREACH|ENETUNREACH)$/
 
 /** Follows redirects to the leading master. Rejects unless the status is 2xx; with `CommandError` if SUBSCRIBE is refused. */
 export async function post(
@@ -69,8 +67,10 @@ export async function readMetrics(url: URL, options: RequestOptions): Promise<Re
     if (gauge('cluster_ready') !== 1) return { problem: `${url.host} is not ready` }
     return { utilization: gauge('utilization'), containers: gauge('cluster_containers_max') }
   } catch (error) {
-    const { code = '', message } = error as NodeJS.ErrnoException
-    return { problem: `Cannot read ${url.href}: ${message}`, isSilent: SILENCES.test(code) }
+    const { code, message } = error as NodeJS.ErrnoException
+    const hint =
+      code === 'ECONNRESET' && url.protocol === 'http:' ? '. If the nodes use TLS, pass --tls-ca' : ''
+    return { problem: `Cannot read ${url.href}: ${message}${hint}` }
   }
 }
 

@@ -1,5 +1,5 @@
 /** What the command does before a master has accepted it. The part `mesos` of the full tests has the rest. */
-import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, match, strictEqual } from 'node:assert/strict'
 import { once } from 'node:events'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
@@ -9,9 +9,9 @@ import { Readable } from 'node:stream'
 import { test } from 'node:test'
 import { millrace } from '../../../test-support/harness/command-line.ts'
 import { inDirectory } from '../../../test-support/harness/directories.ts'
-import { recordsOf } from './master.ts'
+import { readMetrics, recordsOf } from './master.ts'
 
-const CLUSTER = 'postgres://millrace@db/millrace'
+const CLUSTER = 'postgres://millrace@db/millrace?sslmode=verify-full'
 const SAVED = { cluster: CLUSTER, framework: 'f', wanted: 1, launches: 0, tasks: {} }
 
 function mesos(state: string, flags: string, master = 'http://127.0.0.1:1') {
@@ -35,6 +35,18 @@ test('mesos: records are read wherever their chunks end', async () => {
   }
 })
 
+test('mesos: only a ready node has a load', async () => {
+  await using node = createServer(({ url }, response) =>
+    response.end(
+      `millrace_cluster_ready ${url!.slice(1)}\nmillrace_utilization 0.5\nmillrace_cluster_containers_max 16\n`,
+    ),
+  )
+  await once(node.listen(0, '127.0.0.1'), 'listening')
+  const host = `127.0.0.1:${(node.address() as AddressInfo).port}`
+  deepStrictEqual(await readMetrics(new URL(`http://${host}/1`), {}), { utilization: 0.5, containers: 16 })
+  deepStrictEqual(await readMetrics(new URL(`http://${host}/0`), {}), { problem: `${host} is not ready` })
+})
+
 test('mesos: flags that cannot work or would show a secret are refused', () =>
   inDirectory(async (directory) => {
     const state = join(directory, 'state.json')
@@ -43,6 +55,9 @@ test('mesos: flags that cannot work or would show a secret are refused', () =>
       [`-- --cluster ${CLUSTER} --data /data`, /sets --data/],
       ['-- --cluster postgres://millrace:hunter2@db/millrace', /secrets as files/],
       [`--env PGPASSWORD=hunter2 -- --cluster ${CLUSTER}`, /secrets as files/],
+      [`--env PGPASSWORD:hunter2 -- --cluster ${CLUSTER}`, /--env takes NAME=VALUE/],
+      [`--env AZURE_STORAGE_KEY=hunter2 -- --cluster ${CLUSTER}`, /secrets as files/],
+      [`--program PGPASSWORD=hunter2 -- --cluster ${CLUSTER}`, /secrets as files/],
       [`--max 17 -- --cluster ${CLUSTER}`, /above the 16 containers/],
       [`--min 7 -- --cluster ${CLUSTER}`, /--min 7 is above --max 6/],
       [`-- --cluster ${CLUSTER} --http-port many`, /--http-port after -- has an invalid value/],
@@ -72,7 +87,16 @@ test("mesos: a state file that is corrupt or another cluster's is refused, and s
     }
   }))
 
-test('mesos: a teardown keeps the state file if the master is unreachable or refuses the login', () =>
+test('mesos: a scheduler that restarts after a teardown launches nothing', () =>
+  inDirectory(async (directory) => {
+    const state = join(directory, 'state.json')
+    writeFileSync(state, JSON.stringify({ ...SAVED, isRemoved: true }))
+    const { status, stderr } = await mesos(state, `-- --cluster ${CLUSTER}`)
+    match(stderr, /was torn down/)
+    strictEqual(status, 1)
+  }))
+
+test('mesos: a teardown changes nothing if the master is unreachable or refuses the login', () =>
   inDirectory(async (directory) => {
     const state = join(directory, 'state.json')
     writeFileSync(state, JSON.stringify(SAVED))
@@ -88,5 +112,5 @@ test('mesos: a teardown keeps the state file if the master is unreachable or ref
     const refused = await mesos(state, `--teardown -- --cluster ${CLUSTER}`, masters)
     match(refused.stderr, /answered SUBSCRIBE with 401 Unauthorized\. Pass --login-file/)
     strictEqual(refused.status, 1)
-    ok(existsSync(state))
+    strictEqual(readFileSync(state, 'utf8'), JSON.stringify(SAVED))
   }))

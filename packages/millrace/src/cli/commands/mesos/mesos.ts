@@ -2,7 +2,7 @@
 import { parseArgs } from 'node:util'
 import { Command, InvalidArgumentError } from 'commander'
 import { nodeHost } from '../../../base/node/host.ts'
-import { looksSecret } from '../../../base/parsing/redact.ts'
+import { redact } from '../../../base/parsing/redact.ts'
 import { readSize, readSpan } from '../../../base/parsing/units.ts'
 import type { Policy } from './decide.ts'
 import { Scheduler } from './scheduler.ts'
@@ -15,6 +15,7 @@ import { ServerLog } from '../serve/server-log.ts'
 const MIB = 1024 * 1024
 const PORT_FLAGS = ['controller-port', 'segment-store-port', 'peer-port', 'http-port']
 const OWN_FLAGS = ['data', 'node-name', 'host', 'advertise', 'peer-host', 'local-size']
+const SECRET_VARIABLE = /(PASSWORD|SECRET|_KEY|TOKEN)=/
 const READ_FLAGS = ['cluster', 'archive', 'containers', 'memory', 'drain-time', 'kafka-port', ...PORT_FLAGS]
 
 interface Options {
@@ -27,7 +28,7 @@ interface Options {
   readonly loginFile?: string
   readonly tokenFile?: string
   readonly tlsCa?: string
-  readonly env?: Readonly<Record<string, string>>
+  readonly env?: readonly string[]
   readonly cpus: number
   readonly ram?: number
   readonly disk?: number
@@ -63,14 +64,14 @@ export function mesosCommand(terminal: Terminal): Command {
     .option('--login-file <file>', 'file with PRINCIPAL:SECRET for the master')
     .option('--token-file <file>', "file with a token that may read the nodes' metrics")
     .option('--tls-ca <file>', 'CA certificate (PEM) of the nodes, if they use TLS')
-    .option('--env <name=value>', 'environment variable of the nodes; can be repeated', addVariable)
+    .option('--env <name=value>', 'environment variable of the nodes; can be repeated', addWord)
     .option('--cpus <n>', 'processors to claim for a node', parsePositive, 1)
     .option('--ram <size>', 'memory to claim for a node (default: 5 × its --memory + 384MiB)', parseSize)
     .option('--disk <size>', 'disk space to claim for a node (default: 2GiB)', parseSize)
     .option('--target <share>', 'mean utilization above which a node is added', parsePositive, 0.6)
     .option('--up-after <duration>', 'how long the load must be high (default: 30s)', parseDuration)
     .option('--down-after <duration>', 'how long the load must be low (default: 5m)', parseDuration)
-    .option('--teardown', 'stop all nodes, remove the framework, and delete the state file')
+    .option('--teardown', 'stop all nodes, and remove the framework')
     .option('--json', 'write the log as JSON lines, even on a terminal')
     .addHelpText('after', HELP)
     .action((flags: string[], options: Options) => run(terminal, flags, options))
@@ -109,7 +110,7 @@ async function run(terminal: Terminal, flags: readonly string[], options: Option
 }
 
 function policyOf(flags: readonly string[], options: Options): { policy: Policy; cluster: string } {
-  const { min, max, target, upAfter = 30_000, downAfter = 300_000, env = {} } = options
+  const { min, max, target, upAfter = 30_000, downAfter = 300_000, env: variables = [] } = options
   const known = Object.fromEntries(
     [...OWN_FLAGS, ...READ_FLAGS].map((name) => [name, { type: 'string' as const }]),
   )
@@ -127,13 +128,16 @@ function policyOf(flags: readonly string[], options: Options): { policy: Policy;
     throw usage(`The scheduler sets --${own} for each node. Remove it from the flags after --`)
   if (typeof cluster !== 'string')
     throw usage('Pass the flags for millrace serve after --, including --cluster')
-  const hasSecretName = Object.keys(env).some((name) =>
-    /(PASSWORD|SECRET|SECRET_ACCESS_KEY|TOKEN)$/.test(name),
+  if (
+    [...flags, ...options.program, ...variables].some(
+      (word) => SECRET_VARIABLE.test(word) || redact(word) !== word,
+    )
   )
-  if (hasSecretName || [...flags, ...Object.values(env)].some(looksSecret))
     throw usage(
       'Mesos shows the flags and variables of a task. Pass secrets as files, such as with --env PGPASSFILE=PATH',
     )
+  if (options.program.some((word) => /(^|\/)npx$/.test(word)))
+    throw usage('npx ends before a node has drained. Pass the program itself as --program')
   const containers = valueOf('containers', Number, '16')
   if (min > max) throw usage(`--min ${min} is above --max ${max}`)
   if (max > containers)
@@ -151,7 +155,7 @@ function policyOf(flags: readonly string[], options: Options): { policy: Policy;
   const { ram = 5 * valueOf('memory', readSize, '256MiB') + 384 * MIB, disk = 2048 * MIB } = options
   const node = {
     command: [...options.program, 'serve', ...flags.filter((_, at) => !portAt.includes(at))],
-    env,
+    env: Object.fromEntries(variables.map(parseVariable)),
     scalars: { cpus: options.cpus, mem: Math.ceil(ram / MIB), disk: Math.ceil(disk / MIB) },
     ports: Object.fromEntries(portFlags.map((name) => [`--${name}`, valueOf(name, Number, '0')])),
     drainMs: valueOf('drain-time', readSpan, '25s'),
@@ -181,13 +185,12 @@ function parsePositive(text: string): number {
 }
 
 function addWord(word: string, before: readonly string[] = []): string[] {
-  if (/(^|\/)npx$/.test(word))
-    throw new InvalidArgumentError('npx ends before a node has drained. Name the program itself.')
   return [...before, word]
 }
 
-function addVariable(text: string, before: Readonly<Record<string, string>> = {}): Record<string, string> {
+/** The error does not quote the text, which may be a password. */
+function parseVariable(text: string): [string, string] {
   const [, name, value] = /^(\w+)=(.*)$/s.exec(text) ?? []
-  if (name === undefined) throw new InvalidArgumentError('Expected NAME=VALUE.')
-  return { ...before, [name]: value! }
+  if (name === undefined) throw usage('--env takes NAME=VALUE')
+  return [name, value!]
 }

@@ -2,7 +2,6 @@
  * Feeds the master's events and the nodes' loads to `decide`, saves its state, and then sends its calls. So a scheduler that restarts
  * knows every task that it may have launched. The nodes never depend on the scheduler.
  */
-import { rmSync } from 'node:fs'
 import { isIPv6 } from 'node:net'
 import { userInfo } from 'node:os'
 import { isDeepStrictEqual } from 'node:util'
@@ -79,6 +78,11 @@ export class Scheduler {
   /** Runs until the signal aborts, and leaves the nodes running. Rejects with `CommandError`, or if it cannot save its state. */
   async run(): Promise<void> {
     const { clock, masters, statePath, signal, log } = this.#options
+    if (this.#state.saved.isRemoved)
+      throw new CommandError(
+        Exit.failed,
+        `The framework was torn down. To launch the nodes again, delete ${statePath}`,
+      )
     // A framework whose id could not be saved would stay registered.
     writeState(statePath, this.#state.saved)
     for (let nth = 0; !signal.aborted; nth++) {
@@ -96,7 +100,7 @@ export class Scheduler {
     }
   }
 
-  /** Removes the framework, its nodes and its state file. */
+  /** Removes the framework and its nodes. */
   async tearDown(): Promise<void> {
     const { masters, statePath } = this.#options
     if (this.#state.saved.framework === undefined)
@@ -107,8 +111,8 @@ export class Scheduler {
         const subscription = await this.#subscribe(master)
         for await (const event of subscription.events) {
           if (event.subscribed === undefined) continue
-          await subscription.call('TEARDOWN').finally(() => subscription.close())
-          return rmSync(statePath)
+          writeState(statePath, { ...this.#state.saved, isRemoved: true })
+          return await subscription.call('TEARDOWN').finally(() => subscription.close())
         }
       } catch (error) {
         if (error instanceof CommandError) throw error
@@ -160,14 +164,7 @@ export class Scheduler {
   async #handle(event: Event, subscription: Subscription): Promise<void> {
     const { clock, policy, statePath, log } = this.#options
     const { state, actions } = decide(policy, this.#state, event, clock.monotonicMs())
-    try {
-      if (!isDeepStrictEqual(state.saved, this.#state.saved)) writeState(statePath, state.saved)
-    } catch (error) {
-      throw new CommandError(
-        Exit.failed,
-        `Cannot save the state: ${(error as Error).message}. The nodes keep running`,
-      )
-    }
+    if (!isDeepStrictEqual(state.saved, this.#state.saved)) writeState(statePath, state.saved)
     this.#state = state
     for (const action of actions) if ('log' in action) log(action.level, action.fields, action.log)
     for (const action of actions) if ('call' in action) await subscription.call(action.call, action.fields)
@@ -183,7 +180,7 @@ export class Scheduler {
     }
     const framework_info = {
       id: idOf(),
-      name: 'millrace',
+      name: `millrace ${this.#options.cluster}`,
       user: userInfo().username,
       roles: [role],
       principal: login?.split(':')[0],

@@ -8,6 +8,8 @@ export interface Saved {
   readonly cluster: string
   /** The id that the master gave at the first subscription. */
   framework?: string
+  /** Set by a teardown. Without the file, a scheduler that its supervisor restarts would launch the nodes again. */
+  isRemoved?: boolean
   wanted: number
   /** The number of the newest node. */
   launches: number
@@ -23,7 +25,7 @@ export function readState(path: string, cluster: string): Saved {
     throw new CommandError(
       Exit.failed,
       `${path} is not a state file of millrace mesos, or is corrupt. No node was touched. Restore the file, or write ` +
-        `${JSON.stringify({ cluster, framework: 'ID', wanted: 0, launches: 0, tasks: {} })} to it, with the framework's id from Mesos`,
+        `${JSON.stringify({ cluster, framework: 'ID', wanted: 0, launches: 0, tasks: {} })} to it, where ID is the id that Mesos shows for the framework "millrace ${cluster}"`,
     )
   if (saved.cluster !== cluster)
     throw new CommandError(
@@ -35,8 +37,15 @@ export function readState(path: string, cluster: string): Saved {
 }
 
 export function writeState(path: string, saved: Saved): void {
-  writeFileSync(`${path}.new`, `${JSON.stringify(saved, undefined, 2)}\n`, { flush: true })
-  renameSync(`${path}.new`, path)
+  try {
+    writeFileSync(`${path}.new`, `${JSON.stringify(saved, undefined, 2)}\n`, { flush: true })
+    renameSync(`${path}.new`, path)
+  } catch (error) {
+    throw new CommandError(
+      Exit.failed,
+      `Cannot write the file that --state names: ${(error as Error).message}`,
+    )
+  }
 }
 
 function parse(text: string): Saved | undefined {
