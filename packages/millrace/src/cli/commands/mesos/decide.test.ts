@@ -97,7 +97,7 @@ class Scene {
   /** Each node has its own reading, or the last one. */
   run(seconds: number, ...loads: (number | Reading)[]): string[] {
     const readingOf = (load: number | Reading): Reading =>
-      typeof load === 'number' ? { utilization: load, containers: 4 } : load
+      typeof load === 'number' ? { utilization: load, containers: 4, members: this.nodes.length } : load
     return Array.from({ length: seconds }).flatMap(() => {
       this.nowMs += 1000
       const readings = this.nodes.map((id, nth) => [id, readingOf(loads[nth] ?? loads.at(-1)!)] as const)
@@ -295,6 +295,16 @@ test('mesos: a high load does not cancel the replacement of a node', () => {
   const scene = Scene.on('abc')
   scene.update(scene.nodes[2]!, 'TASK_FAILED')
   deepStrictEqual(scene.run(40, 0.9), [])
+})
+
+test('mesos: nodes of another framework are reported', () => {
+  const scene = Scene.on('a')
+  scene.run(30, 0.5)
+  scene.run(5, { utilization: 0.5, containers: 4, members: 3 })
+  match(
+    scene.reasonsOf('the cluster has other nodes').join('\n'),
+    /^2 were not launched by this framework.*$/,
+  )
 })
 
 test('mesos: a volume does not count as room for the sandbox', () => {

@@ -40,6 +40,7 @@ export type Reading = Load | { readonly problem: string }
 interface Load {
   readonly utilization: number
   readonly containers: number
+  readonly members: number
 }
 
 export type Event =
@@ -223,6 +224,9 @@ function scale(step: Step, nodes: readonly string[], loads: readonly Load[]): vo
   const { policy, state, nowMs } = step
   const { saved } = state
   if (nodes.length >= saved.wanted) state.backoff.failures = 0
+  const others = loads[0]!.members - nodes.length
+  const reason = `${others} were not launched by this framework. If an earlier state file was lost, tear down its framework in Mesos`
+  if (others > 0) warnOnce(step, 'members', 'the cluster has other nodes', { reason })
   // A node without a container would have nothing to do.
   const max = Math.min(policy.max, loads[0]!.containers)
   const sum = loads.reduce((total, { utilization }) => total + utilization, 0)

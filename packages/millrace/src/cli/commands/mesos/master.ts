@@ -65,7 +65,11 @@ export async function readMetrics(url: URL, options: RequestOptions): Promise<Re
       return { problem: `${url.href} needs a login. Pass --token-file, with a token for read prn::/` }
     if (response.statusCode !== 200) return { problem: `${url.href} answered with ${response.statusCode}` }
     if (gauge('cluster_ready') !== 1) return { problem: `${url.host} is not ready` }
-    return { utilization: gauge('utilization'), containers: gauge('cluster_containers_max') }
+    return {
+      utilization: gauge('utilization'),
+      containers: gauge('cluster_containers_max'),
+      members: gauge('cluster_members'),
+    }
   } catch (error) {
     const { code, message } = error as NodeJS.ErrnoException
     const hint =

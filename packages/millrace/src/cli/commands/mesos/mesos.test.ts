@@ -38,12 +38,16 @@ test('mesos: records are read wherever their chunks end', async () => {
 test('mesos: only a ready node has a load', async () => {
   await using node = createServer(({ url }, response) =>
     response.end(
-      `millrace_cluster_ready ${url!.slice(1)}\nmillrace_utilization 0.5\nmillrace_cluster_containers_max 16\n`,
+      `millrace_cluster_ready ${url!.slice(1)}\nmillrace_utilization 0.5\nmillrace_cluster_containers_max 16\nmillrace_cluster_members 2\n`,
     ),
   )
   await once(node.listen(0, '127.0.0.1'), 'listening')
   const host = `127.0.0.1:${(node.address() as AddressInfo).port}`
-  deepStrictEqual(await readMetrics(new URL(`http://${host}/1`), {}), { utilization: 0.5, containers: 16 })
+  deepStrictEqual(await readMetrics(new URL(`http://${host}/1`), {}), {
+    utilization: 0.5,
+    containers: 16,
+    members: 2,
+  })
   deepStrictEqual(await readMetrics(new URL(`http://${host}/0`), {}), { problem: `${host} is not ready` })
 })
 
