@@ -53,6 +53,7 @@ const PACKAGES: readonly (readonly [name: RegExp, files: RegExp])[] = [
     /\/(grpc[a-z-]*|gen\/.*|schemas\/protobuf\/.*|schemas\/verdicts)\.(test\.)?(ts|js)$|^packages\/bookkeeper\/src\/(protobuf|ledgers)\.ts$/,
   ],
   [/^hash-wasm$/, /\/kafka\//],
+  [/^csv-parse$/, /\/cli\/commands\/csv-rows\.ts$/],
   [/^croner$/, /\/client\/ingest\/ticks\.ts$/],
   [/^re2js$/, /\/(broker|schemas\/json)\//],
   [/^ajv(\/|$)/, /\/(frontends\/http|schemas\/json|test-support\/harness)\/|^bench\//],

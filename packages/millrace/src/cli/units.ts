@@ -26,7 +26,7 @@ const DATE = /^\d{4}-\d\d-\d\d$/
 const TIME = /^\d{4}-\d\d-\d\dT\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)?$/
 
 /** Returns NaN for invalid input, including February 31, which `Date` would roll over into March. */
-function readTime(text: string): number {
+export function readTime(text: string): number {
   const time = DATE.test(text) ? `${text}T00:00` : text.replace(' ', 'T')
   const isDay = new Date(time.slice(0, 10)).getUTCDate() === Number(time.slice(8, 10))
   return TIME.test(time) && isDay ? Date.parse(time) : Number.NaN

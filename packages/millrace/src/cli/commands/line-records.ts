@@ -1,14 +1,28 @@
 /** Turns the input lines of `millrace write` into records. */
+import { textAt } from '../../base/parsing/json-pointer.ts'
 import type { NewRecord } from '../../client/records.ts'
 import type { Store } from '../../client/store.ts'
 import { SCHEMA_ID_HEADER } from '../../protocol/admin/schemas.ts'
 import { InvalidRecordError, notBeforeHeader, parseRecord } from '../../protocol/record-json.ts'
 import type { Header } from '../../protocol/segment/envelope.ts'
 import { CommandError, Exit } from '../exit.ts'
+import { readTime } from '../units.ts'
 import { type Encode, jsonEncoder } from './framed-events.ts'
 import type { KeySelector } from './keys.ts'
 
-export interface LineOptions {
+/** Whole numbers below this would be times before 1973, so they are probably seconds. */
+const EPOCH_MS_MIN = 1e11
+
+export interface CsvOptions {
+  readonly delimiter?: string
+  readonly keyColumn?: string
+  readonly timeColumn?: string
+  /** The columns that have numbers. */
+  readonly numbers?: readonly string[]
+}
+
+export interface LineOptions extends CsvOptions {
+  readonly csv?: boolean
   readonly records?: boolean
   readonly header?: readonly Header[]
   /** In milliseconds since 1970. */
@@ -28,6 +42,9 @@ export async function lineParser(
   const { selector, header = [], notBefore, message } = options
   const headers = notBefore === undefined ? header : [...header, notBeforeHeader(notBefore)]
   const latest = options.encode === true ? await jsonEncoder(store, stream, { message }) : undefined
+  if (options.csv === true)
+    return (line, number) =>
+      encoded({ ...keyAndTimeOf(line, number, options), headers, value: line }, latest, number)
   if (options.records !== true)
     return (line, number) => {
       const key = selector === undefined ? null : selector.select(line)
@@ -57,6 +74,33 @@ export async function lineParser(
       throw new CommandError(Exit.failed, `Line ${number} ${error.message}`)
     }
   }
+}
+
+/** `row` is from `CsvRows`. */
+function keyAndTimeOf(
+  row: Buffer,
+  number: number,
+  { keyColumn, timeColumn }: CsvOptions,
+): Pick<NewRecord, 'key' | 'timestamp'> {
+  const fieldOf = (column: string): string => {
+    const found = textAt(row.toString(), [column])
+    return 'problem' in found ? '' : found.text
+  }
+  const key = keyColumn === undefined ? null : fieldOf(keyColumn)
+  if (key === '')
+    throw new CommandError(
+      Exit.failed,
+      `Line ${number} has no key in the column ${JSON.stringify(keyColumn)}`,
+    )
+  if (timeColumn === undefined) return { key, timestamp: -1 }
+  const time = fieldOf(timeColumn).trim()
+  const timestamp = /^\d{1,15}$/.test(time) && Number(time) >= EPOCH_MS_MIN ? Number(time) : readTime(time)
+  if (timestamp >= 0) return { key, timestamp }
+  throw new CommandError(
+    Exit.failed,
+    `Line ${number} has ${JSON.stringify(time)} in the column ${JSON.stringify(timeColumn)}, and not a time since 1970. ` +
+      'Write it as 2026-12-17T12:00:00Z, or in milliseconds',
+  )
 }
 
 function encoded(record: NewRecord, encode: Encode | undefined, number: number): NewRecord {

@@ -37,6 +37,7 @@ Examples:
   seq 1 1000 | millrace write demo/orders --key-field 1
   millrace write shop/orders --key /customer < orders.jsonl
   millrace write shop/orders --key /customer --encode < orders.jsonl
+  millrace write shop/orders --csv --key-column customer --time-column date --numbers total < orders.csv
   millrace write shop/payments --header source=import < payments.jsonl
   millrace read shop/payments --json | jq -c '.value.total *= 100' | millrace write shop/cents --records
   tail -F access.log | millrace write logs/access`
@@ -63,6 +64,24 @@ export function writeCommand(terminal: Terminal): Command {
         'each line is a JSON object with a value, and optionally a key, headers and a time',
       ).conflicts(['key', 'keyField']),
     )
+    .addOption(
+      new Option('--csv', 'each row of CSV becomes a JSON object; the first row names the columns').conflicts(
+        ['records', 'key', 'keyField'],
+      ),
+    )
+    .addOption(csvOption('--key-column <name>', 'use this column as the key'))
+    .addOption(csvOption('--time-column <name>', "use this column as the event's time"))
+    .addOption(
+      csvOption('--numbers <names>', 'these columns have numbers, not text; separated by commas').argParser(
+        addNames,
+      ),
+    )
+    .addOption(
+      csvOption(
+        '--delimiter <text>',
+        String.raw`what separates columns, such as ';' or '\t' (default: a comma)`,
+      ).argParser(parseDelimiter),
+    )
     .option('--spread', 'spread the events without a key over all segments, in no order')
     .option('--encode', "encode each line of JSON with the latest version of the stream's schema")
     .addOption(
@@ -84,6 +103,19 @@ export function writeCommand(terminal: Terminal): Command {
         }),
       )
     })
+}
+
+function csvOption(flags: string, description: string): Option {
+  return new Option(flags, `for CSV: ${description}`).implies({ csv: true })
+}
+
+function addNames(text: string, before: readonly string[] = []): readonly string[] {
+  return [...before, ...text.split(',')]
+}
+
+function parseDelimiter(text: string): string {
+  if (text === '') throw new InvalidArgumentError('It must not be empty.')
+  return text === String.raw`\t` ? '\t' : text
 }
 
 function addHeader(text: string, before: readonly Header[] = []): readonly Header[] {
@@ -172,7 +204,10 @@ class LineWriter {
 
   async #pushAll(): Promise<void> {
     const { stdin } = this.#terminal
-    const lines = new LineSplitter(this.#settings.records === true ? RECORD_BYTES_MAX : EVENT_BYTES_MAX)
+    const lines =
+      this.#settings.csv === true
+        ? new (await import('./csv-rows.ts')).CsvRows(this.#settings)
+        : new LineSplitter(this.#settings.records === true ? RECORD_BYTES_MAX : EVENT_BYTES_MAX)
     const onStop = (): void => {
       this.#terminal.note(
         'Stopping once all events read so far are durable. Press Ctrl-C again to stop immediately.',
@@ -189,12 +224,12 @@ class LineWriter {
           if (backpressure !== undefined) await orAborted(backpressure, this.#timedOut.signal)
         }
       }
-      const last = lines.rest()
+      let last = await lines.rest()
       if (last === undefined) return
       await sleep(SIGNAL_MS, undefined, { signal: this.#stop })
       // After a long wait for the CPU, timers fire before pending signals are handled.
       await nextLoop(undefined, { signal: this.#stop })
-      await this.#push(last, lines.number)
+      for (; last !== undefined; last = await lines.rest()) await this.#push(last, lines.number)
     } catch (error) {
       if (this.#stop.aborted || this.#hasFailed) return
       if (isReadError(error))

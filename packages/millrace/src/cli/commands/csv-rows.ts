@@ -1,0 +1,96 @@
+/** Turns the input of `millrace write --csv` (RFC 4180) into lines of JSON. The first row names the columns. */
+import { finished } from 'node:stream/promises'
+import { type CsvError, parse, type Parser } from 'csv-parse'
+import { Fifo } from '../../base/concurrency/queues.ts'
+import { EVENT_BYTES_MAX } from '../../protocol/limits.ts'
+import { CommandError, Exit } from '../exit.ts'
+import { showCount, showInLine } from '../show.ts'
+import type { CsvOptions } from './line-records.ts'
+
+const JSON_NUMBER = /^-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d+)?$/
+
+/** Like `LineSplitter`. It throws a `CommandError` for a bad row, after it has returned the rows before it. */
+export class CsvRows {
+  /** The line on which the last row ends. */
+  number = 0
+  readonly #options: CsvOptions
+  readonly #parser: Parser
+  readonly #rows = new Fifo<{ fields: string[]; line: number }>()
+  #columns: readonly string[] | undefined
+
+  constructor(options: CsvOptions) {
+    this.#options = options
+    this.#parser = parse({
+      bom: true,
+      delimiter: options.delimiter ?? ',',
+      // By default, the ending of the first line applies to all.
+      record_delimiter: ['\r\n', '\n', '\r'],
+      max_record_size: EVENT_BYTES_MAX,
+      relax_column_count: true,
+      skip_empty_lines: true,
+      // A stream would discard its buffered rows at an error.
+      on_record: (fields, { lines }) => {
+        this.#rows.push({ fields, line: lines })
+        return null
+      },
+    })
+    this.#parser.on('error', () => undefined).resume()
+  }
+
+  push(chunk: Buffer): void {
+    this.#parser.write(chunk)
+  }
+
+  next(): Buffer | undefined {
+    for (let row = this.#rows.shift(); row !== undefined; row = this.#rows.shift()) {
+      this.number = row.line
+      if (row.fields.some((field) => field.includes('\uFFFD')))
+        throw this.#bad('is not UTF-8. Convert the input, for example with `iconv -f windows-1252 -t utf-8`')
+      if (this.#columns !== undefined) return this.#jsonOf(this.#columns, row.fields)
+      this.#columns = this.#checked(row.fields)
+    }
+    const error = this.#parser.errored as CsvError | null
+    if (error === null) return undefined
+    throw new CommandError(
+      Exit.failed,
+      `The row after line ${this.number} is not valid CSV. ${showInLine(error.message)}`,
+    )
+  }
+
+  /** Call it at the end of the input, until it resolves with undefined. */
+  async rest(): Promise<Buffer | undefined> {
+    if (this.#parser.writable) await finished(this.#parser.end()).catch(() => undefined)
+    return this.next()
+  }
+
+  #checked(columns: readonly string[]): readonly string[] {
+    const { keyColumn = [], timeColumn = [], numbers = [] } = this.#options
+    const repeated = columns.find((name, nth) => columns.indexOf(name) < nth)
+    if (repeated !== undefined) throw this.#bad(`names the column ${JSON.stringify(repeated)} twice`)
+    const missing = [keyColumn, timeColumn, numbers].flat().find((name) => !columns.includes(name))
+    if (missing === undefined) return columns
+    const hint = columns.length === 1 ? '. If no comma separates them, pass --delimiter' : ''
+    throw this.#bad(`names no column ${JSON.stringify(missing)}, only ${JSON.stringify(columns)}${hint}`)
+  }
+
+  #jsonOf(columns: readonly string[], fields: readonly string[]): Buffer {
+    if (fields.length !== columns.length)
+      throw this.#bad(`has ${showCount(fields.length, 'column')}, but the first row has ${columns.length}`)
+    const members = columns.map((name, nth) => `${JSON.stringify(name)}:${this.#valueOf(name, fields[nth]!)}`)
+    return Buffer.from(`{${members.join(',')}}`)
+  }
+
+  /** Guessing types would turn some postal codes into numbers. A number keeps its digits, however many it has. */
+  #valueOf(column: string, field: string): string {
+    if (this.#options.numbers?.includes(column) !== true) return JSON.stringify(field)
+    if (field.trim() === '') return 'null'
+    if (JSON_NUMBER.test(field.trim())) return field.trim()
+    throw this.#bad(
+      `has ${JSON.stringify(field)} in the column ${JSON.stringify(column)}, and not a number such as -1234.5`,
+    )
+  }
+
+  #bad(problem: string): CommandError {
+    return new CommandError(Exit.failed, `Line ${this.number} ${problem}`)
+  }
+}
