@@ -31,6 +31,7 @@ import { needBundlers, needWine } from './platforms/peers.ts'
 import { needPgBouncer } from './postgres/pgbouncer.ts'
 import { needOldestPostgres, needPostgres } from './postgres/server.ts'
 import { needPython } from './python.ts'
+import { needDataframes } from './recipes/dataframes.ts'
 import { needRust } from './rust.ts'
 import { needSchemaRegistry } from './schema-registry/registry.ts'
 import { needAvro, needBuf } from './schemas/references.ts'
@@ -53,6 +54,7 @@ const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Prom
   chromium: { needs: 'Chromium on the PATH, or apt-get', install: needChromium },
   compose: { needs: 'micromamba, or docker-compose on the PATH', install: needCompose },
   'confluent-serializers': { needs: 'Python 3.10 or newer', install: needSerializers },
+  dataframes: { needs: 'micromamba', install: needDataframes },
   engines: { needs: 'JDK 17, Maven', install: needEngines },
   'fake-gcs-server': { needs: 'Go 1.26, or fake-gcs-server on the PATH', install: needFakeGcs },
   'hadoop-s3a': { needs: 'JDK 11 or newer, Maven, 1.3 GB of disk', install: needS3a },

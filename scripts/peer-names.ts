@@ -9,6 +9,7 @@ export type PeerName =
   | 'chromium'
   | 'compose'
   | 'confluent-serializers'
+  | 'dataframes'
   | 'engines'
   | 'fake-gcs-server'
   | 'hadoop-s3a'

@@ -147,6 +147,11 @@ const PARTS: Readonly<Record<string, Part>> = {
     peers: ['postgresql', 'pgbouncer', 'pravega-java', 'kafka-java', 'minio'],
     steps: [['interop/postgres/fail-over.ts']],
   },
+  'recipe-analysis': {
+    about: "the guide's DuckDB, pandas and Polars on a stream that scales, with broken downloads and a token",
+    peers: ['dataframes'],
+    steps: [['interop/recipes/analysis.ts']],
+  },
   'recipe-postgres': {
     about: "the guide's outbox and projection as two replicas on PostgreSQL, through kill -9 and restores",
     peers: ['postgresql', 'pgbouncer'],

@@ -30,6 +30,8 @@ const SEARCHES = {
   TokenSource: 'api/millrace/web/type-aliases/TokenSource',
   '@millrace/otlp': 'api/otlp',
   'stream-sealed': 'errors',
+  pandas: 'guide/analysis',
+  parquet: 'guide/analysis',
 }
 
 let pages: ReadonlyMap<string, string> | undefined

@@ -61,6 +61,24 @@ export async function needDebianTree(name: string, packages: readonly string[]):
   return home
 }
 
+/** Installs conda-forge packages that belong together, such as a Python and its libraries. Returns their root directory. */
+export async function needCondaTree(name: string, packages: readonly string[]): Promise<string> {
+  const home = join(INSTALLED, name)
+  const stamp = join(home, 'installed.json')
+  if (existsSync(stamp) && readFileSync(stamp, 'utf8') === JSON.stringify(packages)) return home
+  console.log(`installing ${name} with micromamba`)
+  rmSync(home, { recursive: true, force: true })
+  mkdirSync(INSTALLED, { recursive: true })
+  await installConda(packages, home)
+  writeFileSync(stamp, JSON.stringify(packages))
+  return home
+}
+
+function installConda(packages: readonly string[], home: string): Promise<void> {
+  const create = ['create', '--yes', '--prefix', home, '--override-channels', '--channel', 'conda-forge']
+  return run('micromamba', [...create, ...packages], INSTALLED)
+}
+
 /** The `LD_LIBRARY_PATH` for programs that were unpacked into this directory. */
 export function librariesOf(home: string): string {
   return globSync(join(home, '{usr/,}lib/*-linux-gnu{,/pulseaudio}')).join(delimiter)
@@ -105,8 +123,7 @@ async function installOnce(
 function* installersOf(sources: Sources, home: string): Generator<[tool: string, () => Promise<void>]> {
   const { debian, conda, go } = sources
   if (debian !== undefined) yield ['apt-get', () => unpackDebian(debian, home)]
-  const create = ['create', '--yes', '--prefix', home, '--override-channels', '--channel', 'conda-forge']
-  if (conda !== undefined) yield ['micromamba', () => run('micromamba', [...create, ...conda], INSTALLED)]
+  if (conda !== undefined) yield ['micromamba', () => installConda(conda, home)]
   if (go === undefined) return
   const [cwd, target] = existsSync(go) ? [go, '.'] : [INSTALLED, go]
   yield ['go', () => run('go', ['install', target], cwd, { GOBIN: join(home, 'bin') })]

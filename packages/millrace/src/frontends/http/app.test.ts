@@ -1,19 +1,20 @@
 import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
+import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { refusal, serveHttp, until } from '../../test-support/harness/http.ts'
 
 const PATH = '/api/streams/shop/orders/events'
 
-function send(port: number, text: string): Socket {
+function send(port: number, request: string): Socket {
   const socket = connect(port, '127.0.0.1').on('error', () => undefined)
-  socket.write(text)
+  socket.write(request)
   return socket
 }
 
-async function answerTo(port: number, text: string): Promise<string> {
-  const socket = send(port, text)
+async function answerTo(port: number, request: string): Promise<string> {
+  const socket = send(port, request)
   const [answer] = (await once(socket, 'data')) as [Buffer]
   socket.destroy()
   return answer.toString()
@@ -56,10 +57,34 @@ test('http: whatever is not a valid request gets a problem with a precise status
   match((await refusal(call('/api/streams/a/_b'), 400)).detail, /ASCII letters/)
   await refusal(call('/api/streams/%zz/a/events'), 400)
   const wrongMethod = await call(PATH, { method: 'PUT' })
-  strictEqual(wrongMethod.headers.get('allow'), 'GET, POST')
+  strictEqual(wrongMethod.headers.get('allow'), 'GET, HEAD, POST')
   await refusal(wrongMethod, 405)
   await refusal(call('/healthz', { headers: { large: 'x'.repeat(40_000) } }), 431)
   match(await answerTo(port, 'nonsense\r\n\r\n'), /^HTTP\/1.1 400 .*application\/problem\+json/s)
+})
+
+test('http: HEAD has the status and the headers of GET, and no body', async (t) => {
+  const { call, port } = await serveHttp(t)
+  await call(PATH, { lines: Array.from({ length: 10_000 }, (_, n) => n) })
+  const summary = async (path: string, method: string, accept: string) => {
+    const { status, headers, body } = await call(path, { method, headers: { accept } })
+    await body?.cancel()
+    const names = ['content-type', 'content-encoding', 'accept-ranges', 'millrace-position']
+    return [status, ...names.map((name) => headers.get(name))]
+  }
+  const paths = [PATH, `${PATH}?from=tail`, `${PATH}?from=x`, '/api/streams/shop/none/events', '/api/scopes']
+  for (const path of paths)
+    for (const accept of ['*/*', 'text/event-stream'])
+      deepStrictEqual(await summary(path, 'HEAD', accept), await summary(path, 'GET', accept), path)
+  ok(Date.parse((await call(PATH, { method: 'HEAD' })).headers.get('last-modified')!) > 0)
+  for (const accept of ['*/*', 'text/event-stream']) {
+    const socket = send(
+      port,
+      `HEAD ${PATH} HTTP/1.1\r\nHost: a\r\nAccept: ${accept}\r\nConnection: close\r\n\r\n`,
+    )
+    // DuckDB asks for byte ranges if it learns a length.
+    match(await text(socket), /^HTTP\/1.1 200 OK\r\n((?!content-length).+\r\n)+\r\n$/i)
+  }
 })
 
 test('http: the OpenAPI document describes the routes', async (t) => {

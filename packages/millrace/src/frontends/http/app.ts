@@ -102,7 +102,6 @@ export async function createApp(options: HttpOptions): Promise<App> {
   }
   const app = fastify({
     routerOptions: { maxParamLength: PARAMETER_LENGTH_MAX },
-    exposeHeadRoutes: false,
     rewriteUrl: ({ url }) => registryUrlOf(withoutTrailingSlash(url!), options.kafkaScope ?? 'default'),
     // No hook runs for a malformed URL.
     frameworkErrors: (error, request, reply) => {

@@ -27,6 +27,8 @@ test('http rights: every route refuses before it asks for the body', async (t) =
     if (entry !== 'anybody') strictEqual(await sendHead(url, line), 401, route)
     if (typeof entry === 'function') strictEqual(await sendHead(url, line, basic('other')), 403, route)
     else if (!route.startsWith('GET')) strictEqual(await sendHead(url, line, basic('other')), 413, route)
+    if (typeof entry === 'function' && route.startsWith('GET'))
+      strictEqual(await sendHead(url, line.replace('GET', 'HEAD'), basic('other')), 403, route)
   }
   strictEqual(await sendHead(url, 'POST /api/streams/shop/orders/events', basic('admin')), 100)
   strictEqual(await sendHead(url, 'POST /api/streams/shop/_orders/events', basic('other')), 400)

@@ -1,6 +1,7 @@
 /** `/api/streams/{scope}/{stream}/events`: writes events, reads them, and follows a stream. `/api/follow` follows many. */
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { anyOf, pause } from '../../../base/concurrency/waiting.ts'
+import { dateOf } from '../../../base/date.ts'
 import { isMillraceError, type MillraceError } from '../../../client/errors.ts'
 import { recordOf } from '../../../client/records.ts'
 import { parseStreamName } from '../../../client/metadata/stream-name.ts'
@@ -334,10 +335,14 @@ export function eventRoutes(app: Router, context: RouteContext): void {
       const first = await text.next(signal, sender)
       sender.begin({
         'content-type': NDJSON,
+        // Each read interleaves the segments anew, so byte ranges of two responses would lose and repeat events.
+        'accept-ranges': 'none',
+        // DuckDB ignores `no-store`. Without a validator, it answers later queries from the bytes of an earlier response.
+        'last-modified': dateOf(context.backend.host.clock.now()).toUTCString(),
         'millrace-position': start,
         ...(text.hasGap && { 'millrace-gap': 'true' }),
       })
-      if (first !== undefined) {
+      if (first !== undefined && request.method !== 'HEAD') {
         await sender.send(first)
         await copy(text, sender, signal)
       }
@@ -359,6 +364,7 @@ export function eventRoutes(app: Router, context: RouteContext): void {
     const text = await EventText.openChecked(session.store, range, signal)
     request.memory.unreserve()
     sender.beginUnframed({ 'content-type': SSE, 'millrace-position': text.position })
+    if (request.method === 'HEAD') return text.close().finally(() => sender.end())
     keepAlive(request, sender, signal).catch((error: unknown) => refused.abort(error))
     const last = await sendEvents(request, { text, sender }, signal).then(
       () => END,

@@ -74,6 +74,20 @@ async function serve(
   return { ...served, client: new Client(t, served) }
 }
 
+test('http2: HEAD ends without a body, and leaves the connection usable', async (t) => {
+  const served = await serve(t)
+  const { client } = served
+  await client.ask(PATH, POST, '1\n2\n')
+  for (const headers of [{}, SSE, { 'accept-encoding': 'gzip' }])
+    for (const path of [PATH, `${PATH}?scanBytes=1`, '/api/openapi.json'])
+      match(
+        await client.ask(path, { ':method': 'HEAD', ...headers }),
+        headers === SSE ? /^[24]00 $/ : /^200 $/,
+      )
+  match(await client.ask(PATH), /"value":2/)
+  await untilReleased(served)
+})
+
 const Frame = { data: 0, headers: 1, reset: 3, settings: 4 }
 const [END_STREAM, END_HEADERS] = [1, 4]
 
