@@ -148,7 +148,8 @@ const SECTIONS: readonly Section[] = [
   {
     part: 'cluster',
     title: 'A cluster on BookKeeper',
-    about: "P1 and P4 use Pravega's client, one node and one bookie on both sides.",
+    about:
+      "P1 and P4 use one node and one bookie on both sides, and Pravega's client unless the row says otherwise.",
     columns: ['Millrace', 'Pravega'],
     rows: [
       [
@@ -157,6 +158,8 @@ const SECTIONS: readonly Section[] = [
         'Pravega, P1 acknowledged p50',
       ],
       ['P4: events of 1 KiB at full speed', 'bookkeeper, P4 rate', 'Pravega, P4 rate'],
+      ['P1 with our client', 'bookkeeper, our client, P1 acknowledged p50'],
+      ['P4 with our client', 'bookkeeper, our client, P4 rate'],
       ...pauses('bookkeeper'),
     ],
   },

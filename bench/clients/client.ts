@@ -353,7 +353,8 @@ export function resultOf({ events, seconds, ack, acknowledged }: Outcome, spec: 
 }
 
 function runOnMany(store: Store, spec: RunSpec, phases: Phases): Promise<Outcome> {
-  const options = { key: anyKeyOf, codec: BYTES, create: { scaling: { segments: spec.segments } } }
+  const create = { scaling: { segments: spec.segments }, metadata: spec.metadata === true }
+  const options = { key: anyKeyOf, codec: BYTES, create }
   const streams = streamsOf(spec).map((name) => store.stream<Buffer>(`${spec.scope}/${name}`, options))
   return runTicks(
     streams.map((stream) => (event) => stream.write(event)),

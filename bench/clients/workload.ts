@@ -25,7 +25,7 @@ export interface Workload {
    * `ticks`: each writer has its own stream, and calls `write()` twice every 10 ms.
    */
   readonly load: 'single' | 'max' | 'transactions' | 'ticks' | number
-  /** Whether the stream stores keys and times. Only for our client. */
+  /** Whether the stream stores keys and times, as the default kind does. Pravega's client ignores it, and writes plain streams. */
   readonly metadata?: boolean
   /** Events per transaction. */
   readonly transactionEvents?: number | undefined
@@ -40,18 +40,18 @@ export const WORKLOADS: Readonly<Record<WorkloadName, { readonly ts: Workload; r
     P2: both({ eventBytes: 100, segments: 1, writers: 1, load: 'max', readers: 0 }),
     P3: {
       // 50,000/s takes more than 75% of two cores.
-      ts: { eventBytes: 1024, segments: 16, writers: 1, load: 20_000, readers: 1 },
+      ...ours({ eventBytes: 1024, segments: 16, writers: 1, load: 20_000, readers: 1 }),
       // At higher rates Pravega's latency is dominated by its queues.
       java: { eventBytes: 1024, segments: 16, writers: 1, load: 10_000, readers: 1 },
     },
     P4: both({ eventBytes: 1024, segments: 16, writers: 4, load: 'max', readers: 0 }),
-    P5: { ts: { eventBytes: 10 * 1024, segments: 4, writers: 1, load: 'max', readers: 0 } },
-    'P5-1MiB': { ts: { eventBytes: 1024 * 1024, segments: 4, writers: 1, load: 'max', readers: 0 } },
-    P6: { ts: { eventBytes: 1024, segments: 1000, writers: 100, load: 20_000, readers: 0 } },
-    P8: { ts: { eventBytes: 1024, segments: 1, writers: 1, load: 10_000, readers: 50 } },
+    P5: ours({ eventBytes: 10 * 1024, segments: 4, writers: 1, load: 'max', readers: 0 }),
+    'P5-1MiB': ours({ eventBytes: 1024 * 1024, segments: 4, writers: 1, load: 'max', readers: 0 }),
+    P6: ours({ eventBytes: 1024, segments: 1000, writers: 100, load: 20_000, readers: 0 }),
+    P8: ours({ eventBytes: 1024, segments: 1, writers: 1, load: 10_000, readers: 50 }),
     P10: both(transactions({ writers: 1 })),
     P10x10: both(transactions({ writers: 10 })),
-    'small-writes': { ts: { eventBytes: 1024, segments: 10, writers: 100, load: 'ticks', readers: 0 } },
+    'small-writes': ours({ eventBytes: 1024, segments: 10, writers: 100, load: 'ticks', readers: 0 }),
   }
 
 /** The workloads that show how fast a server can be. */
@@ -82,7 +82,11 @@ function transactions({ writers }: { writers: number }): Workload {
 }
 
 function both(workload: Workload): Readonly<Record<'ts' | 'java', Workload>> {
-  return { ts: workload, java: workload }
+  return { ...ours(workload), java: workload }
+}
+
+function ours(workload: Workload): { readonly ts: Workload } {
+  return { ts: { ...workload, metadata: true } }
 }
 
 /** One run of a workload against a server. */

@@ -86,15 +86,18 @@ async function measurePauses(
 /** Each side gets a new bookie. Both have their long-term storage in a directory. */
 async function measureBookKeeper(figure: Figure, options: Options): Promise<void> {
   const runs: RunRecord[] = []
-  const runBoth = async (server: Target, target: TargetName, pair: number): Promise<void> => {
+  const runBoth = async (
+    server: Target,
+    target: TargetName,
+    client: ClientName,
+    pair: number,
+  ): Promise<void> => {
     for (const workload of ['P1', 'P4'] as const) {
-      const parameters = WORKLOADS[workload].java!
-      runs.push(
-        checked(await runOnce(server, { ...options, workload, parameters, client: 'java', target, pair })),
-      )
+      const parameters = WORKLOADS[workload][client]!
+      runs.push(checked(await runOnce(server, { ...options, workload, parameters, client, target, pair })))
     }
   }
-  const ours = async (pair: number): Promise<void> => {
+  const ours = async (client: ClientName, pair: number): Promise<void> => {
     using archive = temporaryDirectory('archive')
     await withTarget(startBookie, async ({ uri }) => {
       const flags = [
@@ -106,19 +109,23 @@ async function measureBookKeeper(figure: Figure, options: Options): Promise<void
         join(archive.path, 'archive'),
       ]
       await using node = await startNode(flags, options)
-      await runBoth(node, 'millrace', pair)
+      await runBoth(node, 'millrace', client, pair)
     })
   }
   const theirs = (pair: number): Promise<void> =>
-    withTarget(startPravega, (server) => runBoth(server, 'pravega', pair))
-  for (let pair = 0; pair < options.pairs; pair++)
-    for (const side of pair % 2 === 0 ? [theirs, ours] : [ours, theirs]) await side(pair)
+    withTarget(startPravega, (server) => runBoth(server, 'pravega', 'java', pair))
+  for (let pair = 0; pair < options.pairs; pair++) {
+    const sides = [() => theirs(pair), () => ours('java', pair), () => ours('ts', pair)]
+    for (const side of pair % 2 === 0 ? sides : sides.toReversed()) await side()
+  }
   for (const [workload, what, unit, valueOf] of [
     ['P1', 'acknowledged p50', 'ms', (run: RunRecord): Sample => latency(run.ackMs.p50, run.activity)],
     ['P4', 'rate', 'MB/s', (run: RunRecord): Sample => ({ value: run.megabytesPerSecond })],
   ] as const) {
-    const of = (target: TargetName): RunRecord[] =>
-      runs.filter((run) => run.workload === workload && run.target === target)
+    const of = (target: TargetName, client: ClientName = 'java'): RunRecord[] =>
+      runs.filter((run) => run.workload === workload && run.target === target && run.client === client)
+    const own = of('millrace', 'ts')
+    figure(`bookkeeper, our client, ${workload} ${what}`, unit, own.map(valueOf), { runs: own })
     const [millrace, pravega] = [of('millrace').map(valueOf), of('pravega').map(valueOf)]
     figure(`bookkeeper, ${workload} ${what}`, unit, millrace, { runs: of('millrace') })
     figure(`Pravega, ${workload} ${what}`, unit, pravega, { runs: of('pravega') })

@@ -22,7 +22,8 @@ export async function measureMemory(results: Results, options: Options): Promise
   await using server = await MillraceServer.start({ flags: ['--memory', `${MEMORY_MIB}MiB`] })
   const scope = 'bench'
   const stream = 'memory'
-  const workload = WORKLOADS.P4.ts
+  // The stalled readers speak Pravega's protocol, which a stream with metadata refuses.
+  const workload = { ...WORKLOADS.P4.ts, metadata: false }
   const measureMs = Math.max(LOAD_MS, options.measureMs)
   const { checkout } = options
   const spec = {
