@@ -1,6 +1,6 @@
 /**
  * `node interop/cluster/run-upgrade.ts [--keep]`: rolls three nodes on MinIO from the previous version to this checkout, back,
- * forward again, and then to the newest format, as docs/guide/cluster.md describes. A second site, with mirrors in both directions, follows.
+ * forward again, and then to a stand-in for the next format, as docs/guide/cluster.md describes. A second site, with mirrors in both directions, follows.
  * Pravega's Java client, KafkaJS, our client and a queue's workers of both versions log in as a stored user. They must make progress after
  * each step, which also scales their stream. At the end their histories are checked, and a backup of the previous version is restored.
  */
@@ -26,6 +26,7 @@ import { forgetSecondSite, startSecondSite } from './upgrade-site.ts'
 /** Java's client retries only every 30 s in the end. */
 const WAIT_MS_MAX = 300_000
 const LOAD_MS = 2000
+const NEXT_RELEASE = join(import.meta.dirname, '../next-format.ts')
 const ADMIN = { user: 'admin', password: 'password-of-admin' }
 const APPLICATION = { user: 'application', password: 'password-of-application' }
 const WHERE = { scope: 'upgrade', stream: 'stream' }
@@ -128,20 +129,22 @@ async function upgrade(cluster: Cluster, directory: string, backUp: () => Promis
   await roll('this checkout', MILLRACE, held)
   await roll('the previous version', previous, held)
   await roll('this checkout again', MILLRACE, held)
-  await roll('without --cluster-format', MILLRACE, [])
+  await roll('the next release', NEXT_RELEASE, held)
+  await roll('the next release without --cluster-format', NEXT_RELEASE, [])
   const patience = { everyMs: 1000, timeoutMs: WAIT_MS_MAX }
-  await eventually(async () => strictEqual(await formatWhenHealthy(cluster, MILLRACE), VERSION), patience)
+  await eventually(
+    async () => strictEqual(await formatWhenHealthy(cluster, NEXT_RELEASE), VERSION + 1),
+    patience,
+  )
   await untilProgress()
-  console.log('ok   the cluster has the newest format')
+  console.log(`ok   the cluster has format ${VERSION + 1}`)
 
-  if (format < VERSION) {
-    const [node] = cluster.nodes
-    await node!.server.stop()
-    await rejects(node!.start({ millrace: previous }), /format/)
-    await node!.start({ millrace: MILLRACE })
-    await untilProgress()
-    console.log('ok   the previous version can no longer join')
-  }
+  const [node] = cluster.nodes
+  await node!.server.stop()
+  await rejects(node!.start({ millrace: previous }), /format/)
+  await node!.start({ millrace: NEXT_RELEASE })
+  await untilProgress()
+  console.log('ok   the previous version can no longer join')
 
   await within(
     WAIT_MS_MAX,

@@ -1,11 +1,12 @@
 /** The second site of the upgrade: one server. It mirrors the cluster's streams, and the cluster mirrors one of its own. */
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect, type Store } from 'millrace'
 import { valuesOf } from '../../packages/millrace/src/test-support/harness/values.ts'
 import { eventually } from '../../scripts/harness/wait.ts'
-import { runMillrace, ServerProcess } from '../server.ts'
+import { ServerProcess } from '../server.ts'
 
 const OWN = 'default/remote'
 const PAUSE_MS = 100
@@ -67,7 +68,8 @@ export async function startSecondSite({ directory, millrace, admin, source }: Op
   return {
     async upgrade(next, { finishes = false } = {}) {
       await server.stop()
-      if (finishes) runMillrace(['upgrade', '--finish', '--data', data])
+      if (finishes)
+        execFileSync(process.execPath, [next, 'upgrade', '--finish', '--data', data], { stdio: 'pipe' })
       await server.restart({ millrace: next })
     },
     untilCopied,
