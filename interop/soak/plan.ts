@@ -15,6 +15,9 @@ export const STREAMS: Readonly<Record<string, StreamPolicy>> = {
   orders: { metadata: false, scaling: { segments: 2 }, retention, tiering },
   bills: { scaling: { segments: 1 }, retention, tiering },
   clicks: { partitions: 3, retention, tiering },
+  // Kafka's producer exceeds this target for 3 of every 15 minutes, so the stream splits and merges.
+  views: { scaling: { eventsPerSecond: 4 }, retention, tiering },
+  totals: { retention, tiering },
   jobs: { partitions: 2, retention, tiering },
   prices: { partitions: 1, compact: true, tiering },
 }
@@ -27,6 +30,8 @@ export const ROLES = {
   'http-writer': { writes: 'orders' },
   'kafka-producer': { writes: 'clicks' },
   'kafka-transactions': { writes: 'clicks' },
+  'view-producer': { writes: 'views' },
+  'view-transactions': { writes: 'views' },
   'job-writer': { writes: 'jobs' },
   'price-writer': { writes: 'prices' },
 
@@ -42,11 +47,17 @@ export const ROLES = {
   'mirror-clicks': { reads: 'clicks' },
   'topic-reader': { reads: 'clicks' },
   'kafka-consumer': { reads: 'clicks' },
+  'view-reader': { reads: 'views' },
+  'view-consumer': { reads: 'views' },
+  // windows() lists each view in the totals.
+  totals: { reads: 'views' },
   queue: { reads: 'jobs', mayRepeat: true },
   'share-consumer': { reads: 'jobs', mayRepeat: true },
 
   process: {},
+  windows: {},
   scaling: {},
+  'auto-scaling': {},
   churn: {},
   'kafka-churn': {},
   replay: {},

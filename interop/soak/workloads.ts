@@ -8,6 +8,8 @@ import { MINUTE_MS, RETENTION_MS, SCOPE, STREAMS, type Workload } from './plan.t
 const KEYS = 4
 const PADDING_BYTES = 150
 const IN_FLIGHT_MAX = 100
+/** Half minutes in which a stream must both split and merge. A new controller can put off the merges of one wave. */
+const SCALING_ROUNDS = 90
 /** A fault can cost a job several attempts, and a job that has failed for good would look lost. */
 export const QUEUE = { ordered: true, attempts: 100, backoffMs: 100 } as const
 
@@ -57,6 +59,7 @@ export const WORKLOADS: Workloads = {
   reader: (context) => follow(context, streamOf(context.store, 'orders').read()),
   bills: (context) => follow(context, streamOf(context.store, 'bills').read()),
   'topic-reader': (context) => follow(context, streamOf(context.store, 'clicks').read()),
+  'view-reader': (context) => follow(context, streamOf(context.store, 'views').read()),
   'mirror-orders': (context) => follow(context, streamOf(context.mirror, 'orders').read()),
   'mirror-clicks': (context) => follow(context, streamOf(context.mirror, 'clicks').read()),
 
@@ -89,6 +92,56 @@ export const WORKLOADS: Workloads = {
       ),
 
   process: ({ store, did }) => bill(store, did),
+
+  /** A window's value lists its events. A fault makes some late, and those are listed on their own. */
+  windows({ store, did }) {
+    const totals = streamOf(store, 'totals')
+    const brief = (event: string): string => event.split(' ', 3).join(' ')
+    return streamOf(store, 'views')
+      .group('totals')
+      .windows({
+        sizeMs: 10_000,
+        graceMs: 5000,
+        initial: [] as string[],
+        add: (events, { value }) => [...events, brief(value)],
+        onClose({ value }, step) {
+          step.write(totals, value.join(','))
+          did()
+        },
+        onUncounted: ({ value }, step) => step.write(totals, brief(value)),
+      })
+  },
+
+  /** A late event is listed out of order, so this reader sorts them. It misses no repetition, and stops at a gap. */
+  async totals({ store, did }) {
+    const early = new Map<string, string>()
+    const next = new Map<string, number>()
+    for await (const { value } of streamOf(store, 'totals').read())
+      for (const event of value.split(',')) {
+        const { key, number } = parseEvent(event)
+        let due = next.get(key) ?? 1
+        assert.ok(number >= due && !early.has(`${key} ${number}`), `${event} is aborted, or counted twice`)
+        early.set(`${key} ${number}`, event)
+        for (; early.has(`${key} ${due}`); due++) {
+          did(early.get(`${key} ${due}`))
+          early.delete(`${key} ${due}`)
+        }
+        next.set(key, due)
+      }
+  },
+
+  'auto-scaling'(context) {
+    let counts: number[] = []
+    return every(context, MINUTE_MS / 2, async (round) => {
+      const { topology } = await streamOf(context.store, 'views').info()
+      counts = [...counts.slice(1 - SCALING_ROUNDS), topology.segments.length]
+      const [splits, merges] = [1, -1].map((sign) =>
+        counts.some((count, nth) => sign * (count - counts[nth - 1]!) > 0),
+      )
+      assert.ok(round < SCALING_ROUNDS || (splits && merges), `The views had ${counts.join(', ')} segments`)
+      context.did()
+    })
+  },
 
   scaling: (context) =>
     every(context, MINUTE_MS, async (round) => {

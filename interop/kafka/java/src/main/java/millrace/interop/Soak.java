@@ -12,6 +12,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
+import java.util.function.LongSupplier;
 import java.util.function.Supplier;
 import java.util.stream.IntStream;
 import org.apache.kafka.clients.admin.Admin;
@@ -37,6 +38,8 @@ import org.apache.kafka.common.serialization.StringSerializer;
 /** {@code Soak BROKERS CA USER PASSWORD}: Kafka's workloads in the soak. {@code soak/client.ts} describes the output. */
 public final class Soak {
     private static final int KEYS = 8;
+    /** Enough for each partition to have keys that a split can separate. */
+    private static final int VIEW_KEYS = 64;
     private static final int IN_FLIGHT_MAX = 100;
     /** A fault can outlast the default timeouts. */
     private static final int TIMEOUT_MS = 180_000;
@@ -55,18 +58,22 @@ public final class Soak {
                     .map(one -> new AlterConfigOp(new ConfigEntry(one.getKey(), one.getValue()), AlterConfigOp.OpType.SET)).toList();
             admin.incrementalAlterConfigs(Map.of(new ConfigResource(ConfigResource.Type.TOPIC, "prices"), changes)).all().get();
         }
-        start("kafka-producer", Soak::produce);
-        start("kafka-transactions", Soak::transact);
-        start("kafka-consumer", Soak::consume);
+        start("kafka-producer", (name, id) -> produce(name, id, "clicks", () -> 1000));
+        start("kafka-transactions", (name, id) -> transact(name, id, "clicks"));
+        start("kafka-consumer", (name, id) -> consume(name, id, "clicks"));
+        long startMs = System.currentTimeMillis();
+        start("view-producer", (name, id) -> produce(name, id, "views", () -> (System.currentTimeMillis() - startMs) / 60_000 % 15 < 3 ? 1000 : 15_000));
+        start("view-transactions", (name, id) -> transact(name, id, "views"));
+        start("view-consumer", (name, id) -> consume(name, id, "views"));
         start("share-consumer", Soak::share);
         start("kafka-churn", Soak::churn);
     }
 
-    private static void produce(String name, String id) throws Exception {
+    private static void produce(String name, String id, String topic, LongSupplier pauseMs) throws Exception {
         try (var producer = producer(Map.of("compression.type", "lz4"))) {
             var recent = new ArrayDeque<Future<?>>();
             for (long number = 1; ; number++) {
-                for (var record : clicks(id, number)) {
+                for (var record : records(topic, id, number, topic.equals("views") ? VIEW_KEYS : KEYS)) {
                     recent.add(producer.send(record, (stored, error) -> {
                         if (error == null) {
                             did(name, record.value());
@@ -76,22 +83,22 @@ public final class Soak {
                         recent.remove().get();
                     }
                 }
-                Thread.sleep(1000);
+                Thread.sleep(pauseMs.getAsLong());
             }
         }
     }
 
-    private static void transact(String name, String id) throws Exception {
+    private static void transact(String name, String id, String topic) throws Exception {
         try (var producer = producer(Map.of("transactional.id", name))) {
             producer.initTransactions();
             for (long number = 1; ; number++) {
                 if (number % 4 == 0) {
                     producer.beginTransaction();
-                    clicks(id, 0).forEach(producer::send);
+                    records(topic, id, 0, KEYS).forEach(producer::send);
                     producer.flush();
                     producer.abortTransaction();
                 }
-                var records = clicks(id, number);
+                var records = records(topic, id, number, KEYS);
                 producer.beginTransaction();
                 records.forEach(producer::send);
                 producer.commitTransaction();
@@ -102,10 +109,10 @@ public final class Soak {
     }
 
     /** It keeps its positions through a rebalance, so a repeated record is one that was stored twice. */
-    private static void consume(String name, String id) {
+    private static void consume(String name, String id, String topic) {
         Map<TopicPartition, Long> positions = new HashMap<>();
         try (var consumer = consumer(id, "consumer")) {
-            consumer.subscribe(List.of("clicks"), new ConsumerRebalanceListener() {
+            consumer.subscribe(List.of(topic), new ConsumerRebalanceListener() {
                 @Override
                 public void onPartitionsAssigned(Collection<TopicPartition> partitions) {
                     partitions.stream().filter(positions::containsKey).forEach(one -> consumer.seek(one, positions.get(one)));
@@ -179,8 +186,8 @@ public final class Soak {
         }
     }
 
-    private static List<ProducerRecord<String, String>> clicks(String id, long number) {
-        return IntStream.range(0, KEYS).mapToObj(n -> id + "-" + n).map(key -> new ProducerRecord<>("clicks", key, event(key, number))).toList();
+    private static List<ProducerRecord<String, String>> records(String topic, String id, long number, int keys) {
+        return IntStream.range(0, keys).mapToObj(n -> id + "-" + n).map(key -> new ProducerRecord<>(topic, key, event(key, number))).toList();
     }
 
     private static KafkaProducer<String, String> producer(Map<String, Object> settings) {
