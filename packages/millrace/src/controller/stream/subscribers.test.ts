@@ -56,6 +56,23 @@ test('subscribers: each generation of a subscriber begins where its group starts
   deepStrictEqual(await subscribers.names(), [])
 })
 
+test('subscribers: a group that releases explicitly holds everything until its first release, which may be before its start', async () => {
+  const subscribers = newSubscribers()
+  const group = { name: 'a/b', groupId: 'x', generation: 0n }
+  const release = async (offset: number): Promise<string> => {
+    const cut = cutOf({ 0: offset, 1: offset })
+    const outcome = await subscribers.recordCut({ ...group, cut }, () => undefined)
+    return outcome === 'done' ? outcome : outcome.refused.code
+  }
+  await subscribers.add({ ...group, cut: cutOf({ 0: 10, 1: 10 }) }, { releases: true })
+  const asked = { groups: true, mirrors: false, mayHaveMirrors: false, wanted: [] }
+  strictEqual((await subscribers.positions(asked)).read, 'nothing')
+  deepStrictEqual(
+    [await release(5), await release(4), await release(10), await release(5)],
+    ['done', 'backwards-cut', 'done', 'backwards-cut'],
+  )
+})
+
 test('subscribers: a subscription is not hidden by a concurrent read that finds none', async () => {
   const segments = new FakeSegments().connect()
   const answered = deferred<void>()

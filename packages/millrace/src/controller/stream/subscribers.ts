@@ -256,8 +256,9 @@ export class StreamSubscribers {
   }
 
   /**
-   * `cut` is the group's starting position, to which each new generation resets it. If the group `releases` events
-   * explicitly, the reset never gives up events that were being retained for it.
+   * `cut` is the group's starting position, to which each new generation resets it. A group that `releases` events
+   * explicitly has no position until its first release, which may be anywhere (pravega.md 93). Its reset never gives
+   * up events that were being retained for it.
    */
   add(
     { cut, ...group }: Subscriber,
@@ -268,8 +269,8 @@ export class StreamSubscribers {
       const isSame = known?.groupId === group.groupId
       if (isSame && known.generation >= group.generation) return known
       if (start === undefined) return { ...group, cut: undefined }
-      if (!isSame || !releases) return { ...group, cut: cutOf(start) }
-      const released = this.#frontierOf(known.cut)
+      if (!releases) return { ...group, cut: cutOf(start) }
+      const released = isSame ? this.#frontierOf(known.cut) : undefined
       if (released === undefined) return { ...group, cut: undefined }
       return { ...group, cut: cutOf(withFinished(this.#stream!, earlierOf(released, start))) }
     })
