@@ -17,8 +17,6 @@ export interface Difference {
   readonly statuses?: readonly [number, number]
   /** The bodies are equal, except in properties with these names. */
   readonly properties?: readonly string[]
-  /** Only Pravega lists the streams whose names start with this. */
-  readonly onlyInPravega?: string
 }
 
 export interface Server {
@@ -216,8 +214,8 @@ async function groups({ send, store }: Server): Promise<void> {
   await send(`GET ${GROUPS}`)
   await send(`GET ${GROUPS}/audit`)
   await send(`GET ${STREAMS}/_RGaudit`)
-  const marks = differs('Pravega creates a mark stream before its first use', { onlyInPravega: '_MARK' })
-  await send(`GET ${STREAMS}?filter_type=showInternalStreams`, undefined, marks)
+  await send(`GET ${STREAMS}?filter_type=showInternalStreams`)
+  await send(`GET ${STREAMS}/_MARKorders`)
   for (const method of ['GET', 'DELETE']) await send(`${method} ${GROUPS}/missing`)
   await send('GET /v1/scopes/missing/readergroups/audit')
   await send('DELETE /v1/scopes/missing/readergroups/audit', undefined, crashes(404))

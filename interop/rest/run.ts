@@ -84,22 +84,11 @@ function canonical({ answer }: Exchange, ignored: readonly string[] = []): strin
 }
 
 function isAsExpected(theirs: Exchange, ours: Exchange): boolean {
-  const { statuses = [theirs.status, theirs.status], properties, onlyInPravega } = ours.differs ?? {}
+  const { statuses = [theirs.status, theirs.status], properties } = ours.differs ?? {}
   if (!isDeepStrictEqual([theirs.status, ours.status], statuses)) return false
   if (ours.status >= 400) return ours.mediaType === 'application/problem+json'
-  if ((properties ?? onlyInPravega) !== undefined && canonical(theirs) === canonical(ours)) return false
-  const expected = onlyInPravega === undefined ? theirs : withoutStreams(theirs, onlyInPravega)
-  return (
-    theirs.mediaType === ours.mediaType && canonical(expected, properties) === canonical(ours, properties)
-  )
-}
-
-function withoutStreams(listing: Exchange, prefix: string): Exchange {
-  const { streams } = listing.answer as { streams: { streamName: string }[] }
-  return {
-    ...listing,
-    answer: { streams: streams.filter(({ streamName }) => !streamName.startsWith(prefix)) },
-  }
+  if (properties !== undefined && canonical(theirs) === canonical(ours)) return false
+  return theirs.mediaType === ours.mediaType && canonical(theirs, properties) === canonical(ours, properties)
 }
 
 /** Pravega computes its health on a timer, and reports UNKNOWN before that. */

@@ -11,6 +11,7 @@ import {
   ListInScopeStatus,
 } from '../protocol/controller/messages.ts'
 import type { ControllerService } from '../protocol/controller/service.ts'
+import { markStreamOf } from '../protocol/names.ts'
 import { FakeSegments } from '../test-support/fakes/segments.ts'
 import { groupConfig, openController, streamConfig, streamInfo } from '../test-support/harness/controller.ts'
 import { HIGHEST_TABLE } from './stream/tombstones.ts'
@@ -154,12 +155,12 @@ test('scopes: pages are sorted, end with an empty one, and list each stream once
   await service.createScope({ scope: 'shop' })
   const names = Array.from({ length: 1200 }, (_, i) => `s${i}`)
   await Promise.all(names.map((name) => service.createStream(streamConfig(`shop/${name}`))))
-  const expected = names.toSorted()
+  const expected = [...names, ...names.map(markStreamOf)].toSorted()
   for (const controller of [service, openController(fake).service]) {
     const listed = await pages(streamPage(controller))
     deepStrictEqual(
       listed.map((page) => page.length),
-      [1000, 200],
+      [1000, 1000, 400],
     )
     deepStrictEqual(listed.flat(), expected)
   }
@@ -175,6 +176,20 @@ test('scopes: pages are sorted, end with an empty one, and list each stream once
   const stayed = new Set(changing.flat())
   strictEqual(changing.flat().length, stayed.size)
   for (const name of names) ok(stayed.has(name) || name === 's1' || name === 's2', name)
+})
+
+test('scopes: each mark stream is listed once, whether it is stored before, between or after the pages', async () => {
+  const { service } = openController()
+  await service.createScope({ scope: 'shop' })
+  // These sort before and after the mark streams, and the first page ends among those.
+  const names = Array.from({ length: 700 }, (_, i) => `${i % 2 === 0 ? 'S' : 's'}${i}`)
+  await Promise.all(names.map((name) => service.createStream(streamConfig(`shop/${name}`))))
+  const unused = names.map(markStreamOf)
+  const listed = await pages(async (token) => {
+    for (const name of unused.splice(0, 300)) await service.getCurrentSegments(streamInfo(`shop/${name}`))
+    return streamPage(service)(token)
+  })
+  deepStrictEqual(listed.flat(), [...names, ...names.map(markStreamOf)].toSorted())
 })
 
 test('scopes: streams are listed by their current tags', async () => {
@@ -208,7 +223,7 @@ test('scopes: a listing is correct after a write that took effect although it fa
   await rejects(service.createStream(streamConfig('shop/orders')), { code: 'internal' })
   await rejects(service.createScope({ scope: 'other' }), { code: 'internal' })
   isFailing = false
-  deepStrictEqual(await pages(streamPage(service)), [['orders']])
+  deepStrictEqual(await pages(streamPage(service)), [['_MARKorders', 'orders']])
   deepStrictEqual((await service.listScopes({})).scopes, ['_system', 'other', 'shop'])
 })
 

@@ -13,10 +13,12 @@ import {
   type ControllerService,
   WITH_PREFIX,
   WITHOUT_INTERNAL,
+  WITHOUT_UNUSED_MARKS,
 } from '../../protocol/controller/service.ts'
 import { anyNameProblem, SYSTEM_SCOPE } from '../../protocol/names.ts'
 import type { Scopes } from '../scopes.ts'
 import { withTag } from '../stream/indexes.ts'
+import { listWithMarks } from '../stream/marks.ts'
 import type { Streams } from '../stream/streams.ts'
 
 type ScopeCalls = Pick<
@@ -39,12 +41,17 @@ export function scopeCalls(scopes: Scopes, streams: Streams): ScopeCalls {
     const open = await scopes.open(scope)
     if (open === undefined) return { streams: [], status: ListInScopeStatus.SCOPE_NOT_FOUND }
     const after = page.token?.token ?? ''
-    const names = await streams.list(open, {
+    const selection = {
       after,
       prefix: metadata?.[WITH_PREFIX],
       index: page.tag === undefined ? undefined : withTag(page.tag),
       withoutInternal: metadata?.[WITHOUT_INTERNAL] === 'true',
-    })
+    }
+    const isOnlyStored =
+      page.tag !== undefined || selection.withoutInternal || metadata?.[WITHOUT_UNUSED_MARKS] === 'true'
+    const names = await (isOnlyStored
+      ? streams.list(open, selection)
+      : listWithMarks(streams, open, selection))
     return {
       streams: names.map((stream) => ({ scope, stream })),
       continuationToken: { token: names.at(-1) ?? after },

@@ -71,7 +71,7 @@ test('pravega.md 75: a scope with one stream and one group lists four streams', 
   const { streams } = await service.listStreamsInScope({ scope: { scope: 'shop' } })
   deepStrictEqual(
     streams.map(({ stream }) => stream),
-    ['_RGbilling', 'orders'],
+    ['_MARK_RGbilling', '_MARKorders', '_RGbilling', 'orders'],
   )
   const state = await service.getCurrentSegments(streamInfo('shop/_RGbilling'))
   strictEqual(state.segmentRanges.length, 1)

@@ -1,8 +1,20 @@
-/** The watermarks of a stream are in its mark stream. Few streams ever need one, so its first use creates it. */
-import { isMarkStream, markStreamOf, segmentNameOfId, type StreamName } from '../../protocol/names.ts'
+/**
+ * The watermarks of a stream are in its mark stream. Few streams ever need one, so its first use creates it. Pravega creates
+ * it with the stream, so Pravega's clients can list and describe it before that.
+ */
+import type { StreamConfig } from '../../protocol/controller/messages.ts'
+import {
+  hasPrefix,
+  isMarkStream,
+  markStreamOf,
+  segmentNameOfId,
+  type StreamName,
+  streamOfMarks,
+} from '../../protocol/names.ts'
+import { PAGE_NAMES } from '../limits.ts'
 import { currentSegments } from './history.ts'
 import { isSealed, type StreamRecord } from './lifecycle.ts'
-import type { ScopeTable, Streams } from './streams.ts'
+import { ONE_SEGMENT, type ScopeTable, type Streams } from './streams.ts'
 
 /** The segment with a stream's watermarks, from the record of its mark stream. Undefined if that is missing or sealed. */
 export function markSegmentOf(
@@ -34,4 +46,39 @@ export async function openMarks(
     }
     return streams.read(scope, name)
   })
+}
+
+/** Whether `name` is the mark stream of an existing stream, and is not stored. */
+export async function isUnusedMarks(streams: Streams, scope: ScopeTable, name: string): Promise<boolean> {
+  const stream = streamOfMarks(name)
+  if (stream === undefined || isMarkStream(stream)) return false
+  return (await streams.read(scope, name)) === undefined && (await streams.read(scope, stream)) !== undefined
+}
+
+/** The configuration that the first use will give to this mark stream. */
+export function configOfMarks(streamInfo: StreamName): StreamConfig {
+  return {
+    streamInfo,
+    scalingPolicy: ONE_SEGMENT,
+    tags: { tag: [] },
+    timestampAggregationTimeout: 0n,
+    rolloverSizeBytes: 0n,
+  }
+}
+
+/** Like `Streams.list`, with a mark stream for each stream. A name has the same place before and after its first use. */
+export async function listWithMarks(
+  streams: Streams,
+  scope: ScopeTable,
+  { after, prefix = '' }: { readonly after: string; readonly prefix?: string | undefined },
+): Promise<readonly string[]> {
+  const stored = await streams.list(scope, { after, prefix })
+  const first = markStreamOf('')
+  const endsBeforeMarks = stored.length === PAGE_NAMES && stored.at(-1)! < first
+  const beginsAfterMarks = after > first && !isMarkStream(after)
+  if (endsBeforeMarks || beginsAfterMarks) return stored
+  const isSelected = (stream: string): boolean =>
+    !isMarkStream(stream) && hasPrefix(markStreamOf(stream), prefix)
+  const marked = await streams.list(scope, { after: streamOfMarks(after) }, isSelected)
+  return [...new Set([...stored, ...marked.map(markStreamOf)])].sort().slice(0, PAGE_NAMES)
 }

@@ -1,6 +1,7 @@
 /** The controller's side of watermarks, on a simulated server. The notes are those that Java's client sends. */
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
+import { namePages } from '../../protocol/controller/listing.ts'
 import { readMarks } from '../../client/time/marks.ts'
 import { connectLocalController } from '../../client/wire/local-controller.ts'
 import { createSegmentCalls } from '../../client/wire/segment-client.ts'
@@ -92,11 +93,7 @@ test('watermarks: a description has the last one and the slowest live writer, an
     await orders.delete()
     await create()
     strictEqual(await described(0), undefined)
-    const { streams } = await controller.listStreamsInScope({
-      scope: { scope: 'shop' },
-      continuationToken: { token: '' },
-    })
-    deepStrictEqual(streams, [streamInfo])
+    deepStrictEqual(await Array.fromAsync(namePages(controller, { scope: 'shop' })), [['orders']])
     await finish()
   })
 })

@@ -1,7 +1,13 @@
 /** Lists names page by page, so that a list of any length needs only the memory of one page. No page is empty. */
 import { groupOfStream, groupStreamOf, hasPrefix, isInternalName } from '../names.ts'
 import { ListInScopeStatus, type ScopesResponse, type StreamsInScopeRequest } from './messages.ts'
-import { ControllerError, type ControllerService, WITH_PREFIX, WITHOUT_INTERNAL } from './service.ts'
+import {
+  ControllerError,
+  type ControllerService,
+  WITH_PREFIX,
+  WITHOUT_INTERNAL,
+  WITHOUT_UNUSED_MARKS,
+} from './service.ts'
 
 interface Paging {
   /** Continues after this name. Only for our controller, whose token is the last name of a page. */
@@ -18,6 +24,8 @@ export interface Selection extends Paging {
   /** A stored prefix. */
   readonly prefix?: string | undefined
   readonly withoutInternal?: boolean | undefined
+  /** Lists a mark stream for every stream, as Pravega does. Default: only those that are stored. */
+  readonly withUnusedMarks?: boolean | undefined
   /** Creates the error for a scope that does not exist. Without it, such a scope has no names. */
   readonly noScope?: (scope: string) => Error
 }
@@ -37,11 +45,13 @@ export async function* scopePages(
 
 export async function* namePages(
   controller: ControllerService,
-  { scope, kind = 'stream', tag, prefix = '', withoutInternal, noScope, after = '', signal }: Selection,
+  { scope, kind = 'stream', tag, prefix = '', noScope, after = '', signal, ...internal }: Selection,
 ): AsyncGenerator<readonly string[]> {
+  const { withoutInternal, withUnusedMarks } = internal
   const metadata = {
     ...(prefix !== '' && { [WITH_PREFIX]: prefix }),
     ...(withoutInternal && { [WITHOUT_INTERNAL]: 'true' }),
+    ...(!withUnusedMarks && { [WITHOUT_UNUSED_MARKS]: 'true' }),
   }
   const call = { signal, metadata }
   for (let token: string | undefined = after; token !== undefined; ) {

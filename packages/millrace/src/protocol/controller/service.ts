@@ -53,6 +53,9 @@ export const WITH_PREFIX = 'millrace-prefix'
 /** Metadata key: a listing of streams omits the internal ones. */
 export const WITHOUT_INTERNAL = 'millrace-without-internal'
 
+/** Metadata key: a listing of streams omits the mark streams that have had no use yet. */
+export const WITHOUT_UNUSED_MARKS = 'millrace-without-unused-marks'
+
 /** Metadata key: `getStreamConfiguration` also reads the stream's last watermark. */
 export const WITH_WATERMARK = 'millrace-with-watermark'
 

@@ -123,7 +123,11 @@ export function streamRoutes(app: Router): void {
       const streams: string[] = []
       let length = 0
       const selection =
-        tag !== undefined ? { tag } : wantsInternal ? { prefix: '_' } : { withoutInternal: true }
+        tag !== undefined
+          ? { tag }
+          : wantsInternal
+            ? { prefix: '_', withUnusedMarks: true }
+            : { withoutInternal: true }
       for await (const stream of streamNames(controller, { ...selection, scope, signal })) {
         const reading = controller.getStreamConfiguration({ scope, stream }, { signal })
         // As in `store.streams()`, one deleted or corrupt stream does not hide the others.

@@ -10,6 +10,7 @@ import io.pravega.client.stream.Stream;
 import io.pravega.client.stream.StreamConfiguration;
 import io.pravega.client.stream.impl.StreamCutImpl;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.Iterator;
 import java.util.List;
 import java.util.Map;
@@ -27,6 +28,7 @@ final class AdminCases {
                 Case.of("admin: scopes are created, found, listed and deleted", AdminCases::scopes),
                 Case.of("admin: a scope is deleted with its content, and created again", AdminCases::recursive),
                 Case.of("admin: a scope is deleted stream by stream, as old programs do", AdminCases::forced),
+                Case.of("admin: mark streams are listed before their first use, and deleted with their scope", AdminCases::marks),
                 Case.of("admin: streams are listed", fixture -> listed(fixture, 40)),
                 // Pravega takes minutes to create this many.
                 Case.of("admin: streams are listed page by page", fixture -> listed(fixture, 1_100)).oursOnly()
@@ -77,6 +79,29 @@ final class AdminCases {
         fixture.group("readers", "one", "two");
         Expect.that(fixture.streams.deleteScope(fixture.scope, true), "the scope is deleted");
         Expect.that(!fixture.streams.checkScopeExists(fixture.scope), "it does not exist any more");
+    }
+
+    @SuppressWarnings("deprecation")
+    private static void marks(Fixture fixture) throws Exception {
+        StreamManager streams = fixture.streams;
+        for (boolean isRecursive : new boolean[] {true, false}) {
+            fixture.stream("Early", 1);
+            fixture.stream("late", 2);
+            fixture.group("readers" + isRecursive, "late");
+            String group = "_RGreaders" + isRecursive;
+            List<String> names = new ArrayList<>();
+            streams.listStreams(fixture.scope).forEachRemaining(stream -> names.add(stream.getStreamName()));
+            names.sort(null);
+            Expect.equal(names, List.of("Early", "_MARKEarly", "_MARK" + group, "_MARKlate", group, "late"), "the listing");
+            for (String name : names) {
+                Expect.that(streams.checkStreamExists(fixture.scope, name), name + " exists");
+            }
+            boolean isDeleted = isRecursive
+                    ? streams.deleteScopeRecursive(fixture.scope) : streams.deleteScope(fixture.scope, true);
+            Expect.that(isDeleted, "the scope is deleted");
+            Expect.that(streams.createScope(fixture.scope), "it is made again");
+            Expect.that(!streams.listStreams(fixture.scope).hasNext(), "it is empty");
+        }
     }
 
     private static void listed(Fixture fixture, int count) throws Exception {
