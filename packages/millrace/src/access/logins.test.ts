@@ -182,3 +182,13 @@ test("logins: an API token is limited by its own and its owner's permissions, an
     ['alice/all', 'wrong'],
   ])
 })
+
+test('logins: users after an empty line can log in, and the start warns that Pravega ignores them', async () => {
+  const [alice, bob] = ['alice', 'bob'].map((name) => userLine(name, 'secret', `${ORDERS},READ`))
+  const { logins, events } = await scene(`${alice}\r\n# old\n${bob}`)
+  const message =
+    '/users, line 2: Pravega ignores the users after this empty line, but Millrace accepts them: bob. Remove those who must not log in, and the empty line'
+  deepEqual(events, [{ kind: 'users-warning', message }])
+  equal((await logins.identify(basic('bob', 'secret'), FROM))?.name, 'bob')
+  deepEqual((await scene(`${alice}${bob}\n# end\n\n@team:$group:\n`)).events, [])
+})

@@ -15,6 +15,7 @@ import {
   identityOfToken,
   NO_USERS,
   ownerOf,
+  emptyLineWarning,
   parseUsers,
   passwordOf,
 } from './users.ts'
@@ -32,6 +33,8 @@ export type LoginEvent =
   | { readonly kind: 'users-changed'; readonly users: number }
   /** The users file changed but is unreadable or invalid. The previous users stay in effect. */
   | { readonly kind: 'users-failed'; readonly error: Error }
+  /** At the start, the users file has users whom Pravega would ignore. */
+  | { readonly kind: 'users-warning'; readonly message: string }
 
 export interface LoginsOptions {
   readonly host: Host
@@ -95,6 +98,8 @@ class StoredLogins implements OpenLogins {
         }
         const text = await storage.open(listener, { isLate })
         if (!isLate) this.#use(source, text)
+        const message = emptyLineWarning(text ?? '', storage.name)
+        if (message !== undefined) onEvent?.({ kind: 'users-warning', message })
       }
     } catch (error) {
       this.close()

@@ -75,6 +75,7 @@ export const NO_USERS: ParsedUsers = {
   groups: new Map(),
   byLine: new Map(),
 }
+const NAMES_SHOWN = 10
 const GROUP_KEY = '$group'
 const ACL_ENTRY = 'prn::acl='
 const SCRAM_ENTRY = 'prn::scram='
@@ -109,6 +110,21 @@ export function parseUsers(text: string, path: string, known: ParsedUsers = NO_U
     else groups.set(entry.name, entry)
   }
   return { byName, tokens, groups, byLine }
+}
+
+/** Names the users whom Pravega would not read, because it stops at the first empty line. Undefined if there are none. */
+export function emptyLineWarning(text: string, path: string): string | undefined {
+  const lines = text.split(/\r?\n/)
+  const empty = lines.indexOf('')
+  const isUser = (line: string): boolean =>
+    hasEntry(line) && parsePasswordHash(line.split(':')[1] ?? '') !== undefined
+  const names = empty < 0 ? [] : lines.slice(empty).filter(isUser).map(nameIn)
+  if (names.length === 0) return undefined
+  const more = names.length > NAMES_SHOWN ? ` and ${names.length - NAMES_SHOWN} more` : ''
+  return (
+    `${path}, line ${empty + 1}: Pravega ignores the users after this empty line, but Millrace accepts them: ` +
+    `${names.slice(0, NAMES_SHOWN).join(', ')}${more}. Remove those who must not log in, and the empty line`
+  )
 }
 
 function hasEntry(line: string): boolean {

@@ -1,7 +1,7 @@
 /** `millrace user`: manages users and their permissions. */
 import { Command } from 'commander'
 import { grantOfEntry, showGrant } from '../../../access/grants.ts'
-import { parseUsers } from '../../../access/users.ts'
+import { emptyLineWarning, parseUsers } from '../../../access/users.ts'
 import { checkUserName, UnknownUserError } from '../../../access/users/changes.ts'
 import { nodeRandom } from '../../../base/node/random.ts'
 import { commonNameOf } from '../../../base/parsing/subject.ts'
@@ -298,6 +298,8 @@ async function importFile(
   const isFirst = target.file !== undefined && (await target.list()) === undefined
   await target.change({ kind: 'importUsers', text, replace: options.replace })
   if (isFirst) noteAuthEnabled(run)
+  const warning = emptyLineWarning(text, path)
+  if (warning !== undefined) terminal.note(warning)
   await terminal.result(
     options,
     { users: byName.size, tokens: tokens.size, groups: groups.size },

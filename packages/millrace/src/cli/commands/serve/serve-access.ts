@@ -57,6 +57,7 @@ export async function openAccess(options: {
         log.write('info', { users: event.users }, isNode ? 'users changed' : 'users file reloaded')
       if (event.kind === 'users-failed')
         log.write('error', { err: event.error }, 'cannot reload the users file; keeping the previous users')
+      if (event.kind === 'users-warning') log.write('warn', {}, event.message)
       if (event.kind !== 'refused') return
       const { user: who, from, reason, detail } = event
       const resource = detail === undefined ? reason : `${reason}: ${detail}`
