@@ -1,9 +1,8 @@
 /**
  * Computes the rights that a controller call needs. `controller/calls.ts` says which function applies to which call.
  *
- * Rights depend only on names, so a denial does not reveal whether a resource exists. Calls need the same rights as in
- * Pravega, so its ACLs carry over, except that reader groups always need rights of their own, and that deleting one needs
- * `update`. Pravega has no `write`.
+ * Rights depend only on names, so a denial does not reveal whether a resource exists. Most calls need the same rights as in
+ * Pravega, which has no `write`. docs/guide/pravega-reference.md lists the others.
  */
 import type { AliasChange } from '../admin/aliases.ts'
 import {
