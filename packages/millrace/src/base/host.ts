@@ -183,10 +183,42 @@ export interface ClientTls {
 /** Called when a TLS handshake starts, with a function that aborts it. Returns a function to call when it ends. */
 export type HandshakeGuard = (abort: () => void) => () => void
 
+const PORTS = {
+  controller: 'controller port',
+  'segment-store': 'segment store port',
+  kafka: 'Kafka port',
+  http: 'HTTP port',
+  nfs: 'NFS port',
+  webhdfs: 'WebHDFS port',
+} as const
+
+/** A client that was meant for another port learns this, and nothing else. */
+export type PortRole = keyof typeof PORTS
+
+/** The response header that has the role. */
+export const ROLE_HEADER = 'millrace-port'
+
+export function isPortRole(text: string): text is PortRole {
+  return Object.hasOwn(PORTS, text)
+}
+
+export function showPort(role: PortRole): string {
+  return `Millrace's ${PORTS[role]}`
+}
+
+/** The response of a port that does not serve HTTP. */
+export function wrongPortResponse(role: PortRole): { headers: Record<string, string>; body: string } {
+  const body = `This is ${showPort(role)}. The console and the HTTP API are on the server's --http-port.\n`
+  const headers = { 'content-type': 'text/plain', 'content-length': `${body.length}`, [ROLE_HEADER]: role }
+  return { headers, body }
+}
+
 export interface ListenOptions {
   /** Enables TLS. Called for each connection, so that the certificate can be replaced. */
   readonly tls?: (() => ServerTls) | undefined
   readonly guard?: HandshakeGuard | undefined
+  /** A client that sends an HTTP request is told this role, and disconnected. */
+  readonly role?: PortRole | undefined
 }
 
 export interface ConnectOptions {

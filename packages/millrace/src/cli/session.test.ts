@@ -52,6 +52,16 @@ test('server address: a command names a segment store that it cannot reach, and 
     match(stderr, /--advertise HOST:PORT\nDurable: at least 0 events\n$/)
   }))
 
+test('server address: a command names the other port that it has reached', () =>
+  withListening({}, async (_, { segmentStoreAddress }) => {
+    const wrong = showAddress(segmentStoreAddress!)
+    for (const command of ['read a/b', 'scope list']) {
+      const { status, stderr } = await millrace([...command.split(' '), '--server', wrong])
+      strictEqual(status, 3)
+      match(stderr, /^[\d.:]+ is Millrace's segment store port\. Connect to the controller port/)
+    }
+  }))
+
 test('server address: credentials in it log in, and no message shows them', () => {
   const expected = `Basic ${Buffer.from('ada:secret/1').toString('base64')}`
   const open: NonNullable<Listen['logins']>['open'] = async () =>

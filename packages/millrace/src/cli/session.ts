@@ -8,6 +8,7 @@ import { connectController } from '../client/wire/controller-client.ts'
 import { parseControllerUri } from '../client/wire/controller-uri.ts'
 import type { Store } from '../client/store.ts'
 import type { Embedded } from '../embedded.ts'
+import { WrongPortError } from '../protocol/controller/error.ts'
 import type { ControllerService } from '../protocol/controller/service.ts'
 import { type Credentials, withCredentials } from '../client/wire/credentials.ts'
 import { withFailureNotes } from './client-notes.ts'
@@ -217,6 +218,8 @@ export async function withStore<T>(options: ServerOption, run: (store: Store) =>
 }
 
 function unreachable(error: unknown, server: string): unknown {
+  const wrongPort = [error, (error as Error | undefined)?.cause].find((one) => one instanceof WrongPortError)
+  if (wrongPort !== undefined) return new CommandError(Exit.unreachable, wrongPort.message, { cause: error })
   if (codeOf(error) !== 'unavailable' || !(error instanceof Error)) return error
   // The library's own message would repeat the address and the advice.
   const { message } = error.cause instanceof Error ? error.cause : error

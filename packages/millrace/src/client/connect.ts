@@ -2,6 +2,7 @@ import { type ClientTls, type Host, TlsError } from '../base/host.ts'
 import { halfOfHeap } from '../base/node/heap.ts'
 import { nodeHost } from '../base/node/host.ts'
 import { orAborted } from '../base/concurrency/waiting.ts'
+import { WrongPortError } from '../protocol/controller/error.ts'
 import { ControllerError, type ControllerErrorCode } from '../protocol/controller/service.ts'
 import { ASKS_IDENTITY, identityIn, type ServedIdentity } from '../protocol/controller/store-identity.ts'
 import { connectController } from './wire/controller-client.ts'
@@ -45,7 +46,7 @@ const FAILURES: ReadonlySet<ControllerErrorCode> = new Set<ControllerErrorCode>(
  * @throws `unavailable` if no controller responds.
  * @throws `unauthorized` if authentication fails.
  * @throws `untrusted` if the server's certificate is not trusted, or only one side uses TLS.
- * @throws `invalid-argument` for a malformed address or invalid options.
+ * @throws `invalid-argument` for a malformed address, another port of Millrace, or invalid options.
  * @example
  * ```ts
  * await using store = await connect('tls://millrace.example.com:9090', { credentials: { token } })
@@ -80,6 +81,10 @@ export async function connect(uri: string, options: ConnectOptions = {}): Promis
     if (!isAnswer) {
       await controller.close()
       if (error instanceof TlsError) throw untrusted(error)
+      if (error instanceof WrongPortError)
+        throw new MillraceError(error.isCertain ? 'invalid-argument' : 'unavailable', error.message, {
+          cause: error,
+        })
       if (!(error instanceof ControllerError)) throw error
       if (error.code !== 'unavailable')
         throw new MillraceError('unauthorized', error.message, { cause: error })

@@ -40,7 +40,7 @@ export async function listenRpc({ network, address, programs, isAllowed }: RpcOp
   const connections = new Set<Connection>()
   /** Includes the calls of closed connections, so that reconnecting is no way around the limits. */
   let running = 0
-  const listener = await network.listen(address, (connection) => {
+  const accept = (connection: Connection): void => {
     if (!isAllowed(connection.remote.host) || running >= CONNECTIONS_MAX * CALLS_MAX)
       return connection.destroy()
     if (connections.size >= CONNECTIONS_MAX) {
@@ -55,7 +55,8 @@ export async function listenRpc({ network, address, programs, isAllowed }: RpcOp
       return answer(programs, new XdrReader(call)).finally(() => running--)
     }
     serve(connection, onCall, () => connections.delete(connection))
-  })
+  }
+  const listener = await network.listen(address, accept, { role: 'nfs' })
   return {
     address: listener.address,
     async close() {

@@ -71,7 +71,11 @@ export async function openListeners(options: ListenersOptions): Promise<Listener
       connection,
       guard(() => drop(connection)),
     )
-  const port = await host.network.listen(segmentStore, (connection) => take(connection), { tls, guard })
+  const port = await host.network.listen(segmentStore, (connection) => take(connection), {
+    tls,
+    guard,
+    role: 'segment-store',
+  })
   const controller = deferred<ControllerService>()
   // If the start fails before any call has come, nothing else handles the rejection.
   controller.promise.catch(() => undefined)

@@ -168,7 +168,7 @@ export class Transport {
             error,
           )
         if (!(await this.#isOriginRefused(signal))) throw error
-        const remedy = "Start the server with --http-origin and this page's origin"
+        const remedy = "Use the server's --http-port, and start it with --http-origin and this page's origin"
         throw new MillraceError('unauthorized', `${url} does not allow requests from this page. ${remedy}`, {
           stream,
           cause: error,
@@ -179,6 +179,8 @@ export class Transport {
       this.#hasReachedServer = true
       onResponse(number, response)
       if (response.ok) return response
+      if (response.headers.has('millrace-port'))
+        throw invalidArgument(`${url} is the wrong port. ${(await receive(response.text())).trim()}`)
       throw errorOf(stream, await receive(response.text()), response.status)
     }
     return { signal, fetch: send, receive }

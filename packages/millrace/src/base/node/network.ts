@@ -15,7 +15,10 @@ import {
   type Network,
   NetworkError,
   type NetworkErrorCode,
+  type PortRole,
   showAddress,
+  showPort,
+  wrongPortResponse,
 } from '../host.ts'
 import { nodeClock } from './clock.ts'
 import { connectionsMax, reserveDescriptors } from './descriptors.ts'
@@ -118,16 +121,17 @@ export const nodeNetwork: Network = networkWith(readingHere)
 /** `prepare` may replace a socket that was accepted. */
 export function networkWith(prepare: (accepted: net.Socket) => net.Socket): Network {
   return {
-    async listen(address, onConnection, { tls, guard } = {}) {
+    async listen(address, onConnection, { tls, guard, role } = {}) {
       if (tls === undefined)
         return listen(address, prepare, (socket, addresses) =>
-          onConnection(new NodeConnection(socket, addresses)),
+          onConnection(new NodeConnection(socket, { ...addresses, role })),
         )
       const { acceptTls } = await import('./tls.ts')
       const { tuneTls } = await import('./tls-records.ts')
       const acceptor = acceptTls(
         tls,
-        ({ socket, ...known }) => onConnection(new NodeConnection(tuneTls(socket, known.carrier), known)),
+        ({ socket, ...known }) =>
+          onConnection(new NodeConnection(tuneTls(socket, known.carrier), { ...known, role })),
         guard,
       )
       const { address: bound, close } = await listen(address, (accepted) => accepted, acceptor.accept)
@@ -184,6 +188,20 @@ function listen(
       resolve({ address: { host: address.host, port }, close })
     })
   })
+}
+
+/**
+ * Answers the first bytes of a connection and closes it, if they begin an HTTP request. Returns the reason then. No
+ * protocol of ours is mistaken for it: as a command or a length, four letters are far too large.
+ */
+export function refuseHttp(socket: net.Socket, first: Buffer, role: PortRole): Error | undefined {
+  if (!/^[A-Z]{3}[A-Z ]/.test(first.toString('latin1', 0, 4))) return undefined
+  const { headers, body } = wrongPortResponse(role)
+  const lines = Object.entries(headers).map(([name, value]) => `${name}: ${value}\r\n`)
+  socket.write(`HTTP/1.1 400 Bad Request\r\n${lines.join('')}connection: close\r\n\r\n${body}`, () =>
+    socket.destroy(),
+  )
+  return new Error(`The client has sent HTTP or gRPC to ${showPort(role)}`)
 }
 
 export function listenError(address: Address, error: NodeJS.ErrnoException): NetworkError {
@@ -262,6 +280,7 @@ interface Queued {
 interface Known extends Partial<Pick<Connection, 'local' | 'remote' | 'peer'>> {
   /** The TCP socket below a TLS socket. */
   readonly carrier?: net.Socket
+  readonly role?: PortRole | undefined
 }
 
 class NodeConnection implements Connection {
@@ -270,6 +289,7 @@ class NodeConnection implements Connection {
   readonly peer: string | undefined
   readonly #socket: net.Socket
   readonly #carrier: net.Socket
+  readonly #role: PortRole | undefined
   #handler: ConnectionHandler | undefined
   #queue: Queued[] = []
   #unsentBytes = 0
@@ -282,9 +302,10 @@ class NodeConnection implements Connection {
   #closed = false
 
   /** The socket must be paused. Unix domain sockets do not know their addresses. */
-  constructor(socket: net.Socket, { local, remote, peer, carrier = socket }: Known = {}) {
+  constructor(socket: net.Socket, { local, remote, peer, carrier = socket, role }: Known = {}) {
     this.#socket = socket
     this.#carrier = carrier
+    this.#role = role
     this.peer = peer
     this.local = local ?? { host: plain(socket.localAddress), port: socket.localPort ?? 0 }
     this.remote = remote ?? { host: plain(socket.remoteAddress), port: socket.remotePort ?? 0 }
@@ -317,10 +338,18 @@ class NodeConnection implements Connection {
       nodeClock.defer(() => handler.closed(this.#error))
       return
     }
+    if (this.#role !== undefined) this.#socket.once('data', (first: Buffer) => this.#refuseHttp(first))
     this.#socket.on('data', (chunk: Buffer) => {
       if (!this.#finishing) handler.data(chunk)
     })
     if (!this.#paused) this.#socket.resume()
+  }
+
+  #refuseHttp(first: Buffer): void {
+    const reason = this.#finishing ? undefined : refuseHttp(this.#socket, first, this.#role!)
+    if (reason === undefined) return
+    this.#finishing = true
+    this.#error ??= reason
   }
 
   write(data: Uint8Array, release?: () => void): boolean {

@@ -20,6 +20,9 @@ import { nodeClock } from './clock.ts'
 /** AES-128 is as secure in practice as AES-256, and takes a tenth less CPU. */
 const CIPHERS = `TLS_AES_128_GCM_SHA256:${tls.DEFAULT_CIPHERS}`
 
+const NEEDS_TLS =
+  'HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\nconnection: close\r\n\r\nThis port requires TLS. Use https:// instead of http://.\n'
+
 /** Creates a server that uses the current certificate for each new connection. `guard` limits the handshakes. */
 export function createTlsServer(
   current: () => ServerTls,
@@ -31,7 +34,10 @@ export function createTlsServer(
   watchExpiry(server)
   if (guard !== undefined) guardHandshakes(server, guard)
   // Node closes the socket after most errors, but not after a timeout.
-  return server.on('tlsClientError', (_error, socket) => socket.destroy())
+  return server.on('tlsClientError', (error: NodeJS.ErrnoException, socket) => {
+    if (error.code === 'ERR_SSL_HTTP_REQUEST') carrierOf(socket).write(NEEDS_TLS)
+    socket.destroy()
+  })
 }
 
 function guardHandshakes(server: tls.Server, guard: HandshakeGuard): void {

@@ -11,6 +11,7 @@ import { nodeClock } from '../../base/node/clock.ts'
 import { nodeNetwork } from '../../base/node/network.ts'
 import { anyOf, orAborted, untilAborted } from '../../base/concurrency/waiting.ts'
 import { CALLS } from '../../protocol/controller/calls.ts'
+import { WrongPortError } from '../../protocol/controller/error.ts'
 import { BATCH_PATH, decodeReply, encodeBatch } from '../../protocol/controller/grpc-batch.ts'
 import { GRPC_CODES, GRPC_METHODS, type GrpcMethod } from '../../protocol/controller/grpc-messages.ts'
 import type { ServerResponse } from '../../protocol/controller/messages.ts'
@@ -64,17 +65,14 @@ export function connectGrpcController(options: GrpcControllerOptions): Controlle
   let hasAnswered = false
   let checkedMs = -Infinity
 
-  /** A permanent TLS failure, if there is one. */
-  async function refusalOf({ address, secured }: Channel): Promise<TlsError | undefined> {
-    if (secured !== undefined) return secured.refusal
-    if (hasAnswered) return undefined
-    const { speaksTls } = await import('./grpc-tls.ts')
-    if (!(await speaksTls(address))) return undefined
-    const [secure, plain] = discovers ? ['pravegas', 'pravega'] : ['tls', 'tcp']
-    return new TlsError(
-      'refused',
-      `${showAddress(address)} requires TLS: use ${secure}:// instead of ${plain}://`,
-    )
+  /** A permanent TLS failure, or a wrong port. A client that has had an answer knows that its ports are right. */
+  async function refusalOf(channel: Channel, error: unknown): Promise<Error | undefined> {
+    const { address, secured } = channel
+    const refusal = secured?.refusal
+    const isController = hasAnswered || (channel.isReady && !isHttpPage(error))
+    if (isController || (refusal !== undefined && refusal.code !== 'no-tls')) return refusal
+    const { diagnose } = await import('./wrong-port.ts')
+    return (await diagnose({ address, tls: secured?.tls, discovers })) ?? refusal
   }
 
   const nodes = new ControllerNodes<Channel>({
@@ -83,10 +81,14 @@ export function connectGrpcController(options: GrpcControllerOptions): Controlle
     discovers,
     open: (address) => new Channel(address, options, isLeft),
     async explain(failures) {
-      const refusals = await Promise.all(failures.map(({ channel }) => refusalOf(channel)))
+      const refusals = await Promise.all(failures.map(({ channel, error }) => refusalOf(channel, error)))
       // Once a node has answered, one with a bad certificate is no reason to stop waiting for the others.
       const isFinal = !hasAnswered || !refusals.includes(undefined)
-      return (isFinal ? refusals.find(Boolean) : undefined) ?? failures[0]!.error
+      const untrusted = isFinal ? refusals.find((one) => one instanceof TlsError) : undefined
+      // One wrong port is no reason either.
+      const pending = refusals.findIndex((one) => !(one instanceof WrongPortError && one.isCertain))
+      const nth = Math.max(pending, 0)
+      return untrusted ?? (hasAnswered ? undefined : refusals[nth]) ?? failures[nth]!.error
     },
   })
 
@@ -111,10 +113,11 @@ export function connectGrpcController(options: GrpcControllerOptions): Controlle
         return response
       } catch (error) {
         if (!(error instanceof ControllerError)) throw error
+        if (!hasAnswered && isHttpPage(error)) throw (await refusalOf(channel, error)) ?? error
         if (error.code !== 'unavailable')
           throw tries === 1 ? error : new RepeatError(error.code, error.message, { cause: error.cause })
         if (nodes.count > 1 || error instanceof NotReadyError) nodes.failed(channel)
-        if (nodes.count === 1) throw (await refusalOf(channel)) ?? error
+        if (nodes.count === 1) throw (await refusalOf(channel, error)) ?? error
         if (tries >= nodes.count || CALLS[rpc].retry === 'never') throw error
       }
     }
@@ -163,12 +166,12 @@ class Channel implements NodeChannel {
     })
   }
 
-  get #isReady(): boolean {
+  get isReady(): boolean {
     return this.#client.getChannel().getConnectivityState(false) === grpc.connectivityState.READY
   }
 
   async probe(context: CallContext & { readonly signal: AbortSignal }): Promise<readonly Address[]> {
-    if (!this.#isReady) await this.#reach(context.signal)
+    if (!this.isReady) await this.#reach(context.signal)
     try {
       const method = methods.get('getControllerServerList') as GrpcMethod
       const response = await this.#sendAlone(method, method.encodeRequest({}), context, { isProbe: true })
@@ -178,6 +181,7 @@ class Channel implements NodeChannel {
       )
     } catch (error) {
       if (!(error instanceof ControllerError) || error.code === 'unavailable') throw error
+      if (isHttpPage(error)) throw new ControllerError('unavailable', error.message, { cause: error })
       if (error.code === 'deadline-exceeded') throw new NotReadyError(this.#readyMsMax)
       // Any other error is an answer. Pravega's standalone server, for example, cannot list its controllers.
       return []
@@ -272,7 +276,7 @@ class Channel implements NodeChannel {
         giveUp(new ControllerError('unavailable', `${showAddress(this.address)} stopped responding`))
     }
     const readyTimer = setTimeout(
-      () => this.#isReady || giveUp(new NotReadyError(this.#readyMsMax)),
+      () => this.isReady || giveUp(new NotReadyError(this.#readyMsMax)),
       this.#readyMsMax,
     )
     const checkTimer = isProbe ? undefined : setInterval(() => void check(), CHECK_MS)
@@ -334,6 +338,13 @@ function metadataOf(context: CallContext): grpc.Metadata {
 const NOT_BEGUN = 'Bandwidth exhausted or memory limit exceeded'
 /** What it can report, as an internal error, when a server closes during a call. */
 const NO_STATUS = 'Received RST_STREAM with code 0'
+
+/** What it reports when an HTTP/2 server answers without a gRPC status. The omitted statuses are those of a proxy. */
+const HTTP_PAGE = /^Received HTTP status code (?!401|403|429|50[234])/
+
+function isHttpPage(error: unknown): boolean {
+  return error instanceof ControllerError && HTTP_PAGE.test(error.message)
+}
 
 function fromStatus(error: { code: number; details: string }, rpc: string): ControllerError {
   const isInterrupted = error.details === NOT_BEGUN || error.details.startsWith(NO_STATUS)

@@ -5,18 +5,17 @@
 import type { Socket } from 'node:net'
 import * as grpc from '@grpc/grpc-js'
 import { type Address, type ClientTls, TlsError } from '../../base/host.ts'
-import { nodeNetwork } from '../../base/node/network.ts'
 import { startTls } from '../../base/node/tls.ts'
 
 export class TlsCredentials extends grpc.ChannelCredentials {
+  readonly tls: ClientTls
   readonly #address: Address
-  readonly #tls: ClientTls
   #refusal: TlsError | undefined
 
   constructor(address: Address, tls: ClientTls = {}) {
     super()
     this.#address = address
-    this.#tls = tls
+    this.tls = tls
   }
 
   /** The TLS error of the last connection attempt, if any. */
@@ -50,7 +49,7 @@ export class TlsCredentials extends grpc.ChannelCredentials {
   async #connect(socket: Socket, signal: AbortSignal): Promise<grpc.experimental.SecureConnectResult> {
     this.#refusal = undefined
     try {
-      const options = { address: this.#address, tls: this.#tls, signal, protocol: 'h2' }
+      const options = { address: this.#address, tls: this.tls, signal, protocol: 'h2' }
       return await startTls(socket, options, (secure) => ({
         // Errors may come before grpc-js listens to them.
         socket: secure.on('error', () => undefined),
@@ -60,19 +59,5 @@ export class TlsCredentials extends grpc.ChannelCredentials {
       if (error instanceof TlsError) this.#refusal = error
       throw error
     }
-  }
-}
-
-const PROBE_MS_MAX = 2000
-
-/** Probes whether a server that failed a plaintext connection expects TLS. */
-export async function speaksTls(address: Address): Promise<boolean> {
-  try {
-    const signal = AbortSignal.timeout(PROBE_MS_MAX)
-    const connection = await nodeNetwork.connect(address, { tls: {}, signal })
-    connection.destroy()
-    return true
-  } catch (error) {
-    return error instanceof TlsError && error.code !== 'no-tls'
   }
 }

@@ -2,15 +2,16 @@
 import { constants, performServerHandshake, type ServerHttp2Session } from 'node:http2'
 import type { FlowSocket } from '../../admission/flow-socket.ts'
 import { DeadlineError, EVERYONE, type Flow } from '../../admission/flow.ts'
-import { type Address, showAddress } from '../../base/host.ts'
+import { type Address, showAddress, showPort } from '../../base/host.ts'
 import { nodeClock } from '../../base/node/clock.ts'
+import { refuseHttp } from '../../base/node/network.ts'
 import { type Identity, isConcerned, principalOf } from '../../protocol/access/identity.ts'
 import { ControllerError } from '../../protocol/controller/service.ts'
 import type { CallConnection, CallOptions, Queue } from './grpc-call.ts'
 import { GrpcStream } from './grpc-stream.ts'
 
 export interface ConnectionOptions extends CallOptions {
-  /** Called when admission control closes or refuses a connection. */
+  /** Called when admission control closes or refuses a connection, or a client speaks another protocol. */
   readonly onBroken?: ((remote: string, reason: Error) => void) | undefined
   /** For tests. */
   readonly pingMs?: number
@@ -26,6 +27,9 @@ const HEADER_BYTES_MAX = 16 * 1024
 const UNSENT_BYTES_MAX = 4 * 1024 * 1024
 /** The ping interval. A client that has not answered a ping by the next one is disconnected. */
 const PING_MS = 20_000
+
+/** The first bytes of HTTP/2. */
+const PREFACE = 'PRI '
 
 const SESSION_OPTIONS = {
   settings: { maxConcurrentStreams: ANONYMOUS_CALLS_MAX, maxHeaderListSize: HEADER_BYTES_MAX },
@@ -65,6 +69,9 @@ export class GrpcConnection implements CallConnection {
     this.localAddress = addressOf(socket.localAddress, socket.localPort)
     this.remoteAddress = transport.remote
     this.#transport = transport
+    // The session's settings would come before the response to a client of HTTP/1.
+    transport.cork()
+    socket.prependOnceListener('data', (first: Buffer) => this.#onFirstBytes(first))
     this.#session = performServerHandshake(transport, SESSION_OPTIONS)
     this.#session.on('stream', (stream, headers) =>
       transport.timed(() => new GrpcStream(this, stream, headers)),
@@ -78,6 +85,15 @@ export class GrpcConnection implements CallConnection {
     })
     const timer = setInterval(() => this.#ping(), options.pingMs ?? PING_MS).unref()
     transport.once('close', () => clearInterval(timer))
+  }
+
+  #onFirstBytes(first: Buffer): void {
+    const { socket } = this.#transport
+    if (PREFACE.startsWith(first.toString('latin1', 0, PREFACE.length))) return this.#transport.uncork()
+    this.#report(new Error(`The client has sent a protocol other than gRPC to ${showPort('controller')}`))
+    if (refuseHttp(socket, first, 'controller') === undefined) return this.#transport.uncork()
+    // The session would close the connection before the response is sent.
+    this.#transport.pause()
   }
 
   onAuthenticated(identity: Identity | undefined): void {
@@ -116,6 +132,7 @@ export class GrpcConnection implements CallConnection {
 
   /** Accepts no more calls, and closes after those in flight. */
   close(): void {
+    this.#transport.uncork()
     this.#session.close()
   }
 

@@ -612,6 +612,7 @@ test('grpc: a client loses its connection with the first record of TLS that is f
   const hear = (bytes: Buffer): boolean => heard.push(bytes)
   carrier.on('data', hear)
   const secure = connectTls({ socket: heard, ca: AUTHORITY.cert, host: '127.0.0.1', ALPNProtocols: ['h2'] })
+  secure.write(PREFACE)
   await once(secure, 'data')
   carrier.off('data', hear).resume()
   carrier.write(Buffer.concat([Buffer.from([23, 3, 3, 0, 32]), Buffer.alloc(32)]))

@@ -4,6 +4,7 @@
  */
 import type { IncomingHttpHeaders, ServerHttp2Stream } from 'node:http2'
 import { gunzipSync, inflateSync } from 'node:zlib'
+import { wrongPortResponse } from '../../base/host.ts'
 import { redact } from '../../base/parsing/redact.ts'
 import {
   BATCH_PATH,
@@ -162,7 +163,8 @@ export class GrpcStream implements Exchange {
 
   #serve(): void {
     if (!this.isOpen()) return
-    if (this.headers[':path'] !== BATCH_PATH) void new GrpcCall(this.#connection, this).serve()
+    if (this.headers[':method'] === 'GET') this.#refuseBrowser()
+    else if (this.headers[':path'] !== BATCH_PATH) void new GrpcCall(this.#connection, this).serve()
     else if (this.#connection.flow.isAnonymous)
       this.refuse(
         new ControllerError(
@@ -171,6 +173,13 @@ export class GrpcStream implements Exchange {
         ),
       )
     else this.schedule('calls', () => this.#serveBatch())
+  }
+
+  /** With TLS, curl and browsers speak HTTP/2. */
+  #refuseBrowser(): void {
+    const { headers, body } = wrongPortResponse('controller')
+    this.#stream.respond({ ':status': 400, ...headers })
+    this.#stream.end(body)
   }
 
   #serveBatch(): void {

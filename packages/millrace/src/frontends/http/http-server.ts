@@ -3,7 +3,7 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
 import type { TLSSocket } from 'node:tls'
 import { type FlowListener, type FlowSocket, listenForFlows } from '../../admission/flow-socket.ts'
-import type { Address } from '../../base/host.ts'
+import { type Address, ROLE_HEADER } from '../../base/host.ts'
 import type { App } from './app.ts'
 import { loadFailed } from '../../client/millrace-error.ts'
 import { builtConsole, consoleFileOf, serveConsole } from './console-files.ts'
@@ -92,6 +92,10 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   const http = createServer({ maxHeaderSize: HEADER_BYTES_MAX, keepAliveTimeout: IDLE_MS - 5000 }, serve)
   // Otherwise Node would ask for the body before the rights are checked.
   http.on('checkContinue', serve)
+  // Node's own refusal of an unknown `Expect` header, with the role for a client on the wrong port.
+  http.on('checkExpectation', (_request, response) =>
+    response.writeHead(417, { [ROLE_HEADER]: 'http' }).end(),
+  )
   http.on('clientError', (error: NodeJS.ErrnoException, socket) => {
     if (!socket.writable || connections.get(socket)?.isIdle !== true) socket.destroy()
     else if (error.code === 'HPE_HEADER_OVERFLOW')

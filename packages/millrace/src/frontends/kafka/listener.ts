@@ -86,7 +86,7 @@ export async function listenForKafka(
       one.open ??= await host.network.listen(
         { ...options.address, port: one.port },
         (socket) => accept(socket, listener),
-        { tls, guard: backend.admission.guard },
+        { tls, guard: backend.admission.guard, role: 'kafka' },
       )
       one.port = one.open.address.port
     }

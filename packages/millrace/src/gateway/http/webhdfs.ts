@@ -7,7 +7,14 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import { createServer as createSecureServer, Server as SecureServer } from 'node:https'
 import type { AddressInfo, Socket } from 'node:net'
 import { pipeline } from 'node:stream/promises'
-import { type Address, type Listener, NetworkError, type ServerTls, showAddress } from '../../base/host.ts'
+import {
+  type Address,
+  type Listener,
+  NetworkError,
+  ROLE_HEADER,
+  type ServerTls,
+  showAddress,
+} from '../../base/host.ts'
 import { tlsServerOptions } from '../../base/node/tls.ts'
 import type { WebPages } from '../../base/web-pages.ts'
 import { BLOCK_BYTES } from '../blocks.ts'
@@ -110,6 +117,10 @@ export async function listenWebHdfs(options: WebHdfsOptions): Promise<Listener> 
     tls = options.tls!()
     server.setSecureContext(tlsServerOptions(tls))
   })
+  // Node's own refusal of an unknown `Expect` header, with the role for a client on the wrong port.
+  server.on('checkExpectation', (_request, response) =>
+    response.writeHead(417, { [ROLE_HEADER]: 'webhdfs' }).end(),
+  )
   let requests = 0
   server.on('request', (request, response) => {
     if (requests >= REQUESTS_MAX)

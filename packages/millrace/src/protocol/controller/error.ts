@@ -30,3 +30,14 @@ export class ControllerError extends Error {
     this.code = code
   }
 }
+
+/** Something other than a controller listens at the address. */
+export class WrongPortError extends ControllerError {
+  /** True for another port of Millrace. Anything else may be a proxy whose server is restarting. */
+  readonly isCertain: boolean
+
+  constructor(message: string, isCertain: boolean) {
+    super('unavailable', message)
+    this.isCertain = isCertain
+  }
+}
