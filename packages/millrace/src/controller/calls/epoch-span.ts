@@ -17,8 +17,13 @@ import type { Epoch, StreamSegment } from '../stream/segment.ts'
 const EPOCHS_MAX = 1000
 const SEGMENTS_MAX = 2000
 
-/** The span includes `fromMs` and excludes `untilMs`. It has at least one epoch. */
-export function epochSpan(history: History, fromMs: number, untilMs: number): EpochSpan {
+/** The span includes `fromMs` and excludes `untilMs`. It has at least one epoch. `partitions` are those of a topic. */
+export function epochSpan(
+  history: History,
+  fromMs: number,
+  untilMs: number,
+  partitions: readonly { readonly low: number }[] = [],
+): EpochSpan {
   const oldest = firstKnownEpoch(history)
   const epochs = new Map<number, Epoch>()
   const epochOf = (number: number): Epoch =>
@@ -36,6 +41,8 @@ export function epochSpan(history: History, fromMs: number, untilMs: number): Ep
   const first = found.length > SEGMENTS_MAX ? Math.min(endOf(found[SEGMENTS_MAX]!), last) : lowest
   const segments = found.filter((segment) => endOf(segment) > first).toSorted(byKey)
   const sealedBy = Map.groupBy(segments, endOf)
+  // A partition keeps its lower border when others are added.
+  const partitionAt = new Map(partitions.map(({ low }, partition) => [low, partition]))
   const isForgotten = oldest > 0 && fromMs < epochOf(oldest).startedAtMs
   return {
     epochs: Array.from({ length: last - first + 1 }, (_, nth) => epochOf(first + nth)),
@@ -47,6 +54,7 @@ export function epochSpan(history: History, fromMs: number, untilMs: number): Ep
         return {
           id: showSegmentId(id),
           range: { low, high },
+          partition: partitionAt.get(low),
           epoch,
           startedAtMs: epochOf(epoch).startedAtMs,
           end: end > last ? undefined : { epoch: end, atMs: epochOf(end).startedAtMs },

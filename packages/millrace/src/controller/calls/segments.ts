@@ -158,7 +158,10 @@ export function segmentQueries(
     async getEpochSpan({ scope, stream, fromMs, untilMs }) {
       if (!Number.isFinite(fromMs) || !Number.isFinite(untilMs))
         throw new ControllerError('invalid-argument', 'fromMs and untilMs must be milliseconds since 1970')
-      return ask({ scope, stream }, (record) => epochSpan(record, fromMs, untilMs))
+      return ask({ scope, stream }, (record) => {
+        const partitions = record.settings.kind === 'topic' ? record.topic?.layout?.partitions : undefined
+        return epochSpan(record, fromMs, untilMs, partitions)
+      })
     },
 
     async getDeletedLength({ scope, stream, segmentId }) {

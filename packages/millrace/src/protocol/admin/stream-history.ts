@@ -33,6 +33,8 @@ export interface HistorySegment {
   /** As in the stream's `topology`. */
   readonly id: string
   readonly range: { readonly low: number; readonly high: number }
+  /** Only in a topic: the partition whose events it stores. `range` then says nothing about their keys. */
+  readonly partition?: number | undefined
   /** The epoch that created the segment. It can be older than the first of `epochs`. */
   readonly epoch: number
   readonly startedAt: string
@@ -63,7 +65,10 @@ export interface EpochSpan {
     readonly startedAtMs: number
     readonly detail?: string | undefined
   })[]
-  readonly segments: readonly (Pick<HistorySegment, 'id' | 'range' | 'epoch' | 'predecessors'> & {
+  readonly segments: readonly (Pick<
+    HistorySegment,
+    'id' | 'range' | 'partition' | 'epoch' | 'predecessors'
+  > & {
     readonly startedAtMs: number
     readonly end?: { readonly epoch: number; readonly atMs: number } | undefined
   })[]

@@ -25,6 +25,7 @@ const SEGMENT = object(
   {
     id: TEXT,
     range: RANGE,
+    partition: { ...COUNT, description: 'Only in a topic, where `range` says nothing about keys' },
     epoch: { ...COUNT, description: 'The epoch that created the segment' },
     startedAt: TIME,
     endEpoch: { ...COUNT, description: 'The epoch that replaced it. Absent if it is open at `until`' },
@@ -40,7 +41,7 @@ const SEGMENT = object(
       bytesPerSecond: RATES,
     }),
   },
-  ['endEpoch', 'endedAt', 'truncated', 'unavailable'],
+  ['partition', 'endEpoch', 'endedAt', 'truncated', 'unavailable'],
 )
 
 type Segment = EpochSpan['segments'][number]
@@ -129,7 +130,7 @@ function roundWidth(ms: number): number {
 }
 
 function showSegment(
-  { id, range, epoch, startedAtMs, end, predecessors }: Segment,
+  { id, range, partition, epoch, startedAtMs, end, predecessors }: Segment,
   { fromMs, bucketMs, count }: ArrivalsQuery,
   arrivals: Arrivals,
   nowMs: number,
@@ -148,6 +149,7 @@ function showSegment(
   return {
     id,
     range,
+    ...(partition !== undefined && { partition }),
     epoch,
     startedAt: show(startedAtMs),
     ...(end && { endEpoch: end.epoch, endedAt: show(end.atMs) }),

@@ -39,6 +39,19 @@ async function splitStream({ store }: ServedHttp) {
   return { orders, split }
 }
 
+test("history over HTTP: a topic's segments have the numbers that Kafka's clients use", async (t) => {
+  const { store, call } = await serveHttp(t)
+  await store.stream('orders').create({ partitions: 2 })
+  await store.stream('orders').update({ partitions: 3 })
+  for (const partition of [0, 1, 1, 2, 2, 2])
+    await answer(call(`${TOPIC}/partitions/${partition}/records`, { json: { value: 1 } }))
+  const { segments } = await answer<StreamHistory>(call(`${ORDERS}/history`))
+  deepStrictEqual(
+    segments.map(({ partition, events }) => `${partition}: ${events}`),
+    ['0: 0', '1: 0', '0: 1', '2: 3', '1: 2'],
+  )
+})
+
 test('history over HTTP: shows each segment with its predecessors, size and rates, and what is truncated', async (t) => {
   const http = await serveHttp(t)
   const { orders } = await splitStream(http)
