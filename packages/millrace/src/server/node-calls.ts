@@ -163,10 +163,11 @@ function callerOf({ identity, authorization, peer, remoteAddress }: CallContext 
 
 function checked(query: ActivityQuery): ActivityQuery {
   const { filter = '', scope = '', stream = '', group = '', sort = 'name', groupSort = 'name' } = query
-  const { limit = 0, offset = 0, since = 0 } = query
+  const { limit = 0, offset = 0, since = 0, withPolicy = false } = query
   const isValid =
     [filter, scope, stream, group].every((one) => typeof one === 'string') &&
     [limit, offset, since].every((one) => Number.isFinite(one) && one >= 0) &&
+    typeof withPolicy === 'boolean' &&
     STREAM_SORTS.includes(sort) &&
     GROUP_SORTS.includes(groupSort)
   if (isValid && limit <= ROWS_MAX) return query

@@ -1,7 +1,13 @@
 /** The bodies of `/api/activity`, `/api/session` and `/api/permissions`. The console and `millrace top` show them. */
 import type { TaskName } from '../../base/concurrency/task-names.ts'
+import type { Retention } from './policy.ts'
 
 export const ROWS_MAX = 1000
+/** The time between two samples of `history`. */
+export const TICK_MS = 2000
+/** The most values in `recent`. */
+export const RECENT_MAX = 30
+export const LISTED_KINDS = ['plain', 'metadata', 'topic', 'compacted'] as const
 export const STREAM_SORTS = ['written', 'read', 'bytes', 'events', 'segments', 'name'] as const
 export const GROUP_SORTS = ['lag', 'lagMs', 'readers', 'name'] as const
 
@@ -23,6 +29,8 @@ export interface ActivityQuery {
   readonly offset?: number | undefined
   /** `history` has only samples after this `timeMs`. */
   readonly since?: number | undefined
+  /** Adds `kind` and `retention` to the streams. */
+  readonly withPolicy?: boolean | undefined
 }
 
 /** The whole cluster, as far as the caller may see it. Times are milliseconds since 1970. */
@@ -94,7 +102,7 @@ export interface FailingTask {
   readonly node?: string | undefined
 }
 
-/** Per second, over the last 2 seconds. */
+/** Per second, over the last 2 seconds. Each delivery of a queue's job counts as a read. */
 export interface Throughput {
   readonly writtenEvents: number
   readonly writtenBytes: number
@@ -140,8 +148,14 @@ export interface StreamActivity extends Throughput {
   readonly events: number
   /** Open segments. */
   readonly segments: number
-  /** Up to 30 values of `writtenEvents`, one per interval, the oldest first. They start with the first request. */
+  /** Up to 30 values of `writtenEvents`, the oldest first. An interval has one only if it had a request. */
   readonly recent: readonly number[]
+  /** The time of each value in `recent`. */
+  readonly recentTimesMs: readonly number[]
+  /** These two need `withPolicy`, and are absent while the controller does not answer. */
+  readonly kind?: (typeof LISTED_KINDS)[number] | undefined
+  /** Null if the stream has no limit. */
+  readonly retention?: Retention | null | undefined
 }
 
 export interface GroupActivity {
@@ -160,6 +174,7 @@ export interface GroupActivity {
   readonly lagMs: number | null
   /** Up to 30 values of `lag`, like `StreamActivity.recent`. */
   readonly recent: readonly number[]
+  readonly recentTimesMs: readonly number[]
 }
 
 /** The answer to `GET`, `POST` and `DELETE /api/session`. */

@@ -5,20 +5,20 @@ import { visitInSlices } from '../../base/concurrency/slices.ts'
 import type { StuckJobs } from '../../broker/queues/monitoring/stuck.ts'
 import type { Identity } from '../../protocol/access/identity.ts'
 import { streamResource } from '../../protocol/access/resources.ts'
-import type {
-  Activity,
-  ActivityQuery,
-  GroupActivity,
-  Problem,
-  StreamActivity,
-  Totals,
+import {
+  type Activity,
+  type ActivityQuery,
+  type GroupActivity,
+  type Problem,
+  RECENT_MAX,
+  type StreamActivity,
+  type Totals,
 } from '../../protocol/admin/activity.ts'
 import { problemsOfStream } from '../../protocol/admin/scaling-problems.ts'
 import { type Lists, type OwnGroup, rounded } from './own.ts'
 import { bySeverity, problemOfGroup, problemsOfQueues } from './problems.ts'
 import { scopedName, storedName, unescaped } from '../../protocol/names.ts'
 
-const RECENT_MAX = 30
 /** For each of streams, groups, mirrors and queues. */
 const PROBLEMS_MAX = 5
 const VIEWS_BYTES = 16 * 1024 * 1024
@@ -36,8 +36,8 @@ export interface Viewer {
   readonly usersDigest: string | undefined
 }
 
-type StreamRow = { -readonly [K in keyof StreamActivity]: StreamActivity[K] }
-type GroupRow = OwnGroup & GroupActivity
+type StreamRow = { -readonly [K in keyof Omit<StreamActivity, 'recentTimesMs'>]: StreamActivity[K] }
+type GroupRow = OwnGroup & Pick<GroupActivity, 'recent'>
 
 export class Listing {
   readonly counts: Pick<Totals, 'streams' | 'groups'> & { segments: number; storedBytes: number } = {
@@ -50,20 +50,26 @@ export class Listing {
   costMs = 0
   /** Whether it has only the largest streams, those with traffic and those of groups. Their sizes are then only good for sorting. */
   isPartial = false
+  readonly timeMs: number
   readonly #clock: Clock
   readonly #streams = new Map<string, StreamRow>()
   readonly #groups = new Map<string, GroupRow>()
   #mirrorProblems: readonly Problem[] = []
   #scalingProblems: ReadonlyMap<string, NonNullable<Lists['scalingProblems']>> = new Map()
   #stuckJobs: readonly StuckJobs[] = []
+  /** The times of this listing and of those before it. The `recent` of each row ends with this listing. */
+  #timesMs: readonly number[] = []
   /** The `recent` of all streams without recent writes. */
   #zeros: readonly number[] = []
   /** Lists by viewer and order. A poll then only takes its page. */
   readonly #views = new HeapCache<Promise<readonly unknown[]>>(VIEWS_BYTES)
 
-  /** `before` continues the recent values. */
-  static async of(clock: Clock, shares: readonly Lists[], before: Listing | undefined): Promise<Listing> {
+  /** It continues the recent values of `previous`. */
+  static async of(clock: Clock, shares: readonly Lists[], previous: Listing | undefined): Promise<Listing> {
     const listing = new Listing(clock)
+    // The clock may have been set back.
+    const before = previous !== undefined && previous.timeMs < listing.timeMs ? previous : undefined
+    listing.#timesMs = extended(before && before.#timesMs, listing.timeMs)
     listing.#zeros = extended(before && before.#zeros, 0)
     listing.isPartial = shares.some(({ omitted }) => omitted !== undefined)
     for (const share of shares) await listing.#addSizes(share)
@@ -97,6 +103,7 @@ export class Listing {
 
   private constructor(clock: Clock) {
     this.#clock = clock
+    this.timeMs = Math.floor(clock.now())
   }
 
   /**
@@ -174,11 +181,14 @@ export class Listing {
           troubled.has(row) ? [] : (problemOfGroup(row, this.#peakRate(row)) ?? []),
         ),
       ].flatMap((some) => some.slice(0, PROBLEMS_MAX)),
-      streams: { total: someStreams.length, items: someStreams.slice(offset, offset + limit) },
+      streams: {
+        total: someStreams.length,
+        items: someStreams.slice(offset, offset + limit).map((row) => this.#withTimes(row)),
+      },
       groups: {
         total: someGroups.length,
         items: someGroups.slice(offset, offset + limit).map((row) => ({
-          ...row,
+          ...this.#withTimes(row),
           resource: undefined,
           problems: undefined,
           streams: row.streams.filter(maySeeStream),
@@ -189,7 +199,11 @@ export class Listing {
 
   /** All zero for a stream that the listing lacks. */
   rowOf(name: string): StreamActivity {
-    return this.#streams.get(name) ?? emptyRow(name, this.#zeros)
+    return this.#withTimes(this.#streams.get(name) ?? emptyRow(name, this.#zeros))
+  }
+
+  #withTimes<T extends StreamRow | GroupRow>(row: T): T & Pick<StreamActivity, 'recentTimesMs'> {
+    return { ...row, recentTimesMs: this.#timesMs.slice(-row.recent.length) }
   }
 
   #peakRate({ streams }: GroupRow): number {

@@ -1,11 +1,17 @@
-/** Completes a partial listing: it finds streams by the start of their names, and measures only the rows of one page. */
+/**
+ * Asks the controller for what a listing lacks, and only for the rows of one page: their policies, and if the listing is
+ * partial, their sizes. It then also finds streams by the start of their names.
+ */
 import { mapInParallel } from '../../base/concurrency/queues.ts'
 import { isMillraceError } from '../../client/millrace-error.ts'
 import { scopesOf } from '../../client/metadata/listing.ts'
+import { policyOf } from '../../client/metadata/policy.ts'
 import { createStore, type Store } from '../../client/store.ts'
 import { streamResource } from '../../protocol/access/resources.ts'
 import type { ActivityQuery, Page, StreamActivity } from '../../protocol/admin/activity.ts'
+import type { StreamPolicy } from '../../protocol/admin/policy.ts'
 import { namePages } from '../../protocol/controller/listing.ts'
+import { ControllerError } from '../../protocol/controller/service.ts'
 import { escaped, isInternalName, scopedName, storedName, writtenName } from '../../protocol/names.ts'
 import type { Server } from '../running.ts'
 import type { Listing, Viewer } from './listing.ts'
@@ -46,6 +52,22 @@ export class Lookup {
     return { total: total - rows.length + items.length, items }
   }
 
+  /** A row stays as it is if the controller cannot describe its stream, which may have been deleted since. */
+  withPolicies(rows: readonly StreamActivity[], signal: AbortSignal): Promise<StreamActivity[]> {
+    return mapInParallel(rows, MEASURED_AT_ONCE, async (row): Promise<StreamActivity> => {
+      signal.throwIfAborted()
+      const [scope, stream] = row.name.split('/') as [string, string]
+      try {
+        const config = await this.#server.controller.getStreamConfiguration({ scope, stream }, { signal })
+        const policy = policyOf(config)
+        return { ...row, kind: kindOf(policy), retention: policy.retention ?? null }
+      } catch (error) {
+        if (error instanceof ControllerError) return row
+        throw error
+      }
+    })
+  }
+
   async close(): Promise<void> {
     await this.#store?.close()
   }
@@ -83,6 +105,11 @@ export class Lookup {
       return error.code === 'stream-not-found' || error.code === 'invalid-argument' ? [] : [row]
     }
   }
+}
+
+function kindOf({ metadata, partitions, compact }: StreamPolicy): StreamActivity['kind'] {
+  if (partitions !== undefined) return compact ? 'compacted' : 'topic'
+  return metadata ? 'metadata' : 'plain'
 }
 
 function maySee(viewer: Viewer | undefined, name: string): boolean {

@@ -8,13 +8,14 @@ import { visitInSlices } from '../../base/concurrency/slices.ts'
 import { sleep } from '../../base/concurrency/waiting.ts'
 import type { StuckJobs } from '../../broker/queues/monitoring/stuck.ts'
 import { kafkaGroupResource, subscriberResource } from '../../protocol/access/resources.ts'
-import type {
-  GroupActivity,
-  Problem,
-  Sample,
-  StreamActivity,
-  Throughput,
-  FailingTask,
+import {
+  type FailingTask,
+  type GroupActivity,
+  type Problem,
+  type Sample,
+  type StreamActivity,
+  type Throughput,
+  TICK_MS,
 } from '../../protocol/admin/activity.ts'
 import { distinctTasks, failingTaskOf } from '../../protocol/admin/failing-tasks.ts'
 import type { ScalingProblem } from '../../protocol/admin/scaling-problems.ts'
@@ -27,7 +28,6 @@ import { VolumeWatch } from '../monitoring/volume-watch.ts'
 import type { Server } from '../running.ts'
 import { problemOfMirror, problemsOfServer } from './problems.ts'
 
-export const TICK_MS = 2000
 const SAMPLES_MAX = 150
 /** A timer may fire a little early by the wall clock. */
 const TICK_DELAY_MS = 10
@@ -43,7 +43,7 @@ export interface Vitals {
   readonly problems: readonly Problem[]
 }
 
-export interface OwnGroup extends Omit<GroupActivity, 'recent'> {
+export interface OwnGroup extends Omit<GroupActivity, 'recent' | 'recentTimesMs'> {
   readonly resource: string | undefined
   readonly problems?: readonly Problem[]
 }

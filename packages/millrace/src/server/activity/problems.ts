@@ -92,7 +92,7 @@ export function problemOfCluster(text: string): Problem {
 
 /** `eventsPerSecond` is the highest recent write rate of the group's streams. */
 export function problemOfGroup(
-  { type, name, readers, job, lag, lagMs }: GroupActivity,
+  { type, name, readers, job, lag, lagMs }: Omit<GroupActivity, 'recent' | 'recentTimesMs'>,
   eventsPerSecond: number,
 ): Problem | undefined {
   const isAbandoned = readers === 0 && job !== true

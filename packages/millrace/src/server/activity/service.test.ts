@@ -59,7 +59,7 @@ test(
     )
     ok(events >= 400 && recent.length >= 5 && totals!.appendP99Ms! >= totals!.appendP50Ms!)
     deepStrictEqual([totals!.streams, totals!.groups, intervalMs], [3, 1, 2000])
-    const { lag, lagMs, recent: lags, ...group } = groups.items[0]!
+    const { lag, lagMs, recent: lags, recentTimesMs: _, ...group } = groups.items[0]!
     deepStrictEqual(group, { type: 'reader', name: 'shop/billing', streams: ['shop/busy'], readers: 0 })
     ok(lag >= 400 && lagMs! > 5000 && lags[0] === 0 && lags.at(-1) === lag)
     strictEqual((await ask({ since: first.totals!.timeMs })).history.length, history.length - 1)
@@ -71,6 +71,81 @@ test(
     deepStrictEqual(namesOf((await ask({ group: 'shop/billing' })).streams), ['shop/busy'])
     strictEqual((await ask({ stream: 'shop/calm' })).groups.total, 0)
     await rejects(ask({ limit: -1 }), { code: 'invalid-argument' })
+  }),
+)
+
+test(
+  'activity: each recent value has the time at which it was measured',
+  withSetup(async ({ world, store, ask }) => {
+    const orders = store.stream<number>('shop/orders', { key: null })
+    await orders.create()
+    await orders.group('early').create()
+    const timesMs: number[] = []
+    for (const pauseMs of [2000, 20_000, 2000, 0]) {
+      if (timesMs.length === 2) await orders.group('late').create()
+      timesMs.push((await ask()).timeMs)
+      await orders.write(1)
+      await world.sleep(pauseMs)
+    }
+    const { streams, groups } = await ask({ groupSort: 'name' })
+    deepStrictEqual(
+      groups.items.map(({ recent, recentTimesMs }) => [recent, recentTimesMs]),
+      [
+        [[0, 1, 2, 3], timesMs],
+        [[2, 3], timesMs.slice(2)],
+      ],
+    )
+    const { recent, recentTimesMs } = streams.items[0]!
+    deepStrictEqual(recentTimesMs, timesMs.slice(-recent.length))
+  }),
+)
+
+test(
+  'activity: has the kind and the retention on request',
+  withSetup(async ({ store, ask }) => {
+    await store.stream('shop/a').create({ metadata: false, retention: { ageMs: 60_000 } })
+    await store.stream('shop/b_1').create({ metadata: true })
+    await store.stream('shop/c').create({ partitions: 2, retention: { bytes: 1024 } })
+    await store.stream('shop/d').create({ compact: true })
+    await store.stream('shop/deleted').create()
+    strictEqual((await ask()).streams.items[0]!.kind, undefined)
+    await store.stream('shop/deleted').delete()
+    const { items } = (await ask({ sort: 'name', withPolicy: true })).streams
+    deepStrictEqual(
+      items.flatMap(({ kind, retention }) => (kind === undefined ? [] : [[kind, retention]])),
+      [
+        ['plain', { ageMs: 60_000 }],
+        ['metadata', null],
+        ['topic', { bytes: 1024 }],
+        ['compacted', null],
+      ],
+    )
+  }),
+)
+
+test(
+  "activity: a queue's jobs count as reads of their stream, once each",
+  withSetup(async ({ world, store, ask }) => {
+    await ask()
+    // The first samples cover less than a tick.
+    await world.sleep(4000)
+    for (const [name, create] of Object.entries({
+      plain: { metadata: false },
+      metadata: {},
+      topic: { partitions: 2 },
+    })) {
+      const stream = store.stream<number>(`shop/${name}`, { key: null, create })
+      await stream.writeAll([1, 2, 3, 4, 5, 6])
+      for (let left = 6; left > 0; ) left -= (await stream.queue(name).receive()).length
+      let readEvents = 0
+      for (let tick = 0; tick < 3; tick++) {
+        await world.sleep(2000)
+        readEvents += 2 * (await ask({ stream: `shop/${name}` })).streams.items[0]!.readEvents
+      }
+      strictEqual(Math.round(readEvents), 6)
+    }
+    const { history } = await ask()
+    strictEqual(Math.round(history.reduce((sum, { readEvents }) => sum + 2 * readEvents, 0)), 18)
   }),
 )
 

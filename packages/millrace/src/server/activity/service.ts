@@ -3,19 +3,20 @@
  * and only on request.
  */
 import { EVERYTHING, includes, scopeResource, streamResource } from '../../protocol/access/resources.ts'
-import type {
-  Activity,
-  ActivityQuery,
-  FailingTask,
-  GroupActivity,
-  Problem,
-  Sample,
+import {
+  type Activity,
+  type ActivityQuery,
+  type FailingTask,
+  type GroupActivity,
+  type Problem,
+  type Sample,
+  TICK_MS,
 } from '../../protocol/admin/activity.ts'
 import { distinctTasks } from '../../protocol/admin/failing-tasks.ts'
 import type { Server } from '../running.ts'
 import { Listing, type Viewer } from './listing.ts'
 import { Lookup } from './lookup.ts'
-import { IDLE_MS, type Lists, OwnActivity, rounded, TICK_MS, tickOf, type Vitals } from './own.ts'
+import { IDLE_MS, type Lists, OwnActivity, rounded, tickOf, type Vitals } from './own.ts'
 import { bySeverity, problemOfCluster, problemOfTask } from './problems.ts'
 import { storedName, withWrittenNames, writtenName } from '../../protocol/names.ts'
 import { orAborted, withDeadline } from '../../base/concurrency/waiting.ts'
@@ -28,6 +29,7 @@ const COSTS_KEPT = 3
 /** A node needs up to a second for the lag of its groups. */
 const PEER_MS_MAX = { vitals: 1000, tasks: 1000, lists: 3000 }
 const LOOKUP_MS_MAX = 5000
+const POLICIES_MS_MAX = 1000
 const TASK_PROBLEMS_MAX = 10
 
 /** Computes a value at most once per interval, and never twice at the same time. */
@@ -62,9 +64,7 @@ export class ActivityService {
   readonly #server: Server
   readonly #lookup: Lookup
   readonly #vitals = new Periodic<Vitals>(() => this.#gatherVitals())
-  readonly #lists = new Periodic<{ timeMs: number; listing: Listing }>((before) =>
-    this.#gatherLists(before?.listing),
-  )
+  readonly #lists = new Periodic<Listing>((before) => this.#gatherLists(before))
   /** Apart from the lists, whose interval grows with the store. */
   readonly #tasks = new Periodic(async () =>
     distinctTasks((await this.#shares<FailingTask[]>('tasks')).flat()),
@@ -83,7 +83,7 @@ export class ActivityService {
     const query = { ...asked, ...(asked.stream !== undefined && { stream: storedName(asked.stream) }) }
     const { host, node } = this.#server
     const nowMs = host.clock.now()
-    const [{ timeMs, listing }, vitals, tasks] = await Promise.all([
+    const [listing, vitals, tasks] = await Promise.all([
       this.#lists.get(nowMs),
       isOperator(viewer) ? this.#vitals.get(nowMs) : undefined,
       this.failingTasks(viewer),
@@ -103,9 +103,14 @@ export class ActivityService {
           this.#lookup.page({ listing, listed }, query, { viewer, signal }),
         )
       : listed
+    const items = query.withPolicy
+      ? await this.#promptly(POLICIES_MS_MAX, streams.items, (signal) =>
+          this.#lookup.withPolicies(streams.items, signal),
+        )
+      : streams.items
     const latest = vitals?.history.at(-1)
     return {
-      timeMs,
+      timeMs: listing.timeMs,
       intervalMs: this.#lists.intervalMs,
       problems: [...(vitals?.problems ?? []), ...problems, ...ofTasks]
         .map(writtenProblem)
@@ -113,7 +118,7 @@ export class ActivityService {
       totals: latest && { ...latest, ...listing.counts, nodes: node?.roster.members.length ?? 1 },
       history: vitals?.history.filter((sample) => sample.timeMs > (query.since ?? 0)) ?? [],
       ...lists,
-      streams: { ...streams, items: streams.items.map((row) => ({ ...row, name: writtenName(row.name) })) },
+      streams: { ...streams, items: items.map((row) => ({ ...row, name: writtenName(row.name) })) },
       groups: { ...lists.groups, items: lists.groups.items.map(writtenGroup) },
       ...(listing.isPartial && { isPartial: true }),
     }
@@ -178,7 +183,7 @@ export class ActivityService {
     }
   }
 
-  async #gatherLists(before: Listing | undefined): Promise<{ timeMs: number; listing: Listing }> {
+  async #gatherLists(before: Listing | undefined): Promise<Listing> {
     const { clock } = this.#server.host
     const listing = await Listing.of(clock, await this.#shares<Lists>('lists'), before)
     if (before !== undefined) this.#costsMs = [...this.#costsMs, before.costMs].slice(-COSTS_KEPT)
@@ -186,7 +191,7 @@ export class ActivityService {
       const ticks = Math.max(1, Math.round(Math.min(...this.#costsMs) / CPU_SHARE / TICK_MS))
       this.#lists.intervalMs = Math.min(ticks * TICK_MS, INTERVAL_MS_MAX)
     }
-    return { timeMs: clock.now(), listing }
+    return listing
   }
 }
 

@@ -6,7 +6,13 @@ import { press, render, type View } from './view.ts'
 const VIEW: View = { list: 'both', sort: 'written', groupSort: 'lag', filter: '', isTyping: false }
 const RATES = { writtenEvents: 240.4, writtenBytes: 40_000, readEvents: 1_250_000, readBytes: 0.4 }
 const SIZES = { bytes: 1010 * 1024, localBytes: 0, archivedBytes: 0, events: 12_345, segments: 4 }
-const STREAM: StreamActivity = { name: 'shop/orders', ...RATES, ...SIZES, recent: [0, 100, 240] }
+const STREAM: StreamActivity = {
+  name: 'shop/orders',
+  ...RATES,
+  ...SIZES,
+  recent: [0, 100, 240],
+  recentTimesMs: [0, 2000, 4000],
+}
 const GROUP: GroupActivity = {
   type: 'kafka',
   name: 'shop/packing',
@@ -15,6 +21,7 @@ const GROUP: GroupActivity = {
   lag: 4200,
   lagMs: 150_000,
   recent: [0, 0],
+  recentTimesMs: [2000, 4000],
 }
 const PROBLEM: Problem = {
   code: 'disk-full',
@@ -55,6 +62,11 @@ test('top: shows problems, streams, groups and keys', () => {
     '',
     'q quit  Tab switch  s sort streams  g sort groups  / filter',
   ])
+})
+
+test('top: a trend is blank where it has no samples', () => {
+  const streams = pageOf({ ...STREAM, recentTimesMs: [0, 2000, 10_000] }, 1)
+  match(screenOf({ streams }, 80, 24).join('\n'), /▁▄ {3}█/)
 })
 
 test('top: fills a terminal of any size exactly', () => {

@@ -6,7 +6,9 @@ import {
   type Page,
   STREAM_SORTS,
   type StreamActivity,
+  TICK_MS,
 } from '../../../protocol/admin/activity.ts'
+import { byInterval, type Samples } from '../../../protocol/admin/samples.ts'
 import { showBytes, showCount, showInLine, showNumber } from '../../show.ts'
 import type { Line, Size } from './screen.ts'
 
@@ -49,7 +51,7 @@ export function press(view: View, key: string): View | undefined {
 
 /** Fills a screen of this size. With infinite `rows`, it is a snapshot: it has all rows and problems, and no keys. */
 export function render(status: Status, view: View, { columns, rows }: Size): Line[] {
-  const { streams, groups } = status.activity
+  const { streams, groups, intervalMs } = status.activity
   const head = [...summary(status), ...problems(status, rows / 4)]
   const [hasStreams, hasGroups] = [view.list !== 'groups', view.list !== 'streams']
   // Each list has a blank line and a heading. It gets half of the rest, and what the other does not need.
@@ -59,8 +61,10 @@ export function render(status: Status, view: View, { columns, rows }: Size): Lin
   const groupRows = hasGroups ? Math.min(need(groups), share) : 0
   const lines = [
     ...head,
-    ...(hasStreams ? table(STREAMS, streams, view.sort, { columns, rows: room - groupRows }) : []),
-    ...(hasGroups ? table(GROUPS, groups, view.groupSort, { columns, rows: groupRows }) : []),
+    ...(hasStreams
+      ? table(STREAMS, streams, view.sort, intervalMs, { columns, rows: room - groupRows })
+      : []),
+    ...(hasGroups ? table(GROUPS, groups, view.groupSort, intervalMs, { columns, rows: groupRows }) : []),
   ]
   if (rows === Infinity) return lines.map((line) => ({ ...line, text: showInLine(line.text).trimEnd() }))
   return Array.from({ length: rows }, (_, row) => {
@@ -80,8 +84,9 @@ function summary({ source, activity: { timeMs, totals, history } }: Status): Lin
     `${showBytes(totals.storedBytes)} stored`,
     ...(totals.diskFreeBytes === null ? [] : [`${showBytes(totals.diskFreeBytes)} free`]),
   ]
+  const timesMs = history.map((sample) => sample.timeMs)
   const flow = (name: 'written' | 'read'): string => {
-    const rates = history.map((sample) => sample[`${name}Events`])
+    const rates = { timesMs, values: history.map((sample) => sample[`${name}Events`]), intervalMs: TICK_MS }
     const [events, bytes] = [short(totals[`${name}Events`]), shortBytes(totals[`${name}Bytes`])]
     return `${name.padEnd(7)} ${events.padStart(6)} events/s ${bytes.padStart(9)}/s  ${sparkline(rates, WIDTH.trendMax)}`
   }
@@ -160,6 +165,7 @@ function table<T extends StreamActivity | GroupActivity>(
   { noun, trend, columns }: Table<T>,
   { items, total }: Page<T>,
   sort: string,
+  intervalMs: number,
   size: Size,
 ): Line[] {
   const shown = items.slice(0, Math.max(0, size.rows))
@@ -179,21 +185,25 @@ function table<T extends StreamActivity | GroupActivity>(
     `${fit(name, nameWidth)}${texts.map((text) => text.padStart(WIDTH.cell)).join('')}  ${last}`
   const titles = cells.map(([text, , key]) => (key === sort ? `▼${text}` : text))
   const textsOf = (item: T): string[] => cells.map(([, show]) => show(item))
+  const trendOf = ({ recentTimesMs: timesMs, recent: values }: T): string =>
+    sparkline({ timesMs, values, intervalMs }, trendWidth)
   return [
     { text: '' },
     { text: row(title, titles, trend), style: 'inverse' },
-    ...shown.map((item) => ({ text: row(item.name, textsOf(item), sparkline(item.recent, trendWidth)) })),
+    ...shown.map((item) => ({ text: row(item.name, textsOf(item), trendOf(item)) })),
     ...(total === 0 ? [{ text: `No ${noun}s.`, style: 'dim' } as const] : []),
   ]
 }
 
 const BARS = '▁▂▃▄▅▆▇█'
 
-/** The latest values, on a scale from zero to the largest of them. */
-function sparkline(values: readonly number[], width: number): string {
-  const latest = values.slice(Math.max(0, values.length - width))
-  const max = Math.max(...latest)
-  return latest.map((value) => BARS[value > 0 ? Math.round((value / max) * (BARS.length - 1)) : 0]).join('')
+/** A character for each of the latest intervals, on a scale from zero to the largest value. A gap is blank. */
+function sparkline(samples: Samples, width: number): string {
+  const latest = byInterval(samples, width)
+  const max = Math.max(...latest.map((value) => value ?? 0))
+  const barOf = (value: number): string =>
+    BARS[value > 0 ? Math.round((value / max) * (BARS.length - 1)) : 0]!
+  return latest.map((value) => (value === null ? ' ' : barOf(value))).join('')
 }
 
 /** Escapes the text, and pads or cuts it to `width` code points. */

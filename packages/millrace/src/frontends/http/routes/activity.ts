@@ -1,5 +1,11 @@
 /** `GET /api/activity`: what the console's live views and `millrace top` show. */
-import { type ActivityQuery, GROUP_SORTS, ROWS_MAX, STREAM_SORTS } from '../../../protocol/admin/activity.ts'
+import {
+  type ActivityQuery,
+  GROUP_SORTS,
+  LISTED_KINDS,
+  ROWS_MAX,
+  STREAM_SORTS,
+} from '../../../protocol/admin/activity.ts'
 import type { RouteContext } from '../context.ts'
 import { arrayOf, object, response, type Schema, TEXT } from '../openapi.ts'
 import type { Router } from '../rights.ts'
@@ -20,6 +26,7 @@ const QUERY = {
   limit: { type: 'integer', minimum: 0, maximum: ROWS_MAX, description: 'Rows per list. The default is 20' },
   offset: { type: 'integer', minimum: 0 },
   since: { ...NUMBER, description: '`history` has only samples after this `timeMs`' },
+  withPolicy: { type: 'boolean', description: 'Adds `kind` and `retention` to the streams' },
 }
 
 const RATES = numbers('writtenEvents', 'writtenBytes', 'readEvents', 'readBytes')
@@ -31,6 +38,11 @@ const SAMPLE = {
   diskFreeBytes: OR_NULL,
   archiveWaitingBytes: OR_NULL,
 }
+const RECENT_TIMES = {
+  ...arrayOf(NUMBER),
+  description: 'The time of each value in `recent`. An interval has a value only if it had a request',
+}
+const LIMITS = numbers('ageMs', 'ageMsMax', 'bytes', 'bytesMax')
 const GROUP_NAME = { type: { ...TEXT, enum: ['reader', 'kafka'] }, name: TEXT }
 const PROBLEM = {
   code: TEXT,
@@ -59,12 +71,26 @@ const ACTIVITY = object(
         'There are too many streams to rank. `streams` has the largest and the active ones, or those whose names start with `filter`',
     },
     streams: pageOf(
-      object({
-        name: TEXT,
-        ...RATES,
-        ...numbers('bytes', 'localBytes', 'archivedBytes', 'events', 'segments'),
-        recent: { ...arrayOf(NUMBER), description: 'Up to 30 values of `writtenEvents`' },
-      }),
+      object(
+        {
+          name: TEXT,
+          ...RATES,
+          ...numbers('bytes', 'localBytes', 'archivedBytes', 'events', 'segments'),
+          recent: { ...arrayOf(NUMBER), description: 'Up to 30 values of `writtenEvents`' },
+          recentTimesMs: RECENT_TIMES,
+          kind: {
+            ...TEXT,
+            enum: LISTED_KINDS,
+            description: 'Needs `withPolicy`, and a controller that answers',
+          },
+          retention: {
+            ...object(LIMITS, Object.keys(LIMITS)),
+            type: ['object', 'null'],
+            description: 'Present with `kind`. `null` is no limit',
+          },
+        },
+        ['kind', 'retention'],
+      ),
     ),
     groups: pageOf(
       object(
@@ -79,6 +105,7 @@ const ACTIVITY = object(
           lag: { ...NUMBER, description: 'Unread events' },
           lagMs: { ...OR_NULL, description: 'The age of the oldest unread event, if it is known' },
           recent: { ...arrayOf(NUMBER), description: 'Up to 30 values of `lag`' },
+          recentTimesMs: RECENT_TIMES,
         },
         ['job'],
       ),
