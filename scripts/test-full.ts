@@ -299,7 +299,7 @@ const PARTS: Readonly<Record<string, Part>> = {
   },
   console: {
     about: 'every page and dialog of the console in Chromium, with axe-core',
-    peers: ['chromium'],
+    peers: ['chromium', 'postgresql'],
     steps: [['interop/console/run.ts']],
   },
   monitoring: {

@@ -22,11 +22,11 @@ export interface Scene {
   restart(meanwhile: () => Promise<void>): Promise<void>
 }
 
-type Cases = Readonly<Record<string, (scene: Scene) => Promise<void>>>
+export type Cases = Readonly<Record<string, (scene: Scene) => Promise<void>>>
 
 const HTML = '<img src="//example.invalid/x" onerror="window.ran = true"><script>window.ran = true</script>'
 
-async function enter(tab: Tab, route: string, ...texts: (string | RegExp)[]): Promise<void> {
+export async function enter(tab: Tab, route: string, ...texts: (string | RegExp)[]): Promise<void> {
   await tab.go(route)
   await tab.logIn('ada')
   await tab.see('ada', ...texts)
@@ -51,7 +51,7 @@ export const SHORT: Cases = {
     await tab.audit('group')
     await tab.go('tables/shop/stock', 'kettle')
     await tab.audit('table')
-    await tab.go('cluster', 'This is a single server')
+    await tab.go('cluster', 'This is a single server', 'PostgreSQL')
     await tab.audit('single')
   },
 

@@ -18,6 +18,7 @@ import { type Browser, launchChromium } from '../web/chromium.ts'
 import { LONG, type Scene, SHORT } from './cases.ts'
 import { DATA } from './data-cases.ts'
 import { DEMO } from './demo-cases.ts'
+import { FIGURES, SHORT_FIGURES } from './figure-cases.ts'
 import { MIRRORS } from './mirror-cases.ts'
 import { PROBLEMS } from './problem-cases.ts'
 import { QUEUES } from './queue-cases.ts'
@@ -35,8 +36,10 @@ const { values, positionals } = parseArgs({
 })
 const CASES = {
   ...SHORT,
+  ...SHORT_FIGURES,
   ...(values.short !== true && {
     ...LONG,
+    ...FIGURES,
     ...DATA,
     ...QUEUES,
     ...PROBLEMS,

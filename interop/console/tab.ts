@@ -7,6 +7,8 @@ import type { Browser, Locator, Page, Viewport } from '../web/chromium.ts'
 
 const DESKTOP: Viewport = { width: 1280, height: 800 }
 const PHONE: Viewport = { width: 390, height: 800 }
+/** On a phone, one line may come before the content. */
+const PHONE_TOP_MAX = 60
 const AXE = readFileSync(
   join(installCached('axe', { 'axe-core': '4.14.1' }), 'node_modules/axe-core/axe.min.js'),
   'utf8',
@@ -89,7 +91,7 @@ export class Tab {
       await this.useTheme(colorScheme)
       for (const violation of await page.evaluate<string[]>(VIOLATIONS))
         this.#faults.push(`${name}, ${colorScheme}: ${violation}`)
-      await this.#save(`${name}-${colorScheme}`)
+      await this.save(`${name}-${colorScheme}`)
     }
     await page.setViewportSize(PHONE)
     await page.evaluate(
@@ -97,7 +99,9 @@ export class Tab {
     )
     const width = await page.evaluate<number>('document.documentElement.scrollWidth')
     if (width > PHONE.width) this.#faults.push(`${name} is ${width} px wide on a phone`)
-    await this.#save(`${name}-phone`)
+    const top = await page.evaluate<number>(`document.querySelector('main').offsetTop`)
+    if (top > PHONE_TOP_MAX) this.#faults.push(`${name} begins ${top} px down on a phone`)
+    await this.save(`${name}-phone`)
     await page.setViewportSize(DESKTOP)
   }
 
@@ -106,7 +110,7 @@ export class Tab {
     await this.page.locator(`html[data-theme=${colorScheme}]`).waitFor()
   }
 
-  async #save(name: string): Promise<void> {
+  async save(name: string): Promise<void> {
     if (this.#pictures !== undefined)
       await this.page.screenshot({ path: join(this.#pictures, `${name}.png`), fullPage: true })
   }

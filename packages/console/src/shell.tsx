@@ -58,9 +58,12 @@ function Frame({ session, onLogOut }: { session: SessionInfo; onLogOut(): void }
   const other = useTheme() === 'dark' ? 'light' : 'dark'
   const route = path.join('/')
   const shown = useRef(route)
+  // Only a phone hides the navigation.
+  const [isMenuOpen, setMenuOpen] = useState(false)
   useEffect(() => {
     if (shown.current === route) return
     shown.current = route
+    setMenuOpen(false)
     scrollTo(0, 0)
     // The link that had the focus may be gone.
     if (document.activeElement === document.body) main.current?.focus({ preventScroll: true })
@@ -71,16 +74,26 @@ function Frame({ session, onLogOut }: { session: SessionInfo; onLogOut(): void }
   }, [])
   return (
     <div className="shell">
-      <header className="sidebar">
+      <header className={`sidebar ${isMenuOpen ? 'open' : ''}`}>
         <button type="button" className="button skip" onClick={() => main.current?.focus()}>
           Skip to content
         </button>
         <Brand />
+        <div className="narrow">
+          <Button aria-expanded={isMenuOpen} onClick={() => setMenuOpen(!isMenuOpen)}>
+            <Icon name="menu" />
+            Menu
+          </Button>
+        </div>
         <nav aria-label="Main">
           {offered.map((one) => (
             <Fragment key={one.path}>
               {one.heading && <span className="wide">{one.heading}</span>}
-              <a href={`#/${one.path}`} aria-current={one === section ? 'page' : undefined}>
+              <a
+                href={`#/${one.path}`}
+                aria-current={one === section ? 'page' : undefined}
+                onClick={() => setMenuOpen(false)}
+              >
                 <Icon name={one.icon} />
                 {one.label}
               </a>

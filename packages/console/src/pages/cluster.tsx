@@ -17,7 +17,7 @@ import {
 const TONES = { active: 'good', joining: 'neutral', draining: 'warning', unreachable: 'bad' } as const
 const SERVICES: Readonly<Record<string, string>> = {
   bucket: 'Bucket',
-  database: 'Database',
+  database: 'PostgreSQL',
   archive: 'Archive',
   bookies: 'Bookies',
   zookeeper: 'ZooKeeper',
@@ -40,11 +40,14 @@ function Single() {
     <Card>
       <Empty title="This is a single server">
         <p>
-          It keeps its streams on its own disk. In a cluster, several nodes share an S3 bucket or BookKeeper,
-          and take over from each other when one fails. This page then shows the nodes and their health.
+          It keeps its streams on its own disk. In a cluster, several nodes share a PostgreSQL database, an S3
+          bucket or BookKeeper, and take over from each other when one fails. This page then shows the nodes
+          and their health.
         </p>
+        <p>To start a cluster on PostgreSQL, give each node the same URL:</p>
+        <pre>{'npx millrace serve --data ./node1 \\\n  --cluster postgres://USER@HOST/DATABASE'}</pre>
         <p>
-          To try three nodes on this machine, run <code>npm run cluster</code> in a checkout.
+          To move this server's streams into a cluster, see <code>millrace cluster convert --help</code>.
         </p>
       </Empty>
     </Card>

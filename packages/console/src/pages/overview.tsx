@@ -1,7 +1,7 @@
 import { useQuery } from '@tanstack/react-query'
 import { useSession } from '../api/hooks.ts'
 import { call } from '../api/http.ts'
-import type { Activity, Sample, Totals } from '../api/types.ts'
+import { type Activity, type Sample, TICK_MS, type Totals } from '../api/types.ts'
 import {
   Card,
   Empty,
@@ -15,9 +15,9 @@ import {
   Stats,
   Table,
 } from '../ui/index.ts'
-import { GROUP_COLUMNS } from './groups/groups.tsx'
+import { groupColumns } from './groups/groups.tsx'
 import { ProblemNotice } from './problem.tsx'
-import { CreateStream, STREAM_COLUMNS } from './streams.tsx'
+import { CreateStream, streamColumns } from './streams.tsx'
 
 const HISTORY_MS = 5 * 60_000
 
@@ -39,7 +39,7 @@ export function OverviewPage() {
   return (
     <Page title="Overview">
       <Loaded query={activity}>
-        {({ problems, totals, history, streams, groups }) => (
+        {({ problems, totals, history, streams, groups, intervalMs }) => (
           <>
             {problems.map((problem, index) => (
               <ProblemNotice key={index} problem={problem} />
@@ -62,7 +62,7 @@ export function OverviewPage() {
                 >
                   <Table
                     label="Busiest streams"
-                    columns={BUSIEST}
+                    columns={streamColumns(intervalMs).filter(({ label }) => BUSIEST.includes(label))}
                     rows={streams.items}
                     rowKey={({ name }) => name}
                   />
@@ -77,7 +77,7 @@ export function OverviewPage() {
                 >
                   <Table
                     label="Groups with the most lag"
-                    columns={LAGGING}
+                    columns={groupColumns(intervalMs).filter(({ label }) => LAGGING.includes(label))}
                     rows={groups.items}
                     rowKey={groupHref}
                     empty={<Empty title="No groups yet">A group appears when its first reader starts.</Empty>}
@@ -92,11 +92,8 @@ export function OverviewPage() {
   )
 }
 
-const BUSIEST = STREAM_COLUMNS.filter(({ label }) =>
-  ['Stream', 'Trend', 'Written', 'Segments'].includes(label),
-)
-
-const LAGGING = GROUP_COLUMNS.filter(({ label }) => !['Stream', 'Readers'].includes(label))
+const BUSIEST = ['Stream', 'Trend', 'Written', 'Read']
+const LAGGING = ['Group', 'Trend', 'Lag', 'Behind by']
 
 function FirstRun() {
   const user = useSession().data?.user
@@ -157,7 +154,14 @@ function Plots({ history }: { history: readonly Sample[] }) {
     const binary = show === format.bytes || show === format.byteRate
     return (
       <Card title={label}>
-        <Plot label={label} timesMs={timesMs} series={series} format={show} binary={binary} />
+        <Plot
+          label={label}
+          timesMs={timesMs}
+          intervalMs={TICK_MS}
+          series={series}
+          format={show}
+          binary={binary}
+        />
       </Card>
     )
   }

@@ -21,21 +21,40 @@ import {
   useSettled,
 } from '../ui/index.ts'
 import { CreateButton, useNameForm } from './names/new-name.tsx'
-import { usePolicyForm } from './stream/policy.tsx'
+import { describeLimits, KIND_NAMES, usePolicyForm } from './stream/policy.tsx'
 
 const LIMIT = 25
 
-export const STREAM_COLUMNS: readonly Column<StreamActivity>[] = [
-  { label: 'Stream', sort: 'name', cell: ({ name }) => <a href={streamHref(name)}>{name}</a> },
-  { label: 'Trend', numeric: true, wide: true, cell: ({ recent }) => <Sparkline values={recent} /> },
-  { label: 'Written', sort: 'written', numeric: true, cell: (stream) => format.rate(stream.writtenEvents) },
+const kindOf = ({ kind }: StreamActivity) => (kind === undefined ? '–' : KIND_NAMES[kind])
+const retentionOf = ({ retention }: StreamActivity) =>
+  retention === undefined ? '–' : retention === null ? 'No limit' : describeLimits(retention)
+
+export const streamColumns = (intervalMs: number): readonly Column<StreamActivity>[] => [
   {
-    label: 'Read',
-    sort: 'read',
+    label: 'Stream',
+    sort: 'name',
+    cell: (stream) => (
+      <>
+        <a href={streamHref(stream.name)}>{stream.name}</a>
+        {stream.kind && (
+          <div className="narrow muted">
+            <div>{kindOf(stream)}</div>
+            {stream.retention && <div>Keeps {retentionOf(stream)}</div>}
+          </div>
+        )}
+      </>
+    ),
+  },
+  { label: 'Kind', wide: true, cell: kindOf },
+  { label: 'Retention', wide: true, cell: retentionOf },
+  {
+    label: 'Trend',
     numeric: true,
     wide: true,
-    cell: (stream) => format.rate(stream.readEvents),
+    cell: (row) => <Sparkline row={row} intervalMs={intervalMs} />,
   },
+  { label: 'Written', sort: 'written', numeric: true, cell: (stream) => format.rate(stream.writtenEvents) },
+  { label: 'Read', sort: 'read', numeric: true, cell: (stream) => format.rate(stream.readEvents) },
   {
     label: 'Segments',
     sort: 'segments',
@@ -62,6 +81,7 @@ export function StreamsPage() {
     sort: sort as ActivityQuery['sort'],
     offset: Number(offset),
     limit: LIMIT,
+    withPolicy: true,
   }
   const activity = useActivity(query)
   const fromStart = (set: (value: string) => void) => (value: string) => {
@@ -86,11 +106,11 @@ export function StreamsPage() {
       )}
       <Card>
         <Loaded query={activity}>
-          {({ streams, isPartial }) => (
+          {({ streams, isPartial, intervalMs }) => (
             <>
               <Table
                 label="Streams"
-                columns={STREAM_COLUMNS}
+                columns={streamColumns(intervalMs)}
                 rows={streams.items}
                 rowKey={({ name }) => name}
                 sort={sort}

@@ -1,21 +1,42 @@
-import { useEffect, useRef, useState } from 'react'
+import { useEffect, useMemo, useRef, useState } from 'react'
 import UPlot from 'uplot'
 import 'uplot/dist/uPlot.min.css'
+import { RECENT_MAX, type StreamActivity, withGaps } from '../api/types.ts'
 import { clock } from './format.ts'
 import { token, useTheme } from './theme.ts'
 
-/** A trend without axes, from 0 to the largest value. The number beside it says the same to screen readers. */
-export function Sparkline({ values }: { values: readonly number[] }) {
-  const top = Math.max(...values, 0)
-  const step = 80 / Math.max(values.length - 1, 1)
-  const line = values
-    .map((value, index) => `${(index * step).toFixed(1)},${(19 - (value / (top || 1)) * 17).toFixed(1)}`)
-    .join(' ')
+interface SparklineProps {
+  row: Pick<StreamActivity, 'recent' | 'recentTimesMs'>
+  intervalMs: number
+}
+
+/**
+ * A trend without axes, from 0 to the largest value. All rows of a list show the same period.
+ * The number beside it says the same to screen readers.
+ */
+export function Sparkline({ row: { recent, recentTimesMs }, intervalMs }: SparklineProps) {
+  const spanMs = RECENT_MAX * intervalMs
+  const fromMs = (recentTimesMs.at(-1) ?? 0) - spanMs
+  const first = recentTimesMs.findIndex((timeMs) => timeMs >= fromMs)
+  const shown = { timesMs: recentTimesMs.slice(first), values: recent.slice(first), intervalMs }
+  const top = Math.max(...shown.values, 0)
+  const { timesMs, values } = withGaps(shown)
+  const runs: (readonly [x: string, y: string])[][] = [[]]
+  for (const [nth, value] of values.entries()) {
+    const x = 1 + (78 * (timesMs[nth]! - fromMs)) / spanMs
+    if (value === null) runs.push([])
+    else runs.at(-1)!.push([x.toFixed(1), (19 - (value / (top || 1)) * 17).toFixed(1)])
+  }
   return (
     <svg className={`sparkline ${top > 0 ? '' : 'idle'}`} viewBox="0 0 80 20" aria-hidden>
       <path d="M0 19H80" />
-      {values.length > 1 && <polygon points={`0,19 ${line} 80,19`} />}
-      <polyline points={line} />
+      {runs.map((run, nth) => (
+        <g key={nth}>
+          <polygon points={`${run[0]?.[0] ?? 0},19 ${run.join(' ')} ${run.at(-1)?.[0] ?? 0},19`} />
+          {/* The repeated point makes a single sample a dot. */}
+          <polyline points={[...run.slice(0, 1), ...run].join(' ')} />
+        </g>
+      ))}
     </svg>
   )
 }
@@ -23,6 +44,8 @@ export function Sparkline({ values }: { values: readonly number[] }) {
 interface PlotProps {
   label: string
   timesMs: readonly number[]
+  /** The usual time between two samples. No line connects those that are much further apart. */
+  intervalMs: number
   /** Up to three. Null is a gap. */
   series: readonly { label: string; values: readonly (number | null)[] }[]
   /** A function of format.ts. */
@@ -42,7 +65,11 @@ function isolated({ data }: UPlot, series: number): number[] {
 }
 
 /** Lines over time. The legend has the latest values, or those under the pointer. */
-export function Plot({ label, timesMs, series, format, binary }: PlotProps) {
+export function Plot({ label, timesMs: sampledMs, intervalMs, series, format, binary }: PlotProps) {
+  const [timesMs, columns] = useMemo(() => {
+    const all = series.map(({ values }) => withGaps({ timesMs: sampledMs, values, intervalMs }))
+    return [all[0]!.timesMs, all.map(({ values }) => values)] as const
+  }, [sampledMs, intervalMs, series])
   const ref = useRef<HTMLDivElement>(null)
   const plot = useRef<UPlot>(undefined)
   const [pointed, setPointed] = useState<number | null>()
@@ -107,8 +134,8 @@ export function Plot({ label, timesMs, series, format, binary }: PlotProps) {
     }
   }, [theme, format, binary, series.length])
   useEffect(() => {
-    plot.current?.setData([[...timesMs], ...series.map(({ values }) => [...values])])
-  }, [theme, format, binary, timesMs, series])
+    plot.current?.setData([[...timesMs], ...columns.map((values) => [...values])])
+  }, [theme, format, binary, timesMs, columns])
   const at = pointed ?? timesMs.length - 1
   return (
     <div className="plot">
@@ -117,7 +144,7 @@ export function Plot({ label, timesMs, series, format, binary }: PlotProps) {
         {series.map((one, index) => (
           <span key={one.label}>
             <i className={`series-${index}`} />
-            {one.label} <b>{format(one.values[at])}</b>
+            {one.label} <b>{format(columns[index]![at])}</b>
           </span>
         ))}
       </div>

@@ -7,6 +7,7 @@ import {
   type GroupActivity,
   type GroupInfo,
   grantNameOfId,
+  type StreamHistory,
 } from '../../api/types.ts'
 import {
   Ago,
@@ -44,24 +45,24 @@ export function GroupPage({ type, name }: Group) {
     { everyMs: 3000 },
   )
   const { data } = query
-  const activity = useActivity({ group: name }).data
+  const activity = useActivity({ group: name, withPolicy: !isKafka }).data
   const listed = activity?.groups.items.find((one) => one.type === type)
   const streams = data && 'stream' in data ? [data.stream] : (listed?.streams ?? [])
   const mayRead = useMay(streams[0] ?? scope).read
   const kafka = data && 'members' in data ? data : undefined
   const hasMembers = kafka !== undefined && kafka.members.length > 0
-  const recent = listed?.recent ?? []
   const remove = async () => {
     await call('DELETE', path)
     navigate('#/groups')
     return `${name} is deleted.`
   }
-  const trend = activity && recent.length > 1 && (
+  const trend = activity && listed && listed.recent.length > 1 && (
     <Card title="Lag">
       <Plot
         label="Lag"
-        timesMs={recent.map((_, nth) => activity.timeMs - (recent.length - 1 - nth) * activity.intervalMs)}
-        series={[{ label: isKafka ? 'Unread records' : 'Unread events', values: recent }]}
+        timesMs={listed.recentTimesMs}
+        intervalMs={activity.intervalMs}
+        series={[{ label: isKafka ? 'Unread records' : 'Unread events', values: listed.recent }]}
         format={format.compact}
       />
     </Card>
@@ -157,7 +158,11 @@ export function GroupPage({ type, name }: Group) {
               )}
               {unfinished}
               {trend}
-              <Segments assignment={group} isJob={listed?.job === true} />
+              <Segments
+                assignment={group}
+                isJob={listed?.job === true}
+                isTopic={activity?.streams.items.some(({ kind }) => kind === 'topic' || kind === 'compacted')}
+              />
             </>
           )
         }
@@ -182,7 +187,7 @@ interface SegmentRow {
   readonly isJob?: boolean
 }
 
-const SEGMENT_COLUMNS: readonly Column<SegmentRow>[] = [
+const READER_COLUMNS: readonly Column<SegmentRow>[] = [
   {
     label: 'Reader',
     cell: ({ reader, isWaiting, isJob }) =>
@@ -201,25 +206,47 @@ const SEGMENT_COLUMNS: readonly Column<SegmentRow>[] = [
   { label: 'Host', wide: true, cell: ({ reader }) => reader?.host ?? '–' },
   { label: 'Last seen', wide: true, cell: ({ reader }) => (reader ? <Ago when={reader.lastSeen} /> : '–') },
   { label: 'Segment', wide: true, cell: ({ segment }) => (segment ? format.segment(segment.id) : 'None') },
-  {
-    label: 'Keys',
-    cell: ({ segment: { range } = {} }) =>
-      range && (
-        <div className="row">
-          <svg className="key-range wide" viewBox="0 0 1 1" preserveAspectRatio="none" aria-hidden>
-            <rect x={range.low} width={Math.max(range.high - range.low, 0.02)} height={1} />
-          </svg>
-          {format.keyRange(range)}
-        </div>
-      ),
-  },
+]
+
+const KEYS: Column<SegmentRow> = {
+  label: 'Keys',
+  cell: ({ segment: { range } = {} }) =>
+    range && (
+      <div className="row">
+        <svg className="key-range wide" viewBox="0 0 1 1" preserveAspectRatio="none" aria-hidden>
+          <rect x={range.low} width={Math.max(range.high - range.low, 0.02)} height={1} />
+        </svg>
+        {format.keyRange(range)}
+      </div>
+    ),
+}
+
+const LAG_COLUMNS: readonly Column<SegmentRow>[] = [
   { label: 'Offset', numeric: true, wide: true, cell: ({ segment }) => format.count(segment?.offset) },
   { label: 'Behind by', numeric: true, wide: true, cell: ({ segment }) => format.duration(segment?.lag.ms) },
   { label: 'Lag', numeric: true, cell: ({ segment }) => format.count(segment?.lag.events) },
 ]
 
-function Segments({ assignment, isJob }: { assignment: Assignment; isJob: boolean }) {
-  const { readers, unassigned, waiting } = assignment
+interface SegmentsProps {
+  assignment: Assignment
+  isJob: boolean
+  /** Undefined until it is known. */
+  isTopic: boolean | undefined
+}
+
+function Segments({ assignment, isJob, isTopic }: SegmentsProps) {
+  const { stream, readers, unassigned, waiting } = assignment
+  const history = useGet<StreamHistory>(
+    `streams/${stream}/history`,
+    { buckets: 1 },
+    { enabled: isTopic === true, everyMs: 10_000 },
+  )
+  const partitions = new Map(history.data?.segments.map(({ id, partition }) => [id, partition]))
+  const partition: Column<SegmentRow> = {
+    label: 'Partition',
+    cell: ({ segment }) => segment && format.count(partitions.get(segment.id)),
+  }
+  const place = isTopic === undefined ? [] : [isTopic ? partition : KEYS]
   const rows: SegmentRow[] = [
     ...readers.flatMap((reader): SegmentRow[] =>
       reader.segments.length === 0 ? [{ reader }] : reader.segments.map((segment) => ({ reader, segment })),
@@ -238,7 +265,7 @@ function Segments({ assignment, isJob }: { assignment: Assignment; isJob: boolea
     >
       <PagedTable
         label="Assignment"
-        columns={SEGMENT_COLUMNS}
+        columns={[...READER_COLUMNS, ...place, ...LAG_COLUMNS]}
         rows={rows}
         rowKey={({ reader, segment }) => `${reader?.id} ${segment?.id}`}
         empty={<Empty title="Nothing is left to read" />}

@@ -44,7 +44,7 @@ function Groups() {
 
 export const GroupsTab = ({ stream }: { stream: StreamInfo }) => <GroupList stream={stream.name} />
 
-export const GROUP_COLUMNS: readonly Column<GroupActivity>[] = [
+export const groupColumns = (intervalMs: number): readonly Column<GroupActivity>[] => [
   {
     label: 'Group',
     sort: 'name',
@@ -64,7 +64,12 @@ export const GROUP_COLUMNS: readonly Column<GroupActivity>[] = [
     wide: true,
     cell: ({ readers, job }) => (job ? '–' : format.count(readers)),
   },
-  { label: 'Trend', numeric: true, wide: true, cell: ({ recent }) => <Sparkline values={recent} /> },
+  {
+    label: 'Trend',
+    numeric: true,
+    wide: true,
+    cell: (row) => <Sparkline row={row} intervalMs={intervalMs} />,
+  },
   { label: 'Lag', sort: 'lag', numeric: true, cell: ({ lag }) => format.count(lag) },
   {
     label: 'Behind by',
@@ -81,11 +86,13 @@ function GroupList({ stream, filter }: { stream?: string; filter?: string }) {
   return (
     <Card>
       <Loaded query={activity}>
-        {({ groups }) => (
+        {({ groups, intervalMs }) => (
           <>
             <Table
               label="Groups"
-              columns={GROUP_COLUMNS.filter(({ label }) => stream === undefined || label !== 'Stream')}
+              columns={groupColumns(intervalMs).filter(
+                ({ label }) => stream === undefined || label !== 'Stream',
+              )}
               rows={groups.items}
               rowKey={({ type, name }) => `${type} ${name}`}
               sort={groupSort}

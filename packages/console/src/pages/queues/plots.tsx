@@ -1,5 +1,5 @@
 /** The rates and timings of a queue's last 10 minutes. */
-import type { QueueSample } from '../../api/types.ts'
+import { QUEUE_HISTORY, type QueueSample } from '../../api/types.ts'
 import { Card, format, Plot } from '../../ui/index.ts'
 
 export function Plots({ history }: { history: readonly QueueSample[] }) {
@@ -21,7 +21,13 @@ export function Plots({ history }: { history: readonly QueueSample[] }) {
     <div className="queue-plots">
       {plots.map(([label, show, series]) => (
         <Card key={label} title={label}>
-          <Plot label={label} timesMs={timesMs} format={show} series={series} />
+          <Plot
+            label={label}
+            timesMs={timesMs}
+            intervalMs={QUEUE_HISTORY.intervalMs}
+            format={show}
+            series={series}
+          />
         </Card>
       ))}
     </div>

@@ -7,6 +7,7 @@ import { type Change, type Picture, rateAt, type Tile } from './history.ts'
 export const Y = { totalTop: 6, totalBottom: 52, lane: 69, top: 86, bottom: 386, height: 408 }
 const LEFT = 44
 const MARKER = 7
+const ROW_LABELS_MAX = 16
 const SHADES = 64
 const TICKS_MS = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 21_600, 43_200]
   .concat([1, 2, 7, 14, 30, 90, 365].map((days) => days * 86_400))
@@ -68,14 +69,20 @@ export function draw(canvas: HTMLCanvasElement, picture: Picture, width: number,
 
 function drawAxes(
   pen: CanvasRenderingContext2D,
-  { from, until }: Picture,
+  { from, until, partitions }: Picture,
   { x, y }: Scales,
   width: number,
 ): void {
   pen.fillStyle = token('muted')
   pen.fillText('Total', 0, (Y.totalTop + Y.totalBottom) / 2)
-  pen.fillText('Key 0', 0, Y.top + 6)
-  for (const key of [0.25, 0.5, 0.75, 1]) pen.fillText(String(key), 0, Math.min(y(key), Y.bottom - 7))
+  if (partitions === undefined) {
+    pen.fillText('Key 0', 0, Y.top + 6)
+    for (const key of [0.25, 0.5, 0.75, 1]) pen.fillText(String(key), 0, Math.min(y(key), Y.bottom - 7))
+  } else {
+    pen.fillText('Partition', 0, Y.lane + 4)
+    for (let partition = 0; partition < partitions; partition += Math.ceil(partitions / ROW_LABELS_MAX))
+      pen.fillText(String(partition), 0, y((partition + 0.5) / partitions))
+  }
   const step = TICKS_MS.find((ms) => x(from + ms) - LEFT > 92) ?? TICKS_MS.at(-1)!
   const zoneMs = new Date(until).getTimezoneOffset() * 60_000
   pen.textAlign = 'center'
@@ -88,27 +95,30 @@ function drawAxes(
 
 function drawTotal(pen: CanvasRenderingContext2D, picture: Picture, { x }: Scales, show: Show): void {
   const { from, until, bucketMs, totals } = picture
-  const peak = Math.max(...totals)
-  const yOf = (rate = 0) => Y.totalBottom - (rate / (peak || 1)) * (Y.totalBottom - Y.totalTop)
-  const line = new Path2D()
-  line.moveTo(x(from), yOf(totals[0]))
-  for (const [index, rate] of totals.entries()) {
-    const middle = (Math.floor(from / bucketMs) + index + 0.5) * bucketMs
-    line.lineTo(x(Math.min(Math.max(middle, from), until)), yOf(rate))
-  }
-  line.lineTo(x(until), yOf(totals.at(-1)))
+  const rates = totals.map((rate) => rate ?? 0)
+  const peak = Math.max(...rates)
+  const yOf = (rate: number) => Y.totalBottom - (rate / (peak || 1)) * (Y.totalBottom - Y.totalTop)
+  const xOf = (index: number) =>
+    x(Math.min(Math.max((Math.floor(from / bucketMs) + index) * bucketMs, from), until))
   const colour = token('series-0')
-  Object.assign(pen, { strokeStyle: colour, lineWidth: 1.5, lineJoin: 'round' })
-  pen.stroke(line)
-  line.lineTo(x(until), Y.totalBottom)
-  line.lineTo(x(from), Y.totalBottom)
-  pen.fillStyle = `${colour}1c`
-  pen.fill(line)
+  Object.assign(pen, { strokeStyle: colour, fillStyle: `${colour}1c`, lineWidth: 1.5, lineJoin: 'round' })
+  // A line for each run of known buckets.
+  for (let first = 0, end = 0; first < totals.length; first = end + 1) {
+    end = [...totals, null].indexOf(null, first)
+    if (end === first) continue
+    const line = new Path2D()
+    line.moveTo(xOf(first), yOf(rates[first]!))
+    for (let index = first; index < end; index++) line.lineTo(xOf(index + 0.5), yOf(rates[index]!))
+    line.lineTo(xOf(end), yOf(rates[end - 1]!))
+    pen.stroke(line)
+    line.lineTo(xOf(end), Y.totalBottom)
+    line.lineTo(xOf(first), Y.totalBottom)
+    pen.fill(line)
+  }
   if (peak === 0) return
   // At the end of the strip where the line is lower.
-  const isLeft =
-    Math.max(...totals.slice(0, totals.length / 6)) < Math.max(...totals.slice(-totals.length / 6))
-  const edge = isLeft ? totals[0]! : totals.at(-1)!
+  const isLeft = Math.max(...rates.slice(0, rates.length / 6)) < Math.max(...rates.slice(-rates.length / 6))
+  const edge = isLeft ? rates[0]! : rates.at(-1)!
   Object.assign(pen, { fillStyle: token('muted'), textAlign: isLeft ? 'left' : 'right' })
   pen.fillText(
     `Peak ${show(peak)}`,
@@ -126,10 +136,8 @@ function drawTiles(pen: CanvasRenderingContext2D, picture: Picture, { x, box }: 
   for (const tile of picture.tiles) {
     const { left, top, width, height } = box(tile)
     const { rates, ratesFrom, segment } = tile
-    const gap = segment.unavailable ? 'Unavailable' : segment.truncated === 'fully' ? 'Truncated' : undefined
-    const middle = rateAt(tile, (tile.start + tile.end) / 2, bucketMs)
-    if (gap) pen.fillStyle = unknown
-    else if (width < 8 || rates.every((rate) => shadeOf(rate) === shadeOf(middle)))
+    const middle = rateAt(tile, (tile.knownFrom + tile.end) / 2, bucketMs)
+    if (width < 8 || rates.every((rate) => shadeOf(rate) === shadeOf(middle)))
       pen.fillStyle = shadeOf(middle).fill
     else {
       const fill = pen.createLinearGradient(x(ratesFrom), 0, x(ratesFrom + rates.length * bucketMs), 0)
@@ -152,9 +160,15 @@ function drawTiles(pen: CanvasRenderingContext2D, picture: Picture, { x, box }: 
       )
       pen.fillRect(start!, top + height - 3, end! - start!, 3)
     }
-    if (width < (gap ? 80 : 56) || height < 20) continue
-    pen.fillStyle = gap ? muted : shadeOf(middle).ink
-    pen.fillText(gap ?? show(tile.mean), left + width / 2, top + height / 2 + 1)
+    const gap = Math.round((width * (tile.knownFrom - tile.start)) / (tile.end - tile.start || 1))
+    pen.fillStyle = unknown
+    pen.fillRect(left, top, gap, height)
+    if (height < 20) continue
+    const textY = top + height / 2 + 1
+    pen.fillStyle = muted
+    if (gap >= 80) pen.fillText(segment.unavailable ? 'Unavailable' : 'Truncated', left + gap / 2, textY)
+    pen.fillStyle = shadeOf(middle).ink
+    if (width - gap >= 56) pen.fillText(show(tile.mean), left + (gap + width) / 2, textY)
   }
 }
 
@@ -178,6 +192,6 @@ function drawMarkers(pen: CanvasRenderingContext2D, { changes }: Picture, { x }:
     pen.fillStyle = text
     if (kind === 'Rearranged') pen.fillRect(at - 1, Y.lane - 1, 2, 2)
     else pen.fillRect(at - 3.5, Y.lane - 0.6, 7, 1.2)
-    if (kind === 'Split') pen.fillRect(at - 0.6, Y.lane - 3.5, 1.2, 7)
+    if (kind === 'Split' || kind === 'Partitions added') pen.fillRect(at - 0.6, Y.lane - 3.5, 1.2, 7)
   }
 }

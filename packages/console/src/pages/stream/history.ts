@@ -6,10 +6,13 @@ export type Measure = 'eventsPerSecond' | 'bytesPerSecond'
 /** A segment, cut to the span. */
 export interface Tile {
   readonly segment: HistorySegment
+  /** Its key range. In a topic, the row of its partition. */
   readonly low: number
   readonly high: number
   readonly start: number
   readonly end: number
+  /** From `start` to this time, its rates are unknown, because its events are deleted or unavailable. */
+  readonly knownFrom: number
   /** One per bucket, of which the first starts at `ratesFrom`. */
   readonly rates: readonly number[]
   readonly ratesFrom: number
@@ -21,7 +24,7 @@ export interface Change extends HistoryEpoch {
   readonly time: number
   readonly sealed: number
   readonly created: number
-  readonly kind: 'Created' | 'Split' | 'Merge' | 'Rearranged' | 'Earlier'
+  readonly kind: 'Created' | 'Split' | 'Merge' | 'Rearranged' | 'Partitions added' | 'Earlier'
 }
 
 export interface Picture {
@@ -31,15 +34,24 @@ export interface Picture {
   readonly tiles: readonly Tile[]
   /** Oldest first. */
   readonly changes: readonly Change[]
-  /** The rate of the whole stream in each bucket. The first is the one that contains `from`. */
-  readonly totals: readonly number[]
+  /** The rate of the whole stream in each bucket. The first is the one that contains `from`. Null if it is unknown. */
+  readonly totals: readonly (number | null)[]
+  /** The number of rows, if the stream is a topic. */
+  readonly partitions: number | undefined
   /** The rate per segment above which the stream splits. */
   readonly target: number | undefined
   /** The rate with the strongest colour. */
   readonly top: number
 }
 
-export function pictureOf(history: StreamHistory, measure: Measure, target: number | undefined): Picture {
+interface View {
+  readonly measure: Measure
+  readonly target: number | undefined
+  /** The events before this time are deleted, in the segments that are truncated. */
+  readonly retainedFrom: number
+}
+
+export function pictureOf(history: StreamHistory, { measure, target, retainedFrom }: View): Picture {
   const { bucketMs } = history
   const from = Date.parse(history.from)
   const until = Math.max(Date.parse(history.until), from + 1)
@@ -49,13 +61,19 @@ export function pictureOf(history: StreamHistory, measure: Measure, target: numb
   const overlap = (bucket: number, start: number, end: number) =>
     Math.max(0, Math.min(end, (bucket + 1) * bucketMs) - Math.max(start, bucket * bucketMs))
   const spans = totals.map((_, index) => overlap(first + index, from, until))
+  const unknown = new Set<number>()
+  const partitions = Math.max(0, ...history.segments.map(({ partition = -1 }) => partition + 1)) || undefined
   let peak = 0
   const tiles = history.segments.map((segment): Tile => {
     const start = Math.max(from, Date.parse(segment.startedAt))
     const end = segment.endedAt ? Date.parse(segment.endedAt) : until
+    const unknownUntil = segment.unavailable ? end : segment.truncated ? retainedFrom : start
+    const knownFrom = Math.min(Math.max(unknownUntil, start), end)
     const [measured, ratesFrom] = [segment.rates[measure], Date.parse(segment.rates.from)]
     const bucket = Math.round(ratesFrom / bucketMs)
-    const weights = measured.map((_, index) => overlap(bucket + index, start, end))
+    const weights = measured.map((_, index) => overlap(bucket + index, knownFrom, end))
+    for (const index of measured.keys())
+      if (overlap(bucket + index, start, knownFrom) > 0) unknown.add(bucket + index - first)
     let sum = 0
     for (const [index, weight] of weights.entries()) {
       if (weight === 0) continue
@@ -66,7 +84,10 @@ export function pictureOf(history: StreamHistory, measure: Measure, target: numb
     const rates = smoothed(measured, weights)
     // One batch in a short life is a high rate, which would make all other colours pale.
     if (end - start >= bucketMs / 2 || !segment.endedAt) peak = Math.max(peak, ...rates)
-    return { segment, ...segment.range, start, end, rates, ratesFrom, mean: sum / (end - start || 1) }
+    const { partition, range } = segment
+    const row =
+      partition === undefined ? range : { low: partition / partitions!, high: (partition + 1) / partitions! }
+    return { segment, ...row, start, end, knownFrom, rates, ratesFrom, mean: sum / (end - knownFrom || 1) }
   })
   const created = Map.groupBy(history.segments, ({ epoch }) => epoch)
   const sealed = Map.groupBy(history.segments, ({ endEpoch }) => endEpoch)
@@ -78,7 +99,9 @@ export function pictureOf(history: StreamHistory, measure: Measure, target: numb
         : before === 0
           ? 'Earlier'
           : after > before
-            ? 'Split'
+            ? partitions
+              ? 'Partitions added'
+              : 'Split'
             : after < before
               ? 'Merge'
               : 'Rearranged'
@@ -87,13 +110,15 @@ export function pictureOf(history: StreamHistory, measure: Measure, target: numb
   peak ||= Math.max(0, ...tiles.map(({ mean }) => mean))
   // A target far above all rates would leave the picture blank. The strongest colours are only for rates near a target.
   const isNear = target !== undefined && peak > target / 4
+  const knownSpans = spans.map((span, index) => (unknown.has(index) ? 0 : span))
   return {
     from,
     until,
     bucketMs,
     tiles,
     changes,
-    totals: smoothed(totals, spans),
+    totals: smoothed(totals, knownSpans).map((rate, index) => (unknown.has(index) ? null : rate)),
+    partitions,
     target: isNear ? target : undefined,
     top: isNear ? target * 1.5 : 2 * peak || 1,
   }

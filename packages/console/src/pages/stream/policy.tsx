@@ -30,10 +30,20 @@ export function parseTags(text: string): Record<string, string> {
 
 export const isTopic = ({ partitions }: StreamPolicy) => partitions !== undefined
 
+export const KIND_NAMES = {
+  plain: 'Plain stream',
+  metadata: 'Stream with metadata',
+  topic: 'Topic',
+  compacted: 'Compacted topic',
+}
+
+/** `7 days or 1 GiB` */
+export const describeLimits = ({ ageMs, bytes }: Retention) => either(ageMs, bytes)
+
 export function describeKind(policy: StreamPolicy): string {
-  if (isTopic(policy)) return policy.compact ? 'Compacted topic' : 'Topic'
-  if (policy.exposeEnvelopes) return 'Stream with metadata, envelopes exposed'
-  return policy.metadata ? 'Stream with metadata' : 'Plain stream'
+  if (isTopic(policy)) return KIND_NAMES[policy.compact ? 'compacted' : 'topic']
+  if (policy.exposeEnvelopes) return `${KIND_NAMES.metadata}, envelopes exposed`
+  return KIND_NAMES[policy.metadata ? 'metadata' : 'plain']
 }
 
 /** A phrase for each part of the policy. */
@@ -59,7 +69,7 @@ export function describePolicy({
       : `Automatic, ${target} per segment${segmentsMin > 1 ? `, at least ${segmentsMin} segments` : ''}`,
     partitions: format.count(partitions),
     retention: retention
-      ? `Keeps ${either(retention.ageMs, retention.bytes)}${most && `, and up to ${most} for groups`}`
+      ? `Keeps ${describeLimits(retention)}${most && `, and up to ${most} for groups`}`
       : 'Keeps all events',
     tiering:
       archiveAfterMs === 'never'

@@ -27,16 +27,17 @@ import {
   type Tile,
   tileAt,
 } from './history.ts'
-import { scalingFields } from './policy.tsx'
-import { isTopic } from './policy.tsx'
+import { isTopic, scalingFields } from './policy.tsx'
 
 const SPANS = { 300: '5 min', 3600: '1 h', 86400: '24 h', 604800: '7 days', all: 'All' }
 const MEASURES = { eventsPerSecond: 'Events', bytesPerSecond: 'Bytes' }
 
+const titleOf = (hasPartitions: boolean) => `${hasPartitions ? 'Partitions' : 'Segments'} over time`
+
 type HotKeys = readonly NonNullable<Problem['hotKey']>[]
 
 export function Segments({
-  stream: { name, policy, topology },
+  stream: { name, policy, topology, oldest, lastWriteAt, createdAt },
   hotKeys,
 }: {
   stream: StreamInfo
@@ -59,15 +60,18 @@ export function Segments({
   // Parsing, preparing and painting each get a task of their own.
   const data = useDeferredValue(history.data)
   const target = scalingFields(policy.scaling)[measure]
+  const retainedFrom = Date.parse(oldest ?? lastWriteAt ?? createdAt)
   const picture = useMemo(
-    () => data && pictureOf(data, measure in MEASURES ? measure : 'eventsPerSecond', target),
-    [data, measure, target],
+    () =>
+      data &&
+      pictureOf(data, { measure: measure in MEASURES ? measure : 'eventsPerSecond', target, retainedFrom }),
+    [data, measure, target, retainedFrom],
   )
   const show = measure === 'bytesPerSecond' ? format.byteRate : format.rate
   return (
     <>
       <Card
-        title="Segments over time"
+        title={titleOf(isTopic(policy))}
         note={
           data?.omitted &&
           (data.omitted === 'limit'
@@ -123,6 +127,7 @@ function Canvas({ picture, show, hotKeys }: CanvasProps & { hotKeys: HotKeys }) 
   }, [picture, width, show, theme])
 
   const scales = scalesOf(picture, width)
+  const hasPartitions = picture.partitions !== undefined
   const tile = point && tileAt(picture, point)
   const distance = ({ time }: Change) => Math.abs(scales.x(time) - scales.x(point!.time))
   const [marker] =
@@ -152,7 +157,7 @@ function Canvas({ picture, show, hotKeys }: CanvasProps & { hotKeys: HotKeys }) 
       <div
         className="picture"
         role="application"
-        aria-label="Segments over time. Use the arrow keys to inspect them."
+        aria-label={`${titleOf(hasPartitions)}. Use the arrow keys to inspect them.`}
         tabIndex={0}
         onFocus={() => setPoint(point ?? newest)}
         onBlur={() => setPoint(undefined)}
@@ -199,7 +204,7 @@ function Canvas({ picture, show, hotKeys }: CanvasProps & { hotKeys: HotKeys }) 
       <div className="legend">
         <span className="ramp">
           0<i />
-          {show(picture.top)} per segment
+          {show(picture.top)} per {hasPartitions ? 'partition' : 'segment'}
         </span>
         {picture.target !== undefined && (
           <span>
@@ -208,29 +213,36 @@ function Canvas({ picture, show, hotKeys }: CanvasProps & { hotKeys: HotKeys }) 
           </span>
         )}
         <span>
-          <i className="marker">+</i>Split
+          <i className="marker">+</i>
+          {hasPartitions ? 'Partitions added' : 'Split'}
         </span>
-        <span>
-          <i className="marker">−</i>Merge
-        </span>
+        {!hasPartitions && (
+          <span>
+            <i className="marker">−</i>Merge
+          </span>
+        )}
       </div>
     </>
   )
 }
 
 function TileFacts({ picture, show, tile, time }: CanvasProps & { tile: Tile; time: number }) {
-  const { id, range, startedAt, endedAt, endEpoch, epoch, events, bytes, truncated, unavailable } =
+  const { id, range, partition, startedAt, endedAt, endEpoch, epoch, events, bytes, truncated, unavailable } =
     tile.segment
   const change = picture.changes.find((one) => one.epoch === (endEpoch ?? epoch) && isMarked(one))
   return (
     <>
-      <strong>Segment {format.segment(id)}</strong>
+      <strong>
+        {partition === undefined ? 'Segment' : `Partition ${partition}, segment`} {format.segment(id)}
+      </strong>
       <Facts
         of={{
-          Keys: format.keyRange(range),
+          Keys: partition === undefined && format.keyRange(range),
           Rate: unavailable
             ? 'Unavailable'
-            : `${show(rateAt(tile, time, picture.bucketMs))} around ${format.clock(time)}`,
+            : time < tile.knownFrom
+              ? 'Unknown, because the events are deleted'
+              : `${show(rateAt(tile, time, picture.bucketMs))} around ${format.clock(time)}`,
           Open: endedAt
             ? `${format.time(startedAt)}, for ${format.duration(Date.parse(endedAt) - Date.parse(startedAt))}`
             : `Since ${format.time(startedAt)}`,
@@ -238,7 +250,9 @@ function TileFacts({ picture, show, tile, time }: CanvasProps & { tile: Tile; ti
           Truncated: truncated && (truncated === 'fully' ? 'Fully' : 'Partly'),
         }}
       />
-      {change && <Reason change={change} prefix={endedAt ? 'Ended by' : 'Made by'} />}
+      {change && partition === undefined && (
+        <Reason change={change} prefix={endedAt ? 'Ended by' : 'Made by'} />
+      )}
     </>
   )
 }
