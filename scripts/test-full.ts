@@ -292,6 +292,11 @@ const PARTS: Readonly<Record<string, Part>> = {
     peers: ['chromium'],
     steps: [['interop/recipes/flights.ts']],
   },
+  'recipe-python-and-go': {
+    about: "the guide's producers, consumers and workers in Python and Go, through splits and kill -9",
+    peers: ['kafka-python', 'kafka-go'],
+    steps: [['interop/recipes/python-and-go.ts']],
+  },
   nginx: {
     about: "the guide's nginx over three nodes, with curl and Chromium, through crashes and restarts",
     peers: ['nginx', 'chromium'],

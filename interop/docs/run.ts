@@ -25,6 +25,9 @@ const TYPES: Readonly<Record<string, string>> = {
 /** Queries, each with a page that must be among its results. */
 const SEARCHES = {
   'dead letters': 'guide/queues',
+  python: 'guide/python-and-go',
+  golang: 'guide/python-and-go',
+  Go: 'guide/python-and-go',
   writeAll: 'api/millrace/interfaces/Stream',
   crashTest: 'api/millrace/testing/functions/crashTest',
   TokenSource: 'api/millrace/web/type-aliases/TokenSource',
