@@ -17,33 +17,44 @@ const SHORT_SHARE = 0.1
 
 /** For each feature in the README, files that use it through a whole server. They are short whatever they take. */
 export const WHOLE_PATHS: Readonly<Record<string, readonly string[]>> = {
-  'Start inside your process': ['open', 'testing/test-store/crash-test'],
-  'Run a server': ['client/connect-tls'],
-  'Run a cluster': ['cluster/real-host'],
-  'Elastic streams': ['server/auto-scaling', 'test-support/streams/elastic'],
-  Processing: [
+  'Start inside your process': [
+    'open',
+    'server/auto-scaling',
+    'test-support/streams/elastic',
     'client/group/consume',
-    'client/process/crashes',
-    'client/transaction/transaction',
-    'client/time/time',
-    'client/table/table',
   ],
-  'Work queues': ['client/queue/queue', 'cli/commands/queue/queue'],
-  'One stream, many protocols': [
+  'Total by event time': ['client/windows/windows', 'client/time/time'],
+  'Run a server': [
+    'client/connect-tls',
     'client/topics',
     'frontends/http/routes/topics',
+    'frontends/http/routes/aliases',
+    'controller/sets/sets',
     'web/connection',
-    'gateway/protocols',
   ],
-  // They need a JVM, so `.ci/run` tests them with `npm run test:connectors`.
-  Connectors: [],
-  Schemas: ['client/registry/codec'],
-  'Aliases and sets': ['frontends/http/routes/aliases', 'controller/sets/sets'],
-  'Long history': ['server/sealed-retention', 'server/tiering-policy'],
-  'Disaster recovery': ['maintenance/backup/server/run', 'cli/commands/recovery/repair'],
-  'Several sites': ['cli/commands/mirror'],
-  Tenants: ['broker/tenants', 'broker/rights'],
-  Operations: ['frontends/http/console-files', 'cli/commands/top/top', 'frontends/http/routes/monitoring'],
+  'Run a cluster': ['cluster/real-host'],
+  Processing: [
+    'client/process/crashes',
+    'client/transaction/transaction',
+    'client/table/table',
+    'client/registry/codec',
+    'testing/test-store/crash-test',
+  ],
+  'Work queues': ['client/queue/queue', 'cli/commands/queue/queue'],
+  // The connectors need a JVM, so `.ci/run` tests them with `npm run test:connectors`.
+  'Long history': ['server/sealed-retention', 'server/tiering-policy', 'gateway/protocols'],
+  'Disaster recovery': [
+    'maintenance/backup/server/run',
+    'cli/commands/recovery/repair',
+    'cli/commands/mirror',
+  ],
+  Operations: [
+    'broker/tenants',
+    'broker/rights',
+    'frontends/http/console-files',
+    'cli/commands/top/top',
+    'frontends/http/routes/monitoring',
+  ],
 }
 
 export function wholePathFiles(): string[] {
