@@ -6,7 +6,7 @@ registerHooks({
   load(url, context, next) {
     const loaded = next(url, context)
     if (!url.endsWith('/segment-store/identity.ts')) return loaded
-    const source = String(loaded.source)
+    const source = (loaded.source as Buffer | string).toString()
     const raised = source.replace(/^export const VERSION = \d+/m, '$& + 1')
     assert.notEqual(raised, source)
     return { ...loaded, source: raised }
