@@ -335,7 +335,7 @@ export function eventRoutes(app: Router, context: RouteContext): void {
       const first = await text.next(signal, sender)
       sender.begin({
         'content-type': NDJSON,
-        // Each read interleaves the segments anew, so byte ranges of two responses would lose and repeat events.
+        // Each read interleaves the segments differently, so byte ranges of two responses would lose and repeat events.
         'accept-ranges': 'none',
         // DuckDB ignores `no-store`. Without a validator, it answers later queries from the bytes of an earlier response.
         'last-modified': dateOf(context.backend.host.clock.now()).toUTCString(),
