@@ -15,6 +15,7 @@ import type { Backend } from '../../backend.ts'
 import type { Session } from '../../sessions.ts'
 import { HttpError } from '../problems.ts'
 import { assignTo } from '../transport/logins.ts'
+import { Turns } from './turns.ts'
 
 /** How far a reader fetches ahead. A batch has about a quarter of this. */
 const AHEAD_BYTES = 512 * 1024
@@ -63,6 +64,7 @@ export class PolledReader {
   readonly #flow: Flow
   readonly #reader: GroupReader<Uint8Array>
   readonly #batches: AsyncIterator<Events>
+  readonly #turns = new Turns()
   readonly #closing = new AbortController()
   /** Begins every receipt, so that those of an earlier reader with this name acknowledge nothing. */
   readonly #nonce: string
@@ -90,6 +92,8 @@ export class PolledReader {
     this.#reader = group.reader(
       { id, bytesMax: AHEAD_BYTES, tombstones: true },
       {
+        takes: 'polls',
+        onOpen: (source) => this.#turns.reportTo(source.workload!),
         onHeld: (bytes) => this.#flow.charge('session', bytes),
         onMissed: ({ segment, from, to }) => {
           this.#missed = [...(this.#missed ?? []), { segment, from, to }].slice(0, GAPS_MAX)
@@ -130,7 +134,10 @@ export class PolledReader {
         await this.close()
         return { bytes: 0, ended: true, missed: this.#missed }
       }
-      this.#outstanding ||= Math.min(limit, this.#events.length)
+      if (this.#outstanding === 0 && this.#events.length > 0) {
+        this.#outstanding = Math.min(limit, this.#events.length)
+        this.#turns.start(this.#events.slice(0, this.#outstanding), { isFull: this.#outstanding === limit })
+      }
       if (this.#outstanding === 0) return { bytes: 0, ended: false, missed: this.#missed }
       return {
         bytes: bytesOf(this.#events.slice(0, this.#outstanding)),
@@ -172,6 +179,7 @@ export class PolledReader {
         this.#outstanding = 0
         this.#missed = undefined
         this.#acknowledged++
+        this.#turns.stop()
         this.#saved = this.#reader.commit().catch((error: unknown) => {
           // The group was reset, or has reassigned the segment.
           throw this.#fail(isMillraceError(error) && error.code === 'unavailable' ? staleReceipt() : error)

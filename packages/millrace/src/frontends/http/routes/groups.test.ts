@@ -67,6 +67,41 @@ test('groups over HTTP: create, describe, release and delete', async (t) => {
   strictEqual((await refusal(call(path), 404)).code, 'group-not-found')
 })
 
+test('groups over HTTP: a stream splits for a client that is slow for each event, but not for each batch', async (t) => {
+  const { call, store } = await serveHttp(t)
+  const done = new AbortController()
+  const segmentsOf = async (name: string): Promise<number> =>
+    (await store.stream(`shop/${name}`).info()).topology.segments.length
+  const play = async (name: string, workMs: (events: number) => number): Promise<void> => {
+    const stream = store.stream<number>(`shop/${name}`, { key: String })
+    await stream.group(name).create()
+    const write = async (): Promise<void> => {
+      for (let n = 0; !done.signal.aborted; n += 2)
+        await Promise.all([stream.writeAll([n, n + 1]), delay(40)])
+    }
+    const read = async (): Promise<void> => {
+      for (let receipt: string | undefined; !done.signal.aborted; ) {
+        const json = { receipt, limit: name === 'slow' ? 5 : 500, waitMs: 100 }
+        const batch = await answer<Batch>(call(`/api/groups/shop/${name}/readers/one/poll`, { json }))
+        await delay(workMs(batch.events.length))
+        receipt = batch.receipt
+      }
+    }
+    await Promise.all([write(), read()])
+  }
+  for (const name of ['slow', 'bulk']) await store.stream(`shop/${name}`).create()
+  const playing = Promise.all([play('slow', (events) => 50 * events), play('bulk', () => 200)])
+  try {
+    while ((await segmentsOf('slow')) === 1) await delay(200, undefined, t)
+    // A pace of the other client would have been reported at the same time.
+    await delay(3000)
+    strictEqual(await segmentsOf('bulk'), 1)
+  } finally {
+    done.abort()
+    await playing
+  }
+})
+
 test('groups over HTTP: a group of windows() has its watermark, and a dry run says that a reset discards windows', async (t) => {
   const { call, store } = await serveGroup(t, [])
   await countSealed(store)
