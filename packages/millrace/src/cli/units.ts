@@ -27,7 +27,11 @@ const TIME = /^\d{4}-\d\d-\d\dT\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)?$/
 
 /** Returns NaN for invalid input, including February 31, which `Date` would roll over into March. */
 export function readTime(text: string): number {
-  const time = DATE.test(text) ? `${text}T00:00` : text.replace(' ', 'T')
+  // Spreadsheets and databases also write 9:00, and the zones +01, +0100 and UTC.
+  const time = (DATE.test(text) ? `${text}T00:00` : text.replace(' ', 'T'))
+    .replace(/T(\d:)/, 'T0$1')
+    .replace(/ UTC$/, 'Z')
+    .replace(/ ?([+-]\d\d):?(\d\d)?$/, (_, hours: string, minutes: string = '00') => `${hours}:${minutes}`)
   const isDay = new Date(time.slice(0, 10)).getUTCDate() === Number(time.slice(8, 10))
   return TIME.test(time) && isDay ? Date.parse(time) : Number.NaN
 }

@@ -50,6 +50,23 @@ test(
 )
 
 test(
+  'write --csv: takes the times, empty rows and empty columns of spreadsheets and databases',
+  withServer(async (run) => {
+    const times = ['9:00:00Z', '09:00:00.000775+00', '10:00:00+0100', '04:00:00 -0500', '09:00:00 UTC']
+    const input = `at,,\n${times.map((time) => `2026-12-17 ${time},,\n`).join('')},,\n`
+    const { status, stderr } = await run(['write', 'orders', '--csv', '--time-column', 'at'], { input })
+    strictEqual(status, 0, stderr)
+    const records = (await linesOf(run, 'orders', '--json')).map(
+      (line) => JSON.parse(line) as { time: string; value: unknown },
+    )
+    deepStrictEqual(
+      records.map(({ time, value }) => [time, value]),
+      times.map((time) => ['2026-12-17T09:00:00.000Z', { at: `2026-12-17 ${time}` }]),
+    )
+  }),
+)
+
+test(
   'write --csv: a bad row is named by its line, and only the rows before it are stored',
   withServer(async (run) => {
     const good = '1,2026-12-17 12:00,5\n'
@@ -57,10 +74,10 @@ test(
     for (const [nth, [bad, message]] of (
       [
         ['2,2026-12-17', /Line 4 has 2 columns, but the first row has 3/],
-        ['2,2026-02-31,5', /Line 4 has "2026-02-31" in the column "at", and not a time/],
+        ['2,2026-02-31,5', /Line 4 has "2026-02-31" in the column "at". Write a time/],
         ['2,1797505200,5', /Line 4 has "1797505200" in the column "at".*milliseconds/],
         [',2026-12-17,5', /Line 4 has no key in the column "id"/],
-        ['2,2026-12-17,"1,5"', /Line 4 has "1,5" in the column "total", and not a number/],
+        ['2,2026-12-17,"1,5"', /Line 4 has "1,5" in the column "total". Write a number/],
         ['\uFFFD,2026-12-17,5', /Line 4 is not UTF-8/],
         ['2"2,2026-12-17,5', /The row after line 3 is not valid CSV/],
         ['"2,2026-12-17,5', /The row after line 3 is not valid CSV/],
@@ -69,13 +86,23 @@ test(
       const input = `id,at,total\n${good}${good}${bad}\n${good}`
       const { status, stderr } = await run(['write', `s${nth}`, ...flags], { input })
       match(stderr, message)
-      match(stderr, /Durable: 2 events/)
+      match(stderr, /Durable: 2 events.*remove the rows up to line 3$/m)
       deepStrictEqual([status, (await linesOf(run, `s${nth}`)).length], [1, 2])
     }
     match(
       (await run(['write', 's', ...flags], { input: 'id;at;total\n' })).stderr,
-      /Line 1 names no column "id".*--delimiter/,
+      /Line 1 has no comma. Pass --delimiter ';'/,
     )
+    match(
+      (await run(['write', 's', ...flags], { input: 'id|at|total\n' })).stderr,
+      /no column "id".*--delimiter/,
+    )
+    match(
+      (await run(['write', 's', '--csv'], { input: 'a,,\n1,,2\n' })).stderr,
+      /Line 2 .* column 3, which has no name/,
+    )
+    const twoLines = 'a,b\r\n"x\r\ny",1\r\n2\r\n'
+    match((await run(['write', 's', '--csv'], { input: twoLines })).stderr, /Line 4 has 1 column/)
     match((await run(['write', 's', '--csv'], { input: 'a,a\n' })).stderr, /names the column "a" twice/)
   }),
 )

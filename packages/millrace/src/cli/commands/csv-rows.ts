@@ -17,6 +17,7 @@ export class CsvRows {
   readonly #parser: Parser
   readonly #rows = new Fifo<{ fields: string[]; line: number }>()
   #columns: readonly string[] | undefined
+  #extraLines = 0
 
   constructor(options: CsvOptions) {
     this.#options = options
@@ -30,7 +31,10 @@ export class CsvRows {
       skip_empty_lines: true,
       // A stream would discard its buffered rows at an error.
       on_record: (fields, { lines }) => {
-        this.#rows.push({ fields, line: lines })
+        // Inside quotes, the parser counts CRLF as two lines.
+        for (const field of fields) this.#extraLines += field.split('\r\n').length - 1
+        // Spreadsheets also save the empty rows that were formatted.
+        if (fields.some((field) => field !== '')) this.#rows.push({ fields, line: lines - this.#extraLines })
         return null
       },
     })
@@ -51,10 +55,10 @@ export class CsvRows {
     }
     const error = this.#parser.errored as CsvError | null
     if (error === null) return undefined
-    throw new CommandError(
-      Exit.failed,
-      `The row after line ${this.number} is not valid CSV. ${showInLine(error.message)}`,
-    )
+    const reason = error.code.includes('QUOTE')
+      ? 'A field with a quote must begin and end with one, and double each quote inside'
+      : showInLine(error.message)
+    throw new CommandError(Exit.failed, `The row after line ${this.number} is not valid CSV. ${reason}`)
   }
 
   /** Call it at the end of the input, until it resolves with undefined. */
@@ -65,8 +69,10 @@ export class CsvRows {
 
   #checked(columns: readonly string[]): readonly string[] {
     const { keyColumn = [], timeColumn = [], numbers = [] } = this.#options
-    const repeated = columns.find((name, nth) => columns.indexOf(name) < nth)
+    const repeated = columns.find((name, nth) => name !== '' && columns.indexOf(name) < nth)
     if (repeated !== undefined) throw this.#bad(`names the column ${JSON.stringify(repeated)} twice`)
+    if (columns.length === 1 && this.#options.delimiter === undefined && /[;\t]/.test(columns[0]!))
+      throw this.#bad(`has no comma. Pass --delimiter '${columns[0]!.includes(';') ? ';' : '\\t'}'`)
     const missing = [keyColumn, timeColumn, numbers].flat().find((name) => !columns.includes(name))
     if (missing === undefined) return columns
     const hint = columns.length === 1 ? '. If no comma separates them, pass --delimiter' : ''
@@ -76,7 +82,13 @@ export class CsvRows {
   #jsonOf(columns: readonly string[], fields: readonly string[]): Buffer {
     if (fields.length !== columns.length)
       throw this.#bad(`has ${showCount(fields.length, 'column')}, but the first row has ${columns.length}`)
-    const members = columns.map((name, nth) => `${JSON.stringify(name)}:${this.#valueOf(name, fields[nth]!)}`)
+    const members = columns.flatMap((name, nth) => {
+      const field = fields[nth]!
+      if (name === '' && field === '') return []
+      if (columns.indexOf(name) < nth)
+        throw this.#bad(`has a value in column ${nth + 1}, which has no name. Name it in the first row`)
+      return `${JSON.stringify(name)}:${this.#valueOf(name, field)}`
+    })
     return Buffer.from(`{${members.join(',')}}`)
   }
 
@@ -86,7 +98,7 @@ export class CsvRows {
     if (field.trim() === '') return 'null'
     if (JSON_NUMBER.test(field.trim())) return field.trim()
     throw this.#bad(
-      `has ${JSON.stringify(field)} in the column ${JSON.stringify(column)}, and not a number such as -1234.5`,
+      `has ${JSON.stringify(field)} in the column ${JSON.stringify(column)}. Write a number as -1234.5, or leave the column out of --numbers`,
     )
   }
 

@@ -98,8 +98,8 @@ function keyAndTimeOf(
   if (timestamp >= 0) return { key, timestamp }
   throw new CommandError(
     Exit.failed,
-    `Line ${number} has ${JSON.stringify(time)} in the column ${JSON.stringify(timeColumn)}, and not a time since 1970. ` +
-      'Write it as 2026-12-17T12:00:00Z, or in milliseconds',
+    `Line ${number} has ${JSON.stringify(time)} in the column ${JSON.stringify(timeColumn)}. ` +
+      'Write a time as 2026-12-17T12:00:00Z, or in milliseconds. It cannot be before 1970',
   )
 }
 

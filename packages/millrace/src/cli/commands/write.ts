@@ -163,6 +163,8 @@ class LineWriter {
   /** The latest `notBefore` that the stream's retention is known to allow. */
   #allowedDateMs = 0
   #events = 0
+  /** The line on which the last of those events ends. */
+  #lastLine = 0
   #bytes = 0
   #durable = 0
   #flushing = false
@@ -249,10 +251,11 @@ class LineWriter {
       )
     const record = this.#settings.parse(line, number)
     this.#bytes += line.length
-    return record instanceof Promise ? record.then((one) => this.#pushRecord(one)) : this.#pushRecord(record)
+    if (record instanceof Promise) return record.then((one) => this.#pushRecord(one, number))
+    return this.#pushRecord(record, number)
   }
 
-  #pushRecord(record: NewRecord): undefined | Promise<void> {
+  #pushRecord(record: NewRecord, number: number): undefined | Promise<void> {
     const isRecords = this.#settings.records === true
     this.#handle ??= recordStream(this.#store, this.#stream, { spreads: this.#settings.spread === true })
     this.#writer ??= this.#handle.writer()
@@ -261,10 +264,11 @@ class LineWriter {
     if (dateMs > this.#allowedDateMs)
       return this.#handle.delayLimit.check(dateMs).then(() => {
         this.#allowedDateMs = dateMs
-        return this.#pushRecord(record)
+        return this.#pushRecord(record, number)
       })
     const backpressure = this.#writer.push(record)
     this.#events++
+    this.#lastLine = number
     return backpressure
   }
 
@@ -323,7 +327,9 @@ class LineWriter {
 
   #stopped(cause: unknown): CommandError {
     const least = this.#durable === this.#events ? '' : 'at least '
-    const state = `Durable: ${least}${showCount(this.#durable, 'event')}`
+    const canContinue = this.#settings.csv === true && least === '' && this.#durable > 0
+    const remedy = `. To continue without storing them twice, keep the header, and remove the rows up to line ${this.#lastLine}`
+    const state = `Durable: ${least}${showCount(this.#durable, 'event')}${canContinue ? remedy : ''}`
     if (cause === undefined)
       return new CommandError(Exit.failed, `Interrupted before the end of the input. ${state}`)
     const { exit, message } = explain(cause)
