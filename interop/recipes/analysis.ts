@@ -132,7 +132,19 @@ const CASES: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
     }
     await server.restart()
     await run(exporting, server.http!, directory)
-    strictEqual(await countInOrder("pl.read_parquet('orders/*.parquet').unnest('value')", scene), written)
+    const values = "pl.col('value').str.json_decode(pl.Struct({'customer': pl.String, 'total': pl.Int64}))"
+    const exported = `pl.read_parquet('orders/*.parquet').select(${values}.struct.unnest())`
+    strictEqual(await countInOrder(exported, scene), written)
+  },
+
+  'analysis: exports of events with different fields and types add up': async ({ server, directory }) => {
+    const events = `${server.http!}/api/streams/shop/orders/events`
+    let printed = ''
+    for (const body of ['{"total":5}', '{"total":7.5,"meta":{}}', 'no JSON', '{"total":0.25,"meta":1}']) {
+      ok((await fetch(events, { method: 'POST', body })).ok)
+      printed = await run(blockWith('def export'), server.http!, directory)
+    }
+    strictEqual(printed, '1 0\n12.75\n')
   },
 
   'analysis: DuckDB answers no query from an earlier response': async ({ server, directory }) => {
