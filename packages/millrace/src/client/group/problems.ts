@@ -81,7 +81,7 @@ async function undividedOf(
     )
   if (readable.size < readers)
     return problem(
-      `The group has more readers than segments, and a split divides only later events. If ${stream} has no problem and does not split, as for loops over batches, scale it. Or use ${USE_QUEUE}.`,
+      `The group has more readers than segments, and a split divides only later events. If ${stream} does not split by itself, scale it by hand. Or use ${USE_QUEUE}.`,
     )
   const owner = state.readers.find((reader) => state.segmentsOf(reader)!.has(segment))!
   return problem(

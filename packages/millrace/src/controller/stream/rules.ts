@@ -168,7 +168,7 @@ const STRANDS_QUEUE: Refusal = [
 const KEY_ORDER: Refusal = [
   'conflict',
   (queue) =>
-    `the queue ${queue} is ordered, and only a topic keeps that order when it gains partitions. Scale the stream instead`,
+    `the queue ${queue} is ordered, and only a topic keeps that order when it gains partitions. Its workers need no more partitions. More Kafka consumers can work in a share group, or on a new stream with a higher segmentsMin`,
 ]
 
 type Row<Cell> = Readonly<Record<ChangeKind, Cell>>
