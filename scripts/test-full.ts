@@ -397,7 +397,7 @@ function runStep(args: readonly string[]): boolean {
 
 function usage(): string {
   const parts = Object.entries(PARTS).map(
-    ([name, { about, suspended }]) => `  ${name.padEnd(19)}${suspended ? '(suspended) ' : ''}${about}`,
+    ([name, { about, suspended }]) => `  ${name.padEnd(22)}${suspended ? '(suspended) ' : ''}${about}`,
   )
   return `Usage: npm run test:full [PART...]\n\nWithout a part, all of them run, except soak and suspended ones:\n${parts.join('\n')}`
 }
