@@ -48,6 +48,9 @@ export function OverviewPage() {
               <Notice tone="good" title={totals ? 'All is well.' : 'All is well with what you may see.'} />
             )}
             {streams.total === 0 && <FirstRun />}
+            {totals?.missingNodes !== undefined && (
+              <Notice title={`These figures lack ${format.plural(totals.missingNodes, 'node')}.`} />
+            )}
             {totals && <Numbers totals={totals} />}
             {totals && streams.total > 0 && <Plots history={history} />}
             {streams.total > 0 && (

@@ -43,7 +43,10 @@ export interface Activity {
   readonly problems: readonly Problem[]
   /** Absent unless the caller may read the server's metrics. */
   readonly totals?: Totals | undefined
-  /** One sample per 2 seconds for up to 5 minutes, the oldest first. Empty if `totals` is absent. */
+  /**
+   * One sample per 2 seconds for up to 5 minutes, the oldest first. Empty if `totals` is absent.
+   * A time is left out if the share of a node is unknown.
+   */
   readonly history: readonly Sample[]
   readonly streams: Page<StreamActivity>
   readonly groups: Page<GroupActivity>
@@ -118,7 +121,7 @@ export interface Sample extends Throughput {
   readonly appendP99Ms: number | null
   /** What the store's files take. */
   readonly diskUsedBytes: number
-  /** Null if the file system does not report it. */
+  /** Null in a cluster, or if the file system does not report it. */
   readonly diskFreeBytes: number | null
   /** Events that are not yet archived. Null without an archive. */
   readonly archiveWaitingBytes: number | null
@@ -136,6 +139,8 @@ export interface Totals extends Sample {
   /** The events of all streams, in all tiers. */
   readonly storedBytes: number
   readonly nodes: number
+  /** How many nodes the figures lack, if any. */
+  readonly missingNodes?: number | undefined
 }
 
 export interface StreamActivity extends Throughput {

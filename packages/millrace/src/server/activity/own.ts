@@ -28,7 +28,7 @@ import { VolumeWatch } from '../monitoring/volume-watch.ts'
 import type { Server } from '../running.ts'
 import { problemOfMirror, problemsOfServer } from './problems.ts'
 
-const SAMPLES_MAX = 150
+export const SAMPLES_MAX = 150
 /** A timer may fire a little early by the wall clock. */
 const TICK_DELAY_MS = 10
 /** How long the first request waits for rates, if the sampling starts with it. */
@@ -38,8 +38,13 @@ export const IDLE_MS = 120_000
 /** The CPU time for the lag of a group. A clock cannot measure it, because other work runs between its calls. */
 const GROUP_MS = 0.5
 
+export interface OwnSample extends Sample {
+  /** How many nodes the sum for this time needs. */
+  readonly nodes: number
+}
+
 export interface Vitals {
-  readonly history: readonly Sample[]
+  readonly history: readonly OwnSample[]
   readonly problems: readonly Problem[]
 }
 
@@ -78,12 +83,17 @@ export function tickOf(ms: number): number {
   return Math.floor((ms - TICK_DELAY_MS / 2) / TICK_MS) * TICK_MS
 }
 
+/** The members of the cluster, and this node even while it is none. */
+export function nodeCountOf({ node }: Server): number {
+  return (node?.roster.members.length ?? 0) + (node?.self === undefined ? 1 : 0)
+}
+
 export class OwnActivity {
   readonly #server: Server
   readonly #keepsHistory: boolean
   readonly #lags: GroupLags
   readonly #volume: VolumeWatch
-  #history: Sample[] = []
+  #history: OwnSample[] = []
   #last: { atMs: number; seconds: number; traffic: RecentTraffic; appends: readonly number[] } | undefined
   #started: Promise<void> | undefined
   #timer: Timer | undefined
@@ -171,11 +181,13 @@ export class OwnActivity {
     this.#last = { atMs, seconds, traffic, appends }
     const sample = {
       timeMs,
+      nodes: nodeCountOf(this.#server),
       ...perSecond(traffic.total, seconds),
       appendP50Ms: quantile(0.5),
       appendP99Ms: quantile(0.99),
       diskUsedBytes: store.stats().log.fileBytes,
-      diskFreeBytes: this.#volume.volume?.freeBytes ?? null,
+      // A node's disk is only scratch space.
+      diskFreeBytes: store.isNode ? null : (this.#volume.volume?.freeBytes ?? null),
       archiveWaitingBytes: store.archive?.stats().waitingBytes ?? null,
       memoryBytes: process.memoryUsage.rss(),
       connections: admission.stats().connections,

@@ -9,15 +9,15 @@ import {
   type FailingTask,
   type GroupActivity,
   type Problem,
-  type Sample,
   TICK_MS,
 } from '../../protocol/admin/activity.ts'
 import { distinctTasks } from '../../protocol/admin/failing-tasks.ts'
 import type { Server } from '../running.ts'
 import { Listing, type Viewer } from './listing.ts'
 import { Lookup } from './lookup.ts'
-import { IDLE_MS, type Lists, OwnActivity, rounded, tickOf, type Vitals } from './own.ts'
+import { IDLE_MS, type Lists, nodeCountOf, OwnActivity, tickOf, type Vitals } from './own.ts'
 import { bySeverity, problemOfCluster, problemOfTask } from './problems.ts'
+import { type Sums, sumOf } from './sums.ts'
 import { storedName, withWrittenNames, writtenName } from '../../protocol/names.ts'
 import { orAborted, withDeadline } from '../../base/concurrency/waiting.ts'
 
@@ -31,6 +31,8 @@ const PEER_MS_MAX = { vitals: 1000, tasks: 1000, lists: 3000 }
 const LOOKUP_MS_MAX = 5000
 const POLICIES_MS_MAX = 1000
 const TASK_PROBLEMS_MAX = 10
+
+type AllVitals = Sums & Pick<Vitals, 'problems'>
 
 /** Computes a value at most once per interval, and never twice at the same time. */
 class Periodic<T> {
@@ -63,13 +65,15 @@ export class ActivityService {
   readonly own: OwnActivity
   readonly #server: Server
   readonly #lookup: Lookup
-  readonly #vitals = new Periodic<Vitals>(() => this.#gatherVitals())
+  readonly #vitals = new Periodic<AllVitals>((before) => this.#gatherVitals(before))
   readonly #lists = new Periodic<Listing>((before) => this.#gatherLists(before))
   /** Apart from the lists, whose interval grows with the store. */
   readonly #tasks = new Periodic(async () =>
     distinctTasks((await this.#shares<FailingTask[]>('tasks')).flat()),
   )
   #costsMs: number[] = []
+  /** The last listing with the shares of all nodes. The trends continue it, so that a missing share is a gap and not a dip. */
+  #complete: Listing | undefined
 
   /** With `keepsHistory`, the totals are sampled from now on. Otherwise only while there are requests. */
   constructor(server: Server, { keepsHistory }: { readonly keepsHistory: boolean }) {
@@ -108,7 +112,7 @@ export class ActivityService {
           this.#lookup.withPolicies(streams.items, signal),
         )
       : streams.items
-    const latest = vitals?.history.at(-1)
+    const latest = vitals?.latest
     return {
       timeMs: listing.timeMs,
       intervalMs: this.#lists.intervalMs,
@@ -158,7 +162,7 @@ export class ActivityService {
     return [own, ...others.map(({ share }) => share)] as T[]
   }
 
-  async #gatherVitals(): Promise<Vitals> {
+  async #gatherVitals(before: AllVitals | undefined): Promise<AllVitals> {
     const [shares, status] = await Promise.all([
       this.#shares<Vitals>('vitals'),
       this.#server.node?.status({ withTasks: false }),
@@ -172,20 +176,16 @@ export class ActivityService {
       (one, nth) =>
         one.code !== 'node-failed' || all.findIndex(({ summary }) => summary === one.summary) === nth,
     )
-    // A sample that some nodes have yet to take would show as a dip.
-    const completeMs = Math.min(...shares.map(({ history }) => history.at(-1)?.timeMs ?? Infinity))
-    const samples = shares.flatMap(({ history }) => history.filter(({ timeMs }) => timeMs <= completeMs))
-    return {
-      problems,
-      history: Array.from(Map.groupBy(samples, ({ timeMs }) => timeMs).values(), (some) =>
-        some.reduce(added),
-      ).toSorted((one, other) => one.timeMs - other.timeMs),
-    }
+    return { problems, ...sumOf(shares, before?.history ?? []) }
   }
 
   async #gatherLists(before: Listing | undefined): Promise<Listing> {
     const { clock } = this.#server.host
-    const listing = await Listing.of(clock, await this.#shares<Lists>('lists'), before)
+    if (before === undefined) this.#complete = undefined
+    const nodes = nodeCountOf(this.#server)
+    const shares = await this.#shares<Lists>('lists')
+    const listing = await Listing.of(clock, shares, this.#complete)
+    if (shares.length >= nodes) this.#complete = listing
     if (before !== undefined) this.#costsMs = [...this.#costsMs, before.costMs].slice(-COSTS_KEPT)
     if (this.#costsMs.length > 1) {
       const ticks = Math.max(1, Math.round(Math.min(...this.#costsMs) / CPU_SHARE / TICK_MS))
@@ -221,13 +221,4 @@ function writtenProblem(problem: Problem): Problem {
 /** The same right as for the metrics. */
 function isOperator(viewer: Viewer | undefined): boolean {
   return viewer === undefined || includes(viewer.identity.permissionOn(EVERYTHING), 'read')
-}
-
-function added(one: Sample, other: Sample): Sample {
-  const entries = Object.entries(one).map(([key, value]: [string, number | null]) => {
-    const more = other[key as keyof Sample]
-    if (value === null || more === null) return [key, value ?? more]
-    return [key, key.endsWith('Ms') ? Math.max(value, more) : rounded(value + more)]
-  })
-  return Object.fromEntries(entries) as unknown as Sample
 }

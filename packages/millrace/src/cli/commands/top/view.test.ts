@@ -64,6 +64,17 @@ test('top: shows problems, streams, groups and keys', () => {
   ])
 })
 
+test('top: says when its figures lack a node', () => {
+  const unknown = { appendP50Ms: null, appendP99Ms: null, diskFreeBytes: null, archiveWaitingBytes: null }
+  const sample = { ...RATES, ...unknown, timeMs: 0, diskUsedBytes: 0, memoryBytes: 0, connections: 0 }
+  const totals = { ...sample, streams: 1, groups: 1, segments: 4, storedBytes: 0, nodes: 2 }
+  doesNotMatch(screenOf({ totals }, 80, 24).join('\n'), /lack/)
+  match(
+    screenOf({ totals: { ...totals, missingNodes: 1 } }, 80, 24).join('\n'),
+    /These figures lack 1 node\./,
+  )
+})
+
 test('top: a trend is blank where it has no samples', () => {
   const streams = pageOf({ ...STREAM, recentTimesMs: [0, 2000, 10_000] }, 1)
   match(screenOf({ streams }, 80, 24).join('\n'), /▁▄ {3}█/)

@@ -94,6 +94,11 @@ function summary({ source, activity: { timeMs, totals, history } }: Status): Lin
   return [
     { text: title, style: 'bold' },
     { text: counts.join(', ') },
+    ...(totals.missingNodes === undefined
+      ? []
+      : [
+          { text: `These figures lack ${showCount(totals.missingNodes, 'node')}.`, style: 'yellow' } as const,
+        ]),
     { text: flow('written') + latency },
     { text: flow('read') },
   ]

@@ -63,8 +63,19 @@ const ACTIVITY = object(
     timeMs: { ...NUMBER, description: 'When the lists were computed, in milliseconds since 1970' },
     intervalMs: { ...NUMBER, description: 'How often the lists are computed' },
     problems: arrayOf(object(PROBLEM, ['node', 'task', 'group', 'stream', 'hotKey', 'queue', 'mirror'])),
-    totals: object({ ...SAMPLE, ...numbers('streams', 'groups', 'segments', 'storedBytes', 'nodes') }),
-    history: { ...arrayOf(object(SAMPLE)), description: 'One sample per 2 seconds, for up to 5 minutes' },
+    totals: object(
+      {
+        ...SAMPLE,
+        ...numbers('streams', 'groups', 'segments', 'storedBytes', 'nodes'),
+        missingNodes: { ...NUMBER, description: 'How many nodes the figures lack' },
+      },
+      ['missingNodes'],
+    ),
+    history: {
+      ...arrayOf(object(SAMPLE)),
+      description:
+        'One sample per 2 seconds, for up to 5 minutes. A time is left out if the share of a node is unknown',
+    },
     isPartial: {
       type: 'boolean',
       description:
