@@ -1,5 +1,5 @@
 import type { ReactNode } from 'react'
-import { ClusterPage } from './pages/cluster.tsx'
+import { ClusterPage } from './pages/cluster/cluster.tsx'
 import { MirrorsPage } from './pages/mirrors/mirrors.tsx'
 import { OverviewPage } from './pages/overview.tsx'
 import { StreamsPage } from './pages/streams.tsx'

@@ -1,5 +1,5 @@
-import { useGet, useSession } from '../api/hooks.ts'
-import type { ClusterStatus, DependencyHealth, NodeStatus } from '../api/types.ts'
+import { useActivity, useGet, useSession } from '../../api/hooks.ts'
+import type { ClusterStatus, DependencyHealth, NodeStatus } from '../../api/types.ts'
 import {
   Badge,
   Card,
@@ -12,7 +12,9 @@ import {
   Stat,
   Stats,
   Table,
-} from '../ui/index.ts'
+} from '../../ui/index.ts'
+import { ProblemNotice } from '../problem.tsx'
+import { healthOfCluster } from './health.ts'
 
 const TONES = { active: 'good', joining: 'neutral', draining: 'warning', unreachable: 'bad' } as const
 const SERVICES: Readonly<Record<string, string>> = {
@@ -56,6 +58,7 @@ function Single() {
 
 function Cluster({ cluster }: { cluster: ClusterStatus }) {
   const { nodes, containers, problems } = cluster
+  const { ofNodes, isHealthy } = healthOfCluster(cluster, useActivity({ limit: 0 }).data)
   const active = nodes.filter(({ state }) => state === 'active')
   const served = nodes.reduce(
     (sum, node) => sum + (node.health ? node.containers.length - node.quarantined.length : 0),
@@ -83,7 +86,7 @@ function Cluster({ cluster }: { cluster: ClusterStatus }) {
     },
     { label: 'Containers', cell: (node) => <Containers node={node} count={containers} /> },
     {
-      label: 'Written',
+      label: 'Journal writes',
       numeric: true,
       wide: true,
       cell: ({ health }) => format.byteRate(health?.bytesPerSecond),
@@ -108,7 +111,10 @@ function Cluster({ cluster }: { cluster: ClusterStatus }) {
           {problem}
         </Notice>
       ))}
-      {problems.length === 0 && <Notice tone="good" title="The cluster is healthy." />}
+      {ofNodes.map((problem, nth) => (
+        <ProblemNotice key={nth} problem={{ ...problem, node: undefined }} />
+      ))}
+      {isHealthy && <Notice tone="good" title="The cluster is healthy." />}
       <Stats>
         <Stat label="Active nodes" value={`${active.length} of ${nodes.length}`} />
         <Stat label="Containers served" value={`${served} of ${containers}`} />
