@@ -105,12 +105,21 @@ export const SHORT_FIGURES: Cases = {
     await tab.see('shop/billing')
     equal(await links.count(), 0)
   },
+
+  async "phone: a stream's figures come before its buttons"({ tab }) {
+    await enter(tab, 'streams/shop/orders', 'Events written', /^Truncate$/)
+    await tab.page.setViewportSize({ width: 390, height: 800 })
+    const topOf = (selector: string): Promise<number> =>
+      tab.page.evaluate(`document.querySelector('${selector}').getBoundingClientRect().top`)
+    ok((await topOf('.stats')) < (await topOf('.page-head button')))
+    equal(await topOf('.tabs :first-child'), await topOf('.tabs :last-child'))
+  },
 }
 
 export const FIGURES: Cases = {
   async 'figures: a plot leaves a gap where it has no samples'({ tab, store, restart }) {
     await store.stream('shop/orders').group('paused').create()
-    await enter(tab, 'groups/reader/shop/paused', 'Unread events')
+    await enter(tab, 'groups/reader/shop/paused', 'Sampled only while a console', /^Unread events\s*$/)
     await setTimeout(4000)
     // This page does not ask for the activity, so the server takes no samples of the lag.
     await tab.go('cluster', 'This is a single server')
@@ -147,6 +156,18 @@ export const FIGURES: Cases = {
     await tab.audit('truncated')
   },
 
+  async "figures: a stream's tiers add up to its size"({ tab, store }) {
+    const stream = store.stream<number>('sizes/jobs', { key: String })
+    await stream.writeAll(range(0, 200))
+    await stream.queue('sizing').receive()
+    await enter(tab, 'streams/sizes/jobs', 'Kafka partitions')
+    const valueOf = async (label: string): Promise<string | undefined> =>
+      (await tab.page.locator(`dt:text-is("${label}") + dd`).allInnerTexts())[0]?.trim()
+    await tab.see(/^Events written\s*\d/)
+    await eventually(async () => equal(await valueOf('Local disk'), await valueOf('Stored')))
+    await tab.audit('sizes')
+  },
+
   async 'figures: a stream that only a queue consumes has a read rate'({ tab, store }) {
     await using _ = await work(store, 'rates/jobs')
     await enter(tab, '')
@@ -178,7 +199,7 @@ export const FIGURES: Cases = {
     for (const node of [first, second]) {
       const tab = await open(node.http!)
       tab.expected = /status of 503/
-      await tab.go('cluster', '2 of 2', /^Journals\s*PostgreSQL$/)
+      await tab.go('cluster', '2 of 2', 'Journal writes', /^Journals\s*PostgreSQL$/)
       await tab.page.getByRole('cell', { name: 'PostgreSQL' }).first().waitFor()
       await tab.audit('cluster-postgres')
       await tab.go('streams', 'rates/jobs')
@@ -190,5 +211,17 @@ export const FIGURES: Cases = {
       })
       await tab.close()
     }
+
+    await second.child.kill()
+    const tab = await open(first.http!)
+    tab.expected = /status of 503/
+    await tab.go('', 'The node second has failed')
+    equal(await tab.page.getByText('free on disk').count(), 0)
+    await tab.audit('overview-failed')
+    await tab.click('Open the cluster', 'link')
+    await tab.see('1 of 1', 'The node second has failed')
+    equal(await tab.page.getByText('The cluster is healthy').count(), 0)
+    await tab.audit('cluster-failed')
+    await tab.close()
   },
 }

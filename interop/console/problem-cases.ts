@@ -36,7 +36,7 @@ export const PROBLEMS: Readonly<Record<string, (scene: Scene) => Promise<void>>>
     await tab.see(`has the hot key "${HOT_KEY}"`, 'has spent over a minute on one event')
     await tab.audit('problems')
     await tab.click('Open the stream', 'link')
-    await tab.see('Scaled on request.', 'The policy has changed: at least 3 segments instead of 2.')
+    await tab.see('Scaled on request.', 'New policy: at least 3 segments instead of 2')
     await tab.page.locator('.hot-key').waitFor()
     deepStrictEqual(await tab.page.locator('.hot-key').allInnerTexts(), [`Hot key ${HOT_KEY}`])
     await tab.audit('hot-key')

@@ -55,7 +55,7 @@ export const TENANTS: Readonly<Record<string, (scene: Scene) => Promise<void>>> 
     await tab.submit('Delete')
     await tab.see('No sets')
 
-    await tab.go('streams/acme/us', 'Guarantee')
+    await tab.go('streams/acme/us', 'Guaranteed write rate')
     await tab.click('Edit')
     await tab.fill({ 'Guaranteed write rate': '2' })
     await tab.submit('Save')

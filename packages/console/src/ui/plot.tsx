@@ -4,6 +4,7 @@ import 'uplot/dist/uPlot.min.css'
 import { RECENT_MAX, type StreamActivity, withGaps } from '../api/types.ts'
 import { clock } from './format.ts'
 import { token, useTheme } from './theme.ts'
+import { timeTicks } from './time-ticks.ts'
 
 interface SparklineProps {
   row: Pick<StreamActivity, 'recent' | 'recentTimesMs'>
@@ -52,6 +53,8 @@ interface PlotProps {
   format(value: number | null | undefined): string
   /** Puts the grid lines at round numbers of bytes. */
   binary?: boolean
+  /** For a page that shows a newer value itself. The legend then has only the values under the pointer. */
+  hidesLatest?: boolean
 }
 
 const HEIGHT = 150
@@ -64,8 +67,18 @@ function isolated({ data }: UPlot, series: number): number[] {
   return [...data[0].keys()].filter((at) => has(at) && !has(at - 1) && !has(at + 1))
 }
 
+const ticksOf = ({ scales, width }: UPlot) => timeTicks(scales['x']!.min!, scales['x']!.max!, width - AXIS)
+
 /** Lines over time. The legend has the latest values, or those under the pointer. */
-export function Plot({ label, timesMs: sampledMs, intervalMs, series, format, binary }: PlotProps) {
+export function Plot({
+  label,
+  timesMs: sampledMs,
+  intervalMs,
+  series,
+  format,
+  binary,
+  hidesLatest,
+}: PlotProps) {
   const [timesMs, columns] = useMemo(() => {
     const all = series.map(({ values }) => withGaps({ timesMs: sampledMs, values, intervalMs }))
     return [all[0]!.timesMs, all.map(({ values }) => values)] as const
@@ -100,16 +113,9 @@ export function Plot({ label, timesMs: sampledMs, intervalMs, series, format, bi
           {
             ...axis,
             size: 24,
-            space: 76,
             grid: { show: false },
-            incrs: [5, 10, 15, 30, 60, 120, 300, 900, 3600].map((seconds) => seconds * 1000),
-            // A label at the right edge would be cut off.
-            values: (self, ticks, _, __, step) =>
-              ticks.map((tick) =>
-                self.valToPos(tick, 'x') > self.width - AXIS - 26
-                  ? null
-                  : clock(tick).slice(0, step < 60_000 ? 8 : 5),
-              ),
+            splits: (self) => ticksOf(self).map(({ timeMs }) => timeMs),
+            values: (self) => ticksOf(self).map((tick) => tick.label),
           },
           {
             ...axis,
@@ -144,7 +150,7 @@ export function Plot({ label, timesMs: sampledMs, intervalMs, series, format, bi
         {series.map((one, index) => (
           <span key={one.label}>
             <i className={`series-${index}`} />
-            {one.label} <b>{format(columns[index]![at])}</b>
+            {one.label} {(at === pointed || !hidesLatest) && <b>{format(columns[index]![at])}</b>}
           </span>
         ))}
       </div>

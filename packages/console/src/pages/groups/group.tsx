@@ -56,15 +56,23 @@ export function GroupPage({ type, name }: Group) {
     navigate('#/groups')
     return `${name} is deleted.`
   }
-  const trend = activity && listed && listed.recent.length > 1 && (
-    <Card title="Lag">
-      <Plot
-        label="Lag"
-        timesMs={listed.recentTimesMs}
-        intervalMs={activity.intervalMs}
-        series={[{ label: isKafka ? 'Unread records' : 'Unread events', values: listed.recent }]}
-        format={format.compact}
-      />
+  const trend = (
+    <Card
+      title="Lag"
+      note="Sampled only while a console or millrace top is open. For a lasting history, use the metrics."
+    >
+      {activity && listed && listed.recent.length > 1 ? (
+        <Plot
+          label="Lag"
+          timesMs={listed.recentTimesMs}
+          intervalMs={activity.intervalMs}
+          series={[{ label: isKafka ? 'Unread records' : 'Unread events', values: listed.recent }]}
+          format={format.compact}
+          hidesLatest
+        />
+      ) : (
+        <Empty title="Waiting for samples" />
+      )}
     </Card>
   )
   const unfinished = (

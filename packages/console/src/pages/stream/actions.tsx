@@ -70,6 +70,11 @@ function Protection({ stream: { name, policy }, onClose }: Props) {
   )
 }
 
+const LABELS: Readonly<Record<string, string>> = {
+  expireAfterMs: 'Expiry',
+  guarantee: 'Guaranteed write rate',
+}
+
 function Edit({ stream, onClose }: Props) {
   const { fields, changed, changes } = usePolicyForm(
     stream.policy,
@@ -83,7 +88,7 @@ function Edit({ stream, onClose }: Props) {
   const open = stream.topology.segments.length
   const { segments = open } = scalingFields(changes.scaling)
   const lines = changed.map((part) => [
-    part === 'expireAfterMs' ? 'Expiry' : part[0]!.toUpperCase() + part.slice(1),
+    LABELS[part] ?? part[0]!.toUpperCase() + part.slice(1),
     <>
       <del>{before[part]}</del>
       <div>{after[part]}</div>

@@ -1,6 +1,6 @@
 /** Paints the picture of a stream's segments: the total rate, a lane of markers, the segments, and the axes. */
-import { clock, day } from '../../ui/format.ts'
 import { token } from '../../ui/theme.ts'
+import { timeTicks } from '../../ui/time-ticks.ts'
 import { type Change, type Picture, rateAt, type Tile } from './history.ts'
 
 /** Vertical positions, in CSS pixels. */
@@ -9,9 +9,6 @@ const LEFT = 44
 const MARKER = 7
 const ROW_LABELS_MAX = 16
 const SHADES = 64
-const TICKS_MS = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 21_600, 43_200]
-  .concat([1, 2, 7, 14, 30, 90, 365].map((days) => days * 86_400))
-  .map((seconds) => seconds * 1000)
 
 /** Converts between times and keys, and pixels. */
 export function scalesOf({ from, until }: Picture, width: number) {
@@ -83,13 +80,10 @@ function drawAxes(
     for (let partition = 0; partition < partitions; partition += Math.ceil(partitions / ROW_LABELS_MAX))
       pen.fillText(String(partition), 0, y((partition + 0.5) / partitions))
   }
-  const step = TICKS_MS.find((ms) => x(from + ms) - LEFT > 92) ?? TICKS_MS.at(-1)!
-  const zoneMs = new Date(until).getTimezoneOffset() * 60_000
   pen.textAlign = 'center'
-  for (let time = Math.ceil((from - zoneMs) / step) * step + zoneMs; x(time) < width - 26; time += step) {
-    const isMidnight = (time - zoneMs) % 86_400_000 === 0
-    pen.fillText(isMidnight ? day(time) : clock(time).slice(0, step < 60_000 ? 8 : 5), x(time), Y.bottom + 14)
-    pen.fillRect(Math.round(x(time)), Y.bottom + 1, 1, 3)
+  for (const { timeMs, label } of timeTicks(from, until, width - LEFT)) {
+    pen.fillText(label, x(timeMs), Y.bottom + 14)
+    pen.fillRect(Math.round(x(timeMs)), Y.bottom + 1, 1, 3)
   }
 }
 
@@ -102,14 +96,13 @@ function drawTotal(pen: CanvasRenderingContext2D, picture: Picture, { x }: Scale
     x(Math.min(Math.max((Math.floor(from / bucketMs) + index) * bucketMs, from), until))
   const colour = token('series-0')
   Object.assign(pen, { strokeStyle: colour, fillStyle: `${colour}1c`, lineWidth: 1.5, lineJoin: 'round' })
-  // A line for each run of known buckets.
+  // A line for each run of known buckets, with a step for each bucket.
   for (let first = 0, end = 0; first < totals.length; first = end + 1) {
     end = [...totals, null].indexOf(null, first)
     if (end === first) continue
     const line = new Path2D()
-    line.moveTo(xOf(first), yOf(rates[first]!))
-    for (let index = first; index < end; index++) line.lineTo(xOf(index + 0.5), yOf(rates[index]!))
-    line.lineTo(xOf(end), yOf(rates[end - 1]!))
+    for (let index = first; index < end; index++)
+      for (const edge of [index, index + 1]) line.lineTo(xOf(edge), yOf(rates[index]!))
     pen.stroke(line)
     line.lineTo(xOf(end), Y.totalBottom)
     line.lineTo(xOf(first), Y.totalBottom)
@@ -142,7 +135,7 @@ function drawTiles(pen: CanvasRenderingContext2D, picture: Picture, { x, box }: 
     else {
       const fill = pen.createLinearGradient(x(ratesFrom), 0, x(ratesFrom + rates.length * bucketMs), 0)
       for (const [index, rate] of rates.entries())
-        fill.addColorStop((index + 0.5) / rates.length, shadeOf(rate).fill)
+        for (const edge of [index, index + 1]) fill.addColorStop(edge / rates.length, shadeOf(rate).fill)
       pen.fillStyle = fill
     }
     if (width < 8 || height < 8) pen.fillRect(left, top, width, height)

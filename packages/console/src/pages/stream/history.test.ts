@@ -1,7 +1,7 @@
 import { deepStrictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import type { HistorySegment } from '../../api/types.ts'
-import { type Picture, pictureOf } from './history.ts'
+import { type Picture, pictureOf, reasonOf } from './history.ts'
 
 const at = (seconds: number): string => new Date(1000 * seconds).toISOString()
 
@@ -31,6 +31,28 @@ test('console picture: unknown rates are a gap, and do not lower the mean', () =
   deepStrictEqual(pictureWith({}, { unavailable: true }).totals, [null, null, null, null])
   const idle = pictureWith({})
   deepStrictEqual([idle.totals.includes(null), idle.tiles[0]!.mean], [false, 5])
+})
+
+test('console picture: each bucket keeps its rate, so an outage has its true length', () => {
+  const rates = [60, 0, 0, 180]
+  const { totals, tiles } = pictureWith({
+    rates: { from: at(0), eventsPerSecond: rates, bytesPerSecond: rates },
+  })
+  deepStrictEqual([totals, tiles[0]!.rates], [rates, rates])
+})
+
+test("console picture: a batch at the very start of a segment's life is no peak", () => {
+  const rates = [50, 0, 10, 10]
+  const { tiles } = pictureWith({
+    startedAt: at(0.75),
+    rates: { from: at(0), eventsPerSecond: rates, bytesPerSecond: rates },
+  })
+  deepStrictEqual(tiles[0]!.rates, [10, 0, 10, 10])
+})
+
+test('console picture: a split for partitions is not blamed on the policy', () => {
+  const epoch = { epoch: 1, startedAt: at(0), cause: 'policy', detail: 'each partition needs a segment' }
+  deepStrictEqual(reasonOf(epoch), 'Each partition needs a segment')
 })
 
 test('console picture: a topic has a row for each partition, in the order of their numbers', () => {

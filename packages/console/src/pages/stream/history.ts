@@ -81,7 +81,7 @@ export function pictureOf(history: StreamHistory, { measure, target, retainedFro
       totals[at]! += (measured[index]! * weight) / spans[at]!
       sum += measured[index]! * weight
     }
-    const rates = smoothed(measured, weights)
+    const rates = withoutSlivers(measured, weights, bucketMs)
     // One batch in a short life is a high rate, which would make all other colours pale.
     if (end - start >= bucketMs / 2 || !segment.endedAt) peak = Math.max(peak, ...rates)
     const { partition, range } = segment
@@ -117,23 +117,25 @@ export function pictureOf(history: StreamHistory, { measure, target, retainedFro
     bucketMs,
     tiles,
     changes,
-    totals: smoothed(totals, knownSpans).map((rate, index) => (unknown.has(index) ? null : rate)),
+    totals: withoutSlivers(totals, knownSpans, bucketMs).map((rate, index) =>
+      unknown.has(index) ? null : rate,
+    ),
     partitions,
     target: isNear ? target : undefined,
     top: isNear ? target * 1.5 : 2 * peak || 1,
   }
 }
 
-/** A moving average over five buckets, weighted by their lengths. Without it, single batches show as stripes. */
-function smoothed(rates: readonly number[], weights: readonly number[]): number[] {
-  return rates.map((_, index) => {
-    let [sum, total] = [0, 0]
-    for (let near = -2; near <= 2; near++) {
-      const weight = (weights[index + near] ?? 0) * (3 - Math.abs(near))
-      sum += weight * (rates[index + near] ?? 0)
-      total += weight
+/** A bucket that is cut to less than half is averaged with its neighbour, because one batch in it would be a high rate. */
+function withoutSlivers(rates: readonly number[], lengthsMs: readonly number[], bucketMs: number): number[] {
+  return rates.map((rate, index) => {
+    if (lengthsMs[index]! >= bucketMs / 2) return rate
+    let [sum, totalMs] = [0, 0]
+    for (const near of [index - 1, index, index + 1]) {
+      sum += (lengthsMs[near] ?? 0) * (rates[near] ?? 0)
+      totalMs += lengthsMs[near] ?? 0
     }
-    return sum / (total || 1)
+    return sum / (totalMs || 1)
   })
 }
 
@@ -172,7 +174,6 @@ const CAUSES: Readonly<Record<string, string>> = {
   created: 'The stream was created.',
   manual: 'Scaled on request.',
   load: 'The load has changed.',
-  policy: 'The policy has changed.',
   commit: 'A transaction was committed after a scale.',
 }
 
@@ -180,7 +181,7 @@ export function reasonOf({ cause, detail }: HistoryEpoch): string {
   const why = CAUSES[cause] ?? cause
   if (!detail) return why
   // Only the detail of an automatic scale explains itself.
-  return cause === 'load'
+  return cause === 'load' || cause === 'policy'
     ? detail[0]!.toUpperCase() + detail.slice(1)
     : `${why.replace(/\.$/, '')}: ${detail}.`
 }

@@ -105,7 +105,11 @@ function Summary({ stream }: { stream: StreamInfo }) {
   const activity = useActivity({ stream: name, limit: 1 }).data
   const problems = activity?.problems.filter((one) => (one.stream ?? one.task?.subject) === name) ?? []
   const live = activity?.streams.items[0]
+  // All sizes have one source, because only the live ones include what the broker stores for the stream.
   const { events, bytes } = live ?? stream
+  const localBytes = live?.localBytes ?? tiers?.local ?? bytes
+  const archivedBytes = live?.archivedBytes ?? tiers?.archived ?? 0
+  const waitingBytes = policy.tiering?.archiveAfterMs === 'never' ? 0 : bytes - archivedBytes
   const text = describePolicy(policy)
   const tags = Object.entries(policy.tags ?? {}).map(([tag, value]) => (
     <Badge key={tag}>{value ? `${tag}=${value}` : tag}</Badge>
@@ -114,7 +118,7 @@ function Summary({ stream }: { stream: StreamInfo }) {
     <div className="share">
       {format.bytes(part)}
       <div className="ranges">
-        <i className="new" style={{ width: `${(100 * part) / (stream.bytes || 1)}%` }} />
+        <i className="new" style={{ width: `${(100 * part) / (bytes || 1)}%` }} />
       </div>
     </div>
   )
@@ -159,19 +163,19 @@ function Summary({ stream }: { stream: StreamInfo }) {
               Expiry: `${text.expireAfterMs}${stream.expiryBlockedBy ? `, but not while ${EXPIRY_OBSTACLES[stream.expiryBlockedBy]}` : ''}`,
               'Held by':
                 stream.heldByQueue && `The queue ${stream.heldByQueue}, which has unfinished or failed jobs`,
-              Guarantee: text.guarantee,
+              'Guaranteed write rate': text.guarantee,
               Tiering: tiers && text.tiering,
               Validation: policy.validate !== 'off' && policy.validate,
               Tags: tags.length > 0 ? <div className="row">{tags}</div> : 'None',
             }}
           />
         </Card>
-        <Card title="Storage">
+        <Card title="Storage" note={tiers && 'An event can be on the disk and in the archive'}>
           <Facts
             of={{
-              'Local disk': share(tiers?.local ?? stream.bytes),
-              Archive: tiers ? share(tiers.archived) : 'Not configured',
-              'Not archived yet': tiers && share(tiers.waiting),
+              'Local disk': share(localBytes),
+              Archive: tiers ? share(archivedBytes) : 'Not configured',
+              'Not archived yet': tiers && share(waitingBytes),
               Created: when(stream.createdAt),
               'Oldest event': when(oldest),
               'Last write': when(stream.lastWriteAt),

@@ -179,6 +179,17 @@ test(
   }),
 )
 
+test(
+  "stream scaling: the split for Kafka's first producer names its reason",
+  withBroker(async (broker) => {
+    await create(broker)
+    await produce(broker, 1, { keyed: 10 })
+    const streamInfo = { scope: 'default', stream: 't' }
+    const { epochInfo } = await broker.server.controller.getEpochSegments({ streamInfo, epoch: 1 })
+    match(epochInfo!.detail!, /^Kafka's clients or a queue use 8 partitions/)
+  }),
+)
+
 test('stream scaling: in a cluster, the controller knows the records without a key on every node', async () => {
   await simulate(1, async (world) => {
     const cluster = new SimCluster(world, { containers: 4 })

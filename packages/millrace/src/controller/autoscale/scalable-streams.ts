@@ -121,7 +121,7 @@ export async function cutAtPartitions(
       seal,
       into,
       cause: 'policy',
-      detail: `${borders.length} partitions`,
+      detail: `Kafka's clients or a queue use ${borders.length} partitions, and each needs a segment`,
       isOptional: true,
     })
     .catch((error: unknown) => {

@@ -741,7 +741,7 @@ function configure(
   const isServed = isFixed ? open.length === minNumSegments : open.length >= minNumSegments
   if (isServed) return { record }
   const ids = open.map(({ id }) => id)
-  const detail = `${isFixed ? '' : 'at least '}${minNumSegments} segments instead of ${open.length}`
+  const detail = `new policy: ${isFixed ? '' : 'at least '}${minNumSegments} segments instead of ${open.length}`
   const borders = bordersInForce(record)
   if (minNumSegments < borders.length)
     return refuse(

@@ -439,9 +439,9 @@ test('scale: a policy with another number of segments scales the stream (pravega
     stored(fixture.fake).epochs.map(({ cause, detail }) => [cause, detail]),
     [
       ['created', undefined],
-      ['policy', '3 segments instead of 1'],
-      ['policy', '2 segments instead of 3'],
-      ['policy', 'at least 4 segments instead of 2'],
+      ['policy', 'new policy: 3 segments instead of 1'],
+      ['policy', 'new policy: 2 segments instead of 3'],
+      ['policy', 'new policy: at least 4 segments instead of 2'],
     ],
   )
 })
