@@ -62,7 +62,12 @@ async function browse(home: string): Promise<void> {
     const faults: string[] = []
     page.setDefaultTimeout(120_000)
     page.on('pageerror', (error) => faults.push(error.message))
-    page.on('console', (message) => message.type() === 'error' && faults.push(message.text()))
+    page.on('console', (message) => {
+      const { url } = message.location()
+      // The development server adds the page's own icon only after Chromium has asked for this one.
+      if (message.type() === 'error' && !url.endsWith('/favicon.ico'))
+        faults.push(`${message.text()} at ${url}`)
+    })
     page.on('request', (request) => request.url().startsWith(home) || faults.push(request.url()))
     await page.goto(home)
     await page.getByRole('link', { name: 'Get started' }).click()

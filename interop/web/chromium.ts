@@ -45,7 +45,10 @@ export interface Locator {
 
 export interface Page extends Pick<Locator, 'getByRole' | 'getByLabel' | 'getByText' | 'locator'> {
   readonly keyboard: { press(key: string): Promise<void>; type(text: string): Promise<void> }
-  on(event: 'console', listener: (message: { type(): string; text(): string }) => void): void
+  on(
+    event: 'console',
+    listener: (message: { type(): string; text(): string; location(): { url: string } }) => void,
+  ): void
   on(event: 'pageerror', listener: (error: Error) => void): void
   on(event: 'request', listener: (request: { url(): string }) => void): void
   route(url: RegExp, handler: () => void, options: { times: number }): Promise<unknown>
