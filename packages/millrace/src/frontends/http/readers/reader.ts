@@ -39,7 +39,7 @@ export interface Batch {
 }
 
 export interface Poll {
-  readonly limit: number
+  readonly limit?: number | undefined
   readonly waitMs: number
   readonly timeoutMs: number
 }
@@ -135,8 +135,7 @@ export class PolledReader {
         return { bytes: 0, ended: true, missed: this.#missed }
       }
       if (this.#outstanding === 0 && this.#events.length > 0) {
-        this.#outstanding = Math.min(limit, this.#events.length)
-        this.#turns.start(this.#events.slice(0, this.#outstanding), { isFull: this.#outstanding === limit })
+        this.#outstanding = this.#turns.start(this.#events, limit)
       }
       if (this.#outstanding === 0) return { bytes: 0, ended: false, missed: this.#missed }
       return {
@@ -179,7 +178,7 @@ export class PolledReader {
         this.#outstanding = 0
         this.#missed = undefined
         this.#acknowledged++
-        this.#turns.stop()
+        this.#turns.stop(this.#timeoutMs)
         this.#saved = this.#reader.commit().catch((error: unknown) => {
           // The group was reset, or has reassigned the segment.
           throw this.#fail(isMillraceError(error) && error.code === 'unavailable' ? staleReceipt() : error)
@@ -279,7 +278,7 @@ export function staleReceipt(): HttpError {
   const causes = 'the reader has timed out, the group was reset, or the server has restarted'
   return new HttpError(
     409,
-    `The receipt is no longer valid: ${causes}. Poll without it. Its events may be redelivered`,
+    `The receipt is no longer valid: ${causes}. Poll without it. Its events may be redelivered. If batches take too long, lower limit or raise timeoutMs`,
     'conflict',
   )
 }

@@ -102,6 +102,21 @@ test('groups over HTTP: a stream splits for a client that is slow for each event
   }
 })
 
+test('groups over HTTP: without a limit, batches grow for a fast client, and shrink for a slow one', async (t) => {
+  const { poll } = await serveGroup(
+    t,
+    Array.from({ length: 2000 }, (_, n) => n),
+  )
+  const first = await poll()
+  strictEqual(first.events.length, 10)
+  let batch = first
+  while (batch.events.length < 500) batch = await poll({ receipt: batch.receipt })
+  await poll({ timeoutMs: 3000 })
+  await delay(1500)
+  const { events } = await poll({ receipt: batch.receipt })
+  ok(events.length > 0 && events.length <= 334, `${events.length} events`)
+})
+
 test('groups over HTTP: a group of windows() has its watermark, and a dry run says that a reset discards windows', async (t) => {
   const { call, store } = await serveGroup(t, [])
   await countSealed(store)

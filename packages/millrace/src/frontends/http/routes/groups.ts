@@ -70,8 +70,8 @@ const POLL = optional({
     type: 'integer',
     minimum: 1,
     maximum: 10_000,
-    default: 500,
-    description: 'The most events in a new batch',
+    description:
+      'The most events in a new batch. By default it grows from 10 to 500, while a batch takes under a third of `timeoutMs`',
   },
   waitMs: {
     type: 'integer',
