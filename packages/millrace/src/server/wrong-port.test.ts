@@ -66,6 +66,12 @@ test('wrong port: connect() names the port of Millrace that it has reached', asy
   }
 })
 
+test('wrong port: the server reports a Kafka client on the HTTP port', async (t) => {
+  const { ports, dropped } = await serve(t)
+  await text(createConnection(ports.HTTP, ANY.host).end(Buffer.from([0, 0, 0, 8, 0, 18, 0, 0, 0, 0, 0, 1])))
+  deepEqual(dropped, ["The client has sent a protocol other than HTTP to Millrace's HTTP port"])
+})
+
 test('wrong port: a foreign server is no controller, but may be a proxy, so the error is retryable', async (t) => {
   const http = await portOf(
     t,

@@ -55,7 +55,7 @@ test("group, stream: the commands show a Kafka consumer's group and topic, over 
       const described = await run('group', 'describe', 'shop/my_group')
       match(
         described,
-        /state +Stable\n +lag +2 offsets\n +behind +[1-9]\d* seconds?\n.*\n +my_orders +1 +1 +3 +2 +[1-9]\d* seconds? +till-.*\n.*\n +till-\S+ +till +\S+ +my_orders:0,1\n/,
+        /state +Stable\n +lag +at least 2 offsets, without 1 partition with no committed offset\n +behind +[1-9]\d* seconds?\n.*\n +my_orders +1 +1 +3 +2 +[1-9]\d* seconds? +till-.*\n.*\n +till-\S+ +till +\S+ +my_orders:0,1\n/,
       )
       const local = await millrace(['group', 'describe', 'shop/my_group', '--data', data])
       strictEqual(withoutAges(local.stdout), withoutAges(described))

@@ -40,12 +40,16 @@ export function showGroup({ group, type, state, members, offsets, problems = [] 
     ),
   )
   const total = offsets.reduce((sum, { lag = 0 }) => sum + lag, 0)
-  const isPartial = offsets.some(({ lag }) => lag === undefined)
+  const committed = new Set(offsets.map(({ topic, partition }) => `${topic}/${partition}`))
+  const uncommitted = [...owners.keys()].filter((name) => !committed.has(name)).length
+  const isPartial = uncommitted > 0 || offsets.some(({ lag }) => lag === undefined)
+  const caveat =
+    uncommitted === 0 ? '' : `, without ${showCount(uncommitted, 'partition')} with no committed offset`
   const behindMs = offsets.reduce((max, { lagMs = 0 }) => Math.max(max, lagMs), 0)
   const facts = [
     ['type', `Kafka group, ${type} protocol`],
     ['state', state],
-    ['lag', `${isPartial ? 'at least ' : ''}${showCount(total, 'offset')}`],
+    ['lag', `${isPartial ? 'at least ' : ''}${showCount(total, 'offset')}${caveat}`],
     ['behind', isPartial && behindMs === 0 ? '-' : showBehind(behindMs)],
     ...problems.map((problem) => ['problem', problem]),
   ]

@@ -30,6 +30,8 @@ export interface HttpSettings {
 export interface HttpOptions extends HttpSettings {
   readonly backend: Backend
   readonly monitoring: Monitoring
+  /** Called when a client speaks another protocol. */
+  readonly onBroken?: ((remote: string, reason: Error) => void) | undefined
   /** Absent on a single server. */
   readonly nodes?: HttpNodes | undefined
   /** The first call of either loads the Kafka broker. */

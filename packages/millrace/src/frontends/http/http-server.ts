@@ -3,7 +3,7 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
 import type { TLSSocket } from 'node:tls'
 import { type FlowListener, type FlowSocket, listenForFlows } from '../../admission/flow-socket.ts'
-import { type Address, ROLE_HEADER } from '../../base/host.ts'
+import { type Address, ROLE_HEADER, showAddress, showPort } from '../../base/host.ts'
 import type { App } from './app.ts'
 import { loadFailed } from '../../client/millrace-error.ts'
 import { builtConsole, consoleFileOf, serveConsole } from './console-files.ts'
@@ -97,6 +97,12 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
     response.writeHead(417, { [ROLE_HEADER]: 'http' }).end(),
   )
   http.on('clientError', (error: NodeJS.ErrnoException, socket) => {
+    // Kafka's clients cannot show our response.
+    const { remote } = socket as FlowSocket
+    if (error.code === 'HPE_INVALID_METHOD' && remote !== undefined) {
+      const reason = new Error(`The client has sent a protocol other than HTTP to ${showPort('http')}`)
+      options.onBroken?.(showAddress(remote), reason)
+    }
     if (!socket.writable || connections.get(socket)?.isIdle !== true) socket.destroy()
     else if (error.code === 'HPE_HEADER_OVERFLOW')
       socket.end(rawProblem(431, `The URL and the headers exceed ${HEADER_BYTES_MAX} bytes`))

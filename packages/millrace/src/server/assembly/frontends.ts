@@ -61,7 +61,7 @@ export async function openKafka(
 }
 
 export async function openHttp(
-  { options: { listen }, modules, admission, shutdown, late, tasks }: Context,
+  { options: { listen }, modules, admission, shutdown, late, tasks, onBroken }: Context,
   { store, node, access }: ServedStore,
   { loadActivity, activityFor, topicsOf, queuesOf }: ControlPlane,
   { backend, metrics }: { backend: Backend; metrics: Metrics },
@@ -86,6 +86,7 @@ export async function openHttp(
     backend,
     monitoring,
     nodes: node && httpNodesOf(node),
+    onBroken,
     topics,
     queues: (caller) => queuesOf(caller, access),
     kafkaScope: listen.kafka?.scope,
