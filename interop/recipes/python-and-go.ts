@@ -22,7 +22,15 @@ const [kafkaPort, httpPort] = await freePorts(2)
 
 function blocks(language: string): string[] {
   return blocksOf('docs/guide/python-and-go.md', language).map((block) =>
-    block.replaceAll('9092', String(kafkaPort)).replaceAll('10081', String(httpPort)),
+    block
+      .replaceAll('9092', String(kafkaPort))
+      .replaceAll('10081', String(httpPort))
+      // The work for the key `slow` outlasts a lease.
+      .replace(/job\["value"\].*# Your work/, '$&\n    threading.Event().wait(35 * (job["key"] == "slow"))')
+      .replace(
+        /payment.Cents\) \/\/ Your work/,
+        '$&\n\tif string(job.Key) == "slow" {\n\t\ttime.Sleep(35 * time.Second)\n\t}',
+      ),
   )
 }
 
@@ -98,7 +106,7 @@ function printedUpTo({ pid }: Child): number {
   return Number(/^pos:\s*(\d+)/.exec(readFileSync(`/proc/${pid}/fdinfo/1`, 'utf8'))![1])
 }
 
-/** Feeds a producer with lines `KEY AMOUNT`. The amounts of each key count up from 0. */
+/** Feeds a producer with lines `KEY JSON`. The amounts of each key count up from 0. */
 class Payments {
   readonly sent: string[] = []
   readonly producer: Child
@@ -110,7 +118,7 @@ class Payments {
   send(count: number): void {
     const lines = Array.from({ length: count }, (_, index) => {
       const nth = this.sent.length + index
-      return `customer-${nth % KEYS} ${Math.floor(nth / KEYS)}`
+      return `customer-${nth % KEYS} {"cents":${Math.floor(nth / KEYS)}}`
     })
     this.sent.push(...lines)
     this.producer.tell(lines.join('\n'))
@@ -184,7 +192,10 @@ const CASES: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
     const queue = store.stream('payments').queue('receipts')
     await wait('every job is completed', async () => (await queue.info()).completed === payments.sent.length)
 
-    deepStrictEqual(byKey(printed()), byKey(payments.sent))
+    deepStrictEqual(
+      byKey(printed()),
+      byKey(payments.sent.map((line) => line.replace(/{"cents":(\d+)}/, '$1'))),
+    )
     const letters = await Array.fromAsync(
       store.stream('unsent', { codec: codecs.text }).read({ until: 'tail' }),
     )
@@ -194,10 +205,41 @@ const CASES: Readonly<Record<string, (scene: Scene) => Promise<void>>> = {
     )
   },
 
+  async 'a job that outlasts its lease runs once, also if its worker gets SIGTERM'(scene) {
+    const { store, start, printed, wait } = scene
+    const first = start('work')
+    const producer = start('produce')
+    producer.tell(['slow {"cents":1}', 'ada {"cents":2}', 'bob {"cents":3}'].join('\n'))
+    producer.endInput()
+    await wait('the slow job runs', () => printed().includes('slow 1'))
+    start('work')
+    first.signal('SIGTERM')
+    await first.finish(FINISH_MS_MAX)
+    const queue = store.stream('payments').queue('receipts')
+    await wait('every job is completed', async () => (await queue.info()).completed === 3)
+    deepStrictEqual(printed().toSorted(), ['ada 2', 'bob 3', 'slow 1'])
+  },
+
+  async 'after SIGTERM, the next consumer repeats nothing, and waits for no session timeout'(scene) {
+    const { start, printed, wait } = scene
+    const payments = new Payments(start('produce'))
+    for (let deploy = 0; deploy < 3; deploy++) {
+      const consumer = start('consume')
+      payments.send(KEYS)
+      await within(
+        30_000,
+        'the consumer reads',
+        wait('all are printed', () => printed().length >= payments.sent.length),
+      )
+      strictEqual(await consumer.stop(), 0)
+    }
+    deepStrictEqual(byKey(printed()), byKey(payments.sent))
+  },
+
   async 'the producer fails if the server refuses an event'({ store, start }) {
     await store.stream('payments').seal()
     const producer = start('produce')
-    producer.tell('ada 42')
+    producer.tell('ada {"cents":42}')
     producer.endInput()
     strictEqual(await within(FINISH_MS_MAX, 'the producer ends', producer.ended), 1)
     ok(/policy/i.test(producer.lastOutput), producer.lastOutput)
