@@ -12,7 +12,7 @@ import {
 } from 'node:fs'
 import { join } from 'node:path'
 import { Child } from '../scripts/harness/child.ts'
-import { NO_PREVIOUS_VERSION, previousVersion } from '../scripts/release/previous-version.ts'
+import { previousVersion } from '../scripts/release/previous-version.ts'
 
 const ROOT = join(import.meta.dirname, '..')
 /** Inside the checkout, so that Node finds the checkout's packages from there. */
@@ -51,12 +51,10 @@ export async function checkOut(revision: string): Promise<string> {
   return directory
 }
 
-/** Resolves with the `millrace` command of the previous version. Exits with status 2 if there is none, or git does not have it. */
+/** Resolves with the `millrace` command of the previous version. Exits with status 2 if git does not have it. */
 export async function checkOutPreviousVersion(): Promise<string> {
-  const revision = previousVersion()
   try {
-    if (revision === undefined) throw new Error(NO_PREVIOUS_VERSION)
-    return join(await checkOut(revision), 'packages/millrace/bin/millrace.js')
+    return join(await checkOut(previousVersion()), 'packages/millrace/bin/millrace.js')
   } catch (error) {
     console.error(`Cannot build the previous version. ${(error as Error).message}`)
     return process.exit(2)

@@ -7,7 +7,6 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { ROOT } from './jobs.ts'
 import type { PeerName } from './peer-names.ts'
-import { NO_PREVIOUS_VERSION, previousVersion } from './release/previous-version.ts'
 import { isSlow, testFiles } from './test-sets.ts'
 
 interface Part {
@@ -17,8 +16,6 @@ interface Part {
   readonly steps: readonly (readonly string[])[]
   /** It runs only when it is named. */
   readonly isOnRequest?: true
-  /** Why it cannot run now. Naming it is an error then. */
-  readonly suspended?: string | undefined
   /** Its steps get the options that follow its name. */
   readonly takesOptions?: true
 }
@@ -73,7 +70,6 @@ const PARTS: Readonly<Record<string, Part>> = {
     about: 'upgrades from and downgrades to the previous version, of a server and a cluster under load',
     peers: ['pravega-java', 'minio'],
     steps: [[CRASH, '--cycles', '6', '--previous-version'], ['interop/cluster/run-upgrade.ts']],
-    suspended: previousVersion() === undefined ? NO_PREVIOUS_VERSION : undefined,
   },
   java: {
     about: "Pravega's Java client, alone and together with our client",
@@ -396,10 +392,8 @@ function runStep(args: readonly string[]): boolean {
 }
 
 function usage(): string {
-  const parts = Object.entries(PARTS).map(
-    ([name, { about, suspended }]) => `  ${name.padEnd(22)}${suspended ? '(suspended) ' : ''}${about}`,
-  )
-  return `Usage: npm run test:full [PART...]\n\nWithout a part, all of them run, except soak and suspended ones:\n${parts.join('\n')}`
+  const parts = Object.entries(PARTS).map(([name, { about }]) => `  ${name.padEnd(22)}${about}`)
+  return `Usage: npm run test:full [PART...]\n\nWithout a part, all of them run, except soak:\n${parts.join('\n')}`
 }
 
 function main(args: readonly string[]): number {
@@ -414,15 +408,7 @@ function main(args: readonly string[]): number {
     console.error(`Unknown part '${unknown}'.\n\n${usage()}`)
     return 2
   }
-  const wanted = named.length > 0 ? named : Object.keys(PARTS).filter((name) => !PARTS[name]!.isOnRequest)
-  const names = wanted.filter((name) => PARTS[name]!.suspended === undefined)
-  const suspensions = wanted
-    .filter((name) => !names.includes(name))
-    .map((name) => `The part ${name} is suspended. ${PARTS[name]!.suspended}`)
-  if (named.length > 0 && suspensions.length > 0) {
-    console.error(suspensions.join('\n'))
-    return 2
-  }
+  const names = named.length > 0 ? named : Object.keys(PARTS).filter((name) => !PARTS[name]!.isOnRequest)
   const results = names.map((name, index) => {
     console.log(`\n=== Part ${index + 1} of ${names.length}, ${name}: ${PARTS[name]!.about}`)
     const started = performance.now()
@@ -435,7 +421,6 @@ function main(args: readonly string[]): number {
   console.log()
   for (const { name, passed, minutes } of results)
     console.log(`${passed ? 'ok  ' : 'FAIL'} ${minutes.toFixed(1).padStart(5)} min  ${name}`)
-  for (const line of suspensions) console.log(line)
   return results.every(({ passed }) => passed) ? 0 : 1
 }
 
