@@ -355,11 +355,10 @@ async function checkCommands(node: string, directory: string): Promise<void> {
       await setTimeout(100)
     }
     server.kill('SIGTERM')
-    expect(
-      `${(await once(server, 'exit'))[0]} ${await warnings}`,
-      '0 ',
-      'status of the server, with its warnings',
-    )
+    const [status] = await once(server, 'exit')
+    // A nearly full disk is a property of the machine, not of the package.
+    const unexpected = (await warnings).replace(/^.*"msg":"the volume is \d+% full.*\n/gm, '')
+    expect(`${status} ${unexpected}`, '0 ', 'status of the server, with its warnings')
   } finally {
     server.kill('SIGKILL')
   }
