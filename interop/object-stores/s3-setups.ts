@@ -134,6 +134,8 @@ objectStoreSuite(
   1010,
   // It sorts each directory by itself, and `after` skips a directory of that name.
   (name) => `${name.replaceAll('/', ' ')}!`,
+  // Its creates of one name poll a lock with exponential backoff, so the eighth can wait beyond the 30 s timeout.
+  5,
 )
 
 test('s3: archive test passes with AES256 and virtual addressing, and through a proxy without TLS', async () => {

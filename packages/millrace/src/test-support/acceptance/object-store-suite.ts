@@ -8,13 +8,14 @@ export type ObjectStoreRunner = (scenario: (store: ObjectStore) => Promise<void>
 
 /**
  * Tests that every `ObjectStore` must pass while no call fails. `many` should exceed a page of its listings, which are in the
- * order of `keyOf`.
+ * order of `keyOf`. `competitors` is the number of concurrent creates of one name.
  */
 export function objectStoreSuite(
   name: string,
   run: ObjectStoreRunner,
   many = 30,
   keyOf: (name: string) => string = String,
+  competitors = 8,
 ): void {
   void describe(`${name}: object store`, () => {
     test('an empty store has nothing to read, list or remove', () =>
@@ -65,7 +66,9 @@ export function objectStoreSuite(
     test('of concurrent creates, one wins, and its bytes stay', () =>
       run(async (store) => {
         for (const object of ['a', 'b/c', 'b/d/e/f/g']) {
-          const outcomes = await Promise.all(numbers(8).map((index) => store.create(object, [bytes(index)])))
+          const outcomes = await Promise.all(
+            numbers(competitors).map((index) => store.create(object, [bytes(index)])),
+          )
           strictEqual(outcomes.filter((outcome) => outcome === 'created').length, 1)
           strictEqual(Number(await store.read(object)), outcomes.indexOf('created'))
         }
