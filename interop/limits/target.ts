@@ -118,6 +118,8 @@ async function startBystander(target: Omit<Target, 'step'>): Promise<Bystander> 
   const stream = store.stream<string>('bystander/events', { key: (text) => text })
   await stream.write('first')
   const client = await target.kafka('bystander', 'bystander')
+  let rounds = 0
+  let nextOffset = 0
   return {
     async round() {
       await stream.write('native')
@@ -131,8 +133,14 @@ async function startBystander(target: Omit<Target, 'step'>): Promise<Bystander> 
         body: '"http"',
       })
       assert.ok(response.ok, `The bystander got ${response.status}: ${await response.text()}`)
-      const { baseOffset } = succeeded(await client.produce('events', ['"kafka"']))
-      assert.equal(succeeded(await client.fetch('events', baseOffset)).records[0]?.value, '"kafka"')
+      const value = `"kafka ${++rounds}"`
+      succeeded(await client.produce('events', [value]))
+      // The reply of a stream has no offset, so the bystander reads on until its record arrives.
+      for (let isFound = false; !isFound; ) {
+        const { records } = succeeded(await client.fetch('events', nextOffset, { maxWaitMs: 1000 }))
+        nextOffset = (records.at(-1)?.offset ?? nextOffset - 1) + 1
+        isFound = records.some((record) => record.value === value)
+      }
     },
     async [Symbol.asyncDispose]() {
       client.close()
