@@ -73,7 +73,10 @@ public final class StreamClient implements AutoCloseable {
     return chain.owns(name);
   }
 
-  /** Where to go on after all segments of a stream. Empty unless the client reads an alias that was switched there. */
+  /**
+   * Where to go on after all segments of a stream, named as in {@link Cut#stream}. Empty unless the client reads an alias
+   * that was switched there.
+   */
   public Optional<Cut> continuation(String name) {
     return chain.continuation(name);
   }

@@ -149,7 +149,7 @@ class PositionTest {
       assertTrue(assertThrows(IllegalStateException.class, old::delete).getMessage().contains("aliased"));
     }
     try (StreamClient client = StreamClient.open(Options.of(alias.options("group", "aliased")))) {
-      client.reportPosition(client.continuation(old.name()).orElseThrow());
+      client.reportPosition(client.continuation(client.head().stream()).orElseThrow());
       awaitLag("aliased", 30);
       old.delete();
       client.reportPosition(client.tail());
