@@ -89,32 +89,33 @@ export const kafkaCases: readonly Case[] = (Object.keys(API_RIGHTS) as ApiName[]
     }),
 }))
 
+/** An idempotent producer's request waits for its leaders in another way. */
+const IDEMPOTENT: Values = [
+  [/\.records$/, batchOf(['one'], { producerId: 1, producerEpoch: 0, baseSequence: 1 })],
+]
+
 /** A node of a cluster relays the old versions of these APIs. It is also their leader here, so one heap has both halves. */
-export const relayCases: readonly Case[] = (
-  ['Produce', 'Fetch', 'ListOffsets', 'DeleteRecords'] as const
-).map((api) => ({
-  name: `relay: ${api}`,
-  run: () =>
-    withTarget(
-      async (target) => {
-        const version = APIS[api].flexibleFrom - 1
-        const values = [...(await populate(await target.kafka('owner'), api)), ...VALUES]
-        await target.step(`${api} without permission`, async () => {
-          const errors = errorsOf(await sendPlain(target, api, values, 'outsider', version))
-          assert.deepEqual(errors, ['TOPIC_AUTHORIZATION_FAILED'])
-        })
-        // An idempotent producer's request waits for its leaders in another way.
-        const idempotent: Values = [
-          [/\.records$/, batchOf(['one'], { producerId: 1, producerEpoch: 0, baseSequence: 1 })],
-        ]
-        for (const own of api === 'Produce' ? [values, [...idempotent, ...values]] : [values])
-          for (const variant of largeRequests(api, undefined, version))
-            await target.step(`${api} ${variant.name}`, () => sendAtOnce(target, api, variant, own))
-      },
-      [],
-      { isNode: true },
-    ),
-}))
+export const relayCases: readonly Case[] = [
+  relayCase('Produce'),
+  relayCase('Produce', 'idempotent Produce', IDEMPOTENT),
+  relayCase('Fetch'),
+  relayCase('ListOffsets'),
+  relayCase('DeleteRecords'),
+]
+
+function relayCase(api: ApiName, name: string = api, own: Values = []): Case {
+  const play = async (target: Target): Promise<void> => {
+    const version = APIS[api].flexibleFrom - 1
+    const values = [...own, ...(await populate(await target.kafka('owner'), api)), ...VALUES]
+    await target.step(`${api} without permission`, async () => {
+      const errors = errorsOf(await sendPlain(target, api, values, 'outsider', version))
+      assert.deepEqual(errors, ['TOPIC_AUTHORIZATION_FAILED'])
+    })
+    for (const variant of largeRequests(api, undefined, version))
+      await target.step(`${api} ${variant.name}`, () => sendAtOnce(target, api, variant, values))
+  }
+  return { name: `relay: ${name}`, run: () => withTarget(play, [], { isNode: true }) }
+}
 
 function needsPermission(api: ApiName): boolean {
   return Object.values(API_RIGHTS[api]).some((value) => typeof value === 'string')
