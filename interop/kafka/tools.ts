@@ -154,9 +154,12 @@ async function copier(scene: Scene): Promise<void> {
   const RECORDS = 6000
   const lines = Array.from({ length: RECORDS }, (_, n) => `${n}\n`)
   await kcat(brokers, ['-P', '-t', 'input', '-p', '0'], lines.join(''))
+  // The copier asks for its position before it fences its predecessor, and waits at most 60 s for pending offsets.
   const args =
-    `--broker-list ${brokers} --input-topic input --input-partition 0 --output-topic output --consumer-group copier
-    --transactional-id copier --transaction-size 10 --enable-random-aborts`.split(/\s+/)
+    `--broker-list ${brokers} --transaction-timeout 40000 --input-topic input --input-partition 0 --output-topic output
+    --consumer-group copier --transactional-id copier --transaction-size 10 --enable-random-aborts`.split(
+      /\s+/,
+    )
   const copy = (action: (child: Child) => Promise<unknown>): Promise<void> =>
     whileRunning('org.apache.kafka.tools.TransactionalMessageCopier', args, action)
   const untilProgress = async (): Promise<void> => {
