@@ -196,13 +196,18 @@ export class Run {
     for (const node of world.nodes) node.resume()
   }
 
-  /** Polls until there is no problem any more. Fails with the last one. */
-  async eventually(problemOf: () => Promise<string | undefined>): Promise<void> {
+  /** Polls until there is no problem any more. Fails with the last one, unless `progressOf` has grown meanwhile. */
+  async eventually(
+    problemOf: () => Promise<string | undefined>,
+    progressOf = (): number => 0,
+  ): Promise<void> {
     const endMs = this.world.nowMs + PATIENCE_MS
+    const progress = progressOf()
     for (let pauseMs = 100; ; pauseMs *= 1.5) {
       const problem = await problemOf()
       if (problem === undefined) return
-      if (this.world.nowMs > endMs) fail(problem)
+      if (this.world.nowMs > endMs)
+        return progressOf() > progress ? this.eventually(problemOf, progressOf) : fail(problem)
       await this.world.sleep(pauseMs)
     }
   }

@@ -220,7 +220,9 @@ async function visitQueue(run: Run, own: Work, random: SimRandom, limit: number)
   // Finishing jobs is how a scope gets below its quota again.
   const isOverQuota = run.has('quotas') && random.fork('quota').chance(0.5)
   if (isOverQuota) await primary.store.scope(SCOPE).update({ quota: { bytes: 1, graceMs: 0 } })
-  await run.withCrash<unknown>(random, 30, limit < Infinity ? take : () => run.eventually(finish))
+  // With `jobsPerSecond`, one of many partitions delivers less often than `take` waits. Each poll then finishes few jobs.
+  const drain = (): Promise<void> => run.eventually(finish, () => progress.delivered.size)
+  await run.withCrash<unknown>(random, 30, limit < Infinity ? take : drain)
   if (isOverQuota) await run.retry(() => primary.store.scope(SCOPE).update({ quota: null }))
   await checkJobs(run, account)
 }
