@@ -200,7 +200,9 @@ final class ScaledReadingCases {
             Expect.equal(range.getStartOffset(), 0L, "where a segment begins");
             segments++;
         }
-        Expect.equal(segments, 1 + java.util.Arrays.stream(SEGMENTS).sum(), "the number of segments there ever were");
+        // A scale may add an intermediate epoch. Segments are numbered from 0 in the lower half of their ids.
+        long newest = Scaling.ids(Scaling.current(fixture, stream)).get(0);
+        Expect.equal(segments, (int) newest + 1, "the number of segments there ever were");
     }
 
     private static void bounded(Fixture fixture) throws Exception {
