@@ -37,9 +37,17 @@ export class WindowsAccount {
   /** Events were deleted before a reset, so the application has left out `resumeAt`. */
   mayBePartial = false
   readonly #terms: Terms
+  /** A mirror may keep records that the group's former site has deleted before the group read them. */
+  readonly #deletedAtFormerSites = new Set<number>()
 
   constructor(terms: Terms) {
     this.#terms = terms
+  }
+
+  /** Call before the group moves to another site. */
+  leaveSite(): void {
+    const { feeds, site } = this.#terms
+    for (const feed of feeds) for (const id of feed.at(site()).released) this.#deletedAtFormerSites.add(id)
   }
 
   timeOf(id: number): number {
@@ -104,7 +112,9 @@ export class WindowsAccount {
         (result, at) =>
           result.kind === 'reset' &&
           this.#endOf(id) <= lastEndOf(results.slice(0, at)) &&
-          ((this.mayBePartial && !this.#isInTime(id)) || (result.wasSealed && id > result.lastId)),
+          ((this.mayBePartial && !this.#isInTime(id)) ||
+            this.#deletedAtFormerSites.has(id) ||
+            (result.wasSealed && id > result.lastId)),
       )
     const missing = due.filter((id) => !taken.has(id) && !isSkipped(id))
     return missing.length === 0

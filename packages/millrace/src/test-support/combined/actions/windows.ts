@@ -166,6 +166,7 @@ export class Totals {
     if (!wasSealed && this.#promotions === run.promotions) return
     run.note(`  ${this.#name} is reset at ${run.primary.name}`)
     this.killAll()
+    if (this.#site !== run.primary) this.#account.leaveSite()
     this.#site = run.primary
     this.#promotions = run.promotions
     if (wasSealed) this.#restoredStream = 'earlier'
