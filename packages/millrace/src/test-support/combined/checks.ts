@@ -142,10 +142,23 @@ export async function awaitMirror(run: Run, feed: Feed): Promise<string | undefi
 export function checkExpiry(run: Run, site: Site, feed: Feed): Promise<void> {
   return run.eventually(async () => {
     const overdue = feed.overdue(site.name, await site.read(feed.name, 'stream'), run.world.nowMs)
+    if (overdue.length > 0 && run.hasAbandonedHolds)
+      await overrideHolds(feed.compaction === undefined ? site : run.primary, feed)
     return overdue.length === 0
       ? undefined
       : `overdue: ${feed.name} at ${site.name} still has ${feed.list(overdue)}`
   })
+}
+
+/** As the guide advises after the loss of a mirror's store. */
+async function overrideHolds(site: Site, feed: Feed): Promise<void> {
+  const { retention } = feed.at(site.name)
+  for (const [stream, limits] of retention) {
+    const { ageMs = Infinity } = limits
+    if (ageMs === Infinity) continue
+    await site.stream(stream).update({ retention: { ageMs, ageMsMax: ageMs } })
+    retention.set(stream, { ...limits, ageMsMax: ageMs })
+  }
 }
 
 /** Resolves with whether the change was made. If it is refused, the site must be as before. */

@@ -96,6 +96,8 @@ export class Run {
   readonly ledger: Ledger = new Ledger()
   /** The feeds whose source may have deleted something since their mirror last caught up. */
   readonly mayHaveGap: Set<Feed> = new Set()
+  /** A site was restored from before it added the other, so no store continues its holds there. */
+  hasAbandonedHolds = false
   groups: Group[] = []
   work: Map<Work['kind'], Work> = new Map()
   /** How often the writers have moved to the other site. */

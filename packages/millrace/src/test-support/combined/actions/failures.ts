@@ -132,6 +132,7 @@ export async function restore(run: Run, any: Feed, random: SimRandom): Promise<v
     feed.expire(run.world.nowMs)
     feed.copies.set(site.name, structuredClone(copy))
   }
+  if (run.isMirrored && !standby && backup.mirrorsCreated === 0) run.hasAbandonedHolds = true
   if (run.isMirrored && (!standby || backup.mirrorsCreated === 0)) await introduceSites(run)
   if (
     site !== run.primary &&
