@@ -79,7 +79,7 @@ import {
   withTopicPromoted,
 } from './topics.ts'
 import { bareName, reasonOf } from './rules.ts'
-import { rewindProcessing } from './groups/outdated.ts'
+import { rewindProcessing, rewindToFork } from './groups/outdated.ts'
 
 interface FailoverParts extends MirrorParts {
   readonly sites: Sites
@@ -588,6 +588,7 @@ export class Failover implements CopierHooks {
         await this.#change(open, stream, (now) => ({ ...now, mirror: { ...mirror, stop, rescue: staged } }))
         rescue = staged
       }
+      await rewindToFork(this.#parts, { open, stream }, found.shared!)
       await rewindProcessing(this.#parts, open, stream)
       await this.#parts.transactions.forgetKeys({ table: open.table, stream, firstNumber: round.firstNumber })
       // The name is never free, or a writer would create a new stream under it.

@@ -10,6 +10,7 @@ import { rejection } from '../protocol/controller/rejection.ts'
 import type { Fork, Round } from '../protocol/admin/mirror-rounds.ts'
 import { UNREPLICATED_SUFFIX } from '../protocol/admin/mirrors.ts'
 import { eraAt, tagsDiffer } from '../protocol/era.ts'
+import type { KeyRange } from '../protocol/key-range.ts'
 import { eventBytesOfEnvelope } from '../protocol/kafka/batch-events.ts'
 import type { ForkedLog, HomeRange, RescuePlan, Retained } from '../protocol/kafka/mirrors.ts'
 import { partitionSegmentName } from '../protocol/kafka/topics.ts'
@@ -18,7 +19,12 @@ import { segmentNameOfId, transactionSegmentName } from '../protocol/names.ts'
 import { batchesOf, wholeEventBytes } from '../protocol/segment/segment-copy.ts'
 import { UUID_ZERO } from '../protocol/uuid.ts'
 import { CALL_CONCURRENCY } from '../controller/limits.ts'
-import { currentEpoch, currentSegments, segmentsBetweenEpochs } from '../controller/stream/history.ts'
+import {
+  currentEpoch,
+  currentSegments,
+  isInEpoch,
+  segmentsBetweenEpochs,
+} from '../controller/stream/history.ts'
 import { retainedSegments, type StreamRecord, type StreamSettings } from '../controller/stream/lifecycle.ts'
 import type { Rescue } from '../controller/stream/mirror.ts'
 import { isUnmergeable, transactionAttributesOf } from '../controller/stream/segment-worker.ts'
@@ -75,6 +81,22 @@ export interface Divergence {
   readonly hasOlder: boolean
   /** The ranges are whole homes. Only the order logs tell which of their events lie beyond the fork. */
   readonly isByLogs?: boolean
+  readonly shared?: SharedHistory
+}
+
+/** The events that a stream keeps when it goes back to a fork or a backup. */
+export interface SharedHistory {
+  readonly epoch: number
+  /** By name. */
+  readonly segments: ReadonlyMap<string, SharedSegment>
+}
+
+export interface SharedSegment {
+  readonly range: KeyRange | undefined
+  /** Undefined if the segment was truncated away. */
+  readonly end: number | undefined
+  /** Whether it is open in the shared epoch. */
+  readonly isLast: boolean
 }
 
 /**
@@ -101,6 +123,8 @@ export async function divergence(
   const candidates = await streams.ask(open, stream, { record, question })
   const sorted = candidates.toSorted((one, other) => Number(one.id - other.id))
   let hasOlder = false
+  let sharedEpoch = Math.min(forkEpoch, last, round.epochs.at(-1)!.epoch)
+  const sharedEnds = new Map<bigint, number>()
   const isComputed = record.settings.kind === 'topic'
   // Compacted events, and those that a switch has carried over, have no entries.
   const hasAllEntries = !record.settings.wasCompacted && record.continues === undefined
@@ -111,21 +135,28 @@ export async function divergence(
     compare,
     endOf: hasAllEntries ? endOf : undefined,
   })
-  const found = await mapInParallel(sorted, CALL_CONCURRENCY, async ({ id, epoch }): Promise<Range[]> => {
-    const segment = segmentNameOfId(open.scope, stream, id)
-    const state = await unlessMissing(segments.segmentState(segment))
-    if (state === undefined) return []
-    const { startOffset: start, writeOffset: end } = state
-    const atForks = cuts.map((cut) => (epoch > cut.epoch ? 0 : (cut.lengths.get(String(id)) ?? end)))
-    const shared = { segment, from: start, to: Math.max(start, Math.min(end, ...atForks)), isComputed }
-    const verdict = shared.from < shared.to ? await compare?.(shared) : undefined
-    // The site cannot have truncated a segment beyond its head, so a scale after a restore has made that one.
-    const isOwn = verdict === 'missing' && epoch > headEpoch
-    hasOlder ||= verdict === 'truncated' || (verdict === 'missing' && !isOwn)
-    let from = verdict === 'different' || isDifferent || isOwn ? start : shared.to
-    if (verdict === 'different' && !isComputed && endOf) from = await endOf(shared)
-    return from < end ? [{ segment, from, to: end, isComputed }] : []
-  })
+  const found = await mapInParallel(
+    sorted,
+    CALL_CONCURRENCY,
+    async ({ id, epoch, sealedIn = Infinity }): Promise<Range[]> => {
+      const segment = segmentNameOfId(open.scope, stream, id)
+      const state = await unlessMissing(segments.segmentState(segment))
+      if (state === undefined) return []
+      const { startOffset: start, writeOffset: end } = state
+      const atForks = cuts.map((cut) => (epoch > cut.epoch ? 0 : (cut.lengths.get(String(id)) ?? end)))
+      const shared = { segment, from: start, to: Math.max(start, Math.min(end, ...atForks)), isComputed }
+      const verdict = shared.from < shared.to ? await compare?.(shared) : undefined
+      // The site cannot have truncated a segment beyond its head, so a scale after a restore has made that one.
+      const isOwn = verdict === 'missing' && epoch > headEpoch
+      hasOlder ||= verdict === 'truncated' || (verdict === 'missing' && !isOwn)
+      let from = verdict === 'different' || isDifferent || isOwn ? start : shared.to
+      if (verdict === 'different' && !isComputed && endOf) from = await endOf(shared)
+      if (isOwn) sharedEpoch = Math.min(sharedEpoch, epoch - 1)
+      if (from < end) sharedEpoch = Math.min(sharedEpoch, sealedIn - 1)
+      sharedEnds.set(id, from)
+      return from < end ? [{ segment, from, to: end, isComputed }] : []
+    },
+  )
   const ranges = found.flat()
   const endsAsSource =
     round.isSealed &&
@@ -140,6 +171,19 @@ export async function divergence(
     hasForked: ranges.length > 0 || hasOtherEpochs || hasOtherEntries,
     hasOlder,
     isByLogs: isDifferent && hasAllEntries,
+    shared: {
+      epoch: sharedEpoch,
+      segments: new Map(
+        sorted.map((one) => [
+          segmentNameOfId(open.scope, stream, one.id),
+          {
+            range: { low: one.low, high: one.high },
+            end: sharedEnds.get(one.id),
+            isLast: isInEpoch(one, sharedEpoch),
+          },
+        ]),
+      ),
+    },
   }
 }
 

@@ -114,12 +114,58 @@ test(
     await write(eu, [4, 5, 6])
     await take(eu, 5)
     await us.store.mirror(NAME).promote({ force: true })
-    await write(us, [7])
+    await write(us, [7, 8])
     sites.heal()
     await eu.store.mirror(NAME).rejoin()
     await sites.until(async () => (await eu.store.mirrors())[0]?.state === 'following')
     await eu.store.mirror(NAME).promote()
-    deepStrictEqual(await take(eu, 3), [2, 3, 7])
+    deepStrictEqual(await take(eu, 2), [7, 8])
+  }),
+)
+
+for (const scales of [false, true])
+  test(
+    `mirrored groups: a group that only the old source has returns to the fork${scales ? ' from a lost epoch' : ''}`,
+    withSites(async (eu, us, sites) => {
+      await us.store.mirror(NAME).create({ from: 'eu' })
+      await sites.world.sleep(COPIED_MS)
+      sites.cut('eu', 'us')
+      if (scales) await streamAt(eu).scale(2)
+      await write(eu, [4, 5, 6])
+      await take(eu, 7)
+      await take(eu, 3, 'behind')
+      await us.store.mirror(NAME).promote({ force: true })
+      await write(us, [7, 8, 9])
+      sites.heal()
+      await eu.store.mirror(NAME).rejoin()
+      await sites.until(async () => (await eu.store.mirrors())[0]?.state === 'following')
+      deepStrictEqual(await take(eu, 1), [7])
+      deepStrictEqual(await take(eu, 3, 'behind'), [2, 3, 7])
+    }),
+  )
+
+test(
+  'mirrored groups: a reader that runs during a rejoin skips no event of the new source',
+  withSites(async (eu, us, sites) => {
+    await us.store.mirror(NAME).create({ from: 'eu' })
+    await sites.world.sleep(COPIED_MS)
+    sites.cut('eu', 'us')
+    await write(eu, [4, 5, 6])
+    const got: number[] = []
+    const read = async (): Promise<void> => {
+      await using reader = streamAt(eu).group('team').reader()
+      for await (const { value } of reader) if (got.push(value) > 0 && value === 10) break
+    }
+    // As a supervisor restarts a worker.
+    const supervise = (): Promise<void> => read().catch(() => sites.world.sleep(1).then(supervise))
+    const reading = supervise()
+    await us.store.mirror(NAME).promote({ force: true })
+    await write(us, [7, 8, 9, 10])
+    await sites.world.sleep(COPIED_MS)
+    sites.heal()
+    await eu.store.mirror(NAME).rejoin()
+    await reading
+    deepStrictEqual(got.slice(-4), [7, 8, 9, 10])
   }),
 )
 

@@ -1,8 +1,11 @@
 /** Removes the positions that belong to a history which a stream no longer follows. They would skip events after a promotion. */
 import { inParallel, toArray } from '../../base/concurrency/queues.ts'
+import { isDeepStrictEqual } from '../../base/equal.ts'
 import { StreamMetadata } from '../../client/metadata/metadata.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
-import { scopedName } from '../../protocol/names.ts'
+import { shareKeys } from '../../protocol/key-range.ts'
+import { parseSegmentName, scopedName } from '../../protocol/names.ts'
+import type { GroupState } from '../../protocol/reader-group/group-state.ts'
 import { showUuid } from '../../protocol/uuid.ts'
 import { CALL_CONCURRENCY, CONFLICTS_MAX } from '../../controller/limits.ts'
 import { chainOf, streamsBefore } from '../../controller/names/chain.ts'
@@ -11,7 +14,18 @@ import type { CopyContext } from '../copying/copier.ts'
 import type { MirrorParts } from '../../controller/mirroring.ts'
 import { peekStream } from '../sources/progress.ts'
 import { writeGroup } from '../../controller/group/group-log.ts'
-import { fetchGroup, type Group, headPart, isDenied, streamsIn, withPart } from './groups.ts'
+import { StoredGroupLog } from '../../controller/group/stored-log.ts'
+import type { LocalStream, SharedHistory } from '../forks.ts'
+import {
+  fetchGroup,
+  type Group,
+  headPart,
+  isDenied,
+  type Part,
+  partOf,
+  streamsIn,
+  withPart,
+} from './groups.ts'
 
 /** Deletes the copies of groups that the source has deleted, or has lost in a restore. It still has those in `present`. */
 export async function deleteOrphans(
@@ -83,6 +97,70 @@ export async function rewindProcessing(parts: MirrorParts, open: ScopeTable, str
       throw rejection('conflict', `The group ${scoped} keeps changing. Stop its workers, and try again`)
     })
   })
+}
+
+/**
+ * Moves the groups that have read lost events back to the fork. The new source has other events at those offsets, or none,
+ * and it may have no such group whose copy would replace the position. Their readers go offline.
+ */
+export async function rewindToFork(
+  parts: MirrorParts,
+  { open, stream }: LocalStream,
+  shared: SharedHistory,
+): Promise<void> {
+  const own = scopedName(open.scope, stream)
+  const chain = await linkedTo(parts, open, stream)
+  const [earlier, replaced] = [chain.slice(0, chain.indexOf(own)), chain.slice(chain.indexOf(own))]
+  const rewind = async (group: string): Promise<void> => {
+    for (let attempt = 0; attempt < CONFLICTS_MAX; attempt++) {
+      const found = await fetchLocal(parts, group)
+      if (found?.state === undefined) return
+      const { state, segment, end } = found
+      const isReader =
+        state.config.startingStreamCuts.has(own) || streamsIn(state).some((one) => replaced.includes(one))
+      if (!isReader) return
+      const part = partBefore(shared, state, { own, earlier })
+      if (
+        isDeepStrictEqual(part.unassigned, partOf(state, replaced).unassigned) &&
+        state.readers.length === 0
+      )
+        return
+      if (await new StoredGroupLog(parts.segments, segment, end).replace(withPart(state, replaced, part)))
+        return
+    }
+    throw rejection('conflict', `The group ${group} keeps changing. Stop its readers, and try again`)
+  }
+  for await (const scope of parts.scopes.everyScope())
+    await eachGroup(parts, scope, async (group, scoped) => {
+      const record = await parts.scopes.groups.record(scope, group)
+      if (record?.config.startingStreamCuts.some(({ streamInfo }) => streamInfo.scope === open.scope))
+        await parts.queue.run(`copy group ${scoped}`, () => rewind(scoped))
+    })
+}
+
+/** For each key, the earlier of the group's position and the end of the shared history. */
+export function partBefore(
+  { epoch, segments }: SharedHistory,
+  state: GroupState,
+  { own, earlier }: { own: string; earlier: readonly string[] },
+): Part {
+  const part = partOf(state, [own])
+  const isKept = ([segment]: readonly [string, unknown]): boolean => parseSegmentName(segment).epoch <= epoch
+  const unassigned = new Map([...part.unassigned].filter(isKept))
+  const ranges = new Map([...part.ranges].filter(isKept))
+  const unread = [
+    ...[...ranges].map(([segment, range]) => segments.get(segment)?.range ?? range),
+    ...partOf(state, earlier).ranges.values(),
+  ]
+  for (const [segment, offset] of unassigned)
+    unassigned.set(segment, Math.min(offset, segments.get(segment)?.end ?? offset))
+  const isBounded = state.config.endingStreamCuts.get(own) !== undefined
+  for (const [segment, { range, end = 0, isLast }] of isBounded ? [] : segments)
+    if (isLast && !unread.some((one) => shareKeys(one, range))) {
+      unassigned.set(segment, end)
+      ranges.set(segment, range)
+    }
+  return { unassigned, future: new Map([...part.future].filter(isKept)), ranges }
 }
 
 function deleteCopy(

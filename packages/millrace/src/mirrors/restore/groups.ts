@@ -8,7 +8,7 @@ import { newGroupConfig, startOf } from '../../client/group/state/configuration.
 import { StreamMetadata } from '../../client/metadata/metadata.ts'
 import { unlessMissing } from '../../client/wire/segment-calls.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
-import { byKey, shareKeys } from '../../protocol/key-range.ts'
+import { byKey } from '../../protocol/key-range.ts'
 import { parseSegmentName, scopedName, segmentIdOfName, streamOfSegment } from '../../protocol/names.ts'
 import { GroupState } from '../../protocol/reader-group/group-state.ts'
 import { UUID_ZERO } from '../../protocol/uuid.ts'
@@ -20,6 +20,7 @@ import type { ScopeTable } from '../../controller/stream/streams.ts'
 import type { CopyContext } from '../copying/copier.ts'
 import type { GroupCopies } from '../groups/group-copies.ts'
 import { fetchGroup, type Group, listGroups, type Part, partOf, withPart } from '../groups/groups.ts'
+import { partBefore } from '../groups/outdated.ts'
 import type { MirrorParts } from '../../controller/mirroring.ts'
 import type { Results } from '../../protocol/admin/mirror-progress.ts'
 import { afterSteps } from '../groups/processed.ts'
@@ -197,27 +198,23 @@ class GroupRestore {
   async #withinBackup(state: GroupState): Promise<Part> {
     const { record, signal } = this.#context
     const metadata = this.#metadata
-    const part = partOf(state, [metadata.stream])
-    const isKept = ([segment]: readonly [string, unknown]): boolean =>
-      parseSegmentName(segment).epoch <= currentEpoch(record)
-    const offsets = [...part.unassigned].filter(isKept)
-    const ranges = new Map([...part.ranges].filter(isKept))
-    const known = await metadata.rangesOf([...ranges.keys()].map(segmentIdOfName), { signal })
-    const unread = [
-      ...[...ranges].map(([segment, range]) => known.get(segmentIdOfName(segment)) ?? range),
-      ...partOf(state, this.#linked.earlier).ranges.values(),
-    ]
-    const isBounded = state.config.endingStreamCuts.get(metadata.stream) !== undefined
-    for (const { name, low, high } of isBounded ? [] : await metadata.current({ signal }))
-      if (!unread.some((range) => shareKeys(range, { low, high }))) {
-        offsets.push([name, Infinity])
-        ranges.set(name, { low, high })
-      }
-    const clamped = await mapInParallel(offsets, CALL_CONCURRENCY, async ([segment, offset]) => {
-      // A missing segment was truncated before the backup.
+    const epoch = currentEpoch(record)
+    const named = [...partOf(state, [metadata.stream]).ranges.keys()].filter(
+      (segment) => parseSegmentName(segment).epoch <= epoch,
+    )
+    const known = await metadata.rangesOf(named.map(segmentIdOfName), { signal })
+    const last = new Map(
+      (await metadata.current({ signal })).map(({ name, low, high }) => [name, { low, high }]),
+    )
+    const all = [...new Set([...named, ...last.keys()])]
+    const segments = await mapInParallel(all, CALL_CONCURRENCY, async (segment) => {
       const found = await unlessMissing(this.#parts.segments.segmentState(segment, { signal }))
-      return [segment, Math.min(offset, found?.writeOffset ?? offset)] as const
+      const range = last.get(segment) ?? known.get(segmentIdOfName(segment))
+      return [segment, { range, end: found?.writeOffset, isLast: last.has(segment) }] as const
     })
-    return { unassigned: new Map(clamped), future: new Map([...part.future].filter(isKept)), ranges }
+    return partBefore({ epoch, segments: new Map(segments) }, state, {
+      own: metadata.stream,
+      earlier: this.#linked.earlier,
+    })
   }
 }
