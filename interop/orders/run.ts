@@ -81,7 +81,7 @@ function stepsOf(eu: Site, us: Site, backups: string): Record<string, () => Prom
     console.log(`${delayed.filter((order) => !sent.has(order)).length} delayed jobs move`)
     await follow(site, 'millrace mirror promote shop/orders', ALL)
     await continueAt(site)
-    await clients.place(delayed)
+    await clients.place(delayed, DELAYED)
     await clients.write()
     assert.deepEqual(await clients.check(), before)
   }
