@@ -1,5 +1,6 @@
 /** What moves with the writers besides the feeds: the outputs of `process()` and `windows()`, relays, idempotency keys and a shared state. */
 import { fail, rejects } from 'node:assert/strict'
+import { isMillraceError } from '../../../client/errors.ts'
 import type { SimRandom } from '../../../testing/sim/sim-random.ts'
 import { valuesOf } from '../../harness/values.ts'
 import { withSlowMirror } from '../../mirrors/slow-mirror.ts'
@@ -112,7 +113,7 @@ export async function promoteResults(
   const process = run.work.get('process')
   if (process === undefined) return
   const { name, progress } = process
-  await followAdvice(run, process)
+  await followAdvice(run, process, { mayBeUncopied: force })
   const outputs = await primary.read(`${name}-out`, 'stream')
   if (force) {
     // Every input that has lost its output is due again, and the others may repeat.
@@ -129,8 +130,16 @@ export async function promoteResults(
   run.count('process() moves to another site')
 }
 
-/** After a promotion or a stream restore, `process()` must refuse, and say how to continue. */
-export async function followAdvice(run: Run, { name, feed, promotions }: Work): Promise<void> {
+/**
+ * After a promotion or a stream restore, `process()` must refuse, and say how to continue. With `mayBeUncopied`, an outage may have
+ * preceded the first copy of the group.
+ */
+export async function followAdvice(
+  run: Run,
+  { name, feed, promotions }: Work,
+  { mayBeUncopied = false }: { mayBeUncopied?: boolean } = {},
+): Promise<void> {
+  let isUncopied = false
   const { primary } = run
   const group = primary.stream(feed.name).group(name)
   const table = primary.store.table<number>(scoped(`${name}-counts-${promotions}`))
@@ -142,9 +151,13 @@ export async function followAdvice(run: Run, { name, feed, promotions }: Work): 
         until: 'tail',
       }),
     ),
-    { code: 'conflict', message: /group\.reset\(await group\.checkpoint\(\)\)/ },
+    (error) => {
+      if (!isMillraceError(error) || error.code !== 'conflict') return false
+      isUncopied = mayBeUncopied && error.message.includes("'head' skips no event")
+      return isUncopied || error.message.includes('group.reset(await group.checkpoint())')
+    },
   )
-  await run.retry(async () => group.reset(await group.checkpoint()))
+  await run.retry(async () => group.reset(isUncopied ? 'head' : await group.checkpoint()))
   // Until a run has begun, the reset would also count as the choice after the next restore.
   const enough = new Error('enough')
   const next = primary.store.table<number>(scoped(`${name}-counts-${run.promotions}`))
