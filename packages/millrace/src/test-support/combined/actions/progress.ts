@@ -58,7 +58,12 @@ export async function mirrorResults(run: Run): Promise<string[]> {
   const follow = async (stream: string): Promise<void> => {
     const mirror = secondary.mirror(stream)
     await run.eventually(async () => {
-      await run.retry(() => mirror.create({ from: primary.name }))
+      await run
+        .retry(() => mirror.create({ from: primary.name }))
+        .catch(async (error: unknown) => {
+          // A source that was fenced before it knew the other site has no name for it.
+          if ((await mirror.status())[0]?.state !== 'stopped') throw error
+        })
       await world.sleep(2500)
       const [status] = await mirror.status()
       // One of the sites was restored.
