@@ -18,6 +18,11 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     symptom: /lost: the topic|are lost: .*#kafka\.log/,
     edits: [['mirrors/topics.ts', 'if (isCompacted(topic.configs)) {', '{']],
   },
+  'a mirror that loads ignores the snapshots after the named one': {
+    seed: 1799170504020,
+    symptom: /stuck: the last obstacles/,
+    edits: [['broker/partition/order-log.ts', 'log.isCopy && part < 0', 'false']],
+  },
   "a promotion repeats the former source's deletions": {
     seed: 1012,
     symptom: /lost: the stream/,
