@@ -106,16 +106,18 @@ export class WindowsAccount {
   /** Takes a whole read of the output, and the records of the input whose windows have ended. */
   problemWith(results: readonly Result[], due: readonly number[]): string | undefined {
     const taken = this.check(results)
+    const resets = results.flatMap((result, at) =>
+      result.kind === 'reset' ? [{ ...result, lastEnd: lastEndOf(results.slice(0, at)) }] : [],
+    )
     // After a reset, the application skips the windows up to its last result. Only a seal closes those before their grace.
     const isSkipped = (id: number): boolean =>
-      results.some(
-        (result, at) =>
-          result.kind === 'reset' &&
-          this.#endOf(id) <= lastEndOf(results.slice(0, at)) &&
-          ((this.mayBePartial && !this.#isInTime(id)) ||
-            this.#deletedAtFormerSites.has(id) ||
-            (result.wasSealed && id > result.lastId)),
-      )
+      resets.some(({ lastEnd, lastId, wasSealed }) => {
+        const wasDeleted = this.#deletedAtFormerSites.has(id)
+        const hasWindow = !Number.isNaN(this.timeOf(id)) && !this.#isFuture(id)
+        if (!hasWindow) return wasDeleted && this.#terms.startMs + this.recordOf(id).sentMs < lastEnd
+        if (this.#endOf(id) > lastEnd) return false
+        return wasDeleted || (this.mayBePartial && !this.#isInTime(id)) || (wasSealed && id > lastId)
+      })
     const missing = due.filter((id) => !taken.has(id) && !isSkipped(id))
     return missing.length === 0
       ? undefined
