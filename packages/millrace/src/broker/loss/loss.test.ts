@@ -339,9 +339,9 @@ test(
 )
 
 test('lost chunks: after any loss, both kinds of reader get no wrong record, and all that are far from it', async () => {
-  for (const seed of range(1, sized(3, 100)))
+  for (const seed of range(1, sized(4, 100)))
     await scene(
-      seed % 3 === 0 ? {} : TOPIC,
+      seed % 3 === 0 ? STREAM : TOPIC,
       async (own) => {
         const { random } = own.world
         const numbers = [1, 1]
