@@ -53,11 +53,13 @@ slowTest(
     }
     let record = newStream({ settings, firstNumber: 7, nowMs: 0 })
     let stored = await records.put(key, record, undefined)
+    let intermediateEpochs = 0
 
     async function change(event: StreamEvent): Promise<void> {
       const changed = await records.ask(key, record, (known) => changeStream(known, event))
       if ('refused' in changed) throw new Error(changed.refused.reason)
       ;({ record } = changed)
+      if (record.nextScale !== undefined) intermediateEpochs += event.kind === 'roll' ? 2 : 1
       while (hasWork(record)) {
         for (const work of (await records.ask(key, record, workOf)).flat())
           if (work.kind === 'remove-pages') {
@@ -95,7 +97,7 @@ slowTest(
     for (const part of ['bytes', 'pages', 'extra'] as const)
       ok(largest(100, DAYS, part) < 1.2 * largest(0, 100, part), `The record has more and more ${part}`)
     strictEqual(firstNumber(record), 7)
-    strictEqual(currentEpoch(record), DAYS * (SCALES + 2))
+    strictEqual(currentEpoch(record), DAYS * (SCALES + 2) + intermediateEpochs)
   },
 )
 
