@@ -10,6 +10,8 @@ import { playRace, type RaceName, RACES } from './races.ts'
 const OPTIONS = { command: 'npm run sim -- cluster' }
 /** Seeds to try before a planted bug counts as undetected. */
 const SEEDS_MAX = 100
+/** The race 'stale sweep' occurs in about one seed of four. */
+const RACE_SEEDS = 20
 
 test('simulation: a cluster under faults loses nothing, recovers by itself, and leaves nothing behind', async () => {
   const totals = new Map<string, number>()
@@ -29,7 +31,7 @@ slowTest('simulation: the cluster scenario is deterministic', async () => {
 
 for (const race of Object.keys(RACES) as RaceName[])
   slowTest(`simulation: a cluster survives the race '${race}'`, async () => {
-    for (let seed = 0; seed < 3; seed++) await simulate(seed, (world) => playRace(world, race))
+    for (let seed = 0; seed < RACE_SEEDS; seed++) await simulate(seed, (world) => playRace(world, race))
   })
 
 for (const [name, { race, symptom, planted, replace }] of Object.entries(CLUSTER_BUGS))
@@ -38,7 +40,7 @@ for (const [name, { race, symptom, planted, replace }] of Object.entries(CLUSTER
       race === undefined ? playClustered(world, planted) : playRace(world, race, planted)
     const remove = replace?.()
     try {
-      for (let seed = 0; seed < (race === undefined ? SEEDS_MAX : 3); seed++) {
+      for (let seed = 0; seed < (race === undefined ? SEEDS_MAX : RACE_SEEDS); seed++) {
         const failure = await simulate(seed, play).then(() => '', String)
         if (symptom.test(failure)) return
       }
