@@ -26,7 +26,8 @@ const OPTIONS = {
   watch: { type: 'boolean' },
   coverage: { type: 'boolean' },
 } as const
-const FILES_PER_PROCESS = 50
+/** At the full size, a process that runs many files grows to 10 GB. */
+const FILES_PER_PROCESS = process.env['TEST_SIZE'] === 'full' ? 1 : 50
 /** Tests that use the real process, its heap or its network, or that have hooks for the whole file. */
 const NEEDS_OWN_PROCESS =
   /'node:(child_process|diagnostics_channel|http2?|https|net|tls|v8|vm)'|\bprocess\.\w|(?<![.\w])mock\.|\.mock\.timers|^(before|after)\w*\(/m
