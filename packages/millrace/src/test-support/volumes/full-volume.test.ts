@@ -358,7 +358,7 @@ slowTest(
   async () => {
     for (const [segments, status] of [
       [10, 'committed'],
-      [1000, 'committing'],
+      [500, 'committing'],
     ] as const)
       await simulate(`roll ${segments}`, async (world) => {
         const node = world.node('server')
@@ -367,9 +367,10 @@ slowTest(
         await orders.create({ scaling: { segments } })
         const transaction = await orders.transaction()
         await transaction.write('late')
-        await orders.scale(segments + 1)
+        // A plain split needs no intermediate epoch, whose segments would take more space.
+        await orders.scale(2 * segments)
         const other = streamOf(store, 'other')
-        // The truncation must free the space for 2,001 segments, and for the log's next files.
+        // The truncation must free the space for 1,500 segments, and for the log's next files.
         for (let i = 0; i < 300; i++) await other.write('x'.repeat(50_000))
         node.disk.capacityBytes = node.disk.usedBytes
         await fillCompletely(world, other)

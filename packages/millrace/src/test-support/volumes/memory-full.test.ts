@@ -471,13 +471,14 @@ slowTest(
       const store = connect(host)
       const controller = connectLocalController(host, CONTROLLER)
       const orders = store.stream<string>('greedy/orders', { key: null })
-      await orders.create({ scaling: { segments: 50 } })
+      await orders.create({ scaling: { segments: 36 } })
       const open: Transaction<string>[] = []
       for (let number = 0; number < 8; number++) {
         const transaction = await orders.transaction()
         await transaction.write(`${number}`)
         open.push(transaction)
-        await orders.scale(51 + number)
+        // Plain splits and merges need no intermediate epoch, whose segments would take more memory.
+        await orders.scale(number % 2 === 0 ? 72 : 36)
       }
       const committing = open.map((transaction) => transaction.commit())
       const committed = Promise.allSettled(committing)
