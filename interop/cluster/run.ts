@@ -94,7 +94,7 @@ async function run(storageKind: keyof typeof SHORT, directory: string): Promise<
   })
   try {
     const where = { controller: cluster.uri, scope: SCOPE, stream: STREAM }
-    const loads = startLoads({ ...where, directory, seed, elastic: true, paced: true })
+    const loads = startLoads({ ...where, directory, seed, elastic: true, paced: true, mayRemoveReader: true })
     const untilAcked = (): Promise<void> =>
       forAll(loads, 'has an event acknowledged', (load) => load.nextAck())
     const untilServing = async (nodes: readonly Node[]): Promise<Node> => {

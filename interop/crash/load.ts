@@ -14,6 +14,8 @@ export interface Load extends AsyncDisposable {
   readonly name: string
   /** Path of its lists, which are complete when `finish` has resolved. */
   readonly log: string
+  /** Whether its reader may get events again. */
+  readonly mayRepeat?: boolean
   /** Events acknowledged so far. */
   readonly acked: number
   /** Resolves at the next acknowledgement. Rejects if the program ends first. */
@@ -40,6 +42,8 @@ export interface LoadOptions {
   readonly slow?: boolean
   /** With `paced`: how long the Java program waits for its reader at the end. Default: no limit. */
   readonly readerSecondsMax?: number | undefined
+  /** Whether a living node may miss our reader for so long that it removes it. The reader rejoins at its saved position. */
+  readonly mayRemoveReader?: boolean
 }
 
 /** Starts a program with the Java client and one with ours. */
@@ -50,6 +54,7 @@ export function startLoads(options: LoadOptions): Load[] {
     const args = [program, ...argumentsOf(options, log)]
     return new Child({ name: 'acked.ts', command: process.execPath, args, onLine })
   })
+  typescript.mayRepeat = options.mayRemoveReader === true
   java.onPace = (line) => typescript.tell(line)
   return [java, typescript]
 }
@@ -73,6 +78,7 @@ class ProgramLoad implements Load {
   readonly name: string
   readonly log: string
   acked = 0
+  mayRepeat = false
   onPace: (line: 'behind' | 'level') => void = () => undefined
   #isBehind = false
   readonly #child: Child
@@ -148,11 +154,13 @@ export function linesOf(path: string): string[] {
 }
 
 /** The reader that ran through the faults has got each acknowledged event of its program once, and in the order of its key. */
-export function checkReader({ name, log }: Pick<Load, 'name' | 'log'>): void {
+export function checkReader({ name, log, mayRepeat }: Pick<Load, 'name' | 'log' | 'mayRepeat'>): void {
   const read = linesOf(`${log}.read`)
-  assertInOrder(read.map(parseName))
   const got = new Set(read)
+  // Both the first and the last deliveries must be in order.
+  const lists = mayRepeat ? [[...got], [...new Set(read.toReversed())].toReversed()] : [read]
+  for (const list of lists) assertInOrder(list.map(parseName))
   const missed = linesOf(log).find((event) => !got.has(event))
   if (missed !== undefined) throw new Error(`The reader of ${name} has missed '${missed}'`)
-  console.log(`${name}: its reader got ${read.length} events, once and in order`)
+  console.log(`${name}: its reader got ${got.size} events in order, and repeated ${read.length - got.size}`)
 }

@@ -299,6 +299,25 @@ test(
 )
 
 test(
+  'reader watch: removes a lone reader that cannot reconnect for 10 s, which then repeats its unsaved events',
+  groupHarness(1, async ({ orders, world, ordersOf }) => {
+    await orders.writeAll(numbered(0, 4))
+    const reading = run(ordersOf('lone').group('billing').reader())
+    await world.sleep(6000)
+    await orders.writeAll(numbered(4, 8))
+    await world.sleep(100)
+    world.network.breakConnections('lone')
+    await world.sleep(0.3)
+    world.network.partition(['lone'], ['server'])
+    await world.sleep(10_000)
+    world.network.heal()
+    await world.sleep(20_000)
+    deepStrictEqual(reading.seen, [...idRange(0, 8), ...idRange(4, 8)])
+    await reading.stop()
+  }),
+)
+
+test(
   'reader watch: removes a reader of a live process that failed to leave its group on close',
   groupHarness(1, async ({ orders, world, client, ordersOf, stateOf }) => {
     await orders.writeAll(numbered(0, 4))
