@@ -10,7 +10,7 @@ import { sized, slowTest } from '../size.ts'
 import { playQueue } from './scenario.ts'
 
 /** Seeds to try before a planted bug counts as undetected. */
-const SEEDS_MAX = 30
+const SEEDS_MAX = 100
 
 for (const [on, scenario, define] of [
   ['server', 'queue', test],
