@@ -117,7 +117,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     edits: [['mirrors/groups/group-copies.ts', '{ ...group.results, install }', '{ outputs: [], install }']],
   },
   'a step does not list its transactions': {
-    seed: 22,
+    seed: 37,
     symptom: /torn: /,
     edits: [['client/process/commit.ts', 'skipped, transactions })', 'skipped, transactions: [] })']],
   },
