@@ -208,7 +208,9 @@ async function visitQueue(run: Run, own: Work, random: SimRandom, limit: number)
     )
     if (info.lost < gone.length)
       return `uncounted: ${name} has lost ${feed.list(gone)}, and counts ${info.lost}`
-    return info.active + info.delayed + info.failed > delayed.length
+    // A tombstone is not delivered, but it waits and holds retention until a poll passes it.
+    const waiting = delayed.length === 0 ? info.waiting : 0
+    return waiting + info.active + info.delayed + info.failed > delayed.length
       ? `stuck: ${name} stays at ${JSON.stringify(info)}`
       : undefined
   }
