@@ -122,13 +122,7 @@ export interface ComparisonRecord {
 }
 
 export type ResultRecord =
-  | SessionRecord
-  | LimitsRecord
-  | RunRecord
-  | FigureRecord
-  | FailureRecord
-  | BarRecord
-  | ComparisonRecord
+  SessionRecord | LimitsRecord | RunRecord | FigureRecord | FailureRecord | BarRecord | ComparisonRecord
 
 /** Records a figure. Of several measurements, the median counts. */
 export type Figure = (

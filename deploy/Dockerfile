@@ -1,7 +1,7 @@
 # A server in a container, built from this checkout:  docker build -f deploy/Dockerfile -t millrace .
 #   docker run --read-only -v millrace:/data -p 127.0.0.1:9090:9090 -p 127.0.0.1:12345:12345 \
 #     -p 127.0.0.1:9092:9092 -e MILLRACE_ADVERTISE=127.0.0.1 millrace
-FROM node:24-slim AS build
+FROM node:26-slim AS build
 WORKDIR /checkout
 COPY . .
 RUN npm ci --ignore-scripts && node scripts/build.ts && npm pack --pack-destination / ./dist/package ./dist/optional/*
@@ -9,7 +9,7 @@ WORKDIR /app
 # The image has all optional packages, such as @millrace/postgres.
 RUN npm install --ignore-scripts --omit=dev --no-audit --no-fund /millrace-*.tgz
 
-FROM node:24-slim
+FROM node:26-slim
 COPY --from=build /app /app
 # A new volume inherits the owner of this directory.
 RUN mkdir /data && chown node:node /data

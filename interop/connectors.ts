@@ -31,7 +31,7 @@ function onAllVersions(suites: readonly string[], ...args: string[]): boolean {
 
 /** Builds the tests, which downloads all versions of the engines into Maven's local repository. */
 export async function needEngines(): Promise<void> {
-  needMaven(17)
+  needMaven()
   if (!onAllVersions(SUITES, '--quiet', '-DskipTests', 'package'))
     throw new Error('Maven could not build connectors/')
 }
@@ -42,7 +42,7 @@ function main(args: readonly string[]): number {
     console.error(`Usage: npm run test:connectors [-- ${SUITES.join('|')} ...] [--smoke]`)
     return 2
   }
-  needMaven(17)
+  needMaven()
   const suites = names.length > 0 ? names : SUITES
   // Only the phase `package` makes the shaded jars.
   const passed = args.includes('--smoke')

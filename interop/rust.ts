@@ -12,7 +12,7 @@ const BUILD_MS_MAX = 3_600_000
 export async function needRust(): Promise<void> {
   if (spawnSync('cargo', ['--version'], { stdio: 'ignore' }).status !== 0) {
     console.error(
-      'cargo: not found on the PATH. Rust 1.88 or newer is needed, for example from https://rustup.rs.',
+      'cargo: not found on the PATH. Rust 1.100 or newer is needed, for example from https://rustup.rs.',
     )
     process.exit(2)
   }

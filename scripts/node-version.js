@@ -5,6 +5,6 @@ const isBelow = (version, minimum) => version.localeCompare(minimum, 'en', { num
 // On these versions, npm leaves out the binaries of the bundler and the linter.
 const lacksBinaries = isBelow(installer, installer.startsWith('20.') ? '20.19' : '22.12')
 
-if (isBelow(scripts, '24') || lacksBinaries)
-  console.error(`Node ${installer} is too old for this checkout. Install Node 24, and run npm ci again.`)
+if (isBelow(scripts, '26') || lacksBinaries)
+  console.error(`Node ${installer} is too old for this checkout. Install Node 26, and run npm ci again.`)
 else if (scripts !== installer) console.log(`The npm scripts of this checkout use their own Node ${scripts}.`)

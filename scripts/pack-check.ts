@@ -20,10 +20,10 @@ import { commonVersion } from './release/versions.ts'
 
 const ROOT = join(import.meta.dirname, '..')
 
-/** An unsupported version, the oldest supported one that npm has for the platform, and the later LTS lines. */
+/** An unsupported version, the oldest supported one that npm has for the platform, and the newest. */
 const NODES: Readonly<Record<string, readonly string[]>> = {
-  'linux-x64': ['20.19.6', '22.15.0', '24.21.0', '26.10.0'],
-  'linux-arm64': ['20.19.6', '22.18.0', '24.21.0', '26.10.0'],
+  'linux-x64': ['20.19.6', '26.0.0', '26.15.1'],
+  'linux-arm64': ['20.19.6', '26.0.0', '26.15.1'],
 }
 
 /** The oldest version of TypeScript that must accept our types. The newest is that of this workspace. */
@@ -181,11 +181,7 @@ async function runOn(node: string, directory: string): Promise<void> {
   if (version.startsWith('v20.')) {
     const program = `import('millrace').then(({ open }) => open('./data')).catch(({ message }) => console.log(message))`
     const message = run(node, ['--eval', program], { cwd: directory }).trim()
-    expect(
-      message,
-      `Millrace needs Node 22.15 or newer; this is ${version}`,
-      'answer of a Node that is too old',
-    )
+    expect(message, `Millrace needs Node 26 or newer; this is ${version}`, 'answer of a Node that is too old')
     return console.log(`ok   Node ${version} is refused with a clear error`)
   }
   checkImports(node, directory)

@@ -29,7 +29,7 @@ async function runLoad(stream: Stream<Buffer>): Promise<number> {
   const writer = stream.writer()
   let loaded = false
   let owed = 0
-  for (let last = performance.now(); !stopping.signal.aborted; ) {
+  for (let last = performance.now(); !stopping.signal.aborted;) {
     await setTimeout(TICK_MS)
     const now = performance.now()
     owed += (now - last) * LOAD_PER_MS

@@ -41,7 +41,7 @@ export async function runTicks(
   const ack = createHistogram()
   const inFlight = new Set<Promise<void>>()
   let beganMs = 0
-  for (let nextMs = performance.now(); nextMs < phases.endMs; ) {
+  for (let nextMs = performance.now(); nextMs < phases.endMs;) {
     const dueMs = nextMs
     const counts = phases.measuring(dueMs)
     if (counts) beganMs ||= dueMs

@@ -3,17 +3,7 @@ import { EVENT_BYTES_MIN } from './events.ts'
 import type { Part } from '../options.ts'
 
 export type WorkloadName =
-  | 'P1'
-  | 'P2'
-  | 'P3'
-  | 'P4'
-  | 'P5'
-  | 'P5-1MiB'
-  | 'P6'
-  | 'P8'
-  | 'P10'
-  | 'P10x10'
-  | 'small-writes'
+  'P1' | 'P2' | 'P3' | 'P4' | 'P5' | 'P5-1MiB' | 'P6' | 'P8' | 'P10' | 'P10x10' | 'small-writes'
 
 export interface Workload {
   readonly eventBytes: number

@@ -47,7 +47,7 @@ export const BODIES: Readonly<Record<'random' | 'json', () => Buffer>> = {
 export async function medianMsOf(seconds: number, write: () => Promise<unknown>): Promise<number> {
   const run = async (ms: number): Promise<number> => {
     const times: number[] = []
-    for (const endMs = performance.now() + ms; performance.now() < endMs; ) {
+    for (const endMs = performance.now() + ms; performance.now() < endMs;) {
       const startMs = performance.now()
       await write()
       times.push(performance.now() - startMs)

@@ -182,11 +182,9 @@ test('bookkeeper: opening names the cause of a failure, and its remedy', async (
   const layout = Buffer.from('2\norg.apache.bookkeeper.meta.FlatLedgerManagerFactory:1')
   await zooKeeper.write({ create: '/flat' }, { create: '/flat/LAYOUT', data: layout })
   const other = makeAuthority('Another', days(-1, 1))
+  const [unusedPort] = await freePorts(1)
   await Promise.all([
-    refuses(
-      { url: `zk://127.0.0.1:${(await freePorts(1))[0]}/ledgers` },
-      /ECONNREFUSED.*that the server is running/,
-    ),
+    refuses({ url: `zk://127.0.0.1:${unusedPort}/ledgers` }, /ECONNREFUSED.*that the server is running/),
     refuses({ url: `zk://${servers.bookies[0]!.address}/ledgers` }, /the clientPort of a working ZooKeeper/),
     refuses(withRoot('/missing'), /no \/missing\/LAYOUT.*metadataServiceUri/),
     refuses(withRoot('/flat'), /FlatLedgerManagerFactory; use .*HierarchicalLedgerManagerFactory/),

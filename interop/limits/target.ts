@@ -136,7 +136,7 @@ async function startBystander(target: Omit<Target, 'step'>): Promise<Bystander> 
       const value = `"kafka ${++rounds}"`
       succeeded(await client.produce('events', [value]))
       // The reply of a stream has no offset, so the bystander reads on until its record arrives.
-      for (let isFound = false; !isFound; ) {
+      for (let isFound = false; !isFound;) {
         const { records } = succeeded(await client.fetch('events', nextOffset, { maxWaitMs: 1000 }))
         nextOffset = (records.at(-1)?.offset ?? nextOffset - 1) + 1
         isFound = records.some((record) => record.value === value)

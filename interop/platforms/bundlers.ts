@@ -120,7 +120,7 @@ const project = join(root, 'project')
 await installPacked(project, BUNDLERS)
 mkdirSync(join(project, 'app'))
 for (const [name, text] of Object.entries(FILES)) writeFileSync(join(project, name), text)
-esbuild(join(import.meta.dirname, 'features.ts'), '--target=node22', '--outfile=features.js')
+esbuild(join(import.meta.dirname, 'features.ts'), '--target=node26', '--outfile=features.js')
 
 const served = { data: join(root, 'served'), controller: '' }
 await using _server = new Child({

@@ -16,6 +16,9 @@ const { values, positionals } = parseArgs({ options: { wine: { type: 'boolean' }
 const windows = values.wine ? await needWine() : undefined
 const root = mkdtempSync(join(tmpdir(), 'millrace-platform-'))
 const project = join(root, 'project')
+/** Only Node 22 runs on Wine 8, and Millrace would refuse it. Its calls of the operating system are what the cases test. */
+const CLAIM_NODE_26 =
+  "--import=data:text/javascript,Object.defineProperty(process.versions,'node',{value:'26.0.0'})"
 // Wine's directory has a link to `/`. Inside the checkout, the compiler would follow it.
 const env = {
   ...process.env,
@@ -23,6 +26,7 @@ const env = {
   WINEDEBUG: '-all',
   LC_ALL: 'C.UTF-8',
   NODE_NO_WARNINGS: '1',
+  ...(windows && { NODE_OPTIONS: CLAIM_NODE_26 }),
 }
 let runs = 0
 

@@ -50,7 +50,7 @@ async function add(registry: Registry, schema: Schema): Promise<number | 'incomp
 
 async function listGroups(registry: Registry): Promise<string[]> {
   const names: string[] = []
-  for (let after = ''; ; ) {
+  for (let after = ''; ;) {
     const { body } = await registry.call<{ groups: object; continuationToken: string }>(
       'GET',
       `?limit=5${after}`,

@@ -21,7 +21,7 @@ await service.create(store)
 await Promise.all([service.work(store, new AbortController().signal), placeOrders()])
 
 async function placeOrders(): Promise<never> {
-  for (let placed = 0; ; ) {
+  for (let placed = 0; ;) {
     for (let nth = 0; nth < ORDERS_PER_CHECK; nth++, await sleep(PAUSE_MS))
       await service.place(store, `order-${placed++}`, nth === 0 ? { delayMs: 5000 } : {})
     const repeatedInvoices = await eventually(() => service.check(store), PATIENCE)

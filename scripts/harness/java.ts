@@ -32,12 +32,10 @@ export async function buildJava(project: string): Promise<void> {
 }
 
 /** Exits with status 2 if Java or Maven is missing. */
-export function needMaven(jdk = 11): void {
+export function needMaven(): void {
   const missing = missingPrograms()
   if (missing.length > 0) {
-    console.error(
-      `${missing.join(' and ')}: not found on the PATH. A JDK of ${jdk} or newer and Maven are needed.`,
-    )
+    console.error(`${missing.join(' and ')}: not found on the PATH. JDK 25 and Maven 3.10 are needed.`)
     process.exit(2)
   }
 }

@@ -90,8 +90,14 @@ export function findOnPath(...names: readonly string[]): string | undefined {
   return names.map((name) => find(name, directories)).find((path) => path !== undefined)
 }
 
+/** A directory has a `.python-version` if one of its libraries has no build for the newest Python. */
+function pythonOf(project: string): string {
+  const file = join(project, '.python-version')
+  return `python${existsSync(file) ? readFileSync(file, 'utf8').trim() : '3.15'}`
+}
+
 /** Installs the `requirements.txt` of a directory into its `target/venv`, unless that is up to date. */
-export function needPythonPackages(project: string, python = 'python3'): Promise<void> {
+export function needPythonPackages(project: string, python: string = pythonOf(project)): Promise<void> {
   return installOnce(project, 'requirements.txt', 'target/venv', async () => {
     await run(python, ['-m', 'venv', 'target/venv'], project)
     const pip = ['-m', 'pip', 'install', '-q', '--only-binary', ':all:', '-r', 'requirements.txt']

@@ -13,7 +13,7 @@ const TOOLS = {
   vitest: '5.1.2',
   jest: '30.5.2',
   bun: '1.5.0',
-  deno: '2.9.6',
+  deno: '2.9.10',
 }
 
 const MILLRACE = 'node_modules/millrace/bin/millrace.js'

@@ -25,7 +25,7 @@ async function buildRelease({ image, tag }: { image?: string; tag?: string }): P
     throw new Error(
       `The tag ${tag} must match the version, ${version}, and the first section of CHANGELOG.md. Create it with npm run release:tag`,
     )
-  needMaven(17)
+  needMaven()
   rmSync(RELEASE, { recursive: true, force: true })
   mkdirSync(RELEASE, { recursive: true })
   await packChart(version, image)

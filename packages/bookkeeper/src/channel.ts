@@ -144,7 +144,7 @@ export class Channel<Answer> {
   }
 
   #receive(chunk: Buffer): void {
-    for (let at = 0; at < chunk.length && this.failure === undefined; ) {
+    for (let at = 0; at < chunk.length && this.failure === undefined;) {
       const copied = chunk.copy(this.#target, this.#filled, at)
       at += copied
       this.#filled += copied

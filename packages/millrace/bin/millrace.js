@@ -1,10 +1,7 @@
 #!/usr/bin/env node
 // Plain JavaScript on purpose: an old Node must reach the sentence below instead of a syntax error.
-const [major, minor] = process.versions.node.split('.').map(Number)
-if (major < 22 || (major === 22 && minor < 15)) {
-  process.stderr.write(
-    `Millrace needs Node 22.15 or newer; this is ${process.version} (${process.execPath})\n`,
-  )
+if (Number.parseInt(process.versions.node, 10) < 26) {
+  process.stderr.write(`Millrace needs Node 26 or newer; this is ${process.version} (${process.execPath})\n`)
   process.exitCode = 1
 } else {
   // Log writes, reads and zero-filling share libuv's pool; it is sized before its first use.

@@ -110,14 +110,13 @@ export interface OpenStore extends Store {
 }
 
 /** Matches `engines` in package.json, which npm only warns about. */
-const NODE_OLDEST = [22, 15] as const
+const NODE_OLDEST = 26
 
 function checkNode(): void {
-  const [major = 0, minor = 0] = process.versions.node.split('.').map(Number)
-  if (major > NODE_OLDEST[0] || (major === NODE_OLDEST[0] && minor >= NODE_OLDEST[1])) return
+  if (Number.parseInt(process.versions.node, 10) >= NODE_OLDEST) return
   throw new MillraceError(
     'unsupported',
-    `Millrace needs Node ${NODE_OLDEST.join('.')} or newer; this is ${process.version}`,
+    `Millrace needs Node ${NODE_OLDEST} or newer; this is ${process.version}`,
   )
 }
 
@@ -136,7 +135,7 @@ const MEMORY_BYTES = 64 * 1024 * 1024
  * @param path The data directory, absolute or relative to the working directory.
  * @throws `locked` if another process owns the directory and cannot be joined.
  * @throws `data-loss` if the store is too corrupt to open.
- * @throws `unsupported` if a newer version wrote the store, Node is older than 22.15, or `listen` is used on Bun or Deno.
+ * @throws `unsupported` if a newer version wrote the store, Node is older than 26, or `listen` is used on Bun or Deno.
  * @throws `unsupported` if `report` needs a package that is not installed.
  * @throws `disk-full` or `unavailable` if the directory or a port cannot be used.
  * @throws `invalid-argument` for an invalid path or option.

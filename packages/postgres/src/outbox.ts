@@ -100,7 +100,7 @@ export async function relayOutbox(outbox: Outbox, options: IngestOptions = {}): 
     for (const row of rows) step.write(stream, row.event!, optionsOf(row))
     return batch.cursor
   }
-  for (const wait = { signal: options.signal }; ; )
+  for (const wait = { signal: options.signal }; ;)
     try {
       return await cursors.ingest(CURSOR, next, options)
     } catch (error) {

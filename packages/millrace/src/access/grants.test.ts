@@ -1,6 +1,6 @@
 import { deepEqual, equal, rejects, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import {
   type AccessList,
   parseAccessList,
@@ -86,7 +86,7 @@ test('grants: read and write add up, and never to update', () => {
   equal(permissionOn(parseAccessList(`${ORDERS},READ;prn::*,NONE;${ORDERS},WRITE`), ORDERS), 'read')
 })
 
-test('grants: any sequence of grants and revocations leaves exactly the unrevoked grants', () => {
+test('grants: any sequence of grants and revocations leaves exactly the unrevoked grants', async () => {
   const places = ['*', 'a', 'b', 'a/x', 'a/y', 'b/x', '*/x', 'a/*', 'a/group:g']
   const resources = [
     '/',
@@ -118,7 +118,7 @@ test('grants: any sequence of grants and revocations leaves exactly the unrevoke
       )
     }
   }
-  fc.assert(fc.property(fc.array(step, { maxLength: 8 }), check), { numRuns: 2000 })
+  await fc.assert(fc.property(fc.array(step, { maxLength: 8 }), check), { numRuns: 2000 })
 })
 
 test('grants: a denial survives later grants, except one on the same resource', () => {
@@ -129,7 +129,7 @@ test('grants: a denial survives later grants, except one on the same resource', 
   equal(permissionOn(grant(list, entriesFor('shop/secret', 'read')), secret), 'update')
 })
 
-test('grants: editing a Pravega list changes no other resource and lifts no denial', () => {
+test('grants: editing a Pravega list changes no other resource and lifts no denial', async () => {
   const secret = 'prn::/scope:shop/stream:secret'
   const patterns = ['prn::*', 'prn::/scope:shop', 'prn::/scope:shop/*', ORDERS, secret]
   const entry = fc.record({
@@ -144,7 +144,7 @@ test('grants: editing a Pravega list changes no other resource and lifts no deni
     if (isBanned) equal(permissionOn(grant(list, entriesFor('shop/*', 'update')), secret), undefined)
   }
   const lists = fc.uniqueArray(entry, { selector: ({ pattern }) => pattern })
-  fc.assert(fc.property(lists, check), { numRuns: 2000 })
+  await fc.assert(fc.property(lists, check), { numRuns: 2000 })
   const written = parseAccessList('prn::/scope:shop,READ;prn::/scope:shop/*,READ_UPDATE')
   deepEqual(revoke(written, 'prn::/scope:shop/*'), written.slice(0, 1))
   deepEqual(revoke([...written, { pattern: ORDERS, permission: 'read' }], 'shop/orders'), written)

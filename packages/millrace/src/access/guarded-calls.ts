@@ -297,7 +297,7 @@ async function visiblePart(
     identity: Identity
   },
 ): Promise<object> {
-  for (let page = request; ; ) {
+  for (let page = request; ;) {
     const response = (await call(page)) as Record<string, unknown>
     const all = response[items] as readonly never[]
     const visible = all.filter((item) => {

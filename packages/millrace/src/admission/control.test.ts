@@ -495,7 +495,7 @@ test('streams: a connection with several principals stays in the share of the fi
   withControl(
     async ({ connect }) => {
       const held = []
-      for (let refusal: Error | undefined; refusal === undefined; ) {
+      for (let refusal: Error | undefined; refusal === undefined;) {
         const connection = connect()
         const [own, visitor] = [streamOf(connection), streamOf(connection)]
         refusal = own.flow.assign('ada') ?? visitor.flow.assign('visitors')

@@ -75,7 +75,7 @@ export class Aliases {
     }
     const found = this.find(name)
     if (found !== undefined) return found
-    for (let topic = await orAborted(topics.find(scope, name.topic, name.partition), signal); ; ) {
+    for (let topic = await orAborted(topics.find(scope, name.topic, name.partition), signal); ;) {
       if (id !== undefined && topic?.id !== id) throw unknownTopicId(id)
       if (topic === undefined) throw unknownTopic(`${name.topic}-${name.partition}`)
       const { alias } = topic
@@ -188,7 +188,7 @@ export class Aliases {
       partition: log.index,
       left: { id, switches: continues.earlier.length - 1 },
     }
-    for (let from = switched.carriedTo; switched.shifts === undefined; ) {
+    for (let from = switched.carriedTo; switched.shifts === undefined;) {
       const handed = (await this.#parts.callLeader('handOver', { ...old, from }, signal)) ?? {
         ends: [continues.earlier.length * UNKNOWN_END],
         producers: [],

@@ -10,9 +10,6 @@ import { saveCode } from './code-cache.ts'
  * or 4 collections in the same time.
  */
 export function tuneCollector(): void {
-  // V8 marks the whole heap when buffers have grown by 64 MB, dead ones included. It frees young buffers when they reach a multiple
-  // of this size, which is too late with the default of Node 24. Node 22 does not need the flag, and Node 26 lacks it.
-  if (process.versions.v8.startsWith('13.')) setFlagsFromString('--scavenger-max-new-space-capacity-mb=8')
   setFlagsFromString('--heap-growing-percent=300')
   setFlagsFromString('--incremental-marking-soft-trigger=50')
   setFlagsFromString('--incremental-marking-hard-trigger=90')

@@ -102,7 +102,7 @@ test(
     let count = 0
     for (const partitions of [3, 7]) {
       const growing = topic.update({ partitions }).then(() => true)
-      for (let left = 3; left > 0; ) {
+      for (let left = 3; left > 0;) {
         count += 20
         for (const n of range(count - 20, count)) await writer.push(n, { key: keyOf(n) })
         if ((await Promise.race([growing, sleep(clock, 3)])) === true) left--

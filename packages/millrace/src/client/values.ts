@@ -120,7 +120,7 @@ export function streamForm<T>(
   }
   async function prepareBatch(batch: StoredEvents, signal: AbortSignal): Promise<void> {
     const events: Buffer[] = []
-    for (const walker = new EventWalker(batch); walker.next(); )
+    for (const walker = new EventWalker(batch); walker.next();)
       if (walker.valueStart >= 0 && !walker.isTombstone)
         events.push(encodingOf(batch.data, walker, codec?.prefixHeader))
     try {

@@ -118,7 +118,7 @@ export class Containers {
   /** Runs until the signal aborts. After any other rejection the node must fence its journal. */
   async run(self: MemberId, signal: AbortSignal): Promise<never> {
     const { rosters, clock, onEvent } = this.#parts
-    for (let pauseMs = RETRY.pauseMsMin; ; ) {
+    for (let pauseMs = RETRY.pauseMsMin; ;) {
       signal.throwIfAborted()
       const own = rosters.current.owners.flatMap((owner, id) =>
         owner.member === self ? [{ ...owner, id }] : [],

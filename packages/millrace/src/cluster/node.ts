@@ -539,7 +539,7 @@ export class ClusterNode {
 
   async #serveAndRejoin(first: Tenure, peer: Address): Promise<void> {
     const { closing } = this.#opened
-    for (let tenure = first; ; ) {
+    for (let tenure = first; ;) {
       const reason = await this.#serve(tenure).catch((error: Error) => error)
       if (closing.signal.aborted || this.#draining !== undefined) return this.#stopServing(reason)
       this.#options.onEvent({ kind: 'rejoining', reason: reason.message })
@@ -600,7 +600,7 @@ export class ClusterNode {
         )
       refuseNewerCluster(format, formatMax)
     }
-    for (let told = '', endMs = untilMs; ; ) {
+    for (let told = '', endMs = untilMs; ;) {
       const errorsBefore = objects.errors
       try {
         await orAborted(selfCheck.run(), closing.signal)

@@ -21,7 +21,7 @@ type Page = { names: string[]; token: string }
 /** Reads pages until an empty one, as clients do. */
 async function pages(next: (token: string) => Promise<Page>): Promise<string[][]> {
   const all: string[][] = []
-  for (let token = ''; ; ) {
+  for (let token = ''; ;) {
     const page = await next(token)
     if (page.names.length === 0) return all
     all.push(page.names)

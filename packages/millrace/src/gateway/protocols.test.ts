@@ -84,7 +84,7 @@ test(
       strictEqual(read.opaque().toString(), 'a       \n')
 
       const offsets: number[] = []
-      for (let cookie = 0n, isEnd = false; !isEnd; ) {
+      for (let cookie = 0n, isEnd = false; !isEnd;) {
         const page = await nfs(READDIR, [directory, cookie, 0n, 200], Status.ok)
         strictEqual(words(page, ATTRIBUTE_WORDS + 5).at(-3), 1)
         offsets.push(Number(page.opaque().toString().slice(22, 38)))

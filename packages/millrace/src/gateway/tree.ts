@@ -114,7 +114,7 @@ export class Tree {
     for (const id of (await this.#source.segments(stored)).keys()) {
       const segment = await this.#segment(path, stored, id)
       if (segment === undefined) continue
-      for (let from = segment.from; from < endOf(segment); ) {
+      for (let from = segment.from; from < endOf(segment);) {
         const file = await this.#file(segment, from)
         yield file
         from += file.bytes

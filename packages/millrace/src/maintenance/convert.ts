@@ -311,7 +311,7 @@ async function archiveAll(parts: Parts): Promise<void> {
     const { archive } = store
     const totalBytes = archive?.stats().waitingBytes ?? 0
     archive?.flush()
-    for (let isDone = false; !isDone; ) {
+    for (let isDone = false; !isDone;) {
       const quarantined = store.containers.find(({ failure }) => failure !== undefined)
       if (quarantined !== undefined)
         throw new ClusterError(

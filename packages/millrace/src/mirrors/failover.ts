@@ -686,7 +686,7 @@ export class Failover implements CopierHooks {
     const { host, closing } = this.#parts
     const { replica, site } = copier
     await this.#parts.streams.requireAllowed(replica.open, replica.name.stream, 'promote')
-    for (const endMs = host.clock.monotonicMs() + SWITCH_WAIT.ms; ; ) {
+    for (const endMs = host.clock.monotonicMs() + SWITCH_WAIT.ms; ;) {
       const round = await copier.round().catch(() => {
         closing.throwIfAborted()
         const { state, reason } = copier.status()

@@ -369,7 +369,7 @@ async function* bytesOf(
   segments: SegmentCalls,
   { segment, from, to, isComputed }: Range,
 ): AsyncGenerator<Buffer> {
-  for (let offset = from; offset < to; ) {
+  for (let offset = from; offset < to;) {
     const part = { offset, bytes: Math.min(READ_BYTES, to - offset) }
     if (isComputed) {
       const { data, next } = await segments.readRecords(segment, part)

@@ -118,7 +118,7 @@ export function selectionCalls(parts: SelectionParts): Calls {
   async function earlierAt({ site, scope }: Rule, stream: string): Promise<string[]> {
     if ((await sites.connect(site)).info.kind === 'pravega') return []
     const chain: string[] = []
-    for (let next: string | undefined = stream; next !== undefined; ) {
+    for (let next: string | undefined = stream; next !== undefined;) {
       const request: StreamName = { scope, stream: next }
       const { round } = await sites.ask(site, (at, signal) => at.getMirrorRound(request, { signal }))
       if (round?.isStalled === true) break

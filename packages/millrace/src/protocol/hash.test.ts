@@ -1,7 +1,7 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { containerOf, javaHashCode, routingKeyHash } from './hash.ts'
 import { murmur3OfText } from './murmur3.ts'
 import { transactionSegmentName } from './names.ts'
@@ -67,9 +67,9 @@ interface Golden {
   readonly segments: readonly { name: string; containers: readonly number[] }[]
 }
 
-test('hash: the hash in 32-bit halves equals the hash in 64-bit numbers', () => {
+test('hash: the hash in 32-bit halves equals the hash in 64-bit numbers', async () => {
   const text = fc.string({ unit: 'binary', maxLength: 40 })
-  fc.assert(
+  await fc.assert(
     fc.property(text, fc.integer({ min: -(2 ** 31), max: 2 ** 31 - 1 }), (key, seed) => {
       const hash = murmur3OfText(key, seed)
       deepStrictEqual(

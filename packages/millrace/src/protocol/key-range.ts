@@ -108,7 +108,7 @@ export function snapped(ranges: readonly KeyRange[], exact: readonly KeyRange[])
     .filter(({ boundary }) => Number.isFinite(boundary))
     .toSorted((a, b) => a.boundary - b.boundary || Number(b.isExact) - Number(a.isExact))
   const boundaries = new Map<number, number>()
-  for (let i = 0; i < candidates.length; ) {
+  for (let i = 0; i < candidates.length;) {
     let end = i + 1
     while (end < candidates.length && candidates[end]!.boundary - candidates[i]!.boundary <= TOLERANCE) end++
     const group = candidates.slice(i, end)

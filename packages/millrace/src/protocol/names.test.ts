@@ -1,7 +1,7 @@
 import { deepStrictEqual, notStrictEqual, strictEqual, throws } from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import {
   anyNameProblem,
   epochOfTransaction,
@@ -112,7 +112,7 @@ interface Golden {
   readonly segments: readonly { name: string; primary: string; parent: string | null }[]
 }
 
-test('names: the functions on segment names accept any text', () => {
+test('names: the functions on segment names accept any text', async () => {
   const part = fc.constantFrom(
     '#transaction.',
     '#transient.',
@@ -123,7 +123,7 @@ test('names: the functions on segment names accept any text', () => {
     '.',
     '7',
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(part, { maxLength: 12 }), (parts) => {
       const name = parts.join('')
       primarySegmentName(name)
@@ -174,7 +174,7 @@ test('names: a scoped name has two parts', () => {
     throws(() => parseScopedName(text), { code: 'malformed', message: /scope\/name/ })
 })
 
-test('names: the primary name strips all parent suffixes, for any input', () => {
+test('names: the primary name strips all parent suffixes, for any input', async () => {
   const part = fc.constantFrom(
     'a/b/0',
     '.#epoch.',
@@ -185,7 +185,7 @@ test('names: the primary name strips all parent suffixes, for any input', () => 
     'f'.repeat(31),
     'x',
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(part, { maxLength: 9 }), (parts) => {
       const name = parts.join('')
       let last = name
@@ -202,15 +202,15 @@ const tricky = (...units: string[]) =>
   fc.string({ unit: fc.constantFrom(...units), minLength: 1, maxLength: 8 })
 const WRITTEN = tricky('a', '.', '-', '_').filter((name) => writtenNameProblem('stream', name) === undefined)
 
-test('names: written and stored names correspond one to one', () => {
+test('names: written and stored names correspond one to one', async () => {
   strictEqual(storedName('shop/user_events'), 'shop/user.--events')
-  fc.assert(
+  await fc.assert(
     fc.property(WRITTEN, (name) => {
       strictEqual(userNameProblem('stream', storedName(name)), undefined)
       strictEqual(writtenName(storedName(name)), name)
     }),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(tricky('a', '.', '-', '.--'), (stored) => {
       strictEqual(writtenNameProblem('stream', writtenName(stored)), undefined)
       strictEqual(storedName(writtenName(stored)), stored)
@@ -218,10 +218,10 @@ test('names: written and stored names correspond one to one', () => {
   )
 })
 
-test('names: a stored name has a prefix if its written name has', () => {
+test('names: a stored name has a prefix if its written name has', async () => {
   strictEqual(hasPrefix('user.--x', 'user.'), false)
   strictEqual(hasPrefix('_RGx', '.--'), false)
-  fc.assert(
+  await fc.assert(
     fc.property(WRITTEN, WRITTEN, (start, rest) => {
       const name = unescaped(start + rest)
       for (const prefix of [start, `${start}.`, `${start}.-`, `${start}_`].map(unescaped))

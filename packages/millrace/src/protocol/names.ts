@@ -277,7 +277,7 @@ export function primarySegmentName(name: string): string {
   const lastAt = new Map(
     [TRANSACTION, TRANSIENT].map((delimiter) => [delimiter, name.lastIndexOf(delimiter)]),
   )
-  for (let isChild = true; isChild; ) {
+  for (let isChild = true; isChild;) {
     isChild = false
     for (const delimiter of [TRANSACTION, TRANSIENT]) {
       let at = lastAt.get(delimiter)!

@@ -3,7 +3,7 @@ import { deepStrictEqual, ok, strictEqual, throws } from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { gzipSync } from 'node:zlib'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { EventPointers, parseEventPointer, showEventPointer } from './event-pointer.ts'
 import { segmentIdOfName } from './names.ts'
 import { ProtocolError } from './protocol-error.ts'
@@ -111,9 +111,9 @@ test('positions: parsing a malformed event pointer fails', () => {
     throws(() => parseEventPointer(text), { code: 'malformed' }, text)
 })
 
-test('positions: corrupt bytes either decode or throw `malformed`, never another error', () => {
+test('positions: corrupt bytes either decode or throw `malformed`, never another error', async () => {
   const edits = fc.array(fc.tuple(fc.nat(400), fc.nat(255)), { minLength: 1, maxLength: 3 })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.constantFrom(...golden.streamCuts), edits, fc.nat(600), (cut, changes, length) => {
       const bytes = Buffer.from(cut.bytes, 'hex').subarray(0, length)
       for (const [at, value] of changes) if (at < bytes.length) bytes[at] = value

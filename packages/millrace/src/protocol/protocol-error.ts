@@ -6,11 +6,7 @@
  * - `illegal-update`: the update is not valid in the reader group's current state.
  */
 export type ProtocolErrorCode =
-  | 'unknown-command'
-  | 'hello-expected'
-  | 'too-large'
-  | 'malformed'
-  | 'illegal-update'
+  'unknown-command' | 'hello-expected' | 'too-large' | 'malformed' | 'illegal-update'
 
 /** A peer or a caller violated the protocol. */
 export class ProtocolError extends Error {

@@ -1,11 +1,11 @@
 import { deepStrictEqual, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { InvalidRecordError, metadataMembers, parseRecord } from './record-json.ts'
 
 const parse = (json: string) => parseRecord(Buffer.from(json), { nowMs: 0 })
 
-test('record json: any key, headers and time survive', () => {
+test('record json: any key, headers and time survive', async () => {
   const bytes = fc.option(fc.oneof(fc.string(), fc.uint8Array()).map((one) => Buffer.from(one)))
   const name = fc
     .constantFrom('a', 'ü', '2', '1', '', '__proto__', 'constructor')
@@ -14,7 +14,7 @@ test('record json: any key, headers and time survive', () => {
     fc.tuple(name, bytes).map(([key, value]) => ({ key, value })),
     { maxLength: 3 },
   )
-  fc.assert(
+  await fc.assert(
     fc.property(bytes, headers, fc.integer({ min: -8e15, max: 8e15 }), (key, headers, timestamp) => {
       const record = { key, headers, timestamp, value: null, schemaId: undefined }
       deepStrictEqual(parse(`{${metadataMembers(record)}"deleted":true}`), record)

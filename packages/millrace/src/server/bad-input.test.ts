@@ -4,7 +4,7 @@ import { connect as connectSocket, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { nodeHost } from '../base/node/host.ts'
 import { createStore, type Store } from '../client/store.ts'
 import { encodeMessage } from '../protocol/wire/codec.ts'
@@ -82,17 +82,13 @@ test('bad input: malformed bytes close only the connection that sent them', asyn
   const setting = await serve(t)
   await works(setting)
   await fc.assert(
-    fc.asyncProperty(
-      fc.uint8Array({ minLength: 9, maxLength: 2000 }),
-      fc.boolean(),
-      async (bytes, polite) => {
-        const socket = await setting.open()
-        if (polite) socket.write(hello)
-        socket.write(bytes)
-        socket.end()
-        await closed(socket)
-      },
-    ),
+    fc.property(fc.uint8Array({ minLength: 9, maxLength: 2000 }), fc.boolean(), async (bytes, polite) => {
+      const socket = await setting.open()
+      if (polite) socket.write(hello)
+      socket.write(bytes)
+      socket.end()
+      await closed(socket)
+    }),
     { numRuns: 60, seed: 1 },
   )
   await works(setting)
@@ -103,7 +99,7 @@ test('bad input: valid commands with one changed byte do no harm', async (t) => 
   const frames = Object.keys(COMMANDS).flatMap(exampleFrames)
   ok(frames.length > 30)
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.array(fc.record({ frame: fc.nat(frames.length - 1), at: fc.nat(60), byte: fc.nat(255) }), {
         minLength: 1,
         maxLength: 6,

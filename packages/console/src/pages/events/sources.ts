@@ -277,7 +277,7 @@ export function eventSource(stream: string): Source {
           while ((yield* read(cursor, { limit: PAGE + 1 }, signal)).count > PAGE);
           return
         }
-        for (let matches = 0; ; ) {
+        for (let matches = 0; ;) {
           const { count, done } = yield* search(cursor, filter, PAGE - (matches % PAGE), signal)
           if (done) return
           matches += count

@@ -1,9 +1,9 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { LongList } from './long-list.ts'
 
-test('LongList: matches an array under random insertions and removals', () => {
+test('LongList: matches an array under random insertions and removals', async () => {
   const share = fc.oneof(fc.constantFrom(0, 1), fc.double({ min: 0, max: 1, noNaN: true }))
   const step = fc.record({
     kind: fc.constantFrom('push', 'splice', 'set'),
@@ -38,7 +38,7 @@ test('LongList: matches an array under random insertions and removals', () => {
         strictEqual(list.indexOf(sought, from), array.indexOf(sought, from))
     }
   })
-  fc.assert(property, { numRuns: 200 })
+  await fc.assert(property, { numRuns: 200 })
 })
 
 test('LongList: tracks the last item after removals at the end', () => {

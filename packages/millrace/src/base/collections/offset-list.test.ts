@@ -1,15 +1,15 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { OffsetList } from './offset-list.ts'
 import { SortedList } from './sorted-list.ts'
 
-test('offset list: behaves like a sorted list, also if it changes during an iteration', () => {
+test('offset list: behaves like a sorted list, also if it changes during an iteration', async () => {
   const steps = fc.array(
     fc.tuple(fc.constantFrom('set', 'delete', 'next'), fc.constantFrom(0, 1, 15, 16, 17, 31, 90)),
     { minLength: 30 },
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.constantFrom(0, 2 ** 40), steps, (base, all) => {
       const list = new OffsetList<{ offset: number }>()
       const model = new SortedList<number, { offset: number }>(({ offset }) => offset)

@@ -1,11 +1,11 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { SortedList } from './sorted-list.ts'
 
-test('SortedList: matches a map, also for an iteration that spans the changes', () => {
+test('SortedList: matches a map, also for an iteration that spans the changes', async () => {
   const run = fc.record({ isSet: fc.boolean(), first: fc.nat(999), step: fc.nat(7), count: fc.nat(1000) })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(run, { minLength: 5 }), fc.nat(999), (runs, from) => {
       const list = new SortedList(({ key }: { key: number }) => key)
       const model = new Map<number, { key: number }>()

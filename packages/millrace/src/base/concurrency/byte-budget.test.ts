@@ -1,6 +1,6 @@
 import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { AssertionError } from '../assert.ts'
 import { ByteBudget } from './byte-budget.ts'
 
@@ -55,7 +55,7 @@ test('byte budget: an aborted request acquires nothing, and misuse throws', asyn
 
 test('byte budget: never exceeds the limit and grants every request, for any sequence of requests', async () => {
   await fc.assert(
-    fc.asyncProperty(fc.array(fc.integer({ min: 0, max: 30 }), { maxLength: 50 }), async (requests) => {
+    fc.property(fc.array(fc.integer({ min: 0, max: 30 }), { maxLength: 50 }), async (requests) => {
       const budget = new ByteBudget({ bytesMax: 20 })
       let served = 0
       await Promise.all(

@@ -266,7 +266,7 @@ function loadSqlite(): typeof Sqlite {
   process.emitWarning = () => undefined
   try {
     const sqlite = process.getBuiltinModule('node:sqlite') as typeof Sqlite | undefined
-    if (sqlite === undefined) throw new Error('this runtime has no node:sqlite. Use Node 22.15 or newer')
+    if (sqlite === undefined) throw new Error('this runtime has no node:sqlite. Use Node 26 or newer')
     return sqlite
   } finally {
     process.emitWarning = emitWarning

@@ -1,6 +1,6 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { type JsonScan, scanJson } from './json-scan.ts'
 
 const scan = (text: string): JsonScan => scanJson(Buffer.from(text))
@@ -14,9 +14,9 @@ function parses(text: string): boolean {
   }
 }
 
-test('json scan: accepts exactly what JSON.parse accepts', () => {
+test('json scan: accepts exactly what JSON.parse accepts', async () => {
   const edit = fc.tuple(fc.nat(), fc.nat(2), fc.constantFrom('', ...'{}[]",:\\ \n\t\0-+.0e1ué'.split('')))
-  fc.assert(
+  await fc.assert(
     fc.property(fc.json(), fc.array(edit, { maxLength: 2 }), (json, edits) => {
       let text = json
       for (const [place, removed, added] of edits) {

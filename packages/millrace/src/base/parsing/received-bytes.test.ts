@@ -1,16 +1,16 @@
 import { ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { ReceivedBytes, totalLength } from './received-bytes.ts'
 
-test('received bytes: connections get their own bytes in order, whatever they leave for later, and whatever happens to the chunks', () => {
+test('received bytes: connections get their own bytes in order, whatever they leave for later, and whatever happens to the chunks', async () => {
   const step = fc.record({
     connection: fc.nat(2),
     chunk: fc.oneof(fc.nat(5), fc.nat(2000), fc.nat(200_000)),
     /** Fractions of what is there. */
     takes: fc.array(fc.double({ min: 0, max: 1, noNaN: true }), { maxLength: 3 }),
   })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 30 }), (steps) => {
       const connections = Array.from({ length: 3 }, () => ({ bytes: new ReceivedBytes(), sent: 0, taken: 0 }))
       for (const { connection, chunk: length, takes } of steps) {

@@ -41,7 +41,7 @@ async function read(broker: SimBroker, offset: number, { bytesMax = 1 << 20, asR
 
 function payloadsOf(bytes: Buffer): Buffer[] {
   const payloads: Buffer[] = []
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     const end = at + 8 + bytes.readUInt32BE(at + 4)
     payloads.push(bytes.subarray(at + 8, end))
     at = end

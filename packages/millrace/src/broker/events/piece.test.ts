@@ -20,7 +20,7 @@ test('computed events: gaps lead to the offset of each record, wherever a read b
   ] as const)
     for (const bytesMax of [1, 64, 100, 1000]) {
       const offsets: number[] = []
-      for (let offset: number = from; offset < to; ) {
+      for (let offset: number = from; offset < to;) {
         const { slices, next } = piece.take({ from: offset, to }, bytesMax)
         const bytes = Buffer.concat(slices)
         for (let at = 0; at < bytes.length; at += 8 + bytes.readUInt32BE(at + 4), offset += 9) {

@@ -69,7 +69,7 @@ class Scan {
   }
 
   async run(): Promise<void> {
-    for (let position = this.log.start; position < this.log.end; ) {
+    for (let position = this.log.start; position < this.log.end;) {
       for (const entry of await read(this.log, position, READ_BYTES)) {
         if (entry.kind === Kind.held) this.#noteHeld(entry)
         if (entry.kind === Kind.copied) this.#copiedTo = entry.mark

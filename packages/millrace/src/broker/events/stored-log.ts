@@ -59,7 +59,7 @@ export async function openStoredLog(
     baseId: () => segments.attribute(name, BASE_ID_ATTRIBUTE).catch(asLocalError),
     async read(from, to) {
       const bytes = Buffer.allocUnsafe(to - from)
-      for (let offset = from; offset < to; ) {
+      for (let offset = from; offset < to;) {
         const piece = await segments.readSegment(name, { offset, bytes: to - offset }).catch(asLocalError)
         if (piece.length === 0) throw new TruncatedError(`${name} has no bytes at ${offset}`)
         offset += piece.copy(bytes, offset - from)
@@ -121,7 +121,7 @@ export async function search(log: StoredLog, place: Place, first: number = log.s
 }
 
 export async function beginsAfter(log: StoredLog, position: number, place: Place): Promise<boolean> {
-  for (let at = position; at < log.end; ) {
+  for (let at = position; at < log.end;) {
     const entry = entryAt(await log.read(at, at + ENTRY_HEADER_BYTES), 0, at)
     if (hasPlace(entry)) return isAfter(entry, place)
     at = entry.end

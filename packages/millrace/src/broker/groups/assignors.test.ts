@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { sized } from '../../test-support/size.ts'
 import { ASSIGNORS, partitionKey, topicIdOf } from './assignors.ts'
 
@@ -22,7 +22,7 @@ function assign(
 }
 
 for (const name of ASSIGNORS.keys())
-  test(`assignors: ${name} gives each partition to exactly one subscriber of its topic`, () => {
+  test(`assignors: ${name} gives each partition to exactly one subscriber of its topic`, async () => {
     const property = fc.property(SIZES, SUBSCRIPTIONS, SUBSCRIPTIONS, (sizes, before, subscriptions) => {
       const shares = assign(name, sizes, subscriptions, assign(name, sizes, before))
       const all = [...new Set(subscriptions.flat())].flatMap((id) =>
@@ -32,7 +32,7 @@ for (const name of ASSIGNORS.keys())
       for (const [nth, keys] of shares.entries())
         ok(keys.every((key) => subscriptions[nth]!.includes(topicIdOf(key))))
     })
-    fc.assert(property, RUNS)
+    await fc.assert(property, RUNS)
   })
 
 test('assignors: range splits topics of the same size alike', () => {
@@ -52,7 +52,7 @@ test('assignors: range splits topics of the same size alike', () => {
   )
 })
 
-test('assignors: uniform stays balanced, and moves only what a join or a leave requires', () => {
+test('assignors: uniform stays balanced, and moves only what a join or a leave requires', async () => {
   const property = fc.property(SIZES, fc.integer({ min: 2, max: 8 }), (sizes, count) => {
     const members = (length: number): string[][] => Array.from({ length }, () => ['0', '1', '2'])
     const before = assign('uniform', sizes, members(count))
@@ -66,7 +66,7 @@ test('assignors: uniform stays balanced, and moves only what a join or a leave r
     }
     strictEqual(joined[count]!.length, Math.floor(before.flat().length / (count + 1)))
   })
-  fc.assert(property, RUNS)
+  await fc.assert(property, RUNS)
 })
 
 test('assignors: uniform balances members with different subscriptions', () => {

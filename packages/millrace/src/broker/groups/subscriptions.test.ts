@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { RE2JS } from 're2js'
 import { Code } from '../../protocol/kafka/errors.ts'
 import { withBroker } from '../../test-support/kafka/sim-broker.ts'
@@ -8,7 +8,7 @@ import { sized } from '../../test-support/size.ts'
 import { FRESH_MS } from '../topics.ts'
 import { programSizeOf } from './subscriptions.ts'
 
-test('subscriptions: the estimate of a pattern bounds its compiled program', () => {
+test('subscriptions: the estimate of a pattern bounds its compiled program', async () => {
   const pieces =
     String.raw`a . ( ) (?: (?i) [ ] \ \Q \E \Q\E | * ? {0} {30} {0,30} {30,} (.a.b.c.d.e.f)`.split(' ')
   const property = fc.property(fc.array(fc.constantFrom(...pieces)), (some) => {
@@ -21,7 +21,7 @@ test('subscriptions: the estimate of a pattern bounds its compiled program', () 
     }
     ok(size <= 3 * programSizeOf(regex) + 4, `${regex} has ${size} instructions`)
   })
-  fc.assert(property, { seed: 1, numRuns: sized(5000, 200_000) })
+  await fc.assert(property, { seed: 1, numRuns: sized(5000, 200_000) })
 })
 
 test(

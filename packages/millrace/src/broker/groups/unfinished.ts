@@ -38,7 +38,7 @@ export async function firstRecord(
   offset: number,
 ): Promise<KafkaRecord | undefined> {
   const read = (from: From) => topics.read({ ...name, from, bytesMax: READ_BYTES, waitMs: 0 })
-  for (let from = offset; ; ) {
+  for (let from = offset; ;) {
     const { records, next, stable } = await read(from).catch((error: unknown) => {
       if (!isKafkaError(error, Code.OFFSET_OUT_OF_RANGE)) throw error
       return read('head')

@@ -44,7 +44,7 @@ export class Router {
   ): Promise<void> {
     const known = this.#routes
     let routes = known && known.since <= epoch && epoch <= known.epoch ? known : await this.#load(epoch)
-    for (let [left, done] = [parts, epoch - 1]; left.length > 0; ) {
+    for (let [left, done] = [parts, epoch - 1]; left.length > 0;) {
       if (routes.epoch <= done) routes = await this.#load(epoch)
       if (routes.epoch <= done) throw routes.isSealed ? new SealedError() : outOfDate()
       const open = routes.segments.filter(({ sealedIn = Infinity }) => sealedIn > epoch)

@@ -39,7 +39,7 @@ async function stuckCommit(broker: SimBroker) {
   const transaction = await begin(broker)
   for (const nth of range(0, 4)) succeeded(await transaction.send(nth))
   machine.disk.capacityBytes = machine.disk.usedBytes + 24 * MIB
-  for (let failures = 0; failures < 3; )
+  for (let failures = 0; failures < 3;)
     await stream.write('y'.repeat(200_000)).catch(() => world.sleep(5000 * ++failures))
   strictEqual(await transaction.commit(), Code.CONCURRENT_TRANSACTIONS)
   return stream

@@ -105,7 +105,7 @@ function tooLarge(what: string, bytesMax: number): KafkaError {
 export function partOf(stored: Buffer, number: number, { hasEnvelopes, range }: Stream): Part {
   const batch = uncompressed(stored)
   const hashes: number[] = []
-  for (const records = new Records(batch); records.next(); ) {
+  for (const records = new Records(batch); records.next();) {
     const { keyAt, keyLength } = records
     hashes.push(
       keyLength < 0 ? range.low + JUST_ABOVE : routingKeyHash(routingKeyOf(batch, keyAt, keyAt + keyLength)),

@@ -32,7 +32,7 @@ export async function offsetsLostAt(
     if (Buffer.isBuffer(first) && Array.isArray(await pageAt(position, 0))) break
     position = boundaryBefore(Buffer.isBuffer(first) ? position : first.from)
   }
-  for (let from = sparseIndex.at(position)!.events; ; ) {
+  for (let from = sparseIndex.at(position)!.events; ;) {
     const page = await pageAt(position, READ_BYTES)
     const { end } = Array.isArray(page) ? page.at(-1)! : page
     if (Array.isArray(page)) from = page.at(-1)!.offset + page.at(-1)!.count

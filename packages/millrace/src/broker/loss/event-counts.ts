@@ -20,7 +20,7 @@ export async function countEventsBefore(source: Source, id: bigint, offset: numb
     (await source.ask(id, { about, value })) ?? 0
   let next = { offset: state.writeOffset, events: await ask('offset', state.writeOffset) }
   let start = state.startOffset
-  for (let [low, high] = [0, next.events]; low < high; ) {
+  for (let [low, high] = [0, next.events]; low < high;) {
     const events = Math.floor((low + high) / 2)
     const found = await ask('event', events)
     if (found > offset) [high, next] = [events, { offset: found, events }]

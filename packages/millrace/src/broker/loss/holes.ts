@@ -63,7 +63,7 @@ async function nextIntact(
   end: number,
   isHeader: IsHeader,
 ): Promise<number> {
-  for (let at = position; at < end; ) {
+  for (let at = position; at < end;) {
     const header = await read(at, at + EVENT_HEADER_BYTES).catch(acceptedLoss)
     if (!Buffer.isBuffer(header)) {
       at = await headerAfter(read, header, end, isHeader)
@@ -90,7 +90,7 @@ async function headerAfter(
   end: number,
   isHeader: IsHeader,
 ): Promise<number> {
-  for (let { to: from } = first, known = Math.min(first.next, end); ; ) {
+  for (let { to: from } = first, known = Math.min(first.next, end); ;) {
     if (from >= known) return known
     const { bytes, lost } = await readIntact(read, from, Math.min(known, from + SEARCH_BYTES_MAX))
     const startsChain = (start: number): boolean => {

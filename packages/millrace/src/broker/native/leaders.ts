@@ -156,7 +156,7 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
   async drain(topic: Topic, { aborts }: { readonly aborts: boolean }): Promise<boolean> {
     const { host, tasks } = this.#parts.env
     const untilMs = host.clock.monotonicMs() + (aborts ? READY.ms : GROWTH_WAIT_MS)
-    for (let admitted: string[] = []; ; ) {
+    for (let admitted: string[] = []; ;) {
       const ranges = await this.#held(topic, { admitted }).catch(asUnavailable)
       const isEmpty = ranges.every(({ from, to }) => from >= to)
       // An admitted transaction may begin in a partition that has already answered.

@@ -97,7 +97,7 @@ export function decodeFrom(
     const cursor = new Records(batch)
     if (records.length > 0 && inputBytes + cursor.input.length > DECODED_MAX.bytes) return until(baseOffset)
     inputBytes += cursor.input.length
-    for (const headers: number[] = []; cursor.next(headers); ) {
+    for (const headers: number[] = []; cursor.next(headers);) {
       const offset = baseOffset + cursor.offsetDelta
       if (offset < from) continue
       if (records.length > 0 && elements + cursor.headerCount >= DECODED_MAX.elements) return until(offset)

@@ -1,6 +1,6 @@
 import { deepStrictEqual, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { LineSplitter } from './lines.ts'
 
 function split(chunks: readonly Buffer[]): Buffer[] {
@@ -29,11 +29,11 @@ test('lines: preserves carriage returns, zeros and invalid UTF-8', () => {
   deepStrictEqual(texts('a\r\n\0b\xff\xfe\n \t \n'), ['a\r', '\0b\xff\xfe', ' \t '])
 })
 
-test('lines: do not depend on chunk boundaries', () => {
+test('lines: do not depend on chunk boundaries', async () => {
   const input = fc
     .array(fc.constantFrom(10, 13, 65, 66), { maxLength: 40 })
     .map((bytes) => Buffer.from(bytes))
-  fc.assert(
+  await fc.assert(
     fc.property(input, fc.array(fc.nat(40)), (bytes, cuts) => {
       const ends = [...cuts.map((cut) => Math.min(cut, bytes.length)), bytes.length].toSorted((a, b) => a - b)
       const chunks = ends.map((end, index) => bytes.subarray(ends[index - 1] ?? 0, end))

@@ -161,7 +161,7 @@ class BackwardCounter<T> {
     const readers = new SegmentReaders(connections, { skipCorrupt, bytesMax })
     readers.add(0n, { segment, offset, endOffset: at })
     try {
-      for (let count = 0; ; ) {
+      for (let count = 0; ;) {
         const { chunk } = (await readers.next(signal))!
         if (chunk.kind === 'failed') throw chunk.error
         if (chunk.kind === 'gap' || chunk.kind === 'compacted') continue

@@ -95,7 +95,7 @@ export async function skipEvent(
     progressOf(state, streamOfSegment(segment)).positions.get(segment)
   if (isJobGroup(group.state.config))
     throw refusal('it only shows the position of a job. Skip the event in the job')
-  for (let isDone = false; !isDone; ) {
+  for (let isDone = false; !isDone;) {
     const position = positionIn(group.state)
     const { config } = group.state
     const part = (await unreadOfGroup(identity, group.state, { signal })).find(
@@ -170,7 +170,7 @@ export async function findEvent(
   const readers = new SegmentReaders<string>({ host, locations, pool }, options)
   try {
     readers.add(segment, { segment, offset: from, endOffset: from + bytes })
-    for (let earlier = 0; ; ) {
+    for (let earlier = 0; ;) {
       const { chunk } = (await readers.next(signal))!
       if (chunk.kind === 'failed') throw chunk.error
       if (chunk.kind === 'gap' || chunk.kind === 'compacted') continue

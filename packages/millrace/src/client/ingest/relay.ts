@@ -67,7 +67,7 @@ export class Relay<V> {
   /** Commits batches until `next` has none. */
   async drain(next: Next<V>): Promise<void> {
     const { context, signal } = this.#lifetime
-    for (let conflicts: Backoff | undefined; ; ) {
+    for (let conflicts: Backoff | undefined; ;) {
       signal.throwIfAborted()
       const outcome = await this.#step(await orAborted(this.#load(), signal), next)
       if (outcome === 'idle') return

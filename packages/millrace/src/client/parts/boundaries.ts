@@ -132,7 +132,7 @@ async function follow(
 
 function addBoundaries({ targets, looksBack }: Search, events: StoredEvents, found: number[]): void {
   let next = targets.findIndex((target) => target > (found.at(-1) ?? 0))
-  for (const walker = new EventWalker(events); next >= 0 && walker.next(); ) {
+  for (const walker = new EventWalker(events); next >= 0 && walker.next();) {
     const boundary = walker.endOffset
     if (boundary < targets[next]!) continue
     found.push(looksBack && boundary > targets[next]! ? walker.offset : boundary)

@@ -74,7 +74,7 @@ export async function positionAfterCounted(
     for (const name of next) predecessors.set(name, [...(predecessors.get(name) ?? []), segment])
     return unseen
   }
-  for (let next = [...starts.keys()]; next.length > 0; )
+  for (let next = [...starts.keys()]; next.length > 0;)
     next = (await mapInParallel(next, SEGMENTS_AT_ONCE, visit)).flat()
 
   // A group begins a segment only after it has finished all earlier ones of its keys.

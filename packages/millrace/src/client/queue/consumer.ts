@@ -127,7 +127,7 @@ export class Consumer<T> {
   async #loop(): Promise<void> {
     const { host, queueWorkers } = this.#context
     const { concurrency } = this.#options
-    for (let othersUntilMs = 0; ; ) {
+    for (let othersUntilMs = 0; ;) {
       await this.#waitFor(
         () =>
           this.#prefetched.length === 0 &&

@@ -177,7 +177,7 @@ export class Leases {
     const { host, controllerOnce, closing } = this.#context
     const unseen = this.#unseen
     try {
-      for (const backoff = new Backoff(host); unseen.length > 0 && !closing.aborted; ) {
+      for (const backoff = new Backoff(host); unseen.length > 0 && !closing.aborted;) {
         const leases = [...unseen]
         const call = controllerOnce.cancelReceives({ ...this.#source, leases }, { signal: closing })
         if ((await call.catch(unlessTransient)) === undefined)

@@ -68,7 +68,7 @@ class Search {
   }
 
   async eventFrom(offset: number): Promise<number> {
-    for (let at = offset; at < this.#end; ) {
+    for (let at = offset; at < this.#end;) {
       const data = await this.#read(at, READ_BYTES)
       if (data === undefined) {
         const lost = this.#lost

@@ -280,7 +280,7 @@ async function lastStates(
     id,
     await knownState(segments, metadata.nameOf(id), wait),
   ]
-  for (let ids = open ?? (await lastSegments(metadata, wait)); ; )
+  for (let ids = open ?? (await lastSegments(metadata, wait)); ;)
     try {
       return await Promise.all(ids.map(stateOf))
     } catch (error) {

@@ -97,7 +97,7 @@ export async function passedBy(metadata: StreamMetadata, cut: Cut, wait: Wait): 
   if (cut.size === 1) return { read, next }
   // Open segments have no successors, so a cut at the tail costs one call.
   const open = new Set((await metadata.current(wait)).map(({ id }) => id))
-  for (let ids = [...cut.keys()].filter((id) => !open.has(id)); ids.length > 0; ) {
+  for (let ids = [...cut.keys()].filter((id) => !open.has(id)); ids.length > 0;) {
     const successors = await Promise.all(ids.map((id) => metadata.successors(id, wait)))
     // This call has to follow the others, so that it knows every successor they found.
     const unread = await metadata.between(cut, new Map(), wait)

@@ -89,7 +89,7 @@ function event(text: string): Buffer {
 
 function eventsIn(data: Buffer): string[] {
   const events: string[] = []
-  for (let at = 0; at < data.length; ) {
+  for (let at = 0; at < data.length;) {
     const length = data.readInt32BE(at + 4)
     events.push(data.toString('utf8', at + 8, at + 8 + length))
     at += 8 + length

@@ -165,7 +165,7 @@ export class StreamProgress {
   /** Reads the deferred segments that can hold the key, and passes the others once they are sealed. */
   async findKey(signal: AbortSignal | undefined): Promise<void> {
     const [metadata, key, wait] = [this.#metadata, this.#options.key!, { signal }]
-    for (let hasPassed = true; hasPassed && this.skipsSegments; ) {
+    for (let hasPassed = true; hasPassed && this.skipsSegments;) {
       const open = new Set((await metadata.current(wait)).map(({ id }) => id))
       // During a scale, successors can be known before they are listed as open.
       for (const { unread } of this.#waiting.values()) for (const id of unread) open.delete(id)

@@ -75,7 +75,7 @@ async function bench(world: World, segments: number): Promise<Bench> {
 async function collect(reader: StreamSource): Promise<string[]> {
   const events: string[] = []
   for (let batch = await reader.next(); batch !== undefined; batch = await reader.next()) {
-    for (let at = 0; at < batch.data.length; ) {
+    for (let at = 0; at < batch.data.length;) {
       const length = batch.data.readInt32BE(at + 4)
       events.push(batch.data.toString('utf8', at + 8, at + 8 + length))
       at += 8 + length

@@ -128,7 +128,7 @@ export async function cutSince(
   const cut = new Map<bigint, number>()
   /** Successors of the passed segments that are part of the cut. */
   const passed = new Map<bigint, readonly Successor[]>()
-  for (let next: Iterable<bigint> = head.keys(); ; ) {
+  for (let next: Iterable<bigint> = head.keys(); ;) {
     const ids = [...next]
     if (ids.length === 0) return cut
     const starts = await mapInParallel(ids, SEGMENTS_AT_ONCE, async (id) => {

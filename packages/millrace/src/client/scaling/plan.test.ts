@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { KeyRange } from '../../protocol/key-range.ts'
 import { segmentNameOfId, showSegmentId } from '../../protocol/names.ts'
 import { failsWith } from '../../test-support/harness/client.ts'
@@ -171,9 +171,9 @@ test('scale plan: an impossible scale is rejected with the reason', () => {
   )
 })
 
-test('scale plan: from any segments, a plan leads to the wanted number of equal ones, which cover every key once', () => {
+test('scale plan: from any segments, a plan leads to the wanted number of equal ones, which cover every key once', async () => {
   const borders = fc.uniqueArray(fc.integer({ min: 1, max: 23 }), { maxLength: 12 })
-  fc.assert(
+  await fc.assert(
     fc.property(borders, fc.integer({ min: 1, max: 24 }), (inner, count) => {
       const current = cutAt(...inner.toSorted((one, two) => one - two).map((border) => border / 24), 1)
       const after = apply(current, planScale('shop/orders', current, count))

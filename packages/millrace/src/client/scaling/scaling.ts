@@ -93,7 +93,7 @@ async function untilScaled(
   { signal }: Wait,
 ): Promise<void> {
   const backoff = new Backoff(host, UNTIL_DONE)
-  for (let failures = 0; failures < TRIES_MAX; ) {
+  for (let failures = 0; failures < TRIES_MAX;) {
     const { status } = await controller.checkScale({ streamInfo: metadata.info, epoch }, { signal })
     if (status === ScaleStatusResponse.SUCCESS) return
     if (status !== ScaleStatusResponse.IN_PROGRESS) failures++

@@ -106,7 +106,7 @@ export class TableSegment {
 
   /** Lists entries in key order. Rejects `table-not-found` unless every page is from the table with this id. */
   async *list(id: Long, bounds: KeyBounds, wait: Wait): AsyncGenerator<TableEntry> {
-    for (let { fromKey } = bounds; Buffer.compare(fromKey, bounds.toKey) <= 0; ) {
+    for (let { fromKey } = bounds; Buffer.compare(fromKey, bounds.toKey) <= 0;) {
       const asked = { ...bounds, fromKey, count: PAGE_ENTRIES }
       const page = await this.#unlessMissing(this.#context.segments.listTable(this.name, asked, wait))
       if (page === undefined || (await this.id(wait)) !== id) throw tableNotFound(this.table)

@@ -19,7 +19,7 @@ export async function readMarks(
   wait?: Wait,
 ): Promise<readonly StoredMark[]> {
   const marks: StoredMark[] = []
-  for (let data = Buffer.alloc(0); marks.length === 0; ) {
+  for (let data = Buffer.alloc(0); marks.length === 0;) {
     const offset = from + data.length
     if (offset >= until) throw new ProtocolError('malformed', `${segment} has no watermark at offset ${from}`)
     const bytes = Math.min(READ_BYTES, until - offset)

@@ -478,7 +478,7 @@ test('transaction: every event is stored once although connections break and ans
         world.network.conditions.refuseChance = 0.1
         const { service } = controller
         const expected: number[] = []
-        for (let id = 0; id < 200; ) {
+        for (let id = 0; id < 200;) {
           const transaction = await orders.transaction()
           const writes: Promise<void>[] = []
           for (let count = world.random.integer(20); count >= 0; count--, id++) {

@@ -157,7 +157,7 @@ export class Locations {
       over.abort()
     }
     const poll = async (): Promise<void> => {
-      for (let now = from; showAddress(now) === address; ) {
+      for (let now = from; showAddress(now) === address;) {
         await pause(clock, SILENT_POLL_MS, signal, { weak: true })
         if (!signal.aborted) now = await locate(locatedBy(segment), { signal }).catch(() => from)
         if (signal.aborted) return

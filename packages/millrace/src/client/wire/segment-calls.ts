@@ -245,7 +245,7 @@ export async function readFully(
   signal: Wait['signal'],
 ): Promise<Buffer> {
   const pieces: Buffer[] = []
-  for (let offset = from; offset < to; ) {
+  for (let offset = from; offset < to;) {
     const piece = await source.readSegment(segment, { offset, bytes: to - offset }, { signal })
     if (piece.length === 0) throw new Error(`${segment} ends at ${offset}, before ${to}`)
     pieces.push(piece.subarray(0, to - offset))

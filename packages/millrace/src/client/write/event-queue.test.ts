@@ -2,14 +2,14 @@ import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Completion } from './completion.ts'
 import { Batch, EventQueue } from './event-queue.ts'
 import { SlabPool } from './slabs.ts'
 
 function eventsIn(data: Buffer): string[] {
   const events: string[] = []
-  for (let at = 0; at < data.length; ) {
+  for (let at = 0; at < data.length;) {
     strictEqual(data.readInt32BE(at), 0)
     const length = data.readInt32BE(at + 4)
     events.push(data.toString('utf8', at + 8, at + 8 + length))
@@ -190,7 +190,7 @@ test('event queue: a slab is used again only when nothing pins it', () => {
   strictEqual(third.bytes.length, slab.bytes.length)
 })
 
-test('event queue: events are stored once and in order, however pushes, sends, acknowledgements and rewinds are mixed', () => {
+test('event queue: events are stored once and in order, however pushes, sends, acknowledgements and rewinds are mixed', async () => {
   const step = fc.oneof(
     {
       weight: 5,
@@ -200,7 +200,7 @@ test('event queue: events are stored once and in order, however pushes, sends, a
     { weight: 2, arbitrary: fc.record({ acknowledge: fc.double({ min: 0, max: 1, noNaN: true }) }) },
     { weight: 1, arbitrary: fc.constant('rewind' as const) },
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
       const queue = new EventQueue(new SlabPool())
       const pushed: string[] = []

@@ -119,7 +119,7 @@ export class Batch {
   /** Tells the completions of the first events, with one call for neighbours that share a completion. */
   succeed(events: number): void {
     const { completions } = this
-    for (let index = 0; index < events; ) {
+    for (let index = 0; index < events;) {
       const first = index
       while (index < events && completions[index] === completions[first]) index++
       completions[first]!.succeed(index - first)

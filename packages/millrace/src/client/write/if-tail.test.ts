@@ -97,7 +97,7 @@ test('ifTail: a counter counts every success once, through lost replies, crashes
       const state = { isDone: false }
       const work = Promise.all(
         counters.map(async (counter) => {
-          for (let done = 0; done < EACH; ) {
+          for (let done = 0; done < EACH;) {
             const ifTail = await counter.cut('tail')
             const next = (await valuesOf(counter, ifTail)).length
             try {

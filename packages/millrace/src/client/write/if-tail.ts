@@ -137,7 +137,7 @@ class ConditionalWrite<T> {
       if (route.segment.kind === undefined) return this.#ifSegmentUnchanged(route)
       cut = await this.#cutIn(route.target, search)
     }
-    for (let lost = 0; lost < ROUNDS_MAX; ) {
+    for (let lost = 0; lost < ROUNDS_MAX;) {
       const [{ target, open, segment }, from] = [route, cut]
       // One search at a time, so that a burst of writes does not open a connection for each.
       if (hasScaled(route, from))
@@ -241,7 +241,7 @@ class ConditionalWrite<T> {
     let outcome = expectedOffset < 0 ? 'sealed' : await attempt()
     // Behind an open Kafka transaction, a partition refuses although its tail has not moved. After a `conflict`, the
     // application would find the same tail and try again at once.
-    for (const backoff = new Backoff(context.host); kind === 'topic' && outcome === 'grown'; ) {
+    for (const backoff = new Backoff(context.host); kind === 'topic' && outcome === 'grown';) {
       const state = await unlessMissing(context.segments.segmentState(name, wait))
       if (state?.writeOffset !== expectedOffset) break
       await backoff.wait(wait.signal, context.closing)

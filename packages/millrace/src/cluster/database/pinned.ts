@@ -83,7 +83,7 @@ export class PinnedDatabase {
   }
 
   async *#list(...[prefix, options]: Parameters<ObjectStore['list']>): ReturnType<ObjectStore['list']> {
-    for (let after = options?.after; ; ) {
+    for (let after = options?.after; ;) {
       const pinned = this.#pinned ?? (await this.#untilPinned(options?.signal))
       try {
         for await (const object of pinned.list(prefix, { ...options, after })) {

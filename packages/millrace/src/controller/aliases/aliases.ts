@@ -64,7 +64,7 @@ export class Aliases {
 
     switchAlias: async (change) => {
       const { transactions, clock } = this.#parts
-      for (const untilMs = clock.monotonicMs() + PREPARED_WAIT_MS; ; ) {
+      for (const untilMs = clock.monotonicMs() + PREPARED_WAIT_MS; ;) {
         const alias = await this.#change(change, (open, record) => this.#switch(open, record, change))
         if (alias.target === change.target) return alias
         const old = { scope: change.scope, stream: alias.target }

@@ -112,7 +112,7 @@ export class KeySample {
 /** The last payload may end after `data`. Bytes that are no events end the list. */
 function payloadsIn(data: Buffer): readonly { start: number; end: number }[] {
   const payloads: { start: number; end: number }[] = []
-  for (let at = 0; at + EVENT_HEADER_BYTES <= data.length && data.readUInt32BE(at) === 0; ) {
+  for (let at = 0; at + EVENT_HEADER_BYTES <= data.length && data.readUInt32BE(at) === 0;) {
     const start = at + EVENT_HEADER_BYTES
     at = start + data.readUInt32BE(at + 4)
     payloads.push({ start, end: at })

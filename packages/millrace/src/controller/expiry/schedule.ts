@@ -93,7 +93,7 @@ export class Schedule {
     const { segments, time, tasks } = this.#parts
     const [errors, nowMs] = [new FirstError(), time.now()]
     this.#nextMs = Infinity
-    for (let fromKey = Buffer.of(0); !tasks.signal.aborted; ) {
+    for (let fromKey = Buffer.of(0); !tasks.signal.aborted;) {
       const listing = segments.listTable(EXPIRING_TABLE, { count: PAGE_ENTRIES, fromKey })
       // A table that was never created has no healthy replica to say so.
       const page = await unlessCorrupt(unlessMissing(listing))

@@ -18,7 +18,7 @@ export async function* chainOf(streams: Streams, open: ScopeTable, first: string
 /** The existing streams that this one continues, newest first. It waits for nothing, so it may run under a stream's lock. */
 export async function streamsBefore(streams: Streams, open: ScopeTable, stream: string): Promise<string[]> {
   const chain = [stream]
-  for (let record = await streams.peek(open, stream); record?.continues !== undefined; ) {
+  for (let record = await streams.peek(open, stream); record?.continues !== undefined;) {
     const before = await streams.peek(open, record.continues.stream)
     if (!leadsInto(before?.continuedIn, chain.at(-1)!, record)) break
     chain.push(record.continues.stream)

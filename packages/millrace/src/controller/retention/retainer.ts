@@ -39,8 +39,7 @@ export interface GrowthSource {
 
 /** A stream with a policy, or a scope or set with a size limit. */
 export type Retained =
-  | StreamName
-  | { readonly scope: string; readonly stream?: undefined; readonly set?: string }
+  StreamName | { readonly scope: string; readonly stream?: undefined; readonly set?: string }
 
 /** The size limit of a set. */
 export interface SetSize {

@@ -194,7 +194,7 @@ class Entries {
   }
 
   async #readOffset(position: number): Promise<number | undefined> {
-    for (let at = position; at < this.#end; ) {
+    for (let at = position; at < this.#end;) {
       const head = await this.#read(at, PLACE_END)
       if (head === undefined) return undefined
       const place = placeOfEntry(head)

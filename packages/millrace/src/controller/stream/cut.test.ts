@@ -1,6 +1,6 @@
 import { deepStrictEqual, match, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { splitEvenly } from '../../protocol/key-range.ts'
 import { cutOf } from '../../test-support/harness/controller.ts'
 import { drawScale, readingCuts, scaled } from '../../test-support/models/scaled-history.ts'
@@ -193,9 +193,9 @@ test('cut: the cost of thousands of waiting segments does not grow with the numb
   match(found.refused.reason, /has not been reached, but the cut lists its successor/)
 })
 
-test('cut: in any history, a reader from head to tail has only valid cuts, each after the previous one', () => {
-  fc.assert(
-    fc.property(fc.infiniteStream(fc.nat()), (draws) => {
+test('cut: in any history, a reader from head to tail has only valid cuts, each after the previous one', async () => {
+  await fc.assert(
+    fc.property(fc.iterator(fc.nat(), { minLength: Infinity }), (draws) => {
       const draw = (bound: number): number => (draws.next().value as number) % bound
       const history = drawHistory(draw)
       const head = headCut(history, undefined)
@@ -226,9 +226,9 @@ test('cut: in any history, a reader from head to tail has only valid cuts, each 
   )
 })
 
-test('cut: the per-key minimum and maximum of two reader positions are valid positions', () => {
-  fc.assert(
-    fc.property(fc.infiniteStream(fc.nat()), (draws) => {
+test('cut: the per-key minimum and maximum of two reader positions are valid positions', async () => {
+  await fc.assert(
+    fc.property(fc.iterator(fc.nat(), { minLength: Infinity }), (draws) => {
       const draw = (bound: number): number => (draws.next().value as number) % bound
       const history = drawHistory(draw)
       const [one, other] = [0, 1].map(() => {

@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { nodeHost } from '../../base/node/host.ts'
 import type { CutMap } from '../../protocol/controller/messages.ts'
 import { splitEvenly } from '../../protocol/key-range.ts'
@@ -101,10 +101,10 @@ slowTest(
   },
 )
 
-test('history pruning: a pruned history matches the full one for all retained events', () => {
+test('history pruning: a pruned history matches the full one for all retained events', async () => {
   let forgot = 0
-  fc.assert(
-    fc.property(fc.infiniteStream(fc.nat()), (draws) => {
+  await fc.assert(
+    fc.property(fc.iterator(fc.nat(), { minLength: Infinity }), (draws) => {
       const draw = (bound: number): number => (draws.next().value as number) % bound
       let full = firstEpoch({ number: 3, count: 1 + draw(3), startedAtMs: 0 })
       let known = full

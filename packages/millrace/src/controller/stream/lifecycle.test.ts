@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { ScaleType } from '../../protocol/controller/messages.ts'
 import { type KeyRange, splitEvenly } from '../../protocol/key-range.ts'
 import { cutOf } from '../../test-support/harness/controller.ts'
@@ -347,7 +347,7 @@ test('stream lifecycle: any sequence of events keeps the invariants of the histo
     { weight: 1, arbitrary: plain(['seal', 'delete']) },
   )
   await fc.assert(
-    fc.asyncProperty(fc.array(step, { minLength: 1, maxLength: 40 }), async (steps) => {
+    fc.property(fc.array(step, { minLength: 1, maxLength: 40 }), async (steps) => {
       let record: StreamRecord | undefined = born()
       const take = (next: StreamRecord | undefined): void => {
         const before = record

@@ -1,6 +1,6 @@
 import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { joined, type KeyRange, splitEvenly } from '../../protocol/key-range.ts'
 import { scaled } from '../../test-support/models/scaled-history.ts'
 import { SEGMENTS_MAX } from '../../protocol/limits.ts'
@@ -135,13 +135,13 @@ test('scale plan: two new boundaries that differ only by rounding become equal',
   strictEqual(planned[2]?.high, 1)
 })
 
-test('scale plan: after any accepted scales, the current segments cover all keys once, with shared boundaries', () => {
+test('scale plan: after any accepted scales, the current segments cover all keys once, with shared boundaries', async () => {
   const step = fc.record({
     from: fc.nat(),
     count: fc.integer({ min: 1, max: 3 }),
     cuts: fc.array(fc.double({ min: 0.01, max: 0.99, noNaN: true }), { maxLength: 3 }),
   })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 30 }), (steps) => {
       let of = history(3)
       for (const { from, count, cuts } of steps) {

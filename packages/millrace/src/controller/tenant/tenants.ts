@@ -327,7 +327,7 @@ export class Tenants {
     const { clock, tasks } = this.#parts
     const task = { name: 'quotas', isObsolete: () => this.#tenants.size === 0 } as const
     this.#isChecking = true
-    for (let tookMs = 0; !task.isObsolete() && !tasks.signal.aborted; ) {
+    for (let tookMs = 0; !task.isObsolete() && !tasks.signal.aborted;) {
       await tasks.pause(Math.min(Math.max(PAUSE_FACTOR * tookMs, CHECK_MS.min), CHECK_MS.max))
       const startMs = clock.monotonicMs()
       await tasks.run(task, () => this.#checks.run())

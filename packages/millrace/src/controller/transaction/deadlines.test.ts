@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { Clock } from '../../base/host.ts'
 import { type Scheduled, Deadlines } from './deadlines.ts'
 
@@ -107,13 +107,13 @@ test('deadlines: extending a deadline sets no new timer', () => {
   strictEqual(clock.timersSet, 1)
 })
 
-test('deadlines: after any sequence of changes, each item is reported at its deadline and at no other time', () => {
+test('deadlines: after any sequence of changes, each item is reported at its deadline and at no other time', async () => {
   const step = fc.record({
     of: fc.nat({ max: 9 }),
     at: fc.integer({ min: 0, max: 500 }),
     kind: fc.constantFrom('set', 'set', 'remove', 'wait'),
   })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 100 }), (steps) => {
       const clock = new HandClock()
       const items = Array.from({ length: 10 }, (_, i) => item(String(i)))

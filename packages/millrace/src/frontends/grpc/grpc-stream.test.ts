@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { once } from 'node:events'
-import { createServer } from 'node:http2'
+import { createServer, type ServerHttp2Stream } from 'node:http2'
 import type { AddressInfo } from 'node:net'
 import { test, type TestContext } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -117,7 +117,7 @@ test('grpc batch: calls go alone until the connection is authenticated, and beyo
 
 test('grpc batch: a server without batches is asked once, and gets each call alone', async (t) => {
   const batched: boolean[] = []
-  const server = createServer().on('stream', (stream, headers) => {
+  const server = createServer().on('stream', (stream: ServerHttp2Stream, headers) => {
     const isBatch = headers[':path'] === BATCH_PATH
     batched.push(isBatch)
     const status = { ':status': 200, 'content-type': 'application/grpc', 'grpc-status': isBatch ? 12 : 5 }

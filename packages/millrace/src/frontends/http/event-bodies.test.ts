@@ -43,7 +43,7 @@ const recordIn = (line: Line): object =>
 async function polled({ call }: ServedHttp, count: number): Promise<Line[]> {
   await answer(call('/api/groups/shop/all', { method: 'PUT', json: { stream: 'orders' } }), 201)
   const lines: Line[] = []
-  for (let json = {}; lines.length < count; ) {
+  for (let json = {}; lines.length < count;) {
     const { events, receipt } = await answer<{ events: Line[]; receipt: string }>(
       call('/api/groups/shop/all/readers/one/poll', { json }),
     )

@@ -271,7 +271,7 @@ export class EventText {
     this.#reached = arrival?.time
     let text = ''
     let end = 0
-    for (let isLast = false; !isLast; ) {
+    for (let isLast = false; !isLast;) {
       const { offset, isTombstone } = walker
       const record = recordAt(data, walker)
       const decoded = this.#decoded.pop()

@@ -37,7 +37,7 @@ export class Feeds {
   ): Promise<void> {
     const waiting = this.#waiting.get(session) ?? new Map<string, Feed>()
     this.#waiting.set(session, waiting)
-    for (let text = first; ; ) {
+    for (let text = first; ;) {
       const position = await join(sender, signal, (feed) => run(feed, text, { stream, waiting }))
       if (position === undefined) return
       await sender.ready(signal)

@@ -1,6 +1,6 @@
 import { deepStrictEqual, equal, ok, rejects, throws } from 'node:assert/strict'
 import { mock, test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { type ApiName, decodeResponse, encodeResponse } from '../../protocol/kafka/codec.ts'
 import { Code } from '../../protocol/kafka/errors.ts'
 import { batchOf } from '../../test-support/kafka/batches.ts'
@@ -417,7 +417,7 @@ test(
     await broker.client.produce('orders', ['one'])
     const names = ['orders', 'carts', 'consumer', 'retention.ms', '1']
     let client = broker.client
-    for (const { name, version, message } of fc.sample(messagesOf(apis, 'request', names), {
+    for (const { name, version, message } of await fc.sample(messagesOf(apis, 'request', names), {
       numRuns: sized(300, 20_000),
       seed: 1,
     })) {

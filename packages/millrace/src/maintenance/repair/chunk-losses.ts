@@ -256,7 +256,7 @@ function readerOf(owner: ChunkOwner, stored: StoredSegment, format: ChunkFormat)
       slices.push(slice)
       at += slice.length
     }
-    for (const end = Math.min(to, segment.localFrom); at < end; )
+    for (const end = Math.min(to, segment.localFrom); at < end;)
       (await pieces.get(segment, at, () => format, { readsAhead: false })).slices(at, end - at).forEach(add)
     if (at < to)
       for await (const slice of owner.read({

@@ -44,7 +44,7 @@ export class KeyCopies implements CopierHooks {
     if (!fullRound?.tellsProgress || installed?.commits === fullRound.commits) return undefined
     const pages: { keys: readonly AgedKey[]; readMs: number }[] = []
     let cursor = installed?.cursor
-    for (let hasMore = true; hasMore; ) {
+    for (let hasMore = true; hasMore;) {
       const request = { ...name, after: cursor }
       const page = await sites.ask(record.mirror.site, (at, limit) =>
         at.getIdempotencyKeys(request, { signal: anyOf(signal, limit) }),

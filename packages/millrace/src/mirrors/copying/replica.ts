@@ -132,7 +132,7 @@ export class Replica {
   async copy(route: Route, parts: readonly Part[], changes: Changes): Promise<void> {
     await this.#advance(parts, changes, async (due) => {
       if (due[0]?.baseId !== undefined) return this.stage(route, due, NO_CHANGES)
-      for (let left = due; left.length > 0; ) {
+      for (let left = due; left.length > 0;) {
         const large = await mapInParallel(left, TRANSFERS_MAX, (part) => this.#copyPart(route, part))
         left = left.filter((_, i) => large[i] !== undefined)
         const events = large.filter((event) => event !== undefined)

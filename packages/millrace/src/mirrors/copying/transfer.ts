@@ -120,7 +120,7 @@ export async function transfer(route: Route, part: Part, staging?: string): Prom
 /** The bytes of a range in order, read ahead. */
 async function* piecesOf(source: Route['source'], range: Part, signal: AbortSignal): AsyncGenerator<Buffer> {
   const reads: Promise<Buffer>[] = []
-  for (let from = range.from; from < range.to || reads.length > 0; ) {
+  for (let from = range.from; from < range.to || reads.length > 0;) {
     for (; from < range.to && reads.length < READS_MAX; from += MIB)
       reads.push(handled(readFully(source, { ...range, from, to: Math.min(range.to, from + MIB) }, signal)))
     yield await reads.shift()!

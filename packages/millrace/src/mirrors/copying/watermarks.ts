@@ -69,7 +69,7 @@ export class WatermarkCopies implements CopierHooks {
     if (own === undefined) return until
     const log = await MarkLog.open(this.#parts.segments, own)
     let from = offset ?? (log.last && (await offsetAfter(context, marks, log.last))) ?? marks.from
-    for (let isAhead = false; from < until && !isAhead; ) {
+    for (let isAhead = false; from < until && !isAhead;) {
       const later: Watermark[] = []
       for (const { payload, end } of await readMarks(source.segments, { segment, from, until }, { signal })) {
         const mark = decodeWatermark(payload)

@@ -90,14 +90,7 @@ export interface StreamPolicy {
  * - `state`: it stores a shared state.
  */
 export type ExpiryObstacle =
-  | 'protected'
-  | 'mirror'
-  | 'alias'
-  | 'set'
-  | 'transaction'
-  | 'unread'
-  | 'queue'
-  | 'state'
+  'protected' | 'mirror' | 'alias' | 'set' | 'transaction' | 'unread' | 'queue' | 'state'
 
 /** Each completes "The stream does not expire while …". */
 export const EXPIRY_OBSTACLES: Readonly<Record<ExpiryObstacle, string>> = {

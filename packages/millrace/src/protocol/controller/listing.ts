@@ -34,7 +34,7 @@ export async function* scopePages(
   controller: ControllerService,
   { after = '', signal }: Paging = {},
 ): AsyncGenerator<readonly string[]> {
-  for (let token: string | undefined = after; token !== undefined; ) {
+  for (let token: string | undefined = after; token !== undefined;) {
     const page: ScopesResponse = await controller.listScopes({ continuationToken: { token } }, { signal })
     // Only an empty page is the last one (pravega.md 40).
     if (page.scopes.length === 0) return
@@ -54,7 +54,7 @@ export async function* namePages(
     ...(!withUnusedMarks && { [WITHOUT_UNUSED_MARKS]: 'true' }),
   }
   const call = { signal, metadata }
-  for (let token: string | undefined = after; token !== undefined; ) {
+  for (let token: string | undefined = after; token !== undefined;) {
     const request: StreamsInScopeRequest = { scope: { scope }, continuationToken: { token } }
     const page = await (kind === 'table'
       ? controller.listTables({ ...request, scope }, call)

@@ -21,10 +21,7 @@ export type RejectionCode = (typeof CODES)[number]
 
 /** Tells an error from others with its code. The connectors read the last two. The lease's limits are in milliseconds. */
 export type RejectionReason =
-  | 'other-era'
-  | 'reserved-for-mirror'
-  | 'invalid-cut'
-  | `lease-${number}-${number}`
+  'other-era' | 'reserved-for-mirror' | 'invalid-cut' | `lease-${number}-${number}`
 
 export interface Rejection {
   readonly code: RejectionCode

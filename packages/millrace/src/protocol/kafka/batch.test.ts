@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { batchOf } from '../../test-support/kafka/batches.ts'
 import { changed, compressed, COMPRESSORS } from '../../test-support/kafka/compressors.ts'
 import { sized } from '../../test-support/size.ts'
@@ -43,8 +43,8 @@ function accept(batch: Buffer): Buffer {
   return eventsOf(batch, { toValidate: true }).bytes
 }
 
-test('kafka batch: records survive encoding, every codec, and the way through events', () => {
-  fc.assert(
+test('kafka batch: records survive encoding, every codec, and the way through events', async () => {
+  await fc.assert(
     fc.property(records, fc.constantFrom(...COMPRESSORS.keys()), (all, codec) => {
       const batch = encoded(all)
       deepStrictEqual(decodeRecords(batch), all)
@@ -125,11 +125,11 @@ test('kafka batch: each defect has its error code', () => {
   for (const [defect, [batch, code]] of Object.entries(defects)) throws(() => accept(batch), { code }, defect)
 })
 
-test('kafka batch: a corrupt batch with a right CRC is refused, or reads back as it came', () => {
+test('kafka batch: a corrupt batch with a right CRC is refused, or reads back as it came', async () => {
   const changes = fc.array(fc.tuple(fc.nat(), fc.oneof(fc.nat(255), fc.constantFrom(0, 1, 0x7f, 0xff))), {
     maxLength: 3,
   })
-  fc.assert(
+  await fc.assert(
     fc.property(records, changes, (all, some) => {
       const batch = changed(encoded(all), (copy) => {
         for (const [at, byte] of some) copy[23 + (at % (copy.length - 23))] = byte

@@ -159,8 +159,7 @@ export function decodeRecords(batch: Buffer): KafkaRecord[] {
   const records = new Records(batch)
   const baseOffset = readLong(batch, 0)
   const decoded: KafkaRecord[] = []
-  for (const headers: number[] = []; records.next(headers); )
-    decoded.push(records.decode(baseOffset, headers))
+  for (const headers: number[] = []; records.next(headers);) decoded.push(records.decode(baseOffset, headers))
   return decoded
 }
 

@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, partialDeepStrictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { type AnyMessage, messagesOf } from '../../test-support/kafka/messages.ts'
 import { sized } from '../../test-support/size.ts'
 import { ProtocolError } from '../protocol-error.ts'
@@ -17,8 +17,8 @@ function frameOf({ name, version, message }: AnyMessage): Buffer {
   return Buffer.concat(encodeRequest({ name, version, correlationId: 7, clientId: 'é' }, message)).subarray(4)
 }
 
-test('kafka codec: every version of every message survives encoding', () => {
-  fc.assert(
+test('kafka codec: every version of every message survives encoding', async () => {
+  await fc.assert(
     fc.property(
       requests,
       messagesOf(NAMES, 'response', ['orders']),
@@ -64,9 +64,9 @@ test('kafka codec: limits the elements of all arrays together', () => {
   throws(() => decodeRequest(frame), { message: /more than \d+ elements/ })
 })
 
-test('kafka codec: a corrupt or truncated request is decoded or refused, and nothing else', () => {
+test('kafka codec: a corrupt or truncated request is decoded or refused, and nothing else', async () => {
   const changes = fc.array(fc.tuple(fc.nat(), fc.constantFrom(0, 1, 0x7f, 0x80, 0xff)), { maxLength: 4 })
-  fc.assert(
+  await fc.assert(
     fc.property(requests, changes, fc.nat(8), (request, some, cut) => {
       const frame = frameOf(request)
       for (const [at, byte] of some) frame[at % frame.length] = byte

@@ -1,6 +1,6 @@
 import { deepStrictEqual, equal, ok, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { COMPRESSORS, snappyJava } from '../../test-support/kafka/compressors.ts'
 import { sized } from '../../test-support/size.ts'
 import { decompress, RECORDS_BYTES_MAX } from './compression.ts'
@@ -17,8 +17,8 @@ const compressible = fc
     Buffer.concat([...runs, ...runs].flatMap(([bytes, times]) => Array<Uint8Array>(times).fill(bytes))),
   )
 
-test('kafka compression: restores what each codec has compressed', () => {
-  fc.assert(
+test('kafka compression: restores what each codec has compressed', async () => {
+  await fc.assert(
     fc.property(compressible, (bytes) => {
       for (const [codec, compress] of COMPRESSORS) ok(decompress(codec, compress(bytes)).equals(bytes))
       ok(decompress(SNAPPY, snappyJava(bytes, 1000)).equals(bytes))
@@ -55,11 +55,11 @@ test('kafka compression: refuses Snappy blocks whose lengths lie', () => {
     throws(() => decompress(SNAPPY, Buffer.from(hex, 'hex')), { code: Code.INVALID_RECORD }, what)
 })
 
-test('kafka compression: corrupt input gives a Kafka error or bounded output', () => {
+test('kafka compression: corrupt input gives a Kafka error or bounded output', async () => {
   const changes = fc.array(fc.tuple(fc.nat(), fc.constantFrom(0, 0x0f, 0x7f, 0x80, 0xfc, 0xff)), {
     maxLength: 6,
   })
-  fc.assert(
+  await fc.assert(
     fc.property(compressible, changes, fc.nat(4), (bytes, changed, cut) => {
       for (const [codec, compress] of COMPRESSORS) {
         const input = compress(bytes)

@@ -112,7 +112,7 @@ function copyWords(source: DataView, from: number, target: DataView, to: number,
 function unsnappy(input: Buffer): Buffer {
   const output = new Output(input)
   const isFramed = input.subarray(0, SNAPPY_JAVA.length).equals(SNAPPY_JAVA)
-  for (let at = isFramed ? SNAPPY_JAVA.length + 8 : 0; at < input.length; ) {
+  for (let at = isFramed ? SNAPPY_JAVA.length + 8 : 0; at < input.length;) {
     const end = isFramed ? at + 4 + input.readUInt32BE(at) : input.length
     if (isFramed) at += 4
     if (end > input.length) throw new Error('A block exceeds the frame')

@@ -4,16 +4,7 @@
 export type Versions = readonly [min: number, max: number]
 
 export type Primitive =
-  | 'bool'
-  | 'int8'
-  | 'int16'
-  | 'int32'
-  | 'int64'
-  | 'float64'
-  | 'string'
-  | 'uuid'
-  | 'bytes'
-  | 'records'
+  'bool' | 'int8' | 'int16' | 'int32' | 'int64' | 'float64' | 'string' | 'uuid' | 'bytes' | 'records'
 
 export interface FieldSchema {
   readonly name: string

@@ -5,7 +5,7 @@
 import { deepStrictEqual, ok, strictEqual, throws } from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { ProtocolError } from '../protocol-error.ts'
 import type { StreamCut } from '../stream-cut.ts'
 import { parseUuid } from '../uuid.ts'
@@ -96,13 +96,13 @@ test('pravega.md 44: after each update a group has the same state as in Java', (
   }
 })
 
-test('group format: corrupt bytes either decode or throw `malformed`, never another error', () => {
+test('group format: corrupt bytes either decode or throw `malformed`, never another error', async () => {
   const payloads = [
     ...golden.payloads.map(({ payload }) => payload),
     ...golden.groups.flatMap(({ compact, steps }) => [compact, ...steps.map(({ update }) => update)]),
   ]
   const edits = fc.array(fc.tuple(fc.nat(500), fc.nat(255)), { minLength: 1, maxLength: 3 })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.constantFrom(...payloads), edits, fc.nat(2000), (hex, changes, length) => {
       const bytes = Buffer.from(hex, 'hex').subarray(0, length)
       for (const [at, value] of changes) if (at < bytes.length) bytes[at] = value

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { isEnvelope, pack, unpack, usualValueStartOf, valueStartOf, viewOf } from './envelope.ts'
 
 const bytes = fc.uint8Array().map((array) => Buffer.from(array))
@@ -23,8 +23,8 @@ test('envelope: has the documented bytes', () => {
   )
 })
 
-test('envelope: keeps absent and empty fields apart', () => {
-  fc.assert(fc.property(envelopes, (envelope) => assert.deepEqual(unpack(pack(envelope)), envelope)))
+test('envelope: keeps absent and empty fields apart', async () => {
+  await fc.assert(fc.property(envelopes, (envelope) => assert.deepEqual(unpack(pack(envelope)), envelope)))
 })
 
 test('envelope: a payload without the magic number is a value', () => {
@@ -32,8 +32,8 @@ test('envelope: a payload without the magic number is a value', () => {
   assert.deepEqual(unpack(value), { key: null, timestamp: -1, headers: [], value })
 })
 
-test('envelope: a damaged one is malformed, or unpacks to exactly its bytes', () => {
-  fc.assert(
+test('envelope: a damaged one is malformed, or unpacks to exactly its bytes', async () => {
+  await fc.assert(
     fc.property(envelopes, fc.nat(), fc.nat(255), (envelope, at, byte) => {
       const data = pack(envelope)
       data[at % data.length] = byte

@@ -60,7 +60,7 @@ export function batchesOf(
   weigh?: (data: Buffer, at: number) => number,
 ): CopiedBatch[] {
   const batches: CopiedBatch[] = []
-  for (let at = 0; at < data.length; ) {
+  for (let at = 0; at < data.length;) {
     const start = at
     const next = firstIndexWhere(arrivals.length, (index) => arrivals[index]!.offset > offset + start)
     const arrival = arrivals[next - 1]

@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { ByteReader } from './byte-reader.ts'
 import { ByteWriter } from './byte-writer.ts'
 import {
@@ -54,12 +54,12 @@ test('java serializer: compact numbers take the fewest possible bytes', () => {
   for (const [write, hex] of cases) strictEqual(written(write).toString('hex'), hex)
 })
 
-test('java serializer: compact numbers can be read as they were written', () => {
+test('java serializer: compact numbers can be read as they were written', async () => {
   const long: fc.Arbitrary<Long> = fc
     .tuple(fc.bigInt({ min: 0n, max: COMPACT_LONG_MAX }), fc.integer({ min: 0, max: 61 }))
     .map(([value, shift]) => value >> BigInt(shift))
     .map((value) => (value <= Number.MAX_SAFE_INTEGER ? Number(value) : value))
-  fc.assert(
+  await fc.assert(
     fc.property(long, fc.nat(2 ** 30 - 2), fc.maxSafeInteger(), (value, int, signed) => {
       const bytes = written((writer) => {
         writeCompactLong(writer, value)

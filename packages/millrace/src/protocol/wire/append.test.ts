@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { type Append, decodeAppend } from './append.ts'
 import { encodeMessage } from './codec.ts'
 import type { AnyMessage } from './commands.ts'
@@ -61,30 +61,34 @@ const anyAppend: fc.Arbitrary<Sent> = fc
     }
   })
 
-test('pravega.md 4, 5, 6: appends yield their events, however TCP cuts them and whatever happens to the chunks afterwards', () => {
+test('pravega.md 4, 5, 6: appends yield their events, however TCP cuts them and whatever happens to the chunks afterwards', async () => {
   const cut = fc.oneof(fc.integer({ min: 1, max: 40 }), fc.integer({ min: 1, max: 150_000 }))
-  fc.assert(
-    fc.property(fc.array(anyAppend, { maxLength: 5 }), fc.infiniteStream(cut), (appends, cuts) => {
-      const stream = Buffer.concat(appends.flatMap(({ messages }) => messages.map(encodeMessage)))
-      const reader = new FrameReader()
-      const received: Append[] = []
-      for (let at = 0; at < stream.length; ) {
-        const end = at + cuts.next().value!
-        const chunk = stream.subarray(at, end)
-        reader.push(chunk)
-        for (let frame = reader.next(); frame !== undefined; frame = reader.next()) {
-          const append = decodeAppend(frame)!
-          received.push({ ...append, data: [Buffer.concat(append.data)] })
+  await fc.assert(
+    fc.property(
+      fc.array(anyAppend, { maxLength: 5 }),
+      fc.iterator(cut, { minLength: Infinity }),
+      (appends, cuts) => {
+        const stream = Buffer.concat(appends.flatMap(({ messages }) => messages.map(encodeMessage)))
+        const reader = new FrameReader()
+        const received: Append[] = []
+        for (let at = 0; at < stream.length;) {
+          const end = at + cuts.next().value!
+          const chunk = stream.subarray(at, end)
+          reader.push(chunk)
+          for (let frame = reader.next(); frame !== undefined; frame = reader.next()) {
+            const append = decodeAppend(frame)!
+            received.push({ ...append, data: [Buffer.concat(append.data)] })
+          }
+          chunk.fill(0xdd)
+          at = end
         }
-        chunk.fill(0xdd)
-        at = end
-      }
-      strictEqual(received.length, appends.length)
-      ok(received.every((append, index) => append.data[0]!.equals(appends[index]!.data)))
-      for (const { kind, writerId: writer, eventNumber, requestId } of received)
-        deepStrictEqual([kind, writer, eventNumber, requestId], ['append', writerId, 7, requestIdOf(9)])
-      strictEqual(reader.bufferedBytes, 0)
-    }),
+        strictEqual(received.length, appends.length)
+        ok(received.every((append, index) => append.data[0]!.equals(appends[index]!.data)))
+        for (const { kind, writerId: writer, eventNumber, requestId } of received)
+          deepStrictEqual([kind, writer, eventNumber, requestId], ['append', writerId, 7, requestIdOf(9)])
+        strictEqual(reader.bufferedBytes, 0)
+      },
+    ),
     { seed: 5, numRuns: 150 },
   )
 })

@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, strictEqual, throws } from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { ProtocolError } from '../protocol-error.ts'
 import { encodeAppendBlockEnd, encodeDataAppended, encodeSegmentRead } from './bulk.ts'
 import { decodeAs, decodeMessage, encodeMessage, type WireFrame } from './codec.ts'
@@ -98,31 +98,35 @@ function frameOf(frame: Buffer): WireFrame {
   return { kind: commandById(frame.readInt32BE())!.kind, payload: [frame.subarray(FRAME_HEADER_BYTES)] }
 }
 
-test('wire codec: every command can be read as it was written, from chunks of any size', () => {
-  fc.assert(
-    fc.property(fc.array(anyWhole, { maxLength: 8 }), fc.infiniteStream(fc.nat(80)), (messages, cuts) => {
-      const stream = Buffer.concat(messages.map((message) => encodeMessage(message)))
-      const reader = new FrameReader()
-      const received: AnyMessage[] = []
-      for (let at = 0; at < stream.length; ) {
-        const end = at + (cuts.next().value ?? 1)
-        const chunk = stream.subarray(at, end)
-        reader.push(chunk)
-        for (let frame = reader.next(); frame !== undefined; frame = reader.next())
-          received.push(decodeMessage(frame))
-        chunk.fill(0xdd)
-        at = end
-      }
-      deepStrictEqual(received, messages)
-      strictEqual(reader.bufferedBytes, 0)
-    }),
+test('wire codec: every command can be read as it was written, from chunks of any size', async () => {
+  await fc.assert(
+    fc.property(
+      fc.array(anyWhole, { maxLength: 8 }),
+      fc.iterator(fc.nat(80), { minLength: Infinity }),
+      (messages, cuts) => {
+        const stream = Buffer.concat(messages.map((message) => encodeMessage(message)))
+        const reader = new FrameReader()
+        const received: AnyMessage[] = []
+        for (let at = 0; at < stream.length;) {
+          const end = at + (cuts.next().value ?? 1)
+          const chunk = stream.subarray(at, end)
+          reader.push(chunk)
+          for (let frame = reader.next(); frame !== undefined; frame = reader.next())
+            received.push(decodeMessage(frame))
+          chunk.fill(0xdd)
+          at = end
+        }
+        deepStrictEqual(received, messages)
+        strictEqual(reader.bufferedBytes, 0)
+      },
+    ),
     { seed: 1, numRuns: 400 },
   )
 })
 
-test('wire codec: each kind of command can be read as it was written', () => {
+test('wire codec: each kind of command can be read as it was written', async () => {
   for (const kind of KINDS) {
-    fc.assert(
+    await fc.assert(
       fc.property(messageOf(kind), (message) => {
         deepStrictEqual(decodeMessage(frameOf(encodeMessage(message))), message)
       }),
@@ -131,9 +135,9 @@ test('wire codec: each kind of command can be read as it was written', () => {
   }
 })
 
-test('wire codec: a corrupt payload either decodes or throws `malformed`, never another error', () => {
+test('wire codec: a corrupt payload either decodes or throws `malformed`, never another error', async () => {
   const edits = fc.array(fc.tuple(fc.nat(200), fc.nat(255)), { maxLength: 4 })
-  fc.assert(
+  await fc.assert(
     fc.property(anyMessage, edits, fc.nat(300), (message, changes, length) => {
       const payload = encodeMessage(message).subarray(FRAME_HEADER_BYTES, FRAME_HEADER_BYTES + length)
       for (const [at, value] of changes) if (at < payload.length) payload[at] = value
@@ -148,7 +152,7 @@ test('wire codec: a corrupt payload either decodes or throws `malformed`, never 
   )
 })
 
-test('wire codec: random bytes lead to a protocol error or to no frame', () => {
+test('wire codec: random bytes lead to a protocol error or to no frame', async () => {
   const ids = KINDS.map((kind) => commandOf(kind).id)
   const frame = fc.tuple(fc.constantFrom(...ids, 6, 0), fc.oneof(fc.nat(40), int32), bytes).map((parts) => {
     const header = Buffer.alloc(8)
@@ -156,7 +160,7 @@ test('wire codec: random bytes lead to a protocol error or to no frame', () => {
     header.writeInt32BE(parts[1], 4)
     return Buffer.concat([header, parts[2]])
   })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(frame, { maxLength: 5 }), fc.boolean(), (frames, beforeHello) => {
       const reader = new FrameReader({ beforeHello })
       try {

@@ -1,7 +1,7 @@
 import { deepEqual, equal, match, ok } from 'node:assert/strict'
 import { test } from 'node:test'
 import { Ajv2020 } from 'ajv/dist/2020.js'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { z } from 'zod'
 import { sized } from '../../test-support/size.ts'
 import { parse } from './index.ts'
@@ -235,13 +235,13 @@ function verdictOf(validate: (value: unknown) => boolean, value: unknown): boole
   }
 }
 
-test('json compatibility: ajv finds no value that contradicts a verdict of compatible', (t) => {
+test('json compatibility: ajv finds no value that contradicts a verdict of compatible', async (t) => {
   const ajv = new Ajv2020({ strict: false })
   const schema = schemas(2).map((each): unknown => JSON.parse(JSON.stringify(each)))
   const steps = fc.array(fc.nat(11), { maxLength: 5 })
   let proofs = 0
   const numRuns = sized(150, 20_000)
-  fc.assert(
+  await fc.assert(
     fc.property(schema, schema, steps, (first, donor, steps) => {
       const second: unknown = JSON.parse(JSON.stringify(mutate(first, donor, steps) ?? true))
       // Beside `prefixItems`, ajv lets an empty array pass `contains`, which the specification does not.

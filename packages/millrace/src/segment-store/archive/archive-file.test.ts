@@ -15,7 +15,7 @@ test('archive: a copy of a quiet data directory only reads, and a renamed one st
       const { store, server } = await openDirectory(data, { archive })
       await using _ = store
       const opened = server!.store.archive!
-      for (const signal = AbortSignal.timeout(60_000); !opened.isOwner && !opened.stats().isReadOnly; )
+      for (const signal = AbortSignal.timeout(60_000); !opened.isOwner && !opened.stats().isReadOnly;)
         await sleep(5, undefined, { signal })
       return opened.isOwner
     }

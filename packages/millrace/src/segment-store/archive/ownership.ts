@@ -213,7 +213,7 @@ export class Ownership implements Claim {
 
   /** Fences every other copy, and makes this directory's state the true one. */
   async takeOver(): Promise<void> {
-    for (let isOwn = false; !isOwn; ) {
+    for (let isOwn = false; !isOwn;) {
       // An attempt that crashed may have left the file's term without a roster. Skipping it would not fence the owner.
       let newest = Math.max(this.#file.term - 1, 0)
       await this.#parts.objects.list(

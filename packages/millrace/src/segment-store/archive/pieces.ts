@@ -163,7 +163,7 @@ export class Pieces {
     const path = format.nameOf(named)
     const isAccepted = async (): Promise<boolean> =>
       acceptsAll || (await readLoss(objects, path)) !== undefined
-    for (let chunk: NamedChunk | undefined = named; chunk !== undefined; ) {
+    for (let chunk: NamedChunk | undefined = named; chunk !== undefined;) {
       const name = format.nameOf(chunk)
       const whole = { from: range.from, to: Math.min(range.from + memory.length, chunk.to) }
       const blocks = await this.#download(target, chunk, whole)

@@ -85,7 +85,7 @@ export function encodedBytes({ state, extents }: CheckpointParts): number {
 
 /** Fills an empty state and returns the number of its last operation. Throws `FormatError`. */
 export function decodeState(bytes: Buffer, into: CheckpointParts): number {
-  for (const steps = decodeInSteps(bytes, into); ; ) {
+  for (const steps = decodeInSteps(bytes, into); ;) {
     const step = steps.next()
     if (step.done === true) return step.value
   }

@@ -861,7 +861,7 @@ export class Container implements FrameSource {
     const from = Math.max(inFile.from, range.from)
     const to = Math.min(inFile.to, range.to)
     const blocks: Block[] = []
-    for (let offset = from; offset < to; ) {
+    for (let offset = from; offset < to;) {
       const stored =
         swept === undefined
           ? await this.#reader.readStored(extent, offset, (next) => next < to)

@@ -2,7 +2,7 @@ import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Extents, SEARCHED_PER_STEP } from './extents.ts'
 import { Ranges } from './ranges.ts'
 
@@ -44,8 +44,8 @@ function take(extents: Extents, id: number, step: Step): void {
   else extents.move({ extent: id, from, to: from + Math.ceil(length / 2) }, file)
 }
 
-test('extents: tracks live bytes per file, and frees a file without any', () => {
-  fc.assert(
+test('extents: tracks live bytes per file, and frees a file without any', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.tuple(fc.integer({ min: 1, max: 3 }), steps), { maxLength: 40 }), (all) => {
       const freed: number[] = []
       const extents = new Extents((file) => freed.push(file))

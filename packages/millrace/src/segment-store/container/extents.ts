@@ -173,7 +173,7 @@ export class Extents {
       const extent = this.#extents.get(id)
       searched += RANGES_AS_EXTENT + (extent?.ranges.length ?? 0)
       if (extent === undefined) continue
-      for (let range = rangeIn(extent, file, 0); range !== undefined; ) {
+      for (let range = rangeIn(extent, file, 0); range !== undefined;) {
         const to = Math.min(range.to, range.from + partBytes())
         gathered.push({ extent: extent.id, from: range.from, to })
         bytes += to - range.from + OPERATION_BYTES

@@ -187,7 +187,7 @@ export class ContainerReader {
     { from, to }: { from: number; to: number },
     use: (bytes: Buffer) => void,
   ): Promise<void> {
-    for (let offset = from; offset < to; ) {
+    for (let offset = from; offset < to;) {
       if (refuseRead(segment, offset) !== undefined)
         throw new LogError('not-found', `${segment.name} was truncated`)
       const start = offset
@@ -245,7 +245,7 @@ export class ContainerReader {
     const sweeps: Promise<void>[] = []
     for (const { extent, from: first, to: end } of rangesOf(segment, archived.to, to)) {
       const ranges = this.#extents.get(extent)?.ranges
-      for (let at = first; at < end; ) {
+      for (let at = first; at < end;) {
         const range = ranges?.at(ranges.indexAt(at))
         const until = Math.min(range?.to ?? end, end)
         const part = addPart(until - at)

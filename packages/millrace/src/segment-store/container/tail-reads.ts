@@ -55,7 +55,7 @@ export class TailReads {
   }
 
   #wakeSome(): void {
-    for (let left = WOKEN_AT_ONCE; left > 0 && this.#due.length > 0; ) {
+    for (let left = WOKEN_AT_ONCE; left > 0 && this.#due.length > 0;) {
       const reads = this.#due.shift()!
       const read = reads.next().value
       if (read === undefined) continue

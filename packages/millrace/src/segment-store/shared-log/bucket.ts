@@ -212,7 +212,7 @@ class BucketJournals implements Journals {
 
   /** The best lower bound of the journal's end that its newest record gives. */
   async #durableThrough(member: MemberId, known: Position | undefined): Promise<Position> {
-    for (let damaged: Position | undefined; ; ) {
+    for (let damaged: Position | undefined; ;) {
       const newest = (await this.#listFrom(member, known)).findLast(
         (one) => one.bytes > 0 && (damaged === undefined || isBefore(one, damaged)),
       )

@@ -94,7 +94,7 @@ export function decodeRecord(record: Buffer, formatMax: number, where: Position)
   const before = countsOf(record)
   const frames: StoredFrame[] = []
   let position = 0
-  for (let at = startOfFrames(before.latest.length); at < end; ) {
+  for (let at = startOfFrames(before.latest.length); at < end;) {
     const container = record.readUInt32BE(at)
     const tableAt = at + FRAME_HEAD_BYTES + record.readUInt32BE(at + 4)
     const table = record.subarray(tableAt, tableAt + record.readUInt32BE(at + 8) * ENTRY_BYTES)

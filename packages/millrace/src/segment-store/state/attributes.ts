@@ -45,11 +45,13 @@ function fieldOf(id: string): (typeof USUAL)[number]['field'] | undefined {
  */
 export class Attributes implements Iterable<[id: string, value: Long]> {
   // Not `#` fields, which cannot be indexed, and which a comparison of two segments would skip.
+  /* oxlint-disable no-unused-private-class-members -- They are accessed as `this[field]`. */
   private createdMs: Long | undefined
   private events: Long | undefined
   private scaleType: Long | undefined
   private scaleRate: Long | undefined
   private rolloverBytes: Long | undefined
+  /* oxlint-enable no-unused-private-class-members */
   private usualCount = 0
   private others: Map<string, Long> | undefined
 

@@ -32,7 +32,7 @@ const MOVED_PER_DROPPED_MAX = 1000
 
 export function releasesOf(segment: Stored, from: number, to: number): Release[] {
   const releases: Release[] = []
-  for (let start = from; start < to; ) {
+  for (let start = from; start < to;) {
     const first = runsBefore(segment, start)
     const end = Math.min(to, segment.runs[first + RUNS_PER_RELEASE]?.start ?? to)
     const runs = segment.runs.slice(first, runsBegunBefore(segment, end))
@@ -70,7 +70,7 @@ export function runsOfMerge(source: Stored, at: number): MergedRun[] {
 /** Where the bytes between two offsets of a segment are stored, in order. */
 export function rangesOf(segment: Stored, from: number, to: number): ExtentRange[] {
   const ranges: ExtentRange[] = []
-  for (let offset = from; offset < to; ) {
+  for (let offset = from; offset < to;) {
     const at = locate(segment, offset)
     const length = Math.min(at.length, to - offset)
     assert(length > 0, 'A range ends within its segment')

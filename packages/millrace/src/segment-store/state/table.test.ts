@@ -2,13 +2,13 @@ import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Table } from './table.ts'
 
 const change = fc.record({ key: fc.constantFrom('a', 'b', 'c', 'd'), isPut: fc.boolean() })
 
-test('table: a listing returns the entries from a version on, in order, after any changes', () => {
-  fc.assert(
+test('table: a listing returns the entries from a version on, in order, after any changes', async () => {
+  await fc.assert(
     fc.property(
       fc.array(change, { maxLength: 60 }),
       fc.double({ min: 0, max: 1, noNaN: true }),
@@ -107,9 +107,9 @@ test('table: listings in key order stay correct while the table grows and shrink
   }
 })
 
-test('table: a snapshot is unaffected by changes during its iteration', () => {
+test('table: a snapshot is unaffected by changes during its iteration', async () => {
   const changes = fc.array(fc.record({ key: fc.nat(20), bytes: fc.constantFrom(-1, 0, 5, 3000) }))
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(changes, { minLength: 4, maxLength: 20 }), (rounds) => {
       const table = new Table()
       const left = [...rounds]

@@ -136,7 +136,7 @@ test(
     })) {
       const stream = store.stream<number>(`shop/${name}`, { key: null, create })
       await stream.writeAll([1, 2, 3, 4, 5, 6])
-      for (let left = 6; left > 0; ) left -= (await stream.queue(name).receive()).length
+      for (let left = 6; left > 0;) left -= (await stream.queue(name).receive()).length
       let readEvents = 0
       for (let tick = 0; tick < 3; tick++) {
         await world.sleep(2000)

@@ -186,7 +186,7 @@ function* streamKeysIn(table: Table): Generator<Buffer> {
     ['s/', 's/_'],
     ['s/`', 's0'],
   ] as const)
-    for (let from = Buffer.from(first); ; ) {
+    for (let from = Buffer.from(first); ;) {
       const keys: Buffer[] = []
       for (const { key } of table.between(from, Buffer.from(last))) if (keys.push(key) === KEYS_AT_ONCE) break
       yield* keys

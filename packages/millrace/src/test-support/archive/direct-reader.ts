@@ -102,7 +102,7 @@ export function runsOf(chunks: readonly DirectChunk[]): Run[] {
 /** The complete events. */
 export function eventsOf({ from, bytes }: Run): DirectEvent[] {
   const events: DirectEvent[] = []
-  for (let at = 0; at + 8 <= bytes.length; ) {
+  for (let at = 0; at + 8 <= bytes.length;) {
     strictEqual(bytes.readInt32BE(at), 0, `No event begins at ${from + at}`)
     const end = at + 8 + bytes.readUInt32BE(at + 4)
     if (end > bytes.length) break

@@ -47,12 +47,7 @@ export class Numbers {
 type Race = (cluster: CheckedCluster, numbers: Numbers) => Promise<void>
 
 export type RaceName =
-  | 'stale sweep'
-  | 'stale survey'
-  | 'overtaken record'
-  | 'slow fence'
-  | 'slow adoption'
-  | 'two controllers'
+  'stale sweep' | 'stale survey' | 'overtaken record' | 'slow fence' | 'slow adoption' | 'two controllers'
 
 /** Each begins with the nodes `a`, which has the controller, and `b`. */
 export const RACES: Readonly<Record<RaceName, Race>> = {

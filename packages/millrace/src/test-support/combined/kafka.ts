@@ -143,7 +143,7 @@ export class Kafka extends Router {
     const ids: number[] = []
     const drain = async (client: KafkaClient, partitionIndex: number): Promise<void> => {
       const session = new ShareConsumer(client, 'only', groupId)
-      for (let acknowledgementBatches: Acknowledgement[] = []; ; ) {
+      for (let acknowledgementBatches: Acknowledgement[] = []; ;) {
         const topics = [{ topicId: member.topicId, partitions: [{ partitionIndex, acknowledgementBatches }] }]
         const { responses } = await session.request([], { topics, maxWaitMs: 20, minBytes: 1 })
         const parts = responses.flatMap(({ partitions }) => partitions.map(succeeded))

@@ -82,7 +82,7 @@ class Machine {
     for (const name of SEGMENTS)
       this.#store.containerOf(name).submit({ kind: 'create', name, type: 'stream', attributes: [] })
     this.#countedMs = this.#world.nowMs
-    for (let leftMs = forMs; leftMs > 0; ) {
+    for (let leftMs = forMs; leftMs > 0;) {
       await this.#write()
       this.#deleteOld()
       const pauseMs = Math.min(leftMs, random.exponential(PAUSE_MS))

@@ -31,7 +31,7 @@ export class FakeSegment {
   /** The events in the segment, without their headers. */
   get events(): string[] {
     const events: string[] = []
-    for (let at = 0; at < this.data.length; ) {
+    for (let at = 0; at < this.data.length;) {
       const length = this.data.readInt32BE(at + 4)
       events.push(this.data.toString('utf8', at + 8, at + 8 + length))
       at += 8 + length

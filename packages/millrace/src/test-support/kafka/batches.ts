@@ -90,7 +90,7 @@ export function recordsOf(
   const aborting = new Set<number>()
   const records: TextRecord[] = []
   let next = from
-  for (let rest = bytes ?? Buffer.alloc(0); rest.length > 0; ) {
+  for (let rest = bytes ?? Buffer.alloc(0); rest.length > 0;) {
     const batch = rest.subarray(0, 12 + rest.readInt32BE(8))
     rest = rest.subarray(batch.length)
     const { baseOffset, count, producerId, isControl, isTransactional } = headerOf(batch)

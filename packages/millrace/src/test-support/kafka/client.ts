@@ -157,7 +157,7 @@ export class KafkaClient {
   async readAll(where: Where, options: FetchOptions = {}): Promise<TextRecord[]> {
     const end = await this.offsetAt(where, -1, options)
     const pages: TextRecord[][] = []
-    for (let next = await this.offsetAt(where, -2); next < end; ) {
+    for (let next = await this.offsetAt(where, -2); next < end;) {
       const fetched = succeeded(await this.fetch(where, next, options))
       pages.push(fetched.records)
       next = fetched.next

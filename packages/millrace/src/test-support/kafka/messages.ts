@@ -1,5 +1,5 @@
 /** Random messages of every API, from the generated field tables. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { type ApiName, includesVersion } from '../../protocol/kafka/codec.ts'
 import { APIS } from '../../protocol/kafka/gen/messages.ts'
 import type { FieldSchema, Primitive } from '../../protocol/kafka/schema.ts'

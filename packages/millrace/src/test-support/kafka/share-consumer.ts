@@ -50,7 +50,7 @@ export class ShareConsumer {
     for (const part of (await this.request(acks, more)).responses.flatMap(({ partitions }) => partitions)) {
       const { records, acquiredRecords, acknowledgeErrorCode } = succeeded(part)
       succeeded({ errorCode: acknowledgeErrorCode })
-      for (let at = 0; at < records.length; ) {
+      for (let at = 0; at < records.length;) {
         const start = at
         at += 12 + records.readInt32BE(at + 8)
         for (const { offset, value } of decodeRecords(records.subarray(start, at))) {

@@ -17,7 +17,7 @@ async function watermarksOf(store: Store, stream: string): Promise<Watermark[]> 
     .name
   const { startOffset, writeOffset: until } = await segments.segmentState(segment)
   const marks = []
-  for (let from = startOffset; from < until; ) {
+  for (let from = startOffset; from < until;) {
     const some = await readMarks(segments, { segment, from, until })
     marks.push(...some.map(({ payload }) => decodeWatermark(payload)))
     from = some.at(-1)!.end

@@ -347,7 +347,7 @@ class Restarts {
     let lost = 0
     for (const [container, { segments }] of this.#containers)
       for (const [name, { bytes, startOffset }] of segments)
-        for (let offset = startOffset; offset < bytes.length; ) {
+        for (let offset = startOffset; offset < bytes.length;) {
           const result = await this.#read(container, { name, bytes, offset, bytesMax: 100 * KB })
           if (result === undefined) lost += KB
           offset += result?.length ?? KB

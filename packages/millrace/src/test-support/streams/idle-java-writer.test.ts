@@ -37,7 +37,7 @@ async function follow({ site, world }: Scene, first: readonly Route[]): Promise<
     for (const successor of answers.get(name)!) names.add(successor.name)
   }
   for (let order = 0; order < 100; order++)
-    for (let routes = first; ; ) {
+    for (let routes = first; ;) {
       const sealed = routes.filter(({ name }) => answers.get(name)!.length > 0)
       if (sealed.length === 0) break
       const { name } = sealed[world.random.integer(sealed.length)]!

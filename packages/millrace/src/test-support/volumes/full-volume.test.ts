@@ -627,7 +627,7 @@ async function liveOnSmallVolume(world: World, rounds: number): Promise<void> {
   for (let round = 0; round < rounds; round++) {
     let { server, store } = await openOn(node)
     let written = 0
-    for (let refused = 0; refused < 2; ) {
+    for (let refused = 0; refused < 2;) {
       const event = `${round} ${written}`
       // Leaves some live bytes in every log file.
       if (written % 4 === 0 && (await tryWrite(streamOf(store, 'quiet'), event))) quietEvents.push(event)

@@ -152,7 +152,7 @@ export class SimBucket {
           return bytes && Buffer.from(bytes)
         }),
       async *list(prefix, { after = '', signal } = {}) {
-        for (let last = after; ; ) {
+        for (let last = after; ;) {
           const page = await send('list', signal, (): ListedObject[] =>
             [...objects.keys()]
               .filter((name) => name.startsWith(prefix) && name > last)

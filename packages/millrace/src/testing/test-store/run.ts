@@ -123,7 +123,7 @@ export class CrashRun {
   }
 
   async #untilFinished(application: Application): Promise<void> {
-    for (let isFinished = false; !isFinished; ) {
+    for (let isFinished = false; !isFinished;) {
       const areFaultsActive = !this.#faults.isOver
       if (this.#server.failed) await this.#server.crash()
       this.timeline.record('application started')

@@ -107,7 +107,7 @@ export async function webHdfsStore(address: WebHdfsAddress): Promise<ObjectStore
   /** Also removes the temporary files that crashes have left. */
   async function entriesOf(prefix: string, signal: AbortSignal | undefined): Promise<Entry[]> {
     const entries: Entry[] = []
-    for (let more = true; more; ) {
+    for (let more = true; more;) {
       more = await call(`list ${prefix || 'objects'}`, signal, async (limited) => {
         // If the name of any parameter has a capital letter, Hadoop decodes the values twice.
         const query = { op: 'LISTSTATUS_BATCH', startafter: entries.at(-1)?.name ?? '' }

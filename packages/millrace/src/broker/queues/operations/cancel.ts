@@ -126,7 +126,7 @@ async function readKeys(
   wanted: readonly Job[],
   visit: (job: Job, key: Buffer) => unknown,
 ): Promise<void> {
-  for (let at = 0; at < wanted.length; ) {
+  for (let at = 0; at < wanted.length;) {
     if (at > 0) await nextLoopIteration(queue.log.env.host.clock)
     const some = wanted.slice(at, at + QUEUE_LIMITS.batch)
     const read = await queue.recordsOf(some, QUEUE_LIMITS.batchBytes)

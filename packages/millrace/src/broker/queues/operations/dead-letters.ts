@@ -150,7 +150,7 @@ export class DeadLetters {
         `Failed jobs stay in the queue ${queue.log.topic.scope}/${queue.name}, because it cannot write to its dead-letter stream ${name}. ${reason}`,
       )
     const refused = new Map<Job, string>()
-    for (let hasMore = true; hasMore && refused.size < REFUSALS_MAX; ) {
+    for (let hasMore = true; hasMore && refused.size < REFUSALS_MAX;) {
       const onSlow = (): void =>
         tasks.fail(taskOf(queue), problem('It does not answer. Check its status and its quotas'))
       const timer = host.clock.setTimer(SLOW_MS, onSlow, { weak: true })

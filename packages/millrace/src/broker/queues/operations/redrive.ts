@@ -91,7 +91,7 @@ export async function redrive(
     letters: readonly Letter[] = [],
   ): Promise<void> {
     let answer = await requeue(partition, range, letters)
-    for (let left = letters; answer.deletedBefore !== undefined; ) {
+    for (let left = letters; answer.deletedBefore !== undefined;) {
       const { deletedBefore, next } = answer
       await onDeleted(left.filter(({ record, offset }) => record.offset >= next && offset < deletedBefore))
       left = left.filter(({ offset }) => offset >= deletedBefore)
@@ -122,7 +122,7 @@ export async function redrive(
     if (start >= end) continue
     const place = { id: target.id, partition }
     const positions = await eachPartition(topic, (one) => requeue(one, { target: place, next: 0 }))
-    for (let from = Math.max(start, Math.min(...positions.map(({ next }) => next))); from < end; ) {
+    for (let from = Math.max(start, Math.min(...positions.map(({ next }) => next))); from < end;) {
       const first = from
       from = await broker.deadLetters.redrives.run(topic.scope, async () => {
         signal?.throwIfAborted()

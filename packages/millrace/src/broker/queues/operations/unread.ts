@@ -71,7 +71,7 @@ async function readAhead(queue: PartitionQueue): Promise<KafkaRecord[]> {
   if (log.topic.kind === undefined || start >= until) return []
   const found: KafkaRecord[] = []
   await within(log.env.host.clock, READ_AHEAD.ms, async (over) => {
-    for (let from = start, bytes = 0; from < until && bytes < READ_AHEAD.bytes && !over.aborted; ) {
+    for (let from = start, bytes = 0; from < until && bytes < READ_AHEAD.bytes && !over.aborted;) {
       // An event that cannot be read may be why the queue is stuck, and must not hide the report.
       const read = await readCommitted(partition, from, READ_BYTES).catch(() => undefined)
       if (read === undefined) return

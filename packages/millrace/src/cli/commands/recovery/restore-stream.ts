@@ -111,7 +111,7 @@ async function awaitCopy(
   name: StreamName,
   { signal, onProgress, onRetry }: Watched,
 ): Promise<void> {
-  for (let workedAtMs = performance.now(), copied = 0; ; ) {
+  for (let workedAtMs = performance.now(), copied = 0; ;) {
     await sleep(POLL_MS, undefined, { signal })
     const [status] = (await controller.listMirrors(name, { signal })).mirrors
     if (status === undefined) {

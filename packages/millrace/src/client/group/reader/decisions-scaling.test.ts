@@ -4,7 +4,7 @@
  */
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import type { GroupUpdate } from '../../../protocol/reader-group/group-updates.ts'
 import {
@@ -127,8 +127,11 @@ const step = fc.oneof(
   { weight: 1, arbitrary: fc.record({ kind: fc.constant('die' as const), slot }) },
 )
 
-function walk(kind: 'ours' | 'java' | 'mixed', options: { deaths: boolean; runs: number }): void {
-  fc.assert(
+async function walk(
+  kind: 'ours' | 'java' | 'mixed',
+  options: { deaths: boolean; runs: number },
+): Promise<void> {
+  await fc.assert(
     fc.property(fc.integer({ min: 1, max: 5 }), fc.array(step, { maxLength: 90 }), (segments, steps) => {
       const game = new Game(segments, kind)
       for (const one of steps) {

@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { segmentIdOfName } from '../../../protocol/names.ts'
 import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
 import type { GroupUpdate } from '../../../protocol/reader-group/group-updates.ts'
@@ -239,7 +239,7 @@ test('decisions: a segment that has ended is completed once its successors are k
   deepStrictEqual(state.rangeOf('shop/orders/2.#epoch.1'), range)
 })
 
-test('decisions: however readers come and go, no update is illegal, no segment is lost, and in the end all have equal shares', () => {
+test('decisions: however readers come and go, no update is illegal, no segment is lost, and in the end all have equal shares', async () => {
   const step = fc.oneof(
     {
       weight: 6,
@@ -258,7 +258,7 @@ test('decisions: however readers come and go, no update is illegal, no segment i
       }),
     },
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.integer({ min: 1, max: 12 }), fc.array(step, { maxLength: 80 }), (segments, steps) => {
       const state = newGroupState(segments)
       const players = new Map<number, Player>()

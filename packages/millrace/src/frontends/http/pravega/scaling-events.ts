@@ -72,7 +72,7 @@ class History {
     const events: object[] = []
     let before: readonly Segment[] = []
     let listed = 0
-    for (let next = await this.#epochAt(from, last); next <= last; ) {
+    for (let next = await this.#epochAt(from, last); next <= last;) {
       const { number, startMs, segments } = await this.#epoch(next)
       if (startMs > to) break
       listed += segments.length

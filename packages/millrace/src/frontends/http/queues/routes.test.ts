@@ -249,7 +249,7 @@ test('schedules over HTTP: the list has pages, and only the scopes whose table t
   }
   const names = async (as: string): Promise<string[]> => {
     const found = []
-    for (let after: string | undefined = ''; after !== undefined; ) {
+    for (let after: string | undefined = ''; after !== undefined;) {
       const path: string = `/api/schedules?limit=1${after && `&after=${after}`}`
       const { items, next } = await answer<Page<{ schedule: string }>>(call(path, { as }))
       found.push(...items.map(({ schedule }) => schedule))

@@ -80,7 +80,7 @@ test('groups over HTTP: a stream splits for a client that is slow for each event
         await Promise.all([stream.writeAll([n, n + 1]), delay(40)])
     }
     const read = async (): Promise<void> => {
-      for (let receipt: string | undefined; !done.signal.aborted; ) {
+      for (let receipt: string | undefined; !done.signal.aborted;) {
         const json = { receipt, limit: name === 'slow' ? 5 : 500, waitMs: 100 }
         const batch = await answer<Batch>(call(`/api/groups/shop/${name}/readers/one/poll`, { json }))
         await delay(workMs(batch.events.length))
@@ -174,7 +174,7 @@ test('polling: two readers share the segments, and each key stays in order acros
   let written = Number.POSITIVE_INFINITY
   const reading = Promise.all(
     (['one', 'two'] as const).map(async (reader) => {
-      for (let receipt: string | undefined; seen.length < written; ) {
+      for (let receipt: string | undefined; seen.length < written;) {
         const batch = await poll({ receipt, limit: 7, waitMs: 50 }, reader)
         seen.push(...(valuesOf(batch) as number[]))
         counts[reader] += batch.events.length
@@ -218,7 +218,7 @@ slowTest('polling: batches are small, and an event larger than the read-ahead ar
   const values = ['a', 'x'.repeat(2_000_000), ...Array.from({ length: 100 }, () => 'b'.repeat(10_000))]
   const { poll } = await serveGroup(t, values)
   const seen: unknown[] = []
-  for (let receipt: string | undefined; seen.length < values.length; ) {
+  for (let receipt: string | undefined; seen.length < values.length;) {
     const batch = await poll({ receipt })
     ok(batch.events.length <= 15, `${batch.events.length} events`)
     seen.push(...valuesOf(batch))

@@ -48,7 +48,7 @@ test('http: events, positions, groups and their metrics work on the name of an a
     await answer(call(`${group}/assignment`))
     match(String(await metrics.page()), new RegExp(`group_lag_events{.*of-${name}".*} 2\n`))
     const polled: Line[] = []
-    for (let receipt: string | undefined; polled.length < 2; ) {
+    for (let receipt: string | undefined; polled.length < 2;) {
       const poll = call(`${group}/readers/one/poll`, { json: { receipt } })
       const batch = await answer<{ events: Line[]; receipt?: string }>(poll)
       polled.push(...batch.events)

@@ -12,7 +12,7 @@ const DELETE = { method: 'DELETE' }
 /** One field of all items, page by page. */
 async function pages({ call }: ServedHttp, path: string, field: string, init?: Call): Promise<unknown[][]> {
   const all: unknown[][] = []
-  for (let after = ''; ; ) {
+  for (let after = ''; ;) {
     const { items, next } = await answer<{ items: Record<string, unknown>[]; next?: string }>(
       call(path + after, init),
     )

@@ -239,7 +239,7 @@ export function topicRoutes(app: Router, context: RouteContext): void {
           ? new Decoder(backend, request, filter?.searchesValues === true ? {} : query)
           : undefined
       const service = await topics(caller)
-      for (let from = fromOf(query.from); ; ) {
+      for (let from = fromOf(query.from); ;) {
         const bytesMax = flow.hasCapacity('session') ? READ_BYTES.max : READ_BYTES.short
         const { records, next, stable } = await service.read({ ...name, from, bytesMax, waitMs: 0 })
         let startMs = clock.monotonicMs()

@@ -201,15 +201,6 @@ class Request extends Http2ServerRequest {
 }
 
 class Response extends Http2ServerResponse {
-  static {
-    // Node 22.15 lacks this property.
-    Object.defineProperty(Response.prototype, 'writableNeedDrain', {
-      get(this: Response) {
-        return this.stream.writableNeedDrain
-      },
-    })
-  }
-
   /**
    * Drops an empty piece, also that of `end('')`. Node 24.21 completes a batch of writes that ends with one too early, and then
    * sends the freed memory of the batch's strings.

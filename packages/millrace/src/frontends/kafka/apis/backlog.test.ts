@@ -24,7 +24,7 @@ for (const end of ['highWatermark', 'lastStableOffset'] as const)
         if (place === 'another node') t.mock.method(Source.prototype, 'localEnd', () => undefined)
         machine.disk.delays = { ...machine.disk.delays, syncMs: 50 }
         let next = 0
-        for (let isAtEnd = false; !isAtEnd; ) {
+        for (let isAtEnd = false; !isAtEnd;) {
           const fetched = await client.fetch('audit', next, { maxWaitMs: 0 })
           next = fetched.next
           isAtEnd = next >= fetched[end]

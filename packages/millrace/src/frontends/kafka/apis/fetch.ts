@@ -96,9 +96,9 @@ export const FETCH_APIS: Handlers = {
 
     const askedBytes = Math.min(request.maxBytes, tenants.throttleRead(scope)?.bytesMax ?? Infinity)
     let bytes = 0
-    for (let isDone = false; !isDone && !call.isRevoked; ) {
+    for (let isDone = false; !isDone && !call.isRevoked;) {
       const ready = fetches.filter((fetch) => hasNews(fetch, isCommitted))
-      for (let next = 0; next < ready.length; ) {
+      for (let next = 0; next < ready.length;) {
         // Partitions are read together as long as the response has space for all that they may return.
         const reads: Promise<number>[] = []
         session.signal.throwIfAborted()

@@ -105,7 +105,7 @@ export class Upstream {
   }
 
   #onData(chunk: Buffer): void {
-    for (let at = 0; at < chunk.length && !this.#closed.signal.aborted; ) {
+    for (let at = 0; at < chunk.length && !this.#closed.signal.aborted;) {
       const copied = chunk.copy(this.#arriving, this.#arrived, at)
       at += copied
       this.#arrived += copied

@@ -199,7 +199,7 @@ test(
     )
     await broker.store.scope('default').update({ quota: { readBytesPerSecond: 100_000 } })
     const startMs = broker.world.nowMs
-    for (let count = 0; count < 20; ) count += (await member.fetch()).length
+    for (let count = 0; count < 20;) count += (await member.fetch()).length
     ok(broker.world.nowMs - startMs > 7000)
   }),
 )

@@ -243,7 +243,7 @@ class Exchange {
   #add({ partition, batches, acquired }: Part, taken: readonly LeasedRecord[]): void {
     const { broker, scope, charges } = this.#call
     partition.delivered(taken[0]!.record.offset, taken.at(-1)!.record.offset)
-    for (let at = 0; at < taken.length; ) {
+    for (let at = 0; at < taken.length;) {
       const {
         record: { offset: firstOffset },
         attempt,

@@ -271,7 +271,7 @@ export class FileCopier {
         const fileNumber = numberOf(file.name)
         const storeId = Buffer.from(this.#options.held.storeId, 'hex')
         // Compare backwards, through any unused end, to the last frame. Then compare the start.
-        for (let end = bytes; end > 0; ) {
+        for (let end = bytes; end > 0;) {
           const at = Math.floor((end - 1) / COMPARED_BYTES) * COMPARED_BYTES
           const [one, other] = [Buffer.alloc(end - at), Buffer.alloc(end - at)]
           await tolerantRead(source, one, at)

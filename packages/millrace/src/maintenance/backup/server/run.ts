@@ -32,7 +32,7 @@ export async function backUp(options: BackupOptions): Promise<CopiedStore> {
       `${to} is inside the store being backed up. Choose another directory, preferably on another disk`,
     )
   let startMs = host.clock.monotonicMs()
-  for (let tries = 1; ; ) {
+  for (let tries = 1; ;) {
     signal?.throwIfAborted()
     try {
       const answer = requestHold(host, from, signal)

@@ -86,7 +86,7 @@ export class JournalFile {
     const blocks = this.#blocks.get(`${container} ${extent}`) ?? []
     // Compaction can copy bytes to a file twice, so blocks may overlap.
     let nth = firstIndexWhere(blocks.length, (index) => blocks[index]!.from > from - BLOCK_BYTES_MAX)
-    for (let at = from; at < to; ) {
+    for (let at = from; at < to;) {
       while (nth < blocks.length && blocks[nth]!.to <= at) nth++
       const block = blocks[nth]
       const isHeld = block !== undefined && block.from <= at

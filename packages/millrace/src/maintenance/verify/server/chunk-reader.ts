@@ -93,7 +93,7 @@ export class ChunkReader {
   /** Yields the bytes that are only in the archive. Throws `LogError` `damaged` at the first corrupt block. */
   async *read(stored: StoredSegment): AsyncGenerator<Buffer> {
     const { startOffset, localFrom, chunks } = stored.segment
-    for (let at = startOffset; at < localFrom; ) {
+    for (let at = startOffset; at < localFrom;) {
       const chunk = chunks!.find(at)!
       const { store } = this.#source
       const name = new ChunkFormat(store, stored.container, stored.segment).nameOf(chunk)
@@ -102,7 +102,7 @@ export class ChunkReader {
         loaded.blocks().map(decompressBlock),
         loaded.fault && (await this.#problemOf(stored, loaded.fault)),
       ]
-      for (const to = Math.min(chunk.to, localFrom); at < to; ) {
+      for (const to = Math.min(chunk.to, localFrom); at < to;) {
         const start = (at - chunk.from) % CHUNK_BLOCK_BYTES
         const bytes = blocks[(at - chunk.from - start) / CHUNK_BLOCK_BYTES]?.subarray(start, start + to - at)
         if (bytes === undefined || bytes.length === 0)

@@ -100,7 +100,7 @@ export function* locationsOf({ segment, extents }: StoredSegment): Generator<Loc
   let from = segment.localFrom
   for (const run of rangesOf(segment, from, segment.length)) {
     const ranges = extents.get(run.extent)?.ranges
-    for (let at = run.from; at < run.to; ) {
+    for (let at = run.from; at < run.to;) {
       const next = ranges?.at(ranges.indexAt(at))
       const holding = next !== undefined && next.from <= at ? next : undefined
       const length = Math.min(holding?.to ?? next?.from ?? run.to, run.to) - at
@@ -132,7 +132,7 @@ export function* framesIn(
   file: Buffer,
   { storeId, fileNumber }: { storeId: Buffer; fileNumber: FileNumber },
 ): Generator<{ header: FrameHeader; bytes: Buffer }> {
-  for (let position = FIRST_FRAME_POSITION; position < file.length; ) {
+  for (let position = FIRST_FRAME_POSITION; position < file.length;) {
     const header = mayHaveHeader(file, position)
       ? readHeader(file.subarray(position, position + HEADER_BYTES), {
           storeId,

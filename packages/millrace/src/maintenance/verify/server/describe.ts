@@ -206,7 +206,7 @@ export async function* readSegment(
           'damaged',
           `The bytes of ${segment.name} at ${from} are lost: their log file is missing`,
         )
-      for (let at = from; at < to; ) {
+      for (let at = from; at < to;) {
         const { extent, offset } = locate(segment, at)
         const block = await reader.read(file, { container, extent, offset })
         const bytes = block.bytes.subarray(offset - block.offset).subarray(0, to - at)

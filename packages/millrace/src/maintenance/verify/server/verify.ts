@@ -136,7 +136,7 @@ class Verifier {
       const { container, segment } = this.#contents.segments[index]!
       const { extent, offset: first } = locate(segment, from)
       const shift = from - first
-      for (let offset = first; offset + shift < to; ) {
+      for (let offset = first; offset + shift < to;) {
         const key = { container, extent, offset }
         let entry = stored?.find(key)
         if (entry === undefined) {

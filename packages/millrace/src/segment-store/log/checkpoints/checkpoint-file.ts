@@ -174,7 +174,7 @@ function* encode(id: CheckpointId, storeId: Buffer, state: readonly Buffer[]): G
   let left = CHUNK_BYTES
   let crc = chunkSeed(header, chunk)
   for (const piece of state) {
-    for (let at = 0; at < piece.length; ) {
+    for (let at = 0; at < piece.length;) {
       const bytes = piece.subarray(at, at + left)
       yield bytes
       crc = crc32(bytes, crc)

@@ -246,7 +246,7 @@ async function writeZeros(
   range: { start: number; end: number } & Pick<NewLogFile, 'hasTime' | 'onSmallStep' | 'signal'>,
 ): Promise<void> {
   let unsynced = 0
-  for (let at = range.start; at < range.end; ) {
+  for (let at = range.start; at < range.end;) {
     range.signal?.throwIfAborted()
     const stepBytes = range.hasTime?.(at / range.end) === true ? STEP_BYTES.small : STEP_BYTES.large
     if (unsynced >= stepBytes) {

@@ -102,7 +102,7 @@ export async function findEnd(
   log: FoundLog,
 ): Promise<LogPoint> {
   const { lastEpoch, found, tail } = await findTail({ ...options, fileBytesFirst: 0 }, log)
-  for (let rest = tail; ; ) {
+  for (let rest = tail; ;) {
     try {
       let last = rest.durableThrough
       for await (const { header } of intactFrames(options, rest)) last = header.sequence
@@ -157,7 +157,7 @@ export async function beginEpoch(options: TailOptions, log: FoundLog): Promise<N
       return { ...copied, files: [...left] }
     }
   }
-  for (let rest = tail; ; ) {
+  for (let rest = tail; ;) {
     try {
       return { ...(await copy(rest)), files: [...left] }
     } catch (error) {
