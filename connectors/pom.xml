@@ -25,6 +25,7 @@
 
   <properties>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
+    <!-- The connectors run in the JVM of an engine, and Flink 1.20 and Spark 3.5 often run on Java 11. -->
     <maven.compiler.release>11</maven.compiler.release>
     <!-- The connectors are compiled against these versions. -->
     <pravega.version>0.13.0</pravega.version>

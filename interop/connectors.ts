@@ -6,17 +6,17 @@
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import { needMaven } from '../scripts/harness/java.ts'
+import { needCondaTree } from '../scripts/harness/programs.ts'
 
 const PROJECT = join(import.meta.dirname, '../connectors')
 /** The modules in connectors/tests. */
 const SUITES = ['core', 'flink', 'spark', 'beam', 'hadoop']
 /** The suites whose engine the Maven profile `oldest` changes. */
-const WITH_OLDEST = ['flink', 'spark']
+const WITH_OLDEST = ['flink', 'spark', 'hadoop']
 const RUN_MS_MAX = 3_600_000
 
 /** Returns whether Maven succeeded. */
 function maven(suites: readonly string[], ...args: string[]): boolean {
-  if (suites.length === 0) return true
   const projects = ['--projects', suites.map((suite) => `tests/${suite}`).join(','), '--also-make']
   const all = ['--batch-mode', '--no-transfer-progress', '--fail-at-end', ...projects, ...args]
   console.log(`\n$ mvn ${all.join(' ')}`)
@@ -24,19 +24,26 @@ function maven(suites: readonly string[], ...args: string[]): boolean {
   return spawnSync('mvn', all, { cwd: PROJECT, env, stdio: 'inherit', timeout: RUN_MS_MAX }).status === 0
 }
 
-function onAllVersions(suites: readonly string[], ...args: string[]): boolean {
+/** The oldest engines do not run on Java 25. Returns the option that makes Maven run the tests on Java 17. */
+async function oldJvm(): Promise<string> {
+  return `-Djvm=${join(await needCondaTree('openjdk-17', ['openjdk=17']), 'lib/jvm/bin/java')}`
+}
+
+async function onAllVersions(suites: readonly string[], ...args: string[]): Promise<boolean> {
   const older = suites.filter((suite) => WITH_OLDEST.includes(suite))
-  return [maven(suites, ...args), maven(older, '-Poldest', ...args)].every((passed) => passed)
+  const newestPassed = maven(suites, ...args)
+  const oldestPassed = older.length === 0 || maven(older, '-Poldest', await oldJvm(), ...args)
+  return newestPassed && oldestPassed
 }
 
 /** Builds the tests, which downloads all versions of the engines into Maven's local repository. */
 export async function needEngines(): Promise<void> {
   needMaven()
-  if (!onAllVersions(SUITES, '--quiet', '-DskipTests', 'package'))
+  if (!(await onAllVersions(SUITES, '--quiet', '-DskipTests', 'package')))
     throw new Error('Maven could not build connectors/')
 }
 
-function main(args: readonly string[]): number {
+async function main(args: readonly string[]): Promise<number> {
   const names = args.filter((arg) => arg !== '--smoke')
   if (!names.every((name) => SUITES.includes(name))) {
     console.error(`Usage: npm run test:connectors [-- ${SUITES.join('|')} ...] [--smoke]`)
@@ -47,10 +54,10 @@ function main(args: readonly string[]): number {
   // Only the phase `package` makes the shaded jars.
   const passed = args.includes('--smoke')
     ? maven(suites, '-Psmoke', 'package')
-    : onAllVersions(suites, 'package')
+    : await onAllVersions(suites, 'package')
   if (!passed)
     console.error('\nFailed. The output of the tests is in the surefire-reports of connectors/tests/*/target')
   return passed ? 0 : 1
 }
 
-if (import.meta.main) process.exitCode = main(process.argv.slice(2))
+if (import.meta.main) process.exitCode = await main(process.argv.slice(2))

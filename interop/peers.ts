@@ -55,7 +55,7 @@ const PEERS: Readonly<Record<PeerName, { readonly needs: string; install(): Prom
   compose: { needs: 'micromamba, or docker-compose on the PATH', install: needCompose },
   'confluent-serializers': { needs: 'Python 3.15', install: needSerializers },
   dataframes: { needs: 'micromamba', install: needDataframes },
-  engines: { needs: 'JDK 25, Maven', install: needEngines },
+  engines: { needs: 'JDK 25, Maven, micromamba', install: needEngines },
   'fake-gcs-server': { needs: 'Go 1.27, or fake-gcs-server on the PATH', install: needFakeGcs },
   'hadoop-s3a': { needs: 'JDK 25, Maven, 1.3 GB of disk', install: needS3a },
   hadoop: { needs: 'JDK 25, Maven', install: needHadoop },

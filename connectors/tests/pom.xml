@@ -22,6 +22,7 @@
   </modules>
 
   <properties>
+    <!-- The oldest engines run on Java 17 at most. -->
     <maven.compiler.release>17</maven.compiler.release>
     <maven.test.redirectTestOutputToFile>true</maven.test.redirectTestOutputToFile>
     <failIfNoTests>true</failIfNoTests>
@@ -56,6 +57,7 @@
       <properties>
         <flink.version>1.20.3</flink.version>
         <spark.version>3.5.10</spark.version>
+        <hadoop.version>3.4.2</hadoop.version>
         <scala.binary.version>2.12</scala.binary.version>
       </properties>
       <build><directory>${project.basedir}/target/oldest</directory></build>
