@@ -242,7 +242,7 @@ async function nameRefused(
   rows: readonly Row[],
   wait: Wait,
 ): Promise<void> {
-  // Not `await using`, which Node 22 cannot parse.
+  // Not `await using`, which would keep this transaction open during the search in both halves.
   const trial = await stream.transaction(wait)
   try {
     await Promise.all(rows.map((row) => trial.write(row.event!, { ...optionsOf(row), ...wait })))
