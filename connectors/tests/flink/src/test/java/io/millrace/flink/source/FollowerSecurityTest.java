@@ -72,6 +72,8 @@ class FollowerSecurityTest {
     flink = Flink.start(8, Flink.config(
         "jobmanager.scheduler", "adaptive",
         "jobmanager.adaptive-scheduler.scaling-interval.min", "0s",
+        // Current JVMs disable the only cipher suite that Flink 1.20 offers by default.
+        "security.ssl.algorithms", "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
         "security.ssl.rest.enabled", "true",
         "security.ssl.rest.authentication-enabled", "true",
         "security.ssl.rest.keystore", file("flink"),
