@@ -126,6 +126,8 @@ export class Tenants {
   readonly capacity: number | undefined
   readonly #clock: Clock
   readonly #mclock: MClock
+  /** By scope: when its rules last refused events, by the monotonic clock. */
+  readonly #refusedAtMs = new Map<string, number>()
   readonly #isPaced: boolean
   readonly #tenants = new Map<string, Tenant>()
   #rules: TenantRules = new Map()
@@ -157,6 +159,8 @@ export class Tenants {
 
   /** Replaces all rules. Debts carry over. */
   setRules(rules: TenantRules): void {
+    for (const [scope, { refusals }] of this.#rules)
+      if (refusals?.data !== undefined) this.#refusedAtMs.set(scope, this.#clock.monotonicMs())
     this.#rules = rules
     for (const tenant of this.#tenants.values()) tenant.setRules(rules.get(tenant.scope))
     this.#mclock.dispatchSoon()
@@ -187,6 +191,12 @@ export class Tenants {
     const user = this.#rules.size === 0 ? undefined : userPartsOf(name)
     const rules = user && this.#rules.get(user.scope)
     return kind === 'data' && rules?.exempt?.includes(user!.stream) ? undefined : rules?.refusals?.[kind]
+  }
+
+  /** How long ago a quota last refused the events of this segment. Infinite if none has. */
+  refusedAgoMs(segment: string): number {
+    if (this.refusalOf(segment) !== undefined) return 0
+    return this.#clock.monotonicMs() - (this.#refusedAtMs.get(segment.split('/', 1)[0]!) ?? -Infinity)
   }
 
   limitsReads(scope: string): boolean {

@@ -45,6 +45,18 @@ export const OUTPUTS_MAX = 100
 
 export type Starts = readonly (readonly [segment: string, offset: number])[]
 
+/** Windows by local time. */
+export interface Calendar {
+  readonly per: 'day' | 'week' | 'month'
+  readonly timeZone: string
+}
+
+/** The one period of event time that a run totals, in milliseconds since the Unix epoch. */
+export interface Period {
+  readonly startMs: number
+  readonly endMs: number
+}
+
 export interface ProcessingRequest {
   readonly scope: string
   readonly readerGroup: string
@@ -54,6 +66,9 @@ export interface ProcessingRequest {
   readonly table: string
   /** From a worker of `group.windows()`: the length of its windows. */
   readonly windowMs?: number
+  /** With it, `windowMs` is only the usual length. */
+  readonly calendar?: Calendar
+  readonly period?: Period
   /** From a starting worker: the group's positions, except those at 0. A new run keeps them. Absent above `INPUTS_PER_CALL`. */
   readonly starts?: Starts
   /** From a running worker: the streams, as `scope/stream`, whose events it has just fetched. */
@@ -75,6 +90,8 @@ export type SkipOutcome = 'skipped' | 'passed' | 'no-run'
 export interface ProcessedOffsetsRequest extends RunName {
   /** The full names of segments. Without any, the response has the progress of the run's windows. */
   readonly inputs: readonly string[]
+  /** Asks for the stages of the groups whose steps write to this group's streams, directly or not. */
+  readonly wantsStages?: boolean
 }
 
 export interface DecideStepsRequest extends Pick<DecidedBy, 'table'> {

@@ -21,10 +21,41 @@ export interface GroupTime {
   readonly watermark: number
   /** That of the worker that closes the windows. */
   readonly graceMs: number
+  readonly barrier?: Barrier | undefined
+}
+
+/**
+ * A proposed watermark on its way through the stages. It applies once each stage in turn has passed on all that it had when the
+ * barrier reached it. Times are by the server's clock.
+ */
+export interface Barrier {
+  readonly watermark: number
+  /** When it was proposed. */
+  readonly startMs: number
+  /** The least `nextStart` of the stages that it has passed. */
+  readonly limit?: number | undefined
+  /** The id of the stage at which it waits. */
+  readonly stage: string
+  /** When it reached that stage. */
+  readonly atMs: number
+}
+
+/** A place where events wait on their way to a window: the input of a group. Times are by the server's clock. */
+export interface Stage {
+  /** It reveals no name, because the workers may lack the right to know the group. */
+  readonly id: string
+  /** No earlier than the arrival of any event that the earlier stages had passed on when they were checked. */
+  readonly nowMs: number
+  /** Since when its oldest event has waited, found out after `nowMs`. Absent if none waits. */
+  readonly sinceMs?: number | undefined
+  /** For a group of `windows()`: the start of the first window whose result it may still write. */
+  readonly nextStart?: number | undefined
+  /** For a group of `windows()`: its watermark. */
+  readonly watermark?: number | undefined
 }
 
 /** How far `group.windows()` has come. Times are milliseconds since the Unix epoch. */
-export interface WindowsProgress extends Partial<Pick<GroupTime, 'watermark'>> {
+export interface WindowsProgress extends Partial<Omit<GroupTime, 'barrier'>> {
   /** The end of the first open window. Absent if none is open. */
   readonly firstEnd?: number
   /** When that window should close, by the server's clock. */

@@ -109,6 +109,10 @@ export class SegmentStore {
   onNewEra: () => void = () => undefined
   /** Set by the server before the first request. */
   topics: TopicHooks | undefined
+  /** Whether writers outlive this process, so that they have to wait while it is away. */
+  hasRemoteWriters = false
+  /** When the disk was last seen full, in store time. */
+  fullAtMs: number = -Infinity
   /** In a cluster: the containers that are on their way to or from this node. Requests for them wait. */
   readonly moving: Set<number> = new Set()
   readonly #parts: SegmentStoreParts
@@ -392,6 +396,7 @@ export class SegmentStore {
   /** Called periodically while the volume is full. */
   diskSpaceChanged(): void {
     this.onDiskSpace()
+    if (this.isDiskFull) this.fullAtMs = this.time.now()
     if (this.isDiskFull) this.#onFull()
     if (this.isDiskFull && !this.#closed) this.freeFiles()
   }

@@ -127,6 +127,10 @@ export class StoreTime {
     if (!isSeen && byMs > TOLD_MS_MIN) this.#onEvent({ kind: 'clock-doubted', byMs, waitMs: VERIFY_MS })
   }
 
+  get startedMs(): number | undefined {
+    return this.#startedMs
+  }
+
   get isStarted(): boolean {
     return this.#startedMs !== undefined
   }

@@ -93,6 +93,16 @@ export class Partitions {
     for (const { partitions } of this.#open.values()) yield* partitions.values()
   }
 
+  /** See `HoldQuery`. An order log's index numbers its events by their offsets. */
+  withheldSince(orderLog: string): number | undefined {
+    for (const { log } of this.all()) {
+      const { state, entries } = log
+      if (state.copiedTo < state.heldTo && entries.segment.name === orderLog)
+        return entries.segment.sparseIndex.ofEvent(state.copiedTo)?.fromMs
+    }
+    return undefined
+  }
+
   /** By `scope/topic`. */
   traffic(): [topic: string, traffic: TopicTraffic][] {
     return Array.from(this.#open, ([topic, { traffic }]) => [topic, traffic])

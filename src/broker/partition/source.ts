@@ -3,7 +3,12 @@ import { pause } from '../../base/concurrency/waiting.ts'
 import { borderIn } from '../../client/read/time-border.ts'
 import { isSegmentError, type SegmentState, unlessMissing } from '../../client/wire/segment-calls.ts'
 import { segmentNameOfId, type StreamName } from '../../protocol/names.ts'
-import type { CompactionQuery, IndexQuery, TimeQuery } from '../../protocol/segment/segment-index.ts'
+import type {
+  CompactionQuery,
+  HoldQuery,
+  IndexQuery,
+  TimeQuery,
+} from '../../protocol/segment/segment-index.ts'
 import type { Container } from '../../segment-store/container/container.ts'
 import { answerOfIndex } from '../../segment-store/state/segment-index.ts'
 import type { BrokerEnv } from '../env.ts'
@@ -122,7 +127,7 @@ export class Source {
 
   async ask(
     id: bigint,
-    query: Exclude<IndexQuery, CompactionQuery | TimeQuery>,
+    query: Exclude<IndexQuery, CompactionQuery | HoldQuery | TimeQuery>,
   ): Promise<number | undefined> {
     const { name, container } = this.#locate(id)
     if (container === undefined)

@@ -5,7 +5,7 @@ import { parseScopedName } from '../../protocol/names.ts'
 import type { Offsets } from '../../protocol/reader-group/group-checkpoints.ts'
 import type { GroupConfig } from '../../protocol/reader-group/group-config.ts'
 import { INPUTS_PER_CALL, type RunName, type SkipOutcome } from '../../protocol/steps.ts'
-import type { WindowsProgress } from '../../protocol/windows.ts'
+import type { Stage, WindowsProgress } from '../../protocol/windows.ts'
 import { MillraceError } from '../errors.ts'
 import type { GroupIdentity, GroupLookups } from './state/access.ts'
 import type { Wait } from '../wire/segment-calls.ts'
@@ -57,6 +57,16 @@ export async function windowsOf(
     .getProcessedOffsets({ ...runName(name, config), inputs: [] }, { signal })
     .catch(onPravega({ windows: undefined }))
   return windows
+}
+
+/** See `ProcessedOffsetsRequest.wantsStages`. */
+export async function upstreamOf(
+  { context, name }: GroupIdentity,
+  config: GroupConfig,
+  { signal }: Wait,
+): Promise<readonly Stage[]> {
+  const request = { ...runName(name, config), inputs: [], wantsStages: true }
+  return (await context.controller.getProcessedOffsets(request, { signal })).stages ?? []
 }
 
 export async function skipInRun(

@@ -1,7 +1,7 @@
 /** `group.process()`: joins the group's run, and the next one after each reset or restore. */
 import { Backoff, orAborted } from '../../base/concurrency/waiting.ts'
 import { parseScopedName, storedName } from '../../protocol/names.ts'
-import { INPUTS_PER_CALL, progressTableOf } from '../../protocol/steps.ts'
+import { INPUTS_PER_CALL, type ProcessingRequest, progressTableOf } from '../../protocol/steps.ts'
 import { showUuid } from '../../protocol/uuid.ts'
 import { invalidArgument } from '../errors.ts'
 import { strandedError } from '../group/lag.ts'
@@ -41,7 +41,7 @@ interface Job<T, V> {
   /** A handle from `store.table()`. */
   readonly table: unknown
   /** Set for `group.windows()`. */
-  readonly windowMs?: number
+  readonly windowing?: Pick<ProcessingRequest, 'windowMs' | 'calendar' | 'period'>
   work(worker: Worker<T>, table: TableParts<V> | undefined): Promise<Outcome>
 }
 
@@ -93,7 +93,7 @@ export async function runGroup<T, V>(parts: ProcessParts<T>, job: Job<T, V>): Pr
 async function joinRuns<T, V>(parts: ProcessParts<T>, call: Call<T, V>, overdue: AbortSignal): Promise<void> {
   const { identity, form } = parts
   const { context } = identity
-  const { table, windowMs, signal } = call
+  const { table, windowing, signal } = call
   const { scope, name: readerGroup } = parseScopedName(identity.name)
   const names = { scope, readerGroup, table: storedName(table?.segment.table ?? '') }
   const backoff = new Backoff(context.host)
@@ -106,7 +106,7 @@ async function joinRuns<T, V>(parts: ProcessParts<T>, call: Call<T, V>, overdue:
       groupId: showUuid(groupId),
       generation: Number(generation),
       outputs: [],
-      ...(windowMs !== undefined && { windowMs }),
+      ...windowing,
     }
     const begun = begunIn(group.state)
     const started = await context.controller.startProcessing(
@@ -119,7 +119,7 @@ async function joinRuns<T, V>(parts: ProcessParts<T>, call: Call<T, V>, overdue:
         'run' in
         (await context.controller.startProcessing({ ...request, fetched: [], outputs }, { signal: overdue }))
       // Windows end with their run, so a reset counts nothing twice in them.
-      const values = windowMs === undefined ? table?.segment : undefined
+      const values = windowing === undefined ? table?.segment : undefined
       const refusalOf =
         values &&
         (async (counted: Counted): Promise<Error> => {
@@ -133,7 +133,7 @@ async function joinRuns<T, V>(parts: ProcessParts<T>, call: Call<T, V>, overdue:
           run: started.run,
           addOutputs,
           refusalOf,
-          hasWindows: windowMs !== undefined,
+          hasWindows: windowing !== undefined,
         },
         { signal: overdue },
       )

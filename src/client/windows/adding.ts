@@ -1,5 +1,6 @@
 /** Adds the events of one step to their windows, and moves the times of their segments. */
 import { isUtf8 } from 'node:buffer'
+import { dateOf } from '../../base/date.ts'
 import { parseValue, stringifyValue } from '../../protocol/json-values.ts'
 import { firstKey, NEVER, segmentKey, windowOfKey, windowPrefix } from '../../protocol/windows.ts'
 import { invalidArgument, MillraceError } from '../errors.ts'
@@ -11,8 +12,10 @@ import { exactJson } from '../state/json.ts'
 import { isKey } from '../table/keys.ts'
 import { isSegmentError, type TableChange, type TableEntry, unlessMissing } from '../wire/segment-calls.ts'
 import type { Entries } from './entries.ts'
-import type { WindowsOptions } from './types.ts'
-import { SegmentClock, type SegmentTime, startOfWindow } from './watermark.ts'
+import { isDelayedIn } from './holds.ts'
+import type { Settings } from './options.ts'
+import { isOutside } from './period.ts'
+import { endOfWindow, SegmentClock, type SegmentTime, startOfWindow } from './watermark.ts'
 
 /** With the entries of its segments, a step's windows fit into one table request. */
 export const WINDOWS_PER_STEP = 4000
@@ -20,8 +23,10 @@ const VALUE_BYTES_MAX = 1000 * 1024
 const DATE_MS_MIN = -8.64e15
 
 export interface WindowsParts<T, A> extends Worker<T> {
-  readonly windows: WindowsOptions<T, A>
+  readonly windows: Settings<T, A>
   readonly entries: Entries
+  /** Whether the steps of another group write to the input. */
+  isFed(): Promise<boolean>
 }
 
 interface OpenWindow<A> {
@@ -65,8 +70,14 @@ export async function beginAdding<T, A>(
     handler(event, step) {
       const { input, timeMs, window, failure } = places[handled++]!
       if (failure !== undefined) throw failure.error
+      if (isOutside(options.periodMs, timeMs)) return undefined
       if (window === undefined) return options.onUncounted(event, step, 'no-time')
       const reason = loaded.get(input.segment)!.admit(input.endOffset, timeMs, window.end)
+      if (reason === 'late' && options.onLate !== undefined) {
+        const [start, end] = [dateOf(startOfWindow(timeMs, options)), dateOf(window.end)]
+        const value = options.add(JSON.parse(initial), event)
+        return options.onLate({ key: windowOfKey(window.key).key, start, end, value }, step)
+      }
       if (reason !== undefined) return options.onUncounted(event, step, reason)
       if (window.value === undefined)
         window.value = window.entry === undefined ? (parseValue(initial) as A) : entries.parse(window.entry)
@@ -131,8 +142,8 @@ function placeAll<T, A>(
     const start = startOfWindow(timeMs, options)
     try {
       // This is false for NaN too.
-      if (start >= DATE_MS_MIN)
-        places.push({ input, timeMs, window: windowOf(input.event, start + options.sizeMs) })
+      if (start >= DATE_MS_MIN && !isOutside(options.periodMs, timeMs))
+        places.push({ input, timeMs, window: windowOf(input.event, endOfWindow(timeMs, options)) })
       else places.push({ input, timeMs })
     } catch (error) {
       places.push({ input, timeMs, failure: { error } })
@@ -142,7 +153,7 @@ function placeAll<T, A>(
 }
 
 /** NaN if the event has none. */
-function timeOf<T>({ form }: Worker<T>, event: Event<T>): number {
+export function timeOf<T>({ form }: Worker<T>, event: Event<T>): number {
   try {
     // A tombstone has no value to take a time from.
     return (event.deleted ? undefined : form.timeOf?.(event.value)) ?? event.time?.getTime() ?? Number.NaN
@@ -163,27 +174,30 @@ function defaultKeyOf(event: Event<unknown>): string {
 
 /** Gives the windows their entries, and resolves with the clocks of the segments. */
 async function load<T, A>(
-  { context, entries, run, synchronizer, signal, windows: options }: WindowsParts<T, A>,
+  { context, entries, run, isFed, signal, windows: options }: WindowsParts<T, A>,
   spans: ReadonlyMap<string, { from: number; to: number }>,
   windows: readonly OpenWindow<A>[],
 ): Promise<ReadonlyMap<string, SegmentClock>> {
   const segments = [...spans.keys()]
   const keys = [...segments.map((segment) => segmentKey(run, segment)), ...windows.map(({ key }) => key)]
-  const [[entry, ...found], ...arrivals] = await Promise.all([
+  const [hasFeeder, delays, [entry, ...found], ...arrivals] = await Promise.all([
+    isFed(),
+    Promise.all(segments.map((one) => isDelayedIn(context.segments, one, spans.get(one)!, { signal }))),
     entries.read([firstKey(run, 'watermark'), ...keys]),
     ...segments.map((one) => unlessMissing(context.segments.arrivals(one, spans.get(one)!, { signal }))),
   ])
   for (const [nth, window] of windows.entries()) window.entry = found[segments.length + nth]
   const { ms } = entries.watermarkIn(entry)
   const nowMs = context.host.clock.now()
-  const { sizeMs, graceMs, resumeAt } = options
-  const isOnly = [...synchronizer.state.positions().values()].reduce((sum, { size }) => sum + size, 0) === 1
-  const shape = { sizeMs, graceMs, isOnly, closedEnd: (resumeAt?.getTime() ?? -Infinity) + sizeMs }
+  const { sizeMs, graceMs, calendar, resumeAt } = options
+  const closedEnd = endOfWindow(resumeAt?.getTime() ?? -Infinity, options)
+  const shape = { sizeMs, graceMs, calendar, closedEnd }
   return new Map(
     segments.map((segment, nth) => {
       const { watermark = NEVER, marks = [] } = (found[nth] && entries.parse<SegmentTime>(found[nth])) ?? {}
       const time = { watermark: Math.max(watermark, ms), marks }
-      return [segment, new SegmentClock(time, arrivals[nth] ?? [], shape, nowMs)]
+      const isUnordered = hasFeeder || delays[nth]! || options.periodMs !== undefined
+      return [segment, new SegmentClock(time, arrivals[nth] ?? [], { ...shape, isUnordered }, nowMs)]
     }),
   )
 }

@@ -1,91 +1,17 @@
-/**
- * Raises the group's watermark, and closes the windows that it has passed. Any worker may do that: two of them only conflict.
- *
- * Invariant: a window that ends by the stored watermark never changes, because each step that adds is conditional on that entry.
- */
-import { leastOf } from '../../base/collections/extremes.ts'
+/** The steps that close windows: they call `onClose`, and remove the windows' entries. */
 import { Backoff, orAborted, withDeadline } from '../../base/concurrency/waiting.ts'
 import { dateOf } from '../../base/date.ts'
-import { runKey } from '../../protocol/steps.ts'
-import { CLOSER, firstKey, type GroupTime, windowOfKey, windowPrefix } from '../../protocol/windows.ts'
+import { CLOSER, firstKey, windowOfKey, windowPrefix } from '../../protocol/windows.ts'
 import { MillraceError } from '../errors.ts'
-import { LIMITS_MAX } from '../time-limit.ts'
-import { resolve } from '../metadata/resolve.ts'
-import { Effects } from '../steps/effects.ts'
 import { HANDLING_MS } from '../process/step-runner.ts'
+import { Effects } from '../steps/effects.ts'
+import { LIMITS_MAX } from '../time-limit.ts'
 import type { TableEntry } from '../wire/segment-calls.ts'
 import { WINDOWS_PER_STEP, type WindowsParts } from './adding.ts'
-import { backlogsOf, serverTime } from './backlog.ts'
-import type { Watermark } from './entries.ts'
-import { arrivalFor, lastEndOf, watermarkAt } from './watermark.ts'
-
-/**
- * Closes all that the watermark allows. Unless `isThorough`, it does not look at the segments before the clock allows a higher
- * watermark. Resolves with the milliseconds until the next window is due: infinite if none is open, and 0 if that is unknown.
- */
-export async function closeAll<T, A>(
-  parts: WindowsParts<T, A>,
-  { isThorough }: { isThorough: boolean },
-): Promise<number> {
-  const { context, entries, windows: options, tableSegment, signal } = parts
-  const conflicts = new Backoff(context.host)
-  for (let hasRaised = false; ;) {
-    const { watermark, segments, firstEnd } = await entries.times()
-    if (firstEnd === Infinity) return Infinity
-    if (firstEnd <= watermark.ms) {
-      if (await closeSome(parts, watermark.ms)) conflicts.reset()
-      else await conflicts.wait(signal)
-      continue
-    }
-    if (hasRaised) return 0
-    const nowMs = isThorough ? Infinity : await serverTime(parts, tableSegment)
-    if (!isNews(watermark, watermarkAt([...segments.values()], nowMs, options), options)) {
-      const dueMs = arrivalFor([...segments.values()], firstEnd, options)
-      return dueMs === Infinity ? 0 : Math.max(0, Math.ceil(dueMs - nowMs))
-    }
-    const outcome = await raiseWatermark(parts)
-    if (outcome === 'unchanged') return 0
-    if (outcome === 'conflict') await conflicts.wait(signal)
-    hasRaised = outcome === 'raised'
-  }
-}
-
-/** The grace is stored at once, because the server's monitoring needs it to tell when a window is overdue. */
-function isNews(stored: Watermark, ms: number, { graceMs }: { graceMs: number }): boolean {
-  return ms > stored.ms || stored.graceMs !== graceMs
-}
-
-async function raiseWatermark<T, A>(parts: WindowsParts<T, A>): Promise<'raised' | 'unchanged' | 'conflict'> {
-  const { identity, entries, committer, run, windows: options, tableSegment, signal } = parts
-  const backlogs = await backlogsOf(parts)
-  let sinceMs = leastOf(backlogs.map((one) => one.sinceMs))
-  // A set can get another member at any time.
-  if (sinceMs === Infinity && (await resolve(identity.metadata, { signal })).kind === 'set')
-    sinceMs = await serverTime(parts, tableSegment)
-  // After the backlogs, so that the times include all processed events.
-  const { watermark, segments } = await entries.times()
-  const next: GroupTime = {
-    watermark: Math.max(watermark.ms, watermarkAt([...segments.values()], sinceMs, options)),
-    graceMs: options.graceMs,
-  }
-  // A stream that has moved to another site is silent here, although its windows lack events.
-  if (!isNews(watermark, next.watermark, options) || !(await parts.mayProcess(undefined))) return 'unchanged'
-  const [running] = await entries.read([runKey(run)])
-  if (running === undefined) return 'unchanged'
-  const reading = new Set(backlogs.map(({ segment }) => segment))
-  const finished = [...segments]
-    .filter(([segment, time]) => !reading.has(segment) && lastEndOf(time) <= next.watermark)
-    .slice(0, WINDOWS_PER_STEP)
-  const isRaised = await committer.change({
-    puts: [{ ...watermark, value: Buffer.from(JSON.stringify(next)) }],
-    removals: finished.map(([, { entry }]) => removalOf(entry)),
-    checks: [{ key: running.key, condition: running.version }],
-  })
-  return isRaised ? 'raised' : 'conflict'
-}
+import { startOfWindow } from './watermark.ts'
 
 /** One step, whose input is the table itself. Resolves with false after a conflict. */
-async function closeSome<T, A>(parts: WindowsParts<T, A>, watermark: number): Promise<boolean> {
+export async function closeSome<T, A>(parts: WindowsParts<T, A>, watermark: number): Promise<boolean> {
   const { context, entries, committer, run, retries, signal } = parts
   const backoff = new Backoff(context.host, retries.pauses)
   for (let attempt = 1; ; attempt++) {
@@ -120,7 +46,7 @@ async function handleAll<T, A>(
     for (const entry of due) {
       const { end, key } = windowOfKey(entry.key)
       const value = entries.parse<A>(entry)
-      const start = dateOf(end - options.sizeMs)
+      const start = dateOf(startOfWindow(end - 1, options))
       // An earlier run has closed those before `resumeAt`, and this one has only parts of them.
       if (start >= (options.resumeAt ?? start))
         await options.onClose({ key, start, end: dateOf(end), value }, effects.step)
@@ -148,6 +74,6 @@ async function handleAll<T, A>(
   }
 }
 
-function removalOf({ key, version }: TableEntry): { key: Buffer; condition: TableEntry['version'] } {
+export function removalOf({ key, version }: TableEntry): { key: Buffer; condition: TableEntry['version'] } {
   return { key, condition: version }
 }

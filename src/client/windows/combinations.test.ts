@@ -246,7 +246,7 @@ test(
 )
 
 test(
-  'windows: a scope over its quota closes them',
+  'windows: a scope over its quota is not silent, but can close them',
   withApp(async ({ store, readings, goTo, reading, count }) => {
     const output = store.stream<string>('other/keys')
     const onClose: Overrides['onClose'] = ({ key }, step) => step.write(output, key)
@@ -255,6 +255,9 @@ test(
     await store.scope('iot').update({ quota: { bytes: 1_000_000, graceMs: 0 } })
     await goTo(200)
     await rejects(readings.write(reading('a', 200)), { code: 'quota-exceeded' })
+    await count({ onClose })
+    await rejects(output.info(), { code: 'stream-not-found' })
+    await readings.seal()
     await count({ onClose })
     deepStrictEqual((await output.info()).events, 20_000)
   }),
@@ -409,7 +412,7 @@ test(
 
 for (const kind of ['stream', 'topic'])
   test(
-    `windows: an event behind an open Kafka transaction ${kind === 'topic' ? 'arrives at its end in a topic' : 'counts in a stream'}`,
+    `windows: an event behind an open Kafka transaction counts in a ${kind}`,
     withBroker(async (broker) => {
       const { store, world } = broker
       const { goTo, reading, totals, uncounted } = await appOf(world, store)
@@ -431,8 +434,7 @@ for (const kind of ['stream', 'topic'])
       await goTo(200)
       succeeded(await client.request('EndTxn', 5, { ...producer, committed: false }))
       await goTo(220)
-      const expected = kind === 'topic' ? [['a 0 1'], ['a late']] : [['a 0 2'], []]
-      deepStrictEqual([await totals(), await uncounted()], expected)
+      deepStrictEqual([await totals(), await uncounted()], [['a 0 2'], []])
       await stop()
     }),
   )

@@ -14,7 +14,8 @@ import { type TableChange, type TableEntry, unlessMissing } from '../wire/segmen
 import type { SegmentTime } from './watermark.ts'
 
 /** The group's watermark, with the condition that it has not changed. */
-export type Watermark = TableChange['checks'][number] & { readonly ms: number; readonly graceMs?: number }
+export type Watermark = TableChange['checks'][number] &
+  Partial<Omit<GroupTime, 'watermark'>> & { readonly ms: number }
 
 export interface Times {
   readonly watermark: Watermark
@@ -68,12 +69,12 @@ export class Entries {
   }
 
   watermarkIn(entry: TableEntry | undefined): Watermark {
-    const { watermark: ms = NEVER, ...grace } = entry === undefined ? {} : this.parse<GroupTime>(entry)
+    const { watermark: ms = NEVER, ...rest } = entry === undefined ? {} : this.parse<GroupTime>(entry)
     return {
       key: firstKey(this.#worker.run, 'watermark'),
       condition: entry?.version ?? 'absent',
       ms,
-      ...grace,
+      ...rest,
     }
   }
 

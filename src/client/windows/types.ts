@@ -24,7 +24,13 @@ export type Uncounted = 'late' | 'future' | 'no-time'
 /** Options of `group.windows()`. The inherited ones mean the same as for `process()`, and also apply to `onClose`. */
 export interface WindowsOptions<T, A> extends Omit<ProcessOptions, 'table'> {
   /** The length of a window. Windows begin at its multiples since 1970, in UTC. To change it, reset the group. */
-  readonly sizeMs: number
+  readonly sizeMs?: number | undefined
+  /** In place of `sizeMs`: the days, weeks or months of `timeZone`. Weeks begin on Monday. */
+  readonly per?: 'day' | 'week' | 'month' | undefined
+  /** Required with `per`, such as `'Europe/Berlin'` or `'UTC'`. */
+  readonly timeZone?: string | undefined
+  /** Totals only the events with a time from `start` up to, but not including, `end`. The call reads up to the tail, and resolves. */
+  readonly period?: { readonly start: Date; readonly end: Date } | undefined
   /** How long a window stays open after its end. An event that arrives at the server within this time is counted. */
   readonly graceMs: number
   /** What to total by: a string of at most 1,024 bytes. The default is the event's key, or `''` if it has none. */
@@ -35,6 +41,11 @@ export interface WindowsOptions<T, A> extends Omit<ProcessOptions, 'table'> {
   readonly add: (value: A, event: Event<T>) => A
   /** Takes effect once for each window that has events, in the order of their ends. */
   readonly onClose: (window: Window<A>, step: Pick<Step, 'write' | 'remove'>) => unknown
+  /**
+   * Takes the `late` events from `onUncounted`. It gets each as a window of its own, with the value `add(initial, event)`. Add that to
+   * the result that `onClose` has got, if there is one.
+   */
+  readonly onLate?: WindowsOptions<T, A>['onClose'] | undefined
   /** Takes effect once for each event that is in no window. */
   readonly onUncounted: (
     event: HandlerEvent<T>,

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { NEVER } from '../../protocol/windows.ts'
 import { arrivalFor, SegmentClock, type SegmentTime, watermarkAt } from './watermark.ts'
 
-const SHAPE = { sizeMs: 60_000, graceMs: 10_000, isOnly: true, closedEnd: -Infinity }
+const SHAPE = { sizeMs: 60_000, graceMs: 10_000, closedEnd: -Infinity }
 
 function timeOf(...marks: SegmentTime['marks']): SegmentTime {
   return { watermark: NEVER, marks }

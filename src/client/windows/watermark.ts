@@ -5,19 +5,29 @@
  */
 import { leastOf } from '../../base/collections/extremes.ts'
 import type { Arrival } from '../../protocol/segment/segment-copy.ts'
+import type { Calendar } from '../../protocol/steps.ts'
 import { NEVER } from '../../protocol/windows.ts'
-import type { Uncounted, WindowsOptions } from './types.ts'
+import { spanOf } from './calendar.ts'
+import type { Uncounted } from './types.ts'
 
 /** A time counts only this long after its arrival. Meanwhile other writers catch up, and so do the events that a scale has made them resend. */
 const SETTLE_MS = 5000
 /** A time that is further ahead of its arrival comes from a wrong clock. */
 export const FUTURE_MS = 300_000
 
-type Shape = Pick<WindowsOptions<never, never>, 'sizeMs' | 'graceMs'>
+/** Beyond this, a time is near the end of Temporal's range, or stands for never. */
+const CALENDAR_MS_MAX = 8e15
+
+export interface Shape {
+  /** With a calendar, the usual length. */
+  readonly sizeMs: number
+  readonly graceMs: number
+  readonly calendar?: Calendar | undefined
+}
 
 interface ClockOptions extends Shape {
-  /** The group reads no other segment, so this one's silence is that of the stream. */
-  readonly isOnly: boolean
+  /** The events may be out of order through no fault of their writers, so only the group's watermark applies to them. */
+  readonly isUnordered?: boolean
   /** An earlier run has closed the windows up to this end. See `WindowsOptions.resumeAt`. */
   readonly closedEnd: number
 }
@@ -33,8 +43,15 @@ export interface SegmentTime {
   readonly marks: readonly Mark[]
 }
 
-export function startOfWindow(timeMs: number, { sizeMs }: Shape): number {
+export function startOfWindow(timeMs: number, { sizeMs, calendar }: Shape): number {
+  if (calendar !== undefined && Math.abs(timeMs) < CALENDAR_MS_MAX) return spanOf(timeMs, calendar)[0]
   return Math.floor(timeMs / sizeMs) * sizeMs
+}
+
+export function endOfWindow(timeMs: number, shape: Shape): number {
+  const { sizeMs, calendar } = shape
+  if (calendar !== undefined && Math.abs(timeMs) < CALENDAR_MS_MAX) return spanOf(timeMs, calendar)[1]
+  return startOfWindow(timeMs, shape) + sizeMs
 }
 
 /** The end of the last window that the segment has added to. */
@@ -60,7 +77,7 @@ function merged(times: Iterable<SegmentTime>): Mark[] {
 function watermarkAfter([, timeMs, lastEnd]: Mark, silenceMs: number, shape: Shape): number {
   const reachedMs = timeMs + silenceMs - shape.graceMs
   if (reachedMs >= lastEnd) return lastEnd
-  return Math.min(startOfWindow(reachedMs, shape), startOfWindow(timeMs, shape) + shape.sizeMs)
+  return Math.min(startOfWindow(reachedMs, shape), endOfWindow(timeMs, shape))
 }
 
 function settledAt(marks: readonly Mark[], arrivalMs: number): Mark | undefined {
@@ -76,11 +93,26 @@ export function watermarkAt(times: readonly SegmentTime[], arrivalMs: number, sh
   return watermarkAfter(settled, isKnown ? arrivalMs - settled[0] : 0, shape)
 }
 
+/** The watermark `fedTo` of an earlier `windows()` counts as the time of its last result, which may lie a whole window before it. */
+export function watermarkBehind(
+  fedTo: number,
+  times: readonly SegmentTime[],
+  arrivalMs: number,
+  shape: Shape,
+): number {
+  const last = merged(times).at(-1)
+  if (last === undefined || fedTo === Infinity) return NEVER
+  const [arrivedMs, , lastEnd] = last
+  const timeMs = Math.min(fedTo, arrivalMs)
+  const silenceMs = Math.max(0, arrivalMs - Math.max(arrivedMs, timeMs))
+  return watermarkAfter([arrivedMs, timeMs, lastEnd], silenceMs, shape)
+}
+
 /** The arrival by which `watermarkAt` reaches `end`. After an import of old events, that is long after `end` itself. */
 export function arrivalFor(times: readonly SegmentTime[], end: number, shape: Shape): number {
   const marks = merged(times)
   const arrivals = marks.map(([arrivedMs, timeMs, lastEnd], nth) => {
-    const hasBegun = end - shape.sizeMs <= timeMs
+    const hasBegun = end <= endOfWindow(timeMs, shape)
     const reachedMs = arrivedMs + Math.max(SETTLE_MS, (hasBegun ? end : lastEnd) + shape.graceMs - timeMs)
     const replacedMs = (marks[nth + 1]?.[0] ?? Infinity) + SETTLE_MS
     return lastEnd >= end && reachedMs < replacedMs ? reachedMs : Infinity
@@ -148,11 +180,9 @@ export class SegmentClock {
 
   #watermarkOf({ marks }: SegmentTime): number {
     const { fromMs } = this.#arrival
+    if (this.#shape.isUnordered === true) return NEVER
     const settled = settledAt(marks, fromMs)
-    if (settled === undefined) return NEVER
-    const [arrivedMs, timeMs] = settled
-    // Live times pass in all segments alike. Those of an import can pass more slowly, in segments that this one does not see.
-    const isSilent = this.#shape.isOnly || arrivedMs - timeMs <= SETTLE_MS
-    return watermarkAfter(settled, isSilent ? fromMs - arrivedMs : 0, this.#shape)
+    // A gap between arrivals may have been an outage. Only the closer can tell, and only while it lasts.
+    return settled === undefined ? NEVER : watermarkAfter(settled, 0, this.#shape)
   }
 }

@@ -74,8 +74,9 @@ test(
     await write('good', 110)
     await readings.seal()
     await count({ sizeMs: MINUTE })
-    deepStrictEqual(await totals(), ['good 0 1', 'good 1 1', 'fast 6 1'])
-    deepStrictEqual(await uncounted(), ['none no-time', 'ancient late', '2099 future', 'slow late'])
+    // No worker has seen the silence before `slow`, so it may have been an outage.
+    deepStrictEqual(await totals(), ['good 0 1', 'slow 0 1', 'good 1 1', 'fast 6 1'])
+    deepStrictEqual(await uncounted(), ['none no-time', 'ancient late', '2099 future'])
   }),
 )
 
@@ -223,7 +224,7 @@ test(
 
 test(
   'windows: a reset discards the open windows, and a first reader without events joins the new run',
-  withApp(async ({ store, connect, readings, group, goTo, write, totals, entries }) => {
+  withApp(async ({ store, connect, readings, group, goTo, write, totals, uncounted, entries }) => {
     await readings.create()
     const other = connect()
     const stops = [startCounting(other)]
@@ -235,9 +236,14 @@ test(
       await group.reset('tail')
       await goTo(120 * round + 20)
       await write('a', 120 * round + 20)
-      await goTo(120 * round + 75)
-      strictEqual((await totals()).at(-1), `a ${2 * round} 1`)
+      await goTo(120 * round + 60)
+      await write('a', 120 * round + 60)
+      await goTo(120 * round + 119)
+      strictEqual((await uncounted()).length, round + 1)
     }
+    // The minutes in which the resets fell are partial.
+    await goTo(500)
+    deepStrictEqual(await totals(), ['a 7 1'])
     await Promise.all(stops.map((stop) => stop()))
     await group.delete()
     strictEqual(await entries(), 0)

@@ -30,6 +30,7 @@ import { currentSegments } from '../stream/history.ts'
 import type { ScopeTable, Streams } from '../stream/streams.ts'
 import { isSameId } from '../stream/subscribers.ts'
 import type { Transactions } from '../transaction/transactions.ts'
+import { stagesBefore } from './upstream.ts'
 
 const CONTINUE = 'To continue without skipping an event, call group.reset(await group.checkpoint())'
 const REBUILD = 'rebuild it with a new group, a new table, and a handler without outputs'
@@ -69,9 +70,10 @@ export function processingCalls(
       return request.fetched ? { run: response.run } : response
     },
 
-    async getProcessedOffsets({ inputs, ...name }) {
+    async getProcessedOffsets({ inputs, wantsStages, ...name }) {
       requireNames('inputs', inputs)
       const run = await currentRun(parts, name)
+      if (wantsStages === true) return { offsets: [], stages: await stagesBefore(parts, name) }
       if (inputs.length === 0 && run?.windowMs !== undefined)
         return { offsets: [], windows: await windowsProgress(segments, run) }
       return { offsets: run === undefined ? [] : await processedOffsets(segments, run, inputs) }
@@ -132,7 +134,7 @@ async function runOf(
   { config, run, results }: GroupRecord,
   request: ProcessingRequest,
 ): Promise<ProcessingRun | 'stale' | 'no-table'> {
-  const { scope, readerGroup, table, groupId, fetched, windowMs } = request
+  const { scope, readerGroup, table, groupId, fetched, windowMs, calendar } = request
   const { generation } = config
   if (Number(generation) !== request.generation || !isSameId(config.readerGroupId, groupId)) return 'stale'
   // This runs for each step, and a set can have many more streams than were fetched.
@@ -164,9 +166,12 @@ async function runOf(
         'group-mismatch',
         `Reader group ${scope}/${readerGroup} is used by ${windowMs === undefined ? 'windows()' : 'process()'}. Use another group. To change its use, stop its workers and reset the group`,
       )
-    if (run.windowMs !== windowMs)
+    const [had, wanted] = [run, request].map((one) =>
+      one.calendar ? `a ${one.calendar.per} in ${one.calendar.timeZone}` : one.windowMs,
+    )
+    if (had !== wanted)
       throw refusal(
-        `its windows have a sizeMs of ${run.windowMs}, not ${windowMs}`,
+        `its windows have a size of ${had}, not ${wanted}`,
         'Use another group. Or stop its workers and reset this one, which discards its open windows',
       )
     if (run.table !== table)
@@ -210,6 +215,7 @@ async function runOf(
     segment,
     ...moves,
     ...(windowMs !== undefined && { windowMs }),
+    ...(calendar && { calendar: { per: calendar.per, timeZone: calendar.timeZone } }),
     ...(starts && { starts }),
   }
 }

@@ -7,7 +7,7 @@ import {
 import { scopedName } from '../../protocol/names.ts'
 import type { GroupProgress, Results } from '../../protocol/admin/mirror-progress.ts'
 import type { Round } from '../../protocol/admin/mirror-rounds.ts'
-import { OUTPUTS_MAX, type Starts } from '../../protocol/steps.ts'
+import { type Calendar, OUTPUTS_MAX, type Starts } from '../../protocol/steps.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 
 export type GroupState =
@@ -39,6 +39,7 @@ export interface ProcessingRun {
   readonly segment: string
   /** The length of its windows, for a run of `group.windows()`. */
   readonly windowMs?: number
+  readonly calendar?: Calendar
   /**
    * The inputs that had been promoted or restored when the run began, each with its term and last fork. Restoring a backup
    * again gives the same term.

@@ -72,7 +72,7 @@ export async function processedOffsets(
 /** Empty if its table is deleted, corrupt or invalid. */
 export async function windowsProgress(
   segments: SegmentCalls,
-  { id, segment, windowMs }: ProcessingRun,
+  { id, segment, windowMs, calendar }: ProcessingRun,
 ): Promise<WindowsProgress> {
   const page = { count: 1, fromKey: firstKey(id, 'window'), toKey: firstKey(id, 'none') }
   const reading = Promise.all([
@@ -85,12 +85,17 @@ export async function windowsProgress(
   const first = listed?.entries[0]
   try {
     const { watermark, graceMs } = JSON.parse(time?.value.toString() ?? '{"graceMs":0}') as GroupTime
-    const progress = Number.isSafeInteger(watermark) && watermark !== NEVER ? { watermark } : {}
+    const progress = {
+      ...(Number.isSafeInteger(watermark) && watermark !== NEVER && { watermark }),
+      ...(graceMs > 0 && { graceMs }),
+    }
     if (first === undefined) return progress
     const firstEnd = windowOfKey(first.key).end
     const times = ofSegments!.entries.map(({ value }) => JSON.parse(value.toString()) as SegmentTime)
     const dueMs =
-      firstEnd <= watermark ? firstEnd + graceMs : arrivalFor(times, firstEnd, { sizeMs: windowMs!, graceMs })
+      firstEnd <= watermark
+        ? firstEnd + graceMs
+        : arrivalFor(times, firstEnd, { sizeMs: windowMs!, graceMs, calendar })
     return { ...progress, firstEnd, ...(Number.isFinite(dueMs) && { dueMs }) }
   } catch {
     return {}

@@ -37,6 +37,7 @@ export type IndexQuery =
   | { readonly about: 'tag'; readonly value: number }
   | BorderQuery
   | CompactionQuery
+  | HoldQuery
   | TimeQuery
 
 /** Like `time`, but exact at any age. Only the home of a topic without compaction answers, from the arrival of each batch. */
@@ -48,6 +49,13 @@ export type BorderQuery = { readonly about: 'border'; readonly value: number }
  * the node has served compacted records of the partition.
  */
 export type CompactionQuery = { readonly about: 'compacted'; readonly value: number }
+
+/** Why a segment may only look silent. The value is ignored. A node answers from its memory. */
+export type HoldQuery =
+  /** The last time at which writers could not write: now while they are refused, or when this node began to serve the segment. */
+  | { readonly about: 'refused'; readonly value: number }
+  /** For a topic's home: the arrival of the oldest acknowledged record that waits behind a Kafka transaction. */
+  | { readonly about: 'withheld'; readonly value: number }
 
 /** These work with any segment name, whether or not the segment exists. */
 export type TimeQuery =
@@ -74,6 +82,8 @@ const CODES: Readonly<Record<IndexQuery['about'], string>> = {
   tag: 'H',
   border: 'X',
   compacted: 'K',
+  refused: 'F',
+  withheld: 'H',
   clock: 'C',
   moment: 'M',
 }

@@ -52,4 +52,6 @@ export interface TopicHooks {
   border(home: Segment, ms: number): Promise<number | undefined>
   /** See `CompactionQuery`. */
   compactedTo(home: Segment): number | undefined
+  /** In store time. See `HoldQuery`. */
+  withheldSince(home: Segment): number | undefined
 }

@@ -144,6 +144,8 @@ export class Container implements FrameSource {
   readonly time: StoreTime
   /** Set before the first request, if the store has an archive. */
   archive: ContainerArchive | undefined
+  /** In store time. Undefined if it was opened before the store's time had started. */
+  openedMs: number | undefined
   /** The deletions for which the other containers may have no mark yet. A node of a cluster counts them down. */
   localDeletions = 0
   readonly #cache: BlockCache
@@ -234,6 +236,7 @@ export class Container implements FrameSource {
   /** A quarantined container opens read-only. */
   open(log: Pick<DurableLog, 'openContainer' | 'read' | 'sweep'>): void {
     this.#blocks = log
+    if (this.time.isStarted) this.openedMs = this.time.now()
     if (this.#failure !== undefined) return
     try {
       this.#log = log.openContainer(this.id, this)

@@ -2,7 +2,12 @@
 import { unreachable } from '../../base/assert.ts'
 import { eraAt } from '../../protocol/era.ts'
 import { CONFIRMED } from '../../protocol/segment/segment-attributes.ts'
-import type { CompactionQuery, IndexQuery, TimeQuery } from '../../protocol/segment/segment-index.ts'
+import type {
+  CompactionQuery,
+  HoldQuery,
+  IndexQuery,
+  TimeQuery,
+} from '../../protocol/segment/segment-index.ts'
 import { eventsIn } from './attributes.ts'
 import type { StoreTime } from '../store-time.ts'
 import { isComputed, type Segment } from './segment.ts'
@@ -14,7 +19,7 @@ export function answerOfTime({ about, value }: TimeQuery, time: StoreTime): numb
 /** Undefined if nothing in the segment matches. */
 export function answerOfIndex(
   segment: Segment,
-  { about, value }: Exclude<IndexQuery, CompactionQuery | TimeQuery>,
+  { about, value }: Exclude<IndexQuery, CompactionQuery | HoldQuery | TimeQuery>,
   time: StoreTime,
 ): number | undefined {
   const { sparseIndex, startOffset, length, table } = segment

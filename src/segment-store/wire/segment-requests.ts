@@ -29,6 +29,7 @@ import type { Request } from '../state/requests.ts'
 import { ITEMS_MAX, RUNS_OF_BATCH_MAX, SEGMENT_NAME_BYTES_MAX, TRANSIENTS_MAX } from '../limits.ts'
 import type { AttributeValue, SegmentType } from '../state/operation.ts'
 import { copy, readArrivals } from './copies.ts'
+import { answerOfHold } from './holds.ts'
 import { isOfTopic } from './leaders.ts'
 import { errorMessage, NULL_ATTRIBUTE, refusalReply, tooManyItems } from './replies.ts'
 import { policySegmentOf, validationOf } from './validation.ts'
@@ -44,7 +45,7 @@ export function answerSegmentRequest(
     case 'get-stream-segment-info':
       return info(connection, container, message)
     case 'get-segment-attribute':
-      if (!message.segment.startsWith(ERASURE_PREFIX)) return attribute(container, message)
+      if (!message.segment.startsWith(ERASURE_PREFIX)) return attribute(connection, container, message)
       return markForErasure(connection, container, message)
     case 'create-segment':
       return create(connection, container, {
@@ -127,7 +128,7 @@ export function finalAnswer(
   if (message.kind === 'get-stream-segment-info') return info(connection, container, message)
   const asksIndex =
     message.kind === 'get-segment-attribute' && queryOfAttribute(message.attributeId) !== undefined
-  return asksIndex ? attribute(container, message) : undefined
+  return asksIndex ? attribute(connection, container, message) : undefined
 }
 
 /** Whether the answer depends on no pending operation, and so need not wait for the writes to other segments or keys. */
@@ -291,7 +292,11 @@ function info(
   }
 }
 
-function attribute(container: Container, message: Message<'get-segment-attribute'>): AnyMessage {
+function attribute(
+  connection: ClientConnection,
+  container: Container,
+  message: Message<'get-segment-attribute'>,
+): AnyMessage {
   const { requestId, segment: name } = message
   const { time } = container
   const question = queryOfAttribute(message.attributeId)
@@ -308,7 +313,9 @@ function attribute(container: Container, message: Message<'get-segment-attribute
       ? attributeOf(segment, message.attributeId)
       : question.about === 'compacted'
         ? container.compactedTo(segment)
-        : answerOfIndex(segment, question, time)
+        : question.about === 'refused' || question.about === 'withheld'
+          ? answerOfHold(connection, container, segment, question)
+          : answerOfIndex(segment, question, time)
   const value = known ?? NULL_ATTRIBUTE
   return { kind: 'segment-attribute', requestId, value }
 }

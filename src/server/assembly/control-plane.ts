@@ -156,6 +156,7 @@ function lazyBroker(
   let { kafka } = modules
   let broker: Promise<Broker> | undefined
   shutdown.add('broker', async () => (await broker?.catch(() => undefined))?.close())
+  let opened: Broker | undefined
   const loadBroker = (): Promise<Broker> => {
     broker ??= (async () => {
       kafka ??= await loading(host, import('../kafka.ts'))
@@ -184,7 +185,8 @@ function lazyBroker(
         onFailure,
         onProblem: (problem: Problem) => context.onEvent({ kind: 'store-problem', problem }),
       }
-      return openBroker(env, node, insideHost)
+      opened = await openBroker(env, node, insideHost)
+      return opened
     })()
     return broker
   }
@@ -211,9 +213,11 @@ function lazyBroker(
     decoder = partitions.decoder
     return decoder
   }
+  store.hasRemoteWriters = options.listen !== undefined
   store.topics = {
     onSegment,
     compactedTo: (home) => decoder?.compactedTo(home),
+    withheldSince: (home) => opened?.partitions.withheldSince(orderLogOf(home)),
     decode: async (read) => (await decoderOf(read.segment)).decode(read),
     border: async (home, ms) => (await decoderOf(home)).border(home, ms),
   }
