@@ -73,7 +73,10 @@ export function processingCalls(
     async getProcessedOffsets({ inputs, wantsStages, ...name }) {
       requireNames('inputs', inputs)
       const run = await currentRun(parts, name)
-      if (wantsStages === true) return { offsets: [], stages: await stagesBefore(parts, name) }
+      if (wantsStages === true) {
+        const feeders = await stagesBefore(parts, name)
+        return { offsets: [], stages: feeders.map(({ stage }) => stage) }
+      }
       if (inputs.length === 0 && run?.windowMs !== undefined)
         return { offsets: [], windows: await windowsProgress(segments, run) }
       return { offsets: run === undefined ? [] : await processedOffsets(segments, run, inputs) }

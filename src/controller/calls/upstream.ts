@@ -35,8 +35,17 @@ interface Feeder {
   readonly record: GroupRecord
 }
 
+/** Only `stage` may reach a caller that has no right on the group. */
+export interface FeederStage {
+  readonly stage: Stage
+  /** `scope/group` */
+  readonly group: string
+  /** A worker that has died counts until another one removes it. */
+  readonly hasWorkers: boolean
+}
+
 /** The farthest first, and checked in that order. */
-export async function stagesBefore(parts: Parts, { scope, readerGroup }: RunName): Promise<Stage[]> {
+export async function stagesBefore(parts: Parts, { scope, readerGroup }: RunName): Promise<FeederStage[]> {
   const { scopes } = parts
   const all = new Map<string, Feeder>()
   for await (const open of scopes.everyScope())
@@ -44,7 +53,7 @@ export async function stagesBefore(parts: Parts, { scope, readerGroup }: RunName
       const record = await scopes.groups.record(open, group)
       if (record?.run !== undefined) all.set(scopedName(open.scope, group), { open, group, record })
     }
-  const stages: Stage[] = []
+  const stages: FeederStage[] = []
   const visit = async (name: string): Promise<void> => {
     const { record } = all.get(name)!
     // So a cycle ends here.
@@ -61,7 +70,7 @@ export async function stagesBefore(parts: Parts, { scope, readerGroup }: RunName
   return stages
 }
 
-async function stagesOf(parts: Parts, { open, group, record }: Feeder): Promise<Stage[]> {
+async function stagesOf(parts: Parts, { open, group, record }: Feeder): Promise<FeederStage[]> {
   const { segments, streams, transactions } = parts
   const stream = groupStreamOf(group)
   const [first] = currentSegments(await streams.describe(open, { scope: open.scope, stream }))
@@ -91,15 +100,14 @@ async function stagesOf(parts: Parts, { open, group, record }: Feeder): Promise<
   }
   // The table is ahead of the outputs until their transactions have committed.
   if (run) await transactions.finishSteps({ run: run.id })
-  return [
-    {
-      id: record.run!.id,
-      nowMs: startMs,
-      sinceMs: sinceMs === Infinity ? undefined : sinceMs,
-      nextStart,
-      watermark: reached,
-    },
-  ]
+  const stage = {
+    id: record.run!.id,
+    nowMs: startMs,
+    sinceMs: sinceMs === Infinity ? undefined : sinceMs,
+    nextStart,
+    watermark: reached,
+  }
+  return [{ stage, group: scopedName(open.scope, group), hasWorkers: Boolean(state?.readers.length) }]
 }
 
 /** The arrival of the oldest event from this offset on. A replaced segment stands for its successors until the group has them. */
