@@ -11,7 +11,14 @@ export const CLOSER = '!close'
 export const RESET_WINDOWS =
   'To continue an earlier run, find the `start` of the last window in its output that no seal or deletion has closed early. Call group.reset() with a Date five minutes before it, and pass that `start` to windows() as resumeAt. In onClose, skip a result only if the output has it with the same value. A reset to a checkpoint would lose the open windows'
 
-const KINDS = { watermark: '\x01', segment: '\x02', window: '\x03', none: '\x04' } as const
+const KINDS = {
+  watermark: '\x01',
+  segment: '\x02',
+  window: '\x03',
+  none: '\x04',
+  uncounted: '\x05',
+  shape: '\x06',
+} as const
 const END_BYTES = 8
 const RUN_BYTE = runKey('')[0]
 
@@ -60,6 +67,17 @@ export interface WindowsProgress extends Partial<Omit<GroupTime, 'barrier'>> {
   readonly firstEnd?: number
   /** When that window should close, by the server's clock. */
   readonly dueMs?: number
+}
+
+/** Why an event is in no total. Events that `onDecodeError` skips are `undecodable`. */
+export const UNCOUNTED_REASONS = ['late', 'future', 'no-time', 'undecodable'] as const
+
+/** How many events of a run are in no window. Each `uncounted` entry has a part of them. */
+export interface UncountedCounts extends Readonly<Record<(typeof UNCOUNTED_REASONS)[number], number>> {
+  /** The late events that `onLate` has taken. They are not among the `late` ones. */
+  readonly onLate: number
+  /** When the last one with a reason was committed, by its worker's clock. 0 if there is none. */
+  readonly lastMs: number
 }
 
 /** The lowest key of a kind, which is the only one of the watermark. `none` follows all windows. */
