@@ -22,6 +22,8 @@ const KEYS_TARGET = 4000
 const TABLE_BYTES_TARGET = 4 * 1024 * 1024
 const OUTPUT_BYTES_TARGET = 8 * 1024 * 1024
 const OUTPUTS_TARGET = 32
+/** As stored in an envelope. */
+const NO_TIME = -1
 
 export interface Output {
   readonly parts: OutputParts
@@ -72,6 +74,8 @@ export class Effects<V> {
   #holdsWrites = false
   #tableBytes = 0
   #outputBytes = 0
+  /** The default time of the running handler's outputs. */
+  #timeMs: number | undefined
 
   constructor(context: StoreContext, table: TableParts<V> | undefined, wait: Wait) {
     this.#context = context
@@ -94,6 +98,15 @@ export class Effects<V> {
 
   get keysRead(): readonly string[] {
     return [...this.#cells].filter(([, { condition }]) => condition !== 'any').map(([key]) => key)
+  }
+
+  /**
+   * The step for a handler whose outputs have this time, unless they bring their own. So a later `windows()` totals them by when
+   * their cause happened, not by when it was processed. NaN stores no time, and undefined the worker's clock.
+   */
+  stepAt(timeMs: number | undefined): Step<V> {
+    this.#timeMs = Number.isNaN(timeMs) ? NO_TIME : timeMs
+    return this.step
   }
 
   /** Finishes the calls of a handler that has returned. */
@@ -262,12 +275,22 @@ export class Effects<V> {
     else hold()
   }
 
-  #append(parts: OutputParts, event: Pushed): void {
+  #append(parts: OutputParts, given: Pushed): void {
     this.#requireOpen()
+    const event = this.#timeMs === undefined ? given : withDefaultTime(given, this.#timeMs)
     const output = this.outputs.get(parts.form.stream)
     this.#undo.push(() => (output ? output.events.pop() : this.outputs.delete(parts.form.stream)))
     if (output === undefined) this.outputs.set(parts.form.stream, { parts, events: [event] })
     else output.events.push(event)
     this.#outputBytes += event.encoded.length + envelopeBytesMax(event.metadata)
   }
+}
+
+/** Unlike the option `time`, this does not make a plain stream refuse the event. */
+function withDefaultTime(event: Pushed, timeMs: number): Pushed {
+  const { encoded, hash, metadata } = event
+  if (typeof metadata === 'object')
+    return metadata.timeMs === undefined ? { encoded, hash, metadata: { ...metadata, timeMs } } : event
+  const timed = { key: metadata, headers: undefined, timeMs, isTombstone: false, isRequired: false }
+  return { encoded, hash, metadata: timed }
 }
