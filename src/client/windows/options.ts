@@ -8,17 +8,24 @@ import { checkedTime } from '../time/writer-time.ts'
 import { PERIOD_MS } from './calendar.ts'
 import { periodOf } from './period.ts'
 import type { WindowsOptions } from './types.ts'
+import { valueShapeOf } from './value-shape.ts'
 import { type Shape, startOfWindow } from './watermark.ts'
 
 /** Ten years keep the ends of all windows within the range of a stored key. */
 const SIZE_MS_MAX = 3660 * 24 * 3600 * 1000
 
-export type Settings<T, A> = WindowsOptions<T, A> & Shape & { readonly periodMs: Period | undefined }
+export type Settings<T, A> = WindowsOptions<T, A> &
+  Shape & { readonly periodMs: Period | undefined; readonly valueShape: string }
 
 export function settingsOf<T, A>(options: WindowsOptions<T, A>): Settings<T, A> {
   const shape = shapeOf(options)
   checkWindows(options, shape)
-  return { ...options, ...shape, periodMs: periodOf(options, shape) }
+  return {
+    ...options,
+    ...shape,
+    periodMs: periodOf(options, shape),
+    valueShape: valueShapeOf(options.initial),
+  }
 }
 
 function shapeOf<T, A>({ sizeMs, graceMs, per, timeZone }: WindowsOptions<T, A>): Shape {
