@@ -12,7 +12,7 @@ import { playLoss } from '../src/test-support/cluster/losses.ts'
 import { playStoredUsers } from '../src/test-support/cluster/stored-users.ts'
 import { playDatabase } from '../src/test-support/cluster/database.ts'
 import { playCuts } from '../src/test-support/cluster/cuts.ts'
-import { COMBINED, playCombined } from '../src/test-support/combined/scenario.ts'
+import { COMBINED, playCombined, playPipeline } from '../src/test-support/combined/scenario.ts'
 import { containers } from '../src/test-support/product/containers.ts'
 import { copies } from '../src/test-support/archive/copies.ts'
 import { crashes } from '../src/test-support/failures/crashes.ts'
@@ -73,6 +73,7 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
   ),
   late: lateAnswers,
   mirrors,
+  pipeline: async (world) => (await playPipeline(world)).records,
   positions,
   retention,
   switches,

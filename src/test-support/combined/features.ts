@@ -59,6 +59,8 @@ const FEATURES = {
   'slow workers': [0.2],
   /** Workers of `windows()` run during all actions. */
   windows: [0.2],
+  /** After the other steps, three stages total the readings of punctual writers, during further faults. */
+  pipeline: [0.1],
   relays: [0.25],
   schedules: [0.15],
   'idempotency keys': [0.3],
@@ -97,4 +99,10 @@ export function drawFeatures(random: SimRandom): ReadonlySet<Feature> {
   }
   if (!features.has('kafka')) features.add('client')
   return features
+}
+
+/** For a run that has only a pipeline. */
+export function drawPipelineFeatures(random: SimRandom): ReadonlySet<Feature> {
+  const some = ['kafka', 'topics', 'transactions', 'archive', 'cluster', 'database'] as const
+  return new Set(some.filter((feature) => random.fork(feature).chance(0.5)))
 }

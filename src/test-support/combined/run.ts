@@ -4,7 +4,7 @@ import { isMillraceError } from '../../client/errors.ts'
 import type { SimRandom } from '../../testing/sim/sim-random.ts'
 import type { World } from '../../testing/sim/world.ts'
 import type { Standby } from '../mirrors/sim-sites.ts'
-import { drawFeatures, type Feature } from './features.ts'
+import type { Feature } from './features.ts'
 import { Ledger } from './ledger.ts'
 import type { Copy, Feed, Progress, View, Written } from './model.ts'
 import { Site } from './site.ts'
@@ -123,9 +123,9 @@ export class Run {
   backup: Backup | undefined
   #lastId = 0
 
-  constructor(world: World) {
+  constructor(world: World, features: ReadonlySet<Feature>) {
     this.world = world
-    this.features = drawFeatures(world.random)
+    this.features = features
     const random = world.random.fork('sites')
     const names = this.has('mirrors') ? ['eu', 'us'] : ['eu']
     const cluster = random.pick(names)

@@ -34,6 +34,7 @@ test('simulation: the model and the ledger import nothing from the product', () 
     'job-ids.ts',
     'write-results.ts',
     'windows.ts',
+    'pipeline/ledger.ts',
   ])
     doesNotMatch(
       readFileSync(join(import.meta.dirname, file), 'utf8'),

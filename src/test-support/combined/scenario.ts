@@ -37,7 +37,10 @@ import { finishWork, work } from './actions/work.ts'
 import { Crew } from './actions/workers.ts'
 import { WRITES, writeWithKey } from './actions/writes.ts'
 import { checkCopy, checkEvents, checkExpiry } from './checks.ts'
+import { drawFeatures, drawPipelineFeatures } from './features.ts'
 import type { Feed } from './model.ts'
+import { DISTURBANCES, OUTAGES, playOneOf } from './pipeline/faults.ts'
+import { Pipeline } from './pipeline/pipeline.ts'
 import { type Action, type Actions, DAY_MS, HOUR_MS, Run } from './run.ts'
 import { backUp } from './actions/backups.ts'
 
@@ -63,7 +66,7 @@ export const COMBINED: SimulationOptions = { command: 'npm run sim -- combined',
 const STEPS = 30
 /** The further steps with slow workers. Each has a load, and then some actions. */
 const WORKER_STEPS = { count: 2, actions: 2 }
-/** These take back or move what slow workers have done, which their model does not follow. */
+/** These take back or move what slow workers or a pipeline have done, which their models do not follow. */
 const WITHOUT_WORKERS: ReadonlySet<string> = new Set([
   'promote',
   'promote by force and rejoin',
@@ -72,23 +75,49 @@ const WITHOUT_WORKERS: ReadonlySet<string> = new Set([
   'promote the standby that is behind',
   'delete and restore a stream',
 ])
+const WITH_WORKERS = Object.keys(ACTIONS).filter((name) => !WITHOUT_WORKERS.has(name))
+const PIPELINE_STEPS = 4
 /** A step is stuck after the servers have run for this long, or after this many events of the simulator. */
 const STEP_SECONDS_MAX = 400
 const STEP_EVENTS_MAX = 200_000
 const LOG_LINES = 120
 
-/** Resolves with the number of records, and with how often each feature, action and effect has occurred. */
-export async function playCombined(
-  world: World,
-): Promise<{ records: number; counts: ReadonlyMap<string, number> }> {
-  const run = new Run(world)
-  try {
+/** The number of records, and how often each feature, action and effect has occurred. */
+interface Played {
+  readonly records: number
+  readonly counts: ReadonlyMap<string, number>
+}
+
+export async function playCombined(world: World): Promise<Played> {
+  const run = new Run(world, drawFeatures(world.random))
+  await explained(run, async () => {
     await watched(run, () => start(run))
     for (let step = 0; step < STEPS; step++)
       await watched(run, () => act(run, world.random.fork(`step ${step}`)))
     if (run.has('slow workers')) await playWithWorkers(run, world.random.fork('slow workers'))
+    if (run.has('pipeline')) await playWithPipeline(run, world.random.fork('pipeline'))
     await watched(run, () => finish(run))
     if (run.has('enforced users')) await watched(run, () => useNames(run, world.random.fork('names')))
+  })
+  return { records: run.feeds.reduce((sum, { records }) => sum + records.size, 0), counts: run.counts }
+}
+
+/** Only the pipeline and its faults, which finds more in the same time. */
+export async function playPipeline(world: World): Promise<Played> {
+  const run = new Run(world, drawPipelineFeatures(world.random))
+  const records = await explained(run, async () => {
+    await watched(run, () => startSites(run))
+    const readings = await playWithPipeline(run, world.random.fork('pipeline'))
+    await run.primary.close()
+    return readings
+  })
+  return { records, counts: run.counts }
+}
+
+/** Adds the features and the last actions to a failure. */
+async function explained<T>(run: Run, steps: () => Promise<T>): Promise<T> {
+  try {
+    return await steps()
   } catch (error) {
     const lines = [
       String(error),
@@ -98,16 +127,19 @@ export async function playCombined(
     ]
     throw new Error(lines.join('\n'), { cause: error })
   }
-  return { records: run.feeds.reduce((sum, { records }) => sum + records.size, 0), counts: run.counts }
 }
 
-async function start(run: Run): Promise<void> {
+async function startSites(run: Run): Promise<void> {
   run.world.network.conditions.refusesForKilled = true
   for (const feature of run.features) run.count(feature)
   for (const site of run.sites) {
     run.note(`start ${site.name} on ${site.machines.join(' and ')}`)
     await site.start()
   }
+}
+
+async function start(run: Run): Promise<void> {
+  await startSites(run)
   await createFeeds(run, run.world.random.fork('feeds'))
   // Most faults need a policy and some history, so those should not take up the steps.
   for (const feed of run.feeds)
@@ -142,7 +174,6 @@ async function act(run: Run, random: SimRandom): Promise<void> {
 }
 
 async function playWithWorkers(run: Run, random: SimRandom): Promise<void> {
-  const names = Object.keys(ACTIONS).filter((name) => !WITHOUT_WORKERS.has(name))
   const crew = new Crew(run, random.fork('crew'))
   const { feed } = crew
   const during = (step: () => Promise<void>): Promise<void> => watched(run, () => crew.during(step))
@@ -151,11 +182,36 @@ async function playWithWorkers(run: Run, random: SimRandom): Promise<void> {
     await during(() => crew.load(random.fork(`load ${step}`)))
     for (let nth = 0; nth < WORKER_STEPS.actions; nth++) {
       const own = random.fork(`action ${nth} of ${step}`)
-      await during(() => play(run, feed, choose(run, feed, names, own), own.fork('play')))
+      await during(() => play(run, feed, choose(run, feed, WITH_WORKERS, own), own.fork('play')))
     }
   }
   await during(() => crew.finish())
   crew.check()
+}
+
+/** Resolves with the number of readings. */
+async function playWithPipeline(run: Run, random: SimRandom): Promise<number> {
+  const pipeline = new Pipeline(run, random.fork('shape'))
+  await watched(run, () => pipeline.start(random.fork('start')))
+  for (let step = 0; step < PIPELINE_STEPS; step++)
+    await watched(run, () => disturb(pipeline, random.fork(`step ${step}`)))
+  await watched(run, () => pipeline.finish())
+  await watched(run, () => pipeline.replay(random.fork('replay')))
+  await watched(run, () => pipeline.totalPeriod(random.fork('period')))
+  return pipeline.ledger.readings.size
+}
+
+async function disturb(pipeline: Pipeline, random: SimRandom): Promise<void> {
+  const { run } = pipeline
+  const kinds = random.pick([[OUTAGES], [DISTURBANCES], [OUTAGES, DISTURBANCES]])
+  await Promise.all(kinds.map((faults, nth) => playOneOf(faults, pipeline, random.fork(`fault ${nth}`))))
+  if (run.feeds.length > 0 && random.chance(0.4)) {
+    const feed = random.pick(run.feeds)
+    await play(run, feed, choose(run, feed, WITH_WORKERS, random), random.fork('play'))
+  }
+  // After an outage, windows wait for the writers. Only a long calm lets the next fault meet a moving watermark.
+  await run.world.sleep(random.pick([0, 5000, kinds.includes(OUTAGES) ? 35_000 : 10_000]))
+  await pipeline.check()
 }
 
 /** Each action draws for itself, so a new one changes only the steps that it wins. */
