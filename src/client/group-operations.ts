@@ -135,7 +135,9 @@ export class GroupOperations<T> {
 
   async windows<A>(options: WindowsOptions<T, A>): Promise<void> {
     const { windowsOfGroup } = await loadWindows(this.#parts.identity.context.host)
-    return windowsOfGroup(this.#processParts(options), options)
+    const startOfNew = (): Promise<Cuts | undefined> => this.#startOfNew()
+    const call = { ...this.#processParts(options), keeps: this.#parts.keeps, startOfNew }
+    return windowsOfGroup(call, options)
   }
 
   #processParts(options: Omit<ProcessOptions, 'table'>): ProcessParts<T> {

@@ -9,7 +9,7 @@ export const CLOSER = '!close'
 
 /** How a group continues without its open windows. Events up to five minutes ahead of their arrival count, so the reset goes back that far. */
 export const RESET_WINDOWS =
-  'To continue an earlier run, find the `start` of the last window in its output that no seal or deletion has closed early. Call group.reset() with a Date five minutes before it, and pass that `start` to windows() as resumeAt. In onClose, skip a result only if the output has it with the same value. A reset to a checkpoint would lose the open windows'
+  'To continue an earlier run, find the `start` of the last window in its output that no seal or deletion has closed early. Call group.reset() with a Date five minutes before it, and pass that `start` to windows() as resumeAt. In onClose, skip a result only if the output has it with the same value. A reset to a checkpoint would lose the open windows. With `period`, or if the output has no window yet, reset the group to the head, and pass no resumeAt'
 
 const KINDS = {
   watermark: '\x01',
@@ -29,6 +29,13 @@ export interface GroupTime {
   /** That of the worker that closes the windows. */
   readonly graceMs: number
   readonly barrier?: Barrier | undefined
+  /** The windows that end after `afterMs` and by `untilMs` lack events, because the run has started after those or found them deleted. */
+  readonly partial?: { readonly afterMs: number; readonly untilMs: number } | undefined
+}
+
+/** Such a window is removed without a result. */
+export function isPartial(partial: GroupTime['partial'], end: number): boolean {
+  return partial !== undefined && end > partial.afterMs && end <= partial.untilMs
 }
 
 /**

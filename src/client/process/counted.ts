@@ -107,7 +107,7 @@ export async function reportTruncated(
 }
 
 /** A segment before the head that may have had events, or that follows forgotten ones. */
-async function deletedBefore(
+export async function deletedBefore(
   metadata: StreamMetadata,
   head: Cut,
   wait: Wait,

@@ -1,90 +1,112 @@
-/** A run that starts behind some events lacks parts of their windows. So its watermark begins at the end of the last of those. */
-import { parseEventPointer } from '../../protocol/event-pointer.ts'
-import { splitSegmentId, streamOfSegment } from '../../protocol/names.ts'
+/**
+ * Keeps partial windows from `onClose`. A run that starts behind some events, or passes deleted ones, lacks parts of their windows. So
+ * its watermark moves to the end of the last of those at once, and their other events are late.
+ */
+import { assert } from '../../base/assert.ts'
+import { dateOf } from '../../base/date.ts'
+import type { Offsets } from '../../protocol/reader-group/group-checkpoints.ts'
 import { runKey } from '../../protocol/steps.ts'
+import { type GroupTime, NEVER } from '../../protocol/windows.ts'
 import { MillraceError } from '../errors.ts'
-import { startCutsOf } from '../group/state/configuration.ts'
-import { describeStream } from '../metadata/info.ts'
-import { unlessNotFound } from '../metadata/resolve.ts'
-import { showCuts } from '../metadata/cuts.ts'
-import { type HandleParts, openReader } from '../stream-reads.ts'
-import { unlessMissing } from '../wire/segment-calls.ts'
-import { timeOf, type WindowsParts } from './adding.ts'
+import type { Cuts } from '../metadata/metadata.ts'
+import type { WindowsParts } from './adding.ts'
+import type { Watermark } from './entries.ts'
+import { requireRetained, requireWholePeriod } from './period.ts'
+import { cutsOf, deletedAfter, lastUnreadEnd, newestSkipped, unreadBefore } from './unread.ts'
 import { endOfWindow, FUTURE_MS } from './watermark.ts'
 
-/** So many of the skipped events are looked at, in each stream. */
-const SKIPPED_EVENTS = 1000
-
-/** Each worker calls this before its first step. Rejects if the run could not be exact. */
+/** Each worker calls this before its first step. Rejects if a run with `period` or `resumeAt` would lack events. */
 export async function prepareRun<T, A>(parts: WindowsParts<T, A>): Promise<void> {
-  await requireHistory(parts)
-  if (parts.windows.periodMs === undefined) await skipPartialWindows(parts)
-}
-
-async function skipPartialWindows<T, A>(parts: WindowsParts<T, A>): Promise<void> {
-  const { synchronizer, committer, entries, run, windows: options } = parts
-  if (options.resumeAt !== undefined) return
+  const { synchronizer, entries, source, windows: options } = parts
+  source.gaps = new Map()
   for (;;) {
+    // No step comes before the run's first entry. So if there is none afterwards, these positions are the start.
+    const positions = synchronizer.state.positions()
     const { watermark, segments } = await entries.times()
-    const [running] = await entries.read([runKey(run)])
-    if (running === undefined || watermark.condition !== 'absent' || segments.size > 0) return
-    const inputs = [...synchronizer.state.positions().values()].flatMap((some) => [...some.keys()])
-    let newestMs = -Infinity
-    for (const stream of new Set(inputs.map(streamOfSegment)))
-      newestMs = Math.max(newestMs, (await unlessNotFound(newestSkipped(parts, stream))) ?? -Infinity)
-    if (newestMs === -Infinity) return
-    const first = { watermark: endOfWindow(newestMs, options), graceMs: options.graceMs }
-    const puts = [{ ...watermark, value: Buffer.from(JSON.stringify(first)) }]
-    const checks = [{ key: running.key, condition: running.version }]
-    if (await committer.change({ puts, removals: [], checks })) return
+    if (watermark.condition !== 'absent' || segments.size > 0)
+      return passDeleted(parts, new Map([...positions.values()].flatMap((some) => [...some])))
+    const untilMs = await partialUntil(parts, cutsOf(positions))
+    const partial = untilMs > NEVER ? { afterMs: NEVER, untilMs } : undefined
+    const first = { watermark: Math.max(NEVER, untilMs), graceMs: options.graceMs, partial }
+    if (await store(parts, watermark, first)) return
   }
 }
 
-/** Undefined if the run skips nothing of this stream. */
-async function newestSkipped<T, A>(parts: WindowsParts<T, A>, stream: string): Promise<number | undefined> {
-  const { context, identity, synchronizer, form, signal } = parts
-  const metadata = identity.metadata.of(stream)
-  const handle = { context, form, metadata, creation: {} } as HandleParts<T>
-  const common = { tombstones: true, onDecodeError: 'skip', onDamage: 'skip', signal } as const
-  const cut = startCutsOf(synchronizer.state.config).get(stream)
-  const skipped: { timeMs: number; pointer: string }[] = []
-  if (cut !== undefined) {
-    const until = showCuts(new Map([[stream, cut]]))
-    for await (const event of openReader(handle, { ...common, until, last: SKIPPED_EVENTS }))
-      skipped.push({ timeMs: timeOf(parts, event), pointer: event.pointer })
+/** The end of the last window that a run from this start may lack events of. */
+async function partialUntil<T, A>(parts: WindowsParts<T, A>, start: Cuts): Promise<number> {
+  const { periodMs, resumeAt } = parts.windows
+  if (periodMs !== undefined) await requireWholePeriod(parts, parts.windows, start)
+  else if (resumeAt !== undefined) await requireHistory(parts, resumeAt, start)
+  else return lastUnreadEnd(parts, await unreadBefore(parts, start), parts.windows)
+  return NEVER
+}
+
+/** A run that resumes promises all windows from `resumeAt` on. */
+async function requireHistory<T, A>(parts: WindowsParts<T, A>, resumeAt: Date, start: Cuts): Promise<void> {
+  const { group } = parts
+  const { skipped, deletedMs } = await unreadBefore(parts, start)
+  const refusal = (why: string): Error => {
+    const problem = `Cannot resume the windows of group ${group} at ${resumeAt.toISOString()}: ${why}`
+    return new MillraceError('conflict', problem, { group })
   }
-  const timed = skipped.filter(({ timeMs }) => !Number.isNaN(timeMs))
-  for (const { timeMs, pointer } of timed.toSorted((one, other) => other.timeMs - one.timeMs)) {
-    const { segment, offset: value } = parseEventPointer(pointer)
-    const arrivedMs = await unlessMissing(
-      context.segments.ask(segment, { about: 'arrived', value }, { signal }),
+  const sinceMs = +resumeAt - FUTURE_MS
+  if (deletedMs >= sinceMs)
+    throw refusal(
+      `its input has deleted its events before ${dateOf(deletedMs + 1).toISOString()}, so the first windows could be partial. To continue with the first whole window, leave out resumeAt. To prevent this, keep events for longer than two windows, their grace and five minutes, at each site`,
     )
-    if (timeMs <= (arrivedMs ?? -Infinity) + FUTURE_MS) return timeMs
-  }
-  const head = await metadata.head({ signal })
-  if ([...head].every(([id, offset]) => offset === 0 && splitSegmentId(id).epoch === 0)) return undefined
-  // The times of deleted events are unknown. The oldest event that is left stands for them.
-  const { oldest } = await describeStream(context.segments, metadata, { signal })
-  if (oldest === undefined) return undefined
-  for await (const event of openReader(handle, { ...common, until: 'tail' })) {
-    const timeMs = timeOf(parts, event)
-    if (!Number.isNaN(timeMs)) return Math.min(timeMs, +oldest)
-  }
-  return undefined
+  if ((await newestSkipped(parts, skipped, { startMs: +resumeAt, endMs: Infinity }, sinceMs)) !== -Infinity)
+    throw refusal(
+      `its position skips events that may belong to them. Call group.reset(new Date('${dateOf(sinceMs).toISOString()}')). To start with the first whole window after its position instead, leave out resumeAt`,
+    )
 }
 
-/** A reset to a time whose events are deleted ends at the head. A run that resumes from there would close partial windows. */
-async function requireHistory<T, A>(parts: WindowsParts<T, A>): Promise<void> {
-  const { context, identity, synchronizer, entries, group, windows, signal } = parts
-  if (windows.resumeAt === undefined || (await entries.times()).watermark.graceMs !== undefined) return
-  const segments = [...synchronizer.state.positions().values()].flatMap((some) => [...some.keys()])
-  for (const stream of new Set(segments.map(streamOfSegment))) {
-    const metadata = identity.metadata.of(stream)
-    const head = await metadata.head({ signal })
-    if ([...head].every(([id, offset]) => offset === 0 && splitSegmentId(id).epoch === 0)) continue
-    const { name, oldest } = await describeStream(context.segments, metadata, { signal })
-    if (oldest === undefined || +oldest <= +windows.resumeAt - FUTURE_MS) continue
-    const problem = `Cannot resume the windows of group ${group} at ${windows.resumeAt.toISOString()}: ${name} has deleted its events before ${oldest.toISOString()}, so the first windows could be partial. To accept that, leave out resumeAt. To prevent it, keep events for longer than two windows, their grace and five minutes, at each site`
-    throw new MillraceError('conflict', problem, { group, stream })
+/** Call it before a step or a rise of the watermark, so that neither hides a gap that this worker's reader has passed. */
+export async function passGaps<T, A>(parts: WindowsParts<T, A>): Promise<void> {
+  const { gaps } = parts.source
+  if (gaps === undefined || gaps.size === 0) return
+  const known = new Map(gaps)
+  await passDeleted(parts, new Map(Array.from(known, ([segment, { from }]) => [segment, from])))
+  for (const [segment, gap] of known) if (gaps.get(segment) === gap) gaps.delete(segment)
+}
+
+/** Gives up the open windows that the deleted events after these positions may belong to. */
+async function passDeleted<T, A>(parts: WindowsParts<T, A>, positions: Offsets): Promise<void> {
+  const { committer, entries, windows: options } = parts
+  // A saved position can trail the steps, and can be past a gap whose worker was killed.
+  const processed = await committer.offsets([...positions.keys()])
+  const offsets = new Map(
+    Array.from(positions, ([segment, offset]) => [
+      segment,
+      offset < 0 ? offset : processed.get(segment) || offset,
+    ]),
+  )
+  const deletedMs = await deletedAfter(parts, offsets)
+  if (deletedMs === -Infinity) return
+  const untilMs = endOfWindow(deletedMs + FUTURE_MS, options)
+  for (;;) {
+    const { watermark, firstEnd } = await entries.times()
+    if (options.periodMs !== undefined) {
+      if (watermark.ms < options.periodMs.endMs) requireRetained(parts.group, options, deletedMs)
+      return
+    }
+    if (untilMs <= watermark.ms) return
+    // The windows that the watermark has passed are whole, unless they are those of an earlier gap.
+    const earlier = watermark.partial
+    const afterMs = earlier !== undefined && firstEnd <= earlier.untilMs ? earlier.afterMs : watermark.ms
+    const next = { watermark: untilMs, graceMs: options.graceMs, partial: { afterMs, untilMs } }
+    if (await store(parts, watermark, next)) return
   }
+}
+
+/** False after a conflict. A run that has ended needs no entry. */
+async function store<T, A>(parts: WindowsParts<T, A>, stored: Watermark, next: GroupTime): Promise<boolean> {
+  const { committer, entries, run } = parts
+  assert(next.watermark >= stored.ms, 'A watermark never falls')
+  const [running] = await entries.read([runKey(run)])
+  if (running === undefined) return true
+  return committer.change({
+    puts: [{ key: stored.key, condition: stored.condition, value: Buffer.from(JSON.stringify(next)) }],
+    removals: [],
+    checks: [{ key: running.key, condition: running.version }],
+  })
 }

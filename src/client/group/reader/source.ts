@@ -123,6 +123,8 @@ export class GroupSource implements EventSource {
   readonly #stopListening: () => void
   readonly #alarm: Alarm
   readonly stalls: Stalls
+  /** The last gap of deleted events that the reader has passed in each segment. Only `windows()` asks for them, and removes them. */
+  gaps: Map<string, Gap> | undefined
   /** Undefined for batches. `process()` starts and stops it for each step. */
   readonly workload: Workload | undefined
   #running: Promise<void> | undefined
@@ -263,6 +265,7 @@ export class GroupSource implements EventSource {
       this.#stop = { gap, assignment }
       return this.#wakeConsumer?.()
     }
+    if (start !== undefined) this.gaps?.set(gap.segment, gap)
     if (start !== undefined && start < next) this.#reportMissed({ ...gap, from: start })
     assignment.ack(next)
     this.#readers.remove(assignment)
@@ -521,6 +524,7 @@ export class GroupSource implements EventSource {
   }
 
   #reportMissed(gap: Gap): void {
+    if (gap.error === undefined && gap.cause === undefined) this.gaps?.set(gap.segment, gap)
     this.#parts.onGap?.(gap)
     this.#parts.identity.context.report({
       kind: 'events-missed',
