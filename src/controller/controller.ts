@@ -644,6 +644,7 @@ function assemble(
     },
     (scopes) =>
       new Groups({
+        clock,
         segments: options.segments,
         streams,
         transactions,
@@ -786,7 +787,7 @@ function assemble(
     ...watermarkCalls(watermarks),
     ...registry.calls,
     ...groupCalls(scopes, sets, random),
-    ...processingCalls({ ...core, segments: options.segments, random }),
+    ...processingCalls({ ...core, segments: options.segments, random, queue, service, format: sites.format }),
     ...tenantCalls(tenants),
     async reportPace(report: PaceReport): Promise<object> {
       await autoScaler?.addPace(report)

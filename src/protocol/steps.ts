@@ -92,6 +92,8 @@ export interface ProcessedOffsetsRequest extends RunName {
   readonly inputs: readonly string[]
   /** Asks for the stages of the groups whose steps write to this group's streams, directly or not. */
   readonly wantsStages?: boolean
+  /** Asks only whether steps have ever written to this group's streams. */
+  readonly wantsIsFed?: boolean
 }
 
 export interface DecideStepsRequest extends Pick<DecidedBy, 'table'> {

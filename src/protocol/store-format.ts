@@ -27,6 +27,8 @@ const ADDITIONS = {
   checkpointParts: [12, 'Splitting every large checkpoint', 'feature'],
   /** Format 11 would report the remaining records of the batch as lost. */
   cutBatches: [12, "Erasing the deleted part of a topic's batch", 'fix'],
+  /** Format 11 would take such a run for one with windows of a fixed size, over all times. */
+  calendarsAndPeriods: [12, 'A `per` or a `period` in windows()', 'feature'],
   /** For tests: stands in for an addition of the format after the newest. */
   next: [13, 'The addition of the next format', 'fix'],
 } as const

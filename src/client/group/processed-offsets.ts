@@ -69,6 +69,16 @@ export async function upstreamOf(
   return (await context.controller.getProcessedOffsets(request, { signal })).stages ?? []
 }
 
+/** See `ProcessedOffsetsRequest.wantsIsFed`. Undefined from a server that knows no feeders, calendars or periods. */
+export async function isFedGroup(
+  { context, name }: GroupIdentity,
+  config: GroupConfig,
+  { signal }: Wait,
+): Promise<boolean | undefined> {
+  const request = { ...runName(name, config), inputs: [], wantsIsFed: true }
+  return (await context.controller.getProcessedOffsets(request, { signal })).isFed
+}
+
 export async function skipInRun(
   { context, name }: GroupIdentity,
   config: GroupConfig,

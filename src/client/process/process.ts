@@ -3,8 +3,9 @@ import { Backoff, orAborted } from '../../base/concurrency/waiting.ts'
 import { parseScopedName, storedName } from '../../protocol/names.ts'
 import { INPUTS_PER_CALL, type ProcessingRequest, progressTableOf } from '../../protocol/steps.ts'
 import { showUuid } from '../../protocol/uuid.ts'
-import { invalidArgument } from '../errors.ts'
+import { invalidArgument, MillraceError } from '../errors.ts'
 import { strandedError } from '../group/lag.ts'
+import { isFedGroup } from '../group/processed-offsets.ts'
 import type { GroupSource } from '../group/reader/source.ts'
 import { retriesOf } from '../group/retries.ts'
 import type { GroupIdentity } from '../group/state/access.ts'
@@ -107,6 +108,12 @@ async function joinRuns<T, V>(parts: ProcessParts<T>, call: Call<T, V>, overdue:
       generation: Number(generation),
       outputs: [],
       ...windowing,
+    }
+    // An older server would ignore these fields, and begin a run with other windows.
+    const isNewKind = (windowing?.calendar ?? windowing?.period) !== undefined
+    if (isNewKind && (await isFedGroup(identity, group.state.config, { signal })) === undefined) {
+      const problem = `Cannot total group ${identity.name}: this server is too old for \`per\` and \`period\`. Upgrade it`
+      throw new MillraceError('unsupported', problem, { group: identity.name })
     }
     const begun = begunIn(group.state)
     const started = await context.controller.startProcessing(

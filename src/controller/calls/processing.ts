@@ -1,10 +1,10 @@
 /** The calls of `group.process()`. It may not continue from a group's position if the progress that goes with it is elsewhere. */
 import type { Random } from '../../base/host.ts'
-import { type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
+import { unlessMissing } from '../../client/wire/segment-calls.ts'
 import type { ReaderGroupConfiguration } from '../../protocol/controller/messages.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
 import { ControllerError, type ControllerService } from '../../protocol/controller/service.ts'
-import { groupStreamOf, parseScopedName, segmentNameOfId } from '../../protocol/names.ts'
+import { groupStreamOf, parseScopedName, scopedName, segmentNameOfId } from '../../protocol/names.ts'
 import { TABLE_ID } from '../../protocol/segment/segment-attributes.ts'
 import {
   INPUTS_PER_CALL,
@@ -14,6 +14,7 @@ import {
   runKey,
   type RunName,
 } from '../../protocol/steps.ts'
+import type { FormatGate } from '../../protocol/store-format.ts'
 import { RESET_WINDOWS } from '../../protocol/windows.ts'
 import { type GroupRecord, type ProcessingRun, promotionOf } from '../group/record.ts'
 import {
@@ -25,24 +26,22 @@ import {
   windowsProgress,
 } from '../group/runs.ts'
 import { readGroup } from '../group/group-log.ts'
-import type { Scopes } from '../scopes.ts'
 import { currentSegments } from '../stream/history.ts'
-import type { ScopeTable, Streams } from '../stream/streams.ts'
+import type { ScopeTable } from '../stream/streams.ts'
 import { isSameId } from '../stream/subscribers.ts'
-import type { Transactions } from '../transaction/transactions.ts'
+import { isFed, markOutputs } from './feeders.ts'
+import { type InputParts, storedGroup } from './group-input.ts'
 import { stagesBefore } from './upstream.ts'
+import { checkedWindowing, differenceOf } from './windowing.ts'
 
 const CONTINUE = 'To continue without skipping an event, call group.reset(await group.checkpoint())'
 const REBUILD = 'rebuild it with a new group, a new table, and a handler without outputs'
 const REBUILD_STEPS =
   "Create a new group, and reset it to 'head'. Process it with a new table and a handler without outputs, until the cuts of this group's checkpoint(). Then run the workers with the new group and the new table"
 
-interface Parts {
-  readonly scopes: Scopes
-  readonly streams: Streams
-  readonly segments: SegmentCalls
-  readonly transactions: Transactions
+interface Parts extends InputParts {
   readonly random: Random
+  readonly format: FormatGate
 }
 
 type Moves = Pick<ProcessingRun, 'promoted' | 'demoted'>
@@ -55,28 +54,35 @@ export function processingCalls(
     async startProcessing(request) {
       const { scope, readerGroup, table, fetched = [], outputs } = request
       requireNames('outputs', outputs)
+      if (!outputs.every((output) => /^[^/]+\/[^/]+$/.test(output)))
+        throw new ControllerError('invalid-argument', '`outputs` must be named as scope/stream')
       requireNames('fetched', fetched)
       requireStarts(request.starts ?? [])
       if (!/^(?:[A-Za-z0-9.-]{1,255}\/[A-Za-z0-9.-]{1,250})?$/.test(table))
         throw new ControllerError('invalid-argument', 'The table of process() must be named as scope/table')
-      if (!Number.isSafeInteger(request.windowMs ?? 1))
-        throw new ControllerError('invalid-argument', '`windowMs` must be an integer')
+      const { calendar, period } = checkedWindowing(request)
+      if (calendar ?? period) parts.format.require('calendarsAndPeriods')
       const open = await scopes.open(scope)
       if (open === undefined) return { retry: 'stale' }
       const response = await scopes.groups.startRun(open, readerGroup, { outputs }, (record) =>
         runOf(parts, open, record, request),
       )
       if (!('run' in response)) return response
+      await markOutputs(parts, outputs)
       return request.fetched ? { run: response.run } : response
     },
 
-    async getProcessedOffsets({ inputs, wantsStages, ...name }) {
+    async getProcessedOffsets({ inputs, wantsStages, wantsIsFed, ...name }) {
       requireNames('inputs', inputs)
-      const run = await currentRun(parts, name)
+      if (wantsIsFed === true) {
+        const own = await storedGroup(parts, scopedName(name.scope, name.readerGroup))
+        return { offsets: [], isFed: own !== undefined && (await isFed(parts, own)) }
+      }
       if (wantsStages === true) {
         const feeders = await stagesBefore(parts, name)
         return { offsets: [], stages: feeders.map(({ stage }) => stage) }
       }
+      const run = await currentRun(parts, name)
       if (inputs.length === 0 && run?.windowMs !== undefined)
         return { offsets: [], windows: await windowsProgress(segments, run) }
       return { offsets: run === undefined ? [] : await processedOffsets(segments, run, inputs) }
@@ -137,7 +143,7 @@ async function runOf(
   { config, run, results }: GroupRecord,
   request: ProcessingRequest,
 ): Promise<ProcessingRun | 'stale' | 'no-table'> {
-  const { scope, readerGroup, table, groupId, fetched, windowMs, calendar } = request
+  const { scope, readerGroup, table, groupId, fetched, windowMs } = request
   const { generation } = config
   if (Number(generation) !== request.generation || !isSameId(config.readerGroupId, groupId)) return 'stale'
   // This runs for each step, and a set can have many more streams than were fetched.
@@ -169,12 +175,10 @@ async function runOf(
         'group-mismatch',
         `Reader group ${scope}/${readerGroup} is used by ${windowMs === undefined ? 'windows()' : 'process()'}. Use another group. To change its use, stop its workers and reset the group`,
       )
-    const [had, wanted] = [run, request].map((one) =>
-      one.calendar ? `a ${one.calendar.per} in ${one.calendar.timeZone}` : one.windowMs,
-    )
-    if (had !== wanted)
+    const difference = differenceOf(run, request)
+    if (difference !== undefined)
       throw refusal(
-        `its windows have a size of ${had}, not ${wanted}`,
+        difference,
         'Use another group. Or stop its workers and reset this one, which discards its open windows',
       )
     if (run.table !== table)
@@ -217,8 +221,7 @@ async function runOf(
     table,
     segment,
     ...moves,
-    ...(windowMs !== undefined && { windowMs }),
-    ...(calendar && { calendar: { per: calendar.per, timeZone: calendar.timeZone } }),
+    ...checkedWindowing(request),
     ...(starts && { starts }),
   }
 }

@@ -161,7 +161,7 @@ function issuerOf(call: CallContext | undefined): string | undefined {
 }
 
 /** Clients store the id, so its text must not change. */
-function identityOf(record: StreamRecord, nowMs: number): OutputIdentity {
+export function identityOf(record: StreamRecord, nowMs: number): OutputIdentity {
   const { createdAtMs, term = 0, forks, promotedAtMs = 0 } = record
   const id = [createdAtMs, firstNumber(record), term, forks?.at(-1)?.id].join()
   const terms = term + (record.continues?.terms ?? 0)

@@ -1,42 +1,19 @@
-/** Finds how far the groups have come whose steps feed a group of `windows()`. Its workers need no right to them. */
-import { mapInParallel } from '../../base/concurrency/queues.ts'
+/** Turns the feeders of a group of `windows()` into the stages of its barrier. Its workers need no right to them. */
 import { leastOf } from '../../base/collections/extremes.ts'
-import { waitingIn } from '../../client/windows/holds.ts'
 import { startOfWindow } from '../../client/windows/watermark.ts'
-import { type SegmentCalls, unlessMissing } from '../../client/wire/segment-calls.ts'
-import {
-  groupStreamOf,
-  parseScopedName,
-  scopedName,
-  segmentIdOfName,
-  segmentNameOfId,
-  streamOfSegment,
-} from '../../protocol/names.ts'
-import { INPUTS_PER_CALL, type RunName } from '../../protocol/steps.ts'
-import { NEVER, type Stage } from '../../protocol/windows.ts'
-import type { Scopes } from '../scopes.ts'
-import { currentSegments } from '../stream/history.ts'
-import type { ScopeTable, Streams } from '../stream/streams.ts'
-import type { Transactions } from '../transaction/transactions.ts'
-import { readGroup } from '../group/group-log.ts'
-import type { GroupRecord } from '../group/record.ts'
-import { processedOffsets, windowsProgress } from '../group/runs.ts'
+import type { Wait } from '../../client/wire/segment-calls.ts'
+import { scopedName } from '../../protocol/names.ts'
+import { runKey, type RunName } from '../../protocol/steps.ts'
+import { firstKey, type GroupTime, NEVER, type Stage, windowOfKey } from '../../protocol/windows.ts'
+import { type ProcessingRun, runningIn } from '../group/record.ts'
+import { type Feeder, feedersOf, type Link, unlessBroken } from './feeders.ts'
+import { type GroupInput, type InputParts, inputOf, storedGroup } from './group-input.ts'
 
-interface Parts {
-  readonly scopes: Scopes
-  readonly streams: Streams
-  readonly segments: SegmentCalls
-  readonly transactions: Transactions
-}
-
-interface Feeder {
-  readonly open: ScopeTable
-  readonly group: string
-  readonly record: GroupRecord
-}
+/** After a reset, running workers have this long to begin the next run. */
+const REJOIN_MS = 60_000
 
 /** Only `stage` may reach a caller that has no right on the group. */
-export interface FeederStage {
+export interface FeederStage extends Pick<GroupInput, 'oldest'> {
   readonly stage: Stage
   /** `scope/group` */
   readonly group: string
@@ -44,88 +21,136 @@ export interface FeederStage {
   readonly hasWorkers: boolean
 }
 
+interface Windows extends Omit<GroupTime, 'barrier'> {
+  /** The end of the first open window. Infinite if none is open. */
+  readonly firstEnd: number
+}
+
+interface Checked extends Feeder {
+  /** Absent if the feeder is broken. */
+  readonly input?: GroupInput
+  readonly windows?: Windows | undefined
+}
+
+/** The lowest times of the events that a stage may still pass on. */
+interface Bounds {
+  /** When a writer's event arrived in the pipeline. Its own time is at most the grace earlier. */
+  readonly arrivalMs: number
+  /** The start of a result's window. */
+  readonly startMs: number
+}
+
 /** The farthest first, and checked in that order. */
-export async function stagesBefore(parts: Parts, { scope, readerGroup }: RunName): Promise<FeederStage[]> {
-  const { scopes } = parts
-  const all = new Map<string, Feeder>()
-  for await (const open of scopes.everyScope())
-    for await (const group of scopes.groups.list(open)) {
-      const record = await scopes.groups.record(open, group)
-      if (record?.run !== undefined) all.set(scopedName(open.scope, group), { open, group, record })
-    }
-  const stages: FeederStage[] = []
-  const visit = async (name: string): Promise<void> => {
-    const { record } = all.get(name)!
-    // So a cycle ends here.
-    all.delete(name)
-    const inputs = new Set(await Array.fromAsync(scopes.groups.streamsOf(record.config)))
-    for (const [other, feeder] of all)
-      if (feeder.record.results?.outputs.some((output) => inputs.has(output))) {
-        await visit(other)
-        stages.push(...(await stagesOf(parts, feeder)))
-      }
+export async function stagesBefore(
+  parts: InputParts,
+  { scope, readerGroup }: RunName,
+): Promise<FeederStage[]> {
+  const own = await storedGroup(parts, scopedName(scope, readerGroup))
+  if (own === undefined) return []
+  const all = new Map<string, Checked>()
+  for (const feeder of await feedersOf(parts, own)) {
+    const isSkipped = feeder.group === own.group || feeder.links === undefined
+    const found = isSkipped ? undefined : await unlessBroken(parts, (wait) => check(parts, feeder, wait))
+    all.set(feeder.group, { ...feeder, ...found })
   }
-  const own = scopedName(scope, readerGroup)
-  if (all.has(own)) await visit(own)
+  const holders = (group: string): readonly string[] =>
+    (all.get(group)!.links ?? [])
+      .filter((link) => holds(all.get(link.group)!, link))
+      .map((link) => link.group)
+  const holding = reachable(own.group, holders)
+  const bounds = new Map<string, Bounds>()
+  const stages: FeederStage[] = []
+  for (const feeder of all.values()) {
+    const { group, record, input, windows, links } = feeder
+    if (group === own.group || !holding.has(group)) continue
+    // Groups in a cycle would wait for each other's windows for ever. So only longer windows wait for shorter ones.
+    const isLonger = (record.run?.windowMs ?? 0) >= (own.record.run?.windowMs ?? 0)
+    const isIgnored = isLonger && reachable(group, holders).has(own.group)
+    const bound = boundsOf(
+      feeder,
+      holders(group).map((one) => bounds.get(one)),
+    )
+    if (!isIgnored) bounds.set(group, bound)
+    const hasLimit = runningIn(record)?.windowMs !== undefined && !isIgnored && bound.startMs < Infinity
+    const { nowMs = parts.clock.now(), sinceMs = NEVER } = input ?? {}
+    const stage = {
+      // A barrier that has waited for a feeder whose own feeders were unknown must begin again.
+      id: `${record.run!.id}${links === undefined ? '?' : ''}`,
+      nowMs,
+      ...(sinceMs < Infinity && { sinceMs }),
+      ...(hasLimit && { nextStart: bound.startMs, watermark: windows?.watermark ?? NEVER }),
+    }
+    stages.push({ stage, group, oldest: input?.oldest, hasWorkers: input?.log.state?.readers.length !== 0 })
+  }
   return stages
 }
 
-async function stagesOf(parts: Parts, { open, group, record }: Feeder): Promise<FeederStage[]> {
-  const { segments, streams, transactions } = parts
-  const stream = groupStreamOf(group)
-  const [first] = currentSegments(await streams.describe(open, { scope: open.scope, stream }))
-  if (first === undefined) return []
-  const log = segmentNameOfId(open.scope, stream, first.id)
-  const now = async (): Promise<number> => (await segments.ask(log, { about: 'clock', value: 0 }))!
-  const { state } = await readGroup(segments, log, {})
-  const saved = [...(state?.positions().values() ?? [])].flatMap((some) => [...some])
-  const inputs = saved.map(([segment]) => segment)
-  const run = record.run!.generation === record.config.generation ? record.run : undefined
-  const startMs = await now()
-  const processed = run ? await processedOffsets(segments, run, inputs) : []
-  const times = await mapInParallel([...saved.entries()], INPUTS_PER_CALL, ([nth, [segment, position]]) =>
-    oldestIn(parts, segment, Math.max(position < 0 ? Infinity : position, processed[nth] ?? 0)),
-  )
-  const sinceMs = leastOf(times)
-  let nextStart: number | undefined
-  let reached: number | undefined
-  if (run?.windowMs !== undefined) {
-    const { watermark = NEVER, graceMs = 0, firstEnd = Infinity } = await windowsProgress(segments, run)
-    const shape = { sizeMs: run.windowMs, graceMs, calendar: run.calendar }
-    nextStart = startOfWindow(
-      Math.min(firstEnd - 1, Math.max(watermark, Math.min(startMs, sinceMs) - graceMs)),
-      shape,
-    )
-    reached = watermark
-  }
+/** An event moves from the input to a window, and then to an output. Reading in that order misses none that moves meanwhile. */
+async function check(
+  parts: InputParts,
+  feeder: Feeder,
+  wait: Wait,
+): Promise<Pick<Checked, 'input' | 'windows'> | undefined> {
+  const { record } = feeder
+  const run = runningIn(record)
+  const input = await inputOf(parts, feeder, wait)
+  const windows = run?.windowMs === undefined ? undefined : await windowsOf(parts, run, wait)
   // The table is ahead of the outputs until their transactions have committed.
-  if (run) await transactions.finishSteps({ run: run.id })
-  const stage = {
-    id: record.run!.id,
-    nowMs: startMs,
-    sinceMs: sinceMs === Infinity ? undefined : sinceMs,
-    nextStart,
-    watermark: reached,
-  }
-  return [{ stage, group: scopedName(open.scope, group), hasWorkers: Boolean(state?.readers.length) }]
+  await parts.transactions.finishSteps({ run: record.run!.id })
+  // A reset empties the table, and the readers of a new run are no plain ones.
+  const now = (await storedGroup(parts, feeder.group))?.record
+  const isSame = now?.config.generation === record.config.generation && now.run?.id === record.run?.id
+  return isSame ? { input, windows } : undefined
 }
 
-/** The arrival of the oldest event from this offset on. A replaced segment stands for its successors until the group has them. */
-async function oldestIn(
-  { scopes, streams, segments }: Parts,
-  segment: string,
-  from: number,
-): Promise<number> {
-  const state = await unlessMissing(segments.segmentState(segment))
-  if (state === undefined) return Infinity
-  const value = Math.max(from, state.startOffset)
-  const sinceMs = await waitingIn(segments, segment, { offset: value, length: state.writeOffset }, {})
-  if (sinceMs !== undefined) return sinceMs
-  if (!state.sealed) return Infinity
-  const { scope, name } = parseScopedName(streamOfSegment(segment))
-  const open = await scopes.open(scope)
-  const record = open && (await streams.peek(open, name))
-  const id = segmentIdOfName(segment)
-  const current = record ? currentSegments(record) : []
-  return current.length === 0 || current.some((one) => one.id === id) ? Infinity : NEVER
+/** Rejects if the table is deleted, corrupt or invalid. */
+async function windowsOf(
+  { segments }: InputParts,
+  { id, segment }: ProcessingRun,
+  wait: Wait,
+): Promise<Windows> {
+  // The watermark comes first: a window that opens later ends after it.
+  const [time, running] = await segments.readTable(segment, [firstKey(id, 'watermark'), runKey(id)], wait)
+  const { watermark = NEVER, graceMs = 0 } = JSON.parse(time?.value.toString() ?? '{}') as Partial<GroupTime>
+  if (running === undefined || ![watermark, graceMs].every(Number.isSafeInteger))
+    throw new Error(`${segment} lacks the progress of the run ${id}`)
+  const page = { count: 1, fromKey: firstKey(id, 'window'), toKey: firstKey(id, 'none') }
+  const [first] = (await segments.listTable(segment, page, wait)).entries
+  return { watermark, graceMs, firstEnd: first === undefined ? Infinity : windowOfKey(first.key).end }
+}
+
+/** A former output is held only while the group may be about to write its replay there. */
+function holds({ record, input, windows }: Checked, { isFormer }: Link): boolean {
+  const run = runningIn(record)
+  if (windows?.firstEnd === Infinity && windows.watermark >= (run?.period?.endMs ?? Infinity)) return false
+  if (!isFormer) return true
+  const { resetMs } = record
+  if (resetMs === undefined) return false
+  if (input === undefined || input.nowMs < resetMs + REJOIN_MS) return true
+  const hasPlainReaders = run === undefined && input.log.isUsedSinceReset
+  return !hasPlainReaders && input.sinceMs <= resetMs
+}
+
+/** `farther` has an entry for each direct feeder, which is undefined in a cycle. */
+function boundsOf({ record, input, windows }: Checked, farther: readonly (Bounds | undefined)[]): Bounds {
+  const run = runningIn(record)
+  if (input === undefined || run === undefined) return { arrivalMs: NEVER, startMs: NEVER }
+  // The arrival of a step's output says nothing about its time.
+  const waitingMs = farther.length > 0 && input.sinceMs < Infinity ? NEVER : input.sinceMs
+  const ownMs = input.hasEnded ? Infinity : Math.min(input.nowMs, waitingMs)
+  const arrivalMs = Math.min(ownMs, leastOf(farther.flatMap((one) => one?.arrivalMs ?? [])))
+  const startMs = leastOf(farther.flatMap((one) => one?.startMs ?? []))
+  if (windows === undefined) return { arrivalMs, startMs }
+  const { watermark, graceMs, firstEnd } = windows
+  const comingMs = run.period?.startMs ?? Math.min(arrivalMs - graceMs, startMs)
+  const firstMs = Math.min(firstEnd - 1, Math.max(watermark, comingMs))
+  const shape = { sizeMs: run.windowMs!, graceMs, calendar: run.calendar }
+  return { arrivalMs: Infinity, startMs: startOfWindow(firstMs, shape) }
+}
+
+/** Includes `first`. */
+function reachable(first: string, next: (group: string) => readonly string[]): ReadonlySet<string> {
+  const found = new Set([first])
+  for (const group of found) for (const other of next(group)) found.add(other)
+  return found
 }

@@ -23,6 +23,8 @@ export interface GroupSnapshot {
   readonly isUsed: boolean
   /** Whether the group was reset since the last copy. */
   readonly isReset: boolean
+  /** Whether a reader has joined since the last reset. */
+  readonly isUsedSinceReset: boolean
 }
 
 /** Rejects if the log is invalid, or is compacted meanwhile. */
@@ -42,6 +44,7 @@ export async function readGroup(segments: SegmentCalls, segment: string, wait: W
     copiedTerm,
     isUsed: usedAt > (copiedAt ?? 0),
     isReset: resetAt > (copiedAt ?? 0),
+    isUsedSinceReset: usedAt > resetAt,
   }
 }
 

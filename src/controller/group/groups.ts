@@ -1,5 +1,6 @@
 /** Creates, updates and deletes reader groups: their records, their state streams and their subscriptions. */
 import { unreachable } from '../../base/assert.ts'
+import type { Clock } from '../../base/host.ts'
 import {
   GroupRetention,
   type ReaderGroupConfiguration,
@@ -25,6 +26,7 @@ import type { Transactions } from '../transaction/transactions.ts'
 import { Workflow } from '../records/workflow.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import type { ProcessingResponse } from '../../protocol/steps.ts'
+import { OutputIndex } from './output-index.ts'
 import { beginRun, deleteHiddenTable, endRun } from './runs.ts'
 import type { Results } from '../../protocol/admin/mirror-progress.ts'
 import { unlessCorrupt } from '../records/fallback-tables.ts'
@@ -38,6 +40,7 @@ export interface ScopeTables {
   open(scope: string): Promise<ScopeTable | undefined>
   /** Also finds a scope that is being deleted. */
   find(scope: string): Promise<ScopeTable | undefined>
+  everyScope(): AsyncIterable<ScopeTable>
 }
 
 export interface RefusedGroup {
@@ -58,6 +61,8 @@ export interface Pointed {
 }
 
 export class Groups {
+  readonly outputs: OutputIndex = new OutputIndex(() => this.#indexAll())
+  readonly #clock: Clock
   readonly #streams: Streams
   readonly #segments: SegmentCalls
   readonly #transactions: Transactions
@@ -68,6 +73,7 @@ export class Groups {
   readonly #workflow: Workflow<GroupRecord, GroupKey>
 
   constructor(dependencies: {
+    clock: Clock
     streams: Streams
     segments: SegmentCalls
     transactions: Transactions
@@ -78,6 +84,7 @@ export class Groups {
     streamsOf: StreamsOf
   }) {
     const { queue, records } = dependencies
+    this.#clock = dependencies.clock
     this.#streams = dependencies.streams
     this.#segments = dependencies.segments
     this.#transactions = dependencies.transactions
@@ -100,6 +107,11 @@ export class Groups {
 
   record(scope: ScopeTable, group: string): Promise<GroupRecord | undefined> {
     return this.#workflow.read(keyOf(scope, group))
+  }
+
+  /** Does not wait for the record's pending work. */
+  peek(scope: ScopeTable, group: string): Promise<GroupRecord | undefined> {
+    return this.#workflow.peek(keyOf(scope, group))
   }
 
   /** Replaces `joined`, and subscribes to the new members. Does nothing if the group was reset or deleted meanwhile. */
@@ -144,7 +156,7 @@ export class Groups {
       const isNew = run.id !== record.run?.id
       const answer = { run: run.id, isNew, ...(run.starts && { starts: run.starts }) }
       if (isNew) await beginRun(this.#segments, run)
-      const next = withResults(record, results)
+      const next = this.#withResults(record, results)
       return run === record.run && next === record
         ? { answer }
         : { next: { ...next, run }, answerFor: () => answer }
@@ -154,11 +166,26 @@ export class Groups {
   /** For a position that was copied from another site. */
   addResults(scope: ScopeTable, group: string, results: Results): Promise<void> {
     return this.#workflow.change<void>(keyOf(scope, group), (record) => {
-      const next = record && withResults(record, results)
+      const next = record && this.#withResults(record, results)
       return next === undefined || next === record
         ? { answer: undefined }
         : { next, answerFor: () => undefined }
     })
+  }
+
+  #withResults(record: GroupRecord, results: Results): GroupRecord {
+    const next = withResults(record, results)
+    if (next !== record) this.outputs.add(nameOf(record), next.results)
+    return next
+  }
+
+  async #indexAll(): Promise<void> {
+    const indexScope = async ({ table }: ScopeTable): Promise<void> => {
+      for await (const page of this.#records.list(table, GROUP_PREFIX))
+        for (const { record } of page) this.outputs.add(nameOf(record), record.results)
+    }
+    // The groups of a corrupt scope cannot run, and must not stop those of other scopes.
+    for await (const open of this.#scopes.everyScope()) await unlessCorrupt(indexScope(open))
   }
 
   /** Lets a mirror tell a group that replaces its own from one that has only the same name. */
@@ -218,7 +245,7 @@ export class Groups {
         reserve(sizeOf(config))
         if (!(await this.#canSubscribe(config))) return { answer: { refused: 'no-stream' } }
         await this.#checkCanUnsubscribe(record.config)
-        const next = { ...updateGroup(record, config), joined }
+        const next = { ...updateGroup(record, config, this.#clock.now()), joined }
         return { next, answerFor: () => next.config.generation }
       }),
     )
@@ -290,6 +317,7 @@ export class Groups {
         break
       }
       case 'deleting':
+        this.outputs.remove(nameOf(record), record.results)
         await this.#unsubscribe(key, [...subscriptionsOf(config), ...subscribedMembers(record)])
         if (run !== undefined) await deleteHiddenTable(this.#segments, key)
         await this.#transactions.barrier.endStream(key, stateStream, {
@@ -388,6 +416,10 @@ function sizeOf(config: ReaderGroupConfiguration): number {
   )
   const ofCuts = cuts.length / 4 + offsets / 32 + nameBytes / TEXT_BYTES_PER_SEGMENT
   return 4 + subscriptionsOf(config).length + Math.ceil(ofCuts)
+}
+
+function nameOf({ config }: GroupRecord): string {
+  return scopedName(config.scope, config.readerGroupName)
 }
 
 function keyOf({ scope, table }: ScopeTable, group: string): GroupKey {

@@ -7,7 +7,7 @@ import {
 import { scopedName } from '../../protocol/names.ts'
 import type { GroupProgress, Results } from '../../protocol/admin/mirror-progress.ts'
 import type { Round } from '../../protocol/admin/mirror-rounds.ts'
-import { type Calendar, OUTPUTS_MAX, type Starts } from '../../protocol/steps.ts'
+import { type Calendar, OUTPUTS_MAX, type Period, type Starts } from '../../protocol/steps.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 
 export type GroupState =
@@ -27,6 +27,8 @@ export interface GroupRecord {
   readonly run?: ProcessingRun | undefined
   /** The outputs of all runs, also at other sites, because a reset can keep the position that they have reached. Absent until the first run. */
   readonly results?: Results
+  /** The wall-clock time of the last reset of a group with `results`. Absent if an older release has made it. */
+  readonly resetMs?: number
   readonly createdIn?: GroupProgress['createdIn']
 }
 
@@ -40,6 +42,7 @@ export interface ProcessingRun {
   /** The length of its windows, for a run of `group.windows()`. */
   readonly windowMs?: number
   readonly calendar?: Calendar
+  readonly period?: Period
   /**
    * The inputs that had been promoted or restored when the run began, each with its term and last fork. Restoring a backup
    * again gives the same term.
@@ -56,6 +59,11 @@ export type Joined = ReadonlyMap<string, number>
 
 export const GROUP_CODEC: RecordCodec<GroupRecord> = plainCodec('reader group')
 
+/** The run of the group's present generation. */
+export function runningIn({ run, config }: GroupRecord): ProcessingRun | undefined {
+  return run?.generation === config.generation ? run : undefined
+}
+
 /** Streams, as `scope/stream`, whose retention must keep what the group has not read. */
 export function subscriptionsOf(config: ReaderGroupConfiguration): readonly string[] {
   if (config.retentionType === GroupRetention.NONE) return []
@@ -69,7 +77,11 @@ export function subscribedMembers({ config, joined }: GroupRecord): readonly str
 }
 
 /** The record after an update, with the next generation and the subscriptions to remove. */
-export function updateGroup(record: GroupRecord, config: ReaderGroupConfiguration): GroupRecord {
+export function updateGroup(
+  record: GroupRecord,
+  config: ReaderGroupConfiguration,
+  nowMs: number,
+): GroupRecord {
   const next = { ...config, generation: config.generation + 1n }
   const kept = new Set(subscriptionsOf(next))
   const left = subscriptionsOf(record.config).filter((stream) => !kept.has(stream))
@@ -77,7 +89,7 @@ export function updateGroup(record: GroupRecord, config: ReaderGroupConfiguratio
     state: { kind: 'updating', left: [...left, ...subscribedMembers(record)] },
     config: next,
     ...(record.run && { run: record.run }),
-    ...(record.results && { results: record.results }),
+    ...(record.results && { results: record.results, resetMs: nowMs }),
     ...(record.createdIn !== undefined && { createdIn: record.createdIn }),
   }
 }

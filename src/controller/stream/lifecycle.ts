@@ -211,6 +211,8 @@ export interface StreamRecord extends History {
   readonly mirror?: MirrorRecord | undefined
   /** Set once another site has had a hold on the stream. Without it, a corrupt table of subscribers hides no mirror. */
   readonly wasMirrored?: true
+  /** Set before a group's steps first write to the stream. The order of their events says nothing about their times. */
+  readonly hasSteps?: true
   /** Rises with each promotion of a mirror. Absent for 0. */
   readonly term?: number
   /** The wall-clock time of the last promotion or `restoreStream` at this site. */

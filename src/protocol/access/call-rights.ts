@@ -67,10 +67,15 @@ export function newTransaction(request: CreateTxnRequest): readonly Right[] {
   return [...producer(request), ...(decidedBy ? [rightOnSegment(decidedBy.table, 'write')] : [])]
 }
 
+/** A group can hold up the windows of its outputs, so only a writer may announce one. */
 export function processing(request: ProcessingRequest): readonly Right[] {
   const [scope = '', kvtName = ''] = request.table.split('/')
   const uses = request.table === '' ? [] : (['read', 'write'] as const)
-  return [...group('read')(request), ...uses.flatMap((use) => table(use)({ scope, kvtName }))]
+  const outputs = (Array.isArray(request.outputs) ? request.outputs : []).flatMap((output: unknown) => {
+    const [itsScope = '', name = ''] = typeof output === 'string' ? output.split('/') : []
+    return producer({ streamInfo: { scope: itsScope, stream: name } })
+  })
+  return [...group('read')(request), ...uses.flatMap((use) => table(use)({ scope, kvtName })), ...outputs]
 }
 
 export function stepSkip(request: SkipInRunRequest): readonly Right[] {

@@ -1,0 +1,136 @@
+/** Finds the feeders of a group: the groups whose steps write to its streams, directly or through other feeders. */
+import { AssertionError } from '../../base/assert.ts'
+import { withDeadline } from '../../base/concurrency/waiting.ts'
+import type { Wait } from '../../client/wire/segment-calls.ts'
+import { parseScopedName, scopedName } from '../../protocol/names.ts'
+import { FIRST_INPUT, outputKey, progressKey } from '../../protocol/steps.ts'
+import { mayWriteTo } from '../group/output-index.ts'
+import { runningIn } from '../group/record.ts'
+import { streamsBefore } from '../names/chain.ts'
+import {
+  type InputParts,
+  type StoredGroup,
+  storedGroup,
+  storedStream,
+  streamsOfGroup,
+} from './group-input.ts'
+import { identityOf } from './transactions.ts'
+
+/** A feeder that takes longer to check counts as one that waits. */
+const CHECK_MS_MAX = 10_000
+
+/** A group that writes to the input of another. It is `former` if it has not done so since its last reset. */
+export interface Link extends StoredGroup {
+  readonly isFormer: boolean
+}
+
+export interface Feeder extends StoredGroup {
+  /** Its own direct feeders. Undefined if they could not be found. */
+  readonly links: readonly Link[] | undefined
+}
+
+/** Undefined if the check fails or hangs. The feeder's own status has the cause. */
+export function unlessBroken<T>(
+  { clock }: InputParts,
+  check: (wait: Wait) => Promise<T>,
+): Promise<T | undefined> {
+  const deadline = { ms: CHECK_MS_MAX, error: (): Error => new Error('The check takes too long'), weak: true }
+  return withDeadline(clock, deadline, (signal) => check({ signal })).catch((error: unknown) => {
+    if (error instanceof AssertionError) throw error
+    return undefined
+  })
+}
+
+/** Each comes after its own feeders, except in a cycle. The last is the group itself. */
+export async function feedersOf(parts: InputParts, own: StoredGroup): Promise<readonly Feeder[]> {
+  const feeders: Feeder[] = []
+  const seen = new Set<string>()
+  const visit = async ({ group, open, record }: StoredGroup): Promise<void> => {
+    if (seen.has(group)) return
+    seen.add(group)
+    const find = (wait: Wait): Promise<readonly Link[]> => linksOf(parts, { group, open, record }, wait)
+    const links = await (group === own.group ? find({}) : unlessBroken(parts, find))
+    for (const link of links ?? []) await visit(link)
+    feeders.push({ group, open, record, links })
+  }
+  await visit(own)
+  return feeders
+}
+
+/** Whether steps have written to the group's input. Their events stay out of order when their group is gone. */
+export async function isFed(parts: InputParts, own: StoredGroup): Promise<boolean> {
+  const streams = await streamsOfGroup(parts, own, {})
+  return streams.values().some(({ hasSteps }) => hasSteps) || (await linksOf(parts, own, {})).length > 0
+}
+
+/** Precedes a group's first commit to these streams. */
+export async function markOutputs(parts: InputParts, outputs: readonly string[]): Promise<void> {
+  for (const output of outputs) {
+    const record = await storedStream(parts, output)
+    if (record === undefined || record.hasSteps) continue
+    const { scope, name } = parseScopedName(output)
+    await parts.streams.apply((await parts.scopes.open(scope))!, name, {
+      kind: 'change',
+      as: 'progress',
+      to: (now) => ({ record: { ...now, hasSteps: true } }),
+    })
+  }
+}
+
+/** Sorted, so that a barrier finds the stages in the same order each time. */
+async function linksOf(parts: InputParts, stored: StoredGroup, wait: Wait): Promise<readonly Link[]> {
+  const links = new Map<string, Link>()
+  for (const stream of await namesOfInput(parts, stored, wait))
+    for (const group of await parts.scopes.groups.outputs.groupsOf(stream)) {
+      const writer = links.get(group)?.isFormer === false ? undefined : await storedGroup(parts, group)
+      if (writer?.record.run === undefined || !mayWriteTo(writer.record.results, stream)) continue
+      const writes = (await unlessBroken(parts, (own) => writesTo(parts, writer, stream, own))) ?? 'now'
+      if (writes !== 'no') links.set(group, { ...writer, isFormer: writes === 'formerly' })
+    }
+  return [...links.keys()].toSorted().map((group) => links.get(group)!)
+}
+
+/** A group that last wrote before the switch of an alias continues in the new stream. */
+async function namesOfInput(
+  parts: InputParts,
+  stored: StoredGroup,
+  wait: Wait,
+): Promise<ReadonlySet<string>> {
+  const names = new Set<string>()
+  for (const [stream, { continues }] of await streamsOfGroup(parts, stored, wait)) {
+    names.add(stream)
+    if (continues === undefined) continue
+    const { scope, name } = parseScopedName(stream)
+    const open = await parts.scopes.open(scope)
+    const before = open === undefined ? [] : await streamsBefore(parts.streams, open, name)
+    // The link of a deleted stream cannot be verified.
+    const isDeleted = (await storedStream(parts, scopedName(scope, continues.stream))) === undefined
+    for (const one of isDeleted ? [continues.stream] : before) names.add(scopedName(scope, one))
+  }
+  return names
+}
+
+/** The record lists the outputs of all runs. The table has those of this run, except for streams that expire. */
+async function writesTo(
+  parts: InputParts,
+  { record }: StoredGroup,
+  stream: string,
+  wait: Wait,
+): Promise<'now' | 'formerly' | 'no'> {
+  const run = runningIn(record)
+  const output = await storedStream(parts, stream)
+  const isListed = record.results!.outputs.includes(stream)
+  if (run === undefined) return isListed ? 'formerly' : 'no'
+  if (output?.settings.expireAfterMs !== undefined) return 'now'
+  const [entry] = await parts.segments.readTable(run.segment, [outputKey(run.id, stream)], wait)
+  if (entry !== undefined) {
+    const { id, isPromoted } = output === undefined ? { isPromoted: true, id: '' } : identityOf(output, 0)
+    return isPromoted || entry.value.toString() === id ? 'now' : 'no'
+  }
+  if (!isListed) return 'no'
+  if (record.resetMs === undefined) return 'now'
+  // Until a run writes anything, nothing says that its outputs have changed.
+  const page = { count: 1, fromKey: outputKey(run.id, ''), toKey: progressKey(run.id, FIRST_INPUT) }
+  const { entries } = await parts.segments.listTable(run.segment, page, wait)
+  return entries.length === 0 ? 'now' : 'formerly'
+}
