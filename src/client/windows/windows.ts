@@ -2,7 +2,7 @@
 import { anyOf, Backoff, orAborted, type Pauses, pause } from '../../base/concurrency/waiting.ts'
 import { parseScopedName } from '../../protocol/names.ts'
 import { CLOSER } from '../../protocol/windows.ts'
-import { upstreamOf } from '../group/processed-offsets.ts'
+import { isFedGroup } from '../group/processed-offsets.ts'
 import { type ProcessParts, runGroup, type Worker } from '../process/process.ts'
 import { type Outcome, StepRunner } from '../process/step-runner.ts'
 import { TableHandle } from '../table-handle.ts'
@@ -97,8 +97,8 @@ class WindowsWorker<T, A> {
     const { context, identity, synchronizer, signal } = this.#parts
     const atMs = context.host.clock.monotonicMs()
     if (this.#feeders === undefined || (!this.#feeders.exist && atMs - this.#feeders.atMs >= 2 * ROUND_MS)) {
-      const stages = await upstreamOf(identity, synchronizer.state.config, { signal })
-      this.#feeders = { atMs, exist: stages.length > 0 }
+      const isFed = await isFedGroup(identity, synchronizer.state.config, { signal })
+      this.#feeders = { atMs, exist: isFed === true }
     }
     return this.#feeders.exist
   }
