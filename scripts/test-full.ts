@@ -304,6 +304,12 @@ const PARTS: Readonly<Record<string, Part>> = {
     peers: ['chromium'],
     steps: [['interop/recipes/flights.ts']],
   },
+  'flights-pipeline': {
+    about:
+      'three stages of examples/flights on PostgreSQL, through kills, an outage and a backfill, against DuckDB',
+    peers: ['postgresql'],
+    steps: [['interop/recipes/flights-pipeline.ts']],
+  },
   'recipe-python-and-go': {
     about: "the guide's producers, consumers and workers in Python and Go, through splits and kill -9",
     peers: ['kafka-python', 'kafka-go'],

@@ -1,16 +1,20 @@
-/** A worker: totals the delays of each airport and hour, exactly once. Run any number of these, and kill them at any time. */
-import { departures, group, store, totals, uncounted } from './streams.ts'
+/** Stage 2 totals the delays of each airport and hour. It needs no grace: a window waits for the flights that stage 1 still has. */
+import { enriched, group, period, store, totals, uncounted } from './streams.ts'
 
-await departures.group(group).windows({
+await enriched.group(group).windows({
   sizeMs: 60 * 60_000,
-  graceMs: 15 * 60_000,
+  graceMs: 0,
+  period,
   key: ({ value }) => value.origin,
-  initial: { flights: 0, minutes: 0 },
-  add: ({ flights, minutes }, { value }) => ({ flights: flights + 1, minutes: minutes + value.delay }),
+  initial: { state: '', flights: 0, minutes: 0 },
+  add: ({ flights, minutes }, { value }) => ({
+    state: value.state,
+    flights: flights + 1,
+    minutes: minutes + value.delay,
+  }),
   onClose: ({ key, start, value }, step) =>
     step.write(totals, { airport: key, hour: start.toISOString(), ...value }),
   onUncounted: ({ value }, step, reason) => step.write(uncounted, value, { headers: { reason } }),
 })
 
-// The call resolves when the stream is sealed, and its last window has closed.
 await store.close()

@@ -3,11 +3,12 @@ import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { departures, group, type Total, totals, uncounted } from './streams.ts'
+import { type Day, days, departures, enriched, group, type Total, totals, uncounted } from './streams.ts'
 
 const PAGE = readFileSync(new URL('index.html', import.meta.url))
 const HOURS_SHOWN = 36
 const hours = new Map<string, Total[]>()
+const lastDays = new Map<string, Day>()
 const counts = { counted: 0, uncounted: 0 }
 
 async function followTotals(): Promise<void> {
@@ -18,21 +19,32 @@ async function followTotals(): Promise<void> {
   }
 }
 
+async function followDays(): Promise<void> {
+  for await (const { value } of days.read()) lastDays.set(value.state, value)
+}
+
 async function followUncounted(): Promise<void> {
   for await (const _ of uncounted.read()) counts.uncounted++
 }
 
 async function state(): Promise<string> {
   const { topology } = await departures.info()
-  const { watermark, readers } = await departures.group(group).lag()
+  const { watermark, readers } = await enriched.group(group).lag()
   const shown = [...hours.keys()].sort().slice(-HOURS_SHOWN)
   const recent = shown.flatMap((hour) => hours.get(hour))
-  return JSON.stringify({ ...counts, ...topology, watermark, workers: readers.length, totals: recent })
+  return JSON.stringify({
+    ...counts,
+    ...topology,
+    watermark,
+    workers: readers.length,
+    totals: recent,
+    days: [...lastDays.values()],
+  })
 }
 
 /** Resolves with the page's address. */
 export async function servePage(port: number): Promise<string> {
-  void Promise.all([followTotals(), followUncounted()])
+  void Promise.all([followTotals(), followDays(), followUncounted()])
   const server = createServer(async (request, response) => {
     if (request.url !== '/state') return response.writeHead(200, { 'content-type': 'text/html' }).end(PAGE)
     return state().then(

@@ -2,23 +2,38 @@
 import { connect, open } from 'millrace'
 import type { Flight } from './flights.ts'
 
-export interface Total {
-  readonly airport: string
-  readonly hour: string
+interface Sums {
+  readonly state: string
   readonly flights: number
   /** The sum of their delays. */
   readonly minutes: number
 }
+export type Total = Sums & { readonly airport: string; readonly hour: string }
+export type Day = Sums & { readonly start: string }
 
-const { MILLRACE_SERVER, GROUP = 'hourly' } = process.env
+const { MILLRACE_SERVER, GROUP = 'hourly', FROM, TO } = process.env
 export const group = GROUP
+/** With FROM and TO, the workers total only that period, whatever the order of its flights, and then end. */
+export const period = FROM && TO ? { start: new Date(FROM), end: new Date(TO) } : undefined
 export const store = await (MILLRACE_SERVER === undefined ? open('./example-data') : connect(MILLRACE_SERVER))
 
+/** The state of each airport. */
+export const states = store.table<string>('flights/states')
 export const departures = store.stream<Flight>('flights/departures', {
   key: (flight) => flight.origin,
   time: (flight) => new Date(flight.date),
   // A target this low makes the stream split each morning.
   create: { scaling: { eventsPerSecond: 40 } },
 })
-export const totals = store.stream<Total>(`flights/${group}`, { key: (total) => total.airport, create: {} })
-export const uncounted = store.stream<Flight>(`flights/${group}-uncounted`, { create: {} })
+export const enriched = store.stream<Flight & { readonly state: string }>('flights/enriched', {
+  key: (flight) => flight.state,
+  time: (flight) => new Date(flight.date),
+  create: { scaling: { segments: 4 } },
+})
+export const totals = store.stream<Total>(`flights/${group}`, {
+  key: (total) => total.airport,
+  time: (total) => new Date(total.hour),
+  create: { scaling: { segments: 2 } },
+})
+export const days = store.stream<Day>(`flights/${group}-days`, { key: (day) => day.state, create: {} })
+export const uncounted = store.stream<Flight | Total>(`flights/${group}-uncounted`, { create: {} })

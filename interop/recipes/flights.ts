@@ -4,110 +4,34 @@
  */
 import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
-import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import kafkajs from 'kafkajs'
 import { connect, open, type Store } from '../../src/index.ts'
-import { Child, endOnSignals } from '../../scripts/harness/child.ts'
+import type { Child } from '../../scripts/harness/child.ts'
 import { eventually, until } from '../../scripts/harness/wait.ts'
-import { installCached } from '../../scripts/package/commands.ts'
 import { Cluster, startStorage } from '../cluster/nodes.ts'
 import { freePorts, withDirectory } from '../server.ts'
 import { casesOf, choose, runSuite } from '../suite.ts'
 import { launchChromium } from '../web/chromium.ts'
-import { checkTypes, installRecipe } from './install.ts'
+import {
+  checkDays,
+  checkHours,
+  DEPARTURES,
+  data,
+  type Flight,
+  fillStates,
+  folder,
+  start,
+  writePaced,
+} from './flights-example.ts'
+import { checkTypes } from './install.ts'
 
-interface Flight {
-  readonly date: string
-  readonly origin: string
-  readonly delay: number
-}
-
-interface Total {
-  readonly airport: string
-  readonly hour: string
-  readonly flights: number
-  readonly minutes: number
-}
-
-/** The example's flights.ts. */
-interface Data {
-  readonly FILE: string
-  readonly FIRST_ROW: number
-  loadFlights(count: number): Promise<Flight[]>
-  replay(flights: readonly Flight[], speed: number): AsyncIterable<Flight[]>
-}
-
-/** The part of `@duckdb/node-api` that is used here. */
-interface DuckDb {
-  readonly DuckDBConnection: {
-    create(): Promise<{
-      runAndReadAll(sql: string): Promise<{ getRowObjectsJson(): Total[] }>
-      closeSync(): void
-    }>
-  }
-}
-
-const DEPARTURES = 'flights/departures'
 const MINUTE_MS = 60_000
 
-endOnSignals()
-const folder = await installRecipe('flights')
-const data = (await import(join(folder, 'flights.ts'))) as Data
-
-async function totalsOfDuckDb(count: number): Promise<Total[]> {
-  const home = installCached('duckdb', { '@duckdb/node-api': '2.0.0-r.1' }, ['--ignore-scripts'])
-  const { DuckDBConnection } = createRequire(join(home, 'package.json'))('@duckdb/node-api') as DuckDb
-  const connection = await DuckDBConnection.create()
-  const result = await connection.runAndReadAll(`
-    SELECT origin AS airport, strftime(date, '%Y-%m-%dT%H:00:00.000Z') AS hour,
-      count(*)::INTEGER AS flights, sum(delay)::INTEGER AS minutes
-    FROM read_parquet('${data.FILE}', file_row_number = true)
-    WHERE file_row_number >= ${data.FIRST_ROW} AND file_row_number < ${data.FIRST_ROW + count}
-    GROUP BY ALL`)
-  connection.closeSync()
-  return result.getRowObjectsJson()
-}
-
-async function valuesOf<T>(store: Store, name: string): Promise<T[]> {
-  const stream = store.stream<T>(name, { create: {} })
-  return Array.fromAsync(stream.read({ until: 'tail' }), ({ value }) => value)
-}
-
-function sumsOf(totals: readonly Total[]): Map<string, readonly [flights: number, minutes: number]> {
-  const sums = new Map<string, readonly [number, number]>()
-  for (const { airport, hour, flights, minutes } of totals) {
-    const [flightsBefore, minutesBefore] = sums.get(`${airport} ${hour}`) ?? [0, 0]
-    sums.set(`${airport} ${hour}`, [flightsBefore + flights, minutesBefore + minutes])
-  }
-  return sums
-}
-
-/** Checks that each of the first `count` flights is in one total of the group, or uncounted. Resolves with the uncounted ones. */
-async function checkTotals(store: Store, group: string, count: number): Promise<Flight[]> {
-  const totals = await valuesOf<Total>(store, `flights/${group}`)
-  const uncounted = await valuesOf<Flight>(store, `flights/${group}-uncounted`)
-  console.log(`${group}: ${count} flights in ${totals.length} windows, ${uncounted.length} uncounted`)
-  for (const [airport, own] of Map.groupBy(totals, (total) => total.airport)) {
-    const hours = own.map(({ hour }) => hour)
-    deepStrictEqual(hours, [...new Set(hours)].sort(), `The windows of ${airport} must close once, in order`)
-  }
-  const singles = uncounted.map(({ origin, date, delay }) => ({
-    airport: origin,
-    hour: `${date.slice(0, 13)}:00:00.000Z`,
-    flights: 1,
-    minutes: delay,
-  }))
-  const ours = sumsOf([...totals, ...singles])
-  const expected = sumsOf(await totalsOfDuckDb(count))
-  for (const window of new Set([...ours.keys(), ...expected.keys()]))
-    deepStrictEqual({ window, sums: ours.get(window) }, { window, sums: expected.get(window) })
-  return uncounted
-}
-
-function start(args: readonly string[], env: Readonly<Record<string, string>> = {}): Child {
-  return new Child({ name: args[0]!, command: process.execPath, args, cwd: folder, env })
+/** Checks the first `count` flights. Resolves with the uncounted ones. */
+function checkTotals(store: Store, group: string, count: number): Promise<Flight[]> {
+  return checkHours(store, group, { first: data.FIRST_ROW, count })
 }
 
 function untilPrinted(main: Child, text: string, timeoutMs: number): Promise<void> {
@@ -165,7 +89,7 @@ async function showsThePage(): Promise<void> {
       const page = await browser.newPage()
       await page.goto(`http://127.0.0.1:${port}`)
       await untilSealed(main, 2 * MINUTE_MS)
-      for (const text of ['3,000', 'The stream is sealed.', 'ORD', /^2001-01-02 \d\d:00$/])
+      for (const text of ['3,000', 'The stream is sealed.', 'ORD', /^TX$/, /^2001-01-02 \d\d:00$/])
         await page.getByText(text).waitFor()
     } finally {
       await browser.close()
@@ -173,6 +97,7 @@ async function showsThePage(): Promise<void> {
   }
   await using store = await open(join(folder, 'example-data'))
   deepStrictEqual(await checkTotals(store, 'hourly', count), [])
+  await checkDays(store, 'hourly', { first: data.FIRST_ROW, count })
 }
 
 /** The example as it is, with its default length and speed. */
@@ -182,6 +107,7 @@ async function oneWriter(cluster: Cluster, store: Store): Promise<void> {
   await untilPrinted(main, 'Open http', MINUTE_MS)
   const [counts] = await Promise.all([segmentCounts(store), untilSealed(main, 20 * MINUTE_MS)])
   deepStrictEqual(await checkTotals(store, 'hourly', count), [])
+  await checkDays(store, 'hourly', { first: data.FIRST_ROW, count })
   deepStrictEqual(await checkReplay(cluster, store, count), [])
   checkSplitAndMerge(counts)
 }
@@ -199,22 +125,6 @@ async function post({ nodes }: Cluster, flights: readonly Flight[]): Promise<voi
   })
 }
 
-/** Writes at the pace of the replay. What becomes due during a write goes into the next one. */
-async function writeShare(
-  flights: readonly Flight[],
-  speed: number,
-  write: (flights: Flight[]) => Promise<unknown>,
-): Promise<void> {
-  const due: Flight[] = []
-  let writing: Promise<unknown> = Promise.resolve()
-  for await (const minute of data.replay(flights, speed)) {
-    due.push(...minute)
-    writing = writing.then(() => (due.length > 0 ? write(due.splice(0)) : undefined))
-    writing.catch(() => undefined)
-  }
-  await writing
-}
-
 async function threeWriters(cluster: Cluster, store: Store): Promise<void> {
   // Two days in 100 s.
   const count = 33_000
@@ -222,9 +132,12 @@ async function threeWriters(cluster: Cluster, store: Store): Promise<void> {
   const all = await data.loadFlights(count)
   const heldBack = all.splice(200, 30)
   const env = { MILLRACE_SERVER: cluster.uri }
+  await fillStates(store)
+  const enricher = start(['enrich.ts'], env)
   const workers = [start(['delays.ts'], env), start(['delays.ts'], env)]
   const departures = store.stream<Flight>(DEPARTURES, { key: ({ origin }) => origin })
-  const group = departures.group('hourly')
+  const enriched = store.stream('flights/enriched')
+  const group = enriched.group('hourly')
   const untilWatermark = (date: string): Promise<void> =>
     until(
       `the watermark reaches ${date}`,
@@ -271,18 +184,21 @@ async function threeWriters(cluster: Cluster, store: Store): Promise<void> {
     await eventually(() => departures.info())
     await producer.connect()
     const shareOf = (nth: number): Flight[] => all.filter((_, row) => row % writers.length === nth)
-    const writing = writers.map((write, nth) => writeShare(shareOf(nth), speed, write))
+    const writing = writers.map((write, nth) => writePaced(shareOf(nth), speed, write))
     const sealing = Promise.all([...writing, disturb()]).then(() => departures.seal())
     const [counts] = await Promise.all([segmentCounts(store), sealing])
+    await enricher.finish(5 * MINUTE_MS)
+    await enriched.seal()
     await Promise.all(workers.map((worker) => worker.finish(5 * MINUTE_MS)))
     ok(
       Math.max(...counts) > 8,
       "The load must split the stream beyond its eight partitions for Kafka's clients",
     )
   } finally {
-    await Promise.all([producer.disconnect(), ...workers.map((worker) => worker.kill())])
+    await Promise.all([producer.disconnect(), enricher.kill(), ...workers.map((worker) => worker.kill())])
   }
-  const textsOf = (flights: readonly Flight[]): string[] => flights.map((flight) => JSON.stringify(flight))
+  const textsOf = (flights: readonly Flight[]): string[] =>
+    flights.map(({ date, origin, destination, delay }) => [date, origin, destination, delay].join())
   const uncounted = textsOf(await checkTotals(store, 'hourly', count))
   const isCounted = (text: string): boolean => !uncounted.includes(text)
   deepStrictEqual(textsOf(heldBack).filter(isCounted), [])
