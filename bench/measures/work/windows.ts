@@ -44,12 +44,12 @@ async function fill(stream: Stream<Reading>, count: number, make: (nth: number) 
   await writer.flush()
 }
 
-/** Each result has the end of its window as its time. */
+/** Each result has the start of its window as its time. */
 function summingInto(totals: Stream<Reading>): Omit<WindowsOptions<Reading, number>, 'sizeMs' | 'graceMs'> {
   return {
     initial: 0,
     add: (watts, { value }) => watts + value.watts,
-    onClose: ({ key, end, value }, step) => step.write(totals, { device: key, atMs: +end, watts: value }),
+    onClose: ({ key, start, value }, step) => step.write(totals, { device: key, atMs: +start, watts: value }),
     onUncounted: (_event, _step, reason) => {
       throw new Error(`An event was not counted: ${reason}`)
     },
@@ -62,13 +62,40 @@ async function sumOf(totals: Stream<Reading>): Promise<number> {
   return sum
 }
 
-/** Each device has a reading a second, so a window has 60. Both sides count from their first event until their call resolves. */
-async function measureRates(add: Figure, store: Store, { measureMs, pairs }: Options): Promise<void> {
-  const count = EVENTS_PER_MS * measureMs
+/** Each device has a reading a second, so a window has 60. */
+export async function fillBacklog(store: Store, count: number): Promise<Stream<Reading>> {
   const readings = readingsIn(store, 'readings')
   const firstMs = Date.now() - DAY_MS
   await fill(readings, count, (nth) => ({ device: `device-${nth % DEVICES}`, atMs: firstMs + nth, watts: 1 }))
   await readings.seal()
+  return readings
+}
+
+/** Totals the backlog with a new group. Resolves with the events a second. */
+export async function rateOfWindows(store: Store, name: string, count: number): Promise<number> {
+  const totals = readingsIn(store, name)
+  await totals.create()
+  let startMs: number | undefined
+  await readingsIn(store, 'readings')
+    .group(name)
+    .windows({
+      ...summingInto(totals),
+      sizeMs: MINUTE_MS,
+      graceMs: MINUTE_MS,
+      add: (watts, { value }) => {
+        startMs ??= performance.now()
+        return watts + value.watts
+      },
+    })
+  const ms = performance.now() - startMs!
+  strictEqual(await sumOf(totals), count)
+  return (1000 * count) / ms
+}
+
+/** Both sides count from their first event until their call resolves. */
+async function measureRates(add: Figure, store: Store, { measureMs, pairs }: Options): Promise<void> {
+  const count = EVENTS_PER_MS * measureMs
+  const readings = await fillBacklog(store, count)
 
   async function withProcess(name: string): Promise<number> {
     const table = store.table<number>(`bench/${name}`)
@@ -85,23 +112,7 @@ async function measureRates(add: Figure, store: Store, { measureMs, pairs }: Opt
     return (1000 * count) / ms
   }
 
-  async function withWindows(name: string): Promise<number> {
-    const totals = readingsIn(store, name)
-    await totals.create()
-    let startMs: number | undefined
-    await readings.group(name).windows({
-      ...summingInto(totals),
-      sizeMs: MINUTE_MS,
-      graceMs: MINUTE_MS,
-      add: (watts, { value }) => {
-        startMs ??= performance.now()
-        return watts + value.watts
-      },
-    })
-    const ms = performance.now() - startMs!
-    strictEqual(await sumOf(totals), count)
-    return (1000 * count) / ms
-  }
+  const withWindows = (name: string): Promise<number> => rateOfWindows(store, name, count)
 
   await withProcess('process-warmup')
   await withWindows('windows-warmup')
@@ -119,29 +130,49 @@ async function measureRates(add: Figure, store: Store, { measureMs, pairs }: Opt
   add('rate to process()', '', ratios)
 }
 
-/** Each stream has an idle worker, and gets one event. The time ends when a reader has the result. */
-async function measureDelay(add: Figure, store: Store): Promise<void> {
-  async function delayOf(nth: number): Promise<number> {
-    const [readings, totals] = [readingsIn(store, `quiet-${nth}`), readingsIn(store, `result-${nth}`)]
-    await Promise.all([readings.create(), totals.create()])
-    const graceMs = QUIET.graceMs + nth * QUIET.stepMs
-    const stop = new AbortController()
-    const options = { ...summingInto(totals), sizeMs: QUIET.sizeMs, graceMs, signal: stop.signal }
-    const working = readings.group(`quiet-${nth}`).windows(options)
-    try {
-      await Promise.race([working, sleep(QUIET.idleMs)])
-      await readings.write({ device: 'oven', atMs: Date.now(), watts: 1 })
-      await using results = totals.read({ signal: AbortSignal.timeout(QUIET.timeoutMs) })
-      for await (const { value } of results) return Date.now() - value.atMs - graceMs
-      throw new Error(`${totals.name} got no result`)
-    } finally {
-      stop.abort()
-      await working
-    }
+/** Each stream has idle workers, and gets one event. The time ends when a reader has the result of the last stage. */
+export async function measureDelay(add: Figure, store: Store): Promise<void> {
+  for (const [stages, name] of [
+    [1, ''],
+    [3, ' of three stages'],
+  ] as const) {
+    const delays = await Promise.all(
+      Array.from({ length: QUIET.streams }, (_, nth) => delayOf(store, stages, nth)),
+    )
+    add(`from the end and grace to the result${name}, median`, 'ms', delays)
+    add(`from the end and grace to the result${name}, slowest`, 'ms', Math.max(...delays))
   }
-  const delays = await Promise.all(Array.from({ length: QUIET.streams }, (_, nth) => delayOf(nth)))
-  add('from the end and grace to the result, median', 'ms', delays)
-  add('from the end and grace to the result, slowest', 'ms', Math.max(...delays))
+}
+
+/** Three stages are a `process()`, a `windows()` with the grace, and one without. */
+async function delayOf(store: Store, stages: 1 | 3, nth: number): Promise<number> {
+  const streams = Array.from({ length: stages + 1 }, (_, at) =>
+    readingsIn(store, `quiet-${stages}-${nth}-${at}`),
+  )
+  await Promise.all(streams.map((stream) => stream.create()))
+  const { sizeMs } = QUIET
+  const graceMs = QUIET.graceMs + nth * QUIET.stepMs
+  const stop = new AbortController()
+  const { signal } = stop
+  function work(at: number): Promise<void> {
+    const [input, output] = [streams[at]!, streams[at + 1]!]
+    const group = input.group(`quiet-${stages}-${nth}-${at}`)
+    if (stages === 3 && at === 0)
+      return group.process(({ value }, step) => step.write(output, value), { signal })
+    return group.windows({ ...summingInto(output), sizeMs, graceMs: at === 2 ? 0 : graceMs, signal })
+  }
+  const working = Promise.all(Array.from({ length: stages }, (_, at) => work(at)))
+  try {
+    await Promise.race([working, sleep(QUIET.idleMs)])
+    await streams[0]!.write({ device: 'oven', atMs: Date.now(), watts: 1 })
+    const totals = streams[stages]!
+    await using results = totals.read({ signal: AbortSignal.timeout(QUIET.timeoutMs) })
+    for await (const { value } of results) return Date.now() - value.atMs - sizeMs - graceMs
+    throw new Error(`${totals.name} got no result`)
+  } finally {
+    stop.abort()
+    await working
+  }
 }
 
 /** Each device has one window. The baseline is the same server with the events, before the group has read them. */
