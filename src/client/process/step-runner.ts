@@ -35,6 +35,7 @@ const HANGING_MS = 2000
 /** If that commit conflicts, they wait this long for the handler before they are handled again. */
 const OVERLAP_MS = 30_000
 const POLL_MS = 100
+const WHILE_FULL_MS = 500
 const AFTER_CONFLICT: Pauses = { delayMsMin: 1, delayMsMax: 500, growth: 2 }
 /** Refusals of a commit that a single event can cause. */
 const OF_ONE_EVENT: readonly ErrorCode[] = [
@@ -71,8 +72,8 @@ export interface StepRunnerParts<T, V> {
   readonly begin: (events: readonly Input<T>[]) => StepState<T, V> | Promise<StepState<T, V>>
   /** Called when the worker has no fetched events left. `bytes` is what it had. */
   readonly afterFetch?: (bytes: number) => Promise<void>
-  /** Frees what it can of a full table. With it, `memory-full` counts as a failed attempt at the next event. */
-  readonly makeRoom?: () => Promise<unknown>
+  /** Frees what it can of a full table. Resolves with true if waiting frees more. Otherwise `memory-full` counts as a failed attempt at the next event. */
+  readonly makeRoom?: () => Promise<boolean>
   readonly options: Omit<ProcessOptions, 'table'> & Partial<TombstonesOption>
   readonly retries: Retries
   readonly timeoutMs: number
@@ -349,8 +350,8 @@ export class StepRunner<T, V> {
       if (!(await committer.commit(snapshot, prepared))) return false
     } catch (error) {
       if (makeRoom !== undefined && isSegmentError(error, 'memory-full')) {
-        await makeRoom()
-        if (events.length === 1) await this.#countFailure(inputs, events[0]!, error)
+        if (await makeRoom()) await this.#wait(inputs, WHILE_FULL_MS)
+        else if (events.length === 1) await this.#countFailure(inputs, events[0]!, error)
         return false
       }
       if (!isMillraceError(error) || !OF_ONE_EVENT.includes(error.code)) throw error

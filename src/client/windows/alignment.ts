@@ -2,6 +2,7 @@
 import { leastOf } from '../../base/collections/extremes.ts'
 import type { WindowsParts } from './adding.ts'
 import { backlogsOf } from './backlog.ts'
+import { newestOf } from './watermark.ts'
 
 /** A segment waits while it is this many windows ahead of the slowest backlog, or of the first window that is due. */
 const AHEAD_WINDOWS = 10
@@ -9,8 +10,14 @@ const AHEAD_WINDOWS = 10
 /** The segments of the whole group that must wait now. */
 export async function segmentsAhead<T, A>(parts: WindowsParts<T, A>): Promise<ReadonlySet<string>> {
   const { watermark, segments, firstEnd } = await parts.entries.times()
-  const timeOf = (segment: string): number =>
-    Math.max(segments.get(segment)?.watermark ?? -Infinity, watermark.ms)
+  // Where the order says nothing, a segment's own watermark stands still.
+  const isOrdered = parts.windows.periodMs === undefined && !(await parts.isFed())
+  const timeOf = (segment: string): number => {
+    const time = segments.get(segment)
+    // Without a watermark that rises, a segment that cannot begin yet would pause the others for good.
+    if (time === undefined) return isOrdered ? watermark.ms : Infinity
+    return Math.max(isOrdered ? time.watermark : newestOf(time), watermark.ms)
+  }
   const aheadOf = (ms: number): ReadonlySet<string> =>
     new Set([...segments.keys()].filter((one) => timeOf(one) > ms + AHEAD_WINDOWS * parts.windows.sizeMs))
   const due = firstEnd <= watermark.ms ? firstEnd : Infinity

@@ -1,11 +1,12 @@
 /** Finds how far a group has come in each of its segments, by the arrival of their events. */
-import { leastOf } from '../../base/collections/extremes.ts'
+import { greatestOf, leastOf } from '../../base/collections/extremes.ts'
 import { mapInParallel } from '../../base/concurrency/queues.ts'
 import { behindOriginMs } from '../../protocol/admin/mirror-health.ts'
 import { segmentIdOfName, streamOfSegment } from '../../protocol/names.ts'
-import { NEVER } from '../../protocol/windows.ts'
+import { NEVER, type Stage } from '../../protocol/windows.ts'
 import type { StreamMetadata } from '../metadata/metadata.ts'
-import { unlessNotFound } from '../metadata/resolve.ts'
+import { unreadOfGroup } from '../group/lag.ts'
+import { resolve, unlessNotFound } from '../metadata/resolve.ts'
 import type { Worker } from '../process/process.ts'
 import { SEGMENTS_AT_ONCE } from '../metadata/segment-order.ts'
 import { unlessMissing, type Wait } from '../wire/segment-calls.ts'
@@ -23,6 +24,45 @@ export interface Backlog {
   readonly hasEnded: boolean
 }
 
+/** The group's own input, as the last stage of a barrier. */
+export interface OwnStage extends Stage {
+  readonly sinceMs: number
+  /** All events that arrived before this time are processed. Infinite if no event will follow. */
+  readonly processedMs: number
+  /** Whether it has events to process now. */
+  readonly isBehind: boolean
+  readonly reading: ReadonlySet<string>
+}
+
+/** No feeder's stage has this id. */
+export const OWN = ''
+
+export async function ownStageOf<T>(worker: Worker<T>): Promise<OwnStage> {
+  const { identity, tableSegment, signal } = worker
+  const startMs = await serverTime(worker, tableSegment)
+  const backlogs = await backlogsOf(worker)
+  const reading = new Set(backlogs.map(({ segment }) => segment))
+  const isSet = !identity.metadata.isStream && (await resolve(identity.metadata, { signal })).kind === 'set'
+  const joiningMs = isSet ? await oldestOfNewMembers(worker, reading) : Infinity
+  const sinceMs = Math.min(joiningMs, leastOf(backlogs.map((one) => one.sinceMs)))
+  // The clocks of a cluster's nodes can differ a little.
+  const clocks = [startMs, ...backlogs.map(({ nowMs }) => nowMs)]
+  // A set can get another member at any time.
+  const hasEnded = !isSet && backlogs.every((one) => one.hasEnded)
+  const processedMs = hasEnded ? Infinity : Math.min(sinceMs, leastOf(clocks))
+  const isBehind = backlogs.some(({ hasEvents }) => hasEvents)
+  return { id: OWN, nowMs: greatestOf(clocks), sinceMs, processedMs, isBehind, reading }
+}
+
+/** A group notices a new member of its set only after some time. */
+async function oldestOfNewMembers<T>(worker: Worker<T>, reading: ReadonlySet<string>): Promise<number> {
+  const { identity, synchronizer, signal } = worker
+  const known = new Set(reading.values().map(streamOfSegment))
+  const unread = await unreadOfGroup(identity, synchronizer.state, { signal })
+  const others = unread.filter(({ segment, bytes }) => bytes > 0 && !known.has(streamOfSegment(segment)))
+  return leastOf(others.map(({ sinceMs = NEVER }) => sinceMs))
+}
+
 /** One for each segment that the group reads now. */
 export async function backlogsOf<T>(worker: Worker<T>): Promise<readonly Backlog[]> {
   const { identity, synchronizer, committer, source, signal } = worker
@@ -36,11 +76,12 @@ export async function backlogsOf<T>(worker: Worker<T>): Promise<readonly Backlog
     const copiedMs = await copied.getOrInsertComputed(streamOfSegment(segment), () =>
       unlessNotFound(copiedUntil(metadata, nowMs, { signal })),
     )
+    if (copiedMs === undefined) return { ...UNKNOWN, segment, nowMs, hasEvents: false }
     const from = Math.max(position < 0 ? Infinity : position, processed.get(segment) ?? 0)
-    const rest = copiedMs === undefined ? UNKNOWN : await restOf(worker, segment, from)
-    const sinceMs = rest.sinceMs === Infinity && !rest.hasEnded ? copiedMs! : rest.sinceMs
-    const hasEvents = rest.offset !== undefined && source.wouldRead(segment, rest.offset)
-    return { segment, nowMs, sinceMs, hasEvents, hasEnded: rest.hasEnded }
+    const { sinceMs, hasEnded, offset } = await restOf(worker, { segment, from }, new Map())
+    const hasEvents = offset !== undefined && source.wouldRead(segment, offset)
+    const isSilent = offset === undefined && !hasEnded
+    return { segment, nowMs, sinceMs: isSilent ? Math.min(sinceMs, copiedMs) : sinceMs, hasEvents, hasEnded }
   }
   return mapInParallel([...saved], SEGMENTS_AT_ONCE, backlogOf)
 }
@@ -50,7 +91,12 @@ type Rest = Pick<Backlog, 'sinceMs' | 'hasEnded'> & { readonly offset?: number }
 
 const UNKNOWN: Rest = { sinceMs: NEVER, hasEnded: false }
 
-async function restOf<T>(worker: Worker<T>, segment: string, from: number): Promise<Rest> {
+/** `later` has the successors that are known, because merges lead to one segment by many ways. */
+async function restOf<T>(
+  worker: Worker<T>,
+  { segment, from }: { segment: string; from: number },
+  later: Map<string, Promise<Rest>>,
+): Promise<Rest> {
   const { context, identity, signal } = worker
   const wait = { signal }
   const metadata = identity.metadata.ofSegment(segment)
@@ -60,10 +106,9 @@ async function restOf<T>(worker: Worker<T>, segment: string, from: number): Prom
   const length = state.writeOffset
   const offset = state.isCorrupt ? length : Math.min(Math.max(from, state.startOffset), length)
   if (offset < length || !state.sealed) {
-    const waitingMs = state.isCorrupt
-      ? undefined
-      : await waitingIn(context.segments, segment, { offset, length }, wait)
-    return { sinceMs: waitingMs ?? Infinity, hasEnded: false, ...(offset < length && { offset }) }
+    if (state.isCorrupt) return { sinceMs: Infinity, hasEnded: false }
+    const sinceMs = (await waitingIn(context.segments, segment, { offset, length }, wait)) ?? Infinity
+    return { sinceMs, hasEnded: false, ...(offset < length && { offset }) }
   }
   // A sealed segment is not silent. It stands for its successors until the group has them.
   const after = await unlessNotFound(metadata.after(id, wait))
@@ -72,9 +117,22 @@ async function restOf<T>(worker: Worker<T>, segment: string, from: number): Prom
     return hasEnded ? { sinceMs: Infinity, hasEnded } : UNKNOWN
   }
   if (typeof after !== 'object') return UNKNOWN
-  // One successor's first event may be long after the scale, but the earliest of them all is early enough for any.
-  const rests = await mapInParallel(after, SEGMENTS_AT_ONCE, ({ name }) => restOf(worker, name, 0))
+  const rests = await mapInParallel(after, SEGMENTS_AT_ONCE, ({ name }) =>
+    later.getOrInsertComputed(name, () => restOf(worker, { segment: name, from: 0 }, later)),
+  )
   return { sinceMs: leastOf(rests.map(({ sinceMs }) => sinceMs)), hasEnded: false }
+}
+
+/** Whether all that was sent to the segment by `atMs` lies before `offset`, and is not refused, withheld or at another site. */
+export async function isCompleteAt<T>(
+  worker: Worker<T>,
+  { segment, offset, atMs }: { segment: string; offset: number; atMs: number },
+): Promise<boolean> {
+  const { context, identity, signal } = worker
+  const nowMs = await serverTime(worker, segment)
+  const copiedMs = await copiedUntil(identity.metadata.ofSegment(segment), nowMs, { signal })
+  const sinceMs = await waitingIn(context.segments, segment, { offset, length: offset }, { signal })
+  return Math.min(copiedMs, sinceMs ?? Infinity) > atMs
 }
 
 /** The clock that stamps the arrivals of this segment. */

@@ -1,25 +1,38 @@
 /**
- * Moves a proposed watermark through the stages in which events wait on their way to a window, farthest first. A stage lets it pass
- * once all that it had when the barrier came has left it. So the barrier overtakes no event.
+ * Moves proposed watermarks through the stages in which events wait on their way to a window, farthest first. A stage lets a barrier
+ * pass once all that it had when the barrier came has left it. So a barrier overtakes no event.
  */
 import type { Barrier, Stage } from '../../protocol/windows.ts'
 
-export type Progress = Omit<Barrier, 'stage' | 'atMs'> & Partial<Barrier>
+/** A barrier before the first stage, or after the last. */
+export type Proposal = Omit<Barrier, 'stage' | 'atMs'>
 
-export function isWaiting(barrier: Progress): barrier is Barrier {
-  return barrier.stage !== undefined
+/** Several, so that a stage with a steady lag delays each window only by that lag. */
+const BARRIERS_PER_STAGE = 8
+
+export function isWaiting(barrier: Proposal): barrier is Barrier {
+  return 'stage' in barrier
 }
 
-/** Moves a barrier as far as it gets. It has no `stage` before the first one, and after the last. */
-export function moved(barrier: Progress, stages: readonly Stage[]): Progress {
+/** Moves a barrier as far as it gets. */
+export function moved(barrier: Proposal, stages: readonly Stage[]): Proposal | Barrier {
   const { watermark, startMs } = barrier
+  const waiting = isWaiting(barrier) ? barrier : undefined
   let { limit } = barrier
   // If its stage is gone, it begins again.
-  const from = stages.findIndex(({ id }) => id === barrier.stage)
+  const from = stages.findIndex(({ id }) => id === waiting?.stage)
   for (const { id, nowMs, sinceMs = Infinity, nextStart } of stages.slice(Math.max(0, from))) {
-    const atMs = id === barrier.stage ? barrier.atMs! : nowMs
+    const atMs = id === waiting?.stage ? waiting.atMs : nowMs
     if (sinceMs <= atMs) return { watermark, startMs, limit, stage: id, atMs }
     if (nextStart !== undefined) limit = Math.min(limit ?? Infinity, nextStart)
   }
   return { watermark, startMs, limit }
+}
+
+/** Keeps the oldest barriers of each stage, which pass first, and the newest, which allows the most. */
+export function thinned(barriers: readonly Barrier[]): Barrier[] {
+  const stages = Map.groupBy(barriers, ({ stage }) => stage)
+  return [...stages.values()].flatMap((some) =>
+    some.filter((_, nth) => nth < BARRIERS_PER_STAGE - 1 || nth === some.length - 1),
+  )
 }

@@ -5,56 +5,63 @@
  */
 import { Backoff } from '../../base/concurrency/waiting.ts'
 import { runKey } from '../../protocol/steps.ts'
-import type { Barrier } from '../../protocol/windows.ts'
+import type { GroupTime } from '../../protocol/windows.ts'
 import { WINDOWS_PER_STEP, type WindowsParts } from './adding.ts'
 import { serverTime } from './backlog.ts'
 import { closeSome, removalOf } from './closing.ts'
 import type { Times, Watermark } from './entries.ts'
-import { nextTime } from './next-time.ts'
+import { type Decision, Frontier } from './frontier.ts'
 import { arrivalFor, lastEndOf, watermarkAt } from './watermark.ts'
 
 /** A regular `round`, the `last` of a call, or one because the table is `full`. */
 type Occasion = 'round' | 'last' | 'full'
 
+export type Closed =
+  | { readonly kind: 'none-open' }
+  | { readonly kind: 'due'; readonly inMs: number }
+  /** The next window waits for events to be processed, here or in a feeder. See `Decision.mayRise`. */
+  | { readonly kind: 'waiting'; readonly mayRise: boolean; readonly barrierAgeMs?: number | undefined }
+
 export class Closer<T, A> {
   readonly #parts: WindowsParts<T, A>
+  readonly #frontier: Frontier<T, A>
   #closing: Promise<unknown> = Promise.resolve()
-  #barrier: Barrier | undefined
 
   constructor(parts: WindowsParts<T, A>) {
     this.#parts = parts
+    this.#frontier = new Frontier(parts)
   }
 
-  /**
-   * Closes all that the watermark allows. Resolves with the milliseconds until the next window is due: infinite if none is open,
-   * and 0 if that is unknown. Calls take turns, so that a worker's calls of `onClose` don't overlap.
-   */
-  close(occasion: Occasion): Promise<number> {
+  /** Closes all that the watermark allows. Calls take turns, so that a worker's calls of `onClose` don't overlap. */
+  close(occasion: Occasion): Promise<Closed> {
     const closing = this.#closing.then(() => this.#closeAll(occasion))
     this.#closing = closing
     return closing
   }
 
-  async #closeAll(occasion: Occasion): Promise<number> {
+  async #closeAll(occasion: Occasion): Promise<Closed> {
     const { context, entries, windows: options, signal } = this.#parts
     const conflicts = new Backoff(context.host)
-    for (let hasRaised = false; ;) {
+    for (let raised: Decision | undefined; ;) {
       const times = await entries.times()
       const { watermark, firstEnd } = times
       // A period ends by its watermark, even if it has no event.
-      if (firstEnd === Infinity && watermark.ms >= (options.periodMs?.endMs ?? -Infinity)) return Infinity
+      if (firstEnd === Infinity && watermark.ms >= (options.periodMs?.endMs ?? -Infinity))
+        return { kind: 'none-open' }
       if (firstEnd <= watermark.ms) {
         if (await closeSome(this.#parts, watermark.ms)) conflicts.reset()
         else await conflicts.wait(signal)
         continue
       }
-      if (hasRaised) return 0
-      const leftMs = occasion === 'round' ? await this.#untilDueMs(times) : undefined
-      if (leftMs !== undefined) return leftMs
-      const outcome = await this.#raise(occasion)
-      if (outcome === 'unchanged') return 0
+      const inMs = occasion === 'round' ? await this.#untilDueMs(times) : undefined
+      if (inMs !== undefined)
+        return inMs === Infinity ? { kind: 'waiting', mayRise: false } : { kind: 'due', inMs }
+      if (raised !== undefined) return waitingAfter(raised)
+      const decision = await this.#frontier.decide({ isFull: occasion === 'full' })
+      const outcome = await this.#store(decision, occasion)
+      if (outcome === 'unchanged') return waitingAfter(decision)
       if (outcome === 'conflict') await conflicts.wait(signal)
-      hasRaised = outcome === 'raised'
+      else raised = decision
     }
   }
 
@@ -64,34 +71,32 @@ export class Closer<T, A> {
     if (options.periodMs !== undefined) return undefined
     const nowMs = await serverTime(this.#parts, tableSegment)
     const times = [...segments.values()]
-    if (isNews(watermark, watermarkAt(times, nowMs, options), options)) return undefined
+    if (isNews(watermark, watermarkAt(times, { arrivalMs: nowMs, silentUntilMs: nowMs }, options), options))
+      return undefined
     // The watermark of an earlier `windows()` can be ahead of the times of its results.
     const fedMs = (await this.#parts.isFed()) ? firstEnd + options.graceMs : Infinity
     if (fedMs <= nowMs) return undefined
     const dueMs = Math.min(fedMs, arrivalFor(times, firstEnd, options))
-    return dueMs === Infinity ? 0 : Math.max(0, Math.ceil(dueMs - nowMs))
+    return Math.max(0, Math.ceil(dueMs - nowMs))
   }
 
-  async #raise(occasion: Occasion): Promise<'raised' | 'unchanged' | 'conflict'> {
+  async #store(decision: Decision, occasion: Occasion): Promise<'raised' | 'unchanged' | 'conflict'> {
     const { entries, committer, run, windows: options } = this.#parts
-    const { times, backlogs, next } = await nextTime(this.#parts, this.#barrier)
-    const { watermark, segments } = times
-    this.#barrier = next.barrier
+    const { watermark, segments } = decision.times
     // The next call continues the barrier. Otherwise calls with `until` might never see one pass.
-    const leavesBarrier =
-      occasion === 'last' && JSON.stringify(next.barrier) !== JSON.stringify(watermark.barrier)
-    if (!leavesBarrier && !isNews(watermark, next.watermark, options)) return 'unchanged'
+    const barrier = occasion === 'last' ? decision.barrier : undefined
+    const next: GroupTime = { watermark: decision.watermark, graceMs: options.graceMs, barrier }
+    const hasMoved = barrier !== undefined && JSON.stringify(barrier) !== JSON.stringify(watermark.barrier)
+    if (!hasMoved && !isNews(watermark, next.watermark, options)) return 'unchanged'
     // A stream that has moved to another site is silent here, although its windows lack events.
     if (!(await this.#parts.mayProcess(undefined))) return 'unchanged'
     const [running] = await entries.read([runKey(run)])
     if (running === undefined) return 'unchanged'
-    const reading = new Set(backlogs.map(({ segment }) => segment))
     const finished = [...segments]
-      .filter(([segment, time]) => !reading.has(segment) && lastEndOf(time) <= next.watermark)
+      .filter(([segment, time]) => !decision.reading.has(segment) && lastEndOf(time) <= next.watermark)
       .slice(0, WINDOWS_PER_STEP)
-    const stored = { ...next, barrier: leavesBarrier ? next.barrier : undefined }
     const isRaised = await committer.change({
-      puts: [{ ...watermark, value: Buffer.from(JSON.stringify(stored)) }],
+      puts: [{ ...watermark, value: Buffer.from(JSON.stringify(next)) }],
       removals: finished.map(([, { entry }]) => removalOf(entry)),
       checks: [{ key: running.key, condition: running.version }],
     })
@@ -102,4 +107,8 @@ export class Closer<T, A> {
 /** The grace is stored at once, because the server's monitoring needs it to tell when a window is overdue. */
 function isNews(stored: Watermark, ms: number, { graceMs }: { graceMs: number }): boolean {
   return ms > stored.ms || stored.graceMs !== graceMs
+}
+
+function waitingAfter({ mayRise, barrier, nowMs }: Decision): Closed {
+  return { kind: 'waiting', mayRise, barrierAgeMs: barrier && nowMs - barrier.startMs }
 }

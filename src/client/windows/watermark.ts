@@ -59,6 +59,11 @@ export function lastEndOf({ marks }: SegmentTime): number {
   return marks.at(-1)?.[2] ?? NEVER
 }
 
+/** The newest time of the events that the segment has added. */
+export function newestOf({ marks }: SegmentTime): number {
+  return marks.at(-1)?.[1] ?? NEVER
+}
+
 /** The marks of the whole stream. A segment that is quiet beside a busy one is no silence. */
 function merged(times: Iterable<SegmentTime>): Mark[] {
   const sorted = [...times].flatMap(({ marks }) => marks).toSorted(([one], [other]) => one - other)
@@ -84,28 +89,44 @@ function settledAt(marks: readonly Mark[], arrivalMs: number): Mark | undefined 
   return marks.findLast(([arrivedMs]) => arrivedMs + SETTLE_MS <= arrivalMs)
 }
 
-/** The watermark for the events that arrive at `arrivalMs`, rounded down to the end of a window. */
-export function watermarkAt(times: readonly SegmentTime[], arrivalMs: number, shape: Shape): number {
+/** A point in the arrival of events. */
+export interface Moment {
+  readonly arrivalMs: number
+  /** A gap after the last event is silence only up to this time. Since then, events have been on their way. */
+  readonly silentUntilMs: number
+}
+
+/** The watermark for the events that arrive at this moment, rounded down to the end of a window. */
+export function watermarkAt(
+  times: readonly SegmentTime[],
+  { arrivalMs, silentUntilMs }: Moment,
+  shape: Shape,
+): number {
   const settled = settledAt(merged(times), arrivalMs)
   if (settled === undefined) return NEVER
   // A segment that is further ahead has dropped its marks from that time, so it may have been busy.
   const isKnown = times.every(({ marks }) => settledAt(marks, arrivalMs) !== undefined)
-  return watermarkAfter(settled, isKnown ? arrivalMs - settled[0] : 0, shape)
+  return watermarkAfter(settled, isKnown ? Math.max(0, silentUntilMs - settled[0]) : 0, shape)
 }
 
 /** The watermark `fedTo` of an earlier `windows()` counts as the time of its last result, which may lie a whole window before it. */
 export function watermarkBehind(
   fedTo: number,
   times: readonly SegmentTime[],
-  arrivalMs: number,
+  moment: Moment,
   shape: Shape,
 ): number {
   const last = merged(times).at(-1)
   if (last === undefined || fedTo === Infinity) return NEVER
   const [arrivedMs, , lastEnd] = last
-  const timeMs = Math.min(fedTo, arrivalMs)
-  const silenceMs = Math.max(0, arrivalMs - Math.max(arrivedMs, timeMs))
+  const timeMs = Math.min(fedTo, moment.arrivalMs)
+  const silenceMs = Math.max(0, moment.silentUntilMs - Math.max(arrivedMs, timeMs))
   return watermarkAfter([arrivedMs, timeMs, lastEnd], silenceMs, shape)
+}
+
+/** Whether the time of a processed event does not count yet. */
+export function isSettling(times: readonly SegmentTime[], nowMs: number): boolean {
+  return times.some(({ marks }) => marks.some(([arrivedMs]) => arrivedMs + SETTLE_MS > nowMs))
 }
 
 /** The arrival by which `watermarkAt` reaches `end`. After an import of old events, that is long after `end` itself. */
@@ -143,7 +164,7 @@ export class SegmentClock {
     this.#arrivals = arrivals
     this.#time = time
     this.#arrival = { fromMs: nowMs, untilMs: nowMs }
-    this.#timeMs = time.marks.at(-1)?.[1] ?? NEVER
+    this.#timeMs = newestOf(time)
     this.#lastEnd = lastEndOf(time)
   }
 
@@ -182,7 +203,7 @@ export class SegmentClock {
     const { fromMs } = this.#arrival
     if (this.#shape.isUnordered === true) return NEVER
     const settled = settledAt(marks, fromMs)
-    // A gap between arrivals may have been an outage. Only the closer can tell, and only while it lasts.
+    // Only the closer counts silence, because other segments may have been busy.
     return settled === undefined ? NEVER : watermarkAfter(settled, 0, this.#shape)
   }
 }

@@ -8,13 +8,14 @@ import { type Outcome, StepRunner } from '../process/step-runner.ts'
 import { TableHandle } from '../table-handle.ts'
 import { beginAdding, type WindowsParts } from './adding.ts'
 import { segmentsAhead } from './alignment.ts'
-import { Closer } from './closer.ts'
+import { type Closed, Closer } from './closer.ts'
 import { Entries } from './entries.ts'
 import { type Settings, settingsOf } from './options.ts'
 import { prepareRun } from './start.ts'
 import type { WindowsOptions } from './types.ts'
 
 const ROUND_MS = 1000
+const HASTE_MS = 100
 /** While a segment waits for alignment. */
 const WHILE_AHEAD: Pauses = { delayMsMin: 10, delayMsMax: ROUND_MS, growth: 1.5 }
 /** A smaller fetch means that the worker is near the tail, where no segment gets ahead. */
@@ -60,7 +61,10 @@ class WindowsWorker<T, A> {
       table: undefined,
       begin: (inputs) => beginAdding(parts, inputs),
       afterFetch: (bytes) => this.#afterFetch(bytes),
-      makeRoom: () => this.#closer.close('full'),
+      makeRoom: async () => {
+        const closed = await this.#closer.close('full')
+        return closed.kind === 'waiting' && closed.mayRise
+      },
     })
     const loops = [runner.run(), this.#runRounds()]
     const unwatch = parts.context.host.clock.watch?.(() =>
@@ -142,12 +146,19 @@ class WindowsWorker<T, A> {
     const positions = [...state.positions().values()].map((offsets) => [...offsets])
     const progress = JSON.stringify([this.#fetches, state.readers, positions])
     if (progress === this.#idleAt) return
-    const leftMs = await this.#closer.close('round')
-    this.#idleAt = leftMs === Infinity ? progress : undefined
-    this.#dueMs = this.#parts.context.host.clock.monotonicMs() + leftMs
+    const closed = await this.#closer.close('round')
+    this.#idleAt = closed.kind === 'none-open' ? progress : undefined
+    this.#dueMs = this.#parts.context.host.clock.monotonicMs() + untilNextRoundMs(closed)
   }
 
   #untilDueMs(): number {
     return Math.max(0, this.#dueMs - this.#parts.context.host.clock.monotonicMs())
   }
+}
+
+function untilNextRoundMs(closed: Closed): number {
+  if (closed.kind === 'none-open') return Infinity
+  if (closed.kind === 'due') return closed.inMs
+  // A barrier takes a round for each busy stage, so a young one is checked often.
+  return closed.barrierAgeMs === undefined ? 0 : Math.min(HASTE_MS + closed.barrierAgeMs / 2, ROUND_MS)
 }
