@@ -15,6 +15,7 @@ import { checkOptions, timeoutMsOf } from '../options.ts'
 import type { EventForm } from '../read/events.ts'
 import { type Counted, countedError, positionAfterCounted, reportTruncated } from './counted.ts'
 import { GroupCommitter } from './group-commit.ts'
+import { eventTimeIn } from '../steps/event-time.ts'
 import { partsOf, type TableParts } from '../steps/handles.ts'
 import { runSteps } from '../steps/lifetime.ts'
 import { type Outcome, StepRunner, type StepRunnerParts } from './step-runner.ts'
@@ -72,7 +73,10 @@ export async function processGroup<T, V>(
       'process() expects a function as its first argument: async (event, step) => { ... }',
     )
   checkOptions('process()', options, { ...PROCESS_OPTIONS, tombstones: true })
-  const begin: StepRunnerParts<T, V>['begin'] = ({ length }) => ({ count: length, handler })
+  const begin: StepRunnerParts<T, V>['begin'] = ({ length }) => ({
+    count: length,
+    handler: (event, effects) => handler(event, effects.stepAt(eventTimeIn(parts.form, event))),
+  })
   const work: Job<T, V>['work'] = (worker, table) => new StepRunner({ ...worker, table, begin }).run()
   await runGroup(parts, { options, table: options.table, work })
 }

@@ -21,7 +21,6 @@ import { CrashSearch, EVENTS_MAX } from './crash-search.ts'
 import { Effects } from '../steps/effects.ts'
 import type { TableParts } from '../steps/handles.ts'
 import { type Input, Inputs } from './inputs.ts'
-import type { Step } from '../steps/step.ts'
 import type { ProcessOptions } from './types.ts'
 
 const BATCHES_MAX = 256
@@ -57,9 +56,14 @@ export interface StepState<T, V = never> {
   /** How many of them it may take. */
   readonly count: number
   /** Gets the events in their order. */
-  readonly handler: (event: HandlerEvent<T>, step: Step<V>) => unknown
-  /** The step's change to the table, in place of what the handler does through `step`. Undefined if the step must be repeated. */
-  readonly change?: () => Promise<TableChange | undefined>
+  readonly handler: (event: HandlerEvent<T>, effects: Pick<Effects<V>, 'stepAt'>) => unknown
+  /**
+   * The change to the table for the first `count` events, in place of what the handler does through `step`. A call for the next
+   * one may still be running. Undefined if the step must be repeated.
+   */
+  readonly change?: (count: number) => Promise<TableChange | undefined>
+  /** With it, the handler only prepares the events, and has no effects. This gives the state that takes the first `count` of them. */
+  readonly next?: (count: number) => Promise<StepState<T, V>>
 }
 
 export interface StepRunnerParts<T, V> {
@@ -179,7 +183,8 @@ export class StepRunner<T, V> {
     const timeLimit = new TimeLimit({ clock, group, timeoutMs, weak: true })
     const next = await this.#nextEvents(inputs, timeLimit)
     if (next.length === 0) return
-    const state = await this.#parts.begin(next)
+    const state = await this.#begin(inputs, next, timeLimit)
+    if (state === undefined) return
     const events = state.count < next.length ? next.slice(0, state.count) : next
     const effects = new Effects(context, table, { signal })
     if (this.#keysRead.length > 0)
@@ -215,6 +220,27 @@ export class StepRunner<T, V> {
       }
       await this.#afterConflict()
     }
+  }
+
+  /** Undefined if the step has to start again from a new snapshot. */
+  async #begin(
+    inputs: Inputs,
+    events: readonly Input<T>[],
+    timeLimit: TimeLimit,
+  ): Promise<StepState<T, V> | undefined> {
+    const { context, table, signal } = this.#parts
+    const state = await this.#parts.begin(events)
+    if (state.next === undefined) return state
+    const effects = new Effects(context, table, { signal })
+    this.#unfinished = events[0]!.event
+    const handled = await this.#handle(inputs, events, { effects, timeLimit, state })
+    if (inputs.hasLostSegment) return undefined
+    if (handled.kind === 'done') return state.next(handled.count)
+    // The time limit may still watch the unfinished call, so the earlier events need another step.
+    if (handled.count > 0) this.#limit = handled.count
+    else if (handled.kind === 'failed')
+      await this.#retry(inputs, events[0]!, { effects, error: handled.error })
+    return undefined
   }
 
   /** Empty if the step has to start again from a new snapshot. */
@@ -261,6 +287,7 @@ export class StepRunner<T, V> {
   ): Promise<Handled> {
     const { context, options, signal, source } = this.#parts
     const { handler } = state
+    const isPreparing = state.next !== undefined
     const workload = source.workload!
     const { clock } = context.host
     const { promise, resolve } = Promise.withResolvers<Handled>()
@@ -297,7 +324,8 @@ export class StepRunner<T, V> {
         if (event !== undefined) {
           const call = timeLimit.start(event.pointer, nowMs)
           try {
-            await handler(event, effects.step)
+            const result = handler(event, effects)
+            if (result !== undefined || !isPreparing) await result
           } finally {
             call.isRunning = false
           }
@@ -310,7 +338,7 @@ export class StepRunner<T, V> {
         effects.finishEvent()
         count++
         if (effects.isClosed) return
-        workload.meter.count(1, bytes)
+        if (!isPreparing) workload.meter.count(1, bytes)
         nowMs = clock.monotonicMs()
         if (effects.isFull || signal.aborted || nowMs >= endMs) return
       }
@@ -344,7 +372,7 @@ export class StepRunner<T, V> {
     const lasts = events.filter(({ segment }, index) => events[index + 1]?.segment !== segment)
     const ends = new Map(lasts.map(({ segment, endOffset }) => [segment, { offset: endOffset }]))
     try {
-      const change = state.change === undefined ? effects.tableChange() : await state.change()
+      const change = state.change === undefined ? effects.tableChange() : await state.change(events.length)
       if (change === undefined) return false
       const prepared = { starts: inputs.starts(), ends, outputs: effects.outputs.values(), change }
       if (!(await committer.commit(snapshot, prepared))) return false

@@ -67,7 +67,8 @@ export async function beginAdding<T, A>(
   let handled = 0
   return {
     count,
-    handler(event, step) {
+    handler(event, effects) {
+      const step = effects.stepAt(undefined)
       const { input, timeMs, window, failure } = places[handled++]!
       if (failure !== undefined) throw failure.error
       if (isOutside(options.periodMs, timeMs)) return undefined

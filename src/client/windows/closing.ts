@@ -8,6 +8,7 @@ import { Effects } from '../steps/effects.ts'
 import { LIMITS_MAX } from '../time-limit.ts'
 import type { TableEntry } from '../wire/segment-calls.ts'
 import { WINDOWS_PER_STEP, type WindowsParts } from './adding.ts'
+import { requireValueShape } from './value-shape.ts'
 import { startOfWindow } from './watermark.ts'
 
 /** One step, whose input is the table itself. Resolves with false after a conflict. */
@@ -19,6 +20,7 @@ export async function closeSome<T, A>(parts: WindowsParts<T, A>, watermark: numb
     const page = { fromKey: firstKey(run, 'window'), toKey: windowPrefix(run, watermark + 1) }
     const due = await entries.list({ ...page, count: WINDOWS_PER_STEP })
     if (snapshot === undefined || due.length === 0) return false
+    await requireValueShape(parts)
     const effects = new Effects<never>(context, undefined, { signal })
     const { count, failure } = await handleAll(parts, due, effects)
     if (count > 0)
@@ -49,7 +51,7 @@ async function handleAll<T, A>(
       const start = dateOf(startOfWindow(end - 1, options))
       // An earlier run has closed those before `resumeAt`, and this one has only parts of them.
       if (start >= (options.resumeAt ?? start))
-        await options.onClose({ key, start, end: dateOf(end), value }, effects.step)
+        await options.onClose({ key, start, end: dateOf(end), value }, effects.stepAt(+start))
       if (!effects.isSettled) await effects.settle()
       if (effects.isClosed) return
       effects.finishEvent()

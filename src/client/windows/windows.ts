@@ -13,6 +13,7 @@ import { Entries } from './entries.ts'
 import { type Settings, settingsOf } from './options.ts'
 import { prepareRun } from './start.ts'
 import type { WindowsOptions } from './types.ts'
+import { requireValueShape } from './value-shape.ts'
 
 const ROUND_MS = 1000
 const HASTE_MS = 100
@@ -55,6 +56,7 @@ class WindowsWorker<T, A> {
   async run(): Promise<Outcome> {
     const parts = this.#parts
     await prepareRun(parts)
+    await requireValueShape(parts)
     if (await this.#isPeriodClosed()) return this.#finish()
     const runner = new StepRunner({
       ...parts,
