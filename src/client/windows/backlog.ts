@@ -102,9 +102,10 @@ async function restOf<T>(
   const metadata = identity.metadata.ofSegment(segment)
   const id = segmentIdOfName(segment)
   const state = await metadata.stateOf(context.segments, id, wait)
-  if (state === undefined) return UNKNOWN
+  // The reader fails at deleted events, or gives up their windows.
+  if (state === undefined || (from < state.startOffset && !state.isCorrupt)) return UNKNOWN
   const length = state.writeOffset
-  const offset = state.isCorrupt ? length : Math.min(Math.max(from, state.startOffset), length)
+  const offset = state.isCorrupt ? length : Math.min(from, length)
   if (offset < length || !state.sealed) {
     if (state.isCorrupt) return { sinceMs: Infinity, hasEnded: false }
     const sinceMs = (await waitingIn(context.segments, segment, { offset, length }, wait)) ?? Infinity

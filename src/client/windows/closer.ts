@@ -6,6 +6,7 @@
 import { Backoff } from '../../base/concurrency/waiting.ts'
 import { runKey } from '../../protocol/steps.ts'
 import type { GroupTime } from '../../protocol/windows.ts'
+import { isSegmentError } from '../wire/segment-calls.ts'
 import { WINDOWS_PER_STEP, type WindowsParts } from './adding.ts'
 import { serverTime } from './backlog.ts'
 import { closeSome, removalOf } from './closing.ts'
@@ -15,6 +16,8 @@ import { arrivalFor, lastEndOf, watermarkAt } from './watermark.ts'
 
 /** A regular `round`, the `last` of a call, or one because the table is `full`. */
 type Occasion = 'round' | 'last' | 'full'
+
+const NO_ROOM = ['memory-full', 'quota-exceeded', 'disk-full'] as const
 
 export type Closed =
   | { readonly kind: 'none-open' }
@@ -95,12 +98,18 @@ export class Closer<T, A> {
     const finished = [...segments]
       .filter(([segment, time]) => !decision.reading.has(segment) && lastEndOf(time) <= next.watermark)
       .slice(0, WINDOWS_PER_STEP)
-    const isRaised = await committer.change({
+    const change = {
       puts: [{ ...watermark, value: Buffer.from(JSON.stringify(next)) }],
       removals: finished.map(([, { entry }]) => removalOf(entry)),
       checks: [{ key: running.key, condition: running.version }],
-    })
-    return isRaised ? 'raised' : 'conflict'
+    }
+    try {
+      return (await committer.change(change)) ? 'raised' : 'conflict'
+    } catch (error) {
+      // Without the barrier the entry does not grow, so a store that has no room accepts it.
+      if (barrier === undefined || !NO_ROOM.some((code) => isSegmentError(error, code))) throw error
+      return this.#store(decision, 'round')
+    }
   }
 }
 

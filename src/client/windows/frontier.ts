@@ -18,7 +18,7 @@ export interface Decision {
   readonly reading: ReadonlySet<string>
   /** Never below the stored one. */
   readonly watermark: number
-  /** The barrier that passes next. */
+  /** The barrier that passes next, unless the watermark rises without one. */
   readonly barrier: Barrier | undefined
   readonly nowMs: number
   /** Whether it can rise further although the group takes no more events. */
@@ -61,7 +61,7 @@ export class Frontier<T, A> {
     this.#barriers = thinned(useful)
     if (!isOrdered) this.#steerLookAhead(survey, watermark, isFull ? 0 : PATIENCE_MS)
     const mayRise = !isOrdered && this.#mayRise(survey)
-    return { times, reading: own.reading, watermark, barrier: this.#barriers[0], nowMs: own.nowMs, mayRise }
+    return { times, reading: own.reading, watermark, barrier: isOrdered ? undefined : this.#barriers[0], nowMs: own.nowMs, mayRise }
   }
 
   /** Checks the stages in the order in which events pass them. */
@@ -76,15 +76,16 @@ export class Frontier<T, A> {
   }
 
   /** What the processed events that had arrived by this time say. The stream is not silent while an event waits in any stage. */
-  #watermarkAt({ stages, own, times }: Survey, arrivalMs: number): number {
+  #watermarkAt({ stages, own, times, isOrdered }: Survey, arrivalMs: number): number {
     const { windows } = this.#parts
     if (windows.periodMs !== undefined) return windows.periodMs.endMs
     const segments = [...times.segments.values()]
     const waitingMs =
       own.processedMs === Infinity ? Infinity : leastOf(stages.map(({ sinceMs = Infinity }) => sinceMs))
     const moment = { arrivalMs, silentUntilMs: Math.min(arrivalMs, waitingMs) }
+    if (isOrdered) return watermarkAt(segments, moment, windows)
     const fedTo = leastOf(stages.map(({ watermark = Infinity }) => watermark))
-    return Math.max(watermarkAt(segments, moment, windows), watermarkBehind(fedTo, segments, moment, windows))
+    return watermarkBehind(fedTo, segments, moment, windows)
   }
 
   /** A barrier allows more once the group has processed more of the events that had arrived before its start. */

@@ -83,7 +83,7 @@ export class LookAhead<T, A> {
     const { segment, from, bytes } = part
     const metadata = identity.metadata.of(streamOfSegment(segment))
     const silent = { ...context, report: () => undefined }
-    const handle: HandleParts<T> = {
+    const handle = {
       context: silent,
       form,
       metadata,

@@ -116,7 +116,8 @@ async function copyRaw(store: Store): Promise<void> {
 
 test(
   'windows: a roll-up closes with the last window of its feeder, and not a window later',
-  withApp(async ({ store, startMs, goTo, write }) => {
+  withApp(async ({ store, readings, startMs, goTo, write }) => {
+    await readings.create()
     const minutes = store.stream<Reading>('iot/minutes', { ...READINGS, create: {} })
     const closedAt: number[] = []
     const stops = [

@@ -109,19 +109,19 @@ export function watermarkAt(
   return watermarkAfter(settled, isKnown ? Math.max(0, silentUntilMs - settled[0]) : 0, shape)
 }
 
-/** The watermark `fedTo` of an earlier `windows()` counts as the time of its last result, which may lie a whole window before it. */
-export function watermarkBehind(
-  fedTo: number,
-  times: readonly SegmentTime[],
-  moment: Moment,
-  shape: Shape,
-): number {
+/**
+ * The same for a stream that steps write. `fedTo` is the least watermark of the groups of `windows()` before it, or infinite. It counts
+ * as the time of the last result, which may lie a whole window before it.
+ */
+export function watermarkBehind(fedTo: number, times: readonly SegmentTime[], moment: Moment, shape: Shape): number {
   const last = merged(times).at(-1)
-  if (last === undefined || fedTo === Infinity) return NEVER
-  const [arrivedMs, , lastEnd] = last
-  const timeMs = Math.min(fedTo, moment.arrivalMs)
-  const silenceMs = Math.max(0, moment.silentUntilMs - Math.max(arrivedMs, timeMs))
-  return watermarkAfter([arrivedMs, timeMs, lastEnd], silenceMs, shape)
+  if (last === undefined) return NEVER
+  const [arrivedMs, newestMs, lastEnd] = last
+  const after = (timeMs: number): number =>
+    watermarkAfter([arrivedMs, timeMs, lastEnd], Math.max(0, moment.silentUntilMs - Math.max(arrivedMs, timeMs)), shape)
+  // The gap before an event that has not settled may have been its feeder's delay.
+  const own = Math.min(watermarkAt(times, moment, shape), after(newestMs))
+  return fedTo === Infinity ? own : Math.max(own, after(Math.min(fedTo, moment.arrivalMs)))
 }
 
 /** Whether the time of a processed event does not count yet. */
