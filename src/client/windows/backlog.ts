@@ -1,16 +1,15 @@
 /** Finds how far a group has come in each of its segments, by the arrival of their events. */
 import { greatestOf, leastOf } from '../../base/collections/extremes.ts'
 import { mapInParallel } from '../../base/concurrency/queues.ts'
-import { behindOriginMs } from '../../protocol/admin/mirror-health.ts'
-import { segmentIdOfName, streamOfSegment } from '../../protocol/names.ts'
+import { streamOfSegment } from '../../protocol/names.ts'
 import { NEVER, type Stage } from '../../protocol/windows.ts'
-import type { StreamMetadata } from '../metadata/metadata.ts'
 import { unreadOfGroup } from '../group/lag.ts'
 import { resolve, unlessNotFound } from '../metadata/resolve.ts'
 import type { Worker } from '../process/process.ts'
 import { SEGMENTS_AT_ONCE } from '../metadata/segment-order.ts'
-import { unlessMissing, type Wait } from '../wire/segment-calls.ts'
+import { unlessMissing } from '../wire/segment-calls.ts'
 import { waitingIn } from './holds.ts'
+import { copiedUntil, restOf, UNKNOWN } from './rest.ts'
 
 export interface Backlog {
   readonly segment: string
@@ -65,9 +64,10 @@ async function oldestOfNewMembers<T>(worker: Worker<T>, reading: ReadonlySet<str
 
 /** One for each segment that the group reads now. */
 export async function backlogsOf<T>(worker: Worker<T>): Promise<readonly Backlog[]> {
-  const { identity, synchronizer, committer, source, signal } = worker
+  const { context, identity, synchronizer, committer, source, signal } = worker
   const saved = new Map([...synchronizer.state.positions().values()].flatMap((some) => [...some]))
   const processed = await committer.offsets([...saved.keys()])
+  const lookups = { segments: context.segments, metadata: identity.metadata, corruptMs: Infinity, signal }
   const copied = new Map<string, Promise<number | undefined>>()
   const backlogOf = async ([segment, position]: readonly [string, number]): Promise<Backlog> => {
     const metadata = identity.metadata.ofSegment(segment)
@@ -78,50 +78,12 @@ export async function backlogsOf<T>(worker: Worker<T>): Promise<readonly Backlog
     )
     if (copiedMs === undefined) return { ...UNKNOWN, segment, nowMs, hasEvents: false }
     const from = Math.max(position < 0 ? Infinity : position, processed.get(segment) ?? 0)
-    const { sinceMs, hasEnded, offset } = await restOf(worker, { segment, from }, new Map())
+    const { sinceMs, hasEnded, offset } = await restOf(lookups, { segment, from })
     const hasEvents = offset !== undefined && source.wouldRead(segment, offset)
     const isSilent = offset === undefined && !hasEnded
     return { segment, nowMs, sinceMs: isSilent ? Math.min(sinceMs, copiedMs) : sinceMs, hasEvents, hasEnded }
   }
   return mapInParallel([...saved], SEGMENTS_AT_ONCE, backlogOf)
-}
-
-/** What follows an offset. `offset` is that of the segment's own next event. */
-type Rest = Pick<Backlog, 'sinceMs' | 'hasEnded'> & { readonly offset?: number }
-
-const UNKNOWN: Rest = { sinceMs: NEVER, hasEnded: false }
-
-/** `later` has the successors that are known, because merges lead to one segment by many ways. */
-async function restOf<T>(
-  worker: Worker<T>,
-  { segment, from }: { segment: string; from: number },
-  later: Map<string, Promise<Rest>>,
-): Promise<Rest> {
-  const { context, identity, signal } = worker
-  const wait = { signal }
-  const metadata = identity.metadata.ofSegment(segment)
-  const id = segmentIdOfName(segment)
-  const state = await metadata.stateOf(context.segments, id, wait)
-  // The reader fails at deleted events, or gives up their windows.
-  if (state === undefined || (from < state.startOffset && !state.isCorrupt)) return UNKNOWN
-  const length = state.writeOffset
-  const offset = state.isCorrupt ? length : Math.min(from, length)
-  if (offset < length || !state.sealed) {
-    if (state.isCorrupt) return { sinceMs: Infinity, hasEnded: false }
-    const sinceMs = (await waitingIn(context.segments, segment, { offset, length }, wait)) ?? Infinity
-    return { sinceMs, hasEnded: false, ...(offset < length && { offset }) }
-  }
-  // A sealed segment is not silent. It stands for its successors until the group has them.
-  const after = await unlessNotFound(metadata.after(id, wait))
-  if (after === 'sealed') {
-    const hasEnded = (await metadata.continuation(id, wait)).length === 0
-    return hasEnded ? { sinceMs: Infinity, hasEnded } : UNKNOWN
-  }
-  if (typeof after !== 'object') return UNKNOWN
-  const rests = await mapInParallel(after, SEGMENTS_AT_ONCE, ({ name }) =>
-    later.getOrInsertComputed(name, () => restOf(worker, { segment: name, from: 0 }, later)),
-  )
-  return { sinceMs: leastOf(rests.map(({ sinceMs }) => sinceMs)), hasEnded: false }
 }
 
 /** Whether all that was sent to the segment by `atMs` lies before `offset`, and is not refused, withheld or at another site. */
@@ -141,10 +103,4 @@ export async function serverTime<T>({ context, signal }: Worker<T>, segment: str
   return (
     (await unlessMissing(context.segments.ask(segment, { about: 'clock', value: 0 }, { signal }))) ?? NEVER
   )
-}
-
-/** A mirror that lags only looks silent. It has all that was written at this time, which is infinite for any other stream. */
-async function copiedUntil(metadata: StreamMetadata, nowMs: number, wait: Wait): Promise<number> {
-  if ((await metadata.config(wait)).isMirror !== true) return Infinity
-  return Math.max(NEVER, nowMs - behindOriginMs(await metadata.mirror(wait)))
 }

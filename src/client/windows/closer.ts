@@ -12,6 +12,7 @@ import { serverTime } from './backlog.ts'
 import { closeSome, removalOf } from './closing.ts'
 import type { Times, Watermark } from './entries.ts'
 import { type Decision, Frontier } from './frontier.ts'
+import { passGaps } from './start.ts'
 import { arrivalFor, lastEndOf, watermarkAt } from './watermark.ts'
 
 /** A regular `round`, the `last` of a call, or one because the table is `full`. */
@@ -52,7 +53,7 @@ export class Closer<T, A> {
       if (firstEnd === Infinity && watermark.ms >= (options.periodMs?.endMs ?? -Infinity))
         return { kind: 'none-open' }
       if (firstEnd <= watermark.ms) {
-        if (await closeSome(this.#parts, watermark.ms)) conflicts.reset()
+        if (await closeSome(this.#parts, watermark)) conflicts.reset()
         else await conflicts.wait(signal)
         continue
       }
@@ -61,6 +62,8 @@ export class Closer<T, A> {
         return inMs === Infinity ? { kind: 'waiting', mayRise: false } : { kind: 'due', inMs }
       if (raised !== undefined) return waitingAfter(raised)
       const decision = await this.#frontier.decide({ isFull: occasion === 'full' })
+      // If this worker's reader has passed a gap meanwhile, the decision then conflicts.
+      await passGaps(this.#parts)
       const outcome = await this.#store(decision, occasion)
       if (outcome === 'unchanged') return waitingAfter(decision)
       if (outcome === 'conflict') await conflicts.wait(signal)
@@ -88,7 +91,12 @@ export class Closer<T, A> {
     const { watermark, segments } = decision.times
     // The next call continues the barrier. Otherwise calls with `until` might never see one pass.
     const barrier = occasion === 'last' ? decision.barrier : undefined
-    const next: GroupTime = { watermark: decision.watermark, graceMs: options.graceMs, barrier }
+    const next: GroupTime = {
+      watermark: decision.watermark,
+      graceMs: options.graceMs,
+      barrier,
+      partial: watermark.partial,
+    }
     const hasMoved = barrier !== undefined && JSON.stringify(barrier) !== JSON.stringify(watermark.barrier)
     if (!hasMoved && !isNews(watermark, next.watermark, options)) return 'unchanged'
     // A stream that has moved to another site is silent here, although its windows lack events.

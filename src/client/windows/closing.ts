@@ -1,28 +1,29 @@
 /** The steps that close windows: they call `onClose`, and remove the windows' entries. */
 import { Backoff, orAborted, withDeadline } from '../../base/concurrency/waiting.ts'
 import { dateOf } from '../../base/date.ts'
-import { CLOSER, firstKey, windowOfKey, windowPrefix } from '../../protocol/windows.ts'
+import { CLOSER, firstKey, isPartial, windowOfKey, windowPrefix } from '../../protocol/windows.ts'
 import { MillraceError } from '../errors.ts'
 import { HANDLING_MS } from '../process/step-runner.ts'
 import { Effects } from '../steps/effects.ts'
 import { LIMITS_MAX } from '../time-limit.ts'
 import type { TableEntry } from '../wire/segment-calls.ts'
 import { WINDOWS_PER_STEP, type WindowsParts } from './adding.ts'
+import type { Watermark } from './entries.ts'
 import { requireValueShape } from './value-shape.ts'
 import { startOfWindow } from './watermark.ts'
 
 /** One step, whose input is the table itself. Resolves with false after a conflict. */
-export async function closeSome<T, A>(parts: WindowsParts<T, A>, watermark: number): Promise<boolean> {
+export async function closeSome<T, A>(parts: WindowsParts<T, A>, watermark: Watermark): Promise<boolean> {
   const { context, entries, committer, run, retries, signal } = parts
   const backoff = new Backoff(context.host, retries.pauses)
   for (let attempt = 1; ; attempt++) {
     const snapshot = await orAborted(committer.loadOwn(CLOSER), signal)
-    const page = { fromKey: firstKey(run, 'window'), toKey: windowPrefix(run, watermark + 1) }
+    const page = { fromKey: firstKey(run, 'window'), toKey: windowPrefix(run, watermark.ms + 1) }
     const due = await entries.list({ ...page, count: WINDOWS_PER_STEP })
     if (snapshot === undefined || due.length === 0) return false
     await requireValueShape(parts)
     const effects = new Effects<never>(context, undefined, { signal })
-    const { count, failure } = await handleAll(parts, due, effects)
+    const { count, failure } = await handleAll(parts, { due, partial: watermark.partial }, effects)
     if (count > 0)
       return committer.commit(snapshot, {
         starts: new Map(),
@@ -38,7 +39,7 @@ export async function closeSome<T, A>(parts: WindowsParts<T, A>, watermark: numb
 /** Calls `onClose` until the step is full, or until a call fails. `effects` then has only those of the `count` finished calls. */
 async function handleAll<T, A>(
   { context, entries, group, windows: options, timeoutMs, signal }: WindowsParts<T, A>,
-  due: readonly TableEntry[],
+  { due, partial }: { due: readonly TableEntry[]; partial: Watermark['partial'] },
   effects: Effects<never>,
 ): Promise<{ count: number; failure?: unknown }> {
   const { clock } = context.host
@@ -50,7 +51,7 @@ async function handleAll<T, A>(
       const value = entries.parse<A>(entry)
       const start = dateOf(startOfWindow(end - 1, options))
       // An earlier run has closed those before `resumeAt`, and this one has only parts of them.
-      if (start >= (options.resumeAt ?? start))
+      if (start >= (options.resumeAt ?? start) && !isPartial(partial, end))
         await options.onClose({ key, start, end: dateOf(end), value }, effects.stepAt(+start))
       if (!effects.isSettled) await effects.settle()
       if (effects.isClosed) return

@@ -54,14 +54,22 @@ export class Frontier<T, A> {
     const barriers = [...earlier, proposal].map((one) => moved(one, stages))
     const allowed = barriers.filter((one) => !isWaiting(one)).map((one) => this.#allowedBy(survey, one))
     // Such a backlog needs no barrier: the arrival of its oldest event says enough.
-    if (isOrdered || own.processedMs === Infinity) allowed.push(this.#watermarkAt(survey, own.processedMs))
+    if (isOrdered) allowed.push(this.#watermarkAt(survey, Math.min(own.processedMs, startMs)))
+    if (own.processedMs === Infinity) allowed.push(this.#watermarkAt(survey, Infinity))
     if (this.#lookAhead !== undefined) allowed.push(await this.#allowedAhead(survey, this.#lookAhead))
     const watermark = Math.max(times.watermark.ms, greatestOf(allowed))
     const useful = barriers.filter(isWaiting).filter((one) => this.#allowedBy(survey, one) > watermark)
     this.#barriers = thinned(useful)
     if (!isOrdered) this.#steerLookAhead(survey, watermark, isFull ? 0 : PATIENCE_MS)
     const mayRise = !isOrdered && this.#mayRise(survey)
-    return { times, reading: own.reading, watermark, barrier: isOrdered ? undefined : this.#barriers[0], nowMs: own.nowMs, mayRise }
+    return {
+      times,
+      reading: own.reading,
+      watermark,
+      barrier: isOrdered ? undefined : this.#barriers[0],
+      nowMs: own.nowMs,
+      mayRise,
+    }
   }
 
   /** Checks the stages in the order in which events pass them. */

@@ -6,13 +6,12 @@ import { leastOf } from '../../base/collections/extremes.ts'
 import { mapInParallel } from '../../base/concurrency/queues.ts'
 import { anyOf, Backoff } from '../../base/concurrency/waiting.ts'
 import { parseEventPointer } from '../../protocol/event-pointer.ts'
-import { segmentIdOfName, showSegmentId, streamOfSegment } from '../../protocol/names.ts'
 import { type Barrier, NEVER } from '../../protocol/windows.ts'
 import { type UnreadPart, unreadOfGroup } from '../group/lag.ts'
 import { SEGMENTS_AT_ONCE } from '../metadata/segment-order.ts'
-import { type HandleParts, openReader } from '../stream-reads.ts'
 import { timeOf, type WindowsParts } from './adding.ts'
 import { isCompleteAt } from './backlog.ts'
+import { eventsIn } from './ranges.ts'
 
 /** A segment's backlog is remembered in so many pieces of equal size, however long it is. */
 const PIECES = 1024
@@ -79,24 +78,9 @@ export class LookAhead<T, A> {
   }
 
   async #read(part: UnreadPart, fromMs: number): Promise<Float64Array> {
-    const { context, identity, form, signal } = this.#parts
     const { segment, from, bytes } = part
-    const metadata = identity.metadata.of(streamOfSegment(segment))
-    const silent = { ...context, report: () => undefined }
-    const handle = {
-      context: silent,
-      form,
-      metadata,
-      creation: { create: false, guard: undefined },
-    }
-    const segments = [{ id: showSegmentId(segmentIdOfName(segment)), from, until: from + bytes }]
     const oldest = new Float64Array(PIECES).fill(Infinity)
-    for await (const event of openReader(handle, {
-      segments,
-      tombstones: true,
-      onDecodeError: 'skip',
-      signal,
-    })) {
+    for await (const event of eventsIn(this.#parts, { segment, from, until: from + bytes })) {
       const timeMs = timeOf(this.#parts, event)
       const piece = pieceOf(part, parseEventPointer(event.pointer).offset)
       if (timeMs >= fromMs && timeMs < oldest[piece]!) oldest[piece] = timeMs

@@ -43,7 +43,9 @@ export async function restOf(
   if (state === undefined) return UNKNOWN
   if (state.isCorrupt) return { sinceMs: parts.corruptMs, hasEnded: false }
   const length = state.writeOffset
-  const offset = Math.min(Math.max(from, state.startOffset), length)
+  // The reader fails at deleted events, or gives up their windows. Either comes first.
+  if (from < state.startOffset) return UNKNOWN
+  const offset = Math.min(from, length)
   if (offset < length || !state.sealed) {
     const sinceMs = (await waitingIn(segments, segment, { offset, length }, wait)) ?? Infinity
     return { sinceMs, hasEnded: false, ...(offset < length && { offset }) }

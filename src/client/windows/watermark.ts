@@ -113,12 +113,21 @@ export function watermarkAt(
  * The same for a stream that steps write. `fedTo` is the least watermark of the groups of `windows()` before it, or infinite. It counts
  * as the time of the last result, which may lie a whole window before it.
  */
-export function watermarkBehind(fedTo: number, times: readonly SegmentTime[], moment: Moment, shape: Shape): number {
+export function watermarkBehind(
+  fedTo: number,
+  times: readonly SegmentTime[],
+  moment: Moment,
+  shape: Shape,
+): number {
   const last = merged(times).at(-1)
   if (last === undefined) return NEVER
   const [arrivedMs, newestMs, lastEnd] = last
   const after = (timeMs: number): number =>
-    watermarkAfter([arrivedMs, timeMs, lastEnd], Math.max(0, moment.silentUntilMs - Math.max(arrivedMs, timeMs)), shape)
+    watermarkAfter(
+      [arrivedMs, timeMs, lastEnd],
+      Math.max(0, moment.silentUntilMs - Math.max(arrivedMs, timeMs)),
+      shape,
+    )
   // The gap before an event that has not settled may have been its feeder's delay.
   const own = Math.min(watermarkAt(times, moment, shape), after(newestMs))
   return fedTo === Infinity ? own : Math.max(own, after(Math.min(fedTo, moment.arrivalMs)))

@@ -3,7 +3,7 @@ import { anyOf, Backoff, orAborted, type Pauses, pause } from '../../base/concur
 import { parseScopedName } from '../../protocol/names.ts'
 import { CLOSER } from '../../protocol/windows.ts'
 import { isFedGroup } from '../group/processed-offsets.ts'
-import { type ProcessParts, runGroup, type Worker } from '../process/process.ts'
+import { runGroup, type Worker } from '../process/process.ts'
 import { type Outcome, StepRunner } from '../process/step-runner.ts'
 import { TableHandle } from '../table-handle.ts'
 import { beginAdding, type WindowsParts } from './adding.ts'
@@ -11,7 +11,8 @@ import { segmentsAhead } from './alignment.ts'
 import { type Closed, Closer } from './closer.ts'
 import { Entries } from './entries.ts'
 import { type Settings, settingsOf } from './options.ts'
-import { prepareRun } from './start.ts'
+import { type WindowsCall, withPeriod } from './period.ts'
+import { passGaps, prepareRun } from './start.ts'
 import type { WindowsOptions } from './types.ts'
 import { requireValueShape } from './value-shape.ts'
 
@@ -22,14 +23,14 @@ const WHILE_AHEAD: Pauses = { delayMsMin: 10, delayMsMax: ROUND_MS, growth: 1.5 
 /** A smaller fetch means that the worker is near the tail, where no segment gets ahead. */
 const ALIGN_BYTES = 32 * 1024
 
-export function windowsOfGroup<T, A>(parts: ProcessParts<T>, given: WindowsOptions<T, A>): Promise<void> {
+export function windowsOfGroup<T, A>(parts: WindowsCall<T>, given: WindowsOptions<T, A>): Promise<void> {
   const options = settingsOf(given)
   const { context, name } = parts.identity
   const table = options.table ?? new TableHandle(context, { ...parseScopedName(name), name: 'windows' }, {})
   const work = (worker: Worker<T>): Promise<Outcome> => new WindowsWorker(worker, options).run()
   const { sizeMs: windowMs, calendar, periodMs: period } = options
   const windowing = { windowMs, ...(calendar && { calendar }), ...(period && { period }) }
-  return runGroup(parts, { options, table, windowing, work })
+  return withPeriod(parts, options, () => runGroup(parts, { options, table, windowing, work }))
 }
 
 class WindowsWorker<T, A> {
@@ -61,7 +62,7 @@ class WindowsWorker<T, A> {
     const runner = new StepRunner({
       ...parts,
       table: undefined,
-      begin: (inputs) => beginAdding(parts, inputs),
+      begin: (inputs) => passGaps(parts).then(() => beginAdding(parts, inputs)),
       afterFetch: (bytes) => this.#afterFetch(bytes),
       makeRoom: async () => {
         const closed = await this.#closer.close('full')
@@ -74,6 +75,7 @@ class WindowsWorker<T, A> {
     )
     try {
       if ((await Promise.race(loops)) === 'fenced') return 'fenced'
+      await passGaps(parts)
       await this.#closer.close('last')
       return await this.#finish()
     } finally {
@@ -127,6 +129,7 @@ class WindowsWorker<T, A> {
     while (isCurrent()) {
       signal.throwIfAborted()
       this.#wake = new AbortController()
+      await passGaps(this.#parts)
       if (source.isFirst) await this.#closeUnlessIdle()
       if (await this.#isPeriodClosed()) return 'finished'
       if (source.paused.size > 0) {
