@@ -15,7 +15,6 @@ import { checkOptions } from '../options.ts'
 import type { ProcessParts } from '../process/process.ts'
 import { runSteps } from '../steps/lifetime.ts'
 import { checkedTime } from '../time/writer-time.ts'
-import type { Settings } from './options.ts'
 import type { WindowsOptions } from './types.ts'
 import { ask, cutsOf, newestSkipped, type Source, unreadBefore } from './unread.ts'
 import { endOfWindow, FUTURE_MS, type Shape, startOfWindow } from './watermark.ts'
@@ -29,7 +28,9 @@ export interface WindowsCall<T> extends ProcessParts<T> {
   startOfNew(): Promise<Cuts | undefined>
 }
 
-type Options = Pick<Settings<never, never>, 'periodMs' | 'graceMs' | 'onMissed' | 'signal'>
+interface Options extends Pick<WindowsOptions<never, never>, 'graceMs' | 'onMissed' | 'signal'> {
+  readonly periodMs: Period | undefined
+}
 
 export function periodOf(
   { period, until, resumeAt }: Pick<WindowsOptions<never, never>, 'period' | 'until' | 'resumeAt'>,
@@ -147,7 +148,7 @@ export function requireRetained(group: string, { periodMs, onMissed }: Options, 
 function withAdvice(group: string, cause: unknown): unknown {
   if (!isMillraceError(cause)) return cause
   if (cause.code === 'memory-full') {
-    const problem = `Cannot total the period of group ${group}: all its windows stay open until the end, and the server's memory for them is full. Delete the group, split the period, and total one part after the other, each with a new group`
+    const problem = `Cannot total the period of group ${group}: the server's memory for its open windows is full. Those up to the watermark in group.lag(), if any, have their results. Delete the group, split the rest of the period, and total one part after the other, each with a new group`
     return new MillraceError('memory-full', problem, { group, cause })
   }
   if (cause.code !== 'not-retained' || cause.group !== group || cause.segment === undefined) return cause

@@ -6,7 +6,7 @@
  */
 import { greatestOf } from '../../base/collections/extremes.ts'
 import { mapInParallel } from '../../base/concurrency/queues.ts'
-import { segmentIdOfName, streamOfSegment } from '../../protocol/names.ts'
+import { segmentIdOfName } from '../../protocol/names.ts'
 import type { Offsets } from '../../protocol/reader-group/group-checkpoints.ts'
 import type { IndexQuery } from '../../protocol/segment/segment-index.ts'
 import { isMillraceError } from '../errors.ts'
@@ -21,13 +21,15 @@ import { wholeSegments } from '../parts/segments.ts'
 import { deletedBefore } from '../process/counted.ts'
 import type { EventForm } from '../read/events.ts'
 import { isTruncated, retainedIn } from '../read/gaps.ts'
-import { type HandleParts, openReader } from '../stream-reads.ts'
+import { eventTimeIn } from '../steps/event-time.ts'
 import { isSegmentError } from '../wire/segment-calls.ts'
-import { timeOf } from './adding.ts'
+import { eventsIn, type Range } from './ranges.ts'
 import { endOfWindow, FUTURE_MS, type Shape } from './watermark.ts'
 
 /** The most that one search reads. That takes about a second. */
 const SEARCH_BYTES_MAX = 32 * 1024 * 1024
+/** Each has its own connection. */
+const READS_AT_ONCE = 8
 
 export interface Source<T> {
   readonly identity: GroupIdentity
@@ -36,11 +38,7 @@ export interface Source<T> {
 }
 
 /** Skipped events of one segment. */
-interface Part {
-  readonly segment: string
-  readonly id: string
-  readonly from: number
-  readonly until: number
+interface Part extends Range {
   /** They had all arrived by this time. */
   readonly arrivedMs: number
 }
@@ -97,7 +95,7 @@ async function unreadIn<T>(source: Source<T>, metadata: StreamMetadata, cut: Cut
   const skipped = await mapInParallel(filled, SEGMENTS_AT_ONCE, async ({ id, from, bytes }) => {
     const segment = metadata.nameOf(parseSegmentId(id))
     const end = from + bytes
-    return { segment, id, from, until: end, arrivedMs: await arrivedBefore(source, segment, end) }
+    return { segment, from, until: end, arrivedMs: await arrivedBefore(source, segment, end) }
   })
   const inSegments = await deletedAfter(source, new Map(Array.from(truncated, (segment) => [segment, 0])))
   const wholly = isTruncated(head) ? await lastWriteToDeleted(source, metadata) : -Infinity
@@ -155,32 +153,28 @@ export async function newestSkipped<T>(
   { startMs, endMs }: { readonly startMs: number; readonly endMs: number },
   sinceMs: number,
 ): Promise<number | undefined> {
-  const { identity, form, signal } = source
   const recent = skipped.filter(({ arrivedMs }) => arrivedMs >= sinceMs)
   const parts = await mapInParallel(recent, SEGMENTS_AT_ONCE, async (part) => {
     const offset = await ask(source, part.segment, { about: 'time', value: Math.max(0, sinceMs) })
     return { ...part, from: Math.min(Math.max(part.from, offset ?? 0), part.until) }
   })
   if (parts.reduce((sum, { from, until }) => sum + until - from, 0) > SEARCH_BYTES_MAX) return undefined
-  let newestMs = -Infinity
-  try {
-    for (const [stream, some] of Map.groupBy(parts, ({ segment }) => streamOfSegment(segment))) {
-      const metadata = identity.metadata.of(stream)
-      const handle = { context: identity.context, form, metadata, creation: {} } as HandleParts<T>
-      const segments = some.map(({ id, from, until }) => ({ id, from, until }))
-      const options = { segments, tombstones: true, onDecodeError: 'skip', signal } as const
-      for await (const event of openReader(handle, options)) {
-        const timeMs = timeOf(source as never, event)
-        if (timeMs >= startMs && timeMs < endMs) newestMs = Math.max(newestMs, timeMs)
-      }
+  const newestIn = async (part: Part): Promise<number> => {
+    let newestMs = -Infinity
+    for await (const event of eventsIn(source, part)) {
+      const timeMs = eventTimeIn(source.form, event) ?? Number.NaN
+      if (timeMs >= startMs && timeMs < endMs) newestMs = Math.max(newestMs, timeMs)
     }
+    return newestMs
+  }
+  try {
+    return greatestOf(await mapInParallel(parts, READS_AT_ONCE, newestIn))
   } catch (error) {
     // Events that are corrupt, or were deleted meanwhile, may have any time.
     if (isMillraceError(error) && (error.code === 'data-loss' || error.code === 'not-retained'))
       return undefined
     throw error
   }
-  return newestMs
 }
 
 async function arrivedBefore<T>(source: Source<T>, segment: string, offset: number): Promise<number> {

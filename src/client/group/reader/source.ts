@@ -224,6 +224,8 @@ export class GroupSource implements EventSource {
     const assignment = this.#assignments.get(segment)
     const gap = assignment && (await this.#lostRestOf(assignment, signal))
     if (gap !== undefined && !assignment!.lost) throw missedError(this.#parts.identity.name, gap)
+    if (assignment !== undefined)
+      this.gaps?.set(segment, { segment, from: assignment.position, to: undefined })
   }
 
   /** The unread events of a deleted segment, if the reader must stop at them. */
