@@ -213,7 +213,9 @@ async function overBackfill(scene: Scene): Promise<void> {
 
   async function backfill(): Promise<void> {
     await departures.writeAll(shuffled.slice(0, rows.count / 2))
+    // A group is known to feed a stream once it has written there.
     await eventually(() => store.stream('flights/enriched').info())
+    for await (const _ of store.stream('flights/enriched').read()) break
     await before[Symbol.asyncDispose]()
     await departures.writeAll(shuffled.slice(rows.count / 2))
     note(`${rows.count} flights are written, and stage 1 is away`)
