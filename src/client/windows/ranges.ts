@@ -3,6 +3,7 @@ import { segmentIdOfName, showSegmentId, streamOfSegment } from '../../protocol/
 import type { GroupIdentity } from '../group/state/access.ts'
 import type { Event, EventForm } from '../read/events.ts'
 import { type HandleParts, openReader } from '../stream-reads.ts'
+import { KindGuard } from '../write/kind-guard.ts'
 
 export interface Range {
   readonly segment: string
@@ -21,7 +22,8 @@ export function eventsIn<T>(
 ): AsyncIterable<Event<T>> {
   const context = { ...identity.context, report: (): void => undefined }
   const metadata = identity.metadata.of(streamOfSegment(segment))
-  const handle = { context, form, metadata, creation: {} } as HandleParts<T>
+  const creation = { create: false, guard: new KindGuard(metadata.stream, undefined) } as const
+  const handle: HandleParts<T> = { context, form, metadata, creation }
   const segments = [{ id: showSegmentId(segmentIdOfName(segment)), from, until }]
   return openReader(handle, { segments, tombstones: true, onDecodeError: 'skip', signal })
 }
