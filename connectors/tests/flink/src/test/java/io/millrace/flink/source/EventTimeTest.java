@@ -62,7 +62,7 @@ class EventTimeTest {
   @ParameterizedTest(name = "{0} subtasks, order {1}, a task fails: {2}")
   @CsvSource({"2, key, false", "6, key, false", "3, none, false", "3, key, true"})
   void history(int parallelism, String order, boolean fail) throws Exception {
-    TestStream stream = Sources.history(1000, 1, 3, 4, 2, 4, 3);
+    TestStream stream = historyOf(1, 3, 4, 2, 4, 3);
     // The stream stays open, so only the watermarks of these events can close the window before them.
     stream.writeNumbered(Sources.KEYS, Sources.KEYS * 2);
     FAIL.set(fail);
@@ -77,10 +77,10 @@ class EventTimeTest {
   void alias() throws Exception {
     TestStream alias = TestServer.shared().createStream(3).alias();
     for (int segments : new int[] {4, 2}) {
-      alias.writeNumbered(Sources.KEYS, 1000);
+      writeInOrder(alias, 1000);
       alias.switchTo(TestServer.shared().createStream(segments));
     }
-    alias.writeNumbered(Sources.KEYS, 1000 + Sources.KEYS * 2);
+    writeInOrder(alias, 1000 + Sources.KEYS * 2);
     StreamExecutionEnvironment env = flink.env(3);
     assertWindows(env, Sources.read(env, Sources.builder(alias).setWatermarkStrategy(TIMES).build()), 3000 / WINDOW_MS);
   }
@@ -116,6 +116,25 @@ class EventTimeTest {
     }
     List<String> counts = printed.toString().lines().filter(line -> line.startsWith("(")).sorted().toList();
     assertEquals(List.of("(cart,1)", "(home,1)", "(home,2)"), counts);
+  }
+
+  private static TestStream historyOf(int... segments) {
+    return grow(TestServer.shared().createStream(segments[0]), segments);
+  }
+
+  /** Scales to each number of segments in turn, and writes 1,000 events after each step. */
+  private static TestStream grow(TestStream stream, int... segments) {
+    for (int count : segments) writeInOrder(Sources.grow(stream, 0, count), 1000);
+    return stream;
+  }
+
+  /**
+   * A writer resends what each sealed segment has refused, which would mix up the times in a merged one. So it first
+   * finds the successors with single events.
+   */
+  private static void writeInOrder(TestStream stream, int count) {
+    for (int key = 0; key < Sources.KEYS; key++) stream.writeNumbered(Sources.KEYS, 1);
+    stream.writeNumbered(Sources.KEYS, count - Sources.KEYS);
   }
 
   private static void assertWindows(StreamExecutionEnvironment env, DataStream<String> events, int count)
