@@ -61,8 +61,8 @@ public final class MillraceSourceBuilder<T> {
 
   /**
    * Runs the strategy for each segment. Every subtask emits the minimum over all segments, including those that wait
-   * for a predecessor. Pass {@code WatermarkStrategy.noWatermarks()} to {@code fromSource}: a strategy given there does
-   * not see waiting segments, so their events can be late. Default: no timestamps and no watermarks.
+   * for a predecessor. A strategy in {@code fromSource} runs in the same way, and replaces this one. So this is needed
+   * only inside another source, such as a {@code HybridSource}. Default: no timestamps and no watermarks.
    */
   public MillraceSourceBuilder<T> setWatermarkStrategy(WatermarkStrategy<T> watermarks) {
     this.watermarks = watermarks;

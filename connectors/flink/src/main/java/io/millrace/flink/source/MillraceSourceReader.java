@@ -51,9 +51,10 @@ public final class MillraceSourceReader<T>
   private Messages.Reply reply;
   private long watermark = Long.MIN_VALUE;
 
-  /** @param strategy null for no timestamps and watermarks */
+  /** @param ofBuilder the strategy that the source's builder has got, or null */
   public static <T> MillraceSourceReader<T> open(SourceSettings settings, MillraceDeserializationSchema<T> schema,
-      WatermarkStrategy<T> strategy, SourceReaderContext context) throws Exception {
+      WatermarkStrategy<T> ofBuilder, SourceReaderContext context) throws Exception {
+    WatermarkStrategy<T> strategy = settings.ownsOperator ? OperatorStrategy.takeOver(context, ofBuilder) : ofBuilder;
     schema.open(new DeserializationSchema.InitializationContext() {
       @Override
       public MetricGroup getMetricGroup() {

@@ -19,15 +19,18 @@ public final class SourceSettings implements Serializable {
   /** In batch mode subtasks may run one after another, so none may wait for another. */
   final boolean batch;
   final Duration watermarkInterval;
+  /** False inside another source, such as a {@code HybridSource}, which then owns the operator's strategy. */
+  final boolean ownsOperator;
 
   public SourceSettings(Options options) {
-    this(options, false, PipelineOptions.AUTO_WATERMARK_INTERVAL.defaultValue());
+    this(options, false, PipelineOptions.AUTO_WATERMARK_INTERVAL.defaultValue(), false);
   }
 
-  private SourceSettings(Options options, boolean batch, Duration watermarkInterval) {
+  private SourceSettings(Options options, boolean batch, Duration watermarkInterval, boolean ownsOperator) {
     this.options = options;
     this.batch = batch;
     this.watermarkInterval = watermarkInterval;
+    this.ownsOperator = ownsOperator;
   }
 
   public boolean isBounded() {
@@ -49,7 +52,7 @@ public final class SourceSettings implements Serializable {
       boolean unaligned = job.get(CheckpointingOptions.ENABLE_UNALIGNED);
       require(!unaligned, "aligned checkpoints", CheckpointingOptions.ENABLE_UNALIGNED.key() + "' to false");
     }
-    return new SourceSettings(options, mayBeBatch, job.get(PipelineOptions.AUTO_WATERMARK_INTERVAL));
+    return new SourceSettings(options, mayBeBatch, job.get(PipelineOptions.AUTO_WATERMARK_INTERVAL), true);
   }
 
   private void require(boolean condition, String need, String setting) {

@@ -5,14 +5,12 @@ import java.time.Duration;
 import org.apache.flink.api.common.eventtime.TimestampAssigner;
 import org.apache.flink.api.common.eventtime.Watermark;
 import org.apache.flink.api.common.eventtime.WatermarkGenerator;
-import org.apache.flink.api.common.eventtime.WatermarkGeneratorSupplier;
 import org.apache.flink.api.common.eventtime.WatermarkOutput;
 import org.apache.flink.api.common.eventtime.WatermarkStrategy;
 import org.apache.flink.api.connector.source.SourceOutput;
 import org.apache.flink.metrics.MetricGroup;
 import org.apache.flink.util.Collector;
 import org.apache.flink.util.clock.ManualClock;
-import org.apache.flink.util.clock.RelativeClock;
 
 /** A reader's progress in one segment. It emits the segment's records, and runs the watermark strategy on them. */
 final class SplitState<T> implements Collector<T>, WatermarkOutput {
@@ -50,17 +48,7 @@ final class SplitState<T> implements Collector<T>, WatermarkOutput {
     finished = split.finished;
     released = split.finished;
     timestamps = strategy == null ? null : strategy.createTimestampAssigner(() -> metrics);
-    generator = strategy == null ? null : strategy.createWatermarkGenerator(new WatermarkGeneratorSupplier.Context() {
-      @Override
-      public MetricGroup getMetricGroup() {
-        return metrics;
-      }
-
-      @Override
-      public RelativeClock getInputActivityClock() {
-        return idleClock;
-      }
-    });
+    generator = strategy == null ? null : strategy.createWatermarkGenerator(new GeneratorContext(metrics, idleClock));
   }
 
   SegmentSplit toSplit(boolean asFinished) {

@@ -6,6 +6,7 @@ import org.apache.flink.api.common.eventtime.WatermarkStrategy;
 import org.apache.flink.api.common.serialization.SimpleStringSchema;
 import org.apache.flink.api.common.typeinfo.Types;
 import org.apache.flink.api.java.tuple.Tuple2;
+import org.apache.flink.streaming.api.datastream.DataStream;
 import org.apache.flink.streaming.api.environment.StreamExecutionEnvironment;
 import org.apache.flink.streaming.api.windowing.assigners.TumblingEventTimeWindows;
 
@@ -23,12 +24,14 @@ public final class CountVisits {
         .setStream("web/pages")
         .setEnd("latest")
         .setValueOnlyDeserializer(new SimpleStringSchema())
-        .setWatermarkStrategy(WatermarkStrategy.<String>forBoundedOutOfOrderness(Duration.ofSeconds(5))
-            .withTimestampAssigner((visit, none) -> Long.parseLong(visit.split(",")[1]))
-            .withIdleness(Duration.ofMinutes(1)))
         .build();
 
-    env.fromSource(source, WatermarkStrategy.noWatermarks(), "visits")
+    WatermarkStrategy<String> times = WatermarkStrategy.<String>forBoundedOutOfOrderness(Duration.ofSeconds(5))
+        .withTimestampAssigner((visit, none) -> Long.parseLong(visit.split(",")[1]))
+        .withIdleness(Duration.ofMinutes(1));
+    DataStream<String> visits = env.fromSource(source, times, "visits");
+
+    visits
         .map(visit -> Tuple2.of(visit.split(",")[0], 1), Types.TUPLE(Types.STRING, Types.INT))
         .keyBy(count -> count.f0)
         .window(TumblingEventTimeWindows.of(Duration.ofMinutes(1)))

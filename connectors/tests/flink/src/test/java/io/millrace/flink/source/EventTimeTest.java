@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import io.millrace.flink.Flink;
 import io.millrace.flink.MillraceSource;
 import io.millrace.flink.examples.CountVisits;
+import io.millrace.kit.Await;
 import io.millrace.kit.Numbered;
 import io.millrace.kit.TestServer;
 import io.millrace.kit.TestStream;
@@ -70,6 +71,58 @@ class EventTimeTest {
     MillraceSource<String> source = Sources.builder(stream, "order", order).setWatermarkStrategy(TIMES).build();
     assertWindows(env, Sources.read(env, source), 6000 / WINDOW_MS);
     assertFalse(FAIL.get());
+  }
+
+  @DisplayName("flink source: with the strategy in fromSource, a history has no late event, and its last window closes")
+  @ParameterizedTest(name = "{0} subtasks, order {1}, a task fails: {2}, {3} ms out of order")
+  @CsvSource({"1, key, false, 0", "2, key, false, 20", "3, none, false, 0", "3, key, true, 0", "6, key, false, 0"})
+  void fromSourceHistory(int parallelism, String order, boolean fail, int outOfOrderMs) throws Exception {
+    TestStream stream = historyOf(1, 3, 4, 2, 4, 3);
+    stream.writeNumbered(Sources.KEYS, Sources.KEYS * 3);
+    FAIL.set(fail);
+    WatermarkStrategy<String> strategy = WatermarkStrategy
+        .<String>forBoundedOutOfOrderness(Duration.ofMillis(outOfOrderMs))
+        .withTimestampAssigner((event, none) -> time(event));
+    StreamExecutionEnvironment env = flink.env(parallelism);
+    MillraceSource<String> source = Sources.builder(stream, "order", order).build();
+    assertWindows(env, env.fromSource(source, strategy, "events"), 6000 / WINDOW_MS);
+    assertFalse(FAIL.get());
+  }
+
+  @DisplayName("flink source: with the strategy in fromSource, a segment does not overtake its sibling's successors")
+  @ParameterizedTest(name = "{0} subtasks")
+  @CsvSource({"1", "2"})
+  void fromSourceSibling(int parallelism) throws Exception {
+    TestStream stream = historyOf(2);
+    TestServer.shared().request("POST", "/api/streams/" + stream.name() + "/scale", """
+        {"to": {"seal": ["0.#epoch.0"], "into": [{"low": 0, "high": 0.25}, {"low": 0.25, "high": 0.5}]}}""");
+    writeInOrder(stream, 1000 + Sources.KEYS * 2);
+    // The successors wait for a checkpoint, while the sibling is read to its end.
+    StreamExecutionEnvironment env = flink.env(parallelism, Flink.config("execution.checkpointing.interval", "1s"));
+    assertWindows(env, env.fromSource(Sources.builder(stream).build(), TIMES, "events"), 2000 / WINDOW_MS);
+  }
+
+  @Test
+  @DisplayName("flink source: with the strategy in fromSource, a segment that waits for a checkpoint is not idle")
+  void fromSourceIdleness() throws Exception {
+    TestStream stream = historyOf(2, 3, 2);
+    stream.writeNumbered(Sources.KEYS, Sources.KEYS * 2);
+    StreamExecutionEnvironment env = flink.env(4, Flink.config("execution.checkpointing.interval", "1s"));
+    WatermarkStrategy<String> strategy = TIMES.withIdleness(Duration.ofMillis(200));
+    assertWindows(env, env.fromSource(Sources.builder(stream).build(), strategy, "events"), 3000 / WINDOW_MS);
+  }
+
+  @Test
+  @DisplayName("flink source: with the strategy in fromSource, no event is late while a live stream splits and merges")
+  void fromSourceLive() throws Exception {
+    TestStream stream = historyOf(2);
+    StreamExecutionEnvironment env = flink.env(2);
+    Windows windows = Windows.of(env.fromSource(Sources.builder(stream).build(), TIMES, "events"));
+    env.executeAsync();
+    windows.sizes.await(1);
+    grow(stream, 3, 4, 3, 2);
+    stream.writeNumbered(Sources.KEYS, Sources.KEYS * 2);
+    windows.assertWhole(5000 / WINDOW_MS);
   }
 
   @Test
@@ -139,20 +192,32 @@ class EventTimeTest {
 
   private static void assertWindows(StreamExecutionEnvironment env, DataStream<String> events, int count)
       throws Exception {
-    SingleOutputStreamOperator<Long> windows = events
-        .map(event -> {
-          if (time(event) == 3500 && FAIL.getAndSet(false)) throw new IllegalStateException("Planned");
-          return 1L;
-        })
-        .keyBy(one -> one)
-        .window(TumblingEventTimeWindows.of(Duration.ofMillis(WINDOW_MS)))
-        .sideOutputLateData(LATE)
-        .reduce(Long::sum);
-    Output sizes = Output.of(windows.map(String::valueOf));
-    Output late = Output.of(windows.getSideOutput(LATE).map(String::valueOf));
+    Windows windows = Windows.of(events);
     env.executeAsync();
-    assertEquals(Collections.nCopies(count, String.valueOf(WINDOW_MS)), sizes.await(count));
-    assertEquals(List.of(), late.records());
+    windows.assertWhole(count);
+  }
+
+  /** The number of events in each closed window, and the events that were late. */
+  private record Windows(Output sizes, Output late) {
+    static Windows of(DataStream<String> events) {
+      SingleOutputStreamOperator<Long> windows = events
+          .map(event -> {
+            if (time(event) == 3500 && FAIL.getAndSet(false)) throw new IllegalStateException("Planned");
+            return 1L;
+          })
+          .keyBy(one -> one)
+          .window(TumblingEventTimeWindows.of(Duration.ofMillis(WINDOW_MS)))
+          .sideOutputLateData(LATE)
+          .reduce(Long::sum);
+      Output sizes = Output.of(windows.map(String::valueOf));
+      return new Windows(sizes, Output.of(windows.getSideOutput(LATE).map(String::valueOf)));
+    }
+
+    void assertWhole(int count) {
+      Await.until(count + " windows have closed", () -> sizes.records().size() >= count || !late.records().isEmpty());
+      assertEquals(0, late.records().size(), "late events");
+      assertEquals(Collections.nCopies(count, String.valueOf(WINDOW_MS)), sizes.records());
+    }
   }
 
   private static long time(String event) {
