@@ -29,7 +29,7 @@ import type {
 import type { Meter } from './stats.ts'
 import type { Step } from './steps/step.ts'
 import type { ProcessOptions } from './process/types.ts'
-import type { WindowsOptions } from './windows/types.ts'
+import type { CalendarWindowsOptions, WindowsOptions } from './windows/types.ts'
 
 /** Options of `stream.group()`. They take effect when the group is created. */
 export interface GroupOptions {
@@ -127,7 +127,9 @@ export interface Group<T> {
     options?: ProcessOptions<V>,
   ): Promise<void>
   /** With `tombstones`, the functions also get those, with `value: null`. A tombstone's time is its stored time. */
-  windows<A>(options: WindowsOptions<T | null, A> & TombstonesOption): Promise<void>
+  windows<A>(
+    options: (WindowsOptions<T | null, A> | CalendarWindowsOptions<T | null, A>) & TombstonesOption,
+  ): Promise<void>
   /**
    * Totals the events by key and by windows of their time, exactly once. Run it in any number of processes, like
    * {@link Group.process}. An event's time is the result of the stream's `time` function, or else its stored time.
@@ -153,7 +155,7 @@ export interface Group<T> {
    * })
    * ```
    */
-  windows<A>(options: WindowsOptions<T, A>): Promise<void>
+  windows<A>(options: WindowsOptions<T, A> | CalendarWindowsOptions<T, A>): Promise<void>
   /**
    * Yields whole segments instead of events, for applications that distribute the reading themselves. The loop is a
    * member of the group and shares segments with its other readers. Segments that are not acknowledged when the loop or
@@ -253,7 +255,7 @@ export class GroupHandle<T> implements Group<T> {
     )
   }
 
-  windows<A>(options: WindowsOptions<T, A>): Promise<void> {
+  windows<A>(options: WindowsOptions<T, A> | CalendarWindowsOptions<T, A>): Promise<void> {
     return untilStopped(
       options,
       this.#operations.get().then((loaded) => loaded.windows(options)),

@@ -53,7 +53,7 @@ import { refusalOfReader, windowsOf } from './group/processed-offsets.ts'
 import type { Step } from './steps/step.ts'
 import type { ProcessParts } from './process/process.ts'
 import type { ProcessOptions } from './process/types.ts'
-import type { WindowsOptions } from './windows/types.ts'
+import type { AnyWindowsOptions } from './windows/types.ts'
 
 const loadProcess = lazyModule(() => import('./process/process.ts'))
 const loadWindows = lazyModule(() => import('./windows/windows.ts'))
@@ -133,7 +133,7 @@ export class GroupOperations<T> {
     return processGroup(this.#processParts(options), handler, options)
   }
 
-  async windows<A>(options: WindowsOptions<T, A>): Promise<void> {
+  async windows<A>(options: AnyWindowsOptions<T, A>): Promise<void> {
     const { windowsOfGroup } = await loadWindows(this.#parts.identity.context.host)
     const startOfNew = (): Promise<Cuts | undefined> => this.#startOfNew()
     const call = { ...this.#processParts(options), keeps: this.#parts.keeps, startOfNew }

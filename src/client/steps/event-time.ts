@@ -11,3 +11,8 @@ export function eventTimeIn<T>(form: EventForm<T>, event: Event<T>): number | un
     return Number.NaN
   }
 }
+
+/** NaN if the event has none. */
+export function timeOf<T>({ form }: { readonly form: EventForm<T> }, event: Event<T>): number {
+  return eventTimeIn(form, event) ?? Number.NaN
+}

@@ -17,7 +17,8 @@ export interface StepOutput<T> {
  */
 export interface Step<V = Json> {
   /**
-   * Adds an event to a stream of the same store. A missing stream is created, as by `stream.write()`.
+   * Adds an event to a stream of the same store. A missing stream is created, as by `stream.write()`. Unless the handle or `options`
+   * give it a time, it gets that of the step's input event, or the `start` of the window.
    *
    * @throws `invalid-value`, `encode` or `event-too-large` for a bad event.
    */

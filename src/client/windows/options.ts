@@ -7,40 +7,48 @@ import { exactJson } from '../state/json.ts'
 import { checkedTime } from '../time/writer-time.ts'
 import { PERIOD_MS } from './calendar.ts'
 import { periodOf } from './period.ts'
-import type { WindowsOptions } from './types.ts'
-import { valueShapeOf } from './value-shape.ts'
+import type { AnyWindowsOptions, WindowsOptions } from './types.ts'
 import { type Shape, startOfWindow } from './watermark.ts'
 
 /** Ten years keep the ends of all windows within the range of a stored key. */
 const SIZE_MS_MAX = 3660 * 24 * 3600 * 1000
 
-export type Settings<T, A> = WindowsOptions<T, A> &
-  Shape & { readonly periodMs: Period | undefined; readonly valueShape: string }
+export type Settings<T, A> = Omit<WindowsOptions<T, A>, 'sizeMs' | 'per' | 'timeZone'> &
+  Shape & { readonly periodMs: Period | undefined }
 
-export function settingsOf<T, A>(options: WindowsOptions<T, A>): Settings<T, A> {
+export function settingsOf<T, A>(options: AnyWindowsOptions<T, A>): Settings<T, A> {
   const shape = shapeOf(options)
   checkWindows(options, shape)
-  return {
-    ...options,
-    ...shape,
-    periodMs: periodOf(options, shape),
-    valueShape: valueShapeOf(options.initial),
-  }
+  return { ...options, ...shape, periodMs: periodOf(options, shape) }
 }
 
-function shapeOf<T, A>({ sizeMs, graceMs, per, timeZone }: WindowsOptions<T, A>): Shape {
-  if (per === undefined && timeZone === undefined) return { sizeMs: sizeMs!, graceMs }
-  if (per === undefined || !Object.hasOwn(PERIOD_MS, per) || sizeMs !== undefined)
-    throw invalidArgument("Pass either sizeMs, or `per: 'day'`, 'week' or 'month' with a timeZone")
+function shapeOf<T, A>({ sizeMs, graceMs, per, timeZone }: AnyWindowsOptions<T, A>): Shape {
+  if (per === undefined) {
+    if (timeZone === undefined) return { sizeMs, graceMs }
+    throw invalidArgument(
+      "timeZone needs `per: 'day'`, 'week' or 'month' in place of sizeMs, whose windows are aligned in UTC",
+    )
+  }
+  if (sizeMs !== undefined) throw invalidArgument('Pass either sizeMs or `per`, not both')
+  if (!Object.hasOwn(PERIOD_MS, per))
+    throw invalidArgument(
+      `\`per\` must be 'day', 'week' or 'month', not '${per}'. For other lengths, pass sizeMs`,
+    )
+  return { sizeMs: PERIOD_MS[per], graceMs, calendar: { per, timeZone: timeZoneIdOf(timeZone) } }
+}
+
+/** Its usual spelling, so that workers agree on it. */
+function timeZoneIdOf(timeZone: string | undefined): string {
+  const advice = "Pass a name such as 'Europe/Berlin' or 'UTC'"
+  if (timeZone === undefined) throw invalidArgument(`\`per\` needs a timeZone. ${advice}`)
   try {
-    const { timeZoneId } = new Temporal.ZonedDateTime(0n, timeZone!)
-    return { sizeMs: PERIOD_MS[per], graceMs, calendar: { per, timeZone: timeZoneId } }
+    return new Temporal.ZonedDateTime(0n, timeZone).timeZoneId
   } catch (error) {
-    throw invalidArgument(`timeZone must be a name such as 'Europe/Berlin', not ${timeZone}`, error)
+    throw invalidArgument(`Unknown timeZone '${timeZone}'. ${advice}`, error)
   }
 }
 
-function checkWindows<T, A>(options: WindowsOptions<T, A>, shape: Shape): void {
+function checkWindows<T, A>(options: AnyWindowsOptions<T, A>, shape: Shape): void {
   const own = { sizeMs: true, graceMs: true, key: true, initial: true, add: true, tombstones: true } as const
   checkOptions('windows()', options, {
     ...own,

@@ -7,8 +7,8 @@ import { murmur3OfText } from '../../protocol/murmur3.ts'
 import { firstKey, NEVER } from '../../protocol/windows.ts'
 import { MillraceError } from '../errors.ts'
 import type { TableChange, TableEntry } from '../wire/segment-calls.ts'
-import type { WindowsParts } from './adding.ts'
 import type { Times } from './entries.ts'
+import type { WindowsParts } from './parts.ts'
 import { FUTURE_MS, startOfWindow } from './watermark.ts'
 
 const SHAPE_LENGTH_MAX = 200
@@ -20,7 +20,7 @@ interface StoredShape {
 }
 
 /** Such as `{ "count": number, "sum": number }`. A long one ends in a hash. */
-export function valueShapeOf(initial: unknown): string {
+function valueShapeOf(initial: unknown): string {
   const text = typeTextOf(initial)
   if (text.length <= SHAPE_LENGTH_MAX) return text
   return `${text.slice(0, SHAPE_LENGTH_MAX)}… (${(murmur3OfText(text, 0).firstLow >>> 0).toString(16)})`
@@ -42,7 +42,7 @@ export async function requireValueShape<T, A>(parts: WindowsParts<T, A>): Promis
   for (;;) {
     const [entry] = await entries.read(keys)
     const stored = entry && entries.parse<StoredShape>(entry)
-    if (stored === undefined || stored.shape === options.valueShape) return entry
+    if (stored === undefined || stored.shape === valueShapeOf(options.initial)) return entry
     const times = await entries.times()
     if (times.firstEnd === Infinity) return entry
     // Another worker of this version may have opened the window meanwhile.
@@ -61,11 +61,12 @@ export async function claimValueShape<T, A>(
   const putsOf = (value: StoredShape): TableChange['puts'] => [
     { ...target, value: Buffer.from(JSON.stringify(value)) },
   ]
-  const { shape = options.valueShape, isReleased = false } = entry ? entries.parse<StoredShape>(entry) : {}
-  const isOwn = shape === options.valueShape
+  const own = valueShapeOf(options.initial)
+  const { shape = own, isReleased = false } = entry ? entries.parse<StoredShape>(entry) : {}
+  const isOwn = shape === own
   if (isOwn && entry !== undefined && !isReleased) return { puts: [], checks: [target] }
   if (!isOwn) await requireValueShape(parts)
-  if (isOwn || isReleased) return { puts: putsOf({ shape: options.valueShape }), checks: [] }
+  if (isOwn || isReleased) return { puts: putsOf({ shape: own }), checks: [] }
   // A step of the other version may open a window right after the look. So the release comes first, and then another look.
   await committer.change({ puts: putsOf({ shape, isReleased: true }), removals: [], checks: [] })
   return claimValueShape(parts, (await entries.read([target.key]))[0])
@@ -74,7 +75,7 @@ export async function claimValueShape<T, A>(
 function otherShapeError<T, A>(parts: WindowsParts<T, A>, shape: string, times: Times): MillraceError {
   const { group, windows: options } = parts
   const problem = [
-    `Cannot continue the open windows of group ${group}: they began with an \`initial\` of the shape ${shape}, but this worker's is ${options.valueShape}`,
+    `Cannot continue the open windows of group ${group}: they began with an \`initial\` of the shape ${shape}, but this worker's is ${valueShapeOf(options.initial)}`,
     'Nothing is lost, and workers with the former can continue',
     'To rebuild the windows with the latter, stop all workers of the group. If any has run since this error, start this one again for current steps',
     ...rebuildSteps(parts, times),
@@ -85,17 +86,22 @@ function otherShapeError<T, A>(parts: WindowsParts<T, A>, shape: string, times: 
 function rebuildSteps<T, A>({ windows: options }: WindowsParts<T, A>, times: Times): readonly string[] {
   const { watermark, firstEnd } = times
   const codeOf = (ms: number): string => `new Date('${dateOf(ms).toISOString()}')`
+  const resetFor = (ms: number): string =>
+    `Then call group.reset(${codeOf(ms - FUTURE_MS)}), and start the workers with resumeAt: ${codeOf(ms)}`
   // Unprocessed events can open windows before the first open one, down to the watermark.
-  const openMs =
-    watermark.ms === NEVER ? -Infinity : startOfWindow(Math.min(watermark.ms, firstEnd - 1), options)
-  const resumeMs = Math.max(openMs, options.resumeAt?.getTime() ?? -Infinity)
-  const steps = [
-    resumeMs === -Infinity || options.periodMs !== undefined
-      ? "Then call group.reset('head'), and start the workers"
-      : `Then call group.reset(${codeOf(resumeMs - FUTURE_MS)}), and start the workers with resumeAt: ${codeOf(resumeMs)}`,
-  ]
+  const openMs = startOfWindow(Math.min(watermark.ms, firstEnd - 1), options)
+  const steps: string[] = []
+  if (options.resumeAt !== undefined && openMs <= +options.resumeAt) steps.push(resetFor(+options.resumeAt))
+  else if (watermark.ms === NEVER || options.periodMs !== undefined)
+    steps.push("Then call group.reset('head'), and start the workers")
+  // For the window at `resumeAt`, events that arrived after its grace are late. So that must be a closed one.
+  else
+    steps.push(
+      resetFor(startOfWindow(openMs - 1, options)),
+      `Let onClose ignore the windows that start before ${codeOf(openMs)}`,
+    )
   if (firstEnd <= watermark.ms)
-    steps.push(`Windows were being closed, so let onClose skip the results that its output has already`)
+    steps.push('Windows were being closed, so let onClose skip any result that its output has already')
   steps.push(
     options.onLate === undefined
       ? 'onUncounted can get events again'

@@ -7,16 +7,13 @@ import { leastOf } from '../../base/collections/extremes.ts'
 import type { Arrival } from '../../protocol/segment/segment-copy.ts'
 import type { Calendar } from '../../protocol/steps.ts'
 import { NEVER } from '../../protocol/windows.ts'
-import { spanOf } from './calendar.ts'
+import { CALENDAR_MS_MAX, spanOf } from './calendar.ts'
 import type { Uncounted } from './types.ts'
 
 /** A time counts only this long after its arrival. Meanwhile other writers catch up, and so do the events that a scale has made them resend. */
 const SETTLE_MS = 5000
 /** A time that is further ahead of its arrival comes from a wrong clock. */
 export const FUTURE_MS = 300_000
-
-/** Beyond this, a time is near the end of Temporal's range, or stands for never. */
-const CALENDAR_MS_MAX = 8e15
 
 export interface Shape {
   /** With a calendar, the usual length. */

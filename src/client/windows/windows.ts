@@ -13,7 +13,7 @@ import { Entries } from './entries.ts'
 import { type Settings, settingsOf } from './options.ts'
 import { type WindowsCall, withPeriod } from './period.ts'
 import { passGaps, prepareRun } from './start.ts'
-import type { WindowsOptions } from './types.ts'
+import type { AnyWindowsOptions } from './types.ts'
 import { requireValueShape } from './value-shape.ts'
 
 const ROUND_MS = 1000
@@ -23,7 +23,7 @@ const WHILE_AHEAD: Pauses = { delayMsMin: 10, delayMsMax: ROUND_MS, growth: 1.5 
 /** A smaller fetch means that the worker is near the tail, where no segment gets ahead. */
 const ALIGN_BYTES = 32 * 1024
 
-export function windowsOfGroup<T, A>(parts: WindowsCall<T>, given: WindowsOptions<T, A>): Promise<void> {
+export function windowsOfGroup<T, A>(parts: WindowsCall<T>, given: AnyWindowsOptions<T, A>): Promise<void> {
   const options = settingsOf(given)
   const { context, name } = parts.identity
   const table = options.table ?? new TableHandle(context, { ...parseScopedName(name), name: 'windows' }, {})

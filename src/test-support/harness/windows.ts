@@ -2,7 +2,7 @@
 import { contextOf, type Store } from '../../client/store.ts'
 import type { Stream } from '../../client/stream.ts'
 import type { Group } from '../../client/group-handle.ts'
-import type { WindowsOptions } from '../../client/windows/types.ts'
+import type { AnyWindowsOptions } from '../../client/windows/types.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { valuesOf } from './values.ts'
 
@@ -27,7 +27,8 @@ export const READINGS = {
   time: ({ at }: Reading): Date => new Date(at ?? Number.NaN),
 }
 
-export type Overrides = Partial<WindowsOptions<Reading, number>>
+type Options = AnyWindowsOptions<Reading, number>
+export type Overrides = { readonly [Name in keyof Options]?: Options[Name] }
 
 /** Counts readings by device and minute, with 10 s of grace, into `iot/totals` and `iot/uncounted`. */
 export function countReadings(
@@ -37,7 +38,7 @@ export function countReadings(
 ): Promise<void> {
   const totals = store.stream<Total>('iot/totals')
   const uncounted = store.stream<string>('iot/uncounted')
-  return (group ?? store.stream<Reading>('iot/readings', READINGS).group('count')).windows({
+  const options: Overrides = {
     sizeMs: MINUTE,
     graceMs: 10_000,
     initial: 0,
@@ -46,7 +47,8 @@ export function countReadings(
       step.write(totals, { device: key, start: +start, count: value }),
     onUncounted: ({ value }, step, reason) => step.write(uncounted, `${value.device} ${reason}`),
     ...overrides,
-  })
+  }
+  return (group ?? store.stream<Reading>('iot/readings', READINGS).group('count')).windows(options as Options)
 }
 
 /** Leaves the group `iot/count` with the watermark 2020-03-01T12:01:00Z. A seal needs no wait, so this suits real time. */

@@ -1,0 +1,70 @@
+/** Reads what a step needs to add its events: their windows, and the times of their segments. */
+import { firstKey, NEVER, segmentKey } from '../../protocol/windows.ts'
+import { type TableChange, unlessMissing } from '../wire/segment-calls.ts'
+import type { Watermark } from './entries.ts'
+import { isDelayedIn } from './holds.ts'
+import type { WindowsParts } from './parts.ts'
+import type { OpenWindow, Place } from './placing.ts'
+import { claimValueShape } from './value-shape.ts'
+import { endOfWindow, SegmentClock, type SegmentTime } from './watermark.ts'
+
+export interface Loaded<A> {
+  /** They have got their entries. */
+  readonly windows: readonly OpenWindow<A>[]
+  readonly watermark: Watermark
+  /** An earlier run may have counted the events of the windows up to this end. */
+  readonly earlierEnd: number
+  /** See `claimValueShape`. */
+  readonly claim: Pick<TableChange, 'puts' | 'checks'>
+  /** The clocks of the segments, as they were before the step. */
+  newClocks(): ReadonlyMap<string, SegmentClock>
+}
+
+/** Rejects with `invalid` if the values exceed one reply. */
+export async function load<T, A>(
+  parts: WindowsParts<T, A>,
+  places: readonly Place<T, A>[],
+): Promise<Loaded<A>> {
+  const { context, entries, run, isFed, signal, windows: options } = parts
+  const spans = new Map<string, { from: number; to: number }>()
+  const distinct = new Set<OpenWindow<A>>()
+  for (const { input, window } of places) {
+    const span = spans.get(input.segment)
+    if (span === undefined) spans.set(input.segment, { from: input.endOffset - 1, to: input.endOffset })
+    else span.to = input.endOffset
+    if (window !== undefined) distinct.add(window)
+  }
+  const segments = [...spans.keys()]
+  const windows = [...distinct]
+  const keys = [...segments.map((segment) => segmentKey(run, segment)), ...windows.map(({ key }) => key)]
+  const [hasFeeder, delays, [entry, shapeEntry, ...found], ...arrivals] = await Promise.all([
+    isFed(),
+    Promise.all(segments.map((one) => isDelayedIn(context.segments, one, spans.get(one)!, { signal }))),
+    entries.read([firstKey(run, 'watermark'), firstKey(run, 'shape'), ...keys]),
+    ...segments.map((one) => unlessMissing(context.segments.arrivals(one, spans.get(one)!, { signal }))),
+  ])
+  const claim = await claimValueShape(parts, shapeEntry)
+  for (const [nth, window] of windows.entries()) window.entry = found[segments.length + nth]
+  const watermark = entries.watermarkIn(entry)
+  const nowMs = context.host.clock.now()
+  const { sizeMs, graceMs, calendar, resumeAt } = options
+  const closedEnd = endOfWindow(resumeAt?.getTime() ?? -Infinity, options)
+  const clockOf = (nth: number): SegmentClock => {
+    const stored: Partial<SegmentTime> = found[nth] === undefined ? {} : entries.parse(found[nth])
+    const time = { watermark: Math.max(stored.watermark ?? NEVER, watermark.ms), marks: stored.marks ?? [] }
+    const isUnordered = hasFeeder || delays[nth]! || options.periodMs !== undefined
+    return new SegmentClock(
+      time,
+      arrivals[nth] ?? [],
+      { sizeMs, graceMs, calendar, closedEnd, isUnordered },
+      nowMs,
+    )
+  }
+  return {
+    windows,
+    watermark,
+    earlierEnd: Math.max(closedEnd, watermark.partial?.untilMs ?? NEVER),
+    claim,
+    newClocks: () => new Map(segments.map((segment, nth) => [segment, clockOf(nth)])),
+  }
+}
