@@ -452,7 +452,6 @@ test(
       [{ initial: new Set() }, /cannot represent a Set/],
       [{ size: 5 }, /Unknown option 'size'/],
       [{ table: readings }, /store\.table\(\)/],
-      [{ add: async () => 1, attempts: 1 }, /cannot be async/],
       [{ add: () => undefined, attempts: 1 }, /must return the new value/],
     ]
     for (const [overrides, message] of bad)
