@@ -460,7 +460,7 @@ test(
     await count({ graceMs: 0 })
     await rejects(count({ sizeMs: 1000 }), {
       code: 'conflict',
-      message: /60000, not 1000\. Use another group/,
+      message: /60000 ms, not 1000 ms\. Use another group/,
     })
     const process = (): Promise<void> => group.process(() => undefined, { until })
     await rejects(process(), { code: 'group-mismatch', message: /used by windows\(\)/ })
