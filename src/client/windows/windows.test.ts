@@ -1,5 +1,6 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { mock, test } from 'node:test'
+import { runOfKey } from '../../protocol/steps.ts'
 import { isKeyOf } from '../../protocol/windows.ts'
 import { interruptStep } from '../../test-support/harness/steps.ts'
 import { range, valuesOf } from '../../test-support/harness/values.ts'
@@ -557,15 +558,20 @@ test(
 test(
   'windows: a closer that a reset overtakes leaves no entry behind',
   withApp(async ({ store, group, goTo, write, count }) => {
+    const runs = async (): Promise<string[]> => {
+      const { entries } = await contextOf(store).segments.listTable(TABLE, { count: 100 })
+      return entries.filter(({ key }) => isKeyOf('watermark', key)).map(({ key }) => runOfKey(key))
+    }
     await write('a', 0)
-    await goTo(80)
-    // The first change adds the event, and the second one stores the first watermark.
-    interruptStep(store, 'after', async () => interruptStep(store, 'before', () => group.reset('tail')))
     await count()
-    const { entries } = await contextOf(store).segments.listTable(TABLE, { count: 100 })
+    const [first] = await runs()
+    await goTo(80)
+    // The next change raises the watermark.
+    interruptStep(store, 'before', () => group.reset('tail'))
+    await count()
     deepStrictEqual(
-      entries.filter(({ key }) => isKeyOf('watermark', key)),
-      [],
+      (await runs()).map((run) => run === first),
+      [false],
     )
   }),
 )
