@@ -25,14 +25,13 @@ export const departures = store.stream<Flight>('flights/departures', {
   // A target this low makes the stream split each morning.
   create: { scaling: { eventsPerSecond: 40 } },
 })
+// The later streams need no `time`: a step's output has the time of its input, or the start of its window.
 export const enriched = store.stream<Flight & { readonly state: string }>('flights/enriched', {
   key: (flight) => flight.state,
-  time: (flight) => new Date(flight.date),
   create: { scaling: { segments: 4 } },
 })
 export const totals = store.stream<Total>(`flights/${group}`, {
   key: (total) => total.airport,
-  time: (total) => new Date(total.hour),
   create: { scaling: { segments: 2 } },
 })
 export const days = store.stream<Day>(`flights/${group}-days`, { key: (day) => day.state, create: {} })

@@ -104,18 +104,23 @@ async function untilWorking({ store }: Scene, input: string, group: string): Pro
 }
 
 /** Waits until stage 3 has closed a day that ends after this time. So all stages have worked since the flights of that time. */
-async function untilDayOf({ store }: Scene, stages: readonly Stage[], date: string): Promise<void> {
-  const group = store.stream('flights/hourly').group('hourly-by-day')
+async function untilDayOf(
+  { store }: Scene,
+  group: string,
+  stages: readonly Stage[],
+  date: string,
+): Promise<void> {
   const hasClosed = async (): Promise<boolean> => {
     for (const stage of stages) stage.checkAlive()
-    const days = await valuesOf<{ start: string }>(store, 'flights/hourly-days')
+    const days = await valuesOf<{ start: string }>(store, `flights/${group}-days`)
     return days.some((day) => Date.parse(day.start) + DAY_MS > Date.parse(date))
   }
   await until(`the day of ${date} has closed`, hasClosed, PATIENCE).catch(async (error: unknown) => {
-    note(`stage 3 ${(await group.lag()).watermarkStatus}`)
+    const { watermarkStatus } = await store.stream(`flights/${group}`).group(`${group}-by-day`).lag()
+    note(`stage 3 ${watermarkStatus}`)
     throw error
   })
-  note(`the day of ${date} has closed`)
+  note(`${group}: the day of ${date} has closed`)
 }
 
 async function killNode({ cluster }: Scene): Promise<void> {
@@ -155,7 +160,7 @@ async function throughFaults(scene: Scene): Promise<void> {
     newest = some.at(-1)!.date
   }
   async function disturb(): Promise<void> {
-    await untilDayOf(scene, stages, newest)
+    await untilDayOf(scene, 'hourly', stages, newest)
     for (const stage of stages) await stage.replace(0)
     await sleep(BETWEEN_FAULTS_MS)
     await killNode(scene)
@@ -163,7 +168,7 @@ async function throughFaults(scene: Scene): Promise<void> {
     await stopDatabase(scene)
     await sleep(BETWEEN_FAULTS_MS)
     for (const stage of stages) await stage.replace(1)
-    await untilDayOf(scene, stages, newest)
+    await untilDayOf(scene, 'hourly', stages, newest)
   }
   const stop = new AbortController()
   note('writing')
@@ -173,11 +178,23 @@ async function throughFaults(scene: Scene): Promise<void> {
   ])
   ok(count < flights.length, 'The writer must outlast the faults')
 
-  for (const [nth, input] of ['departures', 'enriched', 'hourly'].entries()) {
-    await store.stream(`flights/${input}`).seal()
-    await stages[nth]!.finish()
+  // New groups read what the faults have left out of order. They must close its days before a seal tells them to.
+  await using hourlyAgain = new Stage('delays.ts', scene, { GROUP: 'again' })
+  await using dailyAgain = new Stage('daily.ts', scene, { GROUP: 'again' })
+  const dayBefore = new Date(Date.parse(newest) - 2 * DAY_MS).toISOString()
+  await untilDayOf(scene, 'again', [hourlyAgain, dailyAgain], dayBefore)
+
+  const readers = {
+    departures: [enrich],
+    enriched: [hourly, hourlyAgain],
+    hourly: [daily],
+    again: [dailyAgain],
   }
-  await checkAll(store, 'hourly', { first: rows.first, count })
+  for (const [input, own] of Object.entries(readers)) {
+    await store.stream(`flights/${input}`).seal()
+    for (const stage of own) await stage.finish()
+  }
+  for (const group of ['hourly', 'again']) await checkAll(store, group, { first: rows.first, count })
 }
 
 async function checkAll(store: Store, group: string, rows: Rows): Promise<void> {
