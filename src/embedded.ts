@@ -179,6 +179,7 @@ class SharedDirectory {
     const server = await startServer({
       ...this.#options,
       mustExist: this.#hasJoined,
+      takesOver: this.#hasJoined,
       handOver: join === true && listen === undefined ? () => this.#leave() : undefined,
       onEvent: (event) => {
         if (event.kind === 'container-quarantined' || event.kind === 'repaired')

@@ -19,6 +19,7 @@ import type {
   TenantDemand,
   TenantRules,
 } from '../protocol/admin/tenants.ts'
+import { OUTAGE_MS_MIN, type OutageCause } from '../protocol/segment/holds.ts'
 import type { Backlog } from './flow.ts'
 import { MClock, Rate, RESERVED_PER_GUARANTEED, type Write, WriteQueue } from './mclock.ts'
 
@@ -30,6 +31,11 @@ const PACED_MS = 10_000
 const IDLE_MS = 10 * 60_000
 /** The groups of a scope write their state at this rate without waiting, so that its writers cannot stall its readers. */
 const GROUPS_BYTES_PER_SECOND = 256 * 1024
+/** A rate limit throttles without a break if its writers are free for less than this. A throttled client may pause that long. */
+const THROTTLE_BREAK_MS = 1000
+
+/** Learns that the writers of a scope have been refused or throttled for `lastedMs`, which goes on while `lasts` returns true. */
+export type OnOutage = (cause: OutageCause, scope: string, lasts: () => boolean, lastedMs?: number) => void
 
 export type Direction = 'write' | 'read'
 
@@ -82,6 +88,8 @@ class Tenant implements TenantStats {
   bytes = { write: 0, read: 0 }
   guaranteeMissedMs = 0
   missedUntilMs = 0
+  /** The last time in which its writers were throttled without a break. It may end in the future. */
+  throttled = { fromMs: 0, untilMs: -Infinity }
   usedMs = 0
 
   constructor(scope: string) {
@@ -124,10 +132,9 @@ class Tenant implements TenantStats {
 export class Tenants {
   /** `--capacity`, in bytes per second. */
   readonly capacity: number | undefined
+  onOutage: OnOutage = () => undefined
   readonly #clock: Clock
   readonly #mclock: MClock
-  /** By scope: when its rules last refused events, by the monotonic clock. */
-  readonly #refusedAtMs = new Map<string, number>()
   readonly #isPaced: boolean
   readonly #tenants = new Map<string, Tenant>()
   #rules: TenantRules = new Map()
@@ -159,9 +166,11 @@ export class Tenants {
 
   /** Replaces all rules. Debts carry over. */
   setRules(rules: TenantRules): void {
-    for (const [scope, { refusals }] of this.#rules)
-      if (refusals?.data !== undefined) this.#refusedAtMs.set(scope, this.#clock.monotonicMs())
     this.#rules = rules
+    for (const scope of rules.keys()) {
+      const isRefused = (): boolean => this.#rules.get(scope)?.refusals?.data !== undefined
+      if (isRefused()) this.onOutage('quota', scope, isRefused)
+    }
     for (const tenant of this.#tenants.values()) tenant.setRules(rules.get(tenant.scope))
     this.#mclock.dispatchSoon()
   }
@@ -191,12 +200,6 @@ export class Tenants {
     const user = this.#rules.size === 0 ? undefined : userPartsOf(name)
     const rules = user && this.#rules.get(user.scope)
     return kind === 'data' && rules?.exempt?.includes(user!.stream) ? undefined : rules?.refusals?.[kind]
-  }
-
-  /** How long ago a quota last refused the events of this segment. Infinite if none has. */
-  refusedAgoMs(segment: string): number {
-    if (this.refusalOf(segment) !== undefined) return 0
-    return this.#clock.monotonicMs() - (this.#refusedAtMs.get(segment.split('/', 1)[0]!) ?? -Infinity)
   }
 
   limitsReads(scope: string): boolean {
@@ -256,6 +259,7 @@ export class Tenants {
         turn.isWaiting = false
         backlog.waitingBytes -= bytes
         tenant.delayedMs.write += clock.monotonicMs() - sinceMs
+        this.#noteThrottling(tenant, clock.monotonicMs() - sinceMs)
         resume()
       },
     }
@@ -273,6 +277,7 @@ export class Tenants {
     if (!isDelivery) tenant.bytes.write += bytes
     const turn = { isWaiting: !this.#mclock.enter(write), backlog, end }
     if (turn.isWaiting) backlog.waitingBytes += bytes
+    this.#noteThrottling(tenant)
     return turn
   }
 
@@ -310,6 +315,7 @@ export class Tenants {
     tenant.bytes.write += bytes
     const delayMs = Math.min(limit.delayMs(nowMs), delayMsMax)
     tenant.delayedMs.write += delayMs
+    this.#noteThrottling(tenant)
     return delayMs
   }
 
@@ -341,6 +347,19 @@ export class Tenants {
 
   stats(): TenantStats[] {
     return [...this.#tenants.values()]
+  }
+
+  /** Call after a write was charged or queued. `waitedMs` is how long it has waited for its turn, which a lack of capacity also delays. */
+  #noteThrottling(tenant: Tenant, waitedMs = 0): void {
+    const delayMs = this.delayMs(tenant.scope, 'write')
+    if (delayMs === 0 && waitedMs <= OUTAGE_MS_MIN) return
+    const nowMs = this.#clock.monotonicMs()
+    const { throttled } = tenant
+    if (nowMs - waitedMs >= throttled.untilMs + THROTTLE_BREAK_MS) throttled.fromMs = nowMs - waitedMs
+    throttled.untilMs = nowMs + delayMs
+    if (throttled.untilMs - throttled.fromMs <= OUTAGE_MS_MIN) return
+    const lasts = (): boolean => this.delayMs(tenant.scope, 'write') > 0
+    this.onOutage('rate-limit', tenant.scope, lasts, nowMs - throttled.fromMs)
   }
 
   #scheduled(segment: string): StreamName | undefined {

@@ -203,12 +203,15 @@ function arrivalCalls(call: Call): Pick<SegmentCalls, 'arrivals'> {
       hasIndex ??= (await ask(segment, { about: 'clock', value: 0 }, { signal })) !== undefined
       if (!hasIndex) return []
       const request = { kind: 'read-arrivals', segment, delegationToken, from, to } as const
-      const { offsets, events, fromMs, untilMs } = await call(segment, request, ['arrivals-read'], { signal })
+      const reply = await call(segment, request, ['arrivals-read'], { signal })
+      const { offsets, events, fromMs, untilMs } = reply
+      const delayed = new Set(reply.delayed)
       return offsets.map((offset, nth) => ({
         offset: Number(offset),
         events: Number(events[nth]),
         fromMs: Number(fromMs[nth]),
         untilMs: Number(untilMs[nth]),
+        ...(delayed.has(offset) && { isDelayed: true as const }),
       }))
     },
   }

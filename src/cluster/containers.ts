@@ -194,6 +194,8 @@ export class Containers {
         this.#parts.onUnloaded()
       }
       container.open(log)
+      // No writer has waited for the containers of a new cluster.
+      if (container.operationCount > 0 || rosters.current.ended.length > 0) store.outages.note('restart')
       this.#loaded.set(id, { container, term, memory, isInLog: container.failure === undefined })
       // The previous owner may not have spread the mark.
       if (container.markedMs !== undefined) container.localDeletions++

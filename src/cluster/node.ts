@@ -712,6 +712,13 @@ export class ClusterNode {
       one.members.filter(({ id }) => !other.members.some((member) => member.id === id))
     for (const { name } of onlyIn(before, roster)) onEvent({ kind: 'left', node: name })
     for (const { name } of onlyIn(roster, before)) onEvent({ kind: 'joined', node: name })
+    // The writers of any segment may have waited for the controller, for an inbox, or for another of their segments.
+    const hasFailed = onlyIn(before, roster).some(({ id }) =>
+      before.owners.some(({ member }) => member === id),
+    )
+    const hasControllerMoved =
+      roster.owners[CONTROLLER_CONTAINER]!.term !== before.owners[CONTROLLER_CONTAINER]!.term
+    if (hasFailed || hasControllerMoved) this.store.outages.note('restart')
     if (roster.format > before.format) onEvent({ kind: 'format', format: roster.format })
     // The survivors need memory for the containers of a node that fails.
     const count = roster.members.length

@@ -254,7 +254,10 @@ export async function openNode(options: NodeOptions): Promise<OpenedNode> {
     format: () => rosters.current.format,
     writeLimit: options.writeLimit,
     blockBuffer: () => shared.cache.spareBuffer(),
-    onProgress: () => opened.store?.onDiskSpace(),
+    onProgress: () => {
+      opened.store?.onDiskSpace()
+      opened.store?.watchFullDisk()
+    },
     onSkipped: ({ path, code }) =>
       onEvent({ kind: 'skipped', object: path!, problem: code === 'not-found' ? 'missing' : 'corrupt' }),
     fileCostMax: cluster.fileCostMax,

@@ -27,6 +27,7 @@ import { SegmentLoads } from './load/segment-loads.ts'
 import { LogError } from './log/durable-log.ts'
 import { type FileLogOptions, openFileLog } from './log/file-log.ts'
 import { readWholeFile } from './log/files/files.ts'
+import { Outages } from './outages/outages.ts'
 import { SegmentStore, type SegmentStoreParts } from './segment-store.ts'
 import { StateMemory } from './state/state-memory.ts'
 import { type ClockEvent, StoreTime } from './store-time.ts'
@@ -208,11 +209,15 @@ export function sharedByContainers(
     isNode = false,
     store,
   }: { hasArchive: boolean; isNode?: boolean; store: () => SegmentStore | undefined },
-): Pick<SegmentStoreParts, 'cache' | 'inFlight' | 'marking' | 'stateMemory' | 'loads' | 'time'> & {
+): Pick<
+  SegmentStoreParts,
+  'cache' | 'inFlight' | 'marking' | 'stateMemory' | 'loads' | 'time' | 'outages'
+> & {
   newContainer(id: number, stateMemory?: StateMemory): Container
 } {
   const { host } = options
   const cacheBytesMax = options.cacheBytesMax ?? budgetOf().cache
+  const time = new StoreTime(host, options.onClock, { isNode })
   const shared = {
     // History and the tail each get half of the cache, so that neither can push the other out.
     cache: new BlockCache({ bytesMax: hasArchive ? Math.ceil(cacheBytesMax / 2) : cacheBytesMax }),
@@ -220,7 +225,8 @@ export function sharedByContainers(
     marking: { era: NO_ERA },
     stateMemory: new StateMemory(options.stateBytesMax),
     loads: new SegmentLoads(host.clock),
-    time: new StoreTime(host, options.onClock, { isNode }),
+    time,
+    outages: new Outages(host.clock, time),
   }
   const background = inBackground(host.clock)
   const newContainer = (id: number, stateMemory = shared.stateMemory): Container =>

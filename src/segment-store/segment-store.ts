@@ -20,7 +20,8 @@ import type { Container } from './container/container.ts'
 import { Erasure, type PurgeOptions } from './erasure.ts'
 import type { SegmentLoads } from './load/segment-loads.ts'
 import { bytesByScope } from './load/stored-bytes.ts'
-import type { StateMemory } from './state/state-memory.ts'
+import { ALL_SCOPES, type Outages } from './outages/outages.ts'
+import { scopeOf, type StateMemory } from './state/state-memory.ts'
 import type { StoreTime } from './store-time.ts'
 import { replaceFile } from './log/files/files.ts'
 import { BACKED_UP_NAME, heldIdentity, publicIdOf, type StoreIdentity } from './identity.ts'
@@ -63,6 +64,7 @@ export interface SegmentStoreStats {
 export interface SegmentStoreParts {
   readonly host: Host
   readonly time: StoreTime
+  readonly outages: Outages
   readonly directory: string
   readonly identity: StoreIdentity
   readonly format: FormatGate
@@ -89,6 +91,7 @@ export class SegmentStore {
   readonly erasure: Erasure
   readonly host: Host
   readonly time: StoreTime
+  readonly outages: Outages
   readonly directory: string
   readonly containers: readonly Container[]
   readonly loads: SegmentLoads
@@ -109,10 +112,6 @@ export class SegmentStore {
   onNewEra: () => void = () => undefined
   /** Set by the server before the first request. */
   topics: TopicHooks | undefined
-  /** Whether writers outlive this process, so that they have to wait while it is away. */
-  hasRemoteWriters = false
-  /** When the disk was last seen full, in store time. */
-  fullAtMs: number = -Infinity
   /** In a cluster: the containers that are on their way to or from this node. Requests for them wait. */
   readonly moving: Set<number> = new Set()
   readonly #parts: SegmentStoreParts
@@ -120,6 +119,8 @@ export class SegmentStore {
   readonly #containerOf = new Map<string, Container>()
   #era: Era
   #closed = false
+  /** The largest append that the disk has refused, until it would fit. */
+  #refusedBytes = 0
   /** The last change of the backup history. */
   #recording: Promise<void> = Promise.resolve()
   #onFull: () => void = () => undefined
@@ -135,6 +136,7 @@ export class SegmentStore {
     this.archive = parts.archive
     this.host = parts.host
     this.time = parts.time
+    this.outages = parts.outages
     this.directory = parts.directory
     this.containers = parts.containers
     this.loads = parts.loads
@@ -152,6 +154,7 @@ export class SegmentStore {
     if (this.time.hasUnverifiedStep) this.#keepTime()
     this.#passTime()
     this.#watchClock()
+    this.watchFullDisk()
   }
 
   get cache(): BlockCache {
@@ -368,6 +371,7 @@ export class SegmentStore {
     this.#closed = true
     this.#timeTimer?.cancel()
     this.#clockTimer?.cancel()
+    this.outages.close()
     const hasJumped = this.#keepJump()
     this.#freeFilesTimer?.cancel()
     this.#compaction.stop()
@@ -396,9 +400,27 @@ export class SegmentStore {
   /** Called periodically while the volume is full. */
   diskSpaceChanged(): void {
     this.onDiskSpace()
-    if (this.isDiskFull) this.fullAtMs = this.time.now()
+    this.watchFullDisk()
     if (this.isDiskFull) this.#onFull()
     if (this.isDiskFull && !this.#closed) this.freeFiles()
+  }
+
+  /** Call when the disk may have become full, or has refused an append of `bytes`. A large one is refused before the disk is full. */
+  watchFullDisk(bytes = 0): void {
+    if (bytes === 0 && !this.isDiskFull) return
+    this.#refusedBytes = Math.max(this.#refusedBytes, bytes)
+    this.outages.watch('disk-full', ALL_SCOPES, () => {
+      const isFull =
+        this.isDiskFull || (this.#refusedBytes > 0 && this.diskSpace(this.#refusedBytes) !== 'open')
+      if (!isFull) this.#refusedBytes = 0
+      return isFull
+    })
+  }
+
+  /** Call when a writer of this segment is refused for lack of memory. Until then, a shortage has delayed nothing. */
+  watchFullMemory(segment: string): void {
+    const scope = scopeOf(segment)
+    this.outages.watch('memory-full', scope, () => this.stateMemory.shortage(scope) !== undefined)
   }
 
   /** Frees log files, by checkpointing those kept only for replay and compacting those with few live bytes. */
@@ -455,6 +477,7 @@ export class SegmentStore {
         container.submit({ kind: 'delete', name, type: 'stream', mustBeEmpty: false })
         if ((index + 1) % DELETES_PER_BATCH === 0) await durable(container)
       }
+      container.outages.forget(scope)
       await durable(container)
       if (container.failure?.code !== 'moved') done.push(container.id)
       if (container.segmentCount > DELETES_PER_BATCH) await nextLoopIteration(this.host.clock)

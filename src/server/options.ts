@@ -35,6 +35,8 @@ export interface ServerOptions extends ControllerSettings {
   readonly holder?: string | undefined
   /** Refuse a directory without a store, instead of creating one there. */
   readonly mustExist?: boolean | undefined
+  /** Whether it continues for another process that shared the directory. Others may be waiting for it. @internal */
+  readonly takesOver?: boolean | undefined
   /** Ports for clients outside the process. Default: none. */
   readonly listen?: {
     /** The gRPC port. Port 0 picks a free one. */

@@ -24,6 +24,7 @@ import {
   TruncatedError,
 } from '../partition/entries.ts'
 import type { BatchMemory, Reads, Reserve } from '../partition/memory.ts'
+import { heldSince } from './arrival.ts'
 import { Bases, unlessTruncated } from './bases.ts'
 import { borderOfHome } from './border.ts'
 import { type DecodedBatch, Piece } from './piece.ts'
@@ -106,6 +107,12 @@ export class Decoder {
         unlessTruncated(error)
       }
     return undefined
+  }
+
+  /** See `TopicHooks`. Only for an offset that is durable. Undefined if its entries are compacted or deleted. */
+  async heldSince(home: Segment, offset: number): Promise<number | undefined> {
+    const log = await openStoredLog(this.#env, nameBeside(home, 'log')).catch(unlessTruncated)
+    return log && heldSince({ home, log, memory: this.#memory }, offset).catch(unlessTruncated)
   }
 
   async #load(read: ComputedRead): Promise<Piece> {

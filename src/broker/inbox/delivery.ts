@@ -9,6 +9,7 @@ import type { Delivery, Routes } from '../../protocol/kafka/topics.ts'
 import { byKey } from '../../protocol/key-range.ts'
 import { splitSegmentId } from '../../protocol/names.ts'
 import { attributeOf, isFenced } from '../../segment-store/state/segment.ts'
+import { scopeOf } from '../../segment-store/state/state-memory.ts'
 import { type BrokerEnv, isServed, outOfDate, untilDurable } from '../env.ts'
 import type { OrderLog } from '../partition/order-log.ts'
 import { divide, keylessIn, type Part } from './records.ts'
@@ -19,6 +20,12 @@ const POLL_MS = 5
 
 /** The stream was sealed before it had all events. */
 export class SealedError extends Error {}
+
+interface Sender {
+  readonly writerId: string
+  /** When the first batch became due, by the monotonic clock. */
+  readonly sinceMs: number
+}
 
 export class Router {
   readonly #log: OrderLog
@@ -40,7 +47,7 @@ export class Router {
    */
   async send(
     parts: readonly Part[],
-    { writerId, epoch }: { writerId: string; epoch: number },
+    { epoch, ...sender }: Sender & { readonly epoch: number },
   ): Promise<void> {
     const known = this.#routes
     let routes = known && known.since <= epoch && epoch <= known.epoch ? known : await this.#load(epoch)
@@ -51,13 +58,17 @@ export class Router {
       const byEpoch = Map.groupBy(open, ({ id }) => Math.max(epoch, splitSegmentId(id).epoch))
       for (const next of [...byEpoch.keys()].toSorted((a, b) => a - b))
         if (next > done && left.length > 0)
-          left = await this.#sendTo(byEpoch.get(next)!.toSorted(byKey), left, writerId)
+          left = await this.#sendTo(byEpoch.get(next)!.toSorted(byKey), left, sender)
       done = routes.epoch
     }
   }
 
   /** Resolves with the events that these segments have not taken. */
-  async #sendTo(segments: Routes['segments'], parts: readonly Part[], writerId: string): Promise<Part[]> {
+  async #sendTo(
+    segments: Routes['segments'],
+    parts: readonly Part[],
+    { writerId, sinceMs }: Sender,
+  ): Promise<Part[]> {
     const { env, source, signal } = this.#log
     const divided = parts.flatMap((part) => [...divide(part, segments)])
     const left: Part[] = []
@@ -67,10 +78,11 @@ export class Router {
         const { number, hashes, events } = part
         return { number, count: hashes.length, events, keyless: keylessIn(part, this.#log) }
       })
+      const waitedMs = env.host.clock.monotonicMs() - sinceMs
       const { last } =
         id === undefined
           ? { last: 0 }
-          : await env.deliver({ segment: source.nameOf(id), writerId, parts: sent }, signal)
+          : await env.deliver({ segment: source.nameOf(id), writerId, parts: sent, waitedMs }, signal)
       for (const [, part] of own) if (part.number > last) left.push(part)
     })
     return left.toSorted((a, b) => a.number - b.number)
@@ -88,7 +100,9 @@ export class Router {
 
 /** Serves `deliver` on the node that has the segment. The inbox has checked the quota, the rate and the schema. */
 export async function storeDelivery(env: BrokerEnv, delivery: Delivery): Promise<{ last: number }> {
-  const { tenants, tasks } = env
+  const { store, tenants, tasks } = env
+  // The producers wait for these records before they send more.
+  store.outages.noteWait(delivery.waitedMs ?? 0, scopeOf(delivery.segment))
   if (tenants.capacity === undefined) return append(env, delivery)
   const turn = await tenants.turn(delivery.segment, bytesOf(delivery.parts), tasks.signal, true)
   return append(env, delivery).finally(turn?.end)

@@ -266,7 +266,7 @@ export class Inbox {
   async #round(reserve: Reserve): Promise<void> {
     const { log } = this
     const { container, entries } = log
-    const { writer, epoch } = this.#due.next!
+    const { writer, epoch, sinceMs } = this.#due.next!
     const parts: Part[] = []
     // A delivery takes one turn, and guaranteed writes queue behind it in the log.
     const bytesMax = Math.min(ROUND_BYTES, (log.env.tenants.capacity ?? Infinity) / 10)
@@ -285,14 +285,16 @@ export class Inbox {
       await reserve(2 * added)
     }
     assert(taken > 0, 'A round begins with a durable batch')
-    await this.#router.send(parts, { writerId: writerIdOf(writer), epoch }).catch((error: unknown) => {
-      const isCorrupt = isKafkaError(error, Code.CORRUPT_MESSAGE)
-      this.#corruption = isCorrupt ? (this.#corruption ?? { isReported: false }) : undefined
-      // A seal does not wait for an inbox or a segment that is corrupt.
-      if (!(error instanceof SealedError)) throw error
-      this.isCutOff = true
-      this.#reportLoss('the stream was sealed while part of it was corrupt')
-    })
+    await this.#router
+      .send(parts, { writerId: writerIdOf(writer), epoch, sinceMs })
+      .catch((error: unknown) => {
+        const isCorrupt = isKafkaError(error, Code.CORRUPT_MESSAGE)
+        this.#corruption = isCorrupt ? (this.#corruption ?? { isReported: false }) : undefined
+        // A seal does not wait for an inbox or a segment that is corrupt.
+        if (!(error instanceof SealedError)) throw error
+        this.isCutOff = true
+        this.#reportLoss('the stream was sealed while part of it was corrupt')
+      })
     this.#corruption = undefined
     for (; taken > 0; taken--) this.#delivered = this.#due.shift()!.number
     this.#progress.notify()

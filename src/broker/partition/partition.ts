@@ -508,7 +508,10 @@ export class Partition {
     const shortage = grows
       ? env.store.stateMemory.shortage(log.entries.segment.name, { isRunning: !isNew })
       : undefined
-    if (shortage !== undefined) throw new KafkaError(Code.KAFKA_STORAGE_ERROR, shortage)
+    if (shortage !== undefined) {
+      env.store.watchFullMemory(log.entries.segment.name)
+      throw new KafkaError(Code.KAFKA_STORAGE_ERROR, shortage)
+    }
     const nowMs = env.store.time.wallNow()
     const appendTime = limits.usesAppendTime ? Math.floor(nowMs) : -1
     setBaseOffset(batch, state.end)

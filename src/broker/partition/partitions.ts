@@ -11,7 +11,9 @@ import {
   partitionSegmentName,
   type Topic,
 } from '../../protocol/kafka/topics.ts'
+import { orderLogOf } from '../../segment-store/container/computed.ts'
 import type { Container } from '../../segment-store/container/container.ts'
+import type { Segment } from '../../segment-store/state/segment.ts'
 import { UNFINISHED } from '../cleaner/cleaner.ts'
 import { isGone, isServed, type BrokerEnv, unknownTopic, unlessMoving } from '../env.ts'
 import { Decoder } from '../events/decoder.ts'
@@ -26,6 +28,8 @@ import { TruncatedError } from './entries.ts'
 const POLL_MS = 20
 /** A longer search for the records that a former source has deleted continues while the partition serves. */
 const RESTORE_START_MS = 2000
+/** How long a query waits for a partition to open. That needs the controller, which may be the one that asks. */
+const OPEN_MS = 2000
 /** Order logs that are opened together without a request. */
 const ADOPTED_AT_ONCE = 64
 
@@ -51,6 +55,8 @@ export class Partitions {
   readonly #closing: AbortSignal
   /** By `scope/topic`. */
   readonly #open = new Map<string, OpenTopic>()
+  /** By their segments, the order logs that have been opened. */
+  readonly #logs = new WeakMap<Segment, OrderLog>()
   readonly #opening = new Map<string, Promise<Partition>>()
   /** Order logs on this node that no request has opened. */
   readonly #unopened = new Set<string>()
@@ -93,14 +99,26 @@ export class Partitions {
     for (const { partitions } of this.#open.values()) yield* partitions.values()
   }
 
-  /** See `HoldQuery`. An order log's index numbers its events by their offsets. */
-  withheldSince(orderLog: string): number | undefined {
-    for (const { log } of this.all()) {
-      const { state, entries } = log
-      if (state.copiedTo < state.heldTo && entries.segment.name === orderLog)
-        return entries.segment.sparseIndex.ofEvent(state.copiedTo)?.fromMs
+  /** See `TopicHooks`. */
+  async heldSince(home: Segment, offset: number): Promise<number | undefined> {
+    const name = orderLogOf(home)
+    const container = this.#env.store.containerOf(name)
+    const segment = container.find(name)
+    const opened = (): OrderLog | undefined => segment && this.#logs.get(segment)
+    if (offset >= home.length) {
+      // A mirror's order log may be on another node. A partition without one has never had a batch.
+      if (home.sealed || segment === undefined) return undefined
+      if (opened()?.isOver !== false) await within(this.#env.host.clock, OPEN_MS, () => this.#openLog(name))
     }
-    return undefined
+    if (offset < home.length) {
+      if (offset >= home.durableLength) await new Promise((settle) => container.whenDurable({ settle }))
+      return this.decoder.heldSince(home, offset)
+    }
+    const log = opened()
+    if (log?.isOver !== false) return 0
+    const { copiedTo, heldTo } = log.state
+    // An order log's index numbers its events by their offsets.
+    return copiedTo < heldTo ? (log.entries.segment.sparseIndex.ofEvent(copiedTo)?.fromMs ?? 0) : undefined
   }
 
   /** By `scope/topic`. */
@@ -266,6 +284,7 @@ export class Partitions {
       askedMs: env.host.clock.monotonicMs(),
     }))
     open.partitions.set(index, partition)
+    this.#logs.set(log.entries.segment, log)
     partition.traffic = open.traffic
     partition.copyInBackground()
     this.#onOpened(partition)

@@ -3,12 +3,8 @@ import { pause } from '../../base/concurrency/waiting.ts'
 import { borderIn } from '../../client/read/time-border.ts'
 import { isSegmentError, type SegmentState, unlessMissing } from '../../client/wire/segment-calls.ts'
 import { segmentNameOfId, type StreamName } from '../../protocol/names.ts'
-import type {
-  CompactionQuery,
-  HoldQuery,
-  IndexQuery,
-  TimeQuery,
-} from '../../protocol/segment/segment-index.ts'
+import type { HoldQuery } from '../../protocol/segment/holds.ts'
+import type { CompactionQuery, IndexQuery, TimeQuery } from '../../protocol/segment/segment-index.ts'
 import type { Container } from '../../segment-store/container/container.ts'
 import { answerOfIndex } from '../../segment-store/state/segment-index.ts'
 import type { BrokerEnv } from '../env.ts'

@@ -37,9 +37,8 @@ export async function load<T, A>(
   const segments = [...spans.keys()]
   const windows = [...distinct]
   const keys = [...segments.map((segment) => segmentKey(run, segment)), ...windows.map(({ key }) => key)]
-  const [hasFeeder, delays, [entry, shapeEntry, ...found], ...arrivals] = await Promise.all([
+  const [hasFeeder, [entry, shapeEntry, ...found], ...arrivals] = await Promise.all([
     isFed(),
-    Promise.all(segments.map((one) => isDelayedIn(context.segments, one, spans.get(one)!, { signal }))),
     entries.read([firstKey(run, 'watermark'), firstKey(run, 'shape'), ...keys]),
     ...segments.map((one) => unlessMissing(context.segments.arrivals(one, spans.get(one)!, { signal }))),
   ])
@@ -52,7 +51,7 @@ export async function load<T, A>(
   const clockOf = (nth: number): SegmentClock => {
     const stored: Partial<SegmentTime> = found[nth] === undefined ? {} : entries.parse(found[nth])
     const time = { watermark: Math.max(stored.watermark ?? NEVER, watermark.ms), marks: stored.marks ?? [] }
-    const isUnordered = hasFeeder || delays[nth]! || options.periodMs !== undefined
+    const isUnordered = hasFeeder || isDelayedIn(arrivals[nth] ?? []) || options.periodMs !== undefined
     return new SegmentClock(
       time,
       arrivals[nth] ?? [],

@@ -178,6 +178,8 @@ export interface Delivery {
   readonly writerId: string
   /** One for each batch. Their numbers never fall. */
   readonly parts: readonly { number: number; count: number; events: Buffer; keyless: [number, number] }[]
+  /** How long the first has been due. An older node leaves it out. */
+  readonly waitedMs?: number
 }
 
 interface SegmentsQuery {

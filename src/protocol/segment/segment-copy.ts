@@ -15,6 +15,8 @@ export interface Arrival {
   readonly events: number
   readonly fromMs: number
   readonly untilMs: number
+  /** Set if an outage may have delayed one of them. */
+  readonly isDelayed?: true
 }
 
 export interface CopiedBatch {

@@ -2,6 +2,7 @@
  * Queries on a segment's index, which maps arrival times and event numbers to offsets. A query is encoded as an
  * attribute id, so Pravega's server, which has no such index, simply responds that the attribute is not set.
  */
+import type { HoldQuery } from './holds.ts'
 
 /** While an index has room, none of its ranges spans a multiple of this. The hours and days of all time zones begin at one. */
 export const QUARTER_HOUR_MS: number = 15 * 60_000
@@ -50,13 +51,6 @@ export type BorderQuery = { readonly about: 'border'; readonly value: number }
  */
 export type CompactionQuery = { readonly about: 'compacted'; readonly value: number }
 
-/** Why a segment may only look silent. The value is ignored. A node answers from its memory. */
-export type HoldQuery =
-  /** The last time at which writers could not write: now while they are refused, or when this node began to serve the segment. */
-  | { readonly about: 'refused'; readonly value: number }
-  /** For a topic's home: the arrival of the oldest acknowledged record that waits behind a Kafka transaction. */
-  | { readonly about: 'withheld'; readonly value: number }
-
 /** These work with any segment name, whether or not the segment exists. */
 export type TimeQuery =
   /** The server's wall-clock time. */
@@ -82,8 +76,9 @@ const CODES: Readonly<Record<IndexQuery['about'], string>> = {
   tag: 'H',
   border: 'X',
   compacted: 'K',
-  refused: 'F',
-  withheld: 'H',
+  waiting: 'Q',
+  hold: 'L',
+  recovery: 'N',
   clock: 'C',
   moment: 'M',
 }

@@ -730,6 +730,8 @@ export const COMMANDS = {
       ['events', 'longs'],
       ['fromMs', 'longs'],
       ['untilMs', 'longs'],
+      /** Those of the `offsets` whose events an outage may have delayed. */
+      ['delayed', 'longs', []],
     ],
   },
   'copy-segment': {

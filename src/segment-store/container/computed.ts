@@ -52,6 +52,9 @@ export interface TopicHooks {
   border(home: Segment, ms: number): Promise<number | undefined>
   /** See `CompactionQuery`. */
   compactedTo(home: Segment): number | undefined
-  /** In store time. See `HoldQuery`. */
-  withheldSince(home: Segment): number | undefined
+  /**
+   * When the record for this offset has reached the broker, if it was or is withheld behind a transaction. It is in store time, and 0
+   * while the partition cannot tell. Rejects with `LogError`.
+   */
+  heldSince(home: Segment, offset: number): Promise<number | undefined>
 }

@@ -12,13 +12,14 @@
 import { assert } from '../../base/assert.ts'
 import { Fifo, mapInParallel } from '../../base/concurrency/queues.ts'
 import { type Era, NO_ERA } from '../../protocol/era.ts'
-import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
+import type { Long } from '../../protocol/wire/commands.ts'
 import type { IntactPart } from '../../protocol/wire/coded-message.ts'
 import { type Background, runInline, type WorkKind } from '../background.ts'
 import type { BlockCache } from './block-cache.ts'
 import { decodeInSteps, encodedBytes, encodeState } from './checkpoint.ts'
 import type { TopicHooks } from './computed.ts'
 import { FrameBuilder, readFrame, replayFrame, rangeOfMove } from './frame.ts'
+import { OwnTable, TIME_TABLE } from './own-table.ts'
 import { type ArchivedPiece, ContainerReader, type ReadAnswer, type ReadRequest } from './reader.ts'
 import { TailReads } from './tail-reads.ts'
 import type { Chunk } from '../state/chunks.ts'
@@ -52,6 +53,8 @@ import {
 import { isUrgent, PendingChanges, type Revealed } from './pending.ts'
 import { deletesTableData } from '../state/deletions.ts'
 import type { SegmentLoads } from '../load/segment-loads.ts'
+import { OutageHistory } from '../outages/history.ts'
+import type { Outages } from '../outages/outages.ts'
 import { markAfter } from '../state/marks.ts'
 import type { StateMemory } from '../state/state-memory.ts'
 import type { StoredTime, StoreTime } from '../store-time.ts'
@@ -63,8 +66,6 @@ export interface Waiting {
   settle(failure: LogError | undefined): void
 }
 
-/** Every container has its own table of this name, regardless of the name's hash. */
-const TIME_TABLE = '_system/_time'
 const TIME_KEY = Buffer.from('time')
 /** The mark for erasure. Its value is the store time of the oldest deletion that may not be erased. */
 const ERASURE_KEY = Buffer.from('erase')
@@ -108,6 +109,7 @@ export interface ContainerArchive {
 export interface ContainerOptions {
   readonly id: number
   readonly time: StoreTime
+  readonly outages?: Outages
   readonly cache: BlockCache
   /** Memory held by operations that are not yet durable, summed over all containers. */
   readonly inFlight: { bytes: number }
@@ -142,10 +144,9 @@ export interface ContainerOptions {
 export class Container implements FrameSource {
   readonly id: number
   readonly time: StoreTime
+  readonly outages: OutageHistory
   /** Set before the first request, if the store has an archive. */
   archive: ContainerArchive | undefined
-  /** In store time. Undefined if it was opened before the store's time had started. */
-  openedMs: number | undefined
   /** The deletions for which the other containers may have no mark yet. A node of a cluster counts them down. */
   localDeletions = 0
   readonly #cache: BlockCache
@@ -163,6 +164,7 @@ export class Container implements FrameSource {
   readonly #hasSpace: (bytes: number) => boolean
   readonly #background: Background
   readonly #state: ContainerState
+  readonly #own: OwnTable
   readonly #extents: Extents
   readonly #reader: ContainerReader
   readonly #tailReads: TailReads
@@ -193,6 +195,8 @@ export class Container implements FrameSource {
     this.id = options.id
     this.time = options.time
     this.#state = new ContainerState(options.stateMemory)
+    this.#own = new OwnTable(this.#state, (request) => this.submit(request))
+    this.outages = new OutageHistory(options.outages, this.#own)
     this.#cache = options.cache
     this.#inFlight = options.inFlight
     this.#marking = options.marking ?? { era: NO_ERA }
@@ -236,7 +240,6 @@ export class Container implements FrameSource {
   /** A quarantined container opens read-only. */
   open(log: Pick<DurableLog, 'openContainer' | 'read' | 'sweep'>): void {
     this.#blocks = log
-    if (this.time.isStarted) this.openedMs = this.time.now()
     if (this.#failure !== undefined) return
     try {
       this.#log = log.openContainer(this.id, this)
@@ -314,7 +317,7 @@ export class Container implements FrameSource {
   }
 
   get storedTime(): StoredTime {
-    const record = this.#state.find(TIME_TABLE)?.table?.get(TIME_KEY)?.value
+    const record = this.#own.get(TIME_KEY)
     let lastMs = 0
     for (const segment of this.#state.segments) lastMs = Math.max(lastMs, segment.lastModifiedMs)
     return { record, lastMs }
@@ -328,15 +331,7 @@ export class Container implements FrameSource {
     const { record } = this.time
     if (record === undefined || record === this.#timeRecord || this.#failure !== undefined) return
     this.#timeRecord = record
-    this.#putOwn(TIME_KEY, record)
-  }
-
-  #putOwn(key: Buffer, value: Buffer): void {
-    const name = TIME_TABLE
-    if (this.#state.find(name) === undefined)
-      this.submit({ kind: 'create', name, type: 'table', attributes: [] })
-    const entries = [{ key, value, version: LONG_MIN }]
-    this.submit({ kind: 'table-put', name, entries, tableOffset: -1 })
+    this.#own.put(TIME_KEY, record)
   }
 
   /** Logs an operation that changes nothing. Once it is durable, no other node had taken the container over at this call. */
@@ -355,7 +350,7 @@ export class Container implements FrameSource {
     this.#deletions++
     if (!isOfAll) this.localDeletions++
     if (this.markedMs !== undefined) return
-    this.#putOwn(ERASURE_KEY, Buffer.from(String(this.time.now())))
+    this.#own.put(ERASURE_KEY, Buffer.from(String(this.time.now())))
     this.#onMarked?.()
   }
 
@@ -363,11 +358,9 @@ export class Container implements FrameSource {
   beginErasure({ keepsMark }: { keepsMark: boolean }): () => void {
     const deletions = this.#deletions
     const began = Buffer.from(String(this.time.now()))
-    const keys = [{ key: ERASURE_KEY, version: LONG_MIN }]
     return () => {
-      if (keepsMark || this.#deletions !== deletions) this.#putOwn(ERASURE_KEY, began)
-      else if (this.markedMs !== undefined)
-        this.submit({ kind: 'table-remove', name: TIME_TABLE, keys, tableOffset: -1 })
+      if (keepsMark || this.#deletions !== deletions) this.#own.put(ERASURE_KEY, began)
+      else this.#own.remove(ERASURE_KEY)
     }
   }
 
@@ -457,7 +450,9 @@ export class Container implements FrameSource {
   #submit(request: Request): Outcome {
     const nowMs = this.time.now()
     this.keepTime()
-    // `keepTime` may have failed the container. Recovery could not rebuild it if a frame followed the dropped ones.
+    if (request.kind === 'append') this.outages.beforeEvents(request.segment.name, nowMs)
+    else if (request.kind === 'merge') this.outages.beforeEvents(request.target, nowMs)
+    // Those writes may have failed the container. Recovery could not rebuild it if a frame followed the dropped ones.
     if (this.#failure !== undefined) return refusedBy(this.#failure)
     const outcome = accept(this.#state, request, nowMs)
     if ('refused' in outcome) return outcome
@@ -734,7 +729,7 @@ export class Container implements FrameSource {
     const last = this.#frames.at(-1)
     if (last?.full === false) return last
     last?.close()
-    const frame = new FrameBuilder(this.#accepted + 1)
+    const frame = new FrameBuilder(this.#accepted + 1, this.time.now())
     this.#frames.push(frame)
     return frame
   }
@@ -743,6 +738,7 @@ export class Container implements FrameSource {
     frame.add(operation)
     this.#pending.add(frame, operation)
     this.#accepted++
+    this.outages.onAccepted(frame.openedMs)
   }
 
   /** Copies event bytes from network buffers into cache blocks, which the log and all readers share. */
@@ -812,6 +808,7 @@ export class Container implements FrameSource {
     if (stateBytes < this.#stateBytesBefore) this.#onReleased()
     this.#stateBytesBefore = stateBytes
     this.#durable = frame.lastOperation
+    this.outages.onDurable(frame.openedMs, this.time.now(), { isLast: this.#durable === this.#accepted })
     while ((this.#waiting.next?.operation ?? Infinity) <= this.#durable)
       this.#waiting.shift()!.waiter.settle(undefined)
     this.#linked += frame.linked

@@ -34,6 +34,8 @@ export class FrameBuilder implements Effects {
   linked = 0
   readonly moves: Move[] = []
   readonly firstOperation: number
+  /** In store time. */
+  readonly openedMs: number
   /** The changed segments as they were after the last operation of this frame. */
   shown: readonly Shown[] = []
   readonly #pieces: Piece[] = []
@@ -44,7 +46,8 @@ export class FrameBuilder implements Effects {
   #releasesCounted = 0
   #releasedParts = 0
 
-  constructor(firstOperation: number) {
+  constructor(firstOperation: number, openedMs = 0) {
+    this.openedMs = openedMs
     this.firstOperation = firstOperation
     this.#writer.byte(VERSION)
     this.#writer.integer(firstOperation)

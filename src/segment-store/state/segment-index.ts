@@ -2,12 +2,8 @@
 import { unreachable } from '../../base/assert.ts'
 import { eraAt } from '../../protocol/era.ts'
 import { CONFIRMED } from '../../protocol/segment/segment-attributes.ts'
-import type {
-  CompactionQuery,
-  HoldQuery,
-  IndexQuery,
-  TimeQuery,
-} from '../../protocol/segment/segment-index.ts'
+import type { HoldQuery } from '../../protocol/segment/holds.ts'
+import type { CompactionQuery, IndexQuery, TimeQuery } from '../../protocol/segment/segment-index.ts'
 import { eventsIn } from './attributes.ts'
 import type { StoreTime } from '../store-time.ts'
 import { isComputed, type Segment } from './segment.ts'
@@ -25,12 +21,12 @@ export function answerOfIndex(
   const { sparseIndex, startOffset, length, table } = segment
   const since = (ms: number): number => Math.max(startOffset, sparseIndex.since(ms)?.offset ?? length)
   if (table !== undefined) return undefined
-  const arrivedMs = value >= length ? undefined : sparseIndex.at(value)?.fromMs
+  const arrivedMs = value >= length ? undefined : sparseIndex.at(Math.max(value, startOffset))?.fromMs
   switch (about) {
     case 'time':
       return since(time.ofWall(value))
     case 'border':
-      // The index is too coarse. See `answerBorder`.
+      // The index is too coarse. See `answerSlowQuery`.
       return undefined
     case 'since':
       return since(value)

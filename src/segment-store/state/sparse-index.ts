@@ -101,9 +101,9 @@ export class SparseIndex {
     if (this.#count <= 2 * RANGES_MIN) this.#numbers = numbers.slice()
   }
 
-  /** Drops ranges that end at or before this offset. */
+  /** Drops ranges that end before this offset. That of the last truncated event says by when the deleted events had arrived. */
   truncate(offset: number): void {
-    const first = this.#indexOf(OFFSET, offset)
+    const first = this.#indexOf(OFFSET, offset - 1)
     if (first > 0) this.#numbers.splice(0, first * SIZE)
   }
 
@@ -146,6 +146,12 @@ export class SparseIndex {
   /** The first range with an event that may have arrived at or after this time. */
   since(ms: number): IndexedRange | undefined {
     return this.#range(firstIndexWhere(this.#count, (index) => this.#numbers[index * SIZE + UNTIL]! >= ms))
+  }
+
+  /** The start of the last range that begins before this time. */
+  arrivalBefore(ms: number): number | undefined {
+    const later = firstIndexWhere(this.#count, (index) => this.#numbers[index * SIZE + FROM]! >= ms)
+    return later === 0 ? undefined : this.#range(later - 1)!.fromMs
   }
 
   /** The number of bytes that arrived before a time, interpolated within its range. */

@@ -193,7 +193,10 @@ export class Appends {
     let shortage: string | undefined
     if (found !== undefined) shortage = this.#shortageFor(found, writerId)
     else if (last === undefined) shortage = this.#connection.memoryShortage(name)
-    if (shortage !== undefined) return this.#connection.reply(memoryFullReply(requestId, name, shortage))
+    if (shortage !== undefined) {
+      if (userStreamOf(name) !== undefined) this.#connection.store.watchFullMemory(name)
+      return this.#connection.reply(memoryFullReply(requestId, name, shortage))
+    }
     if (found?.sealed === false) {
       const refusal = this.#shared.refusedWriters.refusalOf(
         writerKey({ container, segment: found, writerId }),
@@ -437,6 +440,8 @@ export class Appends {
     const diskSpace = diskSpaceFor(connection.store, append)
     const refusal = storageRefusal(connection, append, diskSpace)
     if (refusal !== undefined) {
+      if (refusal.code === 'memory-full') connection.store.watchFullMemory(append.segment.name)
+      if (refusal.code === 'disk-full') connection.store.watchFullDisk(append.length)
       if (this.#refuse(session, append, refusal, storageCheck(connection, append)))
         connection.store.rejectedAppends++
     } else if (diskSpace !== 'open') this.#held = { session, append: withOwnData(append) }

@@ -3,6 +3,7 @@ import { changesStream, needsToken, segmentsOf } from '../../protocol/access/rig
 import { COPYING } from '../../protocol/segment/segment-attributes.ts'
 import type { AnyMessage, Message } from '../../protocol/wire/commands.ts'
 import type { Container } from '../container/container.ts'
+import { overlaps } from '../outages/history.ts'
 import { copiedMarks } from '../state/marks.ts'
 import { readOnlySourceOf } from '../state/read-only.ts'
 import type { Request } from '../state/requests.ts'
@@ -29,7 +30,9 @@ export function readArrivals(container: Container, message: Message<'read-arriva
   const { requestId, segment: name, from, to } = message
   const segment = container.find(name)
   if (segment === undefined) return refusalReply({ code: 'no-such-segment', segment: name }, requestId)
-  const ranges = segment.sparseIndex.between(from, to)
+  const ranges = segment.sparseIndex.between(Math.max(from, segment.startOffset), to)
+  const outages = container.outages.spansOf(segment)
+  const delayed = ranges.filter((range) => outages.some((outage) => overlaps(outage, range)))
   return {
     kind: 'arrivals-read',
     requestId,
@@ -37,6 +40,7 @@ export function readArrivals(container: Container, message: Message<'read-arriva
     events: ranges.map(({ events }) => events),
     fromMs: ranges.map(({ fromMs }) => container.time.toWall(fromMs)),
     untilMs: ranges.map(({ untilMs }) => container.time.toWall(untilMs)),
+    delayed: delayed.map(({ offset }) => offset),
   }
 }
 

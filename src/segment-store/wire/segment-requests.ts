@@ -1,6 +1,7 @@
 /** Answers requests about segments, except appends and reads. */
 import { ERASURE_PREFIX } from '../../protocol/admin/purge.ts'
 import { parentSegmentName, transientSegmentName } from '../../protocol/names.ts'
+import { isHoldQuery } from '../../protocol/segment/holds.ts'
 import { queryOfAttribute } from '../../protocol/segment/segment-index.ts'
 import { randomUuid } from '../../protocol/uuid.ts'
 import { type AnyMessage, LONG_MIN, type Message } from '../../protocol/wire/commands.ts'
@@ -29,7 +30,6 @@ import type { Request } from '../state/requests.ts'
 import { ITEMS_MAX, RUNS_OF_BATCH_MAX, SEGMENT_NAME_BYTES_MAX, TRANSIENTS_MAX } from '../limits.ts'
 import type { AttributeValue, SegmentType } from '../state/operation.ts'
 import { copy, readArrivals } from './copies.ts'
-import { answerOfHold } from './holds.ts'
 import { isOfTopic } from './leaders.ts'
 import { errorMessage, NULL_ATTRIBUTE, refusalReply, tooManyItems } from './replies.ts'
 import { policySegmentOf, validationOf } from './validation.ts'
@@ -45,7 +45,7 @@ export function answerSegmentRequest(
     case 'get-stream-segment-info':
       return info(connection, container, message)
     case 'get-segment-attribute':
-      if (!message.segment.startsWith(ERASURE_PREFIX)) return attribute(connection, container, message)
+      if (!message.segment.startsWith(ERASURE_PREFIX)) return attribute(container, message)
       return markForErasure(connection, container, message)
     case 'create-segment':
       return create(connection, container, {
@@ -128,7 +128,7 @@ export function finalAnswer(
   if (message.kind === 'get-stream-segment-info') return info(connection, container, message)
   const asksIndex =
     message.kind === 'get-segment-attribute' && queryOfAttribute(message.attributeId) !== undefined
-  return asksIndex ? attribute(connection, container, message) : undefined
+  return asksIndex ? attribute(container, message) : undefined
 }
 
 /** Whether the answer depends on no pending operation, and so need not wait for the writes to other segments or keys. */
@@ -292,11 +292,7 @@ function info(
   }
 }
 
-function attribute(
-  connection: ClientConnection,
-  container: Container,
-  message: Message<'get-segment-attribute'>,
-): AnyMessage {
+function attribute(container: Container, message: Message<'get-segment-attribute'>): AnyMessage {
   const { requestId, segment: name } = message
   const { time } = container
   const question = queryOfAttribute(message.attributeId)
@@ -308,14 +304,15 @@ function attribute(
     }
   const segment = container.find(name)
   if (segment === undefined) return missing(name, requestId)
+  // Only a quarantined container leaves these to it. Without an answer, the client asks for the arrival.
+  if (question !== undefined && isHoldQuery(question))
+    return { kind: 'segment-attribute', requestId, value: NULL_ATTRIBUTE }
   const known =
     question === undefined
       ? attributeOf(segment, message.attributeId)
       : question.about === 'compacted'
         ? container.compactedTo(segment)
-        : question.about === 'refused' || question.about === 'withheld'
-          ? answerOfHold(connection, container, segment, question)
-          : answerOfIndex(segment, question, time)
+        : answerOfIndex(segment, question, time)
   const value = known ?? NULL_ATTRIBUTE
   return { kind: 'segment-attribute', requestId, value }
 }

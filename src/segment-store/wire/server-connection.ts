@@ -50,9 +50,9 @@ import {
   wrongHostReply,
 } from './replies.ts'
 import { addsToMemory, waitsForDiskSpace, isDiskFull, windowsShortage } from './disk-full.ts'
-import { answerBorder } from './borders.ts'
 import { answerSegmentRequest, finalAnswer, isDurableAnswer } from './segment-requests.ts'
 import { serverOwnedReply } from './server-owned.ts'
+import { answerSlowQuery } from './slow-queries.ts'
 import { answerTableRequest } from './table-requests.ts'
 
 /** The token of a longer request is checked before the rest is decoded. */
@@ -393,6 +393,7 @@ export class ServerConnection implements ClientConnection {
   #onData(chunk: Buffer): void {
     this.#receivedMs = this.store.host.clock.monotonicMs()
     if (this.#ending) return
+    if (!this.isInside) this.store.outages.noteClient()
     try {
       this.#frames.push(chunk)
     } catch (error) {
@@ -597,7 +598,7 @@ export class ServerConnection implements ClientConnection {
         commitToTopic(this, this.#group.leaders, container, message)
       )
         return
-      if (message.kind === 'get-segment-attribute' && answerBorder(this, container, message)) return
+      if (message.kind === 'get-segment-attribute' && answerSlowQuery(this, container, message)) return
       const answer =
         answerSegmentRequest(this, container, message) ?? answerTableRequest(this, container, message)
       if (answer !== undefined) {

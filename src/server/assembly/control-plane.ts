@@ -123,7 +123,7 @@ export function createControlPlane(context: Context, served: ServedStore): Contr
 /** Begins to answer on the ports of the native protocols, and inside the process. */
 export async function serveCalls(
   { host, shutdown, storeFailed }: Context,
-  { store, node, segments, segmentServer, access, listeners, localListeners, readers }: ServedStore,
+  { store, node, segments, segmentServer, access, listeners, localListeners, readers, start }: ServedStore,
   { own, forLocal, forNetwork, activityFor, failingTasksFor, topicsOf, queuesOf, loadPurges }: ControlPlane,
 ): Promise<void> {
   const nodeCalls = { node, readers, activityFor, failingTasksFor, topicsOf, queuesOf, loadPurges }
@@ -132,9 +132,13 @@ export async function serveCalls(
   shutdown.add('parts', () => local.close())
   // A failed store no longer answers.
   await Promise.race([own?.catchUp(), storeFailed])
+  start.onServing()
   localListeners?.serve({
     controller: forCommands,
-    takeConnection: (connection) => segmentServer.take(connection, { isLocal: true }),
+    takeConnection: (connection) => {
+      start.onNeighbour()
+      segmentServer.take(connection, { isLocal: true })
+    },
   })
   access?.watch(segmentServer)
   const acls = store.archive?.acls
@@ -156,7 +160,6 @@ function lazyBroker(
   let { kafka } = modules
   let broker: Promise<Broker> | undefined
   shutdown.add('broker', async () => (await broker?.catch(() => undefined))?.close())
-  let opened: Broker | undefined
   const loadBroker = (): Promise<Broker> => {
     broker ??= (async () => {
       kafka ??= await loading(host, import('../kafka.ts'))
@@ -185,8 +188,7 @@ function lazyBroker(
         onFailure,
         onProblem: (problem: Problem) => context.onEvent({ kind: 'store-problem', problem }),
       }
-      opened = await openBroker(env, node, insideHost)
-      return opened
+      return openBroker(env, node, insideHost)
     })()
     return broker
   }
@@ -206,20 +208,19 @@ function lazyBroker(
   }
   for (const container of store.containers) for (const segment of container.segments) onSegment(segment)
   let decoder: Broker['partitions']['decoder'] | undefined
-  async function decoderOf(home: Segment): Promise<Broker['partitions']['decoder']> {
+  async function partitionsOf(home: Segment): Promise<Broker['partitions']> {
     const { partitions } = await loadBroker().catch((cause: unknown) => {
       throw new LogError('closed', `The events of ${home.name} cannot be computed now`, { cause })
     })
     decoder = partitions.decoder
-    return decoder
+    return partitions
   }
-  store.hasRemoteWriters = options.listen !== undefined
   store.topics = {
     onSegment,
     compactedTo: (home) => decoder?.compactedTo(home),
-    withheldSince: (home) => opened?.partitions.withheldSince(orderLogOf(home)),
-    decode: async (read) => (await decoderOf(read.segment)).decode(read),
-    border: async (home, ms) => (await decoderOf(home)).border(home, ms),
+    heldSince: async (home, offset) => (await partitionsOf(home)).heldSince(home, offset),
+    decode: async (read) => (await partitionsOf(read.segment)).decoder.decode(read),
+    border: async (home, ms) => (await partitionsOf(home)).decoder.border(home, ms),
   }
   const servicesOf = async (caller: Caller, guard?: AccessControl) => {
     const loaded = await loadBroker()

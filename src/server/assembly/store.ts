@@ -22,6 +22,7 @@ import type { AccessControl } from '../security/access-control.ts'
 import { validatorOf } from '../validator.ts'
 import type { Context } from './context.ts'
 import { GroupWatch } from './group-watch.ts'
+import { StartOutage } from './start-outage.ts'
 
 /** The ports are bound, but serve nothing before `serveCalls`. */
 interface Ports {
@@ -34,6 +35,7 @@ interface Ports {
 export interface OpenStore extends Readonly<Ports> {
   readonly store: SegmentStore
   readonly node: ClusterNode | undefined
+  readonly start: StartOutage
 }
 
 export interface ServedStore extends OpenStore {
@@ -47,6 +49,7 @@ export interface ServedStore extends OpenStore {
 
 export async function openStore(context: Context, restarts?: Restarts): Promise<OpenStore> {
   const { options, host, shutdown, tasks, onEvent } = context
+  const openingMs = host.clock.monotonicMs()
   let ports: Ports = {}
   const storeOptions = (users?: NodeUsers): SegmentStoreOptions =>
     storeOptionsOf({ ...options, host, onEvent }, async () => {
@@ -57,7 +60,7 @@ export async function openStore(context: Context, restarts?: Restarts): Promise<
     shutdown.add('parts', () => store.close())
     for (const { id, failure } of store.containers)
       if (failure !== undefined) onEvent({ kind: 'container-quarantined', container: id, error: failure })
-    return { ...ports, store, node: undefined }
+    return { ...ports, store, node: undefined, start: new StartOutage(context, store, openingMs) }
   }
   const { ClusterNode, NodeUsers } = await import('../../cluster/node.ts')
   const users = new NodeUsers()
@@ -77,7 +80,7 @@ export async function openStore(context: Context, restarts?: Restarts): Promise<
   shutdown.add('hand-over', () => node.hasOthers && node.drain())
   shutdown.add('drain', () => node.drain())
   shutdown.add('parts', () => node.store.close())
-  return { ...ports, store: node.store, node }
+  return { ...ports, store: node.store, node, start: new StartOutage(context, node.store, openingMs) }
 }
 
 /** A journal with such an interval is assumed to be in a bucket that bills each upload. */
@@ -94,6 +97,7 @@ export async function serveStore(
   },
 ): Promise<ServedStore> {
   const { store, node } = opened
+  admission.tenants.onOutage = (...outage) => store.outages.watch(...outage)
   admission.watchStalls({
     hasWaitingWrites: () => store.inFlightBytes > 0 || store.isStalled || admission.tenants.hasWaitingWrites,
     onStall: (problem) =>

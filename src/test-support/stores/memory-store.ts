@@ -7,6 +7,7 @@ import { BlockCache } from '../../segment-store/container/block-cache.ts'
 import { Container } from '../../segment-store/container/container.ts'
 import { VERSION } from '../../segment-store/identity.ts'
 import { SegmentLoads } from '../../segment-store/load/segment-loads.ts'
+import { Outages } from '../../segment-store/outages/outages.ts'
 import { SegmentStore } from '../../segment-store/segment-store.ts'
 import { StateMemory } from '../../segment-store/state/state-memory.ts'
 import { StoreTime } from '../../segment-store/store-time.ts'
@@ -49,6 +50,7 @@ export function memoryStore(
   const store = new SegmentStore({
     host,
     time,
+    outages: new Outages(host.clock, time),
     directory: 'memory',
     identity: { storeId: Buffer.alloc(16), containers: count, version: VERSION },
     format: new FormatGate(() => VERSION, VERSION),
