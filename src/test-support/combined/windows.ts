@@ -4,6 +4,8 @@ import { type Feed, metadataOf, type Written } from './model.ts'
 
 export const SIZE_MS = 4000
 const FUTURE_MS = 300_000
+/** The longest that a write takes if nothing in the store delays it. */
+const WRITE_MS = 500
 
 /** An event of the output. All times are dates in milliseconds. */
 export type Result =
@@ -26,6 +28,8 @@ export interface Terms {
   readonly name: string
   readonly feeds: readonly Feed[]
   readonly site: () => string
+  /** A mirror does not know what has delayed the writers at its source. */
+  readonly readsMirror: boolean
   readonly graceMs: number
   /** The date at which the simulation began. */
   readonly startMs: number
@@ -68,9 +72,12 @@ export class WindowsAccount {
     const sinceReset = new Set<number>()
     const lastReset = results.findLastIndex(({ kind }) => kind === 'reset')
     let lastEnd = -Infinity
+    // The records after this id were written at the group's site, while its run lasted.
+    let formerId = this.#terms.readsMirror ? Infinity : 0
     for (const [at, result] of results.entries()) {
       if (result.kind === 'reset') {
         sinceReset.clear()
+        formerId = result.lastId
         continue
       }
       for (const id of result.kind === 'window' ? result.ids : [result.id]) {
@@ -86,7 +93,8 @@ export class WindowsAccount {
         const { id, reason } = result
         const due = Number.isNaN(this.timeOf(id)) ? 'no-time' : this.#isFuture(id) ? 'future' : 'late'
         if (reason !== due) fail(`misjudged: ${name} calls ${this.#show(id)} ${reason}`)
-        if (this.#isInTime(id)) fail(`late: ${name} has not counted ${this.#show(id)}`)
+        const dueMs = id > formerId ? this.recordOf(id).sentMs + WRITE_MS : Infinity
+        if (this.#isInTime(id, dueMs)) fail(`late: ${name} has not counted ${this.#show(id)}`)
         continue
       }
       const { key, end, ids } = result
@@ -124,12 +132,15 @@ export class WindowsAccount {
       : `unclosed: ${this.#terms.name} has no result for ${missing.length} records, from ${this.#show(missing[0]!)}`
   }
 
-  /** Whether the record is known to have arrived within the grace. A deletion also takes its time of arrival. */
-  #isInTime(id: number): boolean {
+  /**
+   * Whether the record is known to have arrived within the grace, or would have at `dueMs` but for an outage or a transaction.
+   * A deletion also takes its time of arrival.
+   */
+  #isInTime(id: number, dueMs = Infinity): boolean {
     const { startMs, graceMs, site } = this.#terms
     const { settledMs, outcome } = this.recordOf(id)
     if (outcome.confirmedAtId === undefined || this.#feedOf(id).at(site()).released.has(id)) return false
-    return !this.#isFuture(id) && startMs + settledMs < this.#endOf(id) + graceMs
+    return !this.#isFuture(id) && startMs + Math.min(settledMs, dueMs) < this.#endOf(id) + graceMs
   }
 
   #isFuture(id: number): boolean {

@@ -126,6 +126,7 @@ export class Totals {
       name: this.#name,
       feeds: this.#feeds,
       site: () => this.#site.name,
+      readsMirror: site !== run.primary,
       graceMs: this.#graceMs,
       startMs: run.dateMs - run.world.nowMs,
       skewOf: (id) => random.fork(`skew ${id}`).pick(SKEWS_MS),
