@@ -83,12 +83,12 @@ export abstract class Stage {
   protected abstract work(store: Store, node: SimNode, signal: AbortSignal): Promise<void>
 
   async #keepWorking(node: SimNode, store: Store, signal: AbortSignal): Promise<void> {
-    while (!signal.aborted)
+    for (let attempt = 0; !signal.aborted; attempt++)
       try {
         return await this.work(store, node, signal)
       } catch (error) {
         if (!isMillraceError(error) || !REFUSALS.has(error.code)) throw error
-        this.run.note(`  ${node.name} ends with ${error.code}`)
+        if (attempt === 0) this.run.note(`  ${node.name} ends with ${error.code}`)
         await sleep(node.host.clock, RESTART_MS)
       }
   }

@@ -2,6 +2,7 @@
 import { sleep } from '../../../base/concurrency/waiting.ts'
 import { isMillraceError } from '../../../client/errors.ts'
 import { KafkaError } from '../../../protocol/kafka/errors.ts'
+import { partitionOfKey } from '../../../protocol/kafka/partitioner.ts'
 import type { SimRandom } from '../../../testing/sim/sim-random.ts'
 import type { SimNode } from '../../../testing/sim/world.ts'
 import { Producer } from '../../kafka/producer.ts'
@@ -129,7 +130,7 @@ class KafkaSender implements Sender {
     const value = { id: reading.id, key, note: '', ...item }
     try {
       this.#producer ??= await this.#newProducer()
-      const partition = this.#random.integer(await this.#router.partitionsOf(INPUT))
+      const partition = partitionOfKey(Buffer.from(key), await this.#router.partitionsOf(INPUT))
       await this.#producer.send({ topic: INPUT, partition }, [[value]])
     } catch (error) {
       // The next producer aborts the open transaction.
