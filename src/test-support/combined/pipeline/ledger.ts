@@ -61,7 +61,7 @@ export class PipelineLedger {
     return reading
   }
 
-  /** The writer is cut off from a store that is up. Nothing else excuses a late event: no outage, refusal or transaction does. */
+  /** The writer is cut off from a store that is up, or delays its own commit. No outage or refusal excuses a late event. */
   declareAbsence(writer: string, fromMs: number, toMs: number): void {
     this.#absences.push({ writer, fromMs, toMs: toMs + RETURN_MS })
   }

@@ -40,7 +40,7 @@ export class Pipeline {
     await run.retry(() => itemsIn(run.primary.store, scoped(INPUT)).create(policy))
     await this.#begin(this.stages, random)
     for (const [nth, kind] of kinds.entries())
-      this.writers.push(new Writer(run, this.ledger, kind, random.fork(`writer ${nth}`)))
+      this.writers.push(new Writer(this, kind, random.fork(`writer ${nth}`)))
   }
 
   /** Checks the results so far. */

@@ -20,6 +20,12 @@ const REFUSALS: ReadonlySet<string> = new Set(['quota-exceeded', 'disk-full', 'u
 
 export type WriterKind = 'client' | 'producer' | 'transactional-producer'
 
+interface WriterParts {
+  readonly run: Run
+  readonly ledger: PipelineLedger
+  readonly isTopic: boolean
+}
+
 interface Sender {
   /** Rejects if the reading must be sent again. */
   send(reading: Reading): Promise<void>
@@ -36,14 +42,15 @@ export class Writer {
   #isStopped = false
   #sending: Promise<void> = Promise.resolve()
 
-  constructor(run: Run, ledger: PipelineLedger, kind: WriterKind, random: SimRandom) {
+  constructor(parts: WriterParts, kind: WriterKind, random: SimRandom) {
+    const { run, ledger } = parts
     this.node = run.world.node(`${kind}-${run.nextId()}`)
     this.#run = run
     this.#ledger = ledger
     this.#sender =
       kind === 'client'
         ? new ClientSender(run, this.node)
-        : new KafkaSender(run, this.node, kind === 'transactional-producer', random.fork('sender'))
+        : new KafkaSender(parts, this.node, kind === 'transactional-producer', random.fork('sender'))
     void this.#measure(random)
   }
 
@@ -108,9 +115,9 @@ class ClientSender implements Sender {
   async finish(): Promise<void> {}
 }
 
-/** Its transactions stay open for several windows, and withhold the readings of all writers. */
+/** Its transactions stay open for several windows. In a topic, they withhold the readings of all writers. */
 class KafkaSender implements Sender {
-  readonly #run: Run
+  readonly #parts: WriterParts
   readonly #router: Kafka
   readonly #transactionalId: string | null
   readonly #random: SimRandom
@@ -118,9 +125,9 @@ class KafkaSender implements Sender {
   /** Those of the open transaction. */
   readonly #held: Reading[] = []
 
-  constructor(run: Run, node: SimNode, isTransactional: boolean, random: SimRandom) {
-    this.#run = run
-    this.#router = new Kafka(node.host, run.primary.machines)
+  constructor(parts: WriterParts, node: SimNode, isTransactional: boolean, random: SimRandom) {
+    this.#parts = parts
+    this.#router = new Kafka(node.host, parts.run.primary.machines)
     this.#transactionalId = isTransactional ? node.name : null
     this.#random = random
   }
@@ -148,10 +155,14 @@ class KafkaSender implements Sender {
   }
 
   async #end(commits: boolean): Promise<void> {
+    const { run, ledger, isTopic } = this.#parts
+    // In an elastic stream a transaction delays only its own records, which arrive when their writer commits.
+    const { writer, atMs } = this.#held[0]!
+    if (!isTopic) ledger.declareAbsence(writer, atMs, run.dateMs)
     try {
       await this.#producer!.end(commits)
       this.#settle(commits ? 'acknowledged' : 'aborted')
-      this.#run.count('a transaction withholds readings')
+      if (isTopic) run.count('a transaction withholds readings')
     } catch (error) {
       if (!(error instanceof KafkaError)) throw error
       this.#producer = undefined
@@ -165,7 +176,7 @@ class KafkaSender implements Sender {
 
   async #newProducer(): Promise<Producer> {
     const producer = new Producer(
-      { world: this.#run.world, router: this.#router, history: { place: () => undefined } },
+      { world: this.#parts.run.world, router: this.#router, history: { place: () => undefined } },
       {
         transactionalId: this.#transactionalId,
         timeoutMs: TRANSACTION_MS,
