@@ -1,0 +1,13 @@
+/** The input of both recipes in docs/guide/event-time-recipes.md. */
+import type { Store, Stream } from 'millrace'
+
+export interface Reading {
+  readonly device: string
+  /** Milliseconds since 1970 */
+  readonly at: number
+  readonly watts: number
+}
+
+export function readingsIn(store: Store): Stream<Reading> {
+  return store.stream<Reading>('iot/readings', { key: (r) => r.device, time: (r) => new Date(r.at) })
+}
