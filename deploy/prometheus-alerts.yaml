@@ -212,6 +212,19 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The windows of the reader group {{ $labels.scope }}/{{ $labels.group }} are {{ $value | humanizeDuration }} overdue, and it is not catching up. Run "millrace group describe" for what its watermark waits for.
+      - alert: MillraceEventsUncounted
+        # It fires for 30 minutes after a count has changed. increase() would miss a series that begins above 0.
+        # The count is stored with the group, so a restart or a move to another node does not change it.
+        expr: >-
+          max without (instance) (millrace_group_uncounted_events_total) > 0
+          unless (
+            max without (instance) (millrace_group_uncounted_events_total)
+            == min without (instance) (min_over_time(millrace_group_uncounted_events_total[30m]))
+            == last_over_time((max without (instance) (millrace_group_uncounted_events_total))[1d:2m] offset 30m)
+          )
+        labels: { severity: warning }
+        annotations:
+          summary: The totals of the reader group {{ $labels.scope }}/{{ $labels.group }} lack {{ $value | humanize }} events ({{ $labels.reason }}). Its onUncounted has got them. Check the clocks and delays of the writers. To total old events, use windows() with a period.
       - alert: MillraceHandlerStuck
         # The series moves between the nodes of a cluster, and is absent for a moment after a snapshot of the group's state.
         expr: max without (instance) (max_over_time(millrace_group_problem{problem="handler-stuck"}[2m])) > 0

@@ -59,7 +59,13 @@ export const PROBLEMS: Readonly<Record<string, (scene: Scene) => Promise<void>>>
     await countSealed(store)
     await tab.go('')
     await tab.logIn('ada')
-    await tab.go('groups/reader/iot/count', 'Watermark', 'Mar 2020', 'no worker is running')
+    await tab.go(
+      'groups/reader/iot/count',
+      'Watermark',
+      'Mar 2020',
+      'no worker is running',
+      'events: 2 future',
+    )
     await tab.audit('watermark')
     await tab.click('Reset')
     await tab.see('Open windows', 'Discarded')
@@ -67,7 +73,7 @@ export const PROBLEMS: Readonly<Record<string, (scene: Scene) => Promise<void>>>
     await tab.click('Cancel')
     await tab.go('groups', 'iot/count')
     await store.stream('iot/readings').group('count').delete()
-    for (const name of ['readings', 'totals']) await store.stream(`iot/${name}`).delete()
+    for (const name of ['readings', 'totals', 'uncounted']) await store.stream(`iot/${name}`).delete()
     for (const path of ['tables/iot/windows', 'scopes/iot']) await api('DELETE', path)
   },
 }

@@ -40,6 +40,7 @@ const NODE: Series = {
   millrace_cluster_peers_with_other_users: '0x58 1 1',
 }
 
+const UNCOUNTED = 'millrace_group_uncounted_events_total'
 const BACKUP = 'millrace_backup_last_success_timestamp_seconds'
 /** The alerts about backups are evaluated after 27 hours. */
 const NEXT_DAY = 27 * 60
@@ -78,6 +79,11 @@ const HEALTHY: Series = {
   // An import of last year's events has begun, and closes a day's windows each minute.
   'millrace_group_watermark_lag_seconds{group="import"}': '0x47 31536000-86400x12',
   'millrace_group_watermark_lag_seconds{group="replay"}': '86400-600x60',
+  [`${UNCOUNTED}{group="new"}`]: '_x50 0x10',
+  [`${UNCOUNTED}{group="reset"}`]: '7x50 0x10',
+  // These were late long ago. The server is down for 35 minutes, and the group moves to another node.
+  [`${UNCOUNTED}{group="old",instance="a"}`]: '7x20 stale',
+  [`${UNCOUNTED}{group="old",instance="b"}`]: '_x55 7x5',
   // A peak of some minutes.
   'millrace_stream_problem{problem="split-refused"}': '_x55 1x5',
   'millrace_stream_problem{problem="hot-key"}': '_x45 1x15',
@@ -155,6 +161,8 @@ const PROBLEMS: Readonly<Record<string, Series>> = {
     'millrace_group_watermark_lag_seconds{instance="a"}': '0+60x54 stale',
     'millrace_group_watermark_lag_seconds{instance="b"}': '_x55 3300+60x5',
   },
+  // A whole backfill was late before the first scrape.
+  MillraceEventsUncounted: { [`${UNCOUNTED}{group="backfill"}`]: '_x50 5000x10' },
   // One scrape misses the problem, and then the group moves to another node.
   MillraceHandlerStuck: {
     'millrace_group_problem{problem="handler-stuck",instance="a"}': '1x56 stale',
@@ -209,11 +217,15 @@ export async function checkAlerts(promtool: string, directory: string): Promise<
     ...HEALTHY,
     'millrace_kafka_group_lag_records{topic="orders",group="billing"}': '0+100x60',
   })
+  // Between two scrapes, while no node was scraped, and after a reset: fewer than before it, and as many.
+  const becameLate = ['0x50 5000x10', '7x10 stale _x40 9x9', '7x50 3x10', '7x50 0 7x9'].map((values) =>
+    testOf(['MillraceEventsUncounted'], { ...HEALTHY, [`${UNCOUNTED}{group="backfill"}`]: values }),
+  )
   const file = join(directory, 'alerts.test.json')
   const healthy = [testOf([], HEALTHY), testOf([], { ...HEALTHY, ...NODE }), testOf([], BACKED_UP, NEXT_DAY)]
   writeFileSync(
     file,
-    JSON.stringify({ rule_files: [RULES], tests: [...healthy, ...problems, unreadIsDeleted] }),
+    JSON.stringify({ rule_files: [RULES], tests: [...healthy, ...problems, unreadIsDeleted, ...becameLate] }),
   )
   for (const args of [
     ['check', 'rules', RULES],

@@ -92,6 +92,8 @@ export interface ProcessedOffsetsRequest extends RunName {
   readonly inputs: readonly string[]
   /** Asks for the stages of the groups whose steps write to this group's streams, directly or not. */
   readonly wantsStages?: boolean
+  /** Limits the search for the `delay` of the run's windows. */
+  readonly delayWithinMs?: number | undefined
   /** Asks only whether steps have ever written to this group's streams. */
   readonly wantsIsFed?: boolean
 }

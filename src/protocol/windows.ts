@@ -1,4 +1,5 @@
 /** The entries that `group.windows()` keeps in its table. They belong to the run, and sort before its inputs. See docs/formats/tables.md. */
+import type { HoldCause } from './segment/holds.ts'
 import { progressKey, runKey } from './steps.ts'
 
 /** Before all dates. Unlike an infinity, it survives JSON. */
@@ -73,7 +74,7 @@ export interface WindowsProgress extends Partial<Omit<GroupTime, 'barrier'>> {
   /** The end of the first open window. Absent if none is open. */
   readonly firstEnd?: number
   /** When that window should close, by the server's clock. */
-  readonly dueMs?: number
+  readonly dueMs?: number | undefined
 }
 
 /** Why an event is in no total. Events that `onDecodeError` skips are `undecodable`. */
@@ -85,6 +86,31 @@ export interface UncountedCounts extends Readonly<Record<(typeof UNCOUNTED_REASO
   readonly onLate: number
   /** When the last one with a reason was committed, by its worker's clock. 0 if there is none. */
   readonly lastMs: number
+}
+
+/** By reason. `undecodable` events are those that `onDecodeError` has skipped. Those that `onLate` has taken are not among them. */
+export type UncountedEvents = Readonly<Record<'late' | 'future' | 'no-time' | 'undecodable', number>>
+
+/** What the description of a group of `windows()` needs. */
+export interface WindowsStatus extends WindowsProgress {
+  /** Absent if the table is corrupt. */
+  readonly uncounted?: UncountedEvents | undefined
+  readonly period?: 'running' | 'finished' | undefined
+  readonly delay?: Delay | undefined
+}
+
+/** The root of what holds up a window that has ended: a feeder, a hold on the group's input, or a hold on a feeder's input. */
+export interface Delay {
+  /** Since when it has, by the server's clock. For a feeder that is on time, when its next window is due. */
+  readonly sinceMs: number
+  /** `group` is `scope/group`, and absent unless the caller may see it. */
+  readonly feeder?:
+    | { readonly group?: string; readonly problem?: 'feeder-stopped' | 'feeder-failing' | undefined }
+    | undefined
+  /** Absent unless the caller may see the segment. */
+  readonly hold?:
+    | { readonly segment: string; readonly cause: HoldCause; readonly untilMs?: number | undefined }
+    | undefined
 }
 
 /** The lowest key of a kind, which is the only one of the watermark. `none` follows all windows. */

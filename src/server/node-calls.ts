@@ -135,6 +135,9 @@ export function withNodeCalls(
     },
     skipKafkaRecord: async (skip, call) => ({ skipped: await kafka(call, (one) => one.skipRecord(skip)) }),
     getTopicOfStream: async (name, call) => ({ topic: await kafka(call, (one) => one.topicOfStream(name)) }),
+    listKafkaTransactions: async (name, call) => ({
+      transactions: await kafka(call, (one) => one.listTransactions(name)),
+    }),
     listKafkaGroups: async (scope, call) => ({ ids: await kafka(call, (one) => one.listGroups(scope)) }),
     describeKafkaGroup: async (name, call) => ({ info: await kafka(call, (one) => one.describeGroup(name)) }),
     async createKafkaGroup(request, call) {

@@ -1,6 +1,7 @@
 /** `millrace group`: reader groups, including those of Java clients, and the groups of Kafka's clients. */
 import { Command, Option } from 'commander'
 import type { GroupHandle } from '../../client/group-handle.ts'
+import type { UncountedEvents } from '../../protocol/windows.ts'
 import type { Assignment, UnfinishedEvent } from '../../protocol/admin/resource-views.ts'
 import type { Lag } from '../../client/group/lag.ts'
 import { windowsOf } from '../../client/group/processed-offsets.ts'
@@ -313,6 +314,7 @@ async function describe(terminal: Terminal, text: string, options: KindOptions):
     facts.push(
       ['lag', showLag(lag)],
       ...(lag.watermarkStatus === undefined ? [] : [['watermark', `${watermark}, ${lag.watermarkStatus}`]]),
+      ...(lag.uncounted === undefined ? [] : [['uncounted', showUncounted(lag.uncounted)]]),
       ...(lag.damaged.length === 0 ? [] : [['corrupt', withSegmentNumbers(lag.damaged.join(', '))]]),
       [
         'readers',
@@ -323,6 +325,11 @@ async function describe(terminal: Terminal, text: string, options: KindOptions):
   const value = { group, streams, ...(job && { job }), lag, assignment }
   const details = assignment === undefined ? '' : showPositions(assignment) + showUnfinished(assignment)
   await terminal.result(options, value, `${group}\n${showTable(facts, { indent: '  ' })}${details}`)
+}
+
+function showUncounted(uncounted: UncountedEvents): string {
+  const reasons = Object.entries(uncounted).filter(([, events]) => events > 0)
+  return reasons.map(([reason, events]) => `${showNumber(events)} ${reason}`).join(', ') || 'none'
 }
 
 function showPositions({ readers }: Assignment): string {

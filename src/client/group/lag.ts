@@ -13,6 +13,7 @@ import type {
   ResetPreview,
   Unread,
 } from '../../protocol/admin/resource-views.ts'
+import type { UncountedEvents } from '../../protocol/windows.ts'
 import { isMillraceError, MillraceError } from '../errors.ts'
 import { type Counted, countEvents } from '../metadata/counts.ts'
 import { allSuccessors, SEGMENTS_AT_ONCE } from '../metadata/segment-order.ts'
@@ -22,12 +23,13 @@ import { continuationOf, unlessNotFound } from '../metadata/resolve.ts'
 import { streamsInState } from './state/streams.ts'
 import type { StoreContext } from '../store-context.ts'
 import { isReplaced, ofStream, type Progress, progressOf } from './state/progress.ts'
-import { problemsOfGroup } from './problems.ts'
+import { type GroupFacts, problemsOfGroup } from './problems.ts'
+import type { StatusWait } from './processed-offsets.ts'
 import { shownReader } from './reader/reader-id.ts'
-import type { GroupIdentity } from './state/access.ts'
+import type { GroupIdentity, GroupLookups } from './state/access.ts'
 import type { GroupSynchronizer } from './state/synchronizer.ts'
 import { eventsLeft, type Stranded, strandedOf, strandedProblem } from './stranded.ts'
-import { watermarkStatusOf } from './watermark-status.ts'
+import { showWatermark, watermarkStatusOf } from './watermark-status.ts'
 
 /** How far a reader group is behind the tail. It is based on saved positions, which trail the readers by up to 5 s. */
 export interface Lag {
@@ -41,6 +43,8 @@ export interface Lag {
   readonly watermark?: Date
   /** For a group of `windows()`: a text for people, such as `waits for segment 3 of reader w1` or `no worker is running`. */
   readonly watermarkStatus?: string
+  /** For a group of `windows()`: how many events are in no window, by reason, since the group was created or last reset. */
+  readonly uncounted?: UncountedEvents
   /** Ids of unread segments in corrupt containers; normally empty. Only their readable part is counted. */
   readonly damaged: readonly string[]
   /**
@@ -49,6 +53,7 @@ export interface Lag {
    * `backlog-undivided`: the group is a minute behind in fewer segments than it has readers.
    * `not-retained`: events were deleted before the group read them.
    * `group-stranded`: its alias names another stream now, whose events count as unread, and the group needs a reset.
+   * `feeder-stopped`, `feeder-failing`: a group whose steps feed this one has held up its windows for five minutes.
    */
   readonly problems: readonly string[]
   /** The group's current readers. Readers known to be dead are removed first. */
@@ -76,11 +81,10 @@ export async function lagOf(
   { state, stuck }: GroupSynchronizer,
   wait: Wait,
 ): Promise<Lag> {
-  const unread = await unreadOfGroup(parts, state, wait)
+  const facts = await factsOfGroup(parts, state, wait)
+  const { unread, nowMs } = facts
   const eventsIn = new Map(unread.map(({ segment, events }) => [segment, events]))
-  const nowMs = parts.context.host.clock.now()
-  const facts = { name: parts.name, state, stuck: stuck.current(state), unread, nowMs }
-  const problems = await problemsOfGroup(parts, facts, wait)
+  const problems = await problemsOfGroup(parts, { ...facts, stuck: stuck.current(state) }, wait)
   const readers = state.readers.map((reader) => ({
     id: shownReader(reader),
     lastSeen: lastSeenOf(state, reader, nowMs),
@@ -89,8 +93,21 @@ export async function lagOf(
       0,
     ),
   }))
+  const shown = await showWatermark(parts, facts, wait)
+  return { ...totalOf(unread, nowMs), ...shown, problems: problems.map(showProblem), readers }
+}
+
+/** What every description of a group begins with. */
+export async function factsOfGroup(
+  parts: GroupLookups & LagParts,
+  state: GroupState,
+  wait: StatusWait,
+): Promise<Omit<GroupFacts, 'stuck' | 'unread'> & { readonly unread: readonly UnreadPart[] }> {
+  const unread = await unreadOfGroup(parts, state, wait)
+  const facts = { name: parts.name, state, unread, nowMs: parts.context.host.clock.now() }
   const status = await watermarkStatusOf(parts, facts, wait)
-  return { ...totalOf(unread, nowMs), ...status?.shown, problems: problems.map(showProblem), readers }
+  // The stream goes on after a period has finished, but the group has nothing more to read.
+  return { ...facts, status, unread: status?.period === 'finished' ? [] : unread }
 }
 
 /** Who reads which segment, and what is left of each. Segments are sorted by key. */

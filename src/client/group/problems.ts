@@ -1,5 +1,6 @@
 /** Decides what holds up a group, for `group.lag()` and for the server's monitoring. */
 import type { Problem } from '../../protocol/admin/activity.ts'
+import { problemsOfDelay } from '../../protocol/admin/delays.ts'
 import { ScaleType } from '../../protocol/controller/messages.ts'
 import { segmentIdOfName, splitSegmentId, streamOfSegment, writtenName } from '../../protocol/names.ts'
 import { isJobGroup } from '../../protocol/reader-group/group-config.ts'
@@ -13,6 +14,7 @@ import type { GroupLookups } from './state/access.ts'
 import { shownReader } from './reader/reader-id.ts'
 import type { StuckEvent } from './state/stuck-events.ts'
 import { type Stranded, strandedProblem } from './stranded.ts'
+import type { WatermarkStatus } from './watermark-status.ts'
 
 const BEHIND_MS = 60_000
 /** Saved positions trail by up to 5 s, so a reader that keeps up with a segment has a younger lag than this. */
@@ -33,6 +35,8 @@ export interface GroupFacts {
     readonly stranded?: Stranded
   })[]
   readonly nowMs: number
+  /** Only for a group of `windows()`. */
+  readonly status?: WatermarkStatus | undefined
 }
 
 /** It sends a request only for a group with an undivided or unattended backlog, or one that is behind the head. */
@@ -65,7 +69,8 @@ export async function problemsOfGroup(
       ? await missedProblems(group, facts.state, wait)
       : dropped
   if (stranded !== undefined) return [...missed, ...stuck, stranded]
-  return [...missed, ...stuck, ...(await undividedOf(metadata, facts, wait))]
+  const delayed = problemsOfDelay(facts.name, facts.status?.delay, facts.nowMs)
+  return [...missed, ...stuck, ...delayed, ...(await undividedOf(metadata, facts, wait))]
 }
 
 /** The positions of the segments that have a backlog and no reader. */

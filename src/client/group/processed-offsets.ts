@@ -4,8 +4,13 @@ import type { EventPointer } from '../../protocol/event-pointer.ts'
 import { parseScopedName } from '../../protocol/names.ts'
 import type { Offsets } from '../../protocol/reader-group/group-checkpoints.ts'
 import type { GroupConfig } from '../../protocol/reader-group/group-config.ts'
-import { INPUTS_PER_CALL, type RunName, type SkipOutcome } from '../../protocol/steps.ts'
-import type { Stage, WindowsProgress } from '../../protocol/windows.ts'
+import {
+  INPUTS_PER_CALL,
+  type ProcessedOffsetsRequest,
+  type RunName,
+  type SkipOutcome,
+} from '../../protocol/steps.ts'
+import type { Stage, WindowsStatus } from '../../protocol/windows.ts'
 import { MillraceError } from '../errors.ts'
 import type { GroupIdentity, GroupLookups } from './state/access.ts'
 import type { Wait } from '../wire/segment-calls.ts'
@@ -47,14 +52,16 @@ export async function refusalOfReader(
   return new MillraceError('group-mismatch', problem, { group: name })
 }
 
+export type StatusWait = Wait & Pick<ProcessedOffsetsRequest, 'delayWithinMs'>
+
 /** Undefined unless the group is used by `windows()`. */
 export async function windowsOf(
   { context, name }: { context: Pick<GroupIdentity['context'], 'controller'>; name: string },
   config: GroupConfig,
-  { signal }: Wait,
-): Promise<WindowsProgress | undefined> {
+  { signal, delayWithinMs }: StatusWait,
+): Promise<WindowsStatus | undefined> {
   const { windows } = await context.controller
-    .getProcessedOffsets({ ...runName(name, config), inputs: [] }, { signal })
+    .getProcessedOffsets({ ...runName(name, config), inputs: [], delayWithinMs }, { signal })
     .catch(onPravega({ windows: undefined }))
   return windows
 }

@@ -16,13 +16,13 @@ import { EventWalker } from '../events/event-walker.ts'
 import { SegmentReaders } from '../read/segment-readers.ts'
 import { openPool } from '../context.ts'
 import type { Wait } from '../wire/segment-calls.ts'
-import { assignmentOf, unreadOfGroup, type UnreadPart } from './lag.ts'
+import { assignmentOf, factsOfGroup, unreadOfGroup, type UnreadPart } from './lag.ts'
 import { shownReader } from './reader/reader-id.ts'
 import type { GroupIdentity } from './state/access.ts'
 import { noteOf } from './state/notes.ts'
 import { progressOf } from './state/progress.ts'
 import type { GroupSynchronizer } from './state/synchronizer.ts'
-import { watermarkStatusOf } from './watermark-status.ts'
+import { showWatermark } from './watermark-status.ts'
 
 /** Options of `group.skip()`. */
 export interface SkipOptions extends Wait {
@@ -43,9 +43,9 @@ export async function describeGroup(
 ): Promise<Assignment> {
   const { controllerOnce, host } = identity.context
   const { scope, name: group } = parseScopedName(identity.name)
-  const unread = await unreadOfGroup(identity, state, wait)
+  const facts = await factsOfGroup(identity, state, wait)
+  const { unread, nowMs } = facts
   const readable = new Set(state.readable())
-  const nowMs = host.clock.now()
   const first = unread
     .filter(({ segment, bytes }) => bytes > 0 && readable.has(segment))
     .map((part) => ({
@@ -62,17 +62,21 @@ export async function describeGroup(
       controllerOnce.locateReaders({ scope, group }, { signal }).then(({ readers }) => {
         for (const one of readers) hosts.set(one.reader, one.host)
       }),
-      ...first.map(async ({ part, ...facts }, nth) => {
+      ...first.map(async ({ part, ...known }, nth) => {
         const found = await findEvent(identity, part, part.from, { signal })
         const owner = ownerOf(state, part.segment)
-        if (found) events[nth] = { ...found.shown, ...facts, worker: owner && shownReader(owner) }
+        if (found) events[nth] = { ...found.shown, ...known, worker: owner && shownReader(owner) }
       }),
     ]),
   )
   const assignment = await assignmentOf(identity, state, { unread, hosts }, wait)
-  const status = await watermarkStatusOf(identity, { name: identity.name, state, unread, nowMs }, wait)
-  const shown = status && { ...status.shown, watermark: status.shown.watermark?.toJSON() }
-  return { ...assignment, ...shown, unfinished: events.filter(Boolean) }
+  const { watermark, ...shown } = await showWatermark(identity, facts, wait)
+  return {
+    ...assignment,
+    ...(watermark && { watermark: watermark.toJSON() }),
+    ...shown,
+    unfinished: events.filter(Boolean),
+  }
 }
 
 /**

@@ -17,14 +17,7 @@ import {
 import type { FormatGate } from '../../protocol/store-format.ts'
 import { RESET_WINDOWS } from '../../protocol/windows.ts'
 import { type GroupRecord, type ProcessingRun, promotionOf } from '../group/record.ts'
-import {
-  endRunsIn,
-  processedOffsets,
-  requireNames,
-  SEGMENT_NAME_MAX,
-  skipInRun,
-  windowsProgress,
-} from '../group/runs.ts'
+import { endRunsIn, processedOffsets, requireNames, SEGMENT_NAME_MAX, skipInRun } from '../group/runs.ts'
 import { readGroup } from '../group/group-log.ts'
 import { currentSegments } from '../stream/history.ts'
 import type { ScopeTable } from '../stream/streams.ts'
@@ -33,6 +26,7 @@ import { isFed, markOutputs } from './feeders.ts'
 import { type InputParts, storedGroup } from './group-input.ts'
 import { stagesBefore } from './upstream.ts'
 import { checkedWindowing, differenceOf } from './windowing.ts'
+import { windowsStatus } from './windows-status.ts'
 
 const CONTINUE = 'To continue without skipping an event, call group.reset(await group.checkpoint())'
 const REBUILD = 'rebuild it with a new group, a new table, and a handler without outputs'
@@ -72,7 +66,7 @@ export function processingCalls(
       return request.fetched ? { run: response.run } : response
     },
 
-    async getProcessedOffsets({ inputs, wantsStages, wantsIsFed, ...name }) {
+    async getProcessedOffsets({ inputs, wantsStages, wantsIsFed, delayWithinMs, ...name }, call) {
       requireNames('inputs', inputs)
       if (wantsIsFed === true) {
         const own = await storedGroup(parts, scopedName(name.scope, name.readerGroup))
@@ -84,7 +78,10 @@ export function processingCalls(
       }
       const run = await currentRun(parts, name)
       if (inputs.length === 0 && run?.windowMs !== undefined)
-        return { offsets: [], windows: await windowsProgress(segments, run) }
+        return {
+          offsets: [],
+          windows: await windowsStatus(parts, { name, run, delayWithinMs }, call?.identity),
+        }
       return { offsets: run === undefined ? [] : await processedOffsets(segments, run, inputs) }
     },
 

@@ -1,4 +1,5 @@
 /** The state of a reader group at either site, and whether readers have used it since it was last copied there. */
+import type { StuckEvents } from '../../client/group/state/stuck-events.ts'
 import { MARK } from '../../client/state/change-log.ts'
 import type { SegmentCalls, Wait } from '../../client/wire/segment-calls.ts'
 import type { GroupState } from '../../protocol/reader-group/group-state.ts'
@@ -15,6 +16,7 @@ export interface GroupSnapshot {
   readonly segment: string
   /** Undefined if no client has written the first state yet. */
   readonly state: GroupState | undefined
+  readonly stuck: StuckEvents
   readonly end: number
   readonly mark: Long | undefined
   readonly copiedAt: Long | undefined
@@ -38,6 +40,7 @@ export async function readGroup(segments: SegmentCalls, segment: string, wait: W
   return {
     segment,
     state: log.state,
+    stuck: log.stuck,
     end: log.end!,
     mark,
     copiedAt,

@@ -1,4 +1,5 @@
 /** The controller's access to the state of a reader group, for sets and mirrors. */
+import { StuckEvents } from '../../client/group/state/stuck-events.ts'
 import { MARK, readChanges } from '../../client/state/change-log.ts'
 import type { SegmentCalls, Wait } from '../../client/wire/segment-calls.ts'
 import { withHeaders } from '../../client/write/event-queue.ts'
@@ -28,6 +29,7 @@ export class StoredGroupLog {
   state: GroupState | undefined
   /** The offset after the last change that was read. */
   end: number | undefined
+  readonly stuck: StuckEvents = new StuckEvents()
   readonly #segments: SegmentCalls
   readonly segment: string
   readonly #fetched: Activity = { usedAt: 0, resetAt: 0 }
@@ -53,6 +55,8 @@ export class StoredGroupLog {
       this.end = readChanges({ data, offset }, (payload, { start }) => {
         const before = this.state?.config.generation
         const change = decodeGroupChange(payload)
+        for (const update of change.kind === 'init' ? [change.init] : change.updates)
+          if (this.state !== undefined) this.stuck.apply(update, this.state)
         if (change.kind === 'init') this.state = new GroupState(change.init)
         else for (const update of change.updates) this.state?.apply(update)
         if (this.state?.readers.length) this.#fetched.usedAt = start

@@ -75,6 +75,8 @@ export interface Problem {
   readonly node?: string | undefined
   /** The group that has the problem. */
   readonly group?: Pick<GroupActivity, 'type' | 'name'> | undefined
+  /** The group whose steps hold up the windows of that one, as `scope/group`, if the caller may see it. */
+  readonly feeder?: string | undefined
   /** The stream that has the problem, as `scope/stream`. */
   readonly stream?: string | undefined
   /** With `hot-key`: the segment's id, and the start of the key if the stream stores it and the caller may read the stream. */

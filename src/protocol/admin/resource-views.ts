@@ -1,4 +1,5 @@
 /** Bodies of the HTTP API that show topics, groups and transactions, or what a change would do. The console imports them. */
+import type { UncountedEvents } from '../windows.ts'
 import type { KeyRange } from '../key-range.ts'
 
 export interface TruncatePreview {
@@ -65,9 +66,10 @@ export interface UnfinishedEvent {
 export interface Assignment {
   readonly stream: string
   readonly lag: Unread
-  /** These two are as in `group.lag()`. */
+  /** These three are as in `group.lag()`. */
   readonly watermark?: string | undefined
   readonly watermarkStatus?: string
+  readonly uncounted?: UncountedEvents
   readonly readers: readonly {
     readonly id: string
     /** The address from which it is connected. Absent while it has no connection. */

@@ -76,7 +76,7 @@ export function problemsOfStream(
   })
 }
 
-function shortened(key: string): string {
+export function shortened(key: string): string {
   const characters = Array.from(key)
   return characters.length > KEY_LENGTH_MAX ? `${characters.slice(0, KEY_LENGTH_MAX).join('')}…` : key
 }

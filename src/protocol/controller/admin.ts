@@ -6,7 +6,7 @@ import type { Activity, ActivityQuery, FailingTask } from '../admin/activity.ts'
 import type { AliasChange, AliasInfo, AliasName } from '../admin/aliases.ts'
 import type { ClusterStatus } from '../admin/cluster-status.ts'
 import type { GroupInfo, GroupName, GroupPosition, RecordSkip, TopicInfo } from '../kafka/service.ts'
-import type { Stage, WindowsProgress } from '../windows.ts'
+import type { Stage, WindowsStatus } from '../windows.ts'
 import type { MirrorService } from '../admin/mirrors.ts'
 import type { PurgeRequest, PurgeState } from '../admin/purge.ts'
 import type { QueueService } from './queues.ts'
@@ -68,6 +68,8 @@ export interface NodeService extends QueueService {
   /** The failing background work on a stream, its scope and the whole store, as far as the caller may see it. */
   listFailingTasks(request: StreamName, call?: CallContext): Promise<{ readonly tasks: readonly FailingTask[] }>
   getTopicOfStream(request: StreamName, call?: CallContext): Promise<{ readonly topic?: TopicInfo | undefined }>
+  /** The unfinished transactions of a topic that the caller may abort. */
+  listKafkaTransactions(request: StreamName, call?: CallContext): Promise<{ readonly transactions: readonly OpenTransaction[] }>
   listKafkaGroups(request: { readonly scope: string }, call?: CallContext): Promise<{ readonly ids: readonly string[] }>
   /** The addresses of a reader group's connected readers, by their names in the group's state. */
   locateReaders(request: GroupName, call?: CallContext): Promise<{ readonly readers: readonly { readonly reader: string; readonly host: string }[] }>
@@ -105,7 +107,7 @@ export interface AdminService extends RegistryService, MirrorService, NodeServic
   /** Joins or begins the run of `group.process()`. Rejects `conflict` if the group's progress is not in that table. */
   startProcessing(request: ProcessingRequest, call?: CallContext): Promise<ProcessingResponse>
   /** How far `group.process()` has committed each input. Empty if no table has the progress of this generation. */
-  getProcessedOffsets(request: ProcessedOffsetsRequest, call?: CallContext): Promise<{ readonly offsets: readonly number[]; readonly windows?: WindowsProgress; readonly stages?: readonly Stage[]; readonly isFed?: boolean }>
+  getProcessedOffsets(request: ProcessedOffsetsRequest, call?: CallContext): Promise<{ readonly offsets: readonly number[]; readonly windows?: WindowsStatus; readonly stages?: readonly Stage[]; readonly isFed?: boolean }>
   /** Moves the progress of `group.process()` past an event, which fences a step in flight. */
   skipInRun(request: SkipInRunRequest, call?: CallContext): Promise<{ readonly outcome: SkipOutcome }>
   /** Ends the open transactions of all steps in a table, as the table says. It needs no right on their streams. */

@@ -550,6 +550,7 @@ const ADMIN: { readonly [N in keyof AdminService]: AdminEntry<N> } = {
   listFailingTasks: { ...ON_NODE, names: ['scope', 'stream'] },
   locateReaders: { ...ON_NODE, names: ['scope', 'group'], large: 'response' },
   getTopicOfStream: { ...ON_NODE, names: ['scope', 'stream'] },
+  listKafkaTransactions: { ...ON_NODE, names: ['scope', 'stream'], large: 'response' },
   listKafkaGroups: { ...ON_NODE, names: ['scope'] },
   describeKafkaGroup: { ...ON_NODE, names: ['scope', 'group'] },
   // A node keeps no responses, so a retry could discard offsets that a consumer has committed since.

@@ -4,7 +4,7 @@ import type { Clock } from '../../base/host.ts'
 import { visitInSlices } from '../../base/concurrency/slices.ts'
 import type { StuckJobs } from '../../broker/queues/monitoring/stuck.ts'
 import type { Identity } from '../../protocol/access/identity.ts'
-import { streamResource } from '../../protocol/access/resources.ts'
+import { streamResource, subscriberResource } from '../../protocol/access/resources.ts'
 import {
   type Activity,
   type ActivityQuery,
@@ -14,6 +14,7 @@ import {
   type StreamActivity,
   type Totals,
 } from '../../protocol/admin/activity.ts'
+import { problemOfFeeder } from '../../protocol/admin/delays.ts'
 import { problemsOfStream } from '../../protocol/admin/scaling-problems.ts'
 import { type Lists, type OwnGroup, rounded } from './own.ts'
 import { bySeverity, problemOfGroup, problemsOfQueues } from './problems.ts'
@@ -119,6 +120,8 @@ export class Listing {
       viewer === undefined || (resource !== undefined && viewer.identity.permissionOn(resource) !== undefined)
     const maySeeStream = (name: string): boolean =>
       viewer === undefined || maySee(streamResource(...(name.split('/') as [string, string])))
+    const maySeeFeeder = ({ feeder }: Problem): boolean =>
+      feeder === undefined || maySee(subscriberResource(feeder))
     const { name, account, variant } = viewer?.identity ?? {}
     const who = JSON.stringify([name, account, variant, viewer?.usersDigest])
     const streams = await this.#view(
@@ -169,13 +172,12 @@ export class Listing {
             (one) => maySee(one.resource) && maySee(streamResource(one.scope, one.stream)),
           ),
         ),
-        [...troubled]
-          .slice(0, PROBLEMS_MAX)
-          .flatMap(({ type, name, problems = [] }) =>
-            problems
-              .filter((one) => one.stream === undefined || maySeeStream(one.stream))
-              .map((one) => ({ ...one, group: { type, name } })),
-          ),
+        [...troubled].slice(0, PROBLEMS_MAX).flatMap(({ type, name, problems = [] }) =>
+          problems
+            .filter((one) => one.stream === undefined || maySeeStream(one.stream))
+            .map((one) => (maySeeFeeder(one) ? one : problemOfFeeder(name, { code: one.code })))
+            .map((one) => ({ ...one, group: { type, name } })),
+        ),
         // The advice to add readers would be wrong for a group whose cause is known.
         groups.flatMap((row): Problem[] | Problem =>
           troubled.has(row) ? [] : (problemOfGroup(row, this.#peakRate(row)) ?? []),

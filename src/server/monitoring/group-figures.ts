@@ -12,6 +12,7 @@ import type { Problem } from '../../protocol/admin/activity.ts'
 import type { Offsets } from '../../protocol/reader-group/group-checkpoints.ts'
 import { isJobGroup } from '../../protocol/reader-group/group-config.ts'
 import type { GroupState } from '../../protocol/reader-group/group-state.ts'
+import type { UncountedEvents } from '../../protocol/windows.ts'
 import type { SegmentStore } from '../../segment-store/segment-store.ts'
 import { eventsBefore } from '../../segment-store/state/segment-index.ts'
 
@@ -29,7 +30,7 @@ export interface ReaderFigures {
   readonly read: { events: number; bytes: number }
 }
 
-export interface GroupFigures extends ReaderFigures, Pick<Measured, 'watermarkLagMs'> {
+export interface GroupFigures extends ReaderFigures, Pick<Measured, 'watermarkLagMs' | 'uncounted'> {
   /** `scope/stream` */
   readonly streams: readonly string[]
   readonly readerCount: number
@@ -55,8 +56,9 @@ export interface Measured {
   readonly positions: Offsets
   readonly unread: readonly UnreadPart[]
   readonly problems: readonly Problem[]
-  /** Only for a group of `windows()`. */
+  /** These two are only for a group of `windows()`. */
   readonly watermarkLagMs: number | undefined
+  readonly uncounted: UncountedEvents | undefined
 }
 
 interface Source {
@@ -71,7 +73,7 @@ export async function figuresOf(
   measured: Measured,
   before?: GroupFigures,
 ): Promise<GroupFigures> {
-  const { state, unread, problems, watermarkLagMs } = measured
+  const { state, unread, problems, watermarkLagMs, uncounted } = measured
   const nowMs = source.store.host.clock.now()
   const lagOf = (parts: readonly UnreadPart[]): Pick<ReaderFigures, 'events' | 'bytes' | 'ms'> => {
     const { events, bytes, ms } = totalOf(parts, nowMs)
@@ -119,6 +121,7 @@ export async function figuresOf(
     isJob,
     problems,
     watermarkLagMs,
+    uncounted,
     read,
     detail,
   }

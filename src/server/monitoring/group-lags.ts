@@ -4,10 +4,9 @@
  */
 import type { Host, Timer } from '../../base/host.ts'
 import { nextLoopIteration, orAborted } from '../../base/concurrency/waiting.ts'
-import { unreadOfGroup } from '../../client/group/lag.ts'
+import { factsOfGroup } from '../../client/group/lag.ts'
 import { problemsOfGroup } from '../../client/group/problems.ts'
 import { progressOf } from '../../client/group/state/progress.ts'
-import { watermarkStatusOf } from '../../client/group/watermark-status.ts'
 import { StreamMetadata } from '../../client/metadata/metadata.ts'
 import { Locations } from '../../client/wire/locations.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
@@ -23,6 +22,8 @@ import type { GroupName } from './survey.ts'
 
 /** Time limit for all groups in one scrape. Groups that were not refreshed in time keep their previous values. */
 const TIMEOUT_MS = 1000
+/** A feeder that hangs must not freeze the figures of the groups that wait for it. */
+const DELAY_WITHIN_MS = TIMEOUT_MS / 2
 const IDLE_MS = 60_000
 /** The most active groups keep their replicas. The state of any other group is read again for each refresh. */
 const HELD_MAX = 100
@@ -183,15 +184,9 @@ async function measure(
   const positions = new Map(
     [...state.positions().keys()].flatMap((stream) => [...progressOf(state, stream).positions]),
   )
-  const unread = await unreadOfGroup({ context: client, metadata }, state, { signal })
-  const facts = {
-    name: group,
-    state,
-    stuck: replica.stuck.current(state),
-    unread,
-    nowMs: client.host.clock.now(),
-  }
-  const problems = await problemsOfGroup({ context: client, metadata }, facts, { signal })
-  const status = await watermarkStatusOf({ context: client, metadata }, facts, { signal })
-  return { state, positions, unread, problems, watermarkLagMs: status?.lagMs }
+  const parts = { context: client, metadata, name: group }
+  const facts = await factsOfGroup(parts, state, { signal, delayWithinMs: DELAY_WITHIN_MS })
+  const { unread, status } = facts
+  const problems = await problemsOfGroup(parts, { ...facts, stuck: replica.stuck.current(state) }, { signal })
+  return { state, positions, unread, problems, watermarkLagMs: status?.lagMs, uncounted: status?.uncounted }
 }

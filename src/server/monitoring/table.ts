@@ -55,6 +55,11 @@ const STREAM_PROBLEM = perProblem('stream', (s) =>
 const GROUP_PROBLEM = perProblem('group', (s) =>
   s.groups.flatMap(([labels, { problems }]) => problems.map(({ code }) => [...labels, code])),
 )
+const UNCOUNTED = per(['scope', 'group', 'reason'], (s) =>
+  s.groups.flatMap(([labels, { uncounted }]) =>
+    Object.entries(uncounted ?? {}).map(([reason, events]) => [[...labels, reason], events] as const),
+  ),
+)
 const READER = per(['scope', 'group', 'reader'], (s) => s.readers)
 const WRITER = per(['scope', 'stream', 'client', 'writer'], (s) => s.writers)
 const TENANT = per(['scope'], (s) => s.server.admission.tenants.stats().map((one) => [[one.scope], one]))
@@ -172,12 +177,13 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
     gauge('group_lag_bytes', GROUP, 'Unread bytes, including event headers', (g) => g.bytes),
     gauge('group_lag_seconds', GROUP, 'Age of the oldest unread event; 0 if there is none', (g) => seconds(g.ms)),
     gauge('group_watermark_lag_seconds', GROUP, 'For a group of `windows()`: how long its first open window is overdue, or the age of its oldest unprocessed event if that is greater; about 0 while it keeps up', (g) => seconds(g.watermarkLagMs)),
+    counter('group_uncounted_events_total', UNCOUNTED, 'For a group of `windows()`: events that are in no window, since the group was created or last reset; `reason` is `late`, `future`, `no-time` or `undecodable`', (events) => events),
     counter('group_read_events_total', GROUP, 'Estimated events by which the saved positions have advanced', (g) => Math.round(g.read.events)),
     counter('group_read_bytes_total', GROUP, 'Bytes by which the saved positions have advanced', (g) => g.read.bytes),
     gauge('group_readers', GROUP, 'Readers in the group', (g) => g.readerCount),
     gauge('group_segments', GROUP, 'Segments that the group can read now', (g) => g.segments),
     gauge('group_unassigned_segments', GROUP, 'Segments that wait for a reader', (g) => g.unassigned),
-    gauge('group_problem', GROUP_PROBLEM, '1 while the group has the problem `handler-stuck`, `group-stranded`, `backlog-undivided` or `not-retained`; otherwise absent', () => 1),
+    gauge('group_problem', GROUP_PROBLEM, '1 while the group has the problem `handler-stuck`, `group-stranded`, `backlog-undivided`, `not-retained`, `feeder-stopped` or `feeder-failing`; otherwise absent', () => 1),
   ],
   Readers: [
     gauge('reader_lag_events', READER, 'Unread events in the segments of the reader', (r) => r.events),

@@ -51,10 +51,11 @@ export function countReadings(
   return (group ?? store.stream<Reading>('iot/readings', READINGS).group('count')).windows(options as Options)
 }
 
-/** Leaves the group `iot/count` with the watermark 2020-03-01T12:01:00Z. A seal needs no wait, so this suits real time. */
+/** Leaves the group `iot/count` with the watermark 2020-03-01T12:01:00Z, and two `future` events. A seal needs no wait, so this suits real time. */
 export async function countSealed(store: Store): Promise<void> {
   const readings = store.stream<Reading>('iot/readings', READINGS)
   await readings.write({ device: 'a', at: Date.parse('2020-03-01T12:00:10Z') })
+  await readings.writeAll(['b', 'c'].map((device) => ({ device, at: Date.parse('2200-01-01T00:00:00Z') })))
   await readings.seal()
   await countReadings(store)
 }

@@ -51,6 +51,7 @@ const PROBLEM = {
   remedy: TEXT,
   node: TEXT,
   group: object(GROUP_NAME),
+  feeder: { ...TEXT, description: 'The group that holds up its windows, if the caller may see it' },
   stream: TEXT,
   hotKey: object({ segment: TEXT, key: { ...TEXT, description: 'Needs `read` on the stream' } }, ['key']),
   queue: TEXT,
@@ -62,7 +63,9 @@ const ACTIVITY = object(
   {
     timeMs: { ...NUMBER, description: 'When the lists were computed, in milliseconds since 1970' },
     intervalMs: { ...NUMBER, description: 'How often the lists are computed' },
-    problems: arrayOf(object(PROBLEM, ['node', 'task', 'group', 'stream', 'hotKey', 'queue', 'mirror'])),
+    problems: arrayOf(
+      object(PROBLEM, ['node', 'task', 'group', 'feeder', 'stream', 'hotKey', 'queue', 'mirror']),
+    ),
     totals: object(
       {
         ...SAMPLE,

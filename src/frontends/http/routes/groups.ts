@@ -12,6 +12,7 @@ import {
 } from '../../../protocol/controller/messages.ts'
 import { parseScopedName, scopedName, writtenName } from '../../../protocol/names.ts'
 import type { TruncatePreview } from '../../../protocol/admin/resource-views.ts'
+import { UNCOUNTED_REASONS } from '../../../protocol/windows.ts'
 import { type RouteContext, signalOf } from '../context.ts'
 import { RECORD } from '../event-bodies.ts'
 import { EVENT_STREAM } from '../event-text.ts'
@@ -44,6 +45,11 @@ import { rawStream } from '../../../client/records.ts'
 const WATERMARK = {
   watermark: { ...TIME, description: 'For a group of `windows()`, once it has one' },
   watermarkStatus: { ...TEXT, description: 'For a group of `windows()`: what its watermark waits for' },
+  uncounted: {
+    ...object(Object.fromEntries(UNCOUNTED_REASONS.map((reason) => [reason, COUNT]))),
+    description:
+      'For a group of `windows()`: events that are in no window, since it was created or last reset',
+  },
 }
 const DISCARDS = { ...BOOLEAN, description: 'The group is used by `windows()`, and loses its open windows' }
 const LAG = {
@@ -54,7 +60,7 @@ const LAG = {
   problems: {
     ...arrayOf(TEXT),
     description:
-      'What holds up the group. Each begins with `handler-stuck:`, `group-stranded:`, `backlog-undivided:` or `not-retained:`',
+      'What holds up the group. Each begins with `handler-stuck:`, `group-stranded:`, `backlog-undivided:`, `not-retained:`, `feeder-stopped:` or `feeder-failing:`',
   },
   readers: arrayOf(object({ id: TEXT, lastSeen: TIME, events: COUNT })),
 }

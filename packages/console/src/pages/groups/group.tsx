@@ -31,6 +31,7 @@ import { ProblemNotice } from '../problem.tsx'
 import './groups.css'
 import { ResetDialog } from './reset.tsx'
 import { Unfinished } from './unfinished.tsx'
+import { uncountedStat } from './uncounted.ts'
 
 type Group = Pick<GroupActivity, 'type' | 'name'>
 
@@ -156,6 +157,7 @@ export function GroupPage({ type, name }: Group) {
                 />
                 <Stat label="Behind by" value={format.duration(group.lag.ms)} note="oldest unread event" />
                 <Stat label="Readers" value={listed?.job ? 'A job' : group.readers.length} />
+                {group.uncounted && <Stat label="Uncounted" {...uncountedStat(group.uncounted)} />}
                 {reads}
               </Stats>
               {group.watermarkStatus && (
