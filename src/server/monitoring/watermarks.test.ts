@@ -10,6 +10,7 @@ import type { Server } from '../server.ts'
 import { Metrics } from './metrics.ts'
 
 const HEALTHY = 'waits for newer events'
+const IN_GRACE = 'waits for the grace'
 const DAY_S = 24 * 3600
 
 async function gaugesOf(servers: Iterable<Server>): Promise<number[]> {
@@ -32,7 +33,8 @@ async function expectOf(
   seconds: number,
 ): Promise<void> {
   const gauges = await gaugesOf(servers)
-  strictEqual((await store.stream('iot/readings').group('count').lag()).watermarkStatus, status)
+  const { watermarkStatus } = await store.stream('iot/readings').group('count').lag()
+  strictEqual(watermarkStatus?.replace(/, until .*/, ''), status)
   strictEqual(gauges.length, 1)
   ok(Math.abs(gauges[0]! - seconds) <= 2, `The gauge is ${gauges[0]}, not ${seconds}`)
 }
@@ -88,13 +90,15 @@ for (const [sizeMs, graceMs] of [
     `watermark: a busy group with sizeMs ${sizeMs} and graceMs ${graceMs} has no lag, nor has it once the stream is quiet`,
     watched(async ({ goTo, write, start, expect }) => {
       const stop = start({ sizeMs, graceMs })
+      const statusAt = (second: number): string =>
+        graceMs > 10_000 && 1000 * second > sizeMs ? IN_GRACE : HEALTHY
       for (let second = 0; second < 80; second++) {
         await goTo(second)
         await write('a', second)
-        if (second % 7 === 3) await expect(HEALTHY, 0)
+        if (second % 7 === 3) await expect(statusAt(second), 0)
       }
       await goTo(200)
-      await expect(HEALTHY, 0)
+      await expect(statusAt(200), 0)
       await stop()
     }),
   )
@@ -193,7 +197,7 @@ test(
     const stop = start({ graceMs: 2 * MINUTE })
     await write('a', -365 * DAY_S)
     await goTo(100)
-    await expect(HEALTHY, 0)
+    await expect(IN_GRACE, 0)
     await stop()
     await goTo(280)
     await expect('no worker is running', 100)
@@ -225,7 +229,7 @@ test(
     await count()
     const stop = start({ graceMs: 60 * MINUTE })
     await goTo(200)
-    await expect(HEALTHY, 0)
+    await expect(IN_GRACE, 0)
     await stop()
   }),
 )
