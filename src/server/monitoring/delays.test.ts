@@ -148,28 +148,9 @@ test(
 )
 
 test(
-  'delays: deleting a stopped feeder closes the windows without its unprocessed events, as the remedy says',
+  'delays: only a caller with a right on a stopped feeder gets its name, and deleting it gives up its events',
   watched(async (app) => {
-    const { store, group, goTo, status, totals } = app
-    const stop = await withStoppedFeeder(app)
-    match(
-      (await group.lag()).problems.join(),
-      /`millrace group delete far\/copy`: that gives up its unprocessed events/,
-    )
-    await copyOf(store, 'far/raw').delete()
-    await goTo(410)
-    deepStrictEqual(
-      [(await totals())[0], await status(), (await group.lag()).problems],
-      ['a 0 1', HEALTHY, []],
-    )
-    await stop()
-  }),
-)
-
-test(
-  'delays: a caller without a right on a feeder does not get its name',
-  watched(async (app) => {
-    const { secured } = app
+    const { secured, store, group, goTo, status, totals } = app
     const stop = await withStoppedFeeder(app)
     const lag = await secured.connect('ben').stream('iot/readings').group('count').lag()
     strictEqual(lag.watermarkStatus, 'waits for a group that you may not see')
@@ -185,6 +166,16 @@ test(
     })
     ok(raw.windows?.delay)
     doesNotMatch(JSON.stringify([lag, activity, raw]), /far\b|near\b/)
+    match(
+      (await group.lag()).problems.join(),
+      /`millrace group delete far\/copy`: that gives up its unprocessed events/,
+    )
+    await copyOf(store, 'far/raw').delete()
+    await goTo(410)
+    deepStrictEqual(
+      [(await totals())[0], await status(), (await group.lag()).problems],
+      ['a 0 1', HEALTHY, []],
+    )
     await stop()
   }),
 )
@@ -280,8 +271,9 @@ test(
 test(
   'delays: the status names an open Kafka transaction, and the lag rises although the topic is busy',
   withBroker(async (broker) => {
-    const { store, world, server, client } = broker
+    const { store, world, server } = broker
     const { goTo, reading } = await appOf(world, store)
+    const client = await broker.connect()
     const topic = store.stream<Reading>('default/t', READINGS)
     await topic.create({ partitions: 2 })
     const group = topic.group('count')
@@ -315,8 +307,8 @@ test(
   'delays: a local day is overdue from its midnight',
   watched(async ({ secured, startMs, goTo, write, count }) => {
     await write('a', 0)
-    await count({ sizeMs: undefined, per: 'day', timeZone: 'Asia/Kolkata', graceMs: 0 })
-    const midnight = DAY_S - ((startMs / 1000 + 5.5 * 3600) % DAY_S)
+    await count({ sizeMs: undefined, per: 'day', timeZone: 'Atlantic/Azores', graceMs: 0 })
+    const midnight = DAY_S - ((startMs / 1000 - 3600) % DAY_S)
     await goTo(midnight - 10)
     await expectLag(secured.server, 0)
     await goTo(midnight + 100)
