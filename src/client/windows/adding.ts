@@ -18,9 +18,6 @@ import type { Uncounted } from './types.ts'
 import { type Counter, uncountedKey, withUncounted } from './uncounted.ts'
 import { type SegmentClock, startOfWindow } from './watermark.ts'
 
-export { timeOf } from '../steps/event-time.ts'
-export { WINDOWS_PER_STEP, type WindowsParts } from './parts.ts'
-
 const VALUE_BYTES_MAX = 1000 * 1024
 
 type Outputs = Pick<Effects<never>, 'stepAt'>

@@ -1,6 +1,6 @@
 /** Pauses the segments that are far ahead of the others. Otherwise a replay would have the windows of its whole history open at once. */
 import { leastOf } from '../../base/collections/extremes.ts'
-import type { WindowsParts } from './adding.ts'
+import type { WindowsParts } from './parts.ts'
 import { backlogsOf } from './backlog.ts'
 import { newestOf } from './watermark.ts'
 

@@ -2,7 +2,7 @@
 import { greatestOf, leastOf } from '../../base/collections/extremes.ts'
 import type { Barrier, Stage } from '../../protocol/windows.ts'
 import { upstreamOf } from '../group/processed-offsets.ts'
-import type { WindowsParts } from './adding.ts'
+import type { WindowsParts } from './parts.ts'
 import { OWN, type OwnStage, ownStageOf, serverTime } from './backlog.ts'
 import { isWaiting, moved, type Proposal, thinned } from './barrier.ts'
 import type { Times } from './entries.ts'

@@ -1,12 +1,14 @@
 /** `group.windows()`: the steps of `process()` add events to windows. Beside them, the group's first reader closes the windows. */
 import { anyOf, Backoff, orAborted, type Pauses, pause } from '../../base/concurrency/waiting.ts'
+import type { ClockWait } from '../../base/host.ts'
 import { parseScopedName } from '../../protocol/names.ts'
 import { CLOSER } from '../../protocol/windows.ts'
 import { isFedGroup } from '../group/processed-offsets.ts'
 import { runGroup, type Worker } from '../process/process.ts'
 import { type Outcome, StepRunner } from '../process/step-runner.ts'
 import { TableHandle } from '../table-handle.ts'
-import { beginAdding, type WindowsParts } from './adding.ts'
+import { beginAdding } from './adding.ts'
+import type { WindowsParts } from './parts.ts'
 import { segmentsAhead } from './alignment.ts'
 import { type Closed, Closer } from './closer.ts'
 import { Entries } from './entries.ts'
@@ -70,9 +72,7 @@ class WindowsWorker<T, A> {
       },
     })
     const loops = [runner.run(), this.#runRounds()]
-    const unwatch = parts.context.host.clock.watch?.(() =>
-      parts.source.isFirst ? { kind: 'window', ms: this.#untilDueMs(), queue: parts.group } : undefined,
-    )
+    const unwatch = parts.context.host.clock.watch?.(() => this.#clockWait())
     try {
       if ((await Promise.race(loops)) === 'fenced') return 'fenced'
       await passGaps(parts)
@@ -154,6 +154,13 @@ class WindowsWorker<T, A> {
     const closed = await this.#closer.close('round')
     this.#idleAt = closed.kind === 'none-open' ? progress : undefined
     this.#dueMs = this.#parts.context.host.clock.monotonicMs() + untilNextRoundMs(closed)
+  }
+
+  #clockWait(): ClockWait | undefined {
+    const { group: queue, source, windows } = this.#parts
+    // The caller of a period waits for its end, which takes some rounds.
+    if (windows.periodMs !== undefined) return { kind: 'required', ms: ROUND_MS, queue }
+    return source.isFirst ? { kind: 'window', ms: this.#untilDueMs(), queue } : undefined
   }
 
   #untilDueMs(): number {
