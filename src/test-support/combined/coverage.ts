@@ -1,5 +1,6 @@
 /** What the runs of scenario.test.ts must cover, and their seeds. `node scripts/combined-seeds.ts` finds new ones. */
 import { ALL_FEATURES } from './features.ts'
+import { DISTURBANCES, OUTAGES } from './pipeline/faults.ts'
 import { ACTIONS } from './scenario.ts'
 
 /** Cheap seeds that together cover every feature, action and effect. */
@@ -117,3 +118,15 @@ const EFFECTS = [
 ]
 
 export const TO_COVER: ReadonlySet<string> = new Set([...ALL_FEATURES, ...Object.keys(ACTIONS), ...EFFECTS])
+
+/** For the runs that have only a pipeline. `node scripts/combined-seeds.ts --pipeline` finds new ones. */
+export const PIPELINE_SEEDS: readonly number[] = []
+
+export const PIPELINE_TO_COVER: ReadonlySet<string> = new Set([
+  ...Object.keys(OUTAGES),
+  ...Object.keys(DISTURBANCES),
+  'cluster',
+  'a punctual writer is refused',
+  'a transaction withholds readings',
+  'an absent writer is late',
+])

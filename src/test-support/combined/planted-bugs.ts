@@ -9,6 +9,8 @@ interface Bug {
   readonly symptom: RegExp
   /** A seed that has detected it. The search begins there. */
   readonly seed: number
+  /** Default: `combined`. */
+  readonly scenario?: 'pipeline'
   readonly edits: readonly (readonly [file: string, from: string, to: string])[]
 }
 
@@ -211,17 +213,41 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
   'an unprocessed event does not hold the watermark': {
     seed: 21,
     symptom: /late: windows/,
-    edits: [['client/windows/backlog.ts', 'sinceMs: sinceMs ?? NEVER', 'sinceMs: nowMs']],
+    edits: [
+      [
+        'client/windows/backlog.ts',
+        'Math.min(sinceMs, copiedMs) : sinceMs',
+        'Math.min(sinceMs, copiedMs) : nowMs',
+      ],
+    ],
   },
   'a mirror that lags closes its windows': {
     seed: 21,
     symptom: /late: windows/,
-    edits: [['client/windows/backlog.ts', 'Math.min(nowMs, copiedMs)', 'nowMs']],
+    edits: [['client/windows/backlog.ts', 'isSilent ? Math.min(sinceMs, copiedMs)', 'isSilent ? sinceMs']],
   },
   'a step overwrites what another worker has added to a window': {
     seed: 21,
     symptom: /unclosed: windows/,
     edits: [['client/windows/adding.ts', "condition: entry?.version ?? 'absent'", "condition: 'any'"]],
+  },
+  'a barrier overtakes the events that wait in a feeder': {
+    seed: 1,
+    scenario: 'pipeline',
+    symptom: /late: (totals|roll-up)/,
+    edits: [['client/windows/barrier.ts', 'if (sinceMs <= atMs)', "if (id === '' && sinceMs <= atMs)"]],
+  },
+  'a barrier passes the open windows of a feeder': {
+    seed: 1,
+    scenario: 'pipeline',
+    symptom: /late: roll-up/,
+    edits: [['client/windows/barrier.ts', 'if (nextStart !== undefined)', 'if (false)']],
+  },
+  'writers get no time to return after an outage': {
+    seed: 1,
+    scenario: 'pipeline',
+    symptom: /late: (totals|direct)/,
+    edits: [['protocol/segment/holds.ts', 'export const RECOVERY_MS =', 'export const RECOVERY_MS = 0 *']],
   },
   'a reader continues behind deleted events': {
     seed: 4775,

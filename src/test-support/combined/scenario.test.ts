@@ -5,9 +5,9 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { slowTest } from '../size.ts'
-import { SEEDS, SPARE_SEEDS, TO_COVER } from './coverage.ts'
+import { PIPELINE_SEEDS, PIPELINE_TO_COVER, SEEDS, SPARE_SEEDS, TO_COVER } from './coverage.ts'
 import { COMBINED_BUGS } from './planted-bugs.ts'
-import { COMBINED, playCombined } from './scenario.ts'
+import { COMBINED, PIPELINE, playCombined, playPipeline } from './scenario.ts'
 
 test('simulation: all features work together', async () => {
   const missing = new Set(TO_COVER)
@@ -21,6 +21,19 @@ test('simulation: all features work together', async () => {
     [...missing],
     [],
     `No seed has covered: ${[...missing].join(', ')}. Run scripts/combined-seeds.ts`,
+  )
+})
+
+test('simulation: a pipeline counts each reading of a punctual writer in every stage', async () => {
+  const missing = new Set(PIPELINE_TO_COVER)
+  for (const seed of PIPELINE_SEEDS) {
+    const { counts } = (await simulate(seed, playPipeline, PIPELINE)).value
+    for (const what of counts.keys()) missing.delete(what)
+  }
+  deepStrictEqual(
+    [...missing],
+    [],
+    `No seed has covered: ${[...missing].join(', ')}. Run scripts/combined-seeds.ts --pipeline`,
   )
 })
 
@@ -55,14 +68,14 @@ slowTest('simulation: the combined scenario is deterministic', async () => {
   strictEqual(await play(), await play())
 })
 
-for (const [name, { symptom, seed }] of Object.entries(COMBINED_BUGS))
+for (const [name, { symptom, seed, scenario = 'combined' }] of Object.entries(COMBINED_BUGS))
   slowTest(`simulation: detects the planted bug '${name}'`, () => {
     const script = join(import.meta.dirname, '../../../scripts/sim.ts')
     const args = [
       '--import',
       import.meta.resolve('./planted-bugs.ts'),
       script,
-      'combined',
+      scenario,
       `--first=${seed}`,
       '--minutes=8',
     ]

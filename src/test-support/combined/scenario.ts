@@ -62,6 +62,7 @@ export const ACTIONS: Actions = {
   ...WINDOWS,
 }
 export const COMBINED: SimulationOptions = { command: 'npm run sim -- combined', limitMs: 7 * DAY_MS }
+export const PIPELINE: SimulationOptions = { command: 'npm run sim -- pipeline' }
 
 const STEPS = 30
 /** The further steps with slow workers. Each has a load, and then some actions. */

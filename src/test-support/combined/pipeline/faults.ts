@@ -160,7 +160,8 @@ export const DISTURBANCES: Readonly<Record<string, Fault>> = {
     async play({ run, stages, isTopic }, forMs, random) {
       const names = stages.map(({ input }) => input).filter((name) => !isTopic || name !== scoped(INPUT))
       const stream = run.primary.store.stream(random.pick(names), { create: false })
-      const segments = random.between(1, 4)
+      // Each of Kafka's partitions needs a segment.
+      const segments = random.between(1, 4) + (stream.name === scoped(INPUT) && run.has('kafka') ? 3 : 0)
       await run.world.sleep(random.integer(forMs))
       run.note(`  ${stream.name} gets ${segments} segments`)
       await run.retry(() => stream.update({ scaling: { segments } }))
