@@ -33,6 +33,8 @@ export interface Terms {
   readonly graceMs: number
   /** The date at which the simulation began. */
   readonly startMs: number
+  /** The time since then. */
+  readonly nowMs: () => number
   /** How far a record's time is ahead of its sending. NaN if it has no time. */
   readonly skewOf: (id: number) => number
 }
@@ -71,6 +73,7 @@ export class WindowsAccount {
     // A reset repeats the calls of `onUncounted`.
     const sinceReset = new Set<number>()
     const lastReset = results.findLastIndex(({ kind }) => kind === 'reset')
+    const partialEnd = this.#partialEnd(results)
     let lastEnd = -Infinity
     // The records after this id were written at the group's site, while its run lasted.
     let formerId = this.#terms.readsMirror ? Infinity : 0
@@ -94,7 +97,8 @@ export class WindowsAccount {
         const due = Number.isNaN(this.timeOf(id)) ? 'no-time' : this.#isFuture(id) ? 'future' : 'late'
         if (reason !== due) fail(`misjudged: ${name} calls ${this.#show(id)} ${reason}`)
         const dueMs = id > formerId ? this.recordOf(id).sentMs + WRITE_MS : Infinity
-        if (this.#isInTime(id, dueMs)) fail(`late: ${name} has not counted ${this.#show(id)}`)
+        if (this.#isInTime(id, dueMs) && this.#endOf(id) > partialEnd)
+          fail(`late: ${name} has not counted ${this.#show(id)}`)
         continue
       }
       const { key, end, ids } = result
@@ -126,10 +130,26 @@ export class WindowsAccount {
         if (this.#endOf(id) > lastEnd) return false
         return wasDeleted || (this.mayBePartial && !this.#isInTime(id)) || (wasSealed && id > lastId)
       })
-    const missing = due.filter((id) => !taken.has(id) && !isSkipped(id))
+    const partialEnd = this.#partialEnd(results)
+    const isGivenUp = (id: number): boolean => this.#endOf(id) <= partialEnd
+    const missing = due.filter((id) => !taken.has(id) && !isSkipped(id) && !isGivenUp(id))
     return missing.length === 0
       ? undefined
       : `unclosed: ${this.#terms.name} has no result for ${missing.length} records, from ${this.#show(missing[0]!)}`
+  }
+
+  /** The end of the last window that a deleted record may belong to, if a run has not got it. Such a window gives no total. */
+  #partialEnd(results: readonly Result[]): number {
+    const { feeds, site, startMs, nowMs } = this.#terms
+    const hasOneRun = results.every(({ kind }) => kind !== 'reset')
+    const counted = new Set(results.flatMap((one) => (hasOneRun && one.kind === 'window' ? one.ids : [])))
+    const deleted = [...this.#deletedAtFormerSites, ...feeds.flatMap((feed) => [...feed.at(site()).released])]
+    const arrivalsMs = deleted
+      .filter((id) => !counted.has(id))
+      .map((id) => Math.min(this.recordOf(id).settledMs, nowMs()))
+      // A store knows arrival times to a second, or 1% of their age.
+      .map((ms) => ms + 2 * Math.max(1000, (nowMs() - ms) / 100))
+    return startMs + Math.max(...arrivalsMs) + FUTURE_MS + SIZE_MS
   }
 
   /**

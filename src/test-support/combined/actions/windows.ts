@@ -129,6 +129,7 @@ export class Totals {
       readsMirror: site !== run.primary,
       graceMs: this.#graceMs,
       startMs: run.dateMs - run.world.nowMs,
+      nowMs: () => run.world.nowMs,
       skewOf: (id) => random.fork(`skew ${id}`).pick(SKEWS_MS),
     })
   }
