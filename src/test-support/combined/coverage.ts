@@ -120,7 +120,7 @@ const EFFECTS = [
 export const TO_COVER: ReadonlySet<string> = new Set([...ALL_FEATURES, ...Object.keys(ACTIONS), ...EFFECTS])
 
 /** For the runs that have only a pipeline. `node scripts/combined-seeds.ts --pipeline` finds new ones. */
-export const PIPELINE_SEEDS: readonly number[] = []
+export const PIPELINE_SEEDS: readonly number[] = [1525, 2125, 2585, 2699]
 
 export const PIPELINE_TO_COVER: ReadonlySet<string> = new Set([
   ...Object.keys(OUTAGES),
