@@ -28,6 +28,7 @@ import type { SegmentStore } from '../segment-store/segment-store.ts'
 import { collect } from '../segment-store/shared-log/collector.ts'
 import { Containers } from './containers.ts'
 import { ClusterController, type ControllerHost } from './controller.ts'
+import { noteFailOver } from './fail-overs.ts'
 import { IDENTITY_NAME, lockCluster, NO_LOGINS } from './identity.ts'
 import { DatabaseWatch, placesOf } from './database/health.ts'
 import { ClusterErasure } from './erasure.ts'
@@ -712,13 +713,7 @@ export class ClusterNode {
       one.members.filter(({ id }) => !other.members.some((member) => member.id === id))
     for (const { name } of onlyIn(before, roster)) onEvent({ kind: 'left', node: name })
     for (const { name } of onlyIn(roster, before)) onEvent({ kind: 'joined', node: name })
-    // The writers of any segment may have waited for the controller, for an inbox, or for another of their segments.
-    const hasFailed = onlyIn(before, roster).some(({ id }) =>
-      before.owners.some(({ member }) => member === id),
-    )
-    const hasControllerMoved =
-      roster.owners[CONTROLLER_CONTAINER]!.term !== before.owners[CONTROLLER_CONTAINER]!.term
-    if (hasFailed || hasControllerMoved) this.store.outages.note('restart')
+    noteFailOver(this.store, roster, before)
     if (roster.format > before.format) onEvent({ kind: 'format', format: roster.format })
     // The survivors need memory for the containers of a node that fails.
     const count = roster.members.length

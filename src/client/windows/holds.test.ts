@@ -277,6 +277,19 @@ for (const mode of MODES)
       deepStrictEqual([await totals(), await uncounted()], [['all 0 40', 'all 1 20'], []])
     }))
 
+test("holds: after the failure of a broker, Kafka's producers also have time for their timeout", () =>
+  withThreeNodes(
+    async ({ world, store, replaceController }) => {
+      await store.stream('iot/readings').write('x')
+      await replaceController('kill')
+      await world.sleep(50_000)
+      strictEqual((await holdIn(store))?.cause, 'restart')
+      await world.sleep(70_000)
+      strictEqual(await holdIn(store), undefined)
+    },
+    (host) => ({ listen: { kafka: { address: { host, port: 9092 } } } }),
+  ))
+
 /** Writes one record in a transaction. The result ends it. */
 async function begin(
   client: KafkaClient,
