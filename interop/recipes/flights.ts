@@ -202,7 +202,7 @@ async function threeWriters(cluster: Cluster, store: Store): Promise<void> {
   const uncounted = textsOf(await checkTotals(store, 'hourly', count))
   const isCounted = (text: string): boolean => !uncounted.includes(text)
   deepStrictEqual(textsOf(heldBack).filter(isCounted), [])
-  ok(uncounted.length < count / 4, 'Only the flights around the kill of the node may be late')
+  strictEqual(uncounted.length, heldBack.length, 'The kill of the node must make no flight late')
   // A replay may also count late flights, but it must count all that were in time.
   deepStrictEqual(textsOf(await checkReplay(cluster, store, count)).filter(isCounted), [])
 }
