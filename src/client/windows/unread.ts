@@ -123,7 +123,9 @@ async function lastWriteToDeleted<T>(source: Source<T>, metadata: StreamMetadata
   const wait = { signal: source.signal }
   const { truncatedWriteMs = 0n } = await metadata.config(wait)
   if (truncatedWriteMs > 0n) return Number(truncatedWriteMs)
-  if ((await deletedBefore(metadata, await metadata.head(wait), wait)) === undefined) return -Infinity
+  // The segments at the head answer for their own deleted events.
+  const starts = new Map(Array.from(await metadata.head(wait), ([id, offset]) => [id, Math.min(offset, 0)]))
+  if ((await deletedBefore(metadata, starts, wait)) === undefined) return -Infinity
   // A mirror never had the segments that its source had deleted.
   const { oldest } = await describeStream(source.identity.context.segments, metadata, wait)
   return oldest?.getTime() ?? -Infinity
