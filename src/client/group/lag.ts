@@ -23,13 +23,13 @@ import { continuationOf, unlessNotFound } from '../metadata/resolve.ts'
 import { streamsInState } from './state/streams.ts'
 import type { StoreContext } from '../store-context.ts'
 import { isReplaced, ofStream, type Progress, progressOf } from './state/progress.ts'
-import { type GroupFacts, problemsOfGroup } from './problems.ts'
+import { problemsOfGroup } from './problems.ts'
 import type { StatusWait } from './processed-offsets.ts'
 import { shownReader } from './reader/reader-id.ts'
 import type { GroupIdentity, GroupLookups } from './state/access.ts'
 import type { GroupSynchronizer } from './state/synchronizer.ts'
 import { eventsLeft, type Stranded, strandedOf, strandedProblem } from './stranded.ts'
-import { showWatermark, watermarkStatusOf } from './watermark-status.ts'
+import { type Facts, showWatermark, watermarkStatusOf } from './watermark-status.ts'
 
 /** How far a reader group is behind the tail. It is based on saved positions, which trail the readers by up to 5 s. */
 export interface Lag {
@@ -102,7 +102,7 @@ export async function factsOfGroup(
   parts: GroupLookups & LagParts,
   state: GroupState,
   wait: StatusWait,
-): Promise<Omit<GroupFacts, 'stuck' | 'unread'> & { readonly unread: readonly UnreadPart[] }> {
+): Promise<Omit<Facts, 'unread'> & { readonly unread: readonly UnreadPart[] }> {
   const unread = await unreadOfGroup(parts, state, wait)
   const facts = { name: parts.name, state, unread, nowMs: parts.context.host.clock.now() }
   const status = await watermarkStatusOf(parts, facts, wait)

@@ -5,6 +5,7 @@ import { ScaleType } from '../../protocol/controller/messages.ts'
 import { segmentIdOfName, splitSegmentId, streamOfSegment, writtenName } from '../../protocol/names.ts'
 import { isJobGroup } from '../../protocol/reader-group/group-config.ts'
 import type { GroupState } from '../../protocol/reader-group/group-state.ts'
+import type { WindowsStatus } from '../../protocol/windows.ts'
 import type { Counted } from '../metadata/counts.ts'
 import type { StreamMetadata } from '../metadata/metadata.ts'
 import { unlessNotFound } from '../metadata/resolve.ts'
@@ -14,7 +15,6 @@ import type { GroupLookups } from './state/access.ts'
 import { shownReader } from './reader/reader-id.ts'
 import type { StuckEvent } from './state/stuck-events.ts'
 import { type Stranded, strandedProblem } from './stranded.ts'
-import type { WatermarkStatus } from './watermark-status.ts'
 
 const BEHIND_MS = 60_000
 /** Saved positions trail by up to 5 s, so a reader that keeps up with a segment has a younger lag than this. */
@@ -36,7 +36,7 @@ export interface GroupFacts {
   })[]
   readonly nowMs: number
   /** Only for a group of `windows()`. */
-  readonly status?: WatermarkStatus | undefined
+  readonly status?: WindowsStatus | undefined
 }
 
 /** It sends a request only for a group with an undivided or unattended backlog, or one that is behind the head. */

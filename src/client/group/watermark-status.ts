@@ -22,7 +22,10 @@ import type { GroupLookups } from './state/access.ts'
 const CLOCKS_MS = 5000
 
 type Lookups = Omit<GroupLookups, 'name'>
-type Facts = Omit<GroupFacts, 'stuck'>
+
+export interface Facts extends Omit<GroupFacts, 'stuck'> {
+  readonly status?: WatermarkStatus | undefined
+}
 
 export interface WatermarkStatus extends WindowsStatus {
   /** Negative until the first open window is due. */

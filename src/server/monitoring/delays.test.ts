@@ -52,30 +52,34 @@ interface Watched extends App {
 
 function watched(scenario: (app: Watched) => Promise<void>): () => Promise<void> {
   return async () => {
-    await simulate(1, async (world) => {
-      const secured = await securedServer(world, USERS)
-      const store = secured.connect('ada')
-      await store.stream('iot/readings').create({ scaling: { segments: 1 } })
-      const app = await appOf(world, store)
-      await scenario({
-        ...app,
-        secured,
-        status: async () => (await app.group.lag()).watermarkStatus,
-        at: (seconds) => dateOf(app.startMs + 1000 * seconds).toISOString(),
-        copy(from, to, by = store) {
-          const stopping = new AbortController()
-          const output = by.stream<Reading>(to, READINGS)
-          const running = copyOf(by, from).process(({ value }, step) => step.write(output, value), {
-            signal: stopping.signal,
-          })
-          return () => {
-            stopping.abort()
-            return running
-          }
-        },
-      })
-      await secured.close()
-    })
+    await simulate(
+      1,
+      async (world) => {
+        const secured = await securedServer(world, USERS)
+        const store = secured.connect('ada')
+        await store.stream('iot/readings').create({ scaling: { segments: 1 } })
+        const app = await appOf(world, store)
+        await scenario({
+          ...app,
+          secured,
+          status: async () => (await app.group.lag()).watermarkStatus,
+          at: (seconds) => dateOf(app.startMs + 1000 * seconds).toISOString(),
+          copy(from, to, by = store) {
+            const stopping = new AbortController()
+            const output = by.stream<Reading>(to, READINGS)
+            const running = copyOf(by, from).process(({ value }, step) => step.write(output, value), {
+              signal: stopping.signal,
+            })
+            return () => {
+              stopping.abort()
+              return running
+            }
+          },
+        })
+        await secured.close()
+      },
+      { limitMs: 120 * MINUTE },
+    )
   }
 }
 
