@@ -19,7 +19,7 @@ import { identityOf } from './transactions.ts'
 /** A feeder that takes longer to check counts as one that waits. */
 const CHECK_MS_MAX = 10_000
 
-/** A group that writes to the input of another. It is `former` if it has not done so since its last reset. */
+/** A group that writes to the input of another. It is `former` if it has not done so at this site since its last reset. */
 export interface Link extends StoredGroup {
   readonly isFormer: boolean
 }
@@ -83,7 +83,7 @@ async function linksOf(parts: InputParts, stored: StoredGroup, wait: Wait): Prom
   for (const stream of await namesOfInput(parts, stored, wait))
     for (const group of await parts.scopes.groups.outputs.groupsOf(stream)) {
       const writer = links.get(group)?.isFormer === false ? undefined : await storedGroup(parts, group)
-      if (writer?.record.run === undefined || !mayWriteTo(writer.record.results, stream)) continue
+      if (writer === undefined || !mayWriteTo(writer.record.results, stream)) continue
       const writes = (await unlessBroken(parts, (own) => writesTo(parts, writer, stream, own))) ?? 'now'
       if (writes !== 'no') links.set(group, { ...writer, isFormer: writes === 'formerly' })
     }
@@ -120,7 +120,9 @@ async function writesTo(
   const run = runningIn(record)
   const output = await storedStream(parts, stream)
   const isListed = record.results!.outputs.includes(stream)
-  if (run === undefined) return isListed ? 'formerly' : 'no'
+  // A group without any run is a copy. Its outputs at the other site reach only mirrors.
+  const isReached = record.run !== undefined || (output?.mirror ?? output?.term) !== undefined
+  if (run === undefined) return isListed && isReached ? 'formerly' : 'no'
   if (output?.settings.expireAfterMs !== undefined) return 'now'
   const [entry] = await parts.segments.readTable(run.segment, [outputKey(run.id, stream)], wait)
   if (entry !== undefined) {

@@ -75,7 +75,7 @@ export async function stagesBefore(
     const { nowMs = parts.clock.now(), sinceMs = NEVER } = input ?? {}
     const stage = {
       // A barrier that has waited for a feeder whose own feeders were unknown must begin again.
-      id: `${record.run!.id}${links === undefined ? '?' : ''}`,
+      id: `${record.run?.id ?? record.config.readerGroupId}${links === undefined ? '?' : ''}`,
       nowMs,
       ...(sinceMs < Infinity && { sinceMs }),
       ...(hasLimit && { nextStart: bound.startMs, watermark: windows?.watermark ?? NEVER }),
@@ -96,7 +96,7 @@ async function check(
   const input = await inputOf(parts, feeder, wait)
   const windows = run?.windowMs === undefined ? undefined : await windowsOf(parts, run, wait)
   // The table is ahead of the outputs until their transactions have committed.
-  await parts.transactions.finishSteps({ run: record.run!.id })
+  if (record.run !== undefined) await parts.transactions.finishSteps({ run: record.run.id })
   // A reset empties the table, and the readers of a new run are no plain ones.
   const now = (await storedGroup(parts, feeder.group))?.record
   const isSame = now?.config.generation === record.config.generation && now.run?.id === record.run?.id
@@ -125,8 +125,12 @@ function holds({ record, input, windows }: Checked, { isFormer }: Link): boolean
   if (windows?.firstEnd === Infinity && windows.watermark >= (run?.period?.endMs ?? Infinity)) return false
   if (!isFormer) return true
   const { resetMs } = record
+  if (input === undefined) return resetMs !== undefined || record.run === undefined
+  const { copiedAt, isUsed, isReset } = input.log
+  // The copy of another site's group gets its position only after its outputs have arrived.
+  if (copiedAt !== undefined && !isUsed && !isReset) return true
   if (resetMs === undefined) return false
-  if (input === undefined || input.nowMs < resetMs + REJOIN_MS) return true
+  if (input.nowMs < resetMs + REJOIN_MS) return true
   const hasPlainReaders = run === undefined && input.log.isUsedSinceReset
   return !hasPlainReaders && input.sinceMs <= resetMs
 }

@@ -439,6 +439,7 @@ export class Copier {
       const next = {
         ...followed,
         ...((round.term ?? 0) > (record.term ?? 0) && { term: round.term! }),
+        ...(round.hasSteps && { hasSteps: round.hasSteps }),
         ...(!isDeepStrictEqual(settings, record.settings) && { settings }),
         ...(round.isSealed &&
           round.continuedIn === undefined &&

@@ -352,6 +352,7 @@ export function beginningOf(
     ...(createdAtMs !== undefined && { createdAtMs }),
     ...(term !== undefined && { term }),
     ...(round.forks && { forks: round.forks }),
+    ...(round.hasSteps && { hasSteps: true }),
     ...(deletedLengths && { deletedLengths: new Map(deletedLengths.map(([id, to]) => [BigInt(id), to])) }),
     ...(partitions && { topic: { configs: {}, layout: { ...place, partitions } } }),
     forgotten: isWhole ? undefined : { before: first.epoch, firstNumber },

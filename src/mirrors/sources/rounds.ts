@@ -194,6 +194,7 @@ export class Rounds {
       term: record.term,
       originId: isWritable ? this.#parts.storeId : record.mirror.originId,
       forks: record.forks,
+      hasSteps: record.hasSteps,
       isMirror: record.mirror !== undefined,
       isStalled: record.mirror && (status?.state === 'failing' || status?.state === 'stopped'),
       successor: record.mirror?.successor,

@@ -82,6 +82,8 @@ export interface Round {
   /** The id of the store that takes the writes. Restoring a backup changes it. */
   readonly originId?: string | undefined
   readonly forks?: readonly Fork[] | undefined
+  /** As in the stream's record. */
+  readonly hasSteps?: true | undefined
   readonly isMirror?: boolean | undefined
   /** The source is itself a mirror, and is failing or stopped. */
   readonly isStalled?: boolean | undefined

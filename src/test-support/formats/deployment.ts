@@ -23,7 +23,14 @@ import { checkedWatermarks } from '../mirrors/watermarks.ts'
 import { readAsPravega } from '../streams/foreign-reader.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { storedFields } from './fields.ts'
-import { useAdditions, useErasure, writeAdditions, writeErasure } from './format-12.ts'
+import {
+  useAdditions,
+  useErasure,
+  usePipeline,
+  writeAdditions,
+  writeErasure,
+  writePipeline,
+} from './format-12.ts'
 import type { Places } from './snapshot.ts'
 
 export const PLACES: Places = {
@@ -77,6 +84,7 @@ export async function writeDeployment(world: World): Promise<string[]> {
   await writeInbox(world, eu)
   await writeAdditions(world, eu)
   await writeErasure(eu)
+  await writePipeline(world, eu)
   // A stop saves checkpoints.
   await us.server.close()
   await beginStoreEra(world.node(PLACES.machine).host, 'data')
@@ -472,7 +480,11 @@ export async function useDeployment(world: World, format: number = VERSION): Pro
     ...(format >= 11 && { windows: await useWindows(eu), inbox: await useInbox(world, eu) }),
     ...(format >= 10 && { eras: await useEras(eu, us) }),
     mirrors: await useMirrors(world, eu, us),
-    ...(format >= 12 && { ...(await useAdditions(eu)), ...(await useErasure(eu)) }),
+    ...(format >= 12 && {
+      ...(await useAdditions(eu)),
+      ...(await useErasure(eu)),
+      ...(await usePipeline(eu)),
+    }),
   }
   for (const site of sites) await site.restore('backup')
   const restored = [await eventsAt(eu), await eventsAt(us), eu.usersOfNodes[0]]

@@ -1,15 +1,20 @@
 /** The part of the deployment that stores what format 12 has gained since its first fixture. */
 import type { MillraceError } from '../../client/errors.ts'
+import type { Store } from '../../client/store.ts'
 import type { World } from '../../testing/sim/world.ts'
 import { DAY_MS } from '../combined/run.ts'
 import { scoped, type Site } from '../combined/site.ts'
 import { purge } from '../harness/purges.ts'
 import { readAll } from '../harness/values.ts'
+import { countReadings, type Overrides, READINGS, type Reading } from '../harness/windows.ts'
 
 /** The first has the digits that `2 ** 60` prints. */
 const IDS = [1152921504606847000n, 1234567890123456789n]
 const TOMBSTONE_MS = 2000
 const ERASED = 'erased'
+const PIPELINE = 'pipeline'
+const DAYS = { sizeMs: undefined, per: 'day', timeZone: 'Europe/Berlin' } as const
+const FIRST_DAY = { start: new Date(0), end: new Date(DAY_MS) }
 const NOTE = 'before the tombstone'
 
 export async function writeAdditions(world: World, eu: Site): Promise<void> {
@@ -79,4 +84,50 @@ export async function useErasure({ store, controller }: Site): Promise<object> {
   const before = await read()
   await purge(controller, 'continued')
   return { erasure: { before, after: await read() } }
+}
+
+function enrich(store: Store): Promise<void> {
+  const enriched = store.stream<Reading>('iot/enriched', READINGS)
+  const group = store.stream<Reading>('iot/raw', READINGS).group('enrich')
+  return group.process(({ value }, step) => step.write(enriched, value), { until: 'tail' })
+}
+
+function total(store: Store, group: string, overrides: Overrides): Promise<void> {
+  const output = store.stream<string>('iot/days')
+  const own: Overrides = {
+    onClose: ({ start, value }, step) => step.write(output, `${group} ${start.toISOString()} ${value}`),
+    onUncounted: (_, step, reason) => step.write(output, `${group} ${reason}`),
+  }
+  return countReadings(
+    store,
+    { ...own, ...overrides },
+    store.stream<Reading>('iot/enriched', READINGS).group(group),
+  )
+}
+
+/** A feeder that is reset with an event left, an open local day, an uncounted event, and a finished period. */
+export async function writePipeline(world: World, { store }: Site): Promise<void> {
+  const raw = store.stream<Reading>('iot/raw', READINGS)
+  await raw.write({ device: 'a', at: 0 })
+  await enrich(store)
+  await store.stream('iot/enriched').write({ device: 'a', at: null })
+  await world.sleep(1000)
+  await total(store, 'first', { sizeMs: DAY_MS, period: FIRST_DAY })
+  await raw.write({ device: 'a', at: 1 })
+  await raw.group('enrich').reset(await raw.group('enrich').checkpoint())
+  await total(store, 'local', { ...DAYS, until: 'tail' })
+  await store.table('notes').put(PIPELINE, 'yes')
+}
+
+/** Returns nothing for a fixture that lacks this part. */
+export async function usePipeline({ store }: Site): Promise<object> {
+  if ((await store.table('notes').get(PIPELINE)) === undefined) return {}
+  const codeOf = ({ code }: MillraceError): string => code
+  const otherZone = await total(store, 'local', { ...DAYS, timeZone: 'UTC', until: 'tail' }).catch(codeOf)
+  const noPeriod = await total(store, 'first', { sizeMs: DAY_MS, until: 'tail' }).catch(codeOf)
+  await enrich(store)
+  await store.stream('iot/enriched').seal()
+  await total(store, 'local', DAYS)
+  await total(store, 'first', { sizeMs: DAY_MS, period: FIRST_DAY })
+  return { pipeline: { otherZone, noPeriod, days: await readAll(store.stream('iot/days')) } }
 }
