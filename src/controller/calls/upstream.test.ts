@@ -129,8 +129,8 @@ for (const kind of ['process', 'windows'])
       await reached
       world.node('worker').crash()
       strictEqual((await readAll(streamOf(store, 'iot/readings'))).length, 1)
-      // The transaction's lease is still running.
-      await goTo(63)
+      // The window is due long before the transaction's lease ends.
+      await goTo(80)
       deepStrictEqual([await totals(), await uncounted()], [['a 0 2'], []])
       await stop()
       await store.close()
