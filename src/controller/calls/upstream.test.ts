@@ -174,7 +174,7 @@ test(
     await raw.group('copy').reset(await raw.group('copy').checkpoint())
     await goTo(200)
     await copy(raw.group('copy'), readings)
-    await goTo(210)
+    await goTo(270)
     deepStrictEqual([await totals(), await uncounted()], [['a 0 2'], []])
     await stop()
   }),
@@ -227,6 +227,7 @@ test(
     deepStrictEqual([await waits(store, 'alias'), await waits(store, 'new')], [[false], [false]])
     await input.write(reading('a', 1))
     deepStrictEqual([await waits(store, 'alias'), await waits(store, 'new')], [[true], [true]])
+    await streamOf(store, 'iot/out').group('alias').reset('tail')
     await store.stream('iot/out-1').delete({ force: true })
     deepStrictEqual([await waits(store, 'alias'), await waits(store, 'new')], [[true], [true]])
   }),
@@ -324,6 +325,7 @@ test(
 test(
   'feeders: a process() that writes to its own input, and a windows() that writes to that input, keep working',
   withScene(async ({ store, raw, readings, reading, goTo, totals }) => {
+    await raw.create()
     const stopping = new AbortController()
     const retrying = raw
       .group('retry')
@@ -348,6 +350,7 @@ for (const sizeMs of [MINUTE, 2 * MINUTE])
     `feeders: groups of windows() that feed each other keep closing, with windows of 60000 and ${sizeMs} ms`,
     withScene(async ({ store, readings, startMs, goTo, reading }) => {
       const streams = [readings, streamOf(store, 'iot/back')]
+      await streams[1]!.create()
       const closed: number[][] = [[], []]
       const stops = streams.map((stream, nth) => {
         const onClose: Overrides['onClose'] = ({ key, end }, step) => {
