@@ -232,19 +232,19 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     edits: [['client/windows/adding.ts', "condition: entry?.version ?? 'absent'", "condition: 'any'"]],
   },
   'a barrier overtakes the events that wait in a feeder': {
-    seed: 1,
+    seed: 27,
     scenario: 'pipeline',
     symptom: /late: (totals|roll-up)/,
-    edits: [['client/windows/barrier.ts', 'if (sinceMs <= atMs)', "if (id === '' && sinceMs <= atMs)"]],
+    edits: [['controller/calls/upstream.ts', 'sinceMs < Infinity && { sinceMs }', '{}']],
   },
   'a barrier passes the open windows of a feeder': {
-    seed: 1,
+    seed: 22,
     scenario: 'pipeline',
     symptom: /late: roll-up/,
     edits: [['client/windows/barrier.ts', 'if (nextStart !== undefined)', 'if (false)']],
   },
   'writers get no time to return after an outage': {
-    seed: 1,
+    seed: 299,
     scenario: 'pipeline',
     symptom: /late: (totals|direct)/,
     edits: [['protocol/segment/holds.ts', 'export const RECOVERY_MS =', 'export const RECOVERY_MS = 0 *']],

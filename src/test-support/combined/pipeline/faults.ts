@@ -9,8 +9,6 @@ import { STAGES_SCOPE } from './stages.ts'
 import { INPUT } from './writers.ts'
 
 const LENGTHS_MS = [500, 3000, 8000, 15_000, 40_000]
-/** The simulated clients keep asking a silent node. After a longer freeze, they would return only when the recovery is over. */
-const SILENT_NODE_MS_MAX = 25_000
 const BALLAST = 'x'.repeat(2 ** 20)
 
 interface Fault {
@@ -38,7 +36,7 @@ export const OUTAGES: Readonly<Record<string, Fault>> = {
     async play({ run }, forMs, random) {
       const node = run.world.node(machineOf(run, random))
       node.pause()
-      await run.world.sleep(run.primary.isCluster ? Math.min(forMs, SILENT_NODE_MS_MAX) : forMs)
+      await run.world.sleep(forMs)
       node.resume()
     },
   },
