@@ -117,7 +117,8 @@ export class Effects<V> {
   }
 
   finishEvent(): void {
-    this.#undo.length = 0
+    // Setting a length is slow, and most events of `windows()` have no effects.
+    if (this.#undo.length > 0) this.#undo.length = 0
   }
 
   /** Ends the step with only the effects of its finished events. */

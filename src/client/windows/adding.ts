@@ -26,10 +26,9 @@ type Outputs = Pick<Effects<never>, 'stepAt'>
 export function beginAdding<T, A>(parts: WindowsParts<T, A>, inputs: readonly Input<T>[]): StepState<T> {
   const placing = new Placing(parts, inputs)
   const next = async (most: number): Promise<StepState<T>> => {
-    placing.confirm()
-    const count = Math.min(most, placing.count)
-    const places = placing.places.filter(({ nth }) => nth < count)
-    const loaded = await load(parts, places).catch((error: unknown) => {
+    const placed = placing.take(most)
+    const { count, places } = placed
+    const loaded = await load(parts, placed).catch((error: unknown) => {
       // The values exceed one reply.
       if (count === 1 || !isSegmentError(error, 'invalid')) throw error
     })

@@ -4,7 +4,7 @@ import { type TableChange, unlessMissing } from '../wire/segment-calls.ts'
 import type { Watermark } from './entries.ts'
 import { isDelayedIn } from './holds.ts'
 import type { WindowsParts } from './parts.ts'
-import type { OpenWindow, Place } from './placing.ts'
+import type { OpenWindow, Placed } from './placing.ts'
 import { claimValueShape } from './value-shape.ts'
 import { endOfWindow, SegmentClock, type SegmentTime } from './watermark.ts'
 
@@ -23,19 +23,18 @@ export interface Loaded<A> {
 /** Rejects with `invalid` if the values exceed one reply. */
 export async function load<T, A>(
   parts: WindowsParts<T, A>,
-  places: readonly Place<T, A>[],
+  { places, windows }: Placed<T, A>,
 ): Promise<Loaded<A>> {
   const { context, entries, run, isFed, signal, windows: options } = parts
   const spans = new Map<string, { from: number; to: number }>()
-  const distinct = new Set<OpenWindow<A>>()
-  for (const { input, window } of places) {
-    const span = spans.get(input.segment)
-    if (span === undefined) spans.set(input.segment, { from: input.endOffset - 1, to: input.endOffset })
-    else span.to = input.endOffset
-    if (window !== undefined) distinct.add(window)
+  for (let nth = 0; nth < places.length; nth++) {
+    const { segment, endOffset } = places[nth]!.input
+    // Only the borders between segments matter.
+    if (nth > 0 && places[nth - 1]!.input.segment === segment && places[nth + 1]?.input.segment === segment)
+      continue
+    spans.set(segment, { from: spans.get(segment)?.from ?? endOffset - 1, to: endOffset })
   }
   const segments = [...spans.keys()]
-  const windows = [...distinct]
   const keys = [...segments.map((segment) => segmentKey(run, segment)), ...windows.map(({ key }) => key)]
   const [hasFeeder, [entry, shapeEntry, ...found], ...arrivals] = await Promise.all([
     isFed(),

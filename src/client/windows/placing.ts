@@ -19,6 +19,8 @@ const DATE_MS_MIN = -8.64e15
 export interface OpenWindow<A> {
   readonly key: Buffer
   readonly end: number
+  /** The position of its first event among the step's inputs. */
+  readonly firstNth: number
   entry: TableEntry | undefined
   /** Undefined until an event is added. */
   value: A | undefined
@@ -33,24 +35,39 @@ export interface Place<T, A> {
   readonly window: OpenWindow<A> | undefined
 }
 
+/** The places and the windows of the first `count` inputs. */
+export interface Placed<T, A> {
+  readonly count: number
+  readonly places: readonly Place<T, A>[]
+  readonly windows: readonly OpenWindow<A>[]
+}
+
+interface SameEnd<A> {
+  readonly end: number
+  readonly prefix: Buffer
+  readonly byKey: Map<string, OpenWindow<A>>
+}
+
 /** For each worker, the keys that it has awaited for uncommitted events, by their pointers. A step that ends early leaves them to the next. */
 const awaitedKeys = new WeakMap<object, Map<string, string>>()
 
 export class Placing<T, A> {
-  readonly places: Place<T, A>[] = []
-  /** How many of the inputs fit into the step. */
-  count: number
+  readonly #places: Place<T, A>[] = []
+  readonly #windows: OpenWindow<A>[] = []
   readonly #parts: WindowsParts<T, A>
   readonly #inputs: readonly Input<T>[]
-  readonly #byEnd = new Map<number, { prefix: Buffer; byKey: Map<string, OpenWindow<A>> }>()
+  readonly #byEnd = new Map<number, SameEnd<A>>()
   readonly #awaited: Map<string, string>
   /** The last awaited key. It is kept only once the step goes on, because its call may have been given up. */
   #unconfirmed: readonly [pointer: string, key: string] | undefined
-  #windowCount = 0
+  /** Most events have the end of the one before. */
+  #recent: SameEnd<A> | undefined
   #nth = -1
+  /** How many of the inputs fit into the step. */
+  #count: number
 
   constructor(parts: WindowsParts<T, A>, inputs: readonly Input<T>[]) {
-    this.count = inputs.length
+    this.#count = inputs.length
     this.#parts = parts
     this.#inputs = inputs
     this.#awaited = awaitedKeys.get(parts) ?? new Map()
@@ -62,11 +79,11 @@ export class Placing<T, A> {
   /** Takes the events in their order. Returns a promise only if `key` does. */
   place(event: HandlerEvent<T>): Promise<void> | undefined {
     const options = this.#parts.windows
-    this.confirm()
+    this.#confirm()
     do this.#nth++
     while (this.#inputs[this.#nth]!.event === undefined)
-    if (this.#windowCount === WINDOWS_PER_STEP) {
-      this.count = Math.min(this.count, this.#nth)
+    if (this.#windows.length === WINDOWS_PER_STEP) {
+      this.#count = Math.min(this.#count, this.#nth)
       return undefined
     }
     const timeMs = timeOf(this.#parts, event)
@@ -82,10 +99,12 @@ export class Placing<T, A> {
     })
   }
 
-  /** Says that the step has taken the last event. */
-  confirm(): void {
-    if (this.#unconfirmed !== undefined) this.#awaited.set(...this.#unconfirmed)
-    this.#unconfirmed = undefined
+  /** Ends the pass with at most so many inputs. */
+  take(most: number): Placed<T, A> {
+    this.#confirm()
+    const count = Math.min(most, this.#count)
+    const places = this.#places.slice(0, this.#places.findLastIndex(({ nth }) => nth < count) + 1)
+    return { count, places, windows: this.#windows.filter(({ firstNth }) => firstNth < count) }
   }
 
   /** Forgets the awaited keys of events that are about to be committed. */
@@ -94,8 +113,13 @@ export class Placing<T, A> {
     for (const { event } of this.#inputs.slice(0, count)) this.#awaited.delete(event?.pointer ?? '')
   }
 
+  #confirm(): void {
+    if (this.#unconfirmed !== undefined) this.#awaited.set(...this.#unconfirmed)
+    this.#unconfirmed = undefined
+  }
+
   #push(timeMs: number, window: OpenWindow<A> | undefined): undefined {
-    this.places.push({ input: this.#inputs[this.#nth]!, nth: this.#nth, timeMs, window })
+    this.#places.push({ input: this.#inputs[this.#nth]!, nth: this.#nth, timeMs, window })
   }
 
   #keyOf(event: HandlerEvent<T>): string | PromiseLike<string> {
@@ -106,17 +130,25 @@ export class Placing<T, A> {
   #windowOf(event: Event<T>, timeMs: number, key: string): OpenWindow<A> {
     const { run, windows: options } = this.#parts
     const end = endOfWindow(timeMs, options)
-    if (!this.#byEnd.has(end)) this.#byEnd.set(end, { prefix: windowPrefix(run, end), byKey: new Map() })
-    const { prefix, byKey } = this.#byEnd.get(end)!
+    if (this.#recent?.end !== end)
+      this.#recent = this.#byEnd.get(end) ?? { end, prefix: windowPrefix(run, end), byKey: new Map() }
+    const { prefix, byKey } = this.#recent
     const known = byKey.get(key)
     if (known !== undefined) return known
     if (typeof key !== 'string' || (key !== '' && !isKey(key)))
       throw invalidArgument(
         `The key of the event ${event.pointer} is not a string of at most 1,024 bytes. Return one from the \`key\` option of windows()`,
       )
-    const window = { key: Buffer.concat([prefix, Buffer.from(key)]), end, entry: undefined, value: undefined }
+    const window = {
+      key: Buffer.concat([prefix, Buffer.from(key)]),
+      end,
+      firstNth: this.#nth,
+      entry: undefined,
+      value: undefined,
+    }
     byKey.set(key, window)
-    this.#windowCount++
+    this.#byEnd.set(end, this.#recent)
+    this.#windows.push(window)
     return window
   }
 }
