@@ -149,9 +149,9 @@ for (const [what, end] of Object.entries<(raw: Stream<Reading>, scene: Scene) =>
     await raw.group('copy').reset('head')
     await copy(raw.group('copy'), streamOf(store, 'other/new'))
   },
-  'a group whose input is created again': (raw) => raw.delete({ force: true }).then(() => raw.create()),
+  'a group whose input is created again': (raw) => raw.delete().then(() => raw.create()),
   'a group whose output is created again': (_, { readings }) =>
-    readings.delete({ force: true }).then(() => readings.create()),
+    readings.delete().then(() => readings.create()),
 }))
   test(
     `feeders: ${what} holds nothing`,
@@ -228,7 +228,7 @@ test(
     await input.write(reading('a', 1))
     deepStrictEqual([await waits(store, 'alias'), await waits(store, 'new')], [[true], [true]])
     await streamOf(store, 'iot/out').group('alias').reset('tail')
-    await store.stream('iot/out-1').delete({ force: true })
+    await store.stream('iot/out-1').delete()
     deepStrictEqual([await waits(store, 'alias'), await waits(store, 'new')], [[true], [true]])
   }),
 )
@@ -245,7 +245,7 @@ test(
     deepStrictEqual(await waits(store, 'all'), [false])
     await streamOf(store, 'iot/site-2').write(reading('a', 1))
     deepStrictEqual(await waits(store, 'all'), [true])
-    await store.stream('iot/site-2').delete({ force: true })
+    await store.stream('iot/site-2').delete()
     deepStrictEqual(await waits(store, 'all'), [false])
   }),
 )
