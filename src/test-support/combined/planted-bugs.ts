@@ -232,7 +232,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     edits: [['client/windows/adding.ts', "condition: entry?.version ?? 'absent'", "condition: 'any'"]],
   },
   'a barrier overtakes the events that wait in a feeder': {
-    seed: 27,
+    seed: 22,
     scenario: 'pipeline',
     symptom: /late: (totals|roll-up)/,
     edits: [['controller/calls/upstream.ts', 'sinceMs < Infinity && { sinceMs }', '{}']],
