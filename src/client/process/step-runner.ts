@@ -33,6 +33,8 @@ export const HANDLING_MS = 500
 const HANGING_MS = 2000
 /** If that commit conflicts, they wait this long for the handler before they are handled again. */
 const OVERLAP_MS = 30_000
+/** Reading the clock costs about as much as preparing an event. */
+const PREPARED_PER_CHECK = 16
 const POLL_MS = 100
 const WHILE_FULL_MS = 500
 const AFTER_CONFLICT: Pauses = { delayMsMin: 1, delayMsMax: 500, growth: 2 }
@@ -288,6 +290,8 @@ export class StepRunner<T, V> {
     const { context, options, signal, source } = this.#parts
     const { handler } = state
     const isPreparing = state.next !== undefined
+    // The handlers of `windows()` return a promise whenever they have unfinished work.
+    const isOwn = isPreparing || state.change !== undefined
     const workload = source.workload!
     const { clock } = context.host
     const { promise, resolve } = Promise.withResolvers<Handled>()
@@ -321,11 +325,12 @@ export class StepRunner<T, V> {
       for (const { event, error, segment, bytes } of events) {
         if (segment !== current) workload.start(segment)
         current = segment
+        let result: unknown
         if (event !== undefined) {
           const call = timeLimit.start(event.pointer, nowMs)
           try {
-            const result = handler(event, effects)
-            if (result !== undefined || !isPreparing) await result
+            result = handler(event, effects)
+            if (result !== undefined || !isOwn) await result
           } finally {
             call.isRunning = false
           }
@@ -339,7 +344,8 @@ export class StepRunner<T, V> {
         count++
         if (effects.isClosed) return
         if (!isPreparing) workload.meter.count(1, bytes)
-        nowMs = clock.monotonicMs()
+        if (!isPreparing || result !== undefined || count % PREPARED_PER_CHECK === 0)
+          nowMs = clock.monotonicMs()
         if (effects.isFull || signal.aborted || nowMs >= endMs) return
       }
     }
