@@ -569,10 +569,7 @@ test(
     // The next change raises the watermark.
     interruptStep(store, 'before', () => group.reset('tail'))
     await count()
-    deepStrictEqual(
-      (await runs()).map((run) => run === first),
-      [false],
-    )
+    deepStrictEqual([typeof first, (await runs()).includes(first!)], ['string', false])
   }),
 )
 
