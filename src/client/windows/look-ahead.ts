@@ -36,7 +36,9 @@ export class LookAhead<T, A> {
     // After a failure the barrier still applies. The workers meet the same error, and report it.
     void this.#readAll(fromMs)
       .catch(() => 'failed' as const)
-      .then((state) => (this.#state = state))
+      .then((state) => {
+        this.#state = state
+      })
   }
 
   get isReading(): boolean {
