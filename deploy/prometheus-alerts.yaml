@@ -224,7 +224,7 @@ groups:
           )
         labels: { severity: warning }
         annotations:
-          summary: The totals of the reader group {{ $labels.scope }}/{{ $labels.group }} lack {{ $value | humanize }} events ({{ $labels.reason }}). Its onUncounted has got them. Check the clocks and delays of the writers. To total old events, use windows() with a period.
+          summary: The totals of the reader group {{ $labels.scope }}/{{ $labels.group }} lack {{ $value | humanize }} {{ if eq $labels.reason "partial" }}windows, which missed deleted events or results of an earlier windows(). Its diagnostic window-skipped names them.{{ else }}events ({{ $labels.reason }}). Its onUncounted has got them. Check the clocks and delays of the writers.{{ end }} To total old events, use windows() with a period.
       - alert: MillraceHandlerStuck
         # The series moves between the nodes of a cluster, and is absent for a moment after a snapshot of the group's state.
         expr: max without (instance) (max_over_time(millrace_group_problem{problem="handler-stuck"}[2m])) > 0

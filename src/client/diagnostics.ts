@@ -70,6 +70,18 @@ export type Diagnostic =
       readonly error: unknown
     }
   | {
+      /** `group.windows()` removed a window without a result. It may lack deleted events, or results of an earlier `windows()`. */
+      readonly kind: 'window-skipped'
+      /** The group, as `scope/group`. */
+      readonly group: string
+      /** The window's `key`. */
+      readonly key: string
+      /** The window's `start`. */
+      readonly start: Date
+      /** The window's `end`. */
+      readonly end: Date
+    }
+  | {
       /** `group.consume()` or `group.process()` is about to reject because of an event. */
       readonly kind: 'event-failed'
       /** The stream of the event, as `scope/stream`. */

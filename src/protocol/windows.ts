@@ -30,13 +30,16 @@ export interface GroupTime {
   /** That of the worker that closes the windows. */
   readonly graceMs: number
   readonly barrier?: Barrier | undefined
-  /** The windows that end after `afterMs` and by `untilMs` lack events, because the run has started after those or found them deleted. */
-  readonly partial?: { readonly afterMs: number; readonly untilMs: number } | undefined
+  /** The latest gaps, oldest first. The watermark has passed them. The one before the run's start begins at `NEVER`. */
+  readonly partial?: readonly Gap[] | undefined
+  /** The `resumeAt` with which the run has begun. */
+  readonly resumeMs?: number | undefined
 }
 
-/** Such a window is removed without a result. */
-export function isPartial(partial: GroupTime['partial'], end: number): boolean {
-  return partial !== undefined && end > partial.afterMs && end <= partial.untilMs
+/** The windows that end after `afterMs` and by `untilMs` have no result: they lack skipped or deleted events, or a feeder's results. */
+export interface Gap {
+  readonly afterMs: number
+  readonly untilMs: number
 }
 
 /**
@@ -67,6 +70,8 @@ export interface Stage {
   readonly nextStart?: number | undefined
   /** For a group of `windows()`: its watermark. */
   readonly watermark?: number | undefined
+  /** For a group of `windows()`: where results are missing. A gap without a length is where they begin. */
+  readonly partial?: readonly Gap[] | undefined
 }
 
 /** How far `group.windows()` has come. Times are milliseconds since the Unix epoch. */
@@ -77,8 +82,8 @@ export interface WindowsProgress extends Partial<Omit<GroupTime, 'barrier'>> {
   readonly dueMs?: number | undefined
 }
 
-/** Why an event is in no total. Events that `onDecodeError` skips are `undecodable`. */
-export const UNCOUNTED_REASONS = ['late', 'future', 'no-time', 'undecodable'] as const
+/** Why an event is in no total. Events that `onDecodeError` skips are `undecodable`. `partial` counts windows. */
+export const UNCOUNTED_REASONS = ['late', 'future', 'no-time', 'undecodable', 'partial'] as const
 
 /** How many events of a run are in no window. Each `uncounted` entry has a part of them. */
 export interface UncountedCounts extends Readonly<Record<(typeof UNCOUNTED_REASONS)[number], number>> {
@@ -88,8 +93,13 @@ export interface UncountedCounts extends Readonly<Record<(typeof UNCOUNTED_REASO
   readonly lastMs: number
 }
 
-/** By reason. `undecodable` events are those that `onDecodeError` has skipped. Those that `onLate` has taken are not among them. */
-export type UncountedEvents = Readonly<Record<'late' | 'future' | 'no-time' | 'undecodable', number>>
+/**
+ * By reason. `undecodable` events are those that `onDecodeError` has skipped. Those that `onLate` has taken are not among them.
+ * `partial` counts windows, one for each key: they had events, but got no result because others were missing.
+ */
+export type UncountedEvents = Readonly<
+  Record<'late' | 'future' | 'no-time' | 'undecodable' | 'partial', number>
+>
 
 /** What the description of a group of `windows()` needs. */
 export interface WindowsStatus extends WindowsProgress {

@@ -542,7 +542,7 @@ test(
       /\n {2}watermark +2020-03-01T12:01:00.000Z, no worker is running\n {2}uncounted +2 future\n/,
     )
     const { lag } = JSON.parse((await run(['group', 'describe', 'iot/count', '--json'])).stdout)
-    deepStrictEqual(lag.uncounted, { late: 0, future: 2, 'no-time': 0, undecodable: 0 })
+    deepStrictEqual(lag.uncounted, { late: 0, future: 2, 'no-time': 0, undecodable: 0, partial: 0 })
     const question = async (group: string): Promise<string> =>
       (await run(['group', 'reset', group, '--to', 'head'])).stderr
     match(await question('iot/count'), /to head, and discard its open windows\?/)

@@ -25,7 +25,7 @@ import { uncountedIn } from './uncounted.ts'
 const until = 'tail'
 /** Of two segments, the first worker keeps that of one device, and the second gets that of the other. */
 const [OLD, NEW] = ['c', 'a']
-const NONE = { late: 0, future: 0, 'no-time': 0, undecodable: 0, onLate: 0 }
+const NONE = { late: 0, future: 0, 'no-time': 0, undecodable: 0, partial: 0, onLate: 0 }
 
 function withApp(scenario: (app: App & { connect(): Store }) => Promise<void>): () => Promise<void> {
   return async () => {
@@ -80,7 +80,7 @@ test(
       },
     })
     deepStrictEqual(await uncounted(), ['a', 'b', 'c', 'slow', 'failing'])
-    deepStrictEqual(await countsOf(store), { late: 2, future: 1, 'no-time': 2, undecodable: 1, onLate: 0 })
+    deepStrictEqual(await countsOf(store), { ...NONE, late: 2, future: 1, 'no-time': 2, undecodable: 1 })
     await group.reset('tail')
     await count()
     deepStrictEqual(await countsOf(store), NONE)

@@ -12,6 +12,7 @@ import { serverTime } from './backlog.ts'
 import { closeSome, removalOf } from './closing.ts'
 import type { Times, Watermark } from './entries.ts'
 import { type Decision, Frontier } from './frontier.ts'
+import { gapsAt } from './partial.ts'
 import { passGaps } from './start.ts'
 import { arrivalFor, lastEndOf, watermarkAt } from './watermark.ts'
 
@@ -95,7 +96,8 @@ export class Closer<T, A> {
       watermark: decision.watermark,
       graceMs: options.graceMs,
       barrier,
-      partial: watermark.partial,
+      partial: gapsAt(watermark, decision.watermark, decision.gaps, options),
+      resumeMs: watermark.resumeMs,
     }
     const hasMoved = barrier !== undefined && JSON.stringify(barrier) !== JSON.stringify(watermark.barrier)
     if (!hasMoved && !isNews(watermark, next.watermark, options)) return 'unchanged'

@@ -1,6 +1,6 @@
 /** Decides how far the group's watermark may rise. It passes no event that is still on its way through Millrace. */
 import { greatestOf, leastOf } from '../../base/collections/extremes.ts'
-import type { Barrier, Stage } from '../../protocol/windows.ts'
+import type { Barrier, Gap, Stage } from '../../protocol/windows.ts'
 import { upstreamOf } from '../group/processed-offsets.ts'
 import type { WindowsParts } from './parts.ts'
 import { OWN, type OwnStage, ownStageOf, serverTime } from './backlog.ts'
@@ -18,6 +18,8 @@ export interface Decision {
   readonly reading: ReadonlySet<string>
   /** Never below the stored one. */
   readonly watermark: number
+  /** Where the feeders' results are missing. */
+  readonly gaps: readonly Gap[]
   /** The barrier that passes next, unless the watermark rises without one. */
   readonly barrier: Barrier | undefined
   readonly nowMs: number
@@ -62,8 +64,12 @@ export class Frontier<T, A> {
     this.#barriers = thinned(useful)
     if (!isOrdered) this.#steerLookAhead(survey, watermark, isFull ? 0 : PATIENCE_MS)
     const mayRise = !isOrdered && this.#mayRise(survey)
+    const { periodMs, onMissed } = this.#parts.windows
+    // Such a period totals the events that there are.
+    const acceptsGaps = periodMs !== undefined && onMissed === 'skip'
     return {
       times,
+      gaps: acceptsGaps ? [] : stages.flatMap(({ partial = [] }) => partial),
       reading: own.reading,
       watermark,
       barrier: isOrdered ? undefined : this.#barriers[0],

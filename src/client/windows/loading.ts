@@ -61,7 +61,7 @@ export async function load<T, A>(
   return {
     windows,
     watermark,
-    earlierEnd: Math.max(closedEnd, watermark.partial?.untilMs ?? NEVER),
+    earlierEnd: Math.max(closedEnd, watermark.partial?.at(-1)?.untilMs ?? NEVER),
     claim,
     newClocks: () => new Map(segments.map((segment, nth) => [segment, clockOf(nth)])),
   }

@@ -1,6 +1,7 @@
 import { deepStrictEqual, ok, rejects } from 'node:assert/strict'
 import { test } from 'node:test'
 import { startServer } from '../../server/server.ts'
+import { interruptStep } from '../../test-support/harness/steps.ts'
 import { range } from '../../test-support/harness/values.ts'
 import {
   type App,
@@ -277,6 +278,57 @@ test(
     succeeded(await client.request('EndTxn', 5, { ...producer, committed: true }))
     await counting
     deepStrictEqual(await app.totals(), ['a -7 2'])
+  }),
+)
+
+for (const step of ['adds', 'closes'] as const)
+  for (const when of ['before', 'after'] as const)
+    test(`period: a worker that is killed ${when} the step that ${step} changes no total`, async () => {
+      await simulate(1, async (world) => {
+        const { store, connect, close } = await embeddedStore(world.node('a').host)
+        const app = await appOf(world, store)
+        await app.readings.writeAll([-400, -500, -401].map((seconds) => app.reading('a', seconds)))
+        const doomed = connect()
+        const dead = Promise.withResolvers<void>()
+        const die = (): Promise<void> => {
+          dead.resolve()
+          return Promise.withResolvers<void>().promise
+        }
+        const hooks: Overrides = {
+          add(count) {
+            if (step === 'adds' && count === 1) interruptStep(doomed, when, die)
+            return count + 1
+          },
+          onClose({ key, start, value }, outputs) {
+            if (step === 'closes' && value === 2) interruptStep(doomed, when, die)
+            outputs.write(doomed.stream('iot/totals'), { device: key, start: +start, count: value })
+          },
+        }
+        countReadings(doomed, { ...minutes(app, -10, -5), ...hooks }).catch(() => undefined)
+        await dead.promise
+        await countReadings(store, minutes(app, -10, -5))
+        deepStrictEqual([await app.totals(), await app.uncounted()], [['a -9 1', 'a -7 2'], []])
+        await close()
+      })
+    })
+
+test(
+  'period: it waits for the events that a crash of the server has kept out',
+  withBroker(async (broker) => {
+    const { store, world } = broker
+    const app = await appOf(world, store)
+    await app.write('a', 0)
+    await app.goTo(45)
+    world.network.breakConnections('server')
+    broker.machine.crash({ power: true })
+    await app.goTo(200)
+    await broker.start()
+    const counting = countReadings(store, minutes(app, 0, 1))
+    // The writer tries again only after a pause.
+    await app.goTo(210)
+    await app.write('a', 50)
+    await counting
+    deepStrictEqual([await app.totals(), await app.uncounted()], [['a 0 2'], []])
   }),
 )
 

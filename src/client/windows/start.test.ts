@@ -203,6 +203,7 @@ for (const how of [
       if (how === "reset('retained')") await group.reset('retained')
       await count(how === "reset('retained')" ? {} : { onMissed: 'skip' })
       deepStrictEqual([await totals(), await uncounted()], [['a 0 1', 'a 7 1'], ['a late']])
+      deepStrictEqual((await group.lag()).uncounted?.partial, 1)
     }),
   )
 

@@ -11,6 +11,7 @@ import { MillraceError } from '../errors.ts'
 import type { Cuts } from '../metadata/metadata.ts'
 import type { WindowsParts } from './parts.ts'
 import type { Watermark } from './entries.ts'
+import { gapsAt } from './partial.ts'
 import { requireRetained, requireWholePeriod } from './period.ts'
 import { cutsOf, deletedAfter, lastUnreadEnd, newestSkipped, unreadBefore } from './unread.ts'
 import { endOfWindow, FUTURE_MS } from './watermark.ts'
@@ -26,8 +27,9 @@ export async function prepareRun<T, A>(parts: WindowsParts<T, A>): Promise<void>
     if (watermark.condition !== 'absent' || segments.size > 0)
       return passDeleted(parts, new Map([...positions.values()].flatMap((some) => [...some])))
     const untilMs = await partialUntil(parts, cutsOf(positions))
-    const partial = untilMs > NEVER ? { afterMs: NEVER, untilMs } : undefined
-    const first = { watermark: Math.max(NEVER, untilMs), graceMs: options.graceMs, partial }
+    const partial = untilMs > NEVER ? [{ afterMs: NEVER, untilMs }] : undefined
+    const resumeMs = options.resumeAt?.getTime()
+    const first = { watermark: Math.max(NEVER, untilMs), graceMs: options.graceMs, partial, resumeMs }
     if (await store(parts, watermark, first)) return
   }
 }
@@ -84,16 +86,14 @@ async function passDeleted<T, A>(parts: WindowsParts<T, A>, positions: Offsets):
   if (deletedMs === -Infinity) return
   const untilMs = endOfWindow(deletedMs + FUTURE_MS, options)
   for (;;) {
-    const { watermark, firstEnd } = await entries.times()
+    const { watermark } = await entries.times()
     if (options.periodMs !== undefined) {
       if (watermark.ms < options.periodMs.endMs) requireRetained(parts.group, options, deletedMs)
       return
     }
     if (untilMs <= watermark.ms) return
-    // The windows that the watermark has passed are whole, unless they are those of an earlier gap.
-    const earlier = watermark.partial
-    const afterMs = earlier !== undefined && firstEnd <= earlier.untilMs ? earlier.afterMs : watermark.ms
-    const next = { watermark: untilMs, graceMs: options.graceMs, partial: { afterMs, untilMs } }
+    const partial = gapsAt(watermark, untilMs, [{ afterMs: watermark.ms, untilMs }], options)
+    const next = { watermark: untilMs, graceMs: options.graceMs, partial, resumeMs: watermark.resumeMs }
     if (await store(parts, watermark, next)) return
   }
 }

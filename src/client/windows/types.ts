@@ -45,7 +45,10 @@ export interface WindowsOptions<T, A> extends Omit<ProcessOptions, 'table'> {
   readonly initial: A
   /** Returns the window's value with one more event. It may be async, and may modify `value`. Of repeated calls for an event, one counts. */
   readonly add: (value: A, event: HandlerEvent<T>) => A | PromiseLike<A>
-  /** Takes effect once for each window that has events, in the order of their ends. The default time of its outputs is `start`. */
+  /**
+   * Takes effect once for each window that has events, in the order of their ends. The default time of its outputs is `start`. It gets
+   * no window that may lack skipped or deleted events, or results of an earlier `windows()`. See the diagnostic `window-skipped`.
+   */
   readonly onClose: (window: Window<A>, step: Pick<Step, 'write' | 'remove'>) => unknown
   /**
    * Takes the `late` events from `onUncounted`. It gets each as a window of its own, with the value `add(initial, event)`. Add that to

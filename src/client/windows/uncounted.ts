@@ -11,7 +11,15 @@ export type Counter = Exclude<keyof UncountedCounts, 'lastMs'>
 
 const ENTRIES = 64
 const COUNTERS: readonly Counter[] = [...UNCOUNTED_REASONS, 'onLate']
-const NONE: UncountedCounts = { late: 0, future: 0, 'no-time': 0, undecodable: 0, onLate: 0, lastMs: 0 }
+const NONE: UncountedCounts = {
+  late: 0,
+  future: 0,
+  'no-time': 0,
+  undecodable: 0,
+  partial: 0,
+  onLate: 0,
+  lastMs: 0,
+}
 
 /** The counts of a whole run, in one request. All are 0 if its table is deleted. */
 export async function uncountedIn(
@@ -50,7 +58,7 @@ function keyOf(run: string, nth: number): Buffer {
 /** Any writer of the table can store other bytes. They count as nothing, because totals must not stop for a statistic. */
 function countsIn(entry: TableEntry | undefined): UncountedCounts {
   try {
-    const counts = sumOf(NONE, JSON.parse(entry?.value.toString() ?? 'null') ?? NONE)
+    const counts = sumOf(NONE, { ...NONE, ...JSON.parse(entry?.value.toString() ?? '{}') })
     return Object.values(counts).every(Number.isSafeInteger) ? counts : NONE
   } catch {
     return NONE

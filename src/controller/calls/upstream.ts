@@ -3,9 +3,10 @@ import { leastOf } from '../../base/collections/extremes.ts'
 import { startOfWindow } from '../../client/windows/watermark.ts'
 import type { Wait } from '../../client/wire/segment-calls.ts'
 import { scopedName } from '../../protocol/names.ts'
-import { runKey, type RunName } from '../../protocol/steps.ts'
-import { firstKey, type GroupTime, NEVER, type Stage, windowOfKey } from '../../protocol/windows.ts'
-import { type ProcessingRun, runningIn } from '../group/record.ts'
+import type { RunName } from '../../protocol/steps.ts'
+import { type Gap, NEVER, type Stage } from '../../protocol/windows.ts'
+import { runningIn } from '../group/record.ts'
+import { type Windows, windowsOf } from '../group/written.ts'
 import { type Feeder, feedersOf, type Link, unlessBroken } from './feeders.ts'
 import { type GroupInput, type InputParts, inputOf, storedGroup } from './group-input.ts'
 
@@ -19,11 +20,6 @@ export interface FeederStage extends Pick<GroupInput, 'oldest'> {
   readonly group: string
   /** A worker that has died counts until another one removes it. */
   readonly hasWorkers: boolean
-}
-
-interface Windows extends Omit<GroupTime, 'barrier'> {
-  /** The end of the first open window. Infinite if none is open. */
-  readonly firstEnd: number
 }
 
 interface Checked extends Feeder {
@@ -58,10 +54,16 @@ export async function stagesBefore(
       .filter((link) => holds(all.get(link.group)!, link))
       .map((link) => link.group)
   const holding = reachable(own.group, holders)
+  const direct = [...holding].flatMap((group) => all.get(group)!.links ?? [])
+  const linked = new Set(direct.filter(({ isFormer }) => !isFormer).map(({ group }) => group))
   const bounds = new Map<string, Bounds>()
   const stages: FeederStage[] = []
   for (const feeder of all.values()) {
     const { group, record, input, windows, links } = feeder
+    const partial = gapsOf(feeder)
+    // A finished period holds nothing, but its results still have their gaps.
+    if (partial.length > 0 && linked.has(group) && isFinished(feeder) && group !== own.group)
+      stages.push({ stage: { id: record.run!.id, nowMs: input!.nowMs, partial }, group, hasWorkers: true })
     if (group === own.group || !holding.has(group)) continue
     // Groups in a cycle would wait for each other's windows for ever. So only longer windows wait for shorter ones.
     const isLonger = (record.run?.windowMs ?? 0) >= (own.record.run?.windowMs ?? 0)
@@ -71,7 +73,8 @@ export async function stagesBefore(
       holders(group).map((one) => bounds.get(one)),
     )
     if (!isIgnored) bounds.set(group, bound)
-    const hasLimit = runningIn(record)?.windowMs !== undefined && !isIgnored && bound.startMs < Infinity
+    // After a reset, only the next run can tell which results are missing.
+    const hasLimit = record.run?.windowMs !== undefined && !isIgnored && bound.startMs < Infinity
     const { nowMs = parts.clock.now(), sinceMs = NEVER } = input ?? {}
     const stage = {
       // A barrier that has waited for a feeder whose own feeders were unknown must begin again.
@@ -79,6 +82,7 @@ export async function stagesBefore(
       nowMs,
       ...(sinceMs < Infinity && { sinceMs }),
       ...(hasLimit && { nextStart: bound.startMs, watermark: windows?.watermark ?? NEVER }),
+      ...(partial.length > 0 && !isIgnored && { partial }),
     }
     stages.push({ stage, group, oldest: input?.oldest, hasWorkers: input?.log.state?.readers.length !== 0 })
   }
@@ -92,9 +96,8 @@ async function check(
   wait: Wait,
 ): Promise<Pick<Checked, 'input' | 'windows'> | undefined> {
   const { record } = feeder
-  const run = runningIn(record)
   const input = await inputOf(parts, feeder, wait)
-  const windows = run?.windowMs === undefined ? undefined : await windowsOf(parts, run, wait)
+  const windows = await windowsOf(parts.segments, record, wait)
   // The table is ahead of the outputs until their transactions have committed.
   if (record.run !== undefined) await parts.transactions.finishSteps({ run: record.run.id })
   // A reset empties the table, and the readers of a new run are no plain ones.
@@ -103,26 +106,21 @@ async function check(
   return isSame ? { input, windows } : undefined
 }
 
-/** Rejects if the table is deleted, corrupt or invalid. */
-async function windowsOf(
-  { segments }: InputParts,
-  { id, segment }: ProcessingRun,
-  wait: Wait,
-): Promise<Windows> {
-  // The watermark comes first: a window that opens later ends after it.
-  const [time, running] = await segments.readTable(segment, [firstKey(id, 'watermark'), runKey(id)], wait)
-  const { watermark = NEVER, graceMs = 0 } = JSON.parse(time?.value.toString() ?? '{}') as Partial<GroupTime>
-  if (running === undefined || ![watermark, graceMs].every(Number.isSafeInteger))
-    throw new Error(`${segment} lacks the progress of the run ${id}`)
-  const page = { count: 1, fromKey: firstKey(id, 'window'), toKey: firstKey(id, 'none') }
-  const [first] = (await segments.listTable(segment, page, wait)).entries
-  return { watermark, graceMs, firstEnd: first === undefined ? Infinity : windowOfKey(first.key).end }
+/** A feeder owes no result before its first. Other writers may have filled those times, so only the window of its start is partial. */
+function gapsOf({ windows }: Checked): readonly Gap[] {
+  const gaps = windows?.written.gaps ?? []
+  return gaps.map(({ afterMs, untilMs }) => ({ afterMs: afterMs === NEVER ? untilMs : afterMs, untilMs }))
+}
+
+function isFinished({ record, windows }: Checked): boolean {
+  return windows?.firstEnd === Infinity && windows.watermark >= (record.run?.period?.endMs ?? Infinity)
 }
 
 /** A former output is held only while the group may be about to write its replay there. */
-function holds({ record, input, windows }: Checked, { isFormer }: Link): boolean {
+function holds(feeder: Checked, { isFormer }: Link): boolean {
+  const { record, input } = feeder
   const run = runningIn(record)
-  if (windows?.firstEnd === Infinity && windows.watermark >= (run?.period?.endMs ?? Infinity)) return false
+  if (isFinished(feeder)) return false
   if (!isFormer) return true
   const { resetMs } = record
   if (input === undefined) return resetMs !== undefined || record.run === undefined

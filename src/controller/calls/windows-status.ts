@@ -62,6 +62,7 @@ async function storedStatus({ segments }: InputParts, run: ProcessingRun): Promi
     future: counts.future,
     'no-time': counts['no-time'],
     undecodable: counts.undecodable,
+    partial: counts.partial,
   }
   const { period } = run
   if (period === undefined) return { ...progress, uncounted }

@@ -28,6 +28,7 @@ import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import type { ProcessingResponse } from '../../protocol/steps.ts'
 import { OutputIndex } from './output-index.ts'
 import { beginRun, deleteHiddenTable, endRun } from './runs.ts'
+import { windowsOf } from './written.ts'
 import type { Results } from '../../protocol/admin/mirror-progress.ts'
 import { unlessCorrupt } from '../records/fallback-tables.ts'
 
@@ -245,7 +246,14 @@ export class Groups {
         reserve(sizeOf(config))
         if (!(await this.#canSubscribe(config))) return { answer: { refused: 'no-stream' } }
         await this.#checkCanUnsubscribe(record.config)
-        const next = { ...updateGroup(record, config, this.#clock.now()), joined }
+        // A reset is how a group gets away from a broken table, so that must not stop it.
+        const windows = await windowsOf(this.#segments, record, {}).catch(() => undefined)
+        const written = windows?.written ?? record.written
+        const next = {
+          ...updateGroup(record, config, this.#clock.now()),
+          joined,
+          ...(written && { written }),
+        }
         return { next, answerFor: () => next.config.generation }
       }),
     )

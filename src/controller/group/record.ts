@@ -8,6 +8,7 @@ import { scopedName } from '../../protocol/names.ts'
 import type { GroupProgress, Results } from '../../protocol/admin/mirror-progress.ts'
 import type { Round } from '../../protocol/admin/mirror-rounds.ts'
 import { type Calendar, OUTPUTS_MAX, type Period, type Starts } from '../../protocol/steps.ts'
+import type { Gap } from '../../protocol/windows.ts'
 import { plainCodec, type RecordCodec } from '../records/codec.ts'
 
 export type GroupState =
@@ -29,7 +30,16 @@ export interface GroupRecord {
   readonly results?: Results
   /** The wall-clock time of the last reset of a group with `results`. Absent if an older release has made it. */
   readonly resetMs?: number
+  /** Of the runs of `windows()` before the last reset. */
+  readonly written?: Written
   readonly createdIn?: GroupProgress['createdIn']
+}
+
+export interface Written {
+  /** The windows that end by this time are closed. */
+  readonly closedMs: number
+  /** Those of them that have no result. */
+  readonly gaps: readonly Gap[]
 }
 
 /** The processing of one generation of a group, and the table that has its progress. */

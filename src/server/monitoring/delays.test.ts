@@ -114,7 +114,7 @@ async function withStoppedFeeder({
 test(
   'uncounted events: a backfill that counts nothing shows in the lag and in a counter',
   watched(async ({ secured, readings, group, goTo, reading, write, count }) => {
-    const none = { late: 0, future: 0, 'no-time': 0, undecodable: 0 }
+    const none = { late: 0, future: 0, 'no-time': 0, undecodable: 0, partial: 0 }
     await write('a', 0)
     await goTo(100)
     await count()

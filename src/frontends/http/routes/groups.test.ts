@@ -127,7 +127,7 @@ test('groups over HTTP: a group of windows() has its watermark, and a dry run sa
     await answer<Assignment>(call(`${path}/assignment`)),
   ]) {
     deepStrictEqual([watermark, watermarkStatus], ['2020-03-01T12:01:00.000Z', 'no worker is running'])
-    deepStrictEqual(uncounted, { late: 0, future: 2, 'no-time': 0, undecodable: 0 })
+    deepStrictEqual(uncounted, { late: 0, future: 2, 'no-time': 0, undecodable: 0, partial: 0 })
   }
   const discards = async (group: string): Promise<true | undefined> =>
     (await answer<ResetPreview>(call(`${group}/reset?dryRun=true`, { json: { to: 'head' } }))).discardsWindows

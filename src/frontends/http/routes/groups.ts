@@ -48,7 +48,7 @@ const WATERMARK = {
   uncounted: {
     ...object(Object.fromEntries(UNCOUNTED_REASONS.map((reason) => [reason, COUNT]))),
     description:
-      'For a group of `windows()`: events that are in no window, since it was created or last reset',
+      'For a group of `windows()`: events that are in no window, since it was created or last reset. `partial` counts windows that got no result',
   },
 }
 const DISCARDS = { ...BOOLEAN, description: 'The group is used by `windows()`, and loses its open windows' }

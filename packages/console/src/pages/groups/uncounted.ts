@@ -10,6 +10,9 @@ export function uncountedStat(uncounted: NonNullable<Assignment['uncounted']>): 
   const reasons = found.map(([reason, events]) => `${count(events)} ${reason}`)
   return {
     value: count(found.reduce((sum, [, events]) => sum + events, 0)),
-    note: found.length === 0 ? 'events' : `events: ${reasons.join(', ')}`,
+    note:
+      found.length === 0
+        ? 'events'
+        : `${uncounted.partial > 0 ? 'events and windows' : 'events'}: ${reasons.join(', ')}`,
   }
 }
