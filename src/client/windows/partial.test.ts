@@ -43,7 +43,7 @@ function withChain(scenario: (chain: Chain) => Promise<void>): () => Promise<voi
       }
       const { store, close } = await embeddedStore(host, { report })
       const app = await appOf(world, store)
-      const passOn = (name: string): Overrides['onClose'] => {
+      const passOn = (name: string): NonNullable<Overrides['onClose']> => {
         const stream = store.stream<Reading>(name, READINGS)
         return ({ key, start }, step) => step.write(stream, { device: key, at: +start })
       }
@@ -60,7 +60,7 @@ function withChain(scenario: (chain: Chain) => Promise<void>): () => Promise<voi
         const results: string[] = []
         const onClose: Overrides['onClose'] = (window, step) => {
           results.push(`${minuteOf(window.start)} ${window.value}`)
-          return passOn(output)!(window, step)
+          return passOn(output)(window, step)
         }
         const name = `${input}${overrides.period ? '-period' : ''}${overrides.onMissed ?? ''}`
         const group: Group<Reading> = store.stream<Reading>(`iot/${input}`, READINGS).group(name)

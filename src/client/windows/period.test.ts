@@ -21,6 +21,7 @@ import { simulate } from '../../testing/sim/simulate.ts'
 import { contextOf } from '../store.ts'
 
 const DAY_S = 86_400
+const LISTEN = { controller: CONTROLLER, segmentStore: SEGMENT_STORE, transport: 'local' } as const
 
 function withApp(scenario: (app: App) => Promise<void>, seed = 1): () => Promise<void> {
   return async () => {
@@ -64,7 +65,7 @@ for (const [seed, kind] of ['stream', 'topic', 'set'].entries())
       const group = (kind === 'set' ? set : streams[0]!).group('again')
       const done = new AbortController()
       const keepWriting = async (): Promise<void> => {
-        while (!done.signal.aborted) await streams[0]!.write(reading('live', 0)).then(() => world.sleep(50))
+        while (!done.signal.aborted) await streams[0]!.write(reading('live', 0)).then(() => world.sleep(250))
       }
       const writing = keepWriting()
       const period = minutes(app, -40, -20)
@@ -250,7 +251,7 @@ test(
     await copy()
     await raw.write(reading('a', -401))
     const counting = countReadings(store, minutes(app, -10, -5))
-    await goTo(100)
+    await goTo(30)
     await copy()
     await counting
     deepStrictEqual(await totals(), ['a -7 2'])
@@ -274,7 +275,7 @@ test(
     succeeded(await client.produce('t', batchOf(records)))
     await app.goTo(60)
     const counting = countReadings(store, minutes(app, -10, -5), topic.group('count'))
-    await app.goTo(160)
+    await app.goTo(90)
     succeeded(await client.request('EndTxn', 5, { ...producer, committed: true }))
     await counting
     deepStrictEqual(await app.totals(), ['a -7 2'])
@@ -285,12 +286,19 @@ for (const step of ['adds', 'closes'] as const)
   for (const when of ['before', 'after'] as const)
     test(`period: a worker that is killed ${when} the step that ${step} changes no total`, async () => {
       await simulate(1, async (world) => {
-        const { store, connect, close } = await embeddedStore(world.node('a').host)
+        const server = await startServer({
+          host: world.node('server').host,
+          data: 'data',
+          containers: 1,
+          listen: LISTEN,
+        })
+        const store = connect(world.node('client').host)
         const app = await appOf(world, store)
         await app.readings.writeAll([-400, -500, -401].map((seconds) => app.reading('a', seconds)))
-        const doomed = connect()
+        const doomed = connect(world.node('doomed').host)
         const dead = Promise.withResolvers<void>()
         const die = (): Promise<void> => {
+          world.node('doomed').crash()
           dead.resolve()
           return Promise.withResolvers<void>().promise
         }
@@ -308,7 +316,8 @@ for (const step of ['adds', 'closes'] as const)
         await dead.promise
         await countReadings(store, minutes(app, -10, -5))
         deepStrictEqual([await app.totals(), await app.uncounted()], [['a -9 1', 'a -7 2'], []])
-        await close()
+        await store.close()
+        await server.close()
       })
     })
 
@@ -334,9 +343,14 @@ test(
 
 test('period: one with too many windows closes none, and its advice to split it works', async () => {
   await simulate(1, async (world) => {
-    const listen = { controller: CONTROLLER, segmentStore: SEGMENT_STORE, transport: 'local' } as const
     const { host } = world.node('server')
-    const server = await startServer({ host, data: 'data', containers: 1, stateBytesMax: 2 ** 21, listen })
+    const server = await startServer({
+      host,
+      data: 'data',
+      containers: 1,
+      stateBytesMax: 2 ** 21,
+      listen: LISTEN,
+    })
     const store = connect(world.node('client').host)
     const app = await appOf(world, store)
     const { readings, group, reading, totals } = app
