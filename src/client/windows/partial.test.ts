@@ -31,51 +31,55 @@ interface Chain extends App {
 
 function withChain(scenario: (chain: Chain) => Promise<void>): () => Promise<void> {
   return async () => {
-    await simulate(1, async (world) => {
-      const { host } = world.node('a')
-      const zeroMs = Math.floor(host.clock.now() / (60 * MINUTE)) * 60 * MINUTE
-      const at = (minute: number): Date => new Date(zeroMs + minute * MINUTE)
-      const minuteOf = (date: Date): number => (+date - zeroMs) / MINUTE
-      const skipped: string[] = []
-      const report = (one: Diagnostic): void => {
-        if (one.kind === 'window-skipped')
-          skipped.push(`${one.group} ${minuteOf(one.start)} ${minuteOf(one.end)}`)
-      }
-      const { store, close } = await embeddedStore(host, { report })
-      const app = await appOf(world, store)
-      const passOn = (name: string): NonNullable<Overrides['onClose']> => {
-        const stream = store.stream<Reading>(name, READINGS)
-        return ({ key, start }, step) => step.write(stream, { device: key, at: +start })
-      }
-      for (const name of ['readings', 'small', 'large', 'last']) await store.stream(`iot/${name}`).create()
-      const writeAt: Chain['writeAt'] = async (...minutes) => {
-        for (const minute of minutes) {
-          await world.sleep(Math.max(0, +at(minute) - host.clock.now()))
-          await app.readings.write({ device: 'a', at: +at(minute) })
+    await simulate(
+      1,
+      async (world) => {
+        const { host } = world.node('a')
+        const zeroMs = Math.floor(host.clock.now() / (60 * MINUTE)) * 60 * MINUTE
+        const at = (minute: number): Date => new Date(zeroMs + minute * MINUTE)
+        const minuteOf = (date: Date): number => (+date - zeroMs) / MINUTE
+        const skipped: string[] = []
+        const report = (one: Diagnostic): void => {
+          if (one.kind === 'window-skipped')
+            skipped.push(`${one.group} ${minuteOf(one.start)} ${minuteOf(one.end)}`)
         }
-      }
-      const feed: Chain['feed'] = (overrides) =>
-        app.count({ sizeMs: SMALL * MINUTE, onClose: passOn('iot/small'), ...overrides })
-      const rollUp: Chain['rollUp'] = async (input, overrides = {}, output = 'iot/large') => {
-        const results: string[] = []
-        const onClose: Overrides['onClose'] = (window, step) => {
-          results.push(`${minuteOf(window.start)} ${window.value}`)
-          return passOn(output)(window, step)
+        const { store, close } = await embeddedStore(host, { report })
+        const app = await appOf(world, store)
+        const passOn = (name: string): NonNullable<Overrides['onClose']> => {
+          const stream = store.stream<Reading>(name, READINGS)
+          return ({ key, start }, step) => step.write(stream, { device: key, at: +start })
         }
-        const name = `${input}${overrides.period ? '-period' : ''}${overrides.onMissed ?? ''}`
-        const group: Group<Reading> = store.stream<Reading>(`iot/${input}`, READINGS).group(name)
-        const until = overrides.period ? undefined : 'tail'
-        await world.sleep(10_000)
-        await countReadings(
-          store,
-          { sizeMs: LARGE * MINUTE, graceMs: 0, until, onClose, ...overrides },
-          group,
-        )
-        return results
-      }
-      await scenario({ ...app, at, writeAt, feed, rollUp, skipped })
-      await close()
-    })
+        for (const name of ['readings', 'small', 'large', 'last']) await store.stream(`iot/${name}`).create()
+        const writeAt: Chain['writeAt'] = async (...minutes) => {
+          for (const minute of minutes) {
+            await world.sleep(Math.max(0, +at(minute) - host.clock.now()))
+            await app.readings.write({ device: 'a', at: +at(minute) })
+          }
+        }
+        const feed: Chain['feed'] = (overrides) =>
+          app.count({ sizeMs: SMALL * MINUTE, onClose: passOn('iot/small'), ...overrides })
+        const rollUp: Chain['rollUp'] = async (input, overrides = {}, output = 'iot/large') => {
+          const results: string[] = []
+          const onClose: Overrides['onClose'] = (window, step) => {
+            results.push(`${minuteOf(window.start)} ${window.value}`)
+            return passOn(output)(window, step)
+          }
+          const name = `${input}${overrides.period ? '-period' : ''}${overrides.onMissed ?? ''}`
+          const group: Group<Reading> = store.stream<Reading>(`iot/${input}`, READINGS).group(name)
+          const until = overrides.period ? undefined : 'tail'
+          await world.sleep(10_000)
+          await countReadings(
+            store,
+            { sizeMs: LARGE * MINUTE, graceMs: 0, until, onClose, ...overrides },
+            group,
+          )
+          return results
+        }
+        await scenario({ ...app, at, writeAt, feed, rollUp, skipped })
+        await close()
+      },
+      { limitMs: 180 * MINUTE },
+    )
   }
 }
 
@@ -176,7 +180,7 @@ test(
     await writeAt(1, 11, 12)
     await feed()
     deepStrictEqual(await rollUp('small'), [])
-    await writeAt(21, 35)
+    await writeAt(21, 45)
     await group.reset('tail')
     deepStrictEqual(await rollUp('small'), [])
     await feed()
