@@ -25,8 +25,8 @@ export async function windowsOf(
   const { id, segment, windowMs: sizeMs, calendar } = run
   // The watermark comes first: a window that opens later ends after it.
   const [entry, running] = await segments.readTable(segment, [firstKey(id, 'watermark'), runKey(id)], wait)
-  const time = JSON.parse(entry?.value.toString() ?? '{}') as GroupTime
-  const { watermark, graceMs = 0, partial = [] } = time
+  const time = JSON.parse(entry?.value.toString() ?? '{}') as Partial<GroupTime>
+  const { watermark = Number.NaN, graceMs = 0, partial = [] } = time
   const numbers = [watermark, graceMs, ...partial.flatMap(({ afterMs, untilMs }) => [afterMs, untilMs])]
   if (running === undefined || !numbers.every(Number.isSafeInteger))
     throw new Error(`${segment} lacks the progress of the run ${id}`)
@@ -38,7 +38,7 @@ export async function windowsOf(
 }
 
 /** A run fills the gaps of earlier ones from its start on, and its start is a gap only as far as they had not come. */
-function joined(earlier: Written | undefined, time: GroupTime, closedMs: number): Written {
+function joined(earlier: Written | undefined, time: Partial<GroupTime>, closedMs: number): Written {
   const { partial = [], resumeMs = NEVER } = time
   const earlierMs = earlier?.closedMs ?? NEVER
   const fromMs = partial[0]?.afterMs === NEVER ? partial[0].untilMs : resumeMs
