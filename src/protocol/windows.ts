@@ -1,4 +1,5 @@
 /** The entries that `group.windows()` keeps in its table. They belong to the run, and sort before its inputs. See docs/formats/tables.md. */
+import type { UncountedEvents } from './admin/resource-views.ts'
 import type { HoldCause } from './segment/holds.ts'
 import { progressKey, runKey } from './steps.ts'
 
@@ -92,14 +93,6 @@ export interface UncountedCounts extends Readonly<Record<(typeof UNCOUNTED_REASO
   /** When the last one with a reason was committed, by its worker's clock. 0 if there is none. */
   readonly lastMs: number
 }
-
-/**
- * By reason. `undecodable` events are those that `onDecodeError` has skipped. Those that `onLate` has taken are not among them.
- * `partial` counts windows, one for each key: they had events, but got no result because others were missing.
- */
-export type UncountedEvents = Readonly<
-  Record<'late' | 'future' | 'no-time' | 'undecodable' | 'partial', number>
->
 
 /** What the description of a group of `windows()` needs. */
 export interface WindowsStatus extends WindowsProgress {

@@ -1,8 +1,7 @@
 /** `millrace group`: reader groups, including those of Java clients, and the groups of Kafka's clients. */
 import { Command, Option } from 'commander'
 import type { GroupHandle } from '../../client/group-handle.ts'
-import type { UncountedEvents } from '../../protocol/windows.ts'
-import type { Assignment, UnfinishedEvent } from '../../protocol/admin/resource-views.ts'
+import type { Assignment, UnfinishedEvent, UncountedEvents } from '../../protocol/admin/resource-views.ts'
 import type { Lag } from '../../client/group/lag.ts'
 import { windowsOf } from '../../client/group/processed-offsets.ts'
 import { type Position, writtenPosition } from '../../client/read/positions.ts'

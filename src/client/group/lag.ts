@@ -12,8 +12,8 @@ import type {
   Assignment,
   ResetPreview,
   Unread,
+  UncountedEvents,
 } from '../../protocol/admin/resource-views.ts'
-import type { UncountedEvents } from '../../protocol/windows.ts'
 import { isMillraceError, MillraceError } from '../errors.ts'
 import { type Counted, countEvents } from '../metadata/counts.ts'
 import { allSuccessors, SEGMENTS_AT_ONCE } from '../metadata/segment-order.ts'

@@ -10,7 +10,8 @@ import {
   streamOfSegment,
   writtenName,
 } from '../../protocol/names.ts'
-import type { Delay, UncountedEvents, WindowsStatus } from '../../protocol/windows.ts'
+import type { UncountedEvents } from '../../protocol/admin/resource-views.ts'
+import type { Delay, WindowsStatus } from '../../protocol/windows.ts'
 import { unlessNotFound } from '../metadata/resolve.ts'
 import { type StatusWait, windowsOf } from './processed-offsets.ts'
 import type { Wait } from '../wire/segment-calls.ts'

@@ -1,5 +1,4 @@
 /** Bodies of the HTTP API that show topics, groups and transactions, or what a change would do. The console imports them. */
-import type { UncountedEvents } from '../windows.ts'
 import type { KeyRange } from '../key-range.ts'
 
 export interface TruncatePreview {
@@ -158,3 +157,11 @@ export interface GroupInfo {
   /** Only on request, and for the topics that the caller may read. */
   readonly unfinished?: readonly UnfinishedEvent[] | undefined
 }
+
+/**
+ * By reason. `undecodable` events are those that `onDecodeError` has skipped. Those that `onLate` has taken are not among them.
+ * `partial` counts windows, one for each key: they had events, but got no result because others were missing.
+ */
+export type UncountedEvents = Readonly<
+  Record<'late' | 'future' | 'no-time' | 'undecodable' | 'partial', number>
+>

@@ -12,7 +12,7 @@ import type { Problem } from '../../protocol/admin/activity.ts'
 import type { Offsets } from '../../protocol/reader-group/group-checkpoints.ts'
 import { isJobGroup } from '../../protocol/reader-group/group-config.ts'
 import type { GroupState } from '../../protocol/reader-group/group-state.ts'
-import type { UncountedEvents } from '../../protocol/windows.ts'
+import type { UncountedEvents } from '../../protocol/admin/resource-views.ts'
 import type { SegmentStore } from '../../segment-store/segment-store.ts'
 import { eventsBefore } from '../../segment-store/state/segment-index.ts'
 
