@@ -53,6 +53,8 @@ export interface Barrier {
   readonly startMs: number
   /** The least `nextStart` of the stages that it has passed. */
   readonly limit?: number | undefined
+  /** Set if it relies on `Stage.closedTo`, and does not wait for what lies before that. Such a barrier is not stored. */
+  readonly isShort?: true | undefined
   /** The id of the stage at which it waits. */
   readonly stage: string
   /** When it reached that stage. */
@@ -69,6 +71,10 @@ export interface Stage {
   readonly sinceMs?: number | undefined
   /** For a group of `windows()`: the start of the first window whose result it may still write. */
   readonly nextStart?: number | undefined
+  /** For a group of `windows()`: it has written the results of all windows that begin before this, whatever waits in or before it. */
+  readonly closedTo?: number | undefined
+  /** Set if its events reach the asking group only through groups that have `closedTo`. */
+  readonly isShielded?: true | undefined
   /** For a group of `windows()`: its watermark. */
   readonly watermark?: number | undefined
   /** For a group of `windows()`: where results are missing. A gap without a length is where they begin. */

@@ -15,18 +15,28 @@ export function isWaiting(barrier: Proposal): barrier is Barrier {
 }
 
 /** Moves a barrier as far as it gets. */
-export function moved(barrier: Proposal, stages: readonly Stage[]): Proposal | Barrier {
-  const { watermark, startMs } = barrier
+export function moved(barrier: Proposal, all: readonly Stage[]): Proposal | Barrier {
+  const { watermark, startMs, isShort } = barrier
+  const stages = isShort ? shortened(all) : all
   const waiting = isWaiting(barrier) ? barrier : undefined
   let { limit } = barrier
   // If its stage is gone, it begins again.
   const from = stages.findIndex(({ id }) => id === waiting?.stage)
   for (const { id, nowMs, sinceMs = Infinity, nextStart } of stages.slice(Math.max(0, from))) {
     const atMs = id === waiting?.stage ? waiting.atMs : nowMs
-    if (sinceMs <= atMs) return { watermark, startMs, limit, stage: id, atMs }
+    if (sinceMs <= atMs) return { watermark, startMs, limit, isShort, stage: id, atMs }
     if (nextStart !== undefined) limit = Math.min(limit ?? Infinity, nextStart)
   }
-  return { watermark, startMs, limit }
+  return { watermark, startMs, limit, isShort }
+}
+
+/** A `windows()` writes its results in order, so what it has closed can go on while it works through a backlog. */
+function shortened(stages: readonly Stage[]): readonly Stage[] {
+  return stages
+    .filter(({ isShielded }) => !isShielded)
+    .map((stage) =>
+      stage.closedTo === undefined ? stage : { ...stage, sinceMs: undefined, nextStart: stage.closedTo },
+    )
 }
 
 /** Keeps the oldest barriers of each stage, which pass first, and the newest, which allows the most. */

@@ -116,7 +116,7 @@ export class Closer<T, A> {
     try {
       return (await committer.change(change)) ? 'raised' : 'conflict'
     } catch (error) {
-      // Without the barrier the entry does not grow, so a store that has no room accepts it.
+      // Without the barrier the entry does not grow, and perhaps needs no write at all.
       if (barrier === undefined || !NO_ROOM.some((code) => isSegmentError(error, code))) throw error
       return this.#store(decision, 'round')
     }

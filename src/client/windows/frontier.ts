@@ -53,7 +53,10 @@ export class Frontier<T, A> {
     const { stages, own, times, isOrdered } = survey
     const earlier = this.#barriers.length > 0 ? this.#barriers : [times.watermark.barrier ?? []].flat()
     const proposal = { watermark: this.#watermarkAt(survey, startMs), startMs }
-    const barriers = [...earlier, proposal].map((one) => moved(one, stages))
+    const short = stages.some(({ closedTo }) => closedTo !== undefined)
+      ? [{ ...proposal, isShort: true as const }]
+      : []
+    const barriers = [...earlier, ...short, proposal].map((one) => moved(one, stages))
     const allowed = barriers.filter((one) => !isWaiting(one)).map((one) => this.#allowedBy(survey, one))
     // Such a backlog needs no barrier: the arrival of its oldest event says enough.
     if (isOrdered) allowed.push(this.#watermarkAt(survey, Math.min(own.processedMs, startMs)))
@@ -72,7 +75,7 @@ export class Frontier<T, A> {
       gaps: acceptsGaps ? [] : stages.flatMap(({ partial = [] }) => partial),
       reading: own.reading,
       watermark,
-      barrier: isOrdered ? undefined : this.#barriers[0],
+      barrier: isOrdered ? undefined : this.#barriers.find(({ isShort }) => !isShort),
       nowMs: own.nowMs,
       mayRise,
     }

@@ -277,3 +277,27 @@ test(
     deepStrictEqual([await totals(), await uncounted()], [[], []])
   }),
 )
+
+test(
+  'windows: a roll-up closes windows while its feeder works through a backlog',
+  withApp(async ({ world, store, goTo, write }) => {
+    const minutes = store.stream<Reading>('iot/minutes', { ...READINGS, create: {} })
+    for (const minute of range(0, 20)) await goTo(60 * minute).then(() => write('a', 60 * minute))
+    const pairs: number[] = []
+    const stops = [
+      startCounting(store, {
+        add: (count) => world.sleep(3000).then(() => count + 1),
+        onClose: ({ key, start }, step) => step.write(minutes, { device: key, at: +start }),
+      }),
+      startCounting(
+        store,
+        { sizeMs: 2 * MINUTE, graceMs: 0, onClose: ({ value }) => pairs.push(value) },
+        minutes.group('pairs'),
+      ),
+    ]
+    await world.sleep(40_000)
+    ok(pairs.length >= 4 && pairs.length < 8, `${pairs}`)
+    deepStrictEqual(new Set(pairs.slice(1)), new Set([2]))
+    await Promise.all(stops.map((stop) => stop()))
+  }),
+)

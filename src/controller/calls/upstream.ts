@@ -56,6 +56,13 @@ export async function stagesBefore(
   const holding = reachable(own.group, holders)
   const direct = [...holding].flatMap((group) => all.get(group)!.links ?? [])
   const linked = new Set(direct.filter(({ isFormer }) => !isFormer).map(({ group }) => group))
+  // Groups in a cycle would wait for each other's windows for ever. So only longer windows wait for shorter ones.
+  const isInCycle = (group: string): boolean =>
+    (all.get(group)!.record.run?.windowMs ?? 0) >= (own.record.run?.windowMs ?? 0) &&
+    reachable(group, holders).has(own.group)
+  const closedToOf = (group: string): number | undefined =>
+    isInCycle(group) ? undefined : closedTo(all.get(group)!)
+  const unshielded = reachable(own.group, (group) => (closedToOf(group) === undefined ? holders(group) : []))
   const bounds = new Map<string, Bounds>()
   const stages: FeederStage[] = []
   for (const feeder of all.values()) {
@@ -65,9 +72,7 @@ export async function stagesBefore(
     if (partial.length > 0 && linked.has(group) && isFinished(feeder) && group !== own.group)
       stages.push({ stage: { id: record.run!.id, nowMs: input!.nowMs, partial }, group, hasWorkers: true })
     if (group === own.group || !holding.has(group)) continue
-    // Groups in a cycle would wait for each other's windows for ever. So only longer windows wait for shorter ones.
-    const isLonger = (record.run?.windowMs ?? 0) >= (own.record.run?.windowMs ?? 0)
-    const isIgnored = isLonger && reachable(group, holders).has(own.group)
+    const isIgnored = isInCycle(group)
     const bound = boundsOf(
       feeder,
       holders(group).map((one) => bounds.get(one)),
@@ -82,6 +87,7 @@ export async function stagesBefore(
       nowMs,
       ...(sinceMs < Infinity && { sinceMs }),
       ...(hasLimit && { nextStart: bound.startMs, watermark: windows?.watermark ?? NEVER }),
+      ...(unshielded.has(group) ? { closedTo: closedToOf(group) } : { isShielded: true as const }),
       ...(partial.length > 0 && !isIgnored && { partial }),
     }
     stages.push({ stage, group, oldest: input?.oldest, hasWorkers: input?.log.state?.readers.length !== 0 })
@@ -148,6 +154,14 @@ function boundsOf({ record, input, windows }: Checked, farther: readonly (Bounds
   const firstMs = Math.min(firstEnd - 1, Math.max(watermark, comingMs))
   const shape = { sizeMs: run.windowMs!, graceMs, calendar: run.calendar }
   return { arrivalMs: Infinity, startMs: startOfWindow(firstMs, shape) }
+}
+
+/** Undefined unless the group runs `windows()`. See `Stage.closedTo`. */
+function closedTo({ record, input, windows }: Checked): number | undefined {
+  const run = runningIn(record)
+  if (run?.windowMs === undefined || input === undefined || windows === undefined) return undefined
+  const shape = { sizeMs: run.windowMs, graceMs: windows.graceMs, calendar: run.calendar }
+  return startOfWindow(Math.min(windows.firstEnd - 1, windows.watermark), shape)
 }
 
 /** Includes `first`. */
