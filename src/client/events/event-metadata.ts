@@ -157,3 +157,16 @@ export function encodeHeaders(headers: EventHeaders, omitted?: string): Buffer |
   }
   return encoded
 }
+
+/** Takes the result of `encodeHeaders`. Undefined if no header is left. */
+export function withoutHeader(encoded: Buffer, name: Buffer): Buffer | undefined {
+  if (!encoded.includes(name)) return encoded
+  const kept: Buffer[] = []
+  for (let at = 0; at < encoded.length;) {
+    const nameEnd = at + 8 + encoded.readUInt32BE(at)
+    const end = nameEnd + Math.max(0, encoded.readInt32BE(at + 4))
+    if (!encoded.subarray(at + 8, nameEnd).equals(name)) kept.push(encoded.subarray(at, end))
+    at = end
+  }
+  return kept.length === 0 ? undefined : Buffer.concat(kept)
+}

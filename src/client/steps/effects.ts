@@ -1,4 +1,5 @@
 /** Buffers what the handlers of one step write, and remembers the version of each key that they read. */
+import { TICK_HEADER } from '../../protocol/admin/queues.ts'
 import { invalidArgument } from '../errors.ts'
 import { checkOptions } from '../options.ts'
 import type { StoreContext } from '../store-context.ts'
@@ -11,7 +12,7 @@ import {
   type TableEntry,
   type Wait,
 } from '../wire/segment-calls.ts'
-import { envelopeBytesMax, type EventOptions } from '../events/event-metadata.ts'
+import { envelopeBytesMax, type EventOptions, withoutHeader } from '../events/event-metadata.ts'
 import { EVENT_OPTIONS, EventPusher, type Pushed, removalOf, TOMBSTONE } from '../write/event-pusher.ts'
 import { keptOptions } from '../write/kept.ts'
 import { type OutputParts, partsOf, type TableParts } from './handles.ts'
@@ -24,6 +25,7 @@ const OUTPUT_BYTES_TARGET = 8 * 1024 * 1024
 const OUTPUTS_TARGET = 32
 /** As stored in an envelope. */
 const NO_TIME = -1
+const TICK = Buffer.from(TICK_HEADER)
 
 export interface Output {
   readonly parts: OutputParts
@@ -290,8 +292,12 @@ export class Effects<V> {
 /** Unlike the option `time`, this does not make a plain stream refuse the event. */
 function withDefaultTime(event: Pushed, timeMs: number): Pushed {
   const { encoded, hash, metadata } = event
-  if (typeof metadata === 'object')
-    return metadata.timeMs === undefined ? { encoded, hash, metadata: { ...metadata, timeMs } } : event
+  if (typeof metadata === 'object') {
+    if (metadata.timeMs !== undefined) return event
+    // With its input's time and this header, a queue would take the output for a schedule's tick, and skip it.
+    const headers = metadata.headers && withoutHeader(metadata.headers, TICK)
+    return { encoded, hash, metadata: { ...metadata, headers, timeMs } }
+  }
   const timed = { key: metadata, headers: undefined, timeMs, isTombstone: false, isRequired: false }
   return { encoded, hash, metadata: timed }
 }

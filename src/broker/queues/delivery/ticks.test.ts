@@ -201,6 +201,36 @@ test(
 )
 
 test(
+  "ticks: the jobs that a step writes with a tick's time and headers are no ticks",
+  withBroker(async ({ store }) => {
+    const { write } = await queueOf(store, {})
+    const invoices = store.stream<string>('shop/invoices', { create: { metadata: true } })
+    await write('A1')
+    await store
+      .stream('shop/jobs')
+      .group('fan-out')
+      .process(
+        ({ headers }, step) => {
+          step.write(invoices, 'first', { key: 'a', headers })
+          step.write(invoices, 'second', {
+            key: 'a',
+            headers: { before: TICK_HEADER, ...headers, after: '' },
+          })
+        },
+        { until: 'tail' },
+      )
+    const done: unknown[] = []
+    await invoices
+      .queue('send')
+      .consume(({ value, time, headers }) => done.push([value, time, { ...headers }]), { until: 'tail' })
+    deepStrictEqual(done, [
+      ['first', TIME, {}],
+      ['second', TIME, { before: TICK_HEADER, after: '' }],
+    ])
+  }),
+)
+
+test(
   'ticks: one whose worker has died fails when the next one replaces it',
   withBroker(async ({ store, world }) => {
     const { write, take, left } = await queueOf(store, { ordered: true })

@@ -14,7 +14,7 @@ const HEADER = Buffer.from(TICK_HEADER)
 export function newTick({ key, headers, timestamp }: KafkaRecord): JobState | undefined {
   const text = headers.findLast((header) => header.key.equals(HEADER))?.value?.toString() ?? ''
   const [time, stream] = text.split(' ')
-  // A handler may pass its job's headers on to other events, which have their own times.
+  // A handler may pass its job's headers on to other events, which have their own times. A step drops this one if it passes the time on.
   if (key === null || stream === undefined || time !== dateOf(timestamp).toJSON()) return undefined
   return { status: 'waiting', attempt: 0, tick: murmur3OfText(stream, 0).firstLow >>> 0 }
 }
