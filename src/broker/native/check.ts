@@ -46,7 +46,7 @@ export function firstInvalid(
     )
       return `has a key of another partition, but ${topic.name} has an ordered queue. Write it with Millrace's client or a Kafka producer`
     const timestamp = limits.usesAppendTime ? nowMs : events.timestampOr(nowMs)
-    if (timestamp >= earliestMs && timestamp <= latestMs) return undefined
+    if (timestamp === -1 || (timestamp >= earliestMs && timestamp <= latestMs)) return undefined
     return `has a time that the topic's message.timestamp.${timestamp < earliestMs ? 'before' : 'after'}.max.ms does not allow`
   }
   for (let index = 0; events.next(); index++) {

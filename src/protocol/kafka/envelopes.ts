@@ -74,8 +74,9 @@ export class Events {
     this.valueLength = isPacked && isTombstone(data, start) ? -1 : end - this.valueAt
   }
 
+  /** An envelope's -1 stays, as Kafka's NO_TIMESTAMP. Otherwise `windows()` would count an event without a time by its arrival. */
   timestampOr(arrivalMs: number): number {
-    return this.timestamp === -1 ? arrivalMs : this.timestamp
+    return this.isBare ? arrivalMs : this.timestamp
   }
 }
 
@@ -84,7 +85,7 @@ export interface ConvertedBatch extends Growth {
   readonly maxTimestamp: number
 }
 
-/** An uncompressed batch with one record for each of these `count` whole events. Those without a time get `arrivalMs`. */
+/** An uncompressed batch with one record for each of these `count` whole events. Those without an envelope get `arrivalMs`. */
 export function batchOfEnvelopes(
   data: Buffer,
   header: {
