@@ -213,10 +213,34 @@ test(
     await group.reset(new Date(startMs + MINUTE - 300_000))
     await rejects(count({ resumeAt: new Date(startMs + 1) }), { code: 'invalid-argument' })
     await count({ resumeAt: new Date(startMs + MINUTE) })
-    deepStrictEqual(await totals(), ['a 0 1', 'a 1 1', 'a 1 1', 'a 2 1'])
-    deepStrictEqual(await uncounted(), ['c late', 'c late'])
+    deepStrictEqual(await totals(), ['a 0 1', 'a 1 1', 'a 1 1', 'c 1 1', 'a 2 1'])
+    deepStrictEqual(await uncounted(), ['c late'])
   }),
 )
+
+for (const cause of ['a feeder', 'an import'])
+  test(
+    `windows: a run that resumes repeats its last total, although ${cause} has brought events after the grace`,
+    withApp(async ({ store, readings, group, startMs, goTo, reading, count, totals, uncounted }) => {
+      const raw = store.stream<Reading>('iot/raw', READINGS)
+      const feed = (): Promise<void> =>
+        raw.group('copy').process(({ value }, step) => step.write(readings, value), { until: 'tail' })
+      const isFed = cause === 'a feeder'
+      for (const seconds of [0, 30]) {
+        await goTo(seconds)
+        if (isFed) await raw.write(reading('a', seconds))
+        if (isFed && seconds === 0) await feed()
+      }
+      await goTo(100)
+      await (isFed ? feed() : readings.writeAll([reading('a', 0), reading('a', 30)]))
+      for (const options of [{}, { resumeAt: new Date(startMs) }]) {
+        if (options.resumeAt) await group.reset(new Date(startMs - 300_000))
+        await goTo(options.resumeAt ? 300 : 200)
+        await count(options)
+      }
+      deepStrictEqual([await totals(), await uncounted()], [['a 0 2', 'a 0 2'], []])
+    }),
+  )
 
 test(
   'windows: a run does not resume from events that are deleted, but continues once it has begun',
@@ -239,7 +263,10 @@ test(
   withApp(async ({ store, write, count }) => {
     await write('a', 0)
     await count()
-    await rejects(count({ table: store.table('iot/own') }), { code: 'conflict', message: /resumeAt/ })
+    await rejects(count({ table: store.table('iot/own') }), {
+      code: 'conflict',
+      message: /keep the table if the input has deleted events.*resumeAt/,
+    })
     await store.table('iot/windows').deleteTable()
     await rejects(count(), { code: 'conflict', message: /resumeAt/ })
   }),

@@ -46,7 +46,7 @@ export async function load<T, A>(
   const watermark = entries.watermarkIn(entry)
   const nowMs = context.host.clock.now()
   const { sizeMs, graceMs, calendar, resumeAt } = options
-  const closedEnd = endOfWindow(resumeAt?.getTime() ?? -Infinity, options)
+  const closedEnd = resumeAt?.getTime() ?? -Infinity
   const clockOf = (nth: number): SegmentClock => {
     const stored: Partial<SegmentTime> = found[nth] === undefined ? {} : entries.parse(found[nth])
     const time = { watermark: Math.max(stored.watermark ?? NEVER, watermark.ms), marks: stored.marks ?? [] }
@@ -61,7 +61,7 @@ export async function load<T, A>(
   return {
     windows,
     watermark,
-    earlierEnd: Math.max(closedEnd, watermark.partial?.at(-1)?.untilMs ?? NEVER),
+    earlierEnd: Math.max(endOfWindow(closedEnd, options), watermark.partial?.at(-1)?.untilMs ?? NEVER),
     claim,
     newClocks: () => new Map(segments.map((segment, nth) => [segment, clockOf(nth)])),
   }

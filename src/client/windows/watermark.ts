@@ -25,7 +25,7 @@ export interface Shape {
 interface ClockOptions extends Shape {
   /** The events may be out of order through no fault of their writers, so only the group's watermark applies to them. */
   readonly isUnordered?: boolean
-  /** An earlier run has closed the windows up to this end. See `WindowsOptions.resumeAt`. */
+  /** `onClose` gets no window up to this end, so their late events must be told from those that an earlier run has counted. */
   readonly closedEnd: number
 }
 
@@ -180,6 +180,7 @@ export class SegmentClock {
     if (timeMs > this.#arrival.untilMs + FUTURE_MS) return 'future'
     if (end <= this.#time.watermark) return 'late'
     const { closedEnd, graceMs } = this.#shape
+    // The earlier run may have waited beyond the grace, and a mirror cannot tell. So this never applies to a window that gets a result.
     if (end <= closedEnd && this.#arrival.fromMs >= closedEnd + graceMs) return 'late'
     this.#timeMs = Math.max(this.#timeMs, Math.min(timeMs, this.#arrival.fromMs))
     this.#lastEnd = Math.max(this.#lastEnd, end)

@@ -10,6 +10,8 @@ const WRITE_MS = 500
 /** An event of the output. All times are dates in milliseconds. */
 export type Result =
   | { readonly kind: 'window'; readonly key: string; readonly end: number; readonly ids: readonly number[] }
+  /** After a reset, the last window has these records too, so its new result replaces the earlier one. */
+  | { readonly kind: 'gained'; readonly key: string; readonly end: number; readonly ids: readonly number[] }
   | { readonly kind: 'uncounted'; readonly id: number; readonly reason: string }
   /** The operator has reset the group, as the error of a promotion or a stream restore advises. */
   | { readonly kind: 'reset'; readonly lastId: number; readonly wasSealed: boolean }
@@ -83,7 +85,7 @@ export class WindowsAccount {
         formerId = result.lastId
         continue
       }
-      for (const id of result.kind === 'window' ? result.ids : [result.id]) {
+      for (const id of result.kind === 'uncounted' ? [result.id] : result.ids) {
         const { status } = this.recordOf(id).outcome
         // A forced promotion may lose the input of an earlier result.
         if (at > lastReset && (status === 'open' || status === 'aborted'))
@@ -102,7 +104,8 @@ export class WindowsAccount {
         continue
       }
       const { key, end, ids } = result
-      if (closed.has(`${key} ${end}`)) fail(`duplicate: ${name} has closed ${key} at ${end} twice`)
+      if (result.kind === 'window' && closed.has(`${key} ${end}`))
+        fail(`duplicate: ${name} has closed ${key} at ${end} twice`)
       if (end < lastEnd) fail(`disorder: ${name} has closed ${end} after ${lastEnd}`)
       closed.add(`${key} ${end}`)
       lastEnd = end

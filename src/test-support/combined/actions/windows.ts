@@ -278,6 +278,7 @@ export class Totals {
     const earlier = results.slice(0, results.findLastIndex(({ kind }) => kind === 'reset') + 1)
     const isKnown = (key: string, end: number): boolean =>
       earlier.some((one) => one.kind === 'window' && (one.end > end || (one.end === end && one.key === key)))
+    const counted = new Set(earlier.flatMap((one) => ('ids' in one ? one.ids : [])))
     const resumeMs = this.#account.mayBePartial ? -Infinity : lastEndOf(earlier) - SIZE_MS
     await this.#groupIn(store).windows<readonly number[]>({
       sizeMs: SIZE_MS,
@@ -289,7 +290,10 @@ export class Totals {
       initial: [],
       add: (ids, event) => [...ids, idOf(event)],
       onClose({ key, end, value: ids }, step) {
-        if (!isKnown(key, +end)) step.write(output, { kind: 'window', key, end: +end, ids })
+        if (!isKnown(key, +end)) return step.write(output, { kind: 'window', key, end: +end, ids })
+        const gained = ids.filter((id) => !counted.has(id))
+        if (+end === lastEndOf(earlier) && gained.length > 0)
+          step.write(output, { kind: 'gained', key, end: +end, ids: gained })
       },
       onUncounted: (event, step, reason) =>
         step.write(output, { kind: 'uncounted', id: idOf(event), reason }),
