@@ -11,7 +11,7 @@ export const CLOSER = '!close'
 
 /** How a group continues without its open windows. Events up to five minutes ahead of their arrival count, so the reset goes back that far. */
 export const RESET_WINDOWS =
-  'To continue an earlier run, find the `start` of the last window in its output that no seal or deletion has closed early. Call group.reset() with a Date five minutes before it, and pass that `start` to windows() as resumeAt. In onClose, skip a result only if the output has it with the same value. A reset to a checkpoint would lose the open windows. With `period`, or if the output has no window yet, reset the group to the head, and pass no resumeAt'
+  'A reset discards the open windows, and only events that the input still has can rebuild them. To continue an earlier run, find the `start` of the last window in its output that no seal or deletion has closed early. Call group.reset() with a Date five minutes before it, and pass that `start` to windows() as resumeAt. In onClose, skip a result only if the output has it with the same value. A reset to a checkpoint would lose the open windows. With `period`, or if the output has no window yet, reset the group to the head, and pass no resumeAt'
 
 const KINDS = {
   watermark: '\x01',

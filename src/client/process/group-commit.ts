@@ -211,7 +211,7 @@ export class GroupCommitter {
       if (known === undefined || !isPromoted)
         return { key: keys[at]!, value: Buffer.from(id), condition: entries[at]?.version ?? 'absent' }
       const remedy = this.#hasWindows
-        ? RESET_WINDOWS
+        ? `If the input has deleted events since five minutes before the last result's window, do not reset the group: write to a new output, which keeps the open windows. ${RESET_WINDOWS}`
         : 'Stop the workers, and write any missing events to it yourself. Then call group.reset(await group.checkpoint()), which repeats no event'
       const problem = `Cannot process group ${group}: its output ${stream} was restored alone or promoted from a mirror, and may lack the last events that the group wrote. ${remedy}`
       throw new MillraceError('conflict', problem, { group, stream })

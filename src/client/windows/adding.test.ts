@@ -14,7 +14,9 @@ import {
   type Reading,
   startCounting,
   TABLE,
+  uncountedOf,
 } from '../../test-support/harness/windows.ts'
+import { withBroker } from '../../test-support/kafka/sim-broker.ts'
 import { embeddedStore } from '../../test-support/stores/embedded-store.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { contextOf, type Store } from '../store.ts'
@@ -272,17 +274,29 @@ test(
   }),
 )
 
+test(
+  'steps: an output without a time has none in a topic either, whatever times the topic allows',
+  withBroker(async (broker) => {
+    const { store } = broker
+    const raw = store.stream<Reading>('iot/raw', READINGS)
+    const topic = store.stream<Reading>('default/t')
+    await broker.createTopic('t', 1, { 'message.timestamp.before.max.ms': '3600000' })
+    const at = Math.floor(contextOf(store).host.clock.now())
+    await store.stream<Reading>('iot/raw').writeAll([null, at, null].map((ms) => ({ device: 'a', at: ms })))
+    await raw.group('copy').process(({ value }, step) => step.write(topic, value), { until })
+    deepStrictEqual(await timesOf(topic, at), [undefined, 0, undefined])
+    await countReadings(store, { until }, topic.group('count'))
+    deepStrictEqual(await uncountedOf(store), ['a no-time', 'a no-time'])
+  }),
+)
+
 interface Sum {
   readonly sum: number
   readonly count: number
 }
 
 /** A later version of `countReadings`, with the same group and output. */
-function sumReadings(
-  store: Store,
-  overrides: Partial<WindowsOptions<Reading, Sum>>,
-  fromMs = -Infinity,
-): Promise<void> {
+function sumReadings(store: Store, overrides: Partial<WindowsOptions<Reading, Sum>>): Promise<void> {
   return store
     .stream<Reading>('iot/readings', READINGS)
     .group('count')
@@ -292,7 +306,7 @@ function sumReadings(
       initial: { sum: 0, count: 0 },
       add: ({ sum, count }) => ({ sum: sum + 2, count: count + 1 }),
       onClose({ key, start, value: { count } }, step) {
-        if (+start >= fromMs) step.write(store.stream('iot/totals'), { device: key, start: +start, count })
+        step.write(store.stream('iot/totals'), { device: key, start: +start, count })
       },
       onUncounted: () => undefined,
       until,
@@ -319,17 +333,61 @@ for (const ageSeconds of [0, 86_400])
       strictEqual(code, 'conflict')
       ok(message.includes(`shape number, but this worker's is { "count": number, "sum": number }`), message)
       const steps =
-        /group\.reset\(new Date\('(.*?)'\)\), and start the workers with resumeAt: new Date\('(.*?)'\)\. Let onClose ignore the windows that start before new Date\('(.*?)'\)/
-      const [resetAt, resumeAt, from] = steps
+        /group\.reset\(new Date\('(.*?)'\)\), and start the workers with resumeAt: new Date\('(.*?)'\)/
+      const [resetAt, resumeAt] = steps
         .exec(message)!
         .slice(1)
         .map((text) => new Date(text))
       await group.reset(resetAt!)
       await readings.seal()
-      await sumReadings(store, { resumeAt }, +from!)
+      await sumReadings(store, { resumeAt })
       deepStrictEqual(await totals(), [...before, `a ${7 - ageSeconds / 60} 4`])
     }),
   )
+
+for (const [closedCount, deletedAt, isRebuilt] of [
+  [0, 0, false],
+  [7, 130, false],
+  [7, 100, true],
+] as const)
+  test(
+    `windows: another shape is ${isRebuilt ? 'rebuilt' : 'not rebuilt'} after ${closedCount} results, if the events up to ${deletedAt} s are deleted`,
+    withApp(async ({ store, readings, group, goTo, write, count, totals }) => {
+      for (const seconds of range(0, 6 * closedCount + 3).map((nth) => 10 * nth)) {
+        await goTo(seconds)
+        await write('a', seconds)
+        if (seconds !== deletedAt) continue
+        await count()
+        await readings.truncate('tail')
+      }
+      await count()
+      const { message } = (await sumReadings(store, {}).catch((error: unknown) => error)) as Error
+      const [resetAt, resumeAt] = Array.from(
+        message.matchAll(/Date\('(.*?)'/g),
+        ([, text]) => new Date(text!),
+      )
+      strictEqual(message.includes('group.reset('), isRebuilt, message)
+      strictEqual(/Do not reset.*has deleted its events.*new output/.test(message), !isRebuilt, message)
+      if (isRebuilt) await group.reset(resetAt!)
+      await readings.seal()
+      await (isRebuilt ? sumReadings(store, { resumeAt }) : count())
+      deepStrictEqual((await totals()).slice(closedCount), [`a ${closedCount} 3`])
+    }),
+  )
+
+test(
+  'windows: another shape is not rebuilt from a compacted topic',
+  withBroker(async ({ store }) => {
+    const readings = store.stream<Reading>('iot/readings', READINGS)
+    await readings.create({ partitions: 1, compact: true })
+    await readings.write({ device: 'a', at: contextOf(store).host.clock.now() })
+    await countReadings(store, { until, tombstones: true } as Overrides)
+    await rejects(sumReadings(store, { tombstones: true } as never), {
+      code: 'conflict',
+      message: /Do not reset.*the compaction of iot\/readings/,
+    })
+  }),
+)
 
 test(
   'windows: a gained field is refused while a window is open, and nothing else is',

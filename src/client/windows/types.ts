@@ -22,7 +22,7 @@ export type Uncounted = 'late' | 'future' | 'no-time'
 
 /** Options of `group.windows()`. The inherited ones mean the same as for `process()`, and apply to each call of its functions. */
 export interface WindowsOptions<T, A> extends Omit<ProcessOptions, 'table'> {
-  /** The length of a window. Windows begin at its multiples since 1970, in UTC. To change it, reset the group. */
+  /** The length of a window. Windows begin at its multiples since 1970, in UTC. To change it, use a new group with a new output. */
   readonly sizeMs: number
   /** See {@link CalendarWindowsOptions}, which has it in place of `sizeMs`. */
   readonly per?: undefined
@@ -40,7 +40,7 @@ export interface WindowsOptions<T, A> extends Omit<ProcessOptions, 'table'> {
   readonly key?: ((event: HandlerEvent<T>) => string | PromiseLike<string>) | undefined
   /**
    * The value of a new window. Each window gets its own copy. Values must be plain JSON of up to 1,000 KiB. If its types or fields
-   * change while windows are open, the call rejects with `conflict`, whose message says how to rebuild them.
+   * change while windows are open, the call rejects with `conflict`, whose message says how to go on.
    */
   readonly initial: A
   /** Returns the window's value with one more event. It may be async, and may modify `value`. Of repeated calls for an event, one counts. */
@@ -64,8 +64,8 @@ export interface WindowsOptions<T, A> extends Omit<ProcessOptions, 'table'> {
   ) => unknown
   /**
    * Continues an earlier run after a promotion or a restore: the `start` of the last window in its output. First reset the group to five
-   * minutes before it. `onClose` then gets no earlier window, and an event that arrived after that window's grace is `late` for it and
-   * for all earlier ones. The call rejects with `conflict` if the stream has deleted events that it needs.
+   * minutes before it. `onClose` then gets no earlier window, and an event of those that arrived after their last grace is `late`.
+   * The call rejects with `conflict` if the stream has deleted events that it needs.
    */
   readonly resumeAt?: Date | undefined
   /**
@@ -78,7 +78,7 @@ export interface WindowsOptions<T, A> extends Omit<ProcessOptions, 'table'> {
 /** Options of `group.windows()` for local days, weeks or months. They follow daylight saving time, so a day can have 23 or 25 hours. */
 export interface CalendarWindowsOptions<T, A>
   extends Omit<WindowsOptions<T, A>, 'sizeMs' | 'per' | 'timeZone'> {
-  /** The length of a window. Weeks begin on Monday. To change it or the zone, reset the group. */
+  /** The length of a window. Weeks begin on Monday. To change it or the zone, use a new group with a new output. */
   readonly per: 'day' | 'week' | 'month'
   /** Such as `'Europe/Berlin'` or `'UTC'`. It is required, so that no machine's setting changes a total. */
   readonly timeZone: string

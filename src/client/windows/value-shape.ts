@@ -6,9 +6,11 @@ import { dateOf } from '../../base/date.ts'
 import { murmur3OfText } from '../../protocol/murmur3.ts'
 import { firstKey, NEVER } from '../../protocol/windows.ts'
 import { MillraceError } from '../errors.ts'
+import { unlessNotFound } from '../metadata/resolve.ts'
 import type { TableChange, TableEntry } from '../wire/segment-calls.ts'
 import type { Times } from './entries.ts'
 import type { WindowsParts } from './parts.ts'
+import { unreadBefore } from './unread.ts'
 import { FUTURE_MS, startOfWindow } from './watermark.ts'
 
 const SHAPE_LENGTH_MAX = 200
@@ -47,7 +49,7 @@ export async function requireValueShape<T, A>(parts: WindowsParts<T, A>): Promis
     if (times.firstEnd === Infinity) return entry
     // Another worker of this version may have opened the window meanwhile.
     const [again] = await entries.read(keys)
-    if (again?.version === entry!.version) throw otherShapeError(parts, stored.shape, times)
+    if (again?.version === entry!.version) throw await otherShapeError(parts, stored.shape, times)
   }
 }
 
@@ -72,40 +74,67 @@ export async function claimValueShape<T, A>(
   return claimValueShape(parts, (await entries.read([target.key]))[0])
 }
 
-function otherShapeError<T, A>(parts: WindowsParts<T, A>, shape: string, times: Times): MillraceError {
+async function otherShapeError<T, A>(
+  parts: WindowsParts<T, A>,
+  shape: string,
+  times: Times,
+): Promise<MillraceError> {
   const { group, windows: options } = parts
+  // Unprocessed events can open windows before the first open one, down to the watermark.
+  const openMs = startOfWindow(Math.min(times.watermark.ms, times.firstEnd - 1), options)
+  const startMs = options.periodMs?.startMs ?? Math.max(openMs, options.resumeAt?.getTime() ?? -Infinity)
+  const loss = await lossSince(parts, startMs - FUTURE_MS)
   const problem = [
     `Cannot continue the open windows of group ${group}: they began with an \`initial\` of the shape ${shape}, but this worker's is ${valueShapeOf(options.initial)}`,
     'Nothing is lost, and workers with the former can continue',
-    'To rebuild the windows with the latter, stop all workers of the group. If any has run since this error, start this one again for current steps',
-    ...rebuildSteps(parts, times),
+    ...(loss === undefined ? rebuildSteps(parts, startMs, times) : stepsWithoutReset(parts, loss)),
   ]
   return new MillraceError('conflict', problem.join('. '), { group })
 }
 
-function rebuildSteps<T, A>({ windows: options }: WindowsParts<T, A>, times: Times): readonly string[] {
-  const { watermark, firstEnd } = times
+/** Why the input may lack events that have arrived since this time. Undefined if it has them all. */
+async function lossSince<T, A>(parts: WindowsParts<T, A>, sinceMs: number): Promise<string | undefined> {
+  const { identity, signal } = parts
+  const heads = await identity.metadata.heads({ signal })
+  const { deletedMs } = await unreadBefore(parts, heads)
+  if (deletedMs >= sinceMs)
+    return `its input has deleted its events before ${dateOf(deletedMs + 1).toISOString()}`
+  for (const stream of heads.keys()) {
+    const config = await unlessNotFound(identity.metadata.of(stream).config({ signal }))
+    if (config?.wasCompacted === true)
+      return `the compaction of ${stream} may have deleted some of their events`
+  }
+  return undefined
+}
+
+function stepsWithoutReset<T, A>({ windows: options }: WindowsParts<T, A>, loss: string): readonly string[] {
+  return [
+    `Do not reset the group, because nothing could rebuild its open windows: ${loss}`,
+    options.periodMs === undefined
+      ? 'Keep the former version running, and start the latter as a new group with a new output. Delete the old group once the new one has its first result, and the old one has all before it'
+      : 'Finish the period with the former version',
+  ]
+}
+
+/** `startMs` is the start of the first window to rebuild. */
+function rebuildSteps<T, A>(
+  { windows: options }: WindowsParts<T, A>,
+  startMs: number,
+  { watermark, firstEnd }: Times,
+): readonly string[] {
   const codeOf = (ms: number): string => `new Date('${dateOf(ms).toISOString()}')`
-  const resetFor = (ms: number): string =>
-    `Then call group.reset(${codeOf(ms - FUTURE_MS)}), and start the workers with resumeAt: ${codeOf(ms)}`
-  // Unprocessed events can open windows before the first open one, down to the watermark.
-  const openMs = startOfWindow(Math.min(watermark.ms, firstEnd - 1), options)
-  const steps: string[] = []
-  if (options.resumeAt !== undefined && openMs <= +options.resumeAt) steps.push(resetFor(+options.resumeAt))
-  else if (watermark.ms === NEVER || options.periodMs !== undefined)
-    steps.push("Then call group.reset('head'), and start the workers")
-  // For the window at `resumeAt`, events that arrived after its grace are late. So that must be a closed one.
-  else
-    steps.push(
-      resetFor(startOfWindow(openMs - 1, options)),
-      `Let onClose ignore the windows that start before ${codeOf(openMs)}`,
-    )
-  if (firstEnd <= watermark.ms)
-    steps.push('Windows were being closed, so let onClose skip any result that its output has already')
-  steps.push(
+  const isFromHead = options.periodMs !== undefined || startMs <= NEVER
+  return [
+    'To rebuild the windows with the latter, stop all workers of the group. If any has run since this error, or retention may have deleted events since, start this one again for current steps',
+    isFromHead
+      ? "Then call group.reset('head'), and start the workers"
+      : `Then call group.reset(${codeOf(startMs - FUTURE_MS)}), and start the workers with resumeAt: ${codeOf(startMs)}`,
+    'The input must keep its events from there until the group has caught up',
+    ...(firstEnd <= watermark.ms || (options.periodMs !== undefined && watermark.ms > startMs)
+      ? ['Windows were being closed, so let onClose skip any result that its output has already']
+      : []),
     options.onLate === undefined
       ? 'onUncounted can get events again'
       : 'Leave out onLate until the group has caught up, because it would get events that earlier results include',
-  )
-  return steps
+  ]
 }

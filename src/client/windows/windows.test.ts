@@ -461,7 +461,7 @@ test(
     await count({ graceMs: 0 })
     await rejects(count({ sizeMs: 1000 }), {
       code: 'conflict',
-      message: /60000 ms, not 1000 ms\. Use another group/,
+      message: /60000 ms, not 1000 ms\. Use another group with a new output/,
     })
     const process = (): Promise<void> => group.process(() => undefined, { until })
     await rejects(process(), { code: 'group-mismatch', message: /used by windows\(\)/ })

@@ -170,20 +170,22 @@ async function runOf(
     if ((run.windowMs === undefined) !== (windowMs === undefined))
       throw rejection(
         'group-mismatch',
-        `Reader group ${scope}/${readerGroup} is used by ${windowMs === undefined ? 'windows()' : 'process()'}. Use another group. To change its use, stop its workers and reset the group`,
+        `Reader group ${scope}/${readerGroup} is used by ${windowMs === undefined ? 'windows()' : 'process()'}. Use another group. To change its use, stop its workers and reset the group${windowMs === undefined ? ', which discards its open windows' : ''}`,
       )
     const difference = differenceOf(run, request)
     if (difference !== undefined)
       throw refusal(
         difference,
-        'Use another group. Or stop its workers and reset this one, which discards its open windows',
+        'Use another group with a new output, because readers of this output would count the same events twice. Delete this group once it has closed the windows that you need. A reset would discard its open windows',
       )
     if (run.table !== table)
       throw refusal(
         run.table === ''
           ? 'it has been processed without a table'
           : `its progress is in the table ${run.table}`,
-        `Pass the same \`table\` in every worker. To change it, reset the group first${windowMs === undefined ? '' : `. ${RESET_WINDOWS}`}`,
+        windowMs === undefined
+          ? 'Pass the same `table` in every worker. To change it, reset the group first'
+          : `Pass the same \`table\` in every worker. A change needs a reset, so keep the table if the input has deleted events since five minutes before the last result's window. ${RESET_WINDOWS}`,
       )
     const [running] = (await unlessMissing(parts.segments.readTable(segment, [runKey(run.id)]))) ?? []
     if (running === undefined)
