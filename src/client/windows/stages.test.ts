@@ -301,3 +301,32 @@ test(
     await Promise.all(stops.map((stop) => stop()))
   }),
 )
+
+test(
+  'windows: the minutes of what a daily group reports as uncounted close on time',
+  withApp(async ({ store, goTo, write }) => {
+    const reports: number[] = []
+    await write('a', 0)
+    await write('a', 3600)
+    const stops = [
+      startCounting(store, { sizeMs: 24 * 60 * MINUTE }),
+      stoppable((signal) =>
+        store
+          .stream('iot/uncounted')
+          .group('alert')
+          .windows({
+            sizeMs: MINUTE,
+            graceMs: 0,
+            signal,
+            initial: 0,
+            add: (count) => count + 1,
+            onClose: ({ value }) => reports.push(value),
+            onUncounted: () => reports.push(-1),
+          }),
+      ),
+    ]
+    await goTo(70)
+    deepStrictEqual(reports, [1])
+    await Promise.all(stops.map((stop) => stop()))
+  }),
+)

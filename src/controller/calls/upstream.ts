@@ -8,7 +8,7 @@ import { type Gap, NEVER, type Stage } from '../../protocol/windows.ts'
 import { runningIn } from '../group/record.ts'
 import { type Windows, windowsOf } from '../group/written.ts'
 import { type Feeder, feedersOf, type Link, unlessBroken } from './feeders.ts'
-import { type GroupInput, type InputParts, inputOf, storedGroup } from './group-input.ts'
+import { type GroupInput, type InputParts, inputOf, type StoredGroup, storedGroup } from './group-input.ts'
 
 /** After a reset, running workers have this long to begin the next run. */
 const REJOIN_MS = 60_000
@@ -79,7 +79,8 @@ export async function stagesBefore(
     )
     if (!isIgnored) bounds.set(group, bound)
     // After a reset, only the next run can tell which results are missing.
-    const hasLimit = record.run?.windowMs !== undefined && !isIgnored && bound.startMs < Infinity
+    const hasLimit =
+      record.run?.windowMs !== undefined && !isIgnored && bound.startMs < Infinity && isAwaited(feeder, own)
     const { nowMs = parts.clock.now(), sinceMs = NEVER } = input ?? {}
     const stage = {
       // A barrier that has waited for a feeder whose own feeders were unknown must begin again.
@@ -154,6 +155,15 @@ function boundsOf({ record, input, windows }: Checked, farther: readonly (Bounds
   const firstMs = Math.min(firstEnd - 1, Math.max(watermark, comingMs))
   const shape = { sizeMs: run.windowMs!, graceMs, calendar: run.calendar }
   return { arrivalMs: Infinity, startMs: startOfWindow(firstMs, shape) }
+}
+
+/**
+ * Shorter windows are no roll-up: they may count what `onUncounted` writes, and must not wait a month for that. A result that is yet to
+ * come has a later time than those before it, so they wait only for results that are due.
+ */
+function isAwaited({ record, windows }: Checked, own: StoredGroup): boolean {
+  if ((own.record.run?.windowMs ?? 0) >= record.run!.windowMs!) return true
+  return windows === undefined || windows.firstEnd <= windows.watermark
 }
 
 /** Undefined unless the group runs `windows()`. See `Stage.closedTo`. */
