@@ -35,6 +35,8 @@ const HANGING_MS = 2000
 const OVERLAP_MS = 30_000
 /** Reading the clock costs about as much as preparing an event. */
 const PREPARED_PER_CHECK = 16
+/** A worker of `windows()` that has lost a slow step leaves the windows to the other for so many times as long. */
+const TURN_FACTOR = 4
 const POLL_MS = 100
 const WHILE_FULL_MS = 500
 const AFTER_CONFLICT: Pauses = { delayMsMin: 1, delayMsMax: 500, growth: 2 }
@@ -192,7 +194,9 @@ export class StepRunner<T, V> {
     if (this.#keysRead.length > 0)
       await effects.prefetch(new Set([...this.#keysRead, ...events.map(({ event }) => event?.key)]))
     this.#unfinished = events[0]!.event
+    const startMs = clock.monotonicMs()
     const handled = await this.#handle(inputs, events, { effects, timeLimit, state })
+    const handlingMs = clock.monotonicMs() - startMs
     if (handled.count > 0) this.#unfinished = undefined
     if (effects.failure !== undefined) throw effects.failure.error
     this.#keysRead = effects.keysRead
@@ -219,6 +223,9 @@ export class StepRunner<T, V> {
         // The group's position is at a healthy event, which must not be reported as stuck.
         source.stalls.resumed()
         await this.#wait(inputs, OVERLAP_MS, () => this.#slow!.isRunning)
+      } else if (state.change !== undefined && handlingMs >= POLL_MS) {
+        // Its next step would be short, and would make the other worker repeat a long one at once.
+        await this.#wait(inputs, TURN_FACTOR * Math.min(handlingMs, HANDLING_MS))
       }
       await this.#afterConflict()
     }

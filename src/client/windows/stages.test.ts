@@ -330,3 +330,21 @@ test(
     await Promise.all(stops.map((stop) => stop()))
   }),
 )
+
+test(
+  'windows: two workers whose `add` awaits for one key repeat few of its calls',
+  withApp(async ({ world, store, readings, reading, totals }) => {
+    await readings.create({ scaling: { segments: 4 } })
+    await readings.writeAll(range(0, 400).map((nth) => reading(`${nth % 50}`, 0)))
+    await readings.seal()
+    let calls = 0
+    const add = async (count: number): Promise<number> => {
+      calls++
+      await world.sleep(20)
+      return count + 1
+    }
+    await Promise.all([0, 1].map(() => countReadings(store, { key: () => 'all', add })))
+    deepStrictEqual(await totals(), ['all 0 400'])
+    ok(calls < 700, `${calls} calls`)
+  }),
+)
