@@ -10,6 +10,7 @@ import {
   type App,
   appOf,
   MINUTE,
+  type Overrides,
   READINGS,
   type Reading,
   startCounting,
@@ -237,6 +238,61 @@ test(
     await expectLag(secured.server, 310)
     match((await group.lag()).problems.join(), /^feeder-stopped: .* far\/minutes/)
     await stop()
+  }),
+)
+
+for (const kind of ['process', 'windows'])
+  test(
+    `delays: a stopped feeder of ${kind}() is a problem for a group without an open window`,
+    watched(async ({ secured, store, readings, group, goTo, reading, status, copy, totals }) => {
+      const raw = store.stream<Reading>('far/raw', READINGS)
+      const onClose: Overrides['onClose'] = ({ start }, step) =>
+        step.write(readings, { device: 'a', at: +start })
+      const feed = (): (() => Promise<void>) =>
+        kind === 'process'
+          ? copy('far/raw', 'iot/readings')
+          : startCounting(store, { graceMs: 0, onClose }, raw.group('copy'))
+      await raw.write(reading('a', 0))
+      await readings.create()
+      const [stopFar, stop] = [feed(), startCounting(store)]
+      await goTo(130)
+      deepStrictEqual([await totals(), await status()], [['a 0 1'], HEALTHY])
+      // The event waits in the input of `process()`, or in an open window.
+      if (kind === 'process') await stopFar()
+      await raw.write(reading('a', 130))
+      await goTo(140)
+      await stopFar()
+      await goTo(185)
+      strictEqual(await status(), HEALTHY)
+      await goTo(500)
+      strictEqual(await status(), 'waits for group far/copy')
+      await expectLag(secured.server, 310)
+      match((await group.lag()).problems.join(), /^feeder-stopped: .* far\/copy/)
+      const stopNext = feed()
+      await goTo(600)
+      deepStrictEqual(
+        [await totals(), await status(), (await group.lag()).problems],
+        [['a 0 1', 'a 2 1'], HEALTHY, []],
+      )
+      await expectLag(secured.server, 0)
+      await Promise.all([stop(), stopNext()])
+    }),
+  )
+
+test(
+  'delays: a quiet pipeline has no lag after a restart, although its feeder has no worker',
+  withBroker(async (broker) => {
+    const { store, world } = broker
+    const { readings, group, goTo, reading, count } = await appOf(world, store)
+    await store.stream<Reading>('far/raw', READINGS).write(reading('a', 0))
+    await copyOf(store, 'far/raw').process(({ value }, step) => step.write(readings, value), {
+      until: 'tail',
+    })
+    for (const seconds of [10, 100]) await goTo(seconds).then(() => count())
+    await goTo(1000)
+    await broker.restart()
+    deepStrictEqual((await group.lag()).problems, [])
+    await expectLag(broker.server, 0)
   }),
 )
 
