@@ -41,6 +41,12 @@ export interface Terms {
   readonly skewOf: (id: number) => number
 }
 
+/** The time between two resets. */
+interface WindowsRun {
+  /** Whether the windows with this end may lack a deleted record. A run then gives them up for all keys. */
+  mayGiveUp(end: number): boolean
+}
+
 export class WindowsAccount {
   /** Events were deleted before a reset, so the application has left out `resumeAt`. */
   mayBePartial = false
@@ -75,7 +81,8 @@ export class WindowsAccount {
     // A reset repeats the calls of `onUncounted`.
     const sinceReset = new Set<number>()
     const lastReset = results.findLastIndex(({ kind }) => kind === 'reset')
-    const partialEnd = this.#partialEnd(results)
+    const runs = this.#runsOf(results)
+    let run = runs.shift()!
     let lastEnd = -Infinity
     // The records after this id were written at the group's site, while its run lasted.
     let formerId = this.#terms.readsMirror ? Infinity : 0
@@ -83,6 +90,7 @@ export class WindowsAccount {
       if (result.kind === 'reset') {
         sinceReset.clear()
         formerId = result.lastId
+        run = runs.shift()!
         continue
       }
       for (const id of result.kind === 'uncounted' ? [result.id] : result.ids) {
@@ -99,7 +107,7 @@ export class WindowsAccount {
         const due = Number.isNaN(this.timeOf(id)) ? 'no-time' : this.#isFuture(id) ? 'future' : 'late'
         if (reason !== due) fail(`misjudged: ${name} calls ${this.#show(id)} ${reason}`)
         const dueMs = id > formerId ? this.recordOf(id).sentMs + WRITE_MS : Infinity
-        if (this.#isInTime(id, dueMs) && this.#endOf(id) > partialEnd)
+        if (this.#isInTime(id, dueMs) && !run.mayGiveUp(this.#endOf(id)))
           fail(`late: ${name} has not counted ${this.#show(id)}`)
         continue
       }
@@ -118,8 +126,16 @@ export class WindowsAccount {
     return taken
   }
 
-  /** Takes a whole read of the output, and the records of the input whose windows have ended. */
-  problemWith(results: readonly Result[], due: readonly number[]): string | undefined {
+  /**
+   * Takes a whole read of the output, and the records of the input whose windows have ended. `partial` asks the group how many
+   * windows it has discarded since its last reset.
+   */
+  async problemWith(
+    results: readonly Result[],
+    due: readonly number[],
+    partial: () => Promise<number>,
+  ): Promise<string | undefined> {
+    const { name } = this.#terms
     const taken = this.check(results)
     const resets = results.flatMap((result, at) =>
       result.kind === 'reset' ? [{ ...result, lastEnd: lastEndOf(results.slice(0, at)) }] : [],
@@ -133,19 +149,39 @@ export class WindowsAccount {
         if (this.#endOf(id) > lastEnd) return false
         return wasDeleted || (this.mayBePartial && !this.#isInTime(id)) || (wasSealed && id > lastId)
       })
-    const partialEnd = this.#partialEnd(results)
-    const isGivenUp = (id: number): boolean => this.#endOf(id) <= partialEnd
-    const missing = due.filter((id) => !taken.has(id) && !isSkipped(id) && !isGivenUp(id))
-    return missing.length === 0
+    const runs = this.#runsOf(results)
+    // A later run does not return to the windows before the last result.
+    const wasGivenUp = (end: number): boolean =>
+      resets.some(({ lastEnd }, nth) => end < lastEnd && runs[nth]!.mayGiveUp(end))
+    const absent = due.filter((id) => !taken.has(id) && !isSkipped(id) && !wasGivenUp(this.#endOf(id)))
+    if (absent.length === 0) return undefined
+    const missing = absent.filter((id) => !runs.at(-1)!.mayGiveUp(this.#endOf(id)))
+    if (missing.length > 0)
+      return `unclosed: ${name} has no result for ${missing.length} records, from ${this.#show(missing[0]!)}`
+    const discarded = new Set(absent.map((id) => `${keyOf(id)} ${this.#endOf(id)}`)).size
+    const reported = await partial()
+    return reported >= discarded
       ? undefined
-      : `unclosed: ${this.#terms.name} has no result for ${missing.length} records, from ${this.#show(missing[0]!)}`
+      : `unreported: ${name} counts ${reported} of ${discarded} discarded windows, from ${this.#show(absent[0]!)}`
   }
 
-  /** The end of the last window that a deleted record may belong to, if a run has not got it. Such a window gives no total. */
-  #partialEnd(results: readonly Result[]): number {
+  /** Splits the results at the resets. */
+  #runsOf(results: readonly Result[]): WindowsRun[] {
+    const runs: { readonly end: number; readonly ids: readonly number[] }[][] = [[]]
+    for (const result of results) {
+      if (result.kind === 'reset') runs.push([])
+      else if (result.kind !== 'uncounted') runs.at(-1)!.push(result)
+    }
+    return runs.map((windows) => {
+      const partialEnd = this.#partialEnd(new Set(windows.flatMap(({ ids }) => ids)))
+      const closed = new Set(windows.map(({ end }) => end))
+      return { mayGiveUp: (end) => end <= partialEnd && !closed.has(end) }
+    })
+  }
+
+  /** The end of the last window that a deleted record may belong to, if a run has not counted it. */
+  #partialEnd(counted: ReadonlySet<number>): number {
     const { feeds, site, startMs, nowMs } = this.#terms
-    const hasOneRun = results.every(({ kind }) => kind !== 'reset')
-    const counted = new Set(results.flatMap((one) => (hasOneRun && one.kind === 'window' ? one.ids : [])))
     const deleted = [...this.#deletedAtFormerSites, ...feeds.flatMap((feed) => [...feed.at(site()).released])]
     const arrivalsMs = deleted
       .filter((id) => !counted.has(id))

@@ -202,7 +202,8 @@ export class Totals {
       if (this.#workers.size === 0) this.#join(undefined)
       const found = await Promise.all(this.#feeds.map(({ name }) => site.read(name, 'stream')))
       const due = found.flat().map(({ id }) => id)
-      return this.#account.problemWith(await this.#results(site.store), due)
+      const partial = async (): Promise<number> => (await this.#groupIn(site.store).lag()).uncounted!.partial
+      return this.#account.problemWith(await this.#results(site.store), due, partial)
     })
     for (const result of await this.#results(site.store)) {
       if (result.kind === 'uncounted') run.count(`an event is uncounted as ${result.reason}`)
