@@ -459,3 +459,28 @@ for (const changes of [0, 1])
       deepStrictEqual(await totals(), ['a 0 1', 'a 2 1', 'c 2 1'])
     }),
   )
+
+test(
+  'windows: an add that turns a number into a string fails at its event',
+  withApp(async ({ store }) => {
+    const amounts = store.stream<number | string>('shop/amounts')
+    await amounts.writeAll([5, '7', 1])
+    await amounts.seal()
+    const { pointer } = (await Array.fromAsync(amounts.read()))[1]!
+    for (const [name, wrap] of Object.entries({
+      sync: (sum: number) => sum,
+      async: async (sum: number) => sum,
+    })) {
+      const totalling = amounts.group(name).windows({
+        sizeMs: MINUTE,
+        graceMs: 0,
+        attempts: 1,
+        initial: 0,
+        add: (sum, { value }) => wrap(sum + (value as number)),
+        onClose: () => undefined,
+        onUncounted: () => undefined,
+      })
+      await rejects(totalling, ({ message }: Error) => message.includes(`a string at the event ${pointer}.`))
+    }
+  }),
+)

@@ -77,8 +77,8 @@ class Adding<T, A> {
     if (reason !== undefined) return this.#leaveOut(event, place, { reason, outputs })
     const { entry, value = entry === undefined ? this.#newValue() : entries.parse<A>(entry) } = window!
     const result = options.add(value, event)
-    if (isThenable(result)) return this.#storeLater(window!, result)
-    window!.value = checked(result)
+    if (isThenable(result)) return this.#storeLater(window!, result, { before: value, event })
+    window!.value = checked(result, value, event)
     return undefined
   }
 
@@ -90,9 +90,11 @@ class Adding<T, A> {
     if (hasUnfinished && !this.#takeBackLast()) return undefined
     // An unfinished call can set a value at any time, so nothing is awaited until they are encoded.
     const changed = windows.filter(({ value }) => value !== undefined)
+    // A step whose value is refused is repeated with fewer events, until one is left.
+    const culprit = inputs.length === 1 ? inputs[0]!.event : undefined
     const puts: TableChange['puts'][number][] = changed.map(({ key, entry, value }) => ({
       key,
-      value: encode(this.#parts, windowOfKey(key).key, value),
+      value: encode(this.#parts, { key: windowOfKey(key).key, culprit }, value),
       condition: entry?.version ?? 'absent',
     }))
     // The condition on a segment's progress protects its time too.
@@ -145,7 +147,7 @@ class Adding<T, A> {
     const startMs = startOfWindow(timeMs, options)
     const pass = (value: A): unknown =>
       onLate(
-        { key, start: dateOf(startMs), end: dateOf(end), value: checked(value) },
+        { key, start: dateOf(startMs), end: dateOf(end), value: checked(value, options.initial, event) },
         outputs.stepAt(startMs),
       )
     const result = options.add(this.#newValue(), event)
@@ -156,8 +158,12 @@ class Adding<T, A> {
     return parseValue(this.#initial) as A
   }
 
-  async #storeLater(window: OpenWindow<A>, result: PromiseLike<A>): Promise<void> {
-    window.value = checked(await result)
+  async #storeLater(
+    window: OpenWindow<A>,
+    result: PromiseLike<A>,
+    { before, event }: { readonly before: A; readonly event: HandlerEvent<T> },
+  ): Promise<void> {
+    window.value = checked(await result, before, event)
   }
 
   /** Undoes an abandoned event. False if its `add` may have modified a value that holds earlier events of the step. */
@@ -171,15 +177,28 @@ class Adding<T, A> {
   }
 }
 
-function checked<A>(value: A): A {
+function checked<A>(value: A, before: A, event: { readonly pointer: string }): A {
   if (value === undefined) throw invalidArgument('`add` must return the new value of the window')
+  // 5 + '7' is '57'.
+  if (typeof value === 'string' && typeof before === 'number')
+    throw invalidArgument(
+      `\`add\` has turned a window's number into a string at the event ${event.pointer}. Convert the event's amount with Number()`,
+    )
   return value
 }
 
 /** A value that JSON changes would depend on where the steps end. */
-function encode<T>({ group }: Worker<T>, key: string, value: unknown): Buffer {
+function encode<T>(
+  { group }: Worker<T>,
+  { key, culprit }: { readonly key: string; readonly culprit: HandlerEvent<T> | undefined },
+  value: unknown,
+): Buffer {
+  const forEvent = culprit === undefined ? '' : ` for the event ${culprit.pointer}`
   const bytes = Buffer.from(
-    exactJson(`the window of the key '${key}' in group ${group}, as \`add\` has returned it`, value),
+    exactJson(
+      `the window of the key '${key}' in group ${group}, as \`add\` has returned it${forEvent}`,
+      value,
+    ),
   )
   if (bytes.length <= VALUE_BYTES_MAX) return bytes
   const problem = `A window of group ${group} has ${bytes.length} bytes, but the limit is ${VALUE_BYTES_MAX}. Keep totals in it instead of events, or use more keys`

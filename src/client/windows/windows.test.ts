@@ -410,9 +410,9 @@ test(
     await store.stream<Reading>('iot/readings').write(reading('long', 0), { key: `${longest}k` })
     await write('a', 0)
     await readings.seal()
-    const values: Record<string, unknown> = { nan: Number.NaN, large: 'x'.repeat(2 ** 20) }
+    const values: Record<string, unknown> = { nan: Number.NaN, large: ['x'.repeat(2 ** 20)] }
     const add: Overrides['add'] = (sum, { value }) => (values[value.device] ?? sum + 1) as number
-    await skip(count({ add }), 'encode', /JSON cannot represent NaN/)
+    await skip(count({ add }), 'encode', /has returned it for the event \S+: JSON cannot represent NaN/)
     await skip(count({ add }), 'event-too-large', /Keep totals in it/)
     await skip(count({ add }), 'invalid-argument', /not UTF-8/)
     await skip(count({ add }), 'invalid-argument', /at most 1,024 bytes/)
