@@ -350,6 +350,7 @@ export function topicOf({ scope, stream }: StreamName, record: StreamRecord): To
     ...(record.topic?.hasInboxes && { hasInboxes: true }),
     ...(record.topic?.layout?.reportsBare && { reportsBare: true }),
     keysOnlyRoute: keysOnlyRouteIn(record),
+    ...(record.hasSteps && { hasSteps: true }),
     ...(record.topic?.allowKafkaStreams && { allowKafkaStreams: true }),
     partitions: record.topic?.layout?.partitions ?? partitionsForKafka(record),
     configs: configsOf(record),

@@ -133,8 +133,13 @@ export class Source {
   }
 
   /** Where a reader begins at this wall-clock time, in a stream with metadata. Undefined if the segment is deleted. */
-  border(id: bigint, wallMs: number): Promise<number | undefined> {
-    const segment = { segments: this.#env.segments, name: this.nameOf(id), kind: 'metadata' } as const
+  border(id: bigint, wallMs: number, hasSteps: boolean): Promise<number | undefined> {
+    const segment = {
+      segments: this.#env.segments,
+      name: this.nameOf(id),
+      kind: 'metadata',
+      hasSteps,
+    } as const
     return unlessMissing(borderIn(segment, wallMs, { signal: this.#signal }))
   }
 

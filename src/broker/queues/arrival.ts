@@ -20,6 +20,8 @@ export async function startOfArrival(
   wallMs: number,
   signal: AbortSignal,
 ): Promise<Start> {
+  // Steps may have begun to write since the partition was opened.
+  await orAborted(follower.refresh.run(), signal)
   await follower.catchUp(signal)
   const { copiedTo } = log.state
   await log.durable()
@@ -44,7 +46,7 @@ async function startAtBorders(log: OrderLog, wallMs: number): Promise<Start> {
       const { kind, segment, offset, count } = run
       if (count === 0 || (kind !== Kind.run && arrivalOf(log, run) < sinceMs)) continue
       if (kind === Kind.run && !borders.has(segment))
-        borders.set(segment, (await source.border(segment, wallMs)) ?? Infinity)
+        borders.set(segment, (await source.border(segment, wallMs, log.topic.hasSteps === true)) ?? Infinity)
       const before = kind === Kind.run ? await recordsBefore(log, run, borders.get(segment)!) : 0
       if (before > 0 && next < offset) {
         const last = older.at(-1)

@@ -80,3 +80,38 @@ async function play(world: World): Promise<void> {
 test('time border: periods keep their events after the index has aged, the stream is archived and its node is gone', async () => {
   for (const seed of range(0, sized(1, 20))) await simulate(seed, play, { limitMs: 600 * SECOND })
 })
+
+test("time border: an aged index skips none of a stopped step's backlog, also behind an alias", async () => {
+  await simulate(
+    1,
+    async (world) => {
+      const cluster = new SimCluster(world, { containers: 1 })
+      await cluster.start('a')
+      await using store = cluster.client('client')
+      const { clock } = world.node('client').host
+      await store.stream('shop/wide').create({ scaling: { segments: OTHER_SEGMENTS } })
+      await store.stream('shop/sales-1').create({ metadata: true })
+      await store.alias('shop/sales').point('shop/sales-1')
+      const input = store.stream<number>('shop/orders', { create: { metadata: true } })
+      const stream = store.stream<number>('shop/sales')
+      const copy = (): Promise<void> =>
+        input.group('copy').process(({ value }, step) => step.write(stream, value), { until: 'tail' })
+      for (const nth of range(0, 4)) {
+        await input.write(nth)
+        if (nth === 0) await copy()
+        await world.sleep(300)
+      }
+      await world.sleep(SECOND)
+      const from = dateOf(clock.now())
+      await copy()
+      for (const _ of range(0, 260)) {
+        await world.sleep(1100)
+        await stream.write(-1)
+      }
+      const [before, after] = await periodsOf(stream, [from, dateOf(clock.now())])
+      deepStrictEqual([before, after!.filter((value) => value >= 0)], [[], range(0, 4)])
+      await cluster.stop('a')
+    },
+    { limitMs: 600 * SECOND },
+  )
+})

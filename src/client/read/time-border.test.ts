@@ -140,3 +140,28 @@ test('time border: times in whole seconds put no later arrival before it, and a 
   await store.clock.advance(5 * SECOND)
   deepStrictEqual(await between(stream, wholeMs + 100, store.clock.now()), [13])
 })
+
+for (const [kind, create] of Object.entries({
+  stream: KINDS.stream,
+  topic: { partitions: 1, compact: true },
+}))
+  test(`time border: a ${kind} of steps skips no output whose input arrived just before the time`, async () => {
+    await using store = await testStore({ start: new Date(START + MINUTE) })
+    const input = store.stream<number>('shop/orders', { create: {} })
+    const stream = store.stream<number>('shop/sales', { key: String })
+    await stream.create(create)
+    await stream.write(0)
+    // This opens the partition before the first step.
+    if (kind === 'stream') await consumed(stream.queue('early'))
+    await store.clock.advance(5 * SECOND)
+    await input.write(1)
+    await store.clock.advance(100)
+    const from = new Date(store.clock.now())
+    await input.write(2)
+    await input.group('copy').process(({ value }, step) => step.write(stream, value), { until: 'tail' })
+    await store.clock.advance(5 * SECOND)
+    deepStrictEqual(await between(stream, START, from.getTime()), [0])
+    deepStrictEqual(await between(stream, from.getTime(), store.clock.now()), [1, 2])
+    deepStrictEqual(await consumed(stream.group('readers', { from })), [1, 2])
+    if (kind === 'stream') deepStrictEqual(await consumed(stream.queue('work', { from })), [1, 2])
+  })

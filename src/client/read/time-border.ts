@@ -1,7 +1,8 @@
 /**
  * Finds the first event of a segment from a time on. A topic without compaction knows the arrival of each batch. Otherwise only the
  * index has arrivals. It has a border at each quarter of an hour. Between two of those, its ranges widen with age, so the stored times
- * of the events decide. They count only where they agree with the arrivals. Other events round toward older ones.
+ * of the events decide. They count only where they agree with the arrivals. Other events round toward older ones,
+ * and so does a whole stream that steps write.
  */
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { ENVELOPE_BYTES, isEnvelope, timestampOf } from '../../protocol/segment/envelope.ts'
@@ -20,6 +21,8 @@ export interface TimedSegment {
   readonly segments: Pick<SegmentCalls, 'ask' | 'segmentState' | 'readSegment' | 'readRecords'>
   readonly name: string
   readonly kind: 'metadata' | 'topic'
+  /** An output has the time of its input. So after a stop of its step, a backlog looks like events that arrived on time. */
+  readonly hasSteps: boolean
 }
 
 interface TimedEvent {
@@ -51,7 +54,9 @@ export async function borderIn(segment: TimedSegment, ms: number, wait: Wait): P
   try {
     const exact =
       segment.kind === 'topic' ? await segments.ask(name, { about: 'border', value: ms }, wait) : undefined
-    return exact ?? (await scan(segment, { first, ms }, wait))
+    if (exact !== undefined) return exact
+    if (segment.hasSteps) return await segments.ask(name, { about: 'time', value: ms }, wait)
+    return await scan(segment, { first, ms }, wait)
   } catch (error) {
     if (isSegmentError(error, 'truncated')) return borderIn(segment, ms, wait)
     if (!isSegmentError(error, 'data-loss')) throw error

@@ -52,7 +52,7 @@ interface Asked {
   readonly wait: Wait
 }
 
-/** Exact in a stream with metadata or a topic: see time-border.ts. Rejects with `unsupported` if the server does not record arrival times. */
+/** time-border.ts says where it is exact. Rejects with `unsupported` if the server does not record arrival times. */
 export async function cutAtTime(
   metadata: StreamMetadata,
   { segments, clock }: { readonly segments: SegmentCalls; readonly clock: Clock },
@@ -73,7 +73,8 @@ export async function cutAtTime(
       typeof when === 'number'
         ? { about: 'time', value: when }
         : await sinceAge({ ...when, deletes }, clock, askServer)
-    const kind = deletes || since.about !== 'time' ? undefined : (await metadata.config(wait)).kind
+    const config = deletes || since.about !== 'time' ? undefined : await metadata.config(wait)
+    const { kind, hasSteps = false } = config ?? {}
     if (kind !== 'metadata' && kind !== 'topic') return cutSince(stream, { head, since }, wait)
     if (typeof when === 'number') {
       // Events from before the time may still be on their way.
@@ -83,7 +84,7 @@ export async function cutAtTime(
         await pause(clock, Math.min(leftMs, PAUSE_MS), anyOf(wait.signal))
     }
     const border: SearchedStream['border'] = (id, ms) =>
-      borderIn({ segments, name: metadata.nameOf(id), kind }, ms, wait)
+      borderIn({ segments, name: metadata.nameOf(id), kind, hasSteps }, ms, wait)
     return cutSince({ ...stream, border }, { head, since }, wait)
   }, wait)
   if (cut !== undefined) return cut

@@ -446,6 +446,7 @@ export function streamCalls(
         ...(record.topic && record.settings.kind !== 'topic' && { borders: bordersOfScales(record) }),
         ...(record.continues && { earlierEpochs: BigInt(record.continues.epochs ?? 0) }),
         ...(record.dottedBelow !== undefined && { dottedBelow: record.dottedBelow }),
+        ...(record.hasSteps && { hasSteps: true }),
         ...(hasArchive && { hasArchive }),
         ...(record.mirror && { isMirror: true }),
         ...(call?.metadata?.[WITH_WATERMARK] && (await parts.watermarks.describe(open!, stream, record))),

@@ -172,6 +172,8 @@ export interface StreamConfig {
   readonly watermarkWriter?: string | undefined
   /** Only in responses. See `StreamRecord.dottedBelow`. */
   readonly dottedBelow?: number | undefined
+  /** Only in responses. See `StreamRecord.hasSteps`. */
+  readonly hasSteps?: boolean | undefined
   /** Only in responses. See `Continues.epochs`. */
   readonly earlierEpochs?: bigint | undefined
   /** Only in responses: the age at which the server aborts a transaction, even if its lease is renewed. */

@@ -83,6 +83,8 @@ export interface Topic extends StreamName {
   readonly isFixed: boolean
   /** Set once a stream that is not a topic has had a Kafka producer. Only then can its partitions have inboxes. */
   readonly hasInboxes?: true
+  /** See `StreamRecord.hasSteps`. */
+  readonly hasSteps?: true
   /** See `Layout`. */
   readonly reportsBare?: true
   /** These two are those of the stream's policy. A controller of an earlier release sends neither. */

@@ -726,6 +726,13 @@ export declare type StreamConfig = Message<"io.pravega.controller.stream.api.grp
   dottedBelow?: number | undefined;
 
   /**
+   * Ours, only in responses: set once steps write to the stream.
+   *
+   * @generated from field: optional bool hasSteps = 1027;
+   */
+  hasSteps?: boolean | undefined;
+
+  /**
    * Ours: how long an idempotency key holds. An update without it keeps the setting, and 0 restores the default.
    *
    * @generated from field: optional int64 idempotencyMs = 1030;

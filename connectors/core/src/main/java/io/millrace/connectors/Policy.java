@@ -18,6 +18,7 @@ final class Policy {
   private static final int EARLIER_EPOCHS = 1018;
   private static final int TRANSACTION_LIFETIME_MS = 1019;
   private static final int EXPOSE_ENVELOPES = 1021;
+  private static final int HAS_STEPS = 1027;
   private static final int PARTITION = 1002;
 
   final boolean isTopic;
@@ -26,6 +27,8 @@ final class Policy {
   /** Whether the server can refuse Pravega's readers on this stream, now or after an update. */
   final boolean mayHideEnvelopes;
   final boolean wasCompacted;
+  /** Whether steps write to it. Their outputs have the times of their inputs, which say nothing of their arrival. */
+  final boolean hasSteps;
   /** Added to the epochs of this stream, it sorts them after those of the streams that it continues. */
   final long earlierEpochs;
   /** Empty for a Pravega server, which does not send it. */
@@ -37,6 +40,7 @@ final class Policy {
     hasMetadata = isTopic || kind.equals("metadata");
     mayHideEnvelopes = fields.hasField(EXPOSE_ENVELOPES);
     wasCompacted = fields.getField(WAS_COMPACTED).getVarintList().contains(1L);
+    hasSteps = fields.getField(HAS_STEPS).getVarintList().contains(1L);
     earlierEpochs = fields.getField(EARLIER_EPOCHS).getVarintList().stream().findAny().orElse(0L);
     transactionLifetime =
         fields.getField(TRANSACTION_LIFETIME_MS).getVarintList().stream().findAny().map(Duration::ofMillis);

@@ -44,6 +44,9 @@ final class TimeBorder {
     if (exact >= 0) {
       return Math.max(range.start(), exact);
     }
+    if (stream.policy.hasSteps) {
+      return Math.max(range.start(), ranges.askIndex(segment, 'T', millis));
+    }
     long start = Math.max(range.start(), ranges.askIndex(segment, 'T', doubtFrom));
     long border = start;
     // A time in whole seconds may be rounded down. It counts as earlier only if a precise time follows.
