@@ -40,7 +40,11 @@ async function withTwoWorkers(recipe: Recipe, scenario: (site: Site) => Promise<
       async report(seconds, ...devices) {
         await app.goTo(seconds)
         await readings.writeAll(
-          devices.map((device) => ({ device, at: app.startMs + 1000 * seconds, watts: 1 })),
+          devices.map((device) => ({
+            device,
+            at: new Date(app.startMs + 1000 * seconds).toISOString(),
+            watts: 1,
+          })),
         )
       },
       startWorkers() {

@@ -3,8 +3,8 @@ import type { Store, Stream } from 'millrace'
 
 export interface Reading {
   readonly device: string
-  /** Milliseconds since 1970 */
-  readonly at: number
+  /** Such as 2026-03-01T12:00:10Z */
+  readonly at: string
   readonly watts: number
 }
 

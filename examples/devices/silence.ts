@@ -15,8 +15,10 @@ export async function alertOnSilence(store: Store, signal: AbortSignal): Promise
   const group = readingsIn(store).group('checks')
 
   const checking = group.process(
-    ({ value: { device, at } }, step) => {
-      if (Number.isNaN(new Date(at).getTime())) return
+    ({ value: reading }, step) => {
+      const { device } = reading
+      const at = new Date(reading.at).getTime()
+      if (Number.isNaN(at)) return
       step.write(checks, { device, at, isAnswer: false })
       step.write(checks, { device, at: at - PERIOD_MS, isAnswer: true })
     },
