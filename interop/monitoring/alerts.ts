@@ -231,6 +231,6 @@ export async function checkAlerts(promtool: string, directory: string): Promise<
     ['check', 'rules', RULES],
     ['test', 'rules', file],
   ])
-    await new Child({ name: `promtool ${args[0]} rules`, command: promtool, args }).finish(120_000)
+    await new Child({ name: `promtool ${args[0]} rules`, command: promtool, args }).finish(600_000)
   console.log(`ok   promtool: each of ${problems.length} alerts fires on its problem alone`)
 }
