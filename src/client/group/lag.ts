@@ -54,6 +54,7 @@ export interface Lag {
    * `not-retained`: events were deleted before the group read them.
    * `group-stranded`: its alias names another stream now, whose events count as unread, and the group needs a reset.
    * `feeder-stopped`, `feeder-failing`: a group whose steps feed this one has held up its windows for five minutes.
+   * `windows-held`: a quota, full memory or a full disk has done so.
    */
   readonly problems: readonly string[]
   /** The group's current readers. Readers known to be dead are removed first. */

@@ -1,7 +1,7 @@
 /** The words for what holds up the windows of a group: its status, and the problems that someone has to fix. */
 import { dateOf } from '../../base/date.ts'
-import { writtenName } from '../names.ts'
-import type { OutageCause } from '../segment/holds.ts'
+import { parseScopedName, streamOfSegment, writtenName } from '../names.ts'
+import type { HoldCause, OutageCause } from '../segment/holds.ts'
 import type { Delay } from '../windows.ts'
 import type { Problem } from './activity.ts'
 import { shortened } from './scaling-problems.ts'
@@ -16,6 +16,12 @@ const OUTAGES: Readonly<Record<OutageCause, string>> = {
   'memory-full': 'full memory',
   quota: 'a quota',
   'rate-limit': 'a rate limit',
+}
+/** Open windows take room themselves, and close only after the outage. So these may never end by themselves. */
+const SHORTAGES: Readonly<Partial<Record<HoldCause, (scope: string) => string>>> = {
+  'disk-full': () => 'Enlarge the disk, or delete other data',
+  'memory-full': () => 'Give the server a larger heap, or delete other tables or streams',
+  quota: (scope) => `Raise the quota of the scope ${scope}, or delete other data in it`,
 }
 
 export function showDelay(
@@ -44,8 +50,21 @@ export function showTime(prefix: string, ms: number | undefined): string {
 }
 
 export function problemsOfDelay(group: string, delay: Delay | undefined, nowMs: number): Problem[] {
-  if (delay?.feeder?.problem === undefined || nowMs - delay.sinceMs < PROBLEM_MS) return []
-  return [problemOfFeeder(group, { code: delay.feeder.problem, feeder: delay.feeder.group })]
+  if (delay === undefined || nowMs - delay.sinceMs < PROBLEM_MS) return []
+  const { feeder, hold } = delay
+  if (hold !== undefined) return problemsOfHold(group, hold)
+  return feeder?.problem === undefined
+    ? []
+    : [problemOfFeeder(group, { code: feeder.problem, feeder: feeder.group })]
+}
+
+function problemsOfHold(group: string, { segment, cause }: NonNullable<Delay['hold']>): Problem[] {
+  const stream = streamOfSegment(segment)
+  const relief = SHORTAGES[cause]?.(parseScopedName(stream).scope)
+  if (relief === undefined) return []
+  const summary = `The windows of the group ${writtenName(group)} have waited over five minutes for the writers of ${writtenName(stream)}, which ${OUTAGES[cause as OutageCause]} keeps out.`
+  const remedy = `${relief}. Don't delete the table of the windows or reset the group: that discards the open windows.`
+  return [{ code: 'windows-held', severity: 'warning', summary, remedy, stream }]
 }
 
 /** Without `feeder`, it is for a caller who may not see that group. */

@@ -329,6 +329,40 @@ test(
 )
 
 test(
+  'delays: open windows that fill their quota are a problem, until the quota is raised',
+  watched(async ({ secured, store, readings, group, goTo, reading, write, count }) => {
+    let closed = 0
+    const onClose = (): void => void closed++
+    const large = {
+      initial: '' as never,
+      add: () => 'x'.repeat(10_000) as never,
+      onClose,
+    }
+    await readings.writeAll(range(0, 20).map((nth) => reading(`${nth}`, 0)))
+    await count(large)
+    await goTo(10)
+    await store.scope('iot').update({ quota: { bytes: 100_000, graceMs: 0 } })
+    await goTo(360)
+    await rejects(write('a', 360), { code: 'quota-exceeded' })
+    deepStrictEqual((await group.lag()).problems, [])
+    await goTo(380)
+    await count(large)
+    const { problems } = await group.lag()
+    match(
+      problems.join(),
+      /^windows-held: .* iot\/count .* a quota keeps out\. Raise the quota of the scope iot,/,
+    )
+    deepStrictEqual([closed, await seriesOf(secured.server, 'group_problem')], [0, { 'windows-held': 1 }])
+    const activity = await secured.controllerFor('ada').getActivity({})
+    ok(activity.problems.map(showProblem).includes(problems[0]!))
+    await store.scope('iot').update({ quota: { bytes: 1e9 } })
+    await goTo(480)
+    await count(large)
+    deepStrictEqual([closed, (await group.lag()).problems], [20, []])
+  }),
+)
+
+test(
   'delays: the status names an open Kafka transaction, and the lag rises although the topic is busy',
   withBroker(async (broker) => {
     const { store, world, server } = broker

@@ -183,7 +183,7 @@ export const METRICS: Readonly<Record<string, readonly Metric<Sources>[]>> = {
     gauge('group_readers', GROUP, 'Readers in the group', (g) => g.readerCount),
     gauge('group_segments', GROUP, 'Segments that the group can read now', (g) => g.segments),
     gauge('group_unassigned_segments', GROUP, 'Segments that wait for a reader', (g) => g.unassigned),
-    gauge('group_problem', GROUP_PROBLEM, '1 while the group has the problem `handler-stuck`, `group-stranded`, `backlog-undivided`, `not-retained`, `feeder-stopped` or `feeder-failing`; otherwise absent', () => 1),
+    gauge('group_problem', GROUP_PROBLEM, '1 while the group has the problem `handler-stuck`, `group-stranded`, `backlog-undivided`, `not-retained`, `feeder-stopped`, `feeder-failing` or `windows-held`; otherwise absent', () => 1),
   ],
   Readers: [
     gauge('reader_lag_events', READER, 'Unread events in the segments of the reader', (r) => r.events),

@@ -60,7 +60,7 @@ const LAG = {
   problems: {
     ...arrayOf(TEXT),
     description:
-      'What holds up the group. Each begins with `handler-stuck:`, `group-stranded:`, `backlog-undivided:`, `not-retained:`, `feeder-stopped:` or `feeder-failing:`',
+      'What holds up the group. Each begins with `handler-stuck:`, `group-stranded:`, `backlog-undivided:`, `not-retained:`, `feeder-stopped:`, `feeder-failing:` or `windows-held:`',
   },
   readers: arrayOf(object({ id: TEXT, lastSeen: TIME, events: COUNT })),
 }
