@@ -1,7 +1,10 @@
 import { deepStrictEqual, ok } from 'node:assert/strict'
 import { test } from 'node:test'
 import { range, valuesOf } from '../../test-support/harness/values.ts'
+import { SimSites } from '../../test-support/mirrors/sim-sites.ts'
+import { simulate } from '../../testing/sim/simulate.ts'
 import { testStore } from '../../testing/index.ts'
+import { contextOf } from '../store.ts'
 import type { Stream } from '../stream.ts'
 
 const START = Date.UTC(2027, 0, 1)
@@ -165,3 +168,21 @@ for (const [kind, create] of Object.entries({
     deepStrictEqual(await consumed(stream.group('readers', { from })), [1, 2])
     if (kind === 'stream') deepStrictEqual(await consumed(stream.queue('work', { from })), [1, 2])
   })
+
+test('time border: the mirror of a stream of steps skips no output either', async () => {
+  await simulate(1, async (world) => {
+    const sites = await SimSites.start(world, ['eu', 'us'])
+    const [eu, us] = [sites.at('eu'), sites.at('us')]
+    await us.store.site('eu').add({ uri: eu.uri })
+    const [input, stream] = [eu.store.stream<number>('shop/orders'), eu.store.stream<number>('shop/sales')]
+    for (const one of [input, stream]) await one.create({ metadata: true })
+    await us.store.mirror('shop/sales').create({ from: 'eu', groups: false })
+    await input.write(1)
+    await world.sleep(100)
+    const from = new Date(contextOf(eu.store).host.clock.now())
+    await input.group('copy').process(({ value }, step) => step.write(stream, value), { until: 'tail' })
+    await world.sleep(10 * SECOND)
+    deepStrictEqual(await valuesOf(us.store.stream('shop/sales').read({ from, until: 'tail' })), [1])
+    await sites.close()
+  })
+})

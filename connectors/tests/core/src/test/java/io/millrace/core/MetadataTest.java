@@ -8,6 +8,7 @@ import static io.millrace.core.Clients.round;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.millrace.connectors.Cut;
 import io.millrace.connectors.EventWriter;
@@ -68,6 +69,24 @@ class MetadataTest {
         Numbered.assertExactlyOnceInOrder(newer, readFromStart(from));
         Numbered.assertExactlyOnceInOrder(older, readFromStart(until));
       }
+    }
+  }
+
+  @Test
+  @DisplayName("metadata: in a stream that steps write, no stored time moves an event before the start")
+  void steps() {
+    TestStream input = server.createWithMetadata().get(0);
+    TestStream output = server.createWithMetadata().get(0);
+    input.writeNumbered(1, 1);
+    server.copyWithSteps(input, output);
+    Instant time;
+    try (StreamClient client = open(output); EventWriter writer = client.writer()) {
+      time = Instant.now();
+      writer.write(new Envelope(null, List.of(), time.toEpochMilli() - 1, "later".getBytes(UTF_8)));
+      writer.flush();
+    }
+    try (StreamClient client = open(output, "start", time.toString())) {
+      assertTrue(readFromStart(client).contains("later"));
     }
   }
 

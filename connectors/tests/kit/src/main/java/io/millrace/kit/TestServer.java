@@ -33,6 +33,7 @@ import javax.net.ssl.TrustManagerFactory;
  */
 public final class TestServer implements AutoCloseable {
   private static final String ADMIN_PASSWORD = "the password of admin";
+  private static final String SCRIPT = "bin/millrace.js";
   private static TestServer shared;
 
   private final Path directory = unchecked(() -> Files.createTempDirectory("millrace-connectors-"));
@@ -110,6 +111,20 @@ public final class TestServer implements AutoCloseable {
   /** A stream that something else creates, or that does not exist. */
   public TestStream stream(String name) {
     return new TestStream(this, name);
+  }
+
+  /** Copies a stream's events with {@code process()}, which only the TypeScript client has. Not for a secure server. */
+  public void copyWithSteps(TestStream input, TestStream output) {
+    String script = """
+        const [client, uri, input, output] = process.argv.slice(1)
+        const { connect } = await import(client)
+        await using store = await connect(uri)
+        const codec = { encode: (bytes) => bytes, decode: (bytes) => bytes }
+        const copy = ({ value }, step) => step.write(store.stream(output, { codec }), value)
+        await store.stream(input, { codec }).group('copy').process(copy, { until: 'tail' })
+        """;
+    String client = home().resolve("src/index.ts").toUri().toString();
+    run("", node(List.of("--input-type=module", "--eval", script, client, uri(), input.name(), output.name())));
   }
 
   /** Adds a user who may {@code read}, {@code write} or {@code update} resources, and waits until the server knows. */
@@ -242,24 +257,36 @@ public final class TestServer implements AutoCloseable {
   }
 
   private void command(String input, String... arguments) {
+    run(input, millrace(List.of(arguments)));
+  }
+
+  private static void run(String input, ProcessBuilder builder) {
     unchecked(() -> {
-      Process command = millrace(List.of(arguments)).start();
+      Process command = builder.start();
       command.getOutputStream().write(input.getBytes(UTF_8));
       command.getOutputStream().close();
       String output = new String(command.getInputStream().readAllBytes(), UTF_8);
-      if (command.waitFor() != 0) throw new AssertionError("millrace " + List.of(arguments) + " failed:\n" + output);
+      if (command.waitFor() != 0) throw new AssertionError(builder.command() + " failed:\n" + output);
       return output;
     });
   }
 
-  private ProcessBuilder millrace(List<String> arguments) {
-    String script = "bin/millrace.js";
+  private static Path home() {
     Path home = Path.of(System.getenv().getOrDefault("MILLRACE_HOME", "")).toAbsolutePath();
-    while (home != null && !Files.exists(home.resolve(script))) home = home.getParent();
+    while (home != null && !Files.exists(home.resolve(SCRIPT))) home = home.getParent();
     if (home == null) throw new IllegalStateException("Run the tests inside the repository, or set MILLRACE_HOME");
+    return home;
+  }
+
+  private ProcessBuilder millrace(List<String> arguments) {
+    List<String> command = new ArrayList<>(List.of(home().resolve(SCRIPT).toString()));
+    command.addAll(arguments);
+    return node(command);
+  }
+
+  private ProcessBuilder node(List<String> arguments) {
     List<String> command = new ArrayList<>();
     command.add(System.getenv().getOrDefault("MILLRACE_NODE", "node"));
-    command.add(home.resolve(script).toString());
     command.addAll(arguments);
     ProcessBuilder builder = new ProcessBuilder(command).directory(directory.toFile()).redirectErrorStream(true);
     // The server would take these variables as its settings.
