@@ -89,11 +89,11 @@ for (const [seed, kind] of ['stream', 'topic', 'set'].entries())
   )
 
 test(
-  'period: it resolves without events, and at once if it has finished, whatever was written or deleted since',
+  'period: it resolves without events of its time, and at once if it has finished, whatever was written or deleted since',
   withApp(async (app) => {
     const { store, readings, write, totals } = app
     const { clock } = contextOf(store).host
-    await readings.create()
+    await write('a', 0)
     await countReadings(store, minutes(app, -10, -5))
     await write('a', -400)
     await readings.truncate('tail')
