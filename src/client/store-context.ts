@@ -2,6 +2,7 @@
 import type { QueueContext } from './queue/workers.ts'
 import type { IfTailContext } from './write/if-tail.ts'
 import type { EventSink } from './write/event-sink.ts'
+import type { PossibleOutputs } from './write/possible-outputs.ts'
 import type { PlannedOutputs } from './write/planned-outputs.ts'
 import type { WriteQueue } from './write/write-queue.ts'
 import type { SlabPool } from './wire/slabs.ts'
@@ -21,6 +22,7 @@ export interface StoreContext extends IfTailContext, QueueContext {
   /** See `StoreParts`. */
   readonly hasManyCallers: boolean
   readonly plannedOutputs: PlannedOutputs
+  readonly possibleOutputs: PossibleOutputs
   /** The running iterations of `table.watch`, which this store's own writes wake. */
   readonly tableWatchers: Set<{ readonly segment: string; readonly wake: () => void }>
 }

@@ -30,6 +30,7 @@ import { retryingController } from './wire/retrying-controller.ts'
 import type { SegmentCalls, Wait } from './wire/segment-calls.ts'
 import { segmentCalls } from './segment-client.ts'
 import { KeyHashes } from './write/key-hashes.ts'
+import { PossibleOutputs } from './write/possible-outputs.ts'
 import { PlannedOutputs } from './write/planned-outputs.ts'
 import { WriteQueue } from './write/write-queue.ts'
 import { Tokens } from './wire/tokens.ts'
@@ -346,6 +347,7 @@ class StoreHandle implements Store {
       sharedReads: new Map(),
       tableWatchers: new Set(),
       plannedOutputs: new PlannedOutputs(),
+      possibleOutputs: new PossibleOutputs(),
       queueWorkers: new QueueWorkers(host.clock, parts.loadStallGuard),
       sinks: new Set(),
     }
@@ -357,7 +359,9 @@ class StoreHandle implements Store {
 
   stream<T = Json>(name: string, options: StreamOptions<T> = {}): Stream<T> {
     this.#closing.signal.throwIfAborted()
-    return new StreamHandle(this.#context, parseStreamName(name), options)
+    const handle = new StreamHandle(this.#context, parseStreamName(name), options)
+    if (!this.#context.hasManyCallers) this.#context.possibleOutputs.add(handle.name)
+    return handle
   }
 
   streams(options: ListOptions = {}): AsyncIterable<StreamInfo> {

@@ -43,6 +43,9 @@ export const INPUTS_PER_CALL = 200
 /** A group remembers this many outputs. */
 export const OUTPUTS_MAX = 100
 
+/** How often a worker repeats `ProcessingRequest.possibleOutputs`. */
+export const POSSIBLE_RENEWAL_MS = 10_000
+
 export type Starts = readonly (readonly [segment: string, offset: number])[]
 
 /** Windows by local time. */
@@ -75,6 +78,8 @@ export interface ProcessingRequest {
   readonly fetched?: readonly string[]
   /** The streams, as `scope/stream`, to which the worker is about to commit for the first time. */
   readonly outputs: readonly string[]
+  /** From a worker of a starting run: up to `OUTPUTS_MAX` streams, as `scope/stream`, to which it may write. */
+  readonly possibleOutputs?: readonly string[]
 }
 
 export type RunName = Pick<ProcessingRequest, 'scope' | 'readerGroup' | 'generation'>
@@ -94,7 +99,7 @@ export interface ProcessedOffsetsRequest extends RunName {
   readonly wantsStages?: boolean
   /** Limits the search for the `delay` of the run's windows. */
   readonly delayWithinMs?: number | undefined
-  /** Asks only whether steps have ever written to this group's streams. */
+  /** Asks only whether steps have ever written to this group's streams, and whether a starting group may be about to. */
   readonly wantsIsFed?: boolean
 }
 
@@ -110,6 +115,8 @@ export type ProcessingResponse =
       readonly starts?: Starts
       /** Whether this call has begun the run. */
       readonly isNew?: boolean
+      /** Whether the worker should repeat its `possibleOutputs`. */
+      readonly isStarting?: boolean
     }
   | { readonly retry: 'stale' | 'no-table' }
 

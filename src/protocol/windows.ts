@@ -9,6 +9,9 @@ export const NEVER = -9e15
 /** The input of the steps that close windows. No segment has this name. */
 export const CLOSER = '!close'
 
+/** The offset of `CLOSER` once `onClose` has written to a stream. Until then it is 0. */
+export const HAS_RESULTS = 1
+
 /** How a group continues without its open windows. Events up to five minutes ahead of their arrival count, so the reset goes back that far. */
 export const RESET_WINDOWS =
   'A reset discards the open windows, and only events that the input still has can rebuild them. To continue an earlier run, find the `start` of the last window in its output that no seal or deletion has closed early. Call group.reset() with a Date five minutes before it, and pass that `start` to windows() as resumeAt. In onClose, skip a result only if the output has it with the same value. A reset to a checkpoint would lose the open windows. With `period`, or if the output has no window yet, reset the group to the head, and pass no resumeAt'

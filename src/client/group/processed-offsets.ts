@@ -81,9 +81,10 @@ export async function isFedGroup(
   { context, name }: GroupIdentity,
   config: GroupConfig,
   { signal }: Wait,
-): Promise<boolean | undefined> {
+): Promise<boolean | 'possibly' | undefined> {
   const request = { ...runName(name, config), inputs: [], wantsIsFed: true }
-  return (await context.controller.getProcessedOffsets(request, { signal })).isFed
+  const { isFed, mayBeFed } = await context.controller.getProcessedOffsets(request, { signal })
+  return isFed === false && mayBeFed === true ? 'possibly' : isFed
 }
 
 export async function skipInRun(

@@ -1,5 +1,5 @@
 /** `group.process()`: joins the group's run, and the next one after each reset or restore. */
-import { Backoff, orAborted } from '../../base/concurrency/waiting.ts'
+import { anyOf, Backoff, orAborted } from '../../base/concurrency/waiting.ts'
 import { parseScopedName, storedName } from '../../protocol/names.ts'
 import { INPUTS_PER_CALL, type ProcessingRequest, progressTableOf } from '../../protocol/steps.ts'
 import { showUuid } from '../../protocol/uuid.ts'
@@ -15,6 +15,7 @@ import { checkOptions, timeoutMsOf } from '../options.ts'
 import type { EventForm } from '../read/events.ts'
 import { type Counted, countedError, positionAfterCounted, reportTruncated } from './counted.ts'
 import { GroupCommitter } from './group-commit.ts'
+import { keepAnnouncing } from '../write/possible-outputs.ts'
 import { eventTimeIn } from '../steps/event-time.ts'
 import { partsOf, type TableParts } from '../steps/handles.ts'
 import { runSteps } from '../steps/lifetime.ts'
@@ -48,7 +49,10 @@ interface Job<T, V> {
 }
 
 type Call<T, V> = Omit<Job<T, V>, 'table'> &
-  Pick<StepRunnerParts<T, V>, 'table' | 'retries' | 'timeoutMs' | 'signal'>
+  Pick<StepRunnerParts<T, V>, 'table' | 'retries' | 'timeoutMs' | 'signal'> & {
+    /** Call it once the controller has the possible outputs. */
+    readonly hasStarted: () => void
+  }
 
 export const PROCESS_OPTIONS = {
   table: true,
@@ -87,12 +91,13 @@ export async function runGroup<T, V>(parts: ProcessParts<T>, job: Job<T, V>): Pr
   const retries = retriesOf(options)
   const timeoutMs = timeoutMsOf(options)
   const table = job.table === undefined ? undefined : partsOf<TableParts<V>>(job.table, 'table', context)
+  const hasStarted = context.possibleOutputs.starting()
   await runSteps(context, { name: parts.form.stream, signal: options.signal }, async (run) => {
     await context.plannedOutputs.createAll({ signal: run.signal })
     const identity = { ...parts.identity, context: run.context }
-    const call = { ...job, table, retries, timeoutMs, signal: run.signal }
+    const call = { ...job, table, retries, timeoutMs, hasStarted, signal: run.signal }
     return joinRuns({ ...parts, identity }, call, run.overdue)
-  })
+  }).finally(hasStarted)
 }
 
 async function joinRuns<T, V>(parts: ProcessParts<T>, call: Call<T, V>, overdue: AbortSignal): Promise<void> {
@@ -101,6 +106,7 @@ async function joinRuns<T, V>(parts: ProcessParts<T>, call: Call<T, V>, overdue:
   const { table, windowing, signal } = call
   const { scope, name: readerGroup } = parseScopedName(identity.name)
   const names = { scope, readerGroup, table: storedName(table?.segment.table ?? '') }
+  const possibleOutputs = context.possibleOutputs.besides(form.stream).map(storedName)
   const backoff = new Backoff(context.host)
   signal.throwIfAborted()
   for (let create = true; ; create = false) {
@@ -161,7 +167,19 @@ async function joinRuns<T, V>(parts: ProcessParts<T>, call: Call<T, V>, overdue:
         (await takenBefore(run, positions, { signal })).size > 0
       await orAborted(requireNoneTaken(run, group, { signal }), signal)
       const source = await parts.join(signal)
+      const left = new AbortController()
       try {
+        const announcing = anyOf(signal, left.signal)
+        const announce = async (): Promise<boolean> => {
+          const possible = { ...request, fetched: [], possibleOutputs }
+          const response = await context.controller.startProcessing(possible, { signal: announcing })
+          return 'run' in response && response.isStarting === true
+        }
+        // After the join, because a group without workers holds nothing.
+        if (possibleOutputs.length > 0 && (await announce()))
+          void keepAnnouncing(context.host.clock, announce, announcing)
+        call.hasStarted()
+        if (windowing !== undefined) await context.possibleOutputs.othersStarted(context.host.clock, signal)
         const worker = {
           ...call,
           identity,
@@ -185,6 +203,7 @@ async function joinRuns<T, V>(parts: ProcessParts<T>, call: Call<T, V>, overdue:
           return
         }
       } finally {
+        left.abort()
         // The table has the progress, even if the group cannot save it.
         await source.close().catch(() => undefined)
       }

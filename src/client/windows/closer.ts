@@ -13,6 +13,7 @@ import { closeSome, removalOf } from './closing.ts'
 import type { Times, Watermark } from './entries.ts'
 import { type Decision, Frontier } from './frontier.ts'
 import { gapsAt } from './partial.ts'
+import { requireInput } from './empty-input.ts'
 import { passGaps } from './start.ts'
 import { arrivalFor, lastEndOf, watermarkAt } from './watermark.ts'
 
@@ -63,6 +64,7 @@ export class Closer<T, A> {
         return inMs === Infinity ? { kind: 'waiting', mayRise: false } : { kind: 'due', inMs }
       if (raised !== undefined) return waitingAfter(raised)
       const decision = await this.#frontier.decide({ isFull: occasion === 'full' })
+      if (decision.watermark >= (options.periodMs?.endMs ?? Infinity)) await requireInput(this.#parts)
       // If this worker's reader has passed a gap meanwhile, the decision then conflicts.
       await passGaps(this.#parts)
       const outcome = await this.#store(decision, occasion)

@@ -1,7 +1,7 @@
 /** The steps that close windows: they call `onClose`, and remove the windows' entries. */
 import { Backoff, orAborted, withDeadline } from '../../base/concurrency/waiting.ts'
 import { dateOf } from '../../base/date.ts'
-import { CLOSER, firstKey, windowOfKey, windowPrefix } from '../../protocol/windows.ts'
+import { CLOSER, firstKey, HAS_RESULTS, windowOfKey, windowPrefix } from '../../protocol/windows.ts'
 import { MillraceError } from '../errors.ts'
 import { HANDLING_MS } from '../process/step-runner.ts'
 import { Effects } from '../steps/effects.ts'
@@ -29,9 +29,10 @@ export async function closeSome<T, A>(parts: WindowsParts<T, A>, watermark: Wate
     if (count > 0) {
       const closed = due.slice(0, count)
       const skipped = closed.map(({ key }) => windowOfKey(key)).filter(({ end }) => isPartial(watermark, end))
+      const offset = effects.outputs.size > 0 ? HAS_RESULTS : snapshot.progress.get(CLOSER)!.offset
       const isCommitted = await committer.commit(snapshot, {
         starts: new Map(),
-        ends: new Map([[CLOSER, { offset: 0 }]]),
+        ends: new Map([[CLOSER, { offset }]]),
         outputs: effects.outputs.values(),
         change: { puts: await countSkipped(parts, skipped), removals: closed.map(removalOf), checks: [] },
       })

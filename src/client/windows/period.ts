@@ -73,11 +73,19 @@ export async function withPeriod<T>(
 ): Promise<void> {
   const { periodMs, signal } = options
   if (periodMs === undefined) return run()
-  await runSteps(call.identity.context, { name: call.form.stream, signal }, (lifetime) =>
+  const { context } = call.identity
+  const hasStarted = context.possibleOutputs.starting()
+  await runSteps(context, { name: call.form.stream, signal }, (lifetime) =>
     orAborted(checkCall(call, { ...options, signal: lifetime.signal }, periodMs), lifetime.signal),
-  )
+  ).catch((error: unknown) => {
+    hasStarted()
+    throw error
+  })
   try {
-    await run()
+    // From here on, the run counts as starting.
+    const running = run()
+    hasStarted()
+    await running
   } catch (error) {
     throw withAdvice(call.identity.name, error)
   }

@@ -47,7 +47,7 @@ class WindowsWorker<T, A> {
   #fetches = 0
   /** When the next window is due, by the monotonic clock. It is in the past while that is unknown. */
   #dueMs = 0
-  #feeders: { readonly atMs: number; readonly exist: boolean } | undefined
+  #feeders: { readonly atMs: number; readonly exist: boolean | 'possibly' } | undefined
 
   constructor(worker: Worker<T>, windows: Settings<T, A>) {
     const own = { ...worker, signal: anyOf(worker.signal, this.#ended.signal) }
@@ -104,11 +104,14 @@ class WindowsWorker<T, A> {
   async #isFed(): Promise<boolean> {
     const { context, identity, synchronizer, signal } = this.#parts
     const atMs = context.host.clock.monotonicMs()
-    if (this.#feeders === undefined || (!this.#feeders.exist && atMs - this.#feeders.atMs >= 2 * ROUND_MS)) {
+    if (
+      this.#feeders === undefined ||
+      (this.#feeders.exist !== true && atMs - this.#feeders.atMs >= 2 * ROUND_MS)
+    ) {
       const isFed = await isFedGroup(identity, synchronizer.state.config, { signal })
-      this.#feeders = { atMs, exist: isFed === true }
+      this.#feeders = { atMs, exist: isFed ?? false }
     }
-    return this.#feeders.exist
+    return this.#feeders.exist !== false
   }
 
   /** Only this may pause a segment, because the steps have none of its events now. */

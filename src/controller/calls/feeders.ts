@@ -3,12 +3,16 @@ import { AssertionError } from '../../base/assert.ts'
 import { withDeadline } from '../../base/concurrency/waiting.ts'
 import type { Wait } from '../../client/wire/segment-calls.ts'
 import { parseScopedName, scopedName } from '../../protocol/names.ts'
-import { FIRST_INPUT, outputKey, progressKey } from '../../protocol/steps.ts'
+import { decodeProgress, FIRST_INPUT, outputKey, progressKey } from '../../protocol/steps.ts'
+import { CLOSER, HAS_RESULTS, type Stage } from '../../protocol/windows.ts'
 import { mayWriteTo } from '../group/output-index.ts'
 import { runningIn } from '../group/record.ts'
+import { type Windows, windowsOf } from '../group/written.ts'
 import { streamsBefore } from '../names/chain.ts'
 import {
+  type GroupInput,
   type InputParts,
+  inputOf,
   type StoredGroup,
   storedGroup,
   storedStream,
@@ -27,6 +31,18 @@ export interface Link extends StoredGroup {
 export interface Feeder extends StoredGroup {
   /** Its own direct feeders. Undefined if they could not be found. */
   readonly links: readonly Link[] | undefined
+}
+
+/** Only `stage` may reach a caller that has no right on the group. */
+export interface FeederStage {
+  readonly stage: Stage
+  /** `scope/group` */
+  readonly group: string
+}
+
+export interface FeederState {
+  readonly input: GroupInput
+  readonly windows: Windows | undefined
 }
 
 /** Undefined if the check fails or hangs. The feeder's own status has the cause. */
@@ -55,6 +71,25 @@ export async function feedersOf(parts: InputParts, own: StoredGroup): Promise<re
   }
   await visit(own)
   return feeders
+}
+
+/** An event moves from the input to a window, and then to an output. Reading in that order misses none that moves meanwhile. */
+export async function checkFeeder(
+  parts: InputParts,
+  feeder: StoredGroup,
+  wait: Wait,
+): Promise<FeederState | undefined> {
+  const { record } = feeder
+  const input = await inputOf(parts, feeder, wait)
+  const windows = await windowsOf(parts.segments, record, wait)
+  // The table is ahead of the outputs until their transactions have committed.
+  if (record.run !== undefined) await parts.transactions.finishSteps({ run: record.run.id })
+  // A reset empties the table, and the readers of a new run are no plain ones.
+  const now = (await storedGroup(parts, feeder.group))?.record
+  const isSame = now?.config.generation === record.config.generation && now.run?.id === record.run?.id
+  // A new output may come before a stage that was checked already.
+  const hasNewOutput = now?.results?.outputs.length !== record.results?.outputs.length
+  return isSame && !hasNewOutput ? { input, windows } : undefined
 }
 
 /** Whether steps have written to the group's input. Their events stay out of order when their group is gone. */
@@ -91,7 +126,7 @@ async function linksOf(parts: InputParts, stored: StoredGroup, wait: Wait): Prom
 }
 
 /** A group that last wrote before the switch of an alias continues in the new stream. */
-async function namesOfInput(
+export async function namesOfInput(
   parts: InputParts,
   stored: StoredGroup,
   wait: Wait,
@@ -124,13 +159,17 @@ async function writesTo(
   const isReached = record.run !== undefined || (output?.mirror ?? output?.term) !== undefined
   if (run === undefined) return isListed && isReached ? 'formerly' : 'no'
   if (output?.settings.expireAfterMs !== undefined) return 'now'
-  const [entry] = await parts.segments.readTable(run.segment, [outputKey(run.id, stream)], wait)
+  const keys = [outputKey(run.id, stream), progressKey(run.id, CLOSER)]
+  const [entry, closer] = await parts.segments.readTable(run.segment, keys, wait)
   if (entry !== undefined) {
     const { id, isPromoted } = output === undefined ? { isPromoted: true, id: '' } : identityOf(output, 0)
     return isPromoted || entry.value.toString() === id ? 'now' : 'no'
   }
   if (!isListed) return 'no'
   if (record.resetMs === undefined) return 'now'
+  // Uncounted events say nothing about where the results go.
+  const hasResults = closer !== undefined && decodeProgress(closer.value)?.offset === HAS_RESULTS
+  if (run.windowMs !== undefined && !hasResults) return 'now'
   // Until a run writes anything, nothing says that its outputs have changed.
   const page = { count: 1, fromKey: outputKey(run.id, ''), toKey: progressKey(run.id, FIRST_INPUT) }
   const { entries } = await parts.segments.listTable(run.segment, page, wait)

@@ -9,6 +9,7 @@ import { TABLE_ID } from '../../protocol/segment/segment-attributes.ts'
 import {
   INPUTS_PER_CALL,
   isProgressTable,
+  OUTPUTS_MAX,
   type ProcessingRequest,
   progressTableOf,
   runKey,
@@ -24,6 +25,7 @@ import type { ScopeTable } from '../stream/streams.ts'
 import { isSameId } from '../stream/subscribers.ts'
 import { isFed, markOutputs } from './feeders.ts'
 import { type InputParts, storedGroup } from './group-input.ts'
+import { announce, possibleStages } from './possible-feeders.ts'
 import { stagesBefore } from './upstream.ts'
 import { checkedWindowing, differenceOf } from './windowing.ts'
 import { windowsStatus } from './windows-status.ts'
@@ -45,11 +47,10 @@ export function processingCalls(
 ): Pick<ControllerService, 'startProcessing' | 'getProcessedOffsets' | 'skipInRun' | 'decideSteps'> {
   const { scopes, segments, transactions } = parts
   return {
-    async startProcessing(request) {
-      const { scope, readerGroup, table, fetched = [], outputs } = request
-      requireNames('outputs', outputs)
-      if (!outputs.every((output) => /^[^/]+\/[^/]+$/.test(output)))
-        throw new ControllerError('invalid-argument', '`outputs` must be named as scope/stream')
+    async startProcessing(request, call) {
+      const { scope, readerGroup, table, fetched = [], outputs, possibleOutputs } = request
+      requireStreams('outputs', outputs)
+      requireStreams('possibleOutputs', possibleOutputs ?? [])
       requireNames('fetched', fetched)
       requireStarts(request.starts ?? [])
       if (!/^(?:[A-Za-z0-9.-]{1,255}\/[A-Za-z0-9.-]{1,250})?$/.test(table))
@@ -63,6 +64,13 @@ export function processingCalls(
       )
       if (!('run' in response)) return response
       await markOutputs(parts, outputs)
+      if (possibleOutputs !== undefined) {
+        const possible = {
+          group: scopedName(scope, readerGroup),
+          streams: possibleOutputs.slice(0, OUTPUTS_MAX),
+        }
+        return { run: response.run, isStarting: await announce(parts, possible, call?.identity) }
+      }
       return request.fetched ? { run: response.run } : response
     },
 
@@ -70,10 +78,12 @@ export function processingCalls(
       requireNames('inputs', inputs)
       if (wantsIsFed === true) {
         const own = await storedGroup(parts, scopedName(name.scope, name.readerGroup))
-        return { offsets: [], isFed: own !== undefined && (await isFed(parts, own)) }
+        if (own === undefined) return { offsets: [], isFed: false }
+        const mayBeFed = (await possibleStages(parts, own)).length > 0
+        return { offsets: [], isFed: await isFed(parts, own), ...(mayBeFed && { mayBeFed }) }
       }
       if (wantsStages === true) {
-        const feeders = await stagesBefore(parts, name)
+        const feeders = await stagesBefore(parts, name, { caller: call?.identity })
         return { offsets: [], stages: feeders.map(({ stage }) => stage) }
       }
       const run = await currentRun(parts, name)
@@ -118,6 +128,12 @@ async function currentRun(
   if (!config || !run || Number(run.generation) !== generation) return undefined
   // After a restore or a fork, the table's offsets may be in events that no longer exist.
   return hasMoved(run, await siteOf(parts, config)) ? undefined : run
+}
+
+function requireStreams(field: string, streams: readonly string[]): void {
+  requireNames(field, streams)
+  if (!streams.every((stream) => /^[^/]+\/[^/]+$/.test(stream)))
+    throw new ControllerError('invalid-argument', `\`${field}\` must be named as scope/stream`)
 }
 
 function requireStarts(starts: unknown): void {
@@ -219,6 +235,7 @@ async function runOf(
     generation,
     table,
     segment,
+    startedMs: parts.clock.now(),
     ...moves,
     ...checkedWindowing(request),
     ...(starts && { starts }),

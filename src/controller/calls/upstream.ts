@@ -1,32 +1,29 @@
 /** Turns the feeders of a group of `windows()` into the stages of its barrier. Its workers need no right to them. */
 import { leastOf } from '../../base/collections/extremes.ts'
 import { startOfWindow } from '../../client/windows/watermark.ts'
-import type { Wait } from '../../client/wire/segment-calls.ts'
+import type { Identity } from '../../protocol/access/identity.ts'
 import { scopedName } from '../../protocol/names.ts'
 import type { RunName } from '../../protocol/steps.ts'
-import { type Gap, NEVER, type Stage } from '../../protocol/windows.ts'
+import { type Gap, NEVER } from '../../protocol/windows.ts'
 import { runningIn } from '../group/record.ts'
-import { type Windows, windowsOf } from '../group/written.ts'
-import { type Feeder, feedersOf, type Link, unlessBroken } from './feeders.ts'
-import { type GroupInput, type InputParts, inputOf, type StoredGroup, storedGroup } from './group-input.ts'
+import {
+  checkFeeder,
+  type Feeder,
+  type FeederStage,
+  type FeederState,
+  feedersOf,
+  type Link,
+  unlessBroken,
+} from './feeders.ts'
+import { type InputParts, type StoredGroup, storedGroup } from './group-input.ts'
+import { possibleStages } from './possible-feeders.ts'
+import { requireWholeWindows } from './roll-up.ts'
 
 /** After a reset, running workers have this long to begin the next run. */
 const REJOIN_MS = 60_000
 
-/** Only `stage` may reach a caller that has no right on the group. */
-export interface FeederStage extends Pick<GroupInput, 'oldest'> {
-  readonly stage: Stage
-  /** `scope/group` */
-  readonly group: string
-  /** A worker that has died counts until another one removes it. */
-  readonly hasWorkers: boolean
-}
-
-interface Checked extends Feeder {
-  /** Absent if the feeder is broken. */
-  readonly input?: GroupInput
-  readonly windows?: Windows | undefined
-}
+/** A broken feeder has no state. */
+interface Checked extends Feeder, Partial<FeederState> {}
 
 /** The lowest times of the events that a stage may still pass on. */
 interface Bounds {
@@ -36,17 +33,23 @@ interface Bounds {
   readonly startMs: number
 }
 
-/** The farthest first, and checked in that order. */
+/** The farthest first, and checked in that order. For a `closer`, rejects if the group's windows cut those of a feeder. */
 export async function stagesBefore(
   parts: InputParts,
   { scope, readerGroup }: RunName,
+  closer?: { readonly caller: Identity | undefined },
 ): Promise<FeederStage[]> {
   const own = await storedGroup(parts, scopedName(scope, readerGroup))
   if (own === undefined) return []
+  const stages = await possibleStages(parts, own)
+  const feeders = await feedersOf(parts, own)
+  if (closer !== undefined) requireWholeWindows(feeders, { ...closer, nowMs: parts.clock.now() })
   const all = new Map<string, Checked>()
-  for (const feeder of await feedersOf(parts, own)) {
+  for (const feeder of feeders) {
     const isSkipped = feeder.group === own.group || feeder.links === undefined
-    const found = isSkipped ? undefined : await unlessBroken(parts, (wait) => check(parts, feeder, wait))
+    const found = isSkipped
+      ? undefined
+      : await unlessBroken(parts, (wait) => checkFeeder(parts, feeder, wait))
     all.set(feeder.group, { ...feeder, ...found })
   }
   const holders = (group: string): readonly string[] =>
@@ -64,13 +67,12 @@ export async function stagesBefore(
     isInCycle(group) ? undefined : closedTo(all.get(group)!)
   const unshielded = reachable(own.group, (group) => (closedToOf(group) === undefined ? holders(group) : []))
   const bounds = new Map<string, Bounds>()
-  const stages: FeederStage[] = []
   for (const feeder of all.values()) {
     const { group, record, input, windows, links } = feeder
     const partial = gapsOf(feeder)
     // A finished period holds nothing, but its results still have their gaps.
     if (partial.length > 0 && linked.has(group) && isFinished(feeder) && group !== own.group)
-      stages.push({ stage: { id: record.run!.id, nowMs: input!.nowMs, partial }, group, hasWorkers: true })
+      stages.push({ stage: { id: record.run!.id, nowMs: input!.nowMs, partial }, group })
     if (group === own.group || !holding.has(group)) continue
     const isIgnored = isInCycle(group)
     const bound = boundsOf(
@@ -91,26 +93,9 @@ export async function stagesBefore(
       ...(unshielded.has(group) ? { closedTo: closedToOf(group) } : { isShielded: true as const }),
       ...(partial.length > 0 && !isIgnored && { partial }),
     }
-    stages.push({ stage, group, oldest: input?.oldest, hasWorkers: input?.log.state?.readers.length !== 0 })
+    stages.push({ stage, group })
   }
   return stages
-}
-
-/** An event moves from the input to a window, and then to an output. Reading in that order misses none that moves meanwhile. */
-async function check(
-  parts: InputParts,
-  feeder: Feeder,
-  wait: Wait,
-): Promise<Pick<Checked, 'input' | 'windows'> | undefined> {
-  const { record } = feeder
-  const input = await inputOf(parts, feeder, wait)
-  const windows = await windowsOf(parts.segments, record, wait)
-  // The table is ahead of the outputs until their transactions have committed.
-  if (record.run !== undefined) await parts.transactions.finishSteps({ run: record.run.id })
-  // A reset empties the table, and the readers of a new run are no plain ones.
-  const now = (await storedGroup(parts, feeder.group))?.record
-  const isSame = now?.config.generation === record.config.generation && now.run?.id === record.run?.id
-  return isSame ? { input, windows } : undefined
 }
 
 /** A feeder owes no result before its first. Other writers may have filled those times, so only the window of its start is partial. */

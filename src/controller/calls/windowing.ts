@@ -29,15 +29,17 @@ export function checkedWindowing({ windowMs, calendar, period }: Windowing): Win
 
 /** Why a worker of `windows()` cannot join a run of `windows()`, or undefined if it can. */
 export function differenceOf(run: Windowing, wanted: Windowing): string | undefined {
-  const [size, wantedSize] = [run, wanted].map(({ calendar, windowMs }) =>
-    calendar ? `a ${calendar.per} in ${calendar.timeZone}` : `${windowMs} ms`,
-  )
+  const [size, wantedSize] = [run, wanted].map(sizeOf)
   if (size !== wantedSize && !isSameCalendar(run.calendar, wanted.calendar))
     return `its windows have a size of ${size}, not ${wantedSize}`
   const [span, wantedSpan] = [run, wanted].map(({ period }) =>
     period ? `the period from ${[period.startMs, period.endMs].map(showTime).join(' to ')}` : 'all times',
   )
   return span === wantedSpan ? undefined : `it totals ${span}, not ${wantedSpan}`
+}
+
+export function sizeOf({ calendar, windowMs }: Windowing): string {
+  return calendar ? `a ${calendar.per} in ${calendar.timeZone}` : `${windowMs} ms`
 }
 
 /** A zone can have several names, such as Asia/Kolkata and Asia/Calcutta. */

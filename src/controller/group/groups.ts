@@ -27,6 +27,7 @@ import { Workflow } from '../records/workflow.ts'
 import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import type { ProcessingResponse } from '../../protocol/steps.ts'
 import { OutputIndex } from './output-index.ts'
+import { PossibleOutputs } from './possible-outputs.ts'
 import { beginRun, deleteHiddenTable, endRun } from './runs.ts'
 import { windowsOf } from './written.ts'
 import type { Results } from '../../protocol/admin/mirror-progress.ts'
@@ -63,6 +64,7 @@ export interface Pointed {
 
 export class Groups {
   readonly outputs: OutputIndex = new OutputIndex(() => this.#indexAll())
+  readonly possibleOutputs: PossibleOutputs
   readonly #clock: Clock
   readonly #streams: Streams
   readonly #segments: SegmentCalls
@@ -85,6 +87,7 @@ export class Groups {
     streamsOf: StreamsOf
   }) {
     const { queue, records } = dependencies
+    this.possibleOutputs = new PossibleOutputs(dependencies.clock)
     this.#clock = dependencies.clock
     this.#streams = dependencies.streams
     this.#segments = dependencies.segments

@@ -49,6 +49,8 @@ export interface ProcessingRun {
   /** `scope/table`, or empty for the group's hidden table. */
   readonly table: string
   readonly segment: string
+  /** The wall-clock time at which it began. Absent if an older release has begun it. */
+  readonly startedMs?: number
   /** The length of its windows, for a run of `group.windows()`. */
   readonly windowMs?: number
   readonly calendar?: Calendar

@@ -107,7 +107,7 @@ export interface AdminService extends RegistryService, MirrorService, NodeServic
   /** Joins or begins the run of `group.process()`. Rejects `conflict` if the group's progress is not in that table. */
   startProcessing(request: ProcessingRequest, call?: CallContext): Promise<ProcessingResponse>
   /** How far `group.process()` has committed each input. Empty if no table has the progress of this generation. */
-  getProcessedOffsets(request: ProcessedOffsetsRequest, call?: CallContext): Promise<{ readonly offsets: readonly number[]; readonly windows?: WindowsStatus; readonly stages?: readonly Stage[]; readonly isFed?: boolean }>
+  getProcessedOffsets(request: ProcessedOffsetsRequest, call?: CallContext): Promise<{ readonly offsets: readonly number[]; readonly windows?: WindowsStatus; readonly stages?: readonly Stage[]; readonly isFed?: boolean; readonly mayBeFed?: boolean }>
   /** Moves the progress of `group.process()` past an event, which fences a step in flight. */
   skipInRun(request: SkipInRunRequest, call?: CallContext): Promise<{ readonly outcome: SkipOutcome }>
   /** Ends the open transactions of all steps in a table, as the table says. It needs no right on their streams. */
