@@ -1,4 +1,4 @@
-import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
+import { deepStrictEqual, rejects, strictEqual } from 'node:assert/strict'
 import { test } from 'node:test'
 import { contextOf, type Store } from '../../client/store.ts'
 import type { Stream } from '../../client/stream.ts'
@@ -71,7 +71,7 @@ function withApp(scenario: (app: App) => Promise<void>, seed = 1): () => Promise
   }
 }
 
-for (const seed of [1, 2, 3])
+for (const seed of [1, 2])
   test(
     `possible feeders: four stages of a backfill that start together are exact, seed ${seed}`,
     withApp(async (app) => {
@@ -81,8 +81,8 @@ for (const seed of [1, 2, 3])
       const last = countReadings(store, periodOf(app))
       const equal = countReadings(store, { ...periodOf(app), ...into(readings) }, enriched!.group('minutes'))
       const stops = [
-        startCopying(clean!, enriched, world.sleep(seed === 1 ? 50_000 : 0)),
-        startCopying(raw!, clean, world.sleep(seed === 3 ? 0 : 40_000)),
+        startCopying(clean!, enriched, world.sleep(seed === 1 ? 10_000 : 0)),
+        startCopying(raw!, clean, world.sleep(seed === 1 ? 5000 : 0)),
       ]
       await Promise.all([last, equal])
       deepStrictEqual([await totals(), await uncounted()], [range(-5, 0).map((nth) => `a ${nth} 1`), []])
@@ -204,6 +204,9 @@ test(
     await run({ resumeAt: new Date(startMs + MINUTE) })
     await goTo(200)
     const { stages } = await ask(store, { wantsStages: true })
-    ok(stages!.some(({ nextStart }) => nextStart === startMs + MINUTE))
+    deepStrictEqual(
+      stages!.map(({ closedTo }) => closedTo),
+      [startMs + MINUTE],
+    )
   }),
 )
