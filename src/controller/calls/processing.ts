@@ -1,5 +1,6 @@
 /** The calls of `group.process()`. It may not continue from a group's position if the progress that goes with it is elsewhere. */
-import type { Random } from '../../base/host.ts'
+import type { Host, Random } from '../../base/host.ts'
+import { lazyModule } from '../../base/lazy.ts'
 import { unlessMissing } from '../../client/wire/segment-calls.ts'
 import type { ReaderGroupConfiguration } from '../../protocol/controller/messages.ts'
 import { rejection } from '../../protocol/controller/rejection.ts'
@@ -23,12 +24,10 @@ import { readGroup } from '../group/group-log.ts'
 import { currentSegments } from '../stream/history.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import { isSameId } from '../stream/subscribers.ts'
-import { isFed, markOutputs } from './feeders.ts'
-import { type InputParts, storedGroup } from './group-input.ts'
-import { announce, possibleStages } from './possible-feeders.ts'
-import { stagesBefore } from './upstream.ts'
+import type { InputParts } from './group-input.ts'
 import { checkedWindowing, differenceOf } from './windowing.ts'
-import { windowsStatus } from './windows-status.ts'
+
+const loadPipelines = lazyModule(() => import('./pipelines.ts'))
 
 const CONTINUE = 'To continue without skipping an event, call group.reset(await group.checkpoint())'
 const REBUILD = 'rebuild it with a new group, a new table, and a handler without outputs'
@@ -36,6 +35,7 @@ const REBUILD_STEPS =
   "Create a new group, and reset it to 'head'. Process it with a new table and a handler without outputs, until the cuts of this group's checkpoint(). Then run the workers with the new group and the new table"
 
 interface Parts extends InputParts {
+  readonly host: Pick<Host, 'whileLoading'>
   readonly random: Random
   readonly format: FormatGate
 }
@@ -45,7 +45,7 @@ type Moves = Pick<ProcessingRun, 'promoted' | 'demoted'>
 export function processingCalls(
   parts: Parts,
 ): Pick<ControllerService, 'startProcessing' | 'getProcessedOffsets' | 'skipInRun' | 'decideSteps'> {
-  const { scopes, segments, transactions } = parts
+  const { host, scopes, segments, transactions } = parts
   return {
     async startProcessing(request, call) {
       const { scope, readerGroup, table, fetched = [], outputs, possibleOutputs } = request
@@ -63,8 +63,9 @@ export function processingCalls(
         runOf(parts, open, record, request),
       )
       if (!('run' in response)) return response
-      await markOutputs(parts, outputs)
+      if (outputs.length > 0) await (await loadPipelines(host)).markOutputs(parts, outputs)
       if (possibleOutputs !== undefined) {
+        const { announce } = await loadPipelines(host)
         const possible = {
           group: scopedName(scope, readerGroup),
           streams: possibleOutputs.slice(0, OUTPUTS_MAX),
@@ -77,21 +78,23 @@ export function processingCalls(
     async getProcessedOffsets({ inputs, wantsStages, wantsIsFed, delayWithinMs, ...name }, call) {
       requireNames('inputs', inputs)
       if (wantsIsFed === true) {
+        const { isFed, possibleStages, storedGroup } = await loadPipelines(host)
         const own = await storedGroup(parts, scopedName(name.scope, name.readerGroup))
         if (own === undefined) return { offsets: [], isFed: false }
         const mayBeFed = (await possibleStages(parts, own)).length > 0
         return { offsets: [], isFed: await isFed(parts, own), ...(mayBeFed && { mayBeFed }) }
       }
       if (wantsStages === true) {
+        const { stagesBefore } = await loadPipelines(host)
         const feeders = await stagesBefore(parts, name, { caller: call?.identity })
         return { offsets: [], stages: feeders.map(({ stage }) => stage) }
       }
       const run = await currentRun(parts, name)
-      if (inputs.length === 0 && run?.windowMs !== undefined)
-        return {
-          offsets: [],
-          windows: await windowsStatus(parts, { name, run, delayWithinMs }, call?.identity),
-        }
+      if (inputs.length === 0 && run?.windowMs !== undefined) {
+        const { windowsStatus } = await loadPipelines(host)
+        const windows = await windowsStatus(parts, { name, run, delayWithinMs }, call?.identity)
+        return { offsets: [], windows }
+      }
       return { offsets: run === undefined ? [] : await processedOffsets(segments, run, inputs) }
     },
 
