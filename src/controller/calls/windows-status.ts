@@ -19,9 +19,9 @@ import { type Delay, NEVER, type WindowsStatus } from '../../protocol/windows.ts
 import { type ProcessingRun, runningIn } from '../group/record.ts'
 import { windowsProgress } from '../group/runs.ts'
 import { unlessCorrupt } from '../records/fallback-tables.ts'
-import { unlessBroken } from './feeders.ts'
+import { type FeederStage, unlessBroken } from './feeders.ts'
 import { type InputParts, inputOf, storedGroup } from './group-input.ts'
-import { type FeederStage, stagesBefore } from './upstream.ts'
+import { stagesBefore } from './upstream.ts'
 
 /** A description does without the delay if it takes longer to find. */
 const SEARCH_MS_MAX = 15_000
