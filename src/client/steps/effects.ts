@@ -1,5 +1,6 @@
 /** Buffers what the handlers of one step write, and remembers the version of each key that they read. */
 import { TICK_HEADER } from '../../protocol/admin/queues.ts'
+import { TIME_MS_MAX } from '../../protocol/segment/envelope.ts'
 import { invalidArgument } from '../errors.ts'
 import { checkOptions } from '../options.ts'
 import type { StoreContext } from '../store-context.ts'
@@ -107,7 +108,8 @@ export class Effects<V> {
    * their cause happened, not by when it was processed. NaN stores no time, and undefined the worker's clock.
    */
   stepAt(timeMs: number | undefined): Step<V> {
-    this.#timeMs = Number.isNaN(timeMs) ? NO_TIME : timeMs
+    // A topic would refuse a larger time, and so one bad input would stop the group.
+    this.#timeMs = timeMs === undefined || Math.abs(timeMs) <= TIME_MS_MAX ? timeMs : NO_TIME
     return this.step
   }
 

@@ -275,14 +275,14 @@ test(
 )
 
 test(
-  'steps: an output without a time has none in a topic either, whatever times the topic allows',
+  'steps: an output with a missing or absurd time has none in a topic, whatever times the topic allows',
   withBroker(async (broker) => {
     const { store } = broker
     const raw = store.stream<Reading>('iot/raw', READINGS)
     const topic = store.stream<Reading>('default/t')
     await broker.createTopic('t', 1, { 'message.timestamp.before.max.ms': '3600000' })
     const at = Math.floor(contextOf(store).host.clock.now())
-    await store.stream<Reading>('iot/raw').writeAll([null, at, null].map((ms) => ({ device: 'a', at: ms })))
+    await store.stream<Reading>('iot/raw').writeAll([null, at, 8e15].map((ms) => ({ device: 'a', at: ms })))
     await raw.group('copy').process(({ value }, step) => step.write(topic, value), { until })
     deepStrictEqual(await timesOf(topic, at), [undefined, 0, undefined])
     await countReadings(store, { until }, topic.group('count'))

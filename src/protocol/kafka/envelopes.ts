@@ -5,14 +5,13 @@ import {
   isEnvelope,
   isTombstone,
   keyBytesOf,
+  TIME_MS_MAX,
   timestampOf,
   valueStartOf,
 } from '../segment/envelope.ts'
 import { eventBytesOf, type Growth } from './batch-events.ts'
 import { BATCH_HEADER_BYTES, copy, type Producer, varintBytes, withHeader, writeVarint } from './batch.ts'
 
-/** A batch stores the differences between its timestamps, and those must be exact. */
-const TIME_MS_MAX = 2 ** 52 - 1
 /** A record takes at most this much more than its event. */
 const RECORD_EXTRA_BYTES = 16
 

@@ -13,6 +13,8 @@ const EMPTY = Buffer.alloc(0)
 export const ENVELOPE_BYTES = 23
 /** The limit for the key and the encoded headers of a new event together. A Kafka record in a topic can have more, and so can its copies. */
 export const METADATA_BYTES_MAX: number = 64 * 1024
+/** The limit in a topic. A batch stores the differences between its timestamps, and those must be exact. */
+export const TIME_MS_MAX: number = 2 ** 52 - 1
 
 export interface Header {
   readonly key: Buffer
