@@ -147,7 +147,7 @@ function boundsOf({ record, input, windows }: Checked, farther: readonly (Bounds
  * come has a later time than those before it, so they wait only for results that are due.
  */
 function isAwaited({ record, windows }: Checked, own: StoredGroup): boolean {
-  if ((own.record.run?.windowMs ?? 0) >= record.run!.windowMs!) return true
+  if ((own.record.run?.windowMs ?? Infinity) >= record.run!.windowMs!) return true
   return windows === undefined || windows.firstEnd <= windows.watermark
 }
 
