@@ -69,9 +69,14 @@ async function compareRates(commit: string): Promise<void> {
 async function showDelays(): Promise<void> {
   await using server = await MillraceServer.start()
   await using store = await ours.connect(server.uri)
-  await measureDelay((name, unit, values) => {
-    if (Array.isArray(values)) console.log(`${name}: ${spreadOf(values, 0)} ${unit}`)
-  }, store)
+  await measureDelay(
+    (name, unit, values) => {
+      if (Array.isArray(values)) console.log(`${name}: ${spreadOf(values, 0)} ${unit}`)
+    },
+    store,
+    undefined,
+    server,
+  )
 }
 
 const [what, commit] = process.argv.slice(2)

@@ -131,13 +131,18 @@ async function measureRates(add: Figure, store: Store, { measureMs, pairs }: Opt
 }
 
 /** Each stream has idle workers, and gets one event. The time ends when a reader has the result of the last stage. */
-export async function measureDelay(add: Figure, store: Store): Promise<void> {
+export async function measureDelay(
+  add: Figure,
+  _store: Store,
+  _options: unknown,
+  { uri }: MillraceServer,
+): Promise<void> {
   for (const [stages, name] of [
     [1, ''],
     [3, ' of three stages'],
   ] as const) {
     const delays = await Promise.all(
-      Array.from({ length: QUIET.streams }, (_, nth) => delayOf(store, stages, nth)),
+      Array.from({ length: QUIET.streams }, (_, nth) => delayOf(uri, stages, nth)),
     )
     add(`from the end and grace to the result${name}, median`, 'ms', delays)
     add(`from the end and grace to the result${name}, slowest`, 'ms', Math.max(...delays))
@@ -145,7 +150,9 @@ export async function measureDelay(add: Figure, store: Store): Promise<void> {
 }
 
 /** Three stages are a `process()`, a `windows()` with the grace, and one without. */
-async function delayOf(store: Store, stages: 1 | 3, nth: number): Promise<number> {
+async function delayOf(uri: string, stages: 1 | 3, nth: number): Promise<number> {
+  // Each pipeline is a program of its own. Stages that start on one store check each other until their first results.
+  await using store = await connect(uri)
   const streams = Array.from({ length: stages + 1 }, (_, at) =>
     readingsIn(store, `quiet-${stages}-${nth}-${at}`),
   )
