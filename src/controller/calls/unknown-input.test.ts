@@ -65,9 +65,18 @@ test(
     await copy(far, raw)
     await copy(raw, readings)
     await far.write(reading('a', 1))
-    const groupsOf = mock.method(OutputIndex.prototype, 'groupsOf').mock
-    groupsOf.mockImplementationOnce(() => Promise.reject(new Error('Unavailable')), 1)
+    const groupsOf = Reflect.get(OutputIndex.prototype, 'groupsOf')
+    const failing = mock.method(
+      OutputIndex.prototype,
+      'groupsOf',
+      function (this: OutputIndex, stream: string) {
+        return stream.startsWith('other/')
+          ? Promise.reject(new Error('Unavailable'))
+          : groupsOf.call(this, stream)
+      },
+    )
     const broken = await stages()
+    failing.mock.restore()
     deepStrictEqual(
       broken.map(({ sinceMs }) => sinceMs),
       [NEVER],
