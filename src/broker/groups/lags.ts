@@ -31,7 +31,10 @@ export class Lags {
     const { state, entries, container, env } = log
     const from = Math.max(offset, state.start)
     if (from >= log.visible.end) return 0
-    let arrivedMs = entries.segment.sparseIndex.ofEvent(from)?.fromMs
+    const { sparseIndex, startOffset } = entries.segment
+    // The index keeps the range of the last truncated entry.
+    const position = Math.max(startOffset, sparseIndex.ofEvent(from)?.offset ?? 0)
+    let arrivedMs = sparseIndex.at(position)?.fromMs
     if (!isIndexed(log, from))
       await within(env.host.clock, SEARCHES.waitMs, async () => {
         const search = this.#search(log, from)
