@@ -223,6 +223,9 @@ test('state memory: a full scope allocates nothing for writers set up earlier, o
       await client.call({ kind: 'setup-append', ...head, segment: policy.segment, writerId }, 'append-setup')
     await client.call(appendOf(known!, 1), 'data-appended')
     ok(isFull(await failureOf((number) => create(1 + number))))
+    // The first refusal begins an outage, which the container records once, with the next event.
+    await client.call(appendOf(idle.pop()!, 1), 'wrong-host')
+    await client.call(appendOf(known!, 2), 'data-appended')
     const { bytes } = server.store.stateMemory
     for (const id of idle) await client.call(appendOf(id, 1), 'wrong-host')
     for (const request of [
@@ -230,7 +233,7 @@ test('state memory: a full scope allocates nothing for writers set up earlier, o
       { kind: 'update-segment-policy', ...head, ...policy } as const,
     ])
       ok(isFull((await client.call(request, 'error-message')).message))
-    await client.call(appendOf(known!, 2), 'data-appended')
+    await client.call(appendOf(known!, 3), 'data-appended')
     strictEqual(server.store.stateMemory.bytes, bytes)
     client.connection.destroy()
     await server.close()
