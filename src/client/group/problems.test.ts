@@ -5,7 +5,7 @@ import type { GroupState } from '../../protocol/reader-group/group-state.ts'
 import { groupHarness, type GroupHarness, numbered, type Order } from '../../test-support/harness/group.ts'
 import type { Event } from '../read/events.ts'
 import type { Group } from '../group-handle.ts'
-import { StuckEvents, stuckNoteOf } from './state/stuck-events.ts'
+import { StuckEvents, stuckNoteOf } from '../../protocol/reader-group/stuck-events.ts'
 import { GroupSynchronizer } from './state/synchronizer.ts'
 
 type Handler = (event: Event<Order>) => unknown

@@ -13,7 +13,7 @@ import type { Wait } from '../wire/segment-calls.ts'
 import { missedProblems, tombstoneProblems } from './missed.ts'
 import type { GroupLookups } from './state/access.ts'
 import { shownReader } from './reader/reader-id.ts'
-import type { StuckEvent } from './state/stuck-events.ts'
+import type { StuckEvent } from '../../protocol/reader-group/stuck-events.ts'
 import { type Stranded, strandedProblem } from './stranded.ts'
 
 const BEHIND_MS = 60_000

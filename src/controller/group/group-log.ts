@@ -1,5 +1,5 @@
 /** The state of a reader group at either site, and whether readers have used it since it was last copied there. */
-import type { StuckEvents } from '../../client/group/state/stuck-events.ts'
+import type { StuckEvents } from '../../protocol/reader-group/stuck-events.ts'
 import { MARK } from '../../client/state/change-log.ts'
 import type { SegmentCalls, Wait } from '../../client/wire/segment-calls.ts'
 import type { GroupState } from '../../protocol/reader-group/group-state.ts'

@@ -1,5 +1,5 @@
 /** The controller's access to the state of a reader group, for sets and mirrors. */
-import { StuckEvents } from '../../client/group/state/stuck-events.ts'
+import { StuckEvents } from '../../protocol/reader-group/stuck-events.ts'
 import { MARK, readChanges } from '../../client/state/change-log.ts'
 import type { SegmentCalls, Wait } from '../../client/wire/segment-calls.ts'
 import { withHeaders } from '../../client/write/event-queue.ts'

@@ -1,7 +1,7 @@
 import { deepStrictEqual, doesNotMatch, match, ok, strictEqual } from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { inspect } from 'node:util'
-import { StuckEvents } from '../../client/group/state/stuck-events.ts'
+import { StuckEvents } from '../../protocol/reader-group/stuck-events.ts'
 import type { Stream } from '../../client/stream.ts'
 import { AutoScaler } from '../../controller/autoscale/auto-scaler.ts'
 import { type Activity, showProblem } from '../../protocol/admin/activity.ts'

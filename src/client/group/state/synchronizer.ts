@@ -19,7 +19,7 @@ import { Heartbeats } from '../reader/heartbeats.ts'
 import { Loads } from './loads.ts'
 import type { GroupLog } from './log.ts'
 import { Notes } from './notes.ts'
-import { StuckEvents } from './stuck-events.ts'
+import { StuckEvents } from '../../../protocol/reader-group/stuck-events.ts'
 
 const PAUSE_MS_PER_READER = 10
 const PAUSE_MS_MAX = 1000

@@ -2,11 +2,11 @@
  * The events on which readers have spent a minute, or at which they have failed. They are notes as in notes.ts, but the server's replicas keep them too.
  * A snapshot drops them, and each reader then writes its own again.
  */
-import { parseEventPointer, showEventPointer } from '../../../protocol/event-pointer.ts'
-import { streamOfSegment } from '../../../protocol/names.ts'
-import { ProtocolError } from '../../../protocol/protocol-error.ts'
-import type { GroupState } from '../../../protocol/reader-group/group-state.ts'
-import type { GroupUpdate } from '../../../protocol/reader-group/group-updates.ts'
+import { parseEventPointer, showEventPointer } from '../event-pointer.ts'
+import { streamOfSegment } from '../names.ts'
+import { ProtocolError } from '../protocol-error.ts'
+import type { GroupState } from './group-state.ts'
+import type { GroupUpdate } from './group-updates.ts'
 
 export const STUCK_MS = 60_000
 /** The names end with the event's pointer. */
