@@ -141,7 +141,7 @@ export interface Group<T> {
    * @throws The last error of one of the functions, `handler-stuck` or `decode`. Nothing is lost, and the next call continues there.
    * @throws `encode` or `event-too-large` if the value of a window is not plain JSON, or too large.
    * @throws `conflict` if the group has another `sizeMs`, and `group-mismatch` if `process()` uses it.
-   * @throws `memory-full` if the server has no room for another window, and none can close.
+   * @throws `memory-full` or `quota-exceeded` if the server or the scope has no room for another window, and none can close.
    * @throws The errors of {@link Group.process}.
    * @example
    * ```ts

@@ -134,6 +134,11 @@ export function isKeyOf(kind: keyof typeof KINDS, key: Buffer): boolean {
   return key[0] === RUN_BYTE && key[key.indexOf('/') + 1] === KINDS[kind].charCodeAt(0)
 }
 
+/** Like `isKeyOf('window', key)`, for a key as latin1. */
+export function isWindowName(name: string): boolean {
+  return name.charCodeAt(0) === RUN_BYTE && name[name.indexOf('/') + 1] === KINDS.window
+}
+
 export function segmentKey(run: string, segment: string): Buffer {
   return progressKey(run, KINDS.segment + segment)
 }

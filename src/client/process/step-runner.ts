@@ -39,6 +39,8 @@ const PREPARED_PER_CHECK = 16
 const TURN_FACTOR = 4
 const POLL_MS = 100
 const WHILE_FULL_MS = 500
+/** Together they outlast the 10 s in which a quota notices that there is room again. */
+const OVER_QUOTA_WAITS = 24
 const AFTER_CONFLICT: Pauses = { delayMsMin: 1, delayMsMax: 500, growth: 2 }
 /** Refusals of a commit that a single event can cause. */
 const OF_ONE_EVENT: readonly ErrorCode[] = [
@@ -116,6 +118,8 @@ export class StepRunner<T, V> {
   #limit = 1
   #keysRead: readonly string[] = []
   #conflicts: Backoff | undefined
+  /** Since the last commit. */
+  #overQuotaWaits = 0
   #failing: { readonly pointer: string; readonly backoff: Backoff; attempts: number } | undefined
   /** The event of an abandoned call of the handler. It is handled again once that call has ended, first in its step. */
   #slow: SlowCall<T> | undefined
@@ -214,6 +218,7 @@ export class StepRunner<T, V> {
       if (this.#limit < EVENTS_MAX) await this.#savePosition()
       this.#limit = Math.min(count < events.length ? 2 * count : GROWTH * this.#limit, EVENTS_MAX)
       this.#conflicts = undefined
+      this.#overQuotaWaits = 0
       await this.#parts.committer.prune()
       const served = new Set(isLate ? events.slice(0, count).map(({ segment }) => segment) : [])
       if (isLate) source.putBack(inputs.takeAllBut(undefined), [...served])
@@ -393,6 +398,12 @@ export class StepRunner<T, V> {
       if (makeRoom !== undefined && isSegmentError(error, 'memory-full')) {
         if (await makeRoom()) await this.#wait(inputs, WHILE_FULL_MS)
         else if (events.length === 1) await this.#countFailure(inputs, events[0]!, error)
+        return false
+      }
+      if (makeRoom !== undefined && isSegmentError(error, 'quota-exceeded')) {
+        if (this.#overQuotaWaits++ === OVER_QUOTA_WAITS) throw error
+        await makeRoom()
+        await this.#wait(inputs, WHILE_FULL_MS)
         return false
       }
       if (!isMillraceError(error) || !OF_ONE_EVENT.includes(error.code)) throw error

@@ -30,6 +30,9 @@ const WEIGHT_MAX = 1000
 /** A scope over its quota may have this much metadata, and as much state of queues. A group compacts its state at about 0.5 MiB. */
 const ALLOWANCE = { bytes: 16 * 1024 * 1024, shareOfQuota: 0.1 }
 
+/** Open windows may exceed the quota by this much, whatever else the scope stores. */
+const WINDOWS_EXCESS_BYTES = 16 * 1024 * 1024
+
 /** The lowest value of each field. A rate of 0 would delay a client for ever. */
 const QUOTA_MIN: Readonly<Record<keyof Quota, number>> = {
   bytes: 0,
@@ -103,6 +106,18 @@ export function refusalOf(scope: string, quota: Quota, limit: SoftLimit): string
   return `The scope ${scope} has used up its quota of ${quota[limit]} ${limit}. ${remedy} streams, or ask an administrator to raise the quota${hint}`
 }
 
+/**
+ * The bytes that are compared with the quota. Open windows are not added to the rest: they close only once their writers get in, so
+ * they would never free the room that keeps those out.
+ */
+export function limitedBytesOf(stored: StoredBytes): number {
+  return Math.max(bytesBesideWindows(stored), stored.windows - WINDOWS_EXCESS_BYTES)
+}
+
+export function bytesBesideWindows({ data, metadata, queues }: StoredBytes): number {
+  return data + metadata + queues
+}
+
 /** What a scope may not store once the grace period of its bytes has ended. */
 export function refusalsOf(scope: string, quota: Quota, stored: StoredBytes): ScopeRules['refusals'] {
   const allowed = ALLOWANCE.bytes + Math.floor(ALLOWANCE.shareOfQuota * quota.bytes!)
@@ -110,7 +125,15 @@ export function refusalsOf(scope: string, quota: Quota, stored: StoredBytes): Sc
     `The scope ${scope} has used up its quota of ${quota.bytes} bytes, and ${part}. ${remedy}, or ask an administrator to raise the quota`
   const allowance = `its allowance of ${allowed} bytes`
   const forQueues = 'Retry or skip failed jobs, cancel delayed ones, truncate streams'
+  const windowsMax = quota.bytes! + WINDOWS_EXCESS_BYTES
+  const ofWindows = stored.windows > windowsMax && {
+    windows: `The open windows of the scope ${scope} exceed the ${windowsMax} bytes that its quota allows them. Ask an administrator to raise the quota, and then run the group again`,
+  }
+  const otherBytes = bytesBesideWindows(stored)
+  // A new controller has measured nothing yet, and must not lift a refusal.
+  if (otherBytes > 0 && otherBytes <= quota.bytes!) return { ...ofWindows }
   return {
+    ...ofWindows,
     data: refusalOf(scope, quota, 'bytes'),
     ...(stored.metadata > allowed && {
       metadata: problem(`${allowance} for metadata`, 'Delete groups, tables or streams'),

@@ -29,6 +29,8 @@ import {
   observed,
   refusalOf,
   refusalsOf,
+  limitedBytesOf,
+  bytesBesideWindows,
   SOFT_LIMITS,
   takesDeadLetters,
   type TenantRecord,
@@ -293,7 +295,7 @@ export class Tenants {
 
   #newTenant(scope: string): Tenant {
     const ledger = new Ledger(() => this.#streamsOf(scope))
-    const stored = { data: 0, metadata: 0, queues: 0 }
+    const stored = { data: 0, metadata: 0, queues: 0, windows: 0 }
     return { scope, record: NO_SETTINGS, state: 'active', ledger, bytes: 0, stored, reported: {} }
   }
 
@@ -355,9 +357,14 @@ export class Tenants {
     for (const tenant of tenants) {
       const sumOf = (kind: StoredKind): number =>
         containers.reduce((sum, bytes) => sum + (bytes.get(tenant.scope)?.[kind] ?? 0), 0)
-      const stored = { data: sumOf('data'), metadata: sumOf('metadata'), queues: sumOf('queues') }
+      const stored = {
+        data: sumOf('data'),
+        metadata: sumOf('metadata'),
+        queues: sumOf('queues'),
+        windows: sumOf('windows'),
+      }
       tenant.stored = stored
-      tenant.bytes = stored.data + stored.metadata + stored.queues
+      tenant.bytes = bytesBesideWindows(stored) + stored.windows
     }
   }
 
@@ -366,7 +373,7 @@ export class Tenants {
     await ledger.load()
     // A deletion can hold the scope's lock for minutes, and the other tenants must not wait for it.
     if (this.#tenants.get(scope) !== tenant || tenant.state === 'deleting') return
-    const [used, nowMs] = [{ ...ledger.total, bytes: tenant.bytes }, this.#parts.now()]
+    const [used, nowMs] = [{ ...ledger.total, bytes: limitedBytesOf(tenant.stored) }, this.#parts.now()]
     if (observed(tenant.record, used, nowMs) !== tenant.record)
       await this.#parts.scopes.changeTenant(scope, (record) => record && observed(record, used, nowMs))
     const { record } = tenant
@@ -374,7 +381,13 @@ export class Tenants {
       const isMet = record.exceededSinceMs[limit] === undefined
       const kind = isMet ? 'met' : hasGraceEnded(record, limit, nowMs) ? 'enforced' : 'exceeded'
       if (kind !== (reported[limit] ?? 'met'))
-        this.#report({ kind, scope, limit, used: used[limit], quota: record.quota[limit] })
+        this.#report({
+          kind,
+          scope,
+          limit,
+          used: limit === 'bytes' ? tenant.bytes : used[limit],
+          quota: record.quota[limit],
+        })
       reported[limit] = kind
     }
   }

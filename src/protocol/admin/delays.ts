@@ -17,7 +17,7 @@ const OUTAGES: Readonly<Record<OutageCause, string>> = {
   quota: 'a quota',
   'rate-limit': 'a rate limit',
 }
-/** Open windows take room themselves, and close only after the outage. So these may never end by themselves. */
+/** These may never end by themselves. Open windows take memory and disk too, and close only after the outage. */
 const SHORTAGES: Readonly<Partial<Record<HoldCause, (scope: string) => string>>> = {
   'disk-full': () => 'Enlarge the disk, or delete other data',
   'memory-full': () => 'Give the server a larger heap, or delete other tables or streams',

@@ -2,7 +2,7 @@
 
 /** The limits of a scope. An absent field is unlimited. */
 export interface Quota {
-  /** Soft limit on the stored bytes, wherever they are kept. */
+  /** Soft limit on the stored bytes, wherever they are kept. Open windows are limited apart from the rest, to this plus 16 MiB. */
   readonly bytes?: number
   /** Soft limit on the number of streams. */
   readonly streams?: number
@@ -69,9 +69,9 @@ export interface ScopeUsage extends ScopeSettings {
 /**
  * What a write adds to a scope. Consumers must store `metadata` to make progress: the state of groups, Kafka's offsets and the
  * controller's records. So a scope over its quota has an allowance for it. The state of `queues` has its own allowance, so that
- * failing jobs cannot stop the scope's groups.
+ * failing jobs cannot stop the scope's groups. Open `windows` have their own limit, because they wait for the writers that a quota refuses.
  */
-export type StoredKind = 'data' | 'metadata' | 'queues'
+export type StoredKind = 'data' | 'metadata' | 'queues' | 'windows'
 
 /** What a quota can refuse. Without `leases`, a queue delivers only a few jobs at a time, and stores no errors. */
 export type Restriction = StoredKind | 'leases'

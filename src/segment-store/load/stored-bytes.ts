@@ -10,6 +10,8 @@ import { scopeOf } from '../state/state-memory.ts'
 /** The Rust and Python clients keep the state of a group in a table, and its name does not show that. */
 const GROUP_TABLE_BYTES_MAX = 1024 * 1024
 
+const NO_BYTES: Readonly<StoredBytes> = { data: 0, metadata: 0, queues: 0, windows: 0 }
+
 export function storedBytesOf(segment: Segment): number {
   const { table, length, startOffset, attributes } = segment
   const attributeBytes = storedBytesOfAttributes(attributes.size)
@@ -45,11 +47,13 @@ export async function bytesByScope(
   const [last, { operationCount }] = [lastCounts.get(container), container]
   if (last?.operationCount === operationCount) return last.bytes
   const bytes = new Map<string, StoredBytes>()
-  for (const [scope, metadata] of container.sharedBytes) bytes.set(scope, { data: 0, metadata, queues: 0 })
+  for (const [scope, metadata] of container.sharedBytes) bytes.set(scope, { ...NO_BYTES, metadata })
   await visitInSlices(clock, container.segments, (segment) => {
     const scope = scopeOf(segment.name)
-    if (!bytes.has(scope)) bytes.set(scope, { data: 0, metadata: 0, queues: 0 })
-    bytes.get(scope)![storedKindOf(segment)] += storedBytesOf(segment)
+    const stored = bytes.getOrInsertComputed(scope, () => ({ ...NO_BYTES }))
+    const windowBytes = segment.table?.windowBytes ?? 0
+    stored.windows += windowBytes
+    stored[storedKindOf(segment)] += storedBytesOf(segment) - windowBytes
   })
   lastCounts.set(container, { operationCount, bytes })
   return bytes

@@ -5,6 +5,7 @@
  */
 import { firstIndexWhere } from '../../base/collections/binary-search.ts'
 import { SortedList } from '../../base/collections/sorted-list.ts'
+import { isWindowName } from '../../protocol/windows.ts'
 import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import { TABLE_ENTRY_BYTES } from '../limits.ts'
 import { Removals } from './removals.ts'
@@ -62,6 +63,7 @@ export class Table {
   readonly #byVersion: SortedList<number, Entry>
   #length: number
   #bytes = 0
+  #windowBytes = 0
   #cut: OpenCut | undefined
   #removals: Removals | undefined
 
@@ -70,7 +72,7 @@ export class Table {
     this.#length = length
     this.#byKey = new SortedList(nameOf, entries)
     this.#byVersion = new SortedList(versionOf, sortedByVersion(entries))
-    for (const { name, value } of entries) this.#bytes += name.length + value.length
+    for (const entry of entries) this.#count(entry, 1)
   }
 
   get length(): number {
@@ -84,6 +86,11 @@ export class Table {
   /** Total size of keys and values. */
   get bytes(): number {
     return this.#bytes
+  }
+
+  /** The part of `bytes` that the open windows of `group.windows()` take. */
+  get windowBytes(): number {
+    return this.#windowBytes
   }
 
   /** Estimated memory, including what is retained for a snapshot and for watchers. */
@@ -109,7 +116,7 @@ export class Table {
     const entry = { name: key.toString('latin1'), value: copyOf(value), version: this.#length }
     this.#outdate(this.#byKey.set(entry))
     this.#byVersion.set(entry)
-    this.#bytes += key.length + value.length
+    this.#count(entry, 1)
     this.#length += entryBytes(key, value)
   }
 
@@ -183,8 +190,14 @@ export class Table {
       cut.old.set(entry)
       cut.memory += name.length + value.length + TABLE_ENTRY_BYTES
     }
-    this.#bytes -= name.length + value.length
+    this.#count(entry, -1)
     this.#byVersion.delete(version)
+  }
+
+  #count({ name, value }: Entry, sign: 1 | -1): void {
+    const bytes = sign * (name.length + value.length)
+    this.#bytes += bytes
+    if (isWindowName(name)) this.#windowBytes += bytes
   }
 }
 

@@ -10,6 +10,7 @@ import type { ClientConnection } from './client-connection.ts'
 import type { WriteRefusal } from './refused-writers.ts'
 import { codedReply } from './replies.ts'
 import { fencesStep } from '../../protocol/steps.ts'
+import { isKeyOf } from '../../protocol/windows.ts'
 
 /** Well below the time after which clients give up a request. The rest of the debt delays the scope's later writes. */
 const TABLE_DELAY_MS_MAX = 5000
@@ -42,8 +43,22 @@ export function quotaReply(
   const imports =
     !writer.isInside && sources.some((source) => primarySegmentName(source) !== primarySegmentName(name))
   const bytes = growthOf(segment, message) + (writer.isInside ? 0 : attributeGrowthOf(segment, message))
-  const refusal = imports || bytes > 0 ? quotaRefusal(writer, segment, bytes) : undefined
+  const refusal =
+    (imports || bytes > 0 ? quotaRefusal(writer, segment, bytes) : undefined) ??
+    windowsRefusal(writer, segment, message)
   return refusal && codedReply(message.requestId, name, refusal)
+}
+
+/** Only the removal of a window makes room for another, because the scope may still be free to write other entries. */
+function windowsRefusal(
+  { tenants }: Writer,
+  segment: Segment,
+  message: AnyMessage,
+): WriteRefusal | undefined {
+  const text = tenants.refusalOf(segment.name, 'windows')
+  if (text === undefined || growthOf(segment, message, (key) => isKeyOf('window', key)) === 0)
+    return undefined
+  return { code: 'quota-exceeded', text }
 }
 
 /**
@@ -56,9 +71,14 @@ export function chargeEntries({ tenants }: Writer, message: AnyMessage, answer: 
 }
 
 /** A shorter value takes no more room. It gives none to the other entries, because a request may repeat its key. A removal does, so windows can close. */
-function growthOf({ table }: Segment, message: AnyMessage): number {
+function growthOf(
+  { table }: Segment,
+  message: AnyMessage,
+  counts: (key: Buffer) => boolean = () => true,
+): number {
   if (!('entries' in message)) return 0
-  const puts = message.kind === 'change-table' ? message.entries.slice(0, message.puts) : message.entries
+  const all = message.kind === 'change-table' ? message.entries.slice(0, message.puts) : message.entries
+  const puts = all.filter(({ key }) => counts(key))
   let bytes = puts.reduce(
     (sum, { key, value }) => sum + Math.max(0, value.length - (table?.get(key)?.value.length ?? -key.length)),
     0,
@@ -67,7 +87,7 @@ function growthOf({ table }: Segment, message: AnyMessage): number {
   const seen = new Set(puts.map(({ key }) => key.toString('latin1')))
   for (const { key } of message.entries.slice(message.puts, message.puts + message.removals)) {
     if (bytes <= 0) break
-    const removed = seen.has(key.toString('latin1')) ? undefined : table?.get(key)
+    const removed = seen.has(key.toString('latin1')) || !counts(key) ? undefined : table?.get(key)
     seen.add(key.toString('latin1'))
     if (removed !== undefined) bytes -= key.length + removed.value.length
   }

@@ -329,24 +329,20 @@ test(
 )
 
 test(
-  'delays: open windows that fill their quota are a problem, until the quota is raised',
+  'delays: windows that a full quota holds are a problem, until the quota is raised',
   watched(async ({ secured, store, readings, group, goTo, reading, write, count }) => {
     let closed = 0
     const onClose = (): void => void closed++
-    const large = {
-      initial: '' as never,
-      add: () => 'x'.repeat(10_000) as never,
-      onClose,
-    }
     await readings.writeAll(range(0, 20).map((nth) => reading(`${nth}`, 0)))
-    await count(large)
+    await count({ onClose })
+    await store.stream('iot/ballast').write('x'.repeat(200_000))
     await goTo(10)
     await store.scope('iot').update({ quota: { bytes: 100_000, graceMs: 0 } })
     await goTo(360)
     await rejects(write('a', 360), { code: 'quota-exceeded' })
     deepStrictEqual((await group.lag()).problems, [])
     await goTo(380)
-    await count(large)
+    await count({ onClose })
     const { problems } = await group.lag()
     match(
       problems.join(),
@@ -357,7 +353,7 @@ test(
     ok(activity.problems.map(showProblem).includes(problems[0]!))
     await store.scope('iot').update({ quota: { bytes: 1e9 } })
     await goTo(480)
-    await count(large)
+    await count({ onClose })
     deepStrictEqual([closed, (await group.lag()).problems], [20, []])
   }),
 )
