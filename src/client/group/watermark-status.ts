@@ -100,6 +100,8 @@ async function textOf(
   for (const stream of streams) {
     const mirror = await unlessNotFound(metadata.of(stream).mirror(wait))
     if (mirror && healthOf(mirror) !== 'healthy') return `waits for the mirror ${writtenName(stream)}`
+    if ((mirror?.upstreamLagMs ?? 0) >= BACKLOG_MS)
+      return `waits for the source of the mirror ${writtenName(stream)}`
   }
   return `waits for reader ${shownReader(state.readers[0]!)}, which closes the windows`
 }

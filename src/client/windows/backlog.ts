@@ -21,6 +21,8 @@ export interface Backlog {
   readonly hasEvents: boolean
   /** Whether all its events are processed, and no segment will follow it. */
   readonly hasEnded: boolean
+  /** Whether no event waits at this site. */
+  readonly isDrained: boolean
 }
 
 /** The group's own input, as the last stage of a barrier. */
@@ -30,6 +32,8 @@ export interface OwnStage extends Stage {
   readonly processedMs: number
   /** Whether it has events to process now. */
   readonly isBehind: boolean
+  /** Whether no event waits at this site. */
+  readonly isDrained: boolean
   readonly reading: ReadonlySet<string>
 }
 
@@ -50,7 +54,8 @@ export async function ownStageOf<T>(worker: Worker<T>): Promise<OwnStage> {
   const hasEnded = !isSet && backlogs.every((one) => one.hasEnded)
   const processedMs = hasEnded ? Infinity : Math.min(sinceMs, leastOf(clocks))
   const isBehind = backlogs.some(({ hasEvents }) => hasEvents)
-  return { id: OWN, nowMs: greatestOf(clocks), sinceMs, processedMs, isBehind, reading }
+  const isDrained = joiningMs === Infinity && backlogs.every((one) => one.isDrained)
+  return { id: OWN, nowMs: greatestOf(clocks), sinceMs, processedMs, isBehind, isDrained, reading }
 }
 
 /** A group notices a new member of its set only after some time. */
@@ -76,12 +81,12 @@ export async function backlogsOf<T>(worker: Worker<T>): Promise<readonly Backlog
     const copiedMs = await copied.getOrInsertComputed(streamOfSegment(segment), () =>
       unlessNotFound(copiedUntil(metadata, nowMs, { signal })),
     )
-    if (copiedMs === undefined) return { ...UNKNOWN, segment, nowMs, hasEvents: false }
+    if (copiedMs === undefined) return { ...UNKNOWN, segment, nowMs, hasEvents: false, isDrained: false }
     const from = Math.max(position < 0 ? Infinity : position, processed.get(segment) ?? 0)
     const { sinceMs, hasEnded, offset } = await restOf(lookups, { segment, from })
     const hasEvents = offset !== undefined && source.wouldRead(segment, offset)
-    const isSilent = offset === undefined && !hasEnded
-    return { segment, nowMs, sinceMs: isSilent ? Math.min(sinceMs, copiedMs) : sinceMs, hasEvents, hasEnded }
+    const waitingMs = hasEnded ? sinceMs : Math.min(sinceMs, copiedMs)
+    return { segment, nowMs, sinceMs: waitingMs, hasEvents, hasEnded, isDrained: sinceMs === Infinity }
   }
   return mapInParallel([...saved], SEGMENTS_AT_ONCE, backlogOf)
 }

@@ -58,8 +58,11 @@ export class Frontier<T, A> {
       : []
     const barriers = [...earlier, ...short, proposal].map((one) => moved(one, stages))
     const allowed = barriers.filter((one) => !isWaiting(one)).map((one) => this.#allowedBy(survey, one))
+    const { periodMs, onMissed } = this.#parts.windows
+    const awaitsOnlyMirror = stages.length === 1 && own.isDrained && periodMs === undefined
     // Such a backlog needs no barrier: the arrival of its oldest event says enough.
-    if (isOrdered) allowed.push(this.#watermarkAt(survey, Math.min(own.processedMs, startMs)))
+    if (isOrdered || awaitsOnlyMirror)
+      allowed.push(this.#watermarkAt(survey, Math.min(own.processedMs, startMs)))
     if (own.processedMs === Infinity) allowed.push(this.#watermarkAt(survey, Infinity))
     if (this.#lookAhead !== undefined) allowed.push(await this.#allowedAhead(survey, this.#lookAhead))
     const watermark = Math.max(times.watermark.ms, greatestOf(allowed))
@@ -67,7 +70,6 @@ export class Frontier<T, A> {
     this.#barriers = thinned(useful)
     if (!isOrdered) this.#steerLookAhead(survey, watermark, isFull ? 0 : PATIENCE_MS)
     const mayRise = !isOrdered && this.#mayRise(survey)
-    const { periodMs, onMissed } = this.#parts.windows
     // Such a period totals the events that there are.
     const acceptsGaps = periodMs !== undefined && onMissed === 'skip'
     return {

@@ -92,10 +92,14 @@ export async function checkFeeder(
   return isSame && !hasNewOutput ? { input, windows } : undefined
 }
 
-/** Whether steps have written to the group's input. Their events stay out of order when their group is gone. */
+/**
+ * Whether the order of the group's input may not be that of its writers. The events of steps stay out of order when their group is gone.
+ * Those from another site come without the outages and transactions that have delayed them there.
+ */
 export async function isFed(parts: InputParts, own: StoredGroup): Promise<boolean> {
   const streams = await streamsOfGroup(parts, own, {})
-  return streams.values().some(({ hasSteps }) => hasSteps) || (await linksOf(parts, own, {})).length > 0
+  const isUnordered = streams.values().some(({ hasSteps, mirror, term }) => hasSteps || mirror || term)
+  return isUnordered || (await linksOf(parts, own, {})).length > 0
 }
 
 /** Precedes a group's first commit to these streams. */
@@ -155,8 +159,8 @@ async function writesTo(
   const run = runningIn(record)
   const output = await storedStream(parts, stream)
   const isListed = record.results!.outputs.includes(stream)
-  // A group without any run is a copy. Its outputs at the other site reach only mirrors.
-  const isReached = record.run !== undefined || (output?.mirror ?? output?.term) !== undefined
+  // A group without any run is a copy. Its outputs at the other site count once they are promoted.
+  const isReached = record.run !== undefined || output?.term !== undefined
   if (run === undefined) return isListed && isReached ? 'formerly' : 'no'
   if (output?.settings.expireAfterMs !== undefined) return 'now'
   const keys = [outputKey(run.id, stream), progressKey(run.id, CLOSER)]

@@ -2,5 +2,6 @@
 export { isFed, markOutputs } from './feeders.ts'
 export { storedGroup } from './group-input.ts'
 export { announce, possibleStages } from './possible-feeders.ts'
+export { requireLocalFeeders } from './remote-feeders.ts'
 export { stagesBefore } from './upstream.ts'
 export { windowsStatus } from './windows-status.ts'

@@ -63,6 +63,11 @@ export function processingCalls(
         runOf(parts, open, record, request),
       )
       if (!('run' in response)) return response
+      if (request.windowMs !== undefined && request.fetched === undefined) {
+        const { requireLocalFeeders, storedGroup } = await loadPipelines(host)
+        const own = await storedGroup(parts, scopedName(scope, readerGroup))
+        if (own !== undefined) await requireLocalFeeders(parts, own, [own])
+      }
       if (outputs.length > 0) await (await loadPipelines(host)).markOutputs(parts, outputs)
       if (possibleOutputs !== undefined) {
         const { announce } = await loadPipelines(host)

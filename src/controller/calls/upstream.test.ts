@@ -18,9 +18,7 @@ import {
   READINGS,
   type Reading,
   startCounting,
-  totalsOf,
 } from '../../test-support/harness/windows.ts'
-import { SimSites } from '../../test-support/mirrors/sim-sites.ts'
 import { connect, CONTROLLER, SEGMENT_STORE } from '../../test-support/product/crashing-server.ts'
 import { embeddedStore } from '../../test-support/stores/embedded-store.ts'
 import { startServer } from '../../server/server.ts'
@@ -425,38 +423,5 @@ test('feeders: only a writer of a stream can hold up its windows', async () => {
       code: 'permission-denied',
     })
     await secured.close()
-  })
-})
-
-test('feeders: at a mirror, the copy of a feeder holds while it is behind, and while its input lags', async () => {
-  await simulate(1, async (world) => {
-    const sites = await SimSites.start(world, ['eu', 'us'])
-    const [eu, us] = [sites.at('eu').store, sites.at('us').store]
-    await us.site('eu').add({ uri: sites.at('eu').uri })
-    await appOf(world, us)
-    const { readings, reading, startMs, goTo } = await appOf(world, eu)
-    const raw = streamOf(eu, 'iot/raw')
-    await raw.write(reading('a', 0))
-    await readings.create()
-    await us.mirror('iot/readings').create({ from: 'eu' })
-    await copy(raw.group('copy'), readings)
-    const stop = startCounting(us, { graceMs: 0 })
-    await goTo(10)
-    strictEqual((await ask(us, { wantsIsFed: true })).isFed, true)
-    await us.mirror('iot/raw').create({ from: 'eu' })
-    await goTo(30)
-    sites.cut('eu', 'us')
-    await goTo(40)
-    const [{ sinceMs }] = (await stagesOf(us)) as [Stage]
-    ok(sinceMs! <= startMs + 30_000)
-    await raw.write(reading('a', 40))
-    sites.heal()
-    await goTo(120)
-    deepStrictEqual(await totalsOf(us, startMs), [])
-    await copy(raw.group('copy'), readings)
-    await sites.until(async () => (await totalsOf(us, startMs)).length > 0)
-    deepStrictEqual(await totalsOf(us, startMs), ['a 0 2'])
-    await stop()
-    await sites.close()
   })
 })

@@ -17,6 +17,7 @@ import {
 } from './feeders.ts'
 import { type InputParts, type StoredGroup, storedGroup } from './group-input.ts'
 import { possibleStages } from './possible-feeders.ts'
+import { requireLocalFeeders } from './remote-feeders.ts'
 import { requireWholeWindows } from './roll-up.ts'
 
 /** After a reset, running workers have this long to begin the next run. */
@@ -57,6 +58,9 @@ export async function stagesBefore(
       .filter((link) => holds(all.get(link.group)!, link))
       .map((link) => link.group)
   const holding = reachable(own.group, holders)
+  // A feeder that cannot be checked holds the windows anyway, and a copy does not run here.
+  const readers = [...holding].map((group) => all.get(group)!).filter((one) => one.input && one.record.run)
+  if (closer !== undefined) await requireLocalFeeders(parts, own, [own, ...readers])
   const direct = [...holding].flatMap((group) => all.get(group)!.links ?? [])
   const linked = new Set(direct.filter(({ isFormer }) => !isFormer).map(({ group }) => group))
   // Groups in a cycle would wait for each other's windows for ever. So only longer windows wait for shorter ones.

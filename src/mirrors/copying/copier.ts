@@ -332,7 +332,11 @@ export class Copier {
         : given
     this.#contactMs = this.#nowMs
     const takenMs = this.#contactMs
-    if (round.behindMs !== undefined) this.#upstreamLagMs ??= Number.MAX_SAFE_INTEGER
+    // Until this round is copied, the last one says what the mirror has. Its `behindMs` is lost at a restart.
+    if (this.fullRound === undefined && record.mirror.isComplete)
+      this.#upstreamLagMs = Number.MAX_SAFE_INTEGER
+    if (round.behindMs !== undefined) this.#upstreamLagMs = Math.max(this.#upstreamLagMs ?? 0, round.behindMs)
+    if (this.#upstreamLagMs !== undefined && round.digest !== this.#last?.digest) this.#isIdle = false
     await this.#check(context, round, lengths)
 
     const isTopic = record.settings.kind === 'topic'

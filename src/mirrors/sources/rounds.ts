@@ -35,6 +35,7 @@ import { comparedRetention } from '../active-active.ts'
 import type { MirrorParts } from '../../controller/mirroring.ts'
 import { requireStatedFormat } from '../site-formats.ts'
 import { SourceTopics } from '../topics.ts'
+import { delayMsOf } from './delays.ts'
 import { findLoss } from './losses.ts'
 import { measureMarks } from './source.ts'
 
@@ -121,7 +122,10 @@ export class Rounds {
       const round = open && (await streams.hold(open, stream, async (record) => record && take(open, record)))
       if (round === undefined) return {}
       const isLate = host.clock.monotonicMs() >= endMs || signal.aborted
-      if (round !== 'committing' && (isLate || round.digest !== unless)) return { round }
+      if (round !== 'committing' && (isLate || round.digest !== unless)) {
+        const behindMs = round.behindMs ?? (await delayMsOf(this.#parts, { scope, stream }, round))
+        return { round: { ...round, behindMs } }
+      }
       if (isLate)
         throw new ControllerError('unavailable', `A commit to ${scopedName(scope, stream)} is unfinished`)
       await pause(host.clock, delayMs, signal)

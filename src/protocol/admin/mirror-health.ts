@@ -43,7 +43,10 @@ export interface MirrorStatus {
   readonly lagBytes?: number | undefined
   /** The time since the mirror last had everything that the source had. It grows while the source is unreachable. */
   readonly lagMs?: number | undefined
-  /** If the source is itself a mirror: how far that was behind the site that takes the writes, when this one last had everything. */
+  /**
+   * How far the source itself was behind its writers, when this mirror last had everything. The source may be a mirror too, or events
+   * may wait there for an outage, a Kafka transaction or a starting `process()`.
+   */
   readonly upstreamLagMs?: number | undefined
   /** The time since the source last answered. Absent if it has not answered since the controller started. */
   readonly lastContactAgoMs?: number | undefined

@@ -87,7 +87,7 @@ export interface Round {
   readonly isMirror?: boolean | undefined
   /** The source is itself a mirror, and is failing or stopped. */
   readonly isStalled?: boolean | undefined
-  /** Of a source that is itself a mirror. See `behindOriginMs`. It is no part of the digest. */
+  /** The age of the oldest event that may still be on its way to the source. See `behindOriginMs`. It is no part of the digest. */
   readonly behindMs?: number | undefined
   /** The id of the store that the source has stepped down for. */
   readonly successor?: string | undefined

@@ -216,15 +216,15 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     edits: [
       [
         'client/windows/backlog.ts',
-        'Math.min(sinceMs, copiedMs) : sinceMs',
-        'Math.min(sinceMs, copiedMs) : nowMs',
+        'hasEnded ? sinceMs : Math.min(sinceMs, copiedMs)',
+        'offset === undefined ? Math.min(sinceMs, copiedMs) : Infinity',
       ],
     ],
   },
   'a mirror that lags closes its windows': {
     seed: 21,
     symptom: /late: windows/,
-    edits: [['client/windows/backlog.ts', 'isSilent ? Math.min(sinceMs, copiedMs)', 'isSilent ? sinceMs']],
+    edits: [['client/windows/backlog.ts', 'sinceMs : Math.min(sinceMs, copiedMs)', 'sinceMs : sinceMs']],
   },
   'a step overwrites what another worker has added to a window': {
     seed: 21,

@@ -30,7 +30,7 @@ export const MIRROR_STATUS: Schema = object(
     isComplete: { ...BOOLEAN, description: 'False until the first copy is done' },
     lagBytes: { ...COUNT, description: 'What the source had at the last contact, and has not arrived' },
     lagMs: { ...MS, description: 'The time since the mirror last had everything' },
-    upstreamLagMs: { ...MS, description: 'How far a source that is itself a mirror was behind' },
+    upstreamLagMs: { ...MS, description: 'How far the source itself was behind its writers' },
     lastContactAgoMs: MS,
     copiedBytes: { ...COUNT, description: 'Since the controller started' },
   },
