@@ -33,6 +33,8 @@ export interface Progress {
   readonly offset: number
   /** The offset of the last event that an operator has skipped. It lets a repeated skip recognize its own success. */
   readonly skipped?: number | undefined
+  /** For `process()`: the time of the last event that had one, and at most that of its step. */
+  readonly timeMs?: number | undefined
   /** The outputs of the last step. They must be committed before the entry is replaced. */
   readonly transactions: readonly { readonly stream: string; readonly id: string }[]
 }
@@ -80,6 +82,10 @@ export interface ProcessingRequest {
   readonly outputs: readonly string[]
   /** From a worker of a starting run: up to `OUTPUTS_MAX` streams, as `scope/stream`, to which it may write. */
   readonly possibleOutputs?: readonly string[]
+  /** From a worker of `process()`, before it commits behind them: up to `INPUTS_PER_CALL` places where events may be deleted. */
+  readonly missed?: Starts
+  /** From a worker of `process()`, before it commits an event that is older than `ProcessingResponse.oldestMs`: its time. */
+  readonly oldestMs?: number
 }
 
 export type RunName = Pick<ProcessingRequest, 'scope' | 'readerGroup' | 'generation'>
@@ -117,6 +123,8 @@ export type ProcessingResponse =
       readonly isNew?: boolean
       /** Whether the worker should repeat its `possibleOutputs`. */
       readonly isStarting?: boolean
+      /** For a `process()` that has begun behind some events: the oldest time at which its outputs are known to begin. */
+      readonly oldestMs?: number
     }
   | { readonly retry: 'stale' | 'no-table' }
 
@@ -161,11 +169,13 @@ export function encodeProgress(progress: Progress): Buffer {
 /** Undefined for other bytes, which any writer of the table can store. */
 export function decodeProgress(bytes: Buffer): Progress | undefined {
   try {
-    const { step, offset, skipped, transactions } = JSON.parse(bytes.toString()) as Progress
+    const { step, offset, skipped, timeMs, transactions } = JSON.parse(bytes.toString()) as Progress
     const isValid =
       [step, offset].every(Number.isSafeInteger) &&
       transactions.every(({ stream, id }) => typeof stream === 'string' && typeof id === 'string')
-    return isValid ? { step, offset, skipped, transactions } : undefined
+    return isValid
+      ? { step, offset, skipped, ...(Number.isSafeInteger(timeMs) && { timeMs }), transactions }
+      : undefined
   } catch {
     return undefined
   }

@@ -82,6 +82,8 @@ export interface Stage {
   readonly watermark?: number | undefined
   /** For a group of `windows()`: where results are missing. A gap without a length is where they begin. */
   readonly partial?: readonly Gap[] | undefined
+  /** For a group of `process()`: the times of the events that it has skipped. */
+  readonly skipped?: readonly Gap[] | undefined
 }
 
 /** How far `group.windows()` has come. Times are milliseconds since the Unix epoch. */

@@ -16,9 +16,9 @@ import type { EventForm } from '../read/events.ts'
 import { type Counted, countedError, positionAfterCounted, reportTruncated } from './counted.ts'
 import { GroupCommitter } from './group-commit.ts'
 import { keepAnnouncing } from '../write/possible-outputs.ts'
-import { eventTimeIn } from '../steps/event-time.ts'
 import { partsOf, type TableParts } from '../steps/handles.ts'
 import { runSteps } from '../steps/lifetime.ts'
+import { Skips, type SkipsParts } from './skips.ts'
 import { type Outcome, StepRunner, type StepRunnerParts } from './step-runner.ts'
 import type { Step } from '../steps/step.ts'
 import { begunIn, requireNoneTaken, takenBefore } from './taken.ts'
@@ -32,7 +32,7 @@ export interface ProcessParts<T> {
 }
 
 /** A member of the group in one run. */
-export interface Worker<T> extends Omit<StepRunnerParts<T, never>, 'table' | 'begin'> {
+export interface Worker<T> extends Omit<StepRunnerParts<T, never>, 'table' | 'begin'>, SkipsParts<T> {
   readonly identity: GroupIdentity
   readonly synchronizer: GroupSynchronizer
   readonly run: string
@@ -77,11 +77,16 @@ export async function processGroup<T, V>(
       'process() expects a function as its first argument: async (event, step) => { ... }',
     )
   checkOptions('process()', options, { ...PROCESS_OPTIONS, tombstones: true })
-  const begin: StepRunnerParts<T, V>['begin'] = ({ length }) => ({
-    count: length,
-    handler: (event, effects) => handler(event, effects.stepAt(eventTimeIn(parts.form, event))),
-  })
-  const work: Job<T, V>['work'] = (worker, table) => new StepRunner({ ...worker, table, begin }).run()
+  const work: Job<T, V>['work'] = async (worker, table) => {
+    const skips = new Skips(worker)
+    const begin: StepRunnerParts<T, V>['begin'] = ({ length }) => ({
+      count: length,
+      handler: (event, effects) => handler(event, effects.stepAt(skips.handle(event))),
+    })
+    const outcome = await new StepRunner({ ...worker, table, begin, skips }).run()
+    if (outcome === 'finished') await skips.report()
+    return outcome
+  }
   await runGroup(parts, { options, table: options.table, work })
 }
 
@@ -180,6 +185,8 @@ async function joinRuns<T, V>(parts: ProcessParts<T>, call: Call<T, V>, overdue:
           void keepAnnouncing(context.host.clock, announce, announcing)
         call.hasStarted()
         if (windowing !== undefined) await context.possibleOutputs.othersStarted(context.host.clock, signal)
+        const tell: Worker<T>['tell'] = (news) =>
+          context.controller.startProcessing({ ...request, fetched: [], ...news }, { signal })
         const worker = {
           ...call,
           identity,
@@ -194,6 +201,8 @@ async function joinRuns<T, V>(parts: ProcessParts<T>, call: Call<T, V>, overdue:
           isCurrent,
           mayProcess,
           hasTaken,
+          oldestMs: started.oldestMs,
+          tell,
         }
         if ((await call.work(worker, table)) === 'finished') {
           const stranded = identity.metadata.isStream

@@ -21,6 +21,7 @@ import { CrashSearch, EVENTS_MAX } from './crash-search.ts'
 import { Effects } from '../steps/effects.ts'
 import type { TableParts } from '../steps/handles.ts'
 import { type Input, Inputs } from './inputs.ts'
+import type { Skips } from './skips.ts'
 import type { ProcessOptions } from './types.ts'
 
 const BATCHES_MAX = 256
@@ -82,6 +83,8 @@ export interface StepRunnerParts<T, V> {
   readonly begin: (events: readonly Input<T>[]) => StepState<T, V> | Promise<StepState<T, V>>
   /** Called when the worker has no fetched events left. `bytes` is what it had. */
   readonly afterFetch?: (bytes: number) => Promise<void>
+  /** Set for `process()`. */
+  readonly skips?: Skips<T>
   /** Frees what it can of a full table. Resolves with true if waiting frees more. Otherwise `memory-full` counts as a failed attempt at the next event. */
   readonly makeRoom?: () => Promise<boolean>
   readonly options: Omit<ProcessOptions, 'table'> & Partial<TombstonesOption>
@@ -161,6 +164,7 @@ export class StepRunner<T, V> {
           if (offset === Infinity) await source.failIfMissed(segment, signal)
         const ahead = inputs.aheadOf(snapshot.progress, this.#checked)
         if (ahead.size > 0 && (await orAborted(this.#parts.hasTaken(ahead), signal))) return 'fenced'
+        if (ahead.size > 0) await this.#parts.skips?.reportMissed(ahead)
         if (inputs.advance(snapshot.progress)) await this.#savePosition()
         else await this.#step(inputs, snapshot)
       }
@@ -386,9 +390,15 @@ export class StepRunner<T, V> {
     snapshot: Snapshot,
     { events, effects, state }: { events: readonly Input<T>[]; effects: Effects<V>; state: StepState<T, V> },
   ): Promise<boolean> {
-    const { context, committer, form, makeRoom } = this.#parts
+    const { context, committer, form, makeRoom, skips } = this.#parts
     const lasts = events.filter(({ segment }, index) => events[index + 1]?.segment !== segment)
-    const ends = new Map(lasts.map(({ segment, endOffset }) => [segment, { offset: endOffset }]))
+    const ends = new Map(
+      lasts.map(({ segment, endOffset, event }) => [
+        segment,
+        { offset: endOffset, timeMs: event && skips?.timeOf(event) },
+      ]),
+    )
+    if (skips?.isDue === true) await skips.report()
     try {
       const change = state.change === undefined ? effects.tableChange() : await state.change(events.length)
       if (change === undefined) return false

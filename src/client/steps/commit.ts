@@ -53,7 +53,7 @@ export type Admit = (transactions: readonly Begun[]) => Promise<TableChange['put
 
 export interface Prepared {
   /** Where the step ends in each of its input segments. */
-  readonly ends: ReadonlyMap<string, { readonly offset: number }>
+  readonly ends: ReadonlyMap<string, Pick<Progress, 'offset' | 'timeMs'>>
   readonly outputs: Iterable<Output>
   readonly change: TableChange
 }
@@ -122,11 +122,11 @@ export class Committer {
       const added = await admit(begun)
       if (added === undefined) return false
       const transactions = begun.map(({ calls: { name } }) => ({ stream: name.stream, id: name.transaction }))
-      const entries = Array.from(ends, ([segment, { offset }]) => {
-        const { step, skipped, condition } = progress.get(segment)!
+      const entries = Array.from(ends, ([segment, { offset, timeMs }]) => {
+        const { step, skipped, timeMs: lastMs, condition } = progress.get(segment)!
         return {
           key: progressKey(run, segment),
-          value: encodeProgress({ step: step + 1, offset, skipped, transactions }),
+          value: encodeProgress({ step: step + 1, offset, timeMs: timeMs ?? lastMs, skipped, transactions }),
           condition,
         }
       })

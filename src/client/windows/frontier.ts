@@ -7,6 +7,7 @@ import { OWN, type OwnStage, ownStageOf, serverTime } from './backlog.ts'
 import { isWaiting, moved, type Proposal, thinned } from './barrier.ts'
 import type { Times } from './entries.ts'
 import { LookAhead } from './look-ahead.ts'
+import { gapsOf } from './partial.ts'
 import { isSettling, startOfWindow, watermarkAt, watermarkBehind } from './watermark.ts'
 
 /** A backlog that a barrier passes within this time is not worth reading twice. */
@@ -18,7 +19,7 @@ export interface Decision {
   readonly reading: ReadonlySet<string>
   /** Never below the stored one. */
   readonly watermark: number
-  /** Where the feeders' results are missing. */
+  /** Where the feeders' outputs are missing. */
   readonly gaps: readonly Gap[]
   /** The barrier that passes next, unless the watermark rises without one. */
   readonly barrier: Barrier | undefined
@@ -58,7 +59,7 @@ export class Frontier<T, A> {
       : []
     const barriers = [...earlier, ...short, proposal].map((one) => moved(one, stages))
     const allowed = barriers.filter((one) => !isWaiting(one)).map((one) => this.#allowedBy(survey, one))
-    const { periodMs, onMissed } = this.#parts.windows
+    const { periodMs, onMissed, graceMs } = this.#parts.windows
     const awaitsOnlyMirror = stages.length === 1 && own.isDrained && periodMs === undefined
     // Such a backlog needs no barrier: the arrival of its oldest event says enough.
     if (isOrdered || awaitsOnlyMirror)
@@ -74,7 +75,7 @@ export class Frontier<T, A> {
     const acceptsGaps = periodMs !== undefined && onMissed === 'skip'
     return {
       times,
-      gaps: acceptsGaps ? [] : stages.flatMap(({ partial = [] }) => partial),
+      gaps: acceptsGaps ? [] : stages.flatMap((stage) => gapsOf(stage, graceMs)),
       reading: own.reading,
       watermark,
       barrier: isOrdered ? undefined : this.#barriers.find(({ isShort }) => !isShort),

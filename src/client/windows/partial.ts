@@ -1,5 +1,5 @@
 /** The gaps of a run: its windows that lack events, and so get no result. */
-import { type Gap, NEVER } from '../../protocol/windows.ts'
+import { type Gap, NEVER, type Stage } from '../../protocol/windows.ts'
 import type { Watermark } from './entries.ts'
 import { endOfWindow, type Shape, startOfWindow } from './watermark.ts'
 
@@ -8,6 +8,12 @@ const GAPS_MAX = 32
 
 export function isPartial({ partial = [] }: Watermark, end: number): boolean {
   return partial.some(({ afterMs, untilMs }) => end > afterMs && end <= untilMs)
+}
+
+/** The events that a `process()` has skipped may be older than those around them, by the writers' grace. */
+export function gapsOf({ partial = [], skipped = [] }: Stage, graceMs: number): readonly Gap[] {
+  const widened = skipped.map((gap) => ({ ...gap, afterMs: Math.max(NEVER, gap.afterMs - graceMs) }))
+  return [...partial, ...widened]
 }
 
 /** The run's gaps once its watermark has risen to `ms`. The windows that it passes are partial if they overlap one of `found`. */

@@ -13,10 +13,11 @@ import { unlessNotFound } from '../metadata/resolve.ts'
 import { SEGMENTS_AT_ONCE } from '../metadata/segment-order.ts'
 import { checkOptions } from '../options.ts'
 import type { ProcessParts } from '../process/process.ts'
+import { ask, cutsOf, unreadBefore } from '../process/unread.ts'
 import { runSteps } from '../steps/lifetime.ts'
 import { checkedTime } from '../time/writer-time.ts'
 import type { WindowsOptions } from './types.ts'
-import { ask, cutsOf, newestSkipped, type Source, unreadBefore } from './unread.ts'
+import { newestSkipped, type Source } from './unread.ts'
 import { endOfWindow, FUTURE_MS, type Shape, startOfWindow } from './watermark.ts'
 
 const ACCEPT =

@@ -9,11 +9,12 @@ import { runKey } from '../../protocol/steps.ts'
 import { type GroupTime, NEVER } from '../../protocol/windows.ts'
 import { MillraceError } from '../errors.ts'
 import type { Cuts } from '../metadata/metadata.ts'
+import { cutsOf, deletedAfter, unreadBefore } from '../process/unread.ts'
 import type { WindowsParts } from './parts.ts'
 import type { Watermark } from './entries.ts'
 import { gapsAt } from './partial.ts'
 import { requireRetained, requireWholePeriod } from './period.ts'
-import { cutsOf, deletedAfter, lastUnreadEnd, newestSkipped, unreadBefore } from './unread.ts'
+import { lastUnreadEnd, newestSkipped } from './unread.ts'
 import { endOfWindow, FUTURE_MS } from './watermark.ts'
 
 /** Each worker calls this before its first step. Rejects if a run with `period` or `resumeAt` would lack events. */

@@ -47,7 +47,7 @@ export interface WindowsOptions<T, A> extends Omit<ProcessOptions, 'table'> {
   readonly add: (value: A, event: HandlerEvent<T>) => A | PromiseLike<A>
   /**
    * Takes effect once for each window that has events, in the order of their ends. The default time of its outputs is `start`. It gets
-   * no window that may lack skipped or deleted events, or results of an earlier `windows()`. See the diagnostic `window-skipped`.
+   * no window that may lack events that this group or a feeder has skipped, or found deleted. See the diagnostic `window-skipped`.
    */
   readonly onClose: (window: Window<A>, step: Pick<Step, 'write' | 'remove'>) => unknown
   /**

@@ -10,7 +10,7 @@ import { unlessNotFound } from '../metadata/resolve.ts'
 import type { TableChange, TableEntry } from '../wire/segment-calls.ts'
 import type { Times } from './entries.ts'
 import type { WindowsParts } from './parts.ts'
-import { unreadBefore } from './unread.ts'
+import { unreadBefore } from '../process/unread.ts'
 import { FUTURE_MS, startOfWindow } from './watermark.ts'
 
 const SHAPE_LENGTH_MAX = 200

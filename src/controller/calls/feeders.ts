@@ -6,7 +6,7 @@ import { parseScopedName, scopedName } from '../../protocol/names.ts'
 import { decodeProgress, FIRST_INPUT, outputKey, progressKey } from '../../protocol/steps.ts'
 import { CLOSER, HAS_RESULTS, type Stage } from '../../protocol/windows.ts'
 import { mayWriteTo } from '../group/output-index.ts'
-import { runningIn } from '../group/record.ts'
+import { runningIn, type Skipped } from '../group/record.ts'
 import { type Windows, windowsOf } from '../group/written.ts'
 import { streamsBefore } from '../names/chain.ts'
 import {
@@ -18,6 +18,7 @@ import {
   storedStream,
   streamsOfGroup,
 } from './group-input.ts'
+import { unreportedGaps } from './skipped.ts'
 import { identityOf } from './transactions.ts'
 
 /** A feeder that takes longer to check counts as one that waits. */
@@ -26,6 +27,8 @@ const CHECK_MS_MAX = 10_000
 /** A group that writes to the input of another. It is `former` if it has not done so at this site since its last reset. */
 export interface Link extends StoredGroup {
   readonly isFormer: boolean
+  /** The index of that input among its `results.outputs`, or the greatest. Infinite if that list is cut before it. */
+  readonly output: number
 }
 
 export interface Feeder extends StoredGroup {
@@ -43,6 +46,8 @@ export interface FeederStage {
 export interface FeederState {
   readonly input: GroupInput
   readonly windows: Windows | undefined
+  /** Empty for a group of `windows()`. */
+  readonly skipped: readonly Skipped[]
 }
 
 /** Undefined if the check fails or hangs. The feeder's own status has the cause. */
@@ -82,6 +87,8 @@ export async function checkFeeder(
   const { record } = feeder
   const input = await inputOf(parts, feeder, wait)
   const windows = await windowsOf(parts.segments, record, wait)
+  const isProcess = record.run?.windowMs === undefined
+  const unreported = isProcess ? await unreportedGaps(parts, record, input.log, wait) : []
   // The table is ahead of the outputs until their transactions have committed.
   if (record.run !== undefined) await parts.transactions.finishSteps({ run: record.run.id })
   // A reset empties the table, and the readers of a new run are no plain ones.
@@ -89,7 +96,8 @@ export async function checkFeeder(
   const isSame = now?.config.generation === record.config.generation && now.run?.id === record.run?.id
   // A new output may come before a stage that was checked already.
   const hasNewOutput = now?.results?.outputs.length !== record.results?.outputs.length
-  return isSame && !hasNewOutput ? { input, windows } : undefined
+  const skipped = [...(now?.skipped ?? []), ...unreported]
+  return isSame && !hasNewOutput ? { input, windows, skipped } : undefined
 }
 
 /**
@@ -121,10 +129,17 @@ async function linksOf(parts: InputParts, stored: StoredGroup, wait: Wait): Prom
   const links = new Map<string, Link>()
   for (const stream of await namesOfInput(parts, stored, wait))
     for (const group of await parts.scopes.groups.outputs.groupsOf(stream)) {
-      const writer = links.get(group)?.isFormer === false ? undefined : await storedGroup(parts, group)
+      const writer = await storedGroup(parts, group)
       if (writer === undefined || !mayWriteTo(writer.record.results, stream)) continue
       const writes = (await unlessBroken(parts, (own) => writesTo(parts, writer, stream, own))) ?? 'now'
-      if (writes !== 'no') links.set(group, { ...writer, isFormer: writes === 'formerly' })
+      if (writes === 'no') continue
+      const { isFormer = true, output = 0 } = links.get(group) ?? {}
+      const nth = writer.record.results!.outputs.indexOf(stream)
+      links.set(group, {
+        ...writer,
+        isFormer: isFormer && writes === 'formerly',
+        output: Math.max(output, nth < 0 ? Infinity : nth),
+      })
     }
   return [...links.keys()].toSorted().map((group) => links.get(group)!)
 }

@@ -5,23 +5,17 @@ import type { Clock } from '../../base/host.ts'
 import { StreamMetadata } from '../../client/metadata/metadata.ts'
 import { copiedUntil, type Rest, restOf, UNKNOWN } from '../../client/windows/rest.ts'
 import { unlessMissing, type Wait } from '../../client/wire/segment-calls.ts'
-import {
-  groupStreamOf,
-  parseScopedName,
-  parseSegmentName,
-  scopedName,
-  segmentNameOfId,
-  streamOfSegment,
-} from '../../protocol/names.ts'
+import { parseScopedName, parseSegmentName, scopedName, streamOfSegment } from '../../protocol/names.ts'
 import { INPUTS_PER_CALL } from '../../protocol/steps.ts'
 import { NEVER } from '../../protocol/windows.ts'
-import { type GroupSnapshot, readGroup } from '../group/group-log.ts'
+import type { GroupSnapshot } from '../group/group-log.ts'
+import { logOf } from '../group/reached.ts'
 import { type GroupRecord, runningIn } from '../group/record.ts'
 import { processedOffsets } from '../group/runs.ts'
 import { CALL_CONCURRENCY } from '../limits.ts'
 import { chainOf } from '../names/chain.ts'
 import { lacksAny, type SetGroupParts } from '../sets/set-groups.ts'
-import { currentSegments, firstNumber } from '../stream/history.ts'
+import { firstNumber } from '../stream/history.ts'
 import type { StreamRecord } from '../stream/lifecycle.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import type { Transactions } from '../transaction/transactions.ts'
@@ -151,14 +145,4 @@ async function restsOf(
     const rest = await restOf({ segments, metadata, corruptMs: NEVER, ...wait }, { segment, from })
     return { ...rest, segment, sinceMs: rest.hasEnded ? rest.sinceMs : Math.min(rest.sinceMs, copiedMs) }
   })
-}
-
-async function logOf(
-  { streams, segments }: InputParts,
-  { open, record }: StoredGroup,
-  wait: Wait,
-): Promise<GroupSnapshot> {
-  const name = { scope: open.scope, stream: groupStreamOf(record.config.readerGroupName) }
-  const [segment] = currentSegments(await streams.describe(open, name))
-  return readGroup(segments, segmentNameOfId(name.scope, name.stream, segment!.id), wait)
 }

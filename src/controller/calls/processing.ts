@@ -18,16 +18,18 @@ import {
 } from '../../protocol/steps.ts'
 import type { FormatGate } from '../../protocol/store-format.ts'
 import { RESET_WINDOWS } from '../../protocol/windows.ts'
-import { type GroupRecord, type ProcessingRun, promotionOf } from '../group/record.ts'
+import { type GroupRecord, type ProcessingRun, promotionOf, runningIn } from '../group/record.ts'
 import { endRunsIn, processedOffsets, requireNames, SEGMENT_NAME_MAX, skipInRun } from '../group/runs.ts'
 import { readGroup } from '../group/group-log.ts'
 import { currentSegments } from '../stream/history.ts'
 import type { ScopeTable } from '../stream/streams.ts'
 import { isSameId } from '../stream/subscribers.ts'
 import type { InputParts } from './group-input.ts'
+import type { SkipsChange } from './skipped.ts'
 import { checkedWindowing, differenceOf } from './windowing.ts'
 
 const loadPipelines = lazyModule(() => import('./pipelines.ts'))
+const loadSkipped = lazyModule(() => import('./skipped.ts'))
 
 const CONTINUE = 'To continue without skipping an event, call group.reset(await group.checkpoint())'
 const REBUILD = 'rebuild it with a new group, a new table, and a handler without outputs'
@@ -52,14 +54,18 @@ export function processingCalls(
       requireStreams('outputs', outputs)
       requireStreams('possibleOutputs', possibleOutputs ?? [])
       requireNames('fetched', fetched)
-      requireStarts(request.starts ?? [])
+      requireStarts('starts', request.starts ?? [])
+      requireStarts('missed', request.missed ?? [])
+      if (!Number.isSafeInteger(request.oldestMs ?? 0))
+        throw new ControllerError('invalid-argument', '`oldestMs` must be an integer')
       if (!/^(?:[A-Za-z0-9.-]{1,255}\/[A-Za-z0-9.-]{1,250})?$/.test(table))
         throw new ControllerError('invalid-argument', 'The table of process() must be named as scope/table')
       const { calendar, period } = checkedWindowing(request)
       if (calendar ?? period) parts.format.require('calendarsAndPeriods')
       const open = await scopes.open(scope)
       if (open === undefined) return { retry: 'stale' }
-      const response = await scopes.groups.startRun(open, readerGroup, { outputs }, (record) =>
+      const change = await skipsOf(parts, open, request)
+      const response = await scopes.groups.startRun(open, readerGroup, { outputs, change }, (record) =>
         runOf(parts, open, record, request),
       )
       if (!('run' in response)) return response
@@ -127,6 +133,23 @@ export function processingCalls(
   }
 }
 
+/** Outside the group's queue, because it waits for streams. */
+async function skipsOf(
+  parts: Parts,
+  open: ScopeTable,
+  request: ProcessingRequest,
+): Promise<SkipsChange | undefined> {
+  const { readerGroup, generation, windowMs, fetched, missed, oldestMs } = request
+  if (windowMs !== undefined)
+    return (record, isNew) => (isNew && record.skipped ? { ...record, skipped: undefined } : record)
+  const hasNews = (missed ?? oldestMs) !== undefined
+  if (fetched !== undefined && !hasNews) return undefined
+  const record = await parts.scopes.groups.record(open, readerGroup)
+  if (record === undefined || Number(record.config.generation) !== generation) return undefined
+  if (runningIn(record) !== undefined && !hasNews) return undefined
+  return (await loadSkipped(parts.host)).skipsChange(parts, { open, record }, request)
+}
+
 async function currentRun(
   parts: Parts,
   { scope, readerGroup, generation }: RunName,
@@ -144,7 +167,7 @@ function requireStreams(field: string, streams: readonly string[]): void {
     throw new ControllerError('invalid-argument', `\`${field}\` must be named as scope/stream`)
 }
 
-function requireStarts(starts: unknown): void {
+function requireStarts(field: string, starts: unknown): void {
   const isStart = (one: unknown): boolean =>
     Array.isArray(one) &&
     one.length === 2 &&
@@ -154,7 +177,7 @@ function requireStarts(starts: unknown): void {
   if (!Array.isArray(starts) || starts.length > INPUTS_PER_CALL || !starts.every(isStart))
     throw new ControllerError(
       'invalid-argument',
-      `\`starts\` must list up to ${INPUTS_PER_CALL} segments with their offsets`,
+      `\`${field}\` must list up to ${INPUTS_PER_CALL} segments with their offsets`,
     )
 }
 

@@ -88,6 +88,8 @@ export async function stagesBefore(
     const hasLimit =
       record.run?.windowMs !== undefined && !isIgnored && bound.startMs < Infinity && isAwaited(feeder, own)
     const { nowMs = parts.clock.now(), sinceMs = NEVER } = input ?? {}
+    // A `windows()` in between passes them on as gaps of its own.
+    const skipped = unshielded.has(group) && !isIgnored ? skippedBy(feeder, direct) : []
     const stage = {
       // A barrier that has waited for a feeder whose own feeders were unknown must begin again.
       id: `${record.run?.id ?? record.config.readerGroupId}${links === undefined ? '?' : ''}`,
@@ -96,6 +98,7 @@ export async function stagesBefore(
       ...(hasLimit && { nextStart: bound.startMs, watermark: windows?.watermark ?? NEVER }),
       ...(unshielded.has(group) ? { closedTo: closedToOf(group) } : { isShielded: true as const }),
       ...(partial.length > 0 && !isIgnored && { partial }),
+      ...(skipped.length > 0 && { skipped }),
     }
     stages.push({ stage, group })
   }
@@ -106,6 +109,13 @@ export async function stagesBefore(
 function gapsOf({ windows }: Checked): readonly Gap[] {
   const gaps = windows?.written.gaps ?? []
   return gaps.map(({ afterMs, untilMs }) => ({ afterMs: afterMs === NEVER ? untilMs : afterMs, untilMs }))
+}
+
+/** The gaps of a `process()` in the outputs that these links lead from. */
+function skippedBy({ group, skipped = [] }: Checked, links: readonly Link[]): readonly Gap[] {
+  return skipped
+    .filter(({ firstOutput = 0 }) => links.some((link) => link.group === group && link.output >= firstOutput))
+    .map(({ afterMs, untilMs }) => ({ afterMs, untilMs }))
 }
 
 function isFinished({ record, windows }: Checked): boolean {

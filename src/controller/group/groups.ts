@@ -28,6 +28,7 @@ import type { SegmentCalls } from '../../client/wire/segment-calls.ts'
 import type { ProcessingResponse } from '../../protocol/steps.ts'
 import { OutputIndex } from './output-index.ts'
 import { PossibleOutputs } from './possible-outputs.ts'
+import { reachedAtReset } from './reached.ts'
 import { beginRun, deleteHiddenTable, endRun } from './runs.ts'
 import { windowsOf } from './written.ts'
 import type { Results } from '../../protocol/admin/mirror-progress.ts'
@@ -150,7 +151,10 @@ export class Groups {
   startRun(
     scope: ScopeTable,
     group: string,
-    results: Results,
+    {
+      outputs,
+      change,
+    }: Results & { readonly change: ((record: GroupRecord, isNew: boolean) => GroupRecord) | undefined },
     choose: (record: GroupRecord) => Promise<ProcessingRun | 'stale' | 'no-table'>,
   ): Promise<ProcessingResponse> {
     return this.#workflow.change<ProcessingResponse>(keyOf(scope, group), async (record) => {
@@ -158,12 +162,17 @@ export class Groups {
       const run = await choose(record)
       if (typeof run === 'string') return { answer: { retry: run } }
       const isNew = run.id !== record.run?.id
-      const answer = { run: run.id, isNew, ...(run.starts && { starts: run.starts }) }
       if (isNew) await beginRun(this.#segments, run)
-      const next = this.#withResults(record, results)
-      return run === record.run && next === record
-        ? { answer }
-        : { next: { ...next, run }, answerFor: () => answer }
+      const running = this.#withResults(run === record.run ? record : { ...record, run }, { outputs })
+      const next = change?.(running, isNew) ?? running
+      const start = next.skipped?.find((gap) => gap.run === run.id)
+      const answer = {
+        run: run.id,
+        isNew,
+        ...(run.starts && { starts: run.starts }),
+        ...(start && { oldestMs: start.afterMs }),
+      }
+      return next === record ? { answer } : { next, answerFor: () => answer }
     })
   }
 
@@ -252,10 +261,13 @@ export class Groups {
         // A reset is how a group gets away from a broken table, so that must not stop it.
         const windows = await windowsOf(this.#segments, record, {}).catch(() => undefined)
         const written = windows?.written ?? record.written
+        const parts = { streams: this.#streams, segments: this.#segments }
+        const reached = await reachedAtReset(parts, { open: scope, record }).catch(() => undefined)
         const next = {
           ...updateGroup(record, config, this.#clock.now()),
           joined,
           ...(written && { written }),
+          ...(reached && { reached }),
         }
         return { next, answerFor: () => next.config.generation }
       }),

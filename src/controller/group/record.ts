@@ -32,7 +32,21 @@ export interface GroupRecord {
   readonly resetMs?: number
   /** Of the runs of `windows()` before the last reset. */
   readonly written?: Written
+  /** Where `process()` had come before the last reset. Absent without outputs, and above `INPUTS_PER_CALL` segments. */
+  readonly reached?: Reached | undefined
+  /** The times of the events that the runs of `process()` have skipped. */
+  readonly skipped?: readonly Skipped[] | undefined
   readonly createdIn?: GroupProgress['createdIn']
+}
+
+/** The time is that of the last processed event, or `NEVER`. */
+export type Reached = readonly (readonly [segment: string, offset: number, timeMs: number])[]
+
+export interface Skipped extends Gap {
+  /** Set for the start of a run: the index of the first of `results.outputs` that lacks the events before it. */
+  readonly firstOutput?: number
+  /** The id of that run, whose older events widen the gap. */
+  readonly run?: string
 }
 
 export interface Written {
@@ -102,6 +116,7 @@ export function updateGroup(
     config: next,
     ...(record.run && { run: record.run }),
     ...(record.results && { results: record.results, resetMs: nowMs }),
+    ...(record.skipped && { skipped: record.skipped }),
     ...(record.createdIn !== undefined && { createdIn: record.createdIn }),
   }
 }

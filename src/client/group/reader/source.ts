@@ -123,8 +123,10 @@ export class GroupSource implements EventSource {
   readonly #stopListening: () => void
   readonly #alarm: Alarm
   readonly stalls: Stalls
-  /** The last gap of deleted events that the reader has passed in each segment. Only `windows()` asks for them, and removes them. */
+  /** The last gap of deleted events that the reader has passed in each segment. Only steps ask for them, and remove them. */
   gaps: Map<string, Gap> | undefined
+  /** Called after `gaps` has got one. */
+  afterGap: (() => void) | undefined
   /** Undefined for batches. `process()` starts and stops it for each step. */
   readonly workload: Workload | undefined
   #running: Promise<void> | undefined
@@ -224,8 +226,7 @@ export class GroupSource implements EventSource {
     const assignment = this.#assignments.get(segment)
     const gap = assignment && (await this.#lostRestOf(assignment, signal))
     if (gap !== undefined && !assignment!.lost) throw missedError(this.#parts.identity.name, gap)
-    if (assignment !== undefined)
-      this.gaps?.set(segment, { segment, from: assignment.position, to: undefined })
+    if (assignment !== undefined) this.#noteGap({ segment, from: assignment.position, to: undefined })
   }
 
   /** The unread events of a deleted segment, if the reader must stop at them. */
@@ -267,7 +268,7 @@ export class GroupSource implements EventSource {
       this.#stop = { gap, assignment }
       return this.#wakeConsumer?.()
     }
-    if (start !== undefined) this.gaps?.set(gap.segment, gap)
+    if (start !== undefined) this.#noteGap(gap)
     if (start !== undefined && start < next) this.#reportMissed({ ...gap, from: start })
     assignment.ack(next)
     this.#readers.remove(assignment)
@@ -525,8 +526,13 @@ export class GroupSource implements EventSource {
     return undefined
   }
 
+  #noteGap(gap: Gap): void {
+    this.gaps?.set(gap.segment, gap)
+    this.afterGap?.()
+  }
+
   #reportMissed(gap: Gap): void {
-    if (gap.error === undefined && gap.cause === undefined) this.gaps?.set(gap.segment, gap)
+    if (gap.error === undefined && gap.cause === undefined) this.#noteGap(gap)
     this.#parts.onGap?.(gap)
     this.#parts.identity.context.report({
       kind: 'events-missed',
