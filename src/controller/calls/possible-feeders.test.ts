@@ -162,8 +162,13 @@ test(
     deepStrictEqual(await totals(), ['a -1 1'])
     const empty = streamOf(store, 'iot/empty')
     await rejects(countReadings(store, periodOf(app), empty.group('empty')), refusal)
+    await empty.scale(2)
+    await rejects(countReadings(store, periodOf(app), empty.group('scaled')), refusal)
     await empty.seal()
     await countReadings(store, periodOf(app), empty.group('empty'))
+    await app.readings.scale(2)
+    await countReadings(store, periodOf(app), app.readings.group('again'))
+    deepStrictEqual(await totals(), ['a -1 1', 'a -1 1'])
   }),
 )
 
