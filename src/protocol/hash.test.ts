@@ -2,7 +2,7 @@ import { deepStrictEqual, strictEqual } from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import * as fc from 'fast-check'
-import { containerOf, javaHashCode, routingKeyHash } from './hash.ts'
+import { containerOf, javaHashCode, routingKeyHash, routingKeyHashOfBytes, routingKeyOf } from './hash.ts'
 import { murmur3OfText } from './murmur3.ts'
 import { transactionSegmentName } from './names.ts'
 
@@ -27,6 +27,18 @@ test('hash: routing keys have the hashes that Pravega computes', () => {
     héllo: 0.27117037262037313,
   }
   for (const [key, hash] of Object.entries(expected)) strictEqual(routingKeyHash(key), hash, key)
+})
+
+test('hash: a stored key has the hash of its routing key', () => {
+  const ascii = fc.string({ maxLength: 1100, size: 'max' }).map((text) => Buffer.from(text))
+  const text = fc.string({ unit: 'binary' }).map((one) => Buffer.from(one))
+  const binary = fc.uint8Array().map((bytes) => Buffer.from(bytes))
+  fc.assert(
+    fc.property(fc.oneof(ascii, text, binary), (key) => {
+      const around = Buffer.concat([Buffer.of(0xff), key, Buffer.of(0xff)])
+      strictEqual(routingKeyHashOfBytes(around, 1, 1 + key.length), routingKeyHash(routingKeyOf(key)))
+    }),
+  )
 })
 
 test('hash: segments and their transactions belong to the containers that Pravega computes', () => {
@@ -67,7 +79,7 @@ interface Golden {
   readonly segments: readonly { name: string; containers: readonly number[] }[]
 }
 
-test('hash: the hash in 32-bit halves equals the hash in 64-bit numbers', async () => {
+test('hash: the hash equals that of a plain implementation', async () => {
   const text = fc.string({ unit: 'binary', maxLength: 40 })
   await fc.assert(
     fc.property(text, fc.integer({ min: -(2 ** 31), max: 2 ** 31 - 1 }), (key, seed) => {

@@ -1,7 +1,7 @@
 /** The hashes of routing keys and segment names. They must match Pravega's clients and servers bit for bit. */
 import { isUtf8 } from 'node:buffer'
 import { assert } from '../base/assert.ts'
-import { type Hash128, murmur3OfText } from './murmur3.ts'
+import { type Hash128, murmur3OfAscii, murmur3OfText } from './murmur3.ts'
 import { primarySegmentName } from './names.ts'
 
 const EVENT_ROUTER = javaHashCode('EventRouter')
@@ -10,6 +10,12 @@ const CONTAINER_MAPPER = javaHashCode('SegmentToContainerMapper')
 /** The position of a routing key in the key space [0, 1). */
 export function routingKeyHash(key: string): number {
   return fraction(murmur3OfText(key, EVENT_ROUTER))
+}
+
+/** The same for a stored key. Most are ASCII, and need no string. */
+export function routingKeyHashOfBytes(data: Buffer, from = 0, to: number = data.length): number {
+  const hash = murmur3OfAscii(data, from, to, EVENT_ROUTER)
+  return hash === undefined ? routingKeyHash(routingKeyOf(data, from, to)) : fraction(hash)
 }
 
 /**

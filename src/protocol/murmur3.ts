@@ -1,21 +1,16 @@
 /**
- * The hash murmur3_128 (x64 variant) of a text's UTF-16 units in little-endian order, as Guava computes it. Every routing key is
- * hashed, and BigInt would be some thirty times slower, so a 64-bit number is two int32 halves here.
- *
- * A hash is always computed in one go, so the module's variables can hold the state.
+ * The hash murmur3_128 (x64 variant) of a text's UTF-16 units in little-endian order, as Guava computes it. V8 compiles BigInts
+ * into machine instructions if each step is cut to 64 bits, and they do not leave their function.
  */
-let h1High = 0
-let h1Low = 0
-let h2High = 0
-let h2Low = 0
-/** Result of the latest `multiply`, `rotate` or `add`. */
-let high = 0
-let low = 0
+const { asUintN } = BigInt
+const C1 = 0x87c37b91114253d5n
+const C2 = 0x4cf5ad432745937fn
+const BLOCK_BYTES = 16
 
-const C1_HIGH = 0x87c37b91 | 0
-const C1_LOW = 0x114253d5
-const C2_HIGH = 0x4cf5ad43
-const C2_LOW = 0x2745937f
+/** A hash is computed in one go, so all share these. Only a long text gets memory of its own. */
+const shortInput = new DataView(new ArrayBuffer(2048))
+/** The seed and the input's length, and afterwards the result. */
+const state = new DataView(new ArrayBuffer(16))
 
 /** The two 64-bit numbers of a hash, each as two int32 halves. */
 export interface Hash128 {
@@ -27,127 +22,81 @@ export interface Hash128 {
 
 /** `seed` is an int32. */
 export function murmur3OfText(text: string, seed: number): Hash128 {
-  start(seed)
-  const length = text.length
-  const wholeBlocks = length & ~7
-  for (let at = 0; at < wholeBlocks; at += 8)
-    mixBlock(pairAt(text, at + 2), pairAt(text, at), pairAt(text, at + 6), pairAt(text, at + 4))
-  // The rest is padded with zeros, which the tail's mixing leaves without effect.
-  mixTail(
-    pairAt(text, wholeBlocks + 2),
-    pairAt(text, wholeBlocks),
-    pairAt(text, wholeBlocks + 6),
-    pairAt(text, wholeBlocks + 4),
-  )
-  return finish(length * 2)
+  const input = inputFor(text.length)
+  for (let at = 0; at < text.length; at++) input.setUint16(2 * at, text.charCodeAt(at), true)
+  return hashOf(input, 2 * text.length, seed)
 }
 
-/** Two UTF-16 units as 32 bits, with zeros after the end of the text. */
-function pairAt(text: string, at: number): number {
-  if (at + 1 < text.length) return text.charCodeAt(at) | (text.charCodeAt(at + 1) << 16)
-  return at < text.length ? text.charCodeAt(at) : 0
-}
-
-function start(seed: number): void {
-  h2Low = seed
-  h1Low = seed
-  h2High = seed >> 31
-  h1High = h2High
-}
-
-function mixBlock(k1High: number, k1Low: number, k2High: number, k2Low: number): void {
-  mixK1(k1High, k1Low)
-  rotate(h1High, h1Low, 27)
-  add(high, low, h2High, h2Low)
-  multiply(high, low, 0, 5)
-  add(high, low, 0, 0x52dce729)
-  h1High = high
-  h1Low = low
-
-  mixK2(k2High, k2Low)
-  rotate(h2High, h2Low, 31)
-  add(high, low, h1High, h1Low)
-  multiply(high, low, 0, 5)
-  add(high, low, 0, 0x38495ab5)
-  h2High = high
-  h2Low = low
-}
-
-function mixTail(k1High: number, k1Low: number, k2High: number, k2Low: number): void {
-  mixK1(k1High, k1Low)
-  mixK2(k2High, k2Low)
-}
-
-function mixK1(k1High: number, k1Low: number): void {
-  multiply(k1High, k1Low, C1_HIGH, C1_LOW)
-  rotate(high, low, 31)
-  multiply(high, low, C2_HIGH, C2_LOW)
-  h1High ^= high
-  h1Low ^= low
-}
-
-function mixK2(k2High: number, k2Low: number): void {
-  multiply(k2High, k2Low, C2_HIGH, C2_LOW)
-  rotate(high, low, 33)
-  multiply(high, low, C1_HIGH, C1_LOW)
-  h2High ^= high
-  h2Low ^= low
-}
-
-function finish(lengthBytes: number): Hash128 {
-  h1Low ^= lengthBytes
-  h2Low ^= lengthBytes
-  addStates()
-  finalMix(h1High, h1Low)
-  h1High = high
-  h1Low = low
-  finalMix(h2High, h2Low)
-  h2High = high
-  h2Low = low
-  addStates()
-  return { firstHigh: h1High, firstLow: h1Low, secondHigh: h2High, secondLow: h2Low }
-}
-
-function addStates(): void {
-  add(h1High, h1Low, h2High, h2Low)
-  h1High = high
-  h1Low = low
-  add(h2High, h2Low, h1High, h1Low)
-  h2High = high
-  h2Low = low
-}
-
-function finalMix(aHigh: number, aLow: number): void {
-  // Shifting right by 33 leaves the upper half, shifted by one, as the lower one.
-  multiply(aHigh, aLow ^ (aHigh >>> 1), 0xff51afd7 | 0, 0xed558ccd | 0)
-  multiply(high, low ^ (high >>> 1), 0xc4ceb9fe | 0, 0x1a85ec53)
-  low ^= high >>> 1
-}
-
-function add(aHigh: number, aLow: number, bHigh: number, bLow: number): void {
-  const sum = (aLow >>> 0) + (bLow >>> 0)
-  low = sum | 0
-  high = (aHigh + bHigh + (sum > 0xffff_ffff ? 1 : 0)) | 0
-}
-
-function multiply(aHigh: number, aLow: number, bHigh: number, bLow: number): void {
-  const a0 = aLow & 0xffff
-  const a1 = aLow >>> 16
-  const b0 = bLow & 0xffff
-  const b1 = bLow >>> 16
-  // Below 2^34, so exact as a double.
-  const middle = a0 * b1 + a1 * b0 + ((a0 * b0) >>> 16)
-  high = (a1 * b1 + Math.floor(middle / 0x1_0000) + Math.imul(aHigh, bLow) + Math.imul(aLow, bHigh)) | 0
-  low = Math.imul(aLow, bLow)
-}
-
-/** Rotates to the left. */
-function rotate(aHigh: number, aLow: number, bits: number): void {
-  if (bits < 32) {
-    high = (aHigh << bits) | (aLow >>> (32 - bits))
-    low = (aLow << bits) | (aHigh >>> (32 - bits))
-  } else {
-    high = (aLow << (bits - 32)) | (aHigh >>> (64 - bits))
-    low = (aHigh << (bits - 32)) | (aLow >>> (64 - bits))
+/** The same for a text in ASCII, without making a string of it. Undefined if a byte is not ASCII. */
+export function murmur3OfAscii(
+  bytes: Uint8Array,
+  from: number,
+  to: number,
+  seed: number,
+): Hash128 | undefined {
+  const length = to - from
+  const input = inputFor(length)
+  for (let at = 0; at < length; at++) {
+    const unit = bytes[from + at]!
+    if (unit >= 0x80) return undefined
+    input.setUint16(2 * at, unit, true)
   }
+  return hashOf(input, 2 * length, seed)
+}
+
+/** The last block is padded with zeros, which its mixing leaves without effect. */
+function inputFor(units: number): DataView {
+  const lastBlock = 2 * units - ((2 * units) % BLOCK_BYTES)
+  const end = lastBlock + BLOCK_BYTES
+  if (end > shortInput.byteLength) return new DataView(new ArrayBuffer(end))
+  shortInput.setFloat64(lastBlock, 0)
+  shortInput.setFloat64(lastBlock + 8, 0)
+  return shortInput
+}
+
+function hashOf(input: DataView, length: number, seed: number): Hash128 {
+  state.setInt32(0, seed, true)
+  state.setInt32(4, seed >> 31, true)
+  state.setInt32(8, length, true)
+  state.setInt32(12, 0, true)
+  mix(input, length - (length % BLOCK_BYTES))
+  return {
+    firstHigh: state.getInt32(4, true),
+    firstLow: state.getInt32(0, true),
+    secondHigh: state.getInt32(12, true),
+    secondLow: state.getInt32(8, true),
+  }
+}
+
+function mix(input: DataView, lastBlock: number): void {
+  let h1 = asUintN(64, state.getBigUint64(0, true))
+  let h2 = h1
+  for (let at = 0; ; at += BLOCK_BYTES) {
+    let k1 = asUintN(64, input.getBigUint64(at, true) * C1)
+    k1 = asUintN(64, asUintN(64, k1 << 31n) | (k1 >> 33n))
+    h1 = asUintN(64, h1 ^ asUintN(64, k1 * C2))
+    let k2 = asUintN(64, input.getBigUint64(at + 8, true) * C2)
+    k2 = asUintN(64, asUintN(64, k2 << 33n) | (k2 >> 31n))
+    const mixed = asUintN(64, h2 ^ asUintN(64, k2 * C1))
+    if (at === lastBlock) {
+      h2 = mixed
+      break
+    }
+    h1 = asUintN(64, asUintN(64, h1 << 27n) | (h1 >> 37n))
+    h1 = asUintN(64, asUintN(64, asUintN(64, h1 + h2) * 5n) + 0x52dce729n)
+    h2 = asUintN(64, asUintN(64, mixed << 31n) | (mixed >> 33n))
+    h2 = asUintN(64, asUintN(64, asUintN(64, h2 + h1) * 5n) + 0x38495ab5n)
+  }
+  const length = state.getBigUint64(8, true)
+  h2 = asUintN(64, h2 ^ length)
+  h1 = asUintN(64, asUintN(64, h1 ^ length) + h2)
+  h2 = asUintN(64, h2 + h1)
+  h1 = asUintN(64, asUintN(64, h1 ^ (h1 >> 33n)) * 0xff51afd7ed558ccdn)
+  h1 = asUintN(64, asUintN(64, h1 ^ (h1 >> 33n)) * 0xc4ceb9fe1a85ec53n)
+  h2 = asUintN(64, asUintN(64, h2 ^ (h2 >> 33n)) * 0xff51afd7ed558ccdn)
+  h2 = asUintN(64, asUintN(64, h2 ^ (h2 >> 33n)) * 0xc4ceb9fe1a85ec53n)
+  h2 = asUintN(64, h2 ^ (h2 >> 33n))
+  h1 = asUintN(64, asUintN(64, h1 ^ (h1 >> 33n)) + h2)
+  state.setBigUint64(0, h1, true)
+  state.setBigUint64(8, asUintN(64, h2 + h1), true)
 }

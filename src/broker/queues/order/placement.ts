@@ -1,6 +1,6 @@
 /** Checks the records that a partition took while its stream had no ordered queue, before they become the jobs of one. */
 import { nextLoopIteration } from '../../../base/concurrency/waiting.ts'
-import { routingKeyHash, routingKeyOf } from '../../../protocol/hash.ts'
+import { routingKeyHashOfBytes } from '../../../protocol/hash.ts'
 import { headerOf } from '../../../protocol/kafka/batch.ts'
 import { Code, isKafkaError, KafkaError } from '../../../protocol/kafka/errors.ts'
 import { partitionOfKey } from '../../../protocol/kafka/partitioner.ts'
@@ -82,5 +82,5 @@ function rulesOf(partition: Partition): (entry: Entry) => (key: Buffer) => boole
   }
   // A growth gives away the upper part of a partition's keys.
   const high = Math.min(...topic.partitions.map(({ low }) => (low > range.low ? low : 1)))
-  return () => (key) => routingKeyHash(routingKeyOf(key)) <= high
+  return () => (key) => routingKeyHashOfBytes(key) <= high
 }
