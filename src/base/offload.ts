@@ -99,3 +99,8 @@ export async function withNewMemory<T>(attempt: () => Promise<T>): Promise<T> {
       if (!(error instanceof MemoryLostError)) throw error
     }
 }
+
+/** Like `free`, for the only user of a buffer from `Buffer.allocUnsafe`. A small one is in a slab of Node's pool, which others use too. */
+export function freeUnlessPooled({ buffer }: Uint8Array): void {
+  if (buffer.byteLength > Math.max(8 * 1024, Buffer.poolSize + 64)) free(buffer)
+}

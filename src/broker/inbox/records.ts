@@ -55,7 +55,7 @@ export function checkForStream(
   batch: Buffer,
   { topic, hasEnvelopes }: { readonly topic: KeyRule; readonly hasEnvelopes: boolean },
 ): CheckedBatch {
-  const records = new Records(batch)
+  const records = Records.borrowing(batch)
   const view = viewOf(records.input)
   const hashes = new Set<number>()
   const hashesMax = headerOf(batch).isTransactional ? CLAIMED_KEYS.each : 0

@@ -44,7 +44,7 @@ export class RecentBatches {
       if (batch?.home !== home || batch.to !== to || bytes > SEARCH_BYTES_MAX) return false
       const body = peek(batch.position, batch.end)
       if (body === undefined) return false
-      const records = new Records(body)
+      const records = Records.borrowing(body)
       while (records.next())
         if (!condition.toleratesKey(records.input, records.keyAt, records.keyLength)) return false
       bytes += records.input.length

@@ -88,7 +88,7 @@ export function checkRecordLimits(
   const isTooLarge = measured.maxRecordBytes > recordBytesMax && headerOf(batch).isCompressed
   if (!lacksKey && !hasBadTime && !isTooLarge) return
   const bad: BadRecord[] = []
-  for (const records = new Records(batch); bad.length < namedMax && records.next();) {
+  for (const records = Records.borrowing(batch); bad.length < namedMax && records.next();) {
     const { offsetDelta: index, timestamp, keyLength } = records
     if (hasBadTime && timestamp - nowMs > after)
       bad.push([index, `has a timestamp more than ${after} ms ahead (message.timestamp.after.max.ms)`])

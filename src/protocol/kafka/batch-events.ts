@@ -39,7 +39,7 @@ export function eventBytesOfEnvelope(data: Buffer, start: number, end: number): 
 
 /** For a stored batch. It checks no limit, because that would hold up the partition for good. */
 export function growthOfBatch(batch: Buffer): Growth {
-  const records = new Records(batch)
+  const records = Records.borrowing(batch)
   let eventBytes = 0
   while (records.next()) eventBytes += eventBytesOf(records.valueLength)
   return { eventBytes, eventCount: records.count }
@@ -47,7 +47,7 @@ export function growthOfBatch(batch: Buffer): Growth {
 
 /** Checks every record of a batch that has passed `checkBatch`. It copies nothing. */
 export function measureBatch(batch: Buffer): MeasuredBatch {
-  const records = new Records(batch)
+  const records = Records.borrowing(batch)
   let [eventBytes, eventCount] = [0, 0]
   while (records.next()) {
     records.check(eventCount++, true)
@@ -70,7 +70,7 @@ export function eventsOf(
   batch: Buffer,
   { toValidate = false }: { toValidate?: boolean } = {},
 ): ComputedEvents {
-  const records = new Records(batch)
+  const records = Records.borrowing(batch)
   const { input } = records
   // A record has at least 7 bytes besides its value.
   const countMax = Math.min(records.count, Math.floor(input.length / 7))
@@ -91,7 +91,7 @@ export function eventsOf(
 
 /** Each record as a gap, a length and an envelope. Only a compacted batch has gaps. */
 export function envelopesOf(batch: Buffer, gapBefore?: (nth: number) => number): ComputedEvents {
-  const records = new Records(batch)
+  const records = Records.borrowing(batch)
   const { input } = records
   let bytes = Buffer.allocUnsafe(input.length + records.count * (RECORD_HEAD_BYTES + ENVELOPE_BYTES))
   let view = viewOf(bytes)

@@ -3,8 +3,9 @@
  * https://kafka.apache.org/documentation/#recordbatch. Functions that get a client's bytes throw `KafkaError`.
  */
 import { gzipSync } from 'node:zlib'
+import { assert } from '../../base/assert.ts'
 import { EVENT_HEADER_BYTES } from '../limits.ts'
-import { decompress } from './compression.ts'
+import { decompress, decompressionTurn } from './compression.ts'
 import { crc32c } from './crc32c.ts'
 import { badRecords, Code, KafkaError } from './errors.ts'
 
@@ -116,7 +117,7 @@ export function setAppendTime(batch: Buffer, ms: number): void {
 
 /** The same batch with its records decompressed, and without a valid CRC. */
 export function uncompressed(batch: Buffer): Buffer {
-  const { input } = new Records(batch)
+  const { input } = Records.borrowing(batch)
   if (input === batch) return batch
   const whole = Buffer.concat([batch.subarray(0, BATCH_HEADER_BYTES), input])
   whole.writeInt32BE(whole.length - AT.leaderEpoch, AT.length)
@@ -288,15 +289,24 @@ export class Records {
   maxRecordBytes = 0
   readonly #baseTimestamp: number
   readonly #appendTime: number | undefined
+  /** 0 unless `input` is borrowed. */
+  readonly #turn: number
   #at: number
   #left: number
   /** The records and headers so far. */
   elements = 0
 
-  constructor(batch: Buffer) {
+  /** For a walk that is synchronous, and keeps no view of `input`. The next compressed batch overwrites that. */
+  static borrowing(batch: Buffer): Records {
+    return new Records(batch, true)
+  }
+
+  constructor(batch: Buffer, borrows = false) {
     const attributes = batch.readInt16BE(AT.attributes)
     const codec = attributes & BIT.codec
-    this.input = codec === 0 ? batch : decompress(codec, batch.subarray(BATCH_HEADER_BYTES))
+    const input = codec === 0 ? batch : decompress(codec, batch.subarray(BATCH_HEADER_BYTES))
+    this.input = codec === 0 || borrows ? input : Buffer.from(input)
+    this.#turn = codec !== 0 && borrows ? decompressionTurn() : 0
     this.#at = codec === 0 ? BATCH_HEADER_BYTES : 0
     this.count = batch.readInt32BE(AT.records)
     this.#left = this.count
@@ -306,6 +316,10 @@ export class Records {
 
   /** `headers` gets the position and the length of each header's key and value, from its start on. */
   next(headers?: number[]): boolean {
+    assert(
+      this.#turn === 0 || this.#turn === decompressionTurn(),
+      'No other batch has overwritten the records',
+    )
     if (this.#left-- === 0) {
       if (this.#at === this.input.length) return false
       throw invalid('A batch has bytes after its last record')

@@ -1,8 +1,9 @@
 import { deepStrictEqual, equal, ok, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import * as fc from 'fast-check'
-import { COMPRESSORS, snappyJava } from '../../test-support/kafka/compressors.ts'
+import { COMPRESSORS, compressed, snappyJava } from '../../test-support/kafka/compressors.ts'
 import { sized } from '../../test-support/size.ts'
+import { decodeRecords, encodeBatch, Records } from './batch.ts'
 import { decompress, RECORDS_BYTES_MAX } from './compression.ts'
 import { Code, KafkaError } from './errors.ts'
 
@@ -33,6 +34,36 @@ test('kafka compression: reads an LZ4 frame of the reference encoder, with its s
     'hex',
   )
   equal(decompress(LZ4, frame).toString(), `${'to be or not '.repeat(30)}to be, that is the question`)
+})
+
+test('kafka compression: reads LZ4 matches of any distance and length, also into an earlier block', () => {
+  const start = Buffer.from('abcdefghijklmnopqrstuvwxyz')
+  for (let distance = 1; distance <= start.length; distance++)
+    for (let length = 19; length < 60; length++) {
+      const frame = Buffer.concat([
+        Buffer.from('04224d184040c01a000080', 'hex'),
+        start,
+        Buffer.of(6, 0, 0, 0, 0x0f, distance, 0, length - 19, 0x10, 0x21, 0, 0, 0, 0),
+      ])
+      const repeated = Buffer.alloc(length, start.subarray(-distance))
+      equal(decompress(LZ4, frame).toString(), `${start.toString()}${repeated.toString()}!`)
+    }
+})
+
+test('kafka compression: all batches share one buffer, and only a cursor that borrows it depends on that', () => {
+  const batchOf = (text: string, codec: number): Buffer => {
+    const record = { offset: 0, timestamp: 0, key: null, value: Buffer.alloc(100_000, text), headers: [] }
+    return compressed(encodeBatch([record], { baseOffset: 0, count: 1 }), codec)
+  }
+  const buffers = new Set<ArrayBufferLike>()
+  for (const codec of COMPRESSORS.keys()) {
+    const [kept] = decodeRecords(batchOf('a', codec))
+    const overwritten = Records.borrowing(batchOf('b', codec))
+    buffers.add(overwritten.input.buffer).add(Records.borrowing(batchOf('c', codec)).input.buffer)
+    equal(kept!.value!.toString(), 'a'.repeat(100_000))
+    throws(() => overwritten.next(), /overwritten/)
+  }
+  equal(buffers.size, 1)
 })
 
 test('kafka compression: stops at the limit in every codec', () => {
