@@ -80,7 +80,7 @@ test(
     await streamOf(broker).create(PLAIN)
     await produce(broker, 'a')
     const [partition] = (await broker.server.broker()).partitions.all()
-    const { segment } = partition!.inbox!.log.entries
+    const { segment } = partition!.batchLog.entries
     const unsynced = await watch(broker, () => segment.length - segment.durableLength)
     await commit(broker, ['b'])
     deepStrictEqual(unsynced, [0])

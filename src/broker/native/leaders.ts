@@ -18,8 +18,8 @@ import { readOnlySourceOf } from '../../segment-store/state/read-only.ts'
 import type { Segment } from '../../segment-store/state/segment.ts'
 import type { Leader, LeaderRefusal, Leaders } from '../../segment-store/wire/leaders.ts'
 import { type BrokerEnv, isMoving, isServed, unknownTopic, untilDurable, withTimeout } from '../env.ts'
-import type { Partition } from '../partition/partition.ts'
 import { isNotHere, type PartitionName, type Partitions } from '../partition/partitions.ts'
+import { TopicPartition } from '../partition/topic-partition.ts'
 import type { HoldCalls } from '../queues/holds.ts'
 import type { QueueCalls } from '../queues/leader.ts'
 
@@ -31,7 +31,7 @@ const COUNT_MS = 20_000
 const POLL_MS = 50
 const CALLS_AT_ONCE = 32
 
-/** See `NativeWrites.fence`. */
+/** See `Fence.raise`. */
 interface Fence {
   readonly admitted: readonly string[]
 }
@@ -198,11 +198,10 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
           if (env.store.isNode) container.touch()
           return orAborted(untilDurable(container, Code.NOT_LEADER_OR_FOLLOWER), signal).then(() => NOTHING)
         }
-        const { log, native, follower, inbox } = await partitions.open(request, signal)
-        const open = request.fence && native.fence(request.fence.admitted)
-        const held = inbox
-          ? { from: 0, to: request.fence ? inbox.drain() : inbox.backlog }
-          : { from: log.state.copiedTo, to: log.state.heldTo }
+        const partition = await partitions.open(request, signal)
+        const { log, follower } = partition
+        const open = request.fence && partition.raiseFence(request.fence.admitted)
+        const held = partition.held({ drains: request.fence !== undefined })
         const range = follower.isSealed ? NOTHING : held
         await orAborted(log.confirm(), signal)
         return { ...range, ...(open && { open }) }
@@ -238,11 +237,12 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
     )
   }
 
-  #opened(segment: Segment): Partition | undefined {
+  #opened(segment: Segment): TopicPartition | undefined {
     const { env, partitions } = this.#parts
     const orderLog = env.store.containerOf(segment.name).find(orderLogOf(segment))
     const name = orderLog && this.#names.get(orderLog)
-    return name && partitions.find(name)
+    const partition = name && partitions.find(name)
+    return partition instanceof TopicPartition ? partition : undefined
   }
 
   #prepare(segment: Segment, { claimsKeys = false } = {}): Promise<LeaderRefusal | undefined> {
@@ -266,11 +266,12 @@ export class PartitionLeaders implements Leaders, TopicLeaders {
     })
   }
 
-  async #open(orderLog: string): Promise<Partition> {
+  async #open(orderLog: string): Promise<TopicPartition> {
     const { topic, partition } = await this.#locate(orderLog)
     const name = { scope: topic.scope, topic: topic.name, partition }
     const opened = await this.#parts.partitions.open(name)
-    if (opened.log.entries.segment.name !== orderLog) throw unknownTopic(topic.name)
+    if (!(opened instanceof TopicPartition) || opened.log.entries.segment.name !== orderLog)
+      throw unknownTopic(topic.name)
     this.#names.set(opened.log.entries.segment, name)
     return opened
   }

@@ -19,7 +19,8 @@ import { type SimBroker, withBroker } from '../../test-support/kafka/sim-broker.
 import { SimSites } from '../../test-support/mirrors/sim-sites.ts'
 import { simulate } from '../../testing/sim/simulate.ts'
 import { WRITER_ID } from '../../test-support/stores/segments.ts'
-import { COMMITTER } from './writes.ts'
+import { COMMITTER } from '../partition/state.ts'
+import { TopicPartition } from '../partition/topic-partition.ts'
 
 const COMMITTED = { isCommitted: true }
 const PARTITION = { scope: 'default', topic: 't', partition: 0 }
@@ -28,6 +29,12 @@ const REQUEST = { requestId: requestIdOf(1), writerId: WRITER_ID, delegationToke
 const SET_UP = { kind: 'setup-append', ...REQUEST, segment: HOME } as const
 /** Three steps of a commit. */
 const LARGE = range(0, 25).map((nth) => `${nth}`.padEnd(100_000))
+
+async function opened(broker: SimBroker): Promise<TopicPartition> {
+  const partition = await (await broker.server.broker()).partitions.open(PARTITION)
+  ok(partition instanceof TopicPartition)
+  return partition
+}
 
 function streamOf({ store }: Pick<SimBroker, 'store'>, name = 't'): Stream<string> {
   return store.stream(name, { key: () => 'key', codec: codecs.text })
@@ -89,7 +96,7 @@ async function grow(broker: SimBroker, count = 2): Promise<void> {
 
 /** Commits `LARGE` on a disk that is full after the first step, until `free` is called. */
 async function stallCommit(broker: SimBroker, topic: Stream<string>) {
-  const { log, native } = await (await broker.server.broker()).partitions.open(PARTITION)
+  const { log, native } = await opened(broker)
   const transaction = await topic.transaction()
   for (const value of LARGE) await transaction.write(value)
   const { store } = broker.server
@@ -239,7 +246,7 @@ test(
 test(
   'native commits: one that a crash interrupts is invisible, and then continues',
   withTopic(async (broker, topic) => {
-    const { log } = await (await broker.server.broker()).partitions.open(PARTITION)
+    const { log } = await opened(broker)
     const writing = topic.writeAll(LARGE, { idempotencyKey: 'key' })
     await log.changes.next()
     ok(log.visible.stable === 0 && log.state.end < LARGE.length)
@@ -348,7 +355,7 @@ test(
     const java = await connect(broker)
     await java.call({ ...SET_UP, segment }, 'append-setup')
     await java.call(appendOf([envelope({ timestamp: 2 ** 60 })]), 'data-appended')
-    const { log, native } = await (await broker.server.broker()).partitions.open(PARTITION)
+    const { log, native } = await opened(broker)
     await native.commit([segment])
     await log.durable()
     strictEqual(log.container.find(segment), undefined)
@@ -443,10 +450,7 @@ test(
       succeeded(await client.produce({ topic: 't', partition }, batch, producer))
     }
     await send(0, 0)
-    const fence = mock.method(
-      (await (await broker.server.broker()).partitions.open(PARTITION)).native,
-      'fence',
-    )
+    const fence = mock.method(await opened(broker), 'raiseFence')
     const growing = grow(broker, 3)
     await world.sleep(20)
     await send(1, 0)
@@ -479,8 +483,8 @@ test(
     await alias.point(topic.name)
     await beginKafka(broker)
     await topic.write('held')
-    const { native } = await (await broker.server.broker()).partitions.open(PARTITION)
-    native.fence = () => {
+    const partition = await opened(broker)
+    partition.raiseFence = () => {
       throw new KafkaError(Code.KAFKA_STORAGE_ERROR, 'Corrupt')
     }
     await alias.switch(next.name)
@@ -499,8 +503,8 @@ test(
     await alias.point(topic.name)
     await beginKafka(broker)
     succeeded(await broker.client.produce('t', ['secret', 'kept']))
-    const { native } = await (await broker.server.broker()).partitions.open(PARTITION)
-    native.fence = () => {
+    const partition = await opened(broker)
+    partition.raiseFence = () => {
       throw new KafkaError(Code.KAFKA_STORAGE_ERROR, 'Corrupt')
     }
     await alias.switch(next.name)

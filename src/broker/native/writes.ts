@@ -11,27 +11,21 @@ import { batchOfEnvelopes, Events } from '../../protocol/kafka/envelopes.ts'
 import { Code, isKafkaError } from '../../protocol/kafka/errors.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import type { KeyCondition } from '../../protocol/segment/key-condition.ts'
-import { DRAINING } from '../../protocol/segment/segment-attributes.ts'
-import { LONG_MIN, type Long } from '../../protocol/wire/commands.ts'
 import type { AppendRequest, Outcome, Request } from '../../segment-store/state/requests.ts'
 import { formOf, isComputed, type Segment } from '../../segment-store/state/segment.ts'
 import { isFullFor, weightOf } from '../../segment-store/wire/disk-full.ts'
 import { isOfTopic, type Leader, type LeaderRefusal } from '../../segment-store/wire/leaders.ts'
 import { whyFull } from '../../segment-store/wire/replies.ts'
-import { Changes, withTimeout } from '../env.ts'
+import { withTimeout } from '../env.ts'
 import { growthOf, Kind, readLocal } from '../partition/entries.ts'
 import type { Follower } from '../partition/follower.ts'
 import type { KeyOrder } from '../partition/key-order.ts'
 import type { Reserve } from '../partition/memory.ts'
 import type { OrderLog } from '../partition/order-log.ts'
+import { COMMITTER } from '../partition/state.ts'
 import type { TopicTraffic } from '../traffic.ts'
 import { firstInvalid } from './check.ts'
 
-/** The producer of commits that take several steps. Stream tokens get lower ids, and other clients those from 2^48 on. */
-export const COMMITTER: { readonly producerId: number; readonly producerEpoch: number } = {
-  producerId: 2 ** 47,
-  producerEpoch: 0,
-}
 /** A quarter of what Kafka's consumers fetch from a partition by default. A larger event is a batch of its own. */
 const BATCH_BYTES = 256 * 1024
 const STEP_BYTES = 1024 * 1024
@@ -48,20 +42,12 @@ interface Partition {
   nextHome(signal: AbortSignal): Promise<void>
 }
 
-function transactionKey(producerId: number, number: number): string {
-  return `${producerId}/${number}`
-}
-
 export class NativeWrites implements Leader {
   readonly #partition: Partition
   readonly #log: OrderLog
   readonly #commits = new Mutex()
   /** The home's form when the configs were last loaded. It shows at once that the topic has become compacted. */
   #form: number | undefined
-  #fences = 0
-  /** The transactions that may pass the fence. */
-  #admitted: ReadonlySet<string> = new Set()
-  readonly #fenceChanges = new Changes()
 
   constructor(partition: Partition) {
     this.#partition = partition
@@ -132,7 +118,7 @@ export class NativeWrites implements Leader {
     const log = this.#log
     const { container } = log
     return this.#commits.run(async () => {
-      const resumed = this.#unfinishedCommit()
+      const resumed = this.unfinishedCommit()
       let durableTo = log.position
       for (const source of [resumed, ...names.map((name) => container.find(name))])
         while (source?.deleted === false) {
@@ -150,53 +136,13 @@ export class NativeWrites implements Leader {
   }
 
   /** The segment of a commit that has begun. If the controller has dropped that segment, this aborts the commit. */
-  #unfinishedCommit(): Segment | undefined {
+  unfinishedCommit(): Segment | undefined {
     const begun = this.#log.state.open.get(COMMITTER.producerId)
     const source = begun && this.#log.container.byId(begun.number)
     if (begun === undefined || source !== undefined) return source
     this.#end({ commits: false })
     this.#partition.copyInBackground()
     return undefined
-  }
-
-  /**
-   * Keeps Kafka's transactions from beginning, and an inbox from taking any batch. That lasts, also after a fail-over, until the controller releases the stream's lock. Those in
-   * `admitted` may begin until the next call. Returns the open ones.
-   */
-  fence(admitted: readonly string[]): string[] {
-    const { entries, state } = this.#log
-    const admitsMore = admitted.some((one) => !this.#admitted.has(one))
-    this.#fences++
-    this.#admitted = new Set(admitted)
-    if (!entries.segment.attributes.has(DRAINING)) this.#setDraining(1)
-    if (admitsMore) this.#fenceChanges.notify()
-    // A deletion that was interrupted may have dropped a commit, which no coordinator would end.
-    this.#unfinishedCommit()
-    return Array.from(state.open, ([producerId, { number }]) => transactionKey(producerId, number))
-  }
-
-  /** What a transaction's first batch in this partition must wait for. */
-  fenceObstacle(producerId: number, number: number, signal: AbortSignal): Promise<void> | undefined {
-    const isFenced = this.#log.entries.segment.attributes.has(DRAINING)
-    if (!isFenced || this.#admitted.has(transactionKey(producerId, number))) return undefined
-    return Promise.race([this.#liftFence(signal), this.#fenceChanges.next(signal)])
-  }
-
-  async #liftFence(signal: AbortSignal): Promise<void> {
-    const { env, topic } = this.#log
-    const fences = this.#fences
-    await orAborted(env.topics('settle', { scope: topic.scope, stream: topic.stream, id: topic.id }), signal)
-    const { follower } = this.#partition
-    await (this.#log.isTopic ? follower.catchUp(signal) : orAborted(follower.refresh.run(), signal))
-    if (this.#log.isOver) throw this.#log.signal.reason
-    if (this.#fences !== fences) return
-    this.#setDraining(LONG_MIN)
-    this.#fenceChanges.notify()
-  }
-
-  #setDraining(value: Long): void {
-    const { container, entries } = this.#log
-    container.submit({ kind: 'policy', name: entries.segment.name, values: [{ id: DRAINING, value }] })
   }
 
   /** Moves the next events of a transaction. One that fits into a single step needs no marker. */

@@ -52,8 +52,8 @@ export class KeyOrder {
 
   /** Undefined if the topic needs no common partitioner. */
   get partitioner(): Partitioner | 'unclaimed' | undefined {
-    const { topic, limits, isTopic } = this.#log
-    if (limits.compaction === undefined || !isTopic || topic.partitions.length === 1) return undefined
+    const { topic, limits } = this.#log
+    if (limits.compaction === undefined || topic.partitions.length === 1) return undefined
     return topic.partitioner ?? 'unclaimed'
   }
 

@@ -22,7 +22,9 @@ import { TopicTraffic } from '../traffic.ts'
 import { type Limits, limitsOf } from './limits.ts'
 import { OrderLog } from './order-log.ts'
 import { type BatchMemory, batchMemory } from './memory.ts'
-import { Partition } from './partition.ts'
+import type { Partition } from './partition.ts'
+import { StreamPartition } from './stream-partition.ts'
+import { TopicPartition } from './topic-partition.ts'
 import { TruncatedError } from './entries.ts'
 
 const POLL_MS = 20
@@ -174,12 +176,14 @@ export class Partitions {
     })
     await first?.()
     for (const [key, { partitions }] of this.#open) {
-      for (const [partition, { log, cleaner, inbox }] of partitions)
+      for (const [partition, opened] of partitions) {
+        const { log, cleaner } = opened
         if (log.isOver) partitions.delete(partition)
         else if (this.find({ scope: log.topic.scope, topic: log.topic.name, partition }) !== undefined) {
-          inbox?.clean()
+          if (opened instanceof StreamPartition) opened.inbox?.clean()
           await tasks.run(log.task('cleaning', 'kafka-cleaner'), () => cleaner.run().catch(unlessMoving))
         }
+      }
       if (partitions.size === 0) this.#open.delete(key)
     }
   }
@@ -195,7 +199,7 @@ export class Partitions {
       const partition = await this.#openLog(segment)
       if (partition === undefined) return []
       const reasons = await partition.cleaner.erase(signal, alone)
-      const isErased = (await partition.inbox?.erase()) !== false
+      const isErased = !(partition instanceof StreamPartition) || (await partition.inbox?.erase()) !== false
       await eraseJobs(partition)
       return isErased || partition.log.isCopy ? reasons : [...reasons, UNFINISHED]
     }
@@ -267,10 +271,9 @@ export class Partitions {
       // The log may move, or be deleted or truncated, while it is read.
       throw error instanceof TruncatedError || container.failure?.code === 'moved' ? notLeader() : error
     })
-    const partition = new Partition(log)
+    const partition = log.isTopic ? new TopicPartition(log) : new StreamPartition(log)
     try {
-      await partition.follower.refresh.run()
-      await partition.loadInbox()
+      await partition.load()
       if (log.state.hasForeignStart && !log.isCopy)
         await within(env.host.clock, RESTORE_START_MS, () => partition.cleaner.restoreStart())
       if (this.#closing.aborted) throw notLeader()

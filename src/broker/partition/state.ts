@@ -18,6 +18,11 @@ const PRODUCER_MS = 24 * 3_600_000
 const ITEMS_PER_PART = 5000
 /** The most recent ones are handed over. More would not fit into an entry. */
 export const PRODUCERS_PER_ENTRY = 20_000
+/** The producer of commits that take several steps. Stream tokens get lower ids, and other clients those from 2^48 on. */
+export const COMMITTER: { readonly producerId: number; readonly producerEpoch: number } = {
+  producerId: 2 ** 47,
+  producerEpoch: 0,
+}
 
 export interface Producer {
   epoch: number
@@ -38,6 +43,13 @@ type StoredBatch = readonly [
   timestamp: number,
   digest?: number,
 ]
+
+/** Where a batch with the same sequences was stored. */
+export interface Duplicate {
+  readonly offset: number
+  readonly timestamp: number
+  readonly digest: number | undefined
+}
 
 export interface OpenTransaction {
   readonly firstOffset: number
@@ -244,9 +256,7 @@ export class PartitionState {
   }
 
   /** Returns where a duplicate was stored. Throws if the batch is out of sequence (KIP-98, KIP-360). */
-  checkSequence(
-    header: BatchHeader,
-  ): { offset: number; timestamp: number; digest: number | undefined } | undefined {
+  checkSequence(header: BatchHeader): Duplicate | undefined {
     const { producerId, producerEpoch, baseSequence, count } = header
     const producer = this.producers.get(producerId)
     if (producer === undefined) return undefined

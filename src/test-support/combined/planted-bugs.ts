@@ -158,7 +158,11 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     seed: 2435,
     symptom: /disorder: /,
     edits: [
-      ['broker/partition/partition.ts', 'this.#inbox?.untilDelivered(signal)', 'this.batchLog.durable()'],
+      [
+        'broker/partition/stream-partition.ts',
+        'this.#inbox?.untilDelivered(signal)',
+        'this.batchLog.durable()',
+      ],
     ],
   },
   'EndTxn is answered before the delivery': {
@@ -166,7 +170,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     symptom: /disorder: /,
     edits: [
       [
-        'broker/partition/partition.ts',
+        'broker/partition/stream-partition.ts',
         'marker.commits && this.#inbox?.untilDelivered()',
         'this.batchLog.durable()',
       ],

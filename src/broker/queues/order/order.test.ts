@@ -15,6 +15,7 @@ import { withBroker } from '../../../test-support/kafka/sim-broker.ts'
 import { withFullBudget } from '../../../test-support/queues/budget.ts'
 import { simulate } from '../../../testing/sim/simulate.ts'
 import { GenerationGate } from './generations.ts'
+import { TopicPartition } from '../../partition/topic-partition.ts'
 
 const KEYS = range(0, 12).map(String)
 /** Of two partitions. */
@@ -144,11 +145,13 @@ test(
     for (const key of [MOVES, null]) succeeded(await produce(key, 1))
     deepStrictEqual(await rounds(queue), [[1], [1, 1]])
 
-    const { native } = await (await server.broker()).partitions.open({
+    const partition = await (await server.broker()).partitions.open({
       scope: 'default',
       topic: 'jobs',
       partition: 0,
     })
+    ok(partition instanceof TopicPartition)
+    const { native } = partition
     const envelope = pack({ key: Buffer.from(MOVES), timestamp: 5, headers: [], value: null })
     match(JSON.stringify(native.check(Buffer.concat([withHeaders([envelope])].flat()))), /another partition/)
   }),

@@ -9,6 +9,7 @@ import { isMoving, unlessMoving } from '../../env.ts'
 import { PARTITIONER_ADVICE } from '../../partition/key-order.ts'
 import type { Partitions } from '../../partition/partitions.ts'
 import { offsetOf, type RecordsBroker } from '../../partition/records.ts'
+import { TopicPartition } from '../../partition/topic-partition.ts'
 import { View } from '../../partition/view.ts'
 import { startOfArrival } from '../arrival.ts'
 import type { Rewind } from '../jobs.ts'
@@ -160,7 +161,7 @@ export class QueueOrder {
       const partition = await broker.partitions.open(name)
       const { log, follower } = partition
       if (log.topic.partitions.length < partitions) await follower.refresh.run()
-      if (expectsQueue) partition.keyOrder.expectQueue()
+      if (expectsQueue && partition instanceof TopicPartition) partition.keyOrder.expectQueue()
       await follower.catchUp(log.signal)
       const startOf = async (one: string): Promise<number> =>
         (await broker.queueLeader.open({ ...name, queue: one })).jobs.start
