@@ -1,6 +1,7 @@
 import { deepEqual, equal, match, throws } from 'node:assert/strict'
 import { test } from 'node:test'
 import { readOptions, UsageError } from './options.ts'
+import { CHOICES } from './clients/kafka-slice.ts'
 import { readArguments, readRunSpec, type RunSpec, toArguments, WORKLOADS } from './clients/workload.ts'
 
 test('by default all parts are measured, three times, for 15 seconds each', () => {
@@ -39,7 +40,7 @@ test('only our own client and server can be compared with another commit', () =>
   deepEqual(
     [parts, targets, clients],
     [
-      ['P1', 'P2', 'P3', 'P4', 'P5', 'P6', 'P7', 'P8', 'P9', 'P10', 'small-writes', 'kafka-cpu', 'open'],
+      ['P1', 'P2', 'P3', 'P4', 'P5', 'P6', 'P7', 'P8', 'P9', 'P10', 'small-writes', 'kafka-clients', 'open'],
       ['millrace'],
       ['ts'],
     ],
@@ -58,6 +59,18 @@ test('Kafka runs the parts at full speed, with its own load generator', () => {
   )
   throws(() => readOptions(['--client', 'ts', '--target', 'kafka']), UsageError)
   deepEqual(readOptions(['P1', '--target', 'kafka', '--target', 'millrace']).parts, ['P1'])
+})
+
+test('options: --only narrows the lists of which it has a word', () => {
+  deepEqual(readOptions(['kafka-clients', '--only', 'lz4,kafka,stream', '--only', 'java']).slice, {
+    ...CHOICES,
+    servers: ['stream', 'kafka'],
+    clients: ['java'],
+    codecs: ['lz4'],
+  })
+  deepEqual(readOptions([]).slice, CHOICES)
+  throws(() => readOptions(['kafka-clients', '--only', 'gzip']), /Unknown word of --only 'gzip'/)
+  throws(() => readOptions(['--only', 'lz4']), /name that part/)
 })
 
 test('options: NATS alone runs only its parts', () => {

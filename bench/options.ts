@@ -1,6 +1,7 @@
 /** The arguments of `npm run bench`. */
 import { parseArgs } from 'node:util'
 import { ROOT } from '../interop/servers/directories.ts'
+import { CHOICES, type Slice, sliceOf } from './clients/kafka-slice.ts'
 import { findCommit } from './servers/machine.ts'
 
 const PARTS = [
@@ -34,8 +35,7 @@ const PARTS = [
   'delayed',
   'http',
   'kafka',
-  'kafka-rates',
-  'kafka-cpu',
+  'kafka-clients',
   'shares',
   'records',
   'start',
@@ -49,7 +49,7 @@ const PARTS = [
 export type Part = (typeof PARTS)[number]
 
 /** The parts that measure the same in any commit. */
-const COMPARABLE: readonly Part[] = [...PARTS.slice(0, PARTS.indexOf('P11')), 'kafka-cpu', 'open']
+const COMPARABLE: readonly Part[] = [...PARTS.slice(0, PARTS.indexOf('P11')), 'kafka-clients', 'open']
 /** The parts that Kafka's own load generator can run. */
 const WITH_KAFKA: readonly Part[] = ['P2', 'P4', 'P5']
 export const WITH_NATS: readonly Part[] = ['P1', 'P4', 'small-writes']
@@ -105,6 +105,8 @@ export interface Options {
   readonly streams: number
   /** The number of windows that the part `windows` keeps open. */
   readonly windows: number
+  /** What the part `kafka-clients` measures. */
+  readonly slice: Slice
   readonly profile: boolean
   /** The file for the results. By default its name has the time and the commit. */
   readonly out: string | undefined
@@ -112,7 +114,7 @@ export interface Options {
 
 export const USAGE: string = `Usage: npm run bench -- [PART...] [--full] [--pairs N] [--warmup SECONDS] [--measure SECONDS]
          [--target NAME...] [--client NAME...] [--against COMMIT] [--gigabytes N] [--streams N] [--windows N]
-         [--profile] [--out FILE]
+         [--only WORD,...] [--profile] [--out FILE]
        npm run bench -- --page
 
 Parts: ${PARTS.join(' ')}; default: all.
@@ -126,6 +128,10 @@ Parts: ${PARTS.join(' ')}; default: all.
   --gigabytes of events that the part recovery backs up and restores; default: 5
   --streams   that the part million creates, and the most for many-streams; default: 1000000
   --windows   that the part windows keeps open; default: 1000000
+  --only      a slice of the part kafka-clients; a line of which no word is given stays whole:
+${Object.values(CHOICES)
+  .map((words) => `                ${words.join(', ')}`)
+  .join('\n')}
   --profile   prints the functions with the most CPU time, and keeps the profiles in .cache/profiles
   --page      measures nothing, but writes bench/RESULTS.md and its plots from the sessions in bench/results`
 
@@ -165,6 +171,10 @@ export function readOptions(args: readonly string[], resolveCommit: typeof findC
   const range = against === undefined ? (alone ?? ANY) : COMPARED
   const others = positionals.filter((name) => isIn(PARTS, name) && !isIn(range.parts, name))
   if (others.length > 0) throw new UsageError(`${others.join(', ')} ${range.limit}`)
+  const only = values.only?.flatMap((words) => words.split(',')) ?? []
+  const slice = sliceOf(namesAmong(Object.values(CHOICES).flat(), only, 'word of --only'))
+  if (only.length > 0 && !positionals.includes('kafka-clients'))
+    throw new UsageError('--only chooses a slice of the part kafka-clients, so name that part')
   return {
     page: values.page === true,
     checkout: ROOT,
@@ -179,6 +189,7 @@ export function readOptions(args: readonly string[], resolveCommit: typeof findC
     backupBytes: gigabytes * 1e9,
     streams,
     windows,
+    slice,
     profile: values.profile === true,
     out: values.out,
   }
@@ -200,6 +211,7 @@ function parse(args: readonly string[]) {
         gigabytes: { type: 'string' },
         streams: { type: 'string' },
         windows: { type: 'string' },
+        only: { type: 'string', multiple: true },
         profile: { type: 'boolean' },
         page: { type: 'boolean' },
         out: { type: 'string' },

@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import type { Durability } from '../interop/servers/target.ts'
 import { type Activity, type Sample, summarize } from './activity.ts'
 import { ackOf, atFullRate, BARS, endToEndP99Of } from './bars.ts'
+import { CHOICES, figureName, LATENCIES, loadsOf, nameOfLoad, pacedLoadsOf } from './clients/kafka-slice.ts'
 import { AT_FULL_SPEED, type WorkloadName } from './clients/workload.ts'
 import { type Curve, CURVES, pointsOf } from './curves/curves.ts'
 import { linePlot } from './curves/line-plot.ts'
@@ -144,6 +145,26 @@ function pauses(kind: 'bookkeeper' | 'minio'): Section['rows'] {
   )
 }
 
+function kafkaClients(
+  title: string,
+  about: string,
+  loads: readonly string[],
+  whats: readonly string[],
+): Section {
+  return {
+    part: 'kafka-clients',
+    title: `Kafka's clients: ${title}`,
+    about,
+    columns: ['A stream (synced)', 'A topic (synced)', 'Kafka (synced)', 'Kafka, defaults (page cache)'],
+    rows: whats.flatMap((what) =>
+      loads.map(
+        (load) =>
+          [`${load}: ${what}`, ...CHOICES.servers.map((server) => figureName(load, what, server))] as const,
+      ),
+    ),
+  }
+}
+
 const SECTIONS: readonly Section[] = [
   {
     part: 'cluster',
@@ -252,17 +273,31 @@ const SECTIONS: readonly Section[] = [
       ['from a kill of the leader to the next job', 'served again after a kill'],
     ],
   },
+  kafkaClients(
+    'producing',
+    "Keyed JSON of 300 B over 8 partitions. A row names the client, the codec and the size of the batches. CPU is the server's time for a record.",
+    loadsOf(CHOICES).map(nameOfLoad),
+    ['producing', 'producing CPU'],
+  ),
+  kafkaClients(
+    'consuming',
+    'A new consumer reads and checks those records. In the rows `native`, our client has written the stream.',
+    [...loadsOf(CHOICES).map(nameOfLoad), 'native, java'],
+    ['consuming', 'consuming CPU'],
+  ),
+  kafkaClients(
+    'latency',
+    'The same records at 5,000 a second. Both clients wait up to 5 ms to fill a batch.',
+    pacedLoadsOf(CHOICES).map(nameOfLoad),
+    LATENCIES,
+  ),
   {
     part: 'kafka',
     title: "Kafka's protocol",
     about: "Kafka's own tools, with their default settings, run against `--kafka-port` and against Kafka.",
     columns: ['Millrace (synced)', 'Kafka (synced)', 'Kafka, defaults (page cache)'],
     rows: Object.entries({
-      '1 KiB over 16 partitions': 'producing records of 1 KiB over 16 partitions',
       'keyed 100 B over 64 partitions': 'producing keyed records of 100 B over 64 partitions',
-      'consuming a backlog': 'consuming a backlog of records of 1 KiB',
-      'end-to-end mean': 'one record at a time, from produced to consumed: mean',
-      'end-to-end p99': 'the same, 99th percentile',
       'first record after a cold start': 'from the start of a new server to its first record',
       'idle memory': 'memory of an idle server',
     }).map(([name, what]) => [what, `${name}, Millrace`, `${name}, Kafka with fsync`, `${name}, Kafka`]),
@@ -473,7 +508,7 @@ export function makePage(sessions: readonly Session[]): Page {
 ## One server
 
 Each server is measured with its own client, unless the row says otherwise. Kafka runs only the loads at full speed, with
-its own load generator. Its latency is under [Kafka's protocol](#kafkas-protocol).
+its own load generator. Its latency is under [Kafka's clients](#kafkas-clients-latency).
 
 ${oneServer}
 

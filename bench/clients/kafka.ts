@@ -30,10 +30,7 @@ export function kafkaTool(name: string, args: readonly string[]): Command {
 /** The program that runs a load at full speed. Unless it is tuned, the producer has its default settings. */
 export function kafkaLoad(
   spec: Pick<RunSpec, 'uri' | 'stream' | 'eventBytes' | 'writers' | 'warmupMs' | 'measureMs'>,
-  { isKeyed, isTuned }: { readonly isKeyed: boolean; readonly isTuned: boolean } = {
-    isKeyed: true,
-    isTuned: true,
-  },
+  { isTuned }: { readonly isTuned: boolean } = { isTuned: true },
 ): Command {
   const { uri, stream, eventBytes, writers, warmupMs, measureMs } = spec
   const payloads = Array.from({ length: PAYLOADS }, () =>
@@ -44,7 +41,8 @@ export function kafkaLoad(
     topic: stream,
     throughput: -1,
     'payload-file': writeLines(join(CACHE, 'kafka-payloads'), payloads),
-    ...(isKeyed && { 'key-distribution': 'range', 'record-key-range': KEYS }),
+    'key-distribution': 'range',
+    'record-key-range': KEYS,
   }
   return javaIn(KAFKA_PROJECT, [
     ...LOAD_HEAP,

@@ -12,8 +12,8 @@ import { measureElasticity } from './server/elastic.ts'
 import { measureGuarantees } from './cluster/guarantees.ts'
 import { measureHttp } from './protocols/http.ts'
 import { measureIdle } from './server/idle.ts'
-import { measureKafka, measureKafkaRates } from './protocols/kafka.ts'
-import { measureKafkaCpu } from './protocols/kafka-cpu.ts'
+import { measureKafka } from './protocols/kafka.ts'
+import { measureKafkaClients } from './protocols/kafka-clients.ts'
 import { measureMemory } from './server/memory.ts'
 import { measureMillion } from './scale/million.ts'
 import { measureMirrors } from './storage/mirrors.ts'
@@ -55,8 +55,7 @@ const MEASURES: Readonly<Partial<Record<Part, (results: Results, options: Option
   delayed: measureDelayed,
   http: measureHttp,
   kafka: measureKafka,
-  'kafka-rates': measureKafkaRates,
-  'kafka-cpu': measureKafkaCpu,
+  'kafka-clients': measureKafkaClients,
   shares: measureShares,
   records: measureRecords,
   crash: measureCrash,
