@@ -17,7 +17,13 @@ import type {
   TopicName,
   TopicService,
 } from '../protocol/kafka/service.ts'
-import { mirrorProblem, streamOfTopic, type Topic, topicNameProblem } from '../protocol/kafka/topics.ts'
+import {
+  mirrorProblem,
+  newTopicProblem,
+  streamOfTopic,
+  type Topic,
+  topicNameProblem,
+} from '../protocol/kafka/topics.ts'
 import type { KafkaReset, OpenTransaction } from '../protocol/admin/resource-views.ts'
 import type { Envelope } from '../protocol/segment/envelope.ts'
 import type { Broker } from './broker.ts'
@@ -384,14 +390,14 @@ class Service implements TopicService {
     const count = partitions.length
     const note = topic.isCut
       ? `The stream keeps at least ${count} segments, because each partition needs its own.`
-      : `The ${count} partitions share segments until a Kafka producer writes or the stream splits. They go on sharing if the stream is sealed, fixed or a mirror, has a guarantee, or is near its quota.`
+      : `The ${count} partitions share segments until a Kafka producer writes, or the stream splits after a consumer or a queue has read it. They go on sharing if the stream is sealed, fixed or a mirror, has a guarantee, or is near its quota.`
     return { ...info, partitions, ...(topic.kind !== 'topic' && count > 1 && { note }) }
   }
 
   async #create(rights: Rights, { scope, topic: name }: TopicName): Promise<Topic> {
     const { settings } = this.#client
     const { topics } = this.#broker
-    if (!settings.createsTopics) throw unknownTopic(name)
+    if (!settings.createsTopics || newTopicProblem(name) !== undefined) throw unknownTopic(name)
     rights.require('newTopic', name)
     const topic = await topics.create(
       { scope, name, partitions: settings.partitions, configs: {} },

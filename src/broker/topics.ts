@@ -49,6 +49,8 @@ export class Topics {
   /** A scope has one scan for ids in flight. All lookups that arrive meanwhile share the next one. */
   readonly #scans = new KeyedQueue()
   readonly #nextScan = new Map<string, { ids: Set<string>; names: Promise<Map<string, string>> }>()
+  /** The ids of the topics for which `noteUse` is waiting. */
+  readonly #noting = new Set<string>()
   #skipsUntilMs = -Infinity
 
   constructor(env: BrokerEnv, onLearned: (topic: Topic) => void) {
@@ -244,6 +246,17 @@ export class Topics {
       return this.#env.topics('create', request)
     })
     return topic && this.learn(topic)
+  }
+
+  /** Call when a consumer fetches. The next call repeats it if it fails, because the partitions also work while they share segments. */
+  noteUse({ scope, stream, id, isOnlySeen, mirrorOf }: Topic): void {
+    if (!isOnlySeen || mirrorOf !== undefined || this.#noting.has(id)) return
+    this.#noting.add(id)
+    void this.#env
+      .topics('fix', { scope, stream, id, isLook: false })
+      .then(({ topic }) => this.learn(topic))
+      .catch(() => this.#env.tasks.pause(FRESH_MS))
+      .finally(() => this.#noting.delete(id))
   }
 
   /** Call with what the controller has returned for a change. */

@@ -72,7 +72,10 @@ export async function hasEarlierLayout(
   return false
 }
 
-/** Fixes the partitions of a stream. `format` lets their followers report events without an envelope. */
+/**
+ * Fixes the partitions of a stream. `format` lets their followers report events without an envelope. With `isLook`, the caller
+ * only asks about them. Any other call uses them.
+ */
 export function withLayout(
   name: StreamName,
   record: StreamRecord,
@@ -80,28 +83,48 @@ export function withLayout(
     containers,
     isForKafka,
     format,
-  }: { readonly containers: number; readonly isForKafka: boolean; readonly format?: FormatGate },
+    isLook = false,
+  }: {
+    readonly containers: number
+    readonly isForKafka: boolean
+    readonly format?: FormatGate
+    readonly isLook?: boolean | undefined
+  },
 ): StreamRecord & { topic: { layout: Layout } } {
-  if (record.topic?.layout !== undefined) return record as ReturnType<typeof withLayout>
+  if (record.topic?.layout !== undefined)
+    return (isLook ? record : withLayoutUsed(record)) as ReturnType<typeof withLayout>
   const partitions = isForKafka ? partitionsForKafka(record) : partitionsOf(record)
   const layout: Layout = {
     stream: scopedName(name.scope, name.stream),
     containers,
     partitions,
-    ...(isForKafka && mustReportBare(record, partitions, format) && { reportsBare: true }),
+    ...(isForKafka && sharingOf(record, partitions, { format, isLook })),
   }
   return { ...record, topic: { configs: {}, ...record.topic, layout } }
 }
 
-/** If no retained segment spans a border, none ever will. A key then stays in the partition of its segments. */
-function mustReportBare(
+/** If no retained segment spans a border of partitions in use, none ever will. A key then stays in the partition of its segments. */
+function sharingOf(
   record: StreamRecord,
   partitions: readonly PartitionRange[],
-  format: FormatGate | undefined,
-): boolean {
-  if (record.settings.kind !== 'metadata' || !format?.allows('bareEvents')) return false
+  { format, isLook }: { readonly format: FormatGate | undefined; readonly isLook: boolean },
+): Pick<Layout, 'reportsBare' | 'isOnlySeen'> {
+  if (record.settings.kind !== 'metadata' || partitions.length === 1) return {}
+  const reportsBare = format?.allows('bareEvents') && (isLook || isShared(record, partitions))
+  return { ...(reportsBare && { reportsBare }), ...(isLook && { isOnlySeen: true }) }
+}
+
+function isShared(record: StreamRecord, partitions: readonly PartitionRange[]): boolean {
   const borders = bordersOf({ partitions })
   return retainedSegments(record).some((segment) => cutAt(borders, segment).length > 1)
+}
+
+/** Makes a layout that was only seen what a first use would make it now. */
+export function withLayoutUsed(record: StreamRecord): StreamRecord {
+  if (!record.topic?.layout?.isOnlySeen || record.mirror !== undefined) return record
+  const { isOnlySeen: _, reportsBare, ...used } = record.topic.layout
+  const reports = reportsBare && (keeperOfAll(used) !== undefined || isShared(record, used.partitions))
+  return { ...record, topic: { ...record.topic, layout: { ...used, ...(reports && { reportsBare }) } } }
 }
 
 /** See `TopicCalls.keepBare`. */
@@ -109,6 +132,11 @@ export function withBareKept(record: StreamRecord, id: bigint): StreamRecord {
   const layout = record.topic!.layout!
   const segment = findSegment(record, id)
   if (segment === undefined) return record
+  // The partitions can have one each, but only if no scale joins them from now on.
+  if (layout.isOnlySeen && awaitsBare(record) && !isShared(record, layout.partitions))
+    return withLayoutUsed(record)
+  // The follower has not heard yet that the layout has lost `reportsBare`.
+  if (!layout.reportsBare && cutAt(bordersOf(layout), segment).length === 1) return record
   const { low, high } = segment
   const { epoch } = splitSegmentId(id)
   const isKept = layout.partitions.some(({ keepsBare }) => keepsBare && overlap(keepsBare, segment))
@@ -238,7 +266,8 @@ export function continuingTopic(
   next: StreamName & { readonly record: StreamRecord },
   { epoch, format }: { readonly epoch: number; readonly format: FormatGate },
 ): StreamChange & { readonly borders?: readonly number[] } {
-  const { record } = next
+  const isLook = old.record.topic?.layout?.isOnlySeen === true
+  const record = old.record.topic?.layout === undefined || isLook ? next.record : withLayoutUsed(next.record)
   const { name, stream, id, continues } = topicOf(old, old.record)
   const [from, to] = [scopedName(old.scope, stream), scopedName(next.scope, next.stream)]
   const [oldKind, newKind] = [old.record, record].map(({ settings }) => KIND_NAMES[settings.kind ?? 'plain'])
@@ -270,7 +299,7 @@ export function continuingTopic(
     stream: to,
     containers: before.containers,
     partitions,
-    ...(mustReportBare(record, partitions, format) && { reportsBare: true as const }),
+    ...sharingOf(record, partitions, { format, isLook }),
   }
   const [oldKeeper, newKeeper] = [before, layout].map(keeperOfAll)
   const isSpread = spreadsBare(old.record)
@@ -349,6 +378,7 @@ export function topicOf({ scope, stream }: StreamName, record: StreamRecord): To
     isFixed: record.topic?.layout !== undefined,
     ...(record.topic?.hasInboxes && { hasInboxes: true }),
     ...(record.topic?.layout?.reportsBare && { reportsBare: true }),
+    ...(record.topic?.layout?.isOnlySeen && { isOnlySeen: true }),
     keysOnlyRoute: keysOnlyRouteIn(record),
     ...(record.hasSteps && { hasSteps: true }),
     ...(record.topic?.allowKafkaStreams && { allowKafkaStreams: true }),

@@ -71,6 +71,7 @@ export class SourceTopics {
         configs,
         partitions: layout.partitions,
         reportsBare: layout.reportsBare,
+        isOnlySeen: layout.isOnlySeen,
         continues,
         forcedTerm,
         partitioner,
@@ -268,6 +269,7 @@ export class TopicCopies implements CopierHooks {
         containers,
         partitions,
         ...(source.reportsBare && format.allows('bareEvents') && { reportsBare: true }),
+        ...(source.isOnlySeen && { isOnlySeen: true }),
       },
       // The groups of a former source have had members, and must get their offsets back, also after a switch.
       // After any promotion, a new mirror may be at a former source.

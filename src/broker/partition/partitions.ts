@@ -259,7 +259,7 @@ export class Partitions {
     const isReady = described.hasInboxes && described.mirrorOf === undefined && this.hasLog(described, index)
     const { topic } = await (isReady
       ? Promise.resolve({ topic: described })
-      : env.topics('open', { scope, stream, id, partition: index })
+      : env.topics('open', { scope, stream, id, partition: index, isLook: true })
     ).catch((error: unknown) => {
       if (error instanceof ControllerError && error.code === 'unimplemented')
         throw new KafkaError(Code.POLICY_VIOLATION, error.message)

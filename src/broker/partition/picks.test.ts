@@ -186,8 +186,10 @@ test(
     const { client } = broker
     const stream = streamOf(broker)
     await stream.create()
-    // This fixes the partitions while they share a segment, and opens none.
-    await client.request('Metadata', 12, { topics: [{ name: 't' }] })
+    // This uses the partitions while they share a segment, and opens none.
+    const { env, topics } = await broker.server.broker()
+    const { scope, id } = (await topics.current('default', 't'))!
+    await env.topics('fix', { scope, stream: 't', id, isLook: false })
     await stream.scale(8)
     await stream.writeAll(round(1))
     await stream.truncate((await stream.info()).tail)

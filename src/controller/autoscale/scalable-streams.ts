@@ -109,8 +109,8 @@ export async function cutAtPartitions(
   stream: string,
 ): Promise<void> {
   const record = await streams.read(open, stream)
-  if (record?.topic?.layout === undefined || !isElastic(record) || record.settings.guaranteedBytesPerSecond)
-    return
+  if (record?.topic?.layout === undefined || record.topic.layout.isOnlySeen) return
+  if (!isElastic(record) || record.settings.guaranteedBytesPerSecond) return
   const borders = bordersOf(record.topic.layout)
   const shared = currentSegments(record).filter((segment) => cutAt(borders, segment).length > 1)
   if (shared.length === 0) return

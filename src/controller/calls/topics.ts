@@ -75,6 +75,7 @@ import {
   topicOf,
   withBareKept,
   withLayout,
+  withLayoutUsed,
   withPartitions,
 } from '../topics.ts'
 
@@ -255,7 +256,14 @@ export function topicCalls(parts: TopicParts): Omit<TopicCalls, keyof QueueCatal
 
     settle: async ({ scope, stream }) => streams.hold(await scopeOf(scope), stream, async () => ({})),
 
-    async open({ partition, others = [], isForQueue = false, isForWrite, ...key }) {
+    fix: ({ isLook, ...key }) =>
+      change(key, 'progress', (record) => ({
+        record: record.mirror
+          ? record
+          : withLayout(key, record, { containers, format, isForKafka: true, isLook }),
+      })),
+
+    async open({ partition, others = [], isForQueue = false, isForWrite, isLook, ...key }) {
       if (isForWrite) await streams.leaveLostHistory(await scopeOf(key.scope), key.stream, { isEvents: true })
       const asked = [partition, ...others]
       // Commits and seals open partitions while they have the stream's lock. So those that are ready must not wait for others.
@@ -277,7 +285,7 @@ export function topicCalls(parts: TopicParts): Omit<TopicCalls, keyof QueueCatal
               : { ...before, topic: { configs: {}, ...before.topic, awaits: 'source' } },
           }
         }
-        const record = withLayout(key, before, { containers, format, isForKafka: !isForQueue })
+        const record = withLayout(key, before, { containers, format, isForKafka: !isForQueue, isLook })
         if (record.settings.kind !== 'topic') return { record }
         const { layout } = record.topic
         // A partition's home must begin at its lowest key, in the container of its order log. A scale restores that.
@@ -310,7 +318,8 @@ export function topicCalls(parts: TopicParts): Omit<TopicCalls, keyof QueueCatal
     },
 
     async allowInboxes(key) {
-      await change(key, 'progress', (record) => {
+      await change(key, 'progress', (before) => {
+        const record = withLayoutUsed(before)
         const keeps = record.topic?.hasInboxes || record.mirror || isSealed(record)
         if (keeps) return { record }
         const topic: TopicRecord = { keysOnlyRoute: false, ...record.topic!, hasInboxes: true }

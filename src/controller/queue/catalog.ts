@@ -267,7 +267,7 @@ export class Catalog {
         isForKafka: mayAddStream === true,
       })
       const partitions = fixed.topic.layout.partitions.length
-      if (policy.ordered && fixed === current && partitions !== (added.orderedFor ?? partitions))
+      if (policy.ordered && current.topic?.layout && partitions !== (added.orderedFor ?? partitions))
         throw changed()
       const id = nextQueuesVersion(fixed)
       const subscription = {

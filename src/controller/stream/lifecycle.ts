@@ -627,8 +627,9 @@ export function isElastic({ settings: { kind, scalingPolicy } }: StreamRecord): 
   return kind === 'metadata' && scalingPolicy.scaleType !== ScaleType.FIXED_NUM_SEGMENTS
 }
 
-/** The partitions' borders, if no new segment may span them. Until a stream with metadata is cut there, it scales freely. */
+/** The partitions' borders, if no new segment may span them. Until a stream with metadata is used and cut there, it scales freely. */
 export function bordersInForce(record: History & Pick<StreamRecord, 'settings' | 'topic'>): number[] {
+  if (record.topic?.layout?.isOnlySeen) return []
   const borders = bordersOf(record.topic?.layout ?? { partitions: [] })
   const spans = (segment: KeyRange): boolean => cutAt(borders, segment).length > 1
   return record.settings.kind === 'metadata' && currentSegments(record).some(spans) ? [] : borders

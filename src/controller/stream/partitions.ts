@@ -36,6 +36,8 @@ export interface Layout {
   readonly partitions: readonly PartitionRange[]
   /** Its followers have always called `keepBare`. So until a partition has `keepsBare`, no event without an envelope has an offset. */
   readonly reportsBare?: true
+  /** In a stream with metadata: no producer, consumer or queue has used the partitions yet, so their borders limit no scale. */
+  readonly isOnlySeen?: true
 }
 
 /** Ascending. */

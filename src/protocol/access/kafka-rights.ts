@@ -25,8 +25,8 @@ export interface KafkaRights extends KafkaPermissions {
   /** Any other request of a client that has not logged in closes its connection. */
   readonly beforeLogin?: true
   /**
-   * The request may fix the partitions of a stream, if the caller has `read` or `write` on it. That limits how the stream
-   * can scale from then on, so a request that only describes must not have it, and neither must an HTTP GET. A stream token never fixes them.
+   * The request may fix the partitions of a stream, if the caller has `read` or `write` on it. That decides their number
+   * for good, so a request that only describes must not have it, and neither must an HTTP GET. A stream token never fixes them.
    */
   readonly fixesPartitions?: true
 }

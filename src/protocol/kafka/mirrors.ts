@@ -38,6 +38,7 @@ export interface TopicRound {
   readonly partitioner?: Topic['partitioner'] | undefined
   readonly refusesCompaction?: true | undefined
   readonly reportsBare?: true | undefined
+  readonly isOnlySeen?: true | undefined
   readonly keysOnlyRoute?: boolean | undefined
   readonly allowKafkaStreams?: boolean | undefined
   readonly forcedTerm?: number | undefined

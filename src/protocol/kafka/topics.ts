@@ -12,6 +12,13 @@ export function topicNameProblem(name: string): string | undefined {
   return `Invalid topic name '${name.slice(0, 250)}': use up to 249 letters, digits, '.', '_' and '-'`
 }
 
+/** Lag exporters ask for Kafka's internal topics. One that existed would be taken for the real one. */
+export function newTopicProblem(name: string): string | undefined {
+  if (!['__consumer_offsets', '__transaction_state', '__share_group_state'].includes(name))
+    return topicNameProblem(name)
+  return `${name} is an internal topic of Kafka, which Millrace does not have. Use another name, or describe groups and transactions with Kafka's admin client`
+}
+
 /** Unlike `storedName`, it also converts a leading `_`. */
 export function streamOfTopic(name: string): string {
   return escaped(name)
@@ -85,8 +92,9 @@ export interface Topic extends StreamName {
   readonly hasInboxes?: true
   /** See `StreamRecord.hasSteps`. */
   readonly hasSteps?: true
-  /** See `Layout`. */
+  /** For these two, see `Layout`. */
   readonly reportsBare?: true
+  readonly isOnlySeen?: true
   /** These two are those of the stream's policy. A controller of an earlier release sends neither. */
   readonly keysOnlyRoute?: boolean
   readonly allowKafkaStreams?: true
@@ -229,8 +237,10 @@ export interface TopicCalls extends QueueCatalog {
   ): Promise<{ topic: Topic; isApplied: boolean }>
   /** Halves the widest partitions until there are `count`. */
   addPartitions(request: TopicKey & { count: number }): Promise<{ topic: Topic }>
+  /** Fixes the partitions of a stream that is no mirror. With `isLook`, that does not count as a use: see `Layout.isOnlySeen`. */
+  fix(request: TopicKey & { isLook: boolean }): Promise<{ topic: Topic }>
   /**
-   * Fixes the topic's partitions, and creates the order logs of this one and of `others`. `opened` has at least one of them.
+   * Fixes the topic's partitions like `fix`, and creates the order logs of this one and of `others`. `opened` has at least one of them.
    * Ask again for the rest. With `isForQueue`, a stream gets the partitions that a queue would give it.
    * With `isForWrite`, it first leaves the segments of a lost history, which needs its lock.
    */
@@ -240,6 +250,7 @@ export interface TopicCalls extends QueueCatalog {
       others?: readonly number[]
       isForQueue?: boolean
       isForWrite?: boolean
+      isLook?: boolean
     },
   ): Promise<{ topic: Topic; opened: readonly number[] }>
   /** Sets `hasInboxes` unless the stream is sealed or a mirror, and cuts its segments at the partitions' borders if it may. */

@@ -100,6 +100,9 @@ export const FETCH_APIS: Handlers = {
     if (aliased.length > 0) await call.mapAll(aliased, (fetch) => holdIfStale(call, fetch))
     if (aliased.some(({ isHeld }) => isHeld)) untilMs = Math.min(untilMs, clock.monotonicMs() + HELD_MS)
     call.charges.park()
+    for (const { view, topic } of fetches)
+      if (view?.partition.log.topic.isOnlySeen && call.mayFixPartitions(topic))
+        broker.topics.noteUse(view.partition.log.topic)
 
     const askedBytes = Math.min(request.maxBytes, tenants.throttleRead(scope)?.bytesMax ?? Infinity)
     let bytes = 0

@@ -3,7 +3,7 @@ import { parseRejection } from '../../../protocol/controller/rejection.ts'
 import { ControllerError } from '../../../protocol/controller/service.ts'
 import { NO_UUID, type RequestOf } from '../../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../../protocol/kafka/errors.ts'
-import { type Topic, topicNameProblem } from '../../../protocol/kafka/topics.ts'
+import { newTopicProblem, type Topic, topicNameProblem } from '../../../protocol/kafka/topics.ts'
 import { type BrokerAddress, isMoving, unknownTopic, unknownTopicId } from '../../../broker/env.ts'
 import { noController } from '../../../broker/topics.ts'
 import { soleLeaderOf } from '../relay/relay.ts'
@@ -36,7 +36,8 @@ export const METADATA_APIS: Handlers = {
       if (topic === undefined && !isFresh) throw noController()
       call.requireOnStream(name, topic?.stream)
       if (topic !== undefined) return isFresh ? withFixedPartitions(call, topic) : topic
-      if (!mayCreate || !call.may('newTopic', name)) throw unknownTopic(name)
+      if (!mayCreate || !call.may('newTopic', name) || newTopicProblem(name) !== undefined)
+        throw unknownTopic(name)
       if (++creations > CREATED_MAX) throw new KafkaError(Code.LEADER_NOT_AVAILABLE, 'Ask again')
       const created = await createTopic(call, {
         name,
@@ -102,7 +103,7 @@ async function withFixedPartitions(call: Call, topic: Topic): Promise<Topic> {
   if (isFixed || !isElastic || mirrorOf !== undefined || !call.mayFixPartitions(name)) return topic
   const { env, topics } = call.broker
   const fix = async (): Promise<Topic> => {
-    await env.topics('open', { scope, stream, id: (topic.alias ?? topic).id, partition: 0 })
+    await env.topics('fix', { scope, stream, id: (topic.alias ?? topic).id, isLook: true })
     return (await topics.current(scope, name)) ?? topic
   }
   // A full disk or a slow controller must not hide the stream.

@@ -5,7 +5,7 @@ import { mayDeleteWithoutSeal } from '../../../../protocol/controller/rejection.
 import { withoutSeal } from '../../../../protocol/controller/service.ts'
 import { NO_UUID, type RequestOf } from '../../../../protocol/kafka/codec.ts'
 import { Code, KafkaError } from '../../../../protocol/kafka/errors.ts'
-import { mirrorProblem, topicNameProblem } from '../../../../protocol/kafka/topics.ts'
+import { mirrorProblem, newTopicProblem } from '../../../../protocol/kafka/topics.ts'
 import { SEGMENTS_MAX } from '../../../../protocol/limits.ts'
 import { unknownTopic, unknownTopicId } from '../../../../broker/env.ts'
 import type { Call, Handlers } from '../call.ts'
@@ -23,7 +23,7 @@ export const TOPIC_APIS: Handlers = {
     const outcomes = await outcomesOf(call, topics, nameOf, async (asked) => {
       const { name } = asked
       call.require('newTopic', name)
-      const problem = topicNameProblem(name)
+      const problem = newTopicProblem(name)
       if (problem !== undefined) throw new KafkaError(Code.INVALID_TOPIC_EXCEPTION, problem)
       if ((await call.broker.topics.describe(call.scope, [name])).has(name)) throw alreadyExists(name)
       const partitions = partitionsOf(call, asked)
