@@ -32,7 +32,11 @@ const server = await startServer({
     segmentStore: { host: '127.0.0.1', port: Number(values['segment-store-port'] ?? 0) },
   },
   // Small files. Every other server makes them sparse, as all servers do under high load.
-  log: { fileBytesFirst: 1024 * 1024, fileBytesMax: 8 * 1024 * 1024, sparseFrom: Number(seed.at(-1)) % 2 },
+  log: {
+    fileBytesFirst: 1024 * 1024,
+    fileBytesMax: 8 * 1024 * 1024,
+    sparseFromBytes: (Number(seed.at(-1)) % 2) * 64 * 1024,
+  },
   onEvent: (event) => {
     if (event.kind === 'replaying' || event.kind === 'recovered' || event.kind === 'deleted') return
     console.error(JSON.stringify(event))

@@ -143,7 +143,11 @@ async function scenario(world: World, seen: Set<string>): Promise<void> {
   const node = world.node('server')
   const tokens = new Tokens()
   const writers = Array.from({ length: 8 }, (_, nth) => new Writer(world, tokens, nth))
-  const log = { fileBytesFirst: 128 * KB, fileBytesMax: 256 * KB, sparseFrom: random.pick([0, 0.8]) }
+  const log = {
+    fileBytesFirst: 128 * KB,
+    fileBytesMax: 256 * KB,
+    sparseFromBytes: random.pick([0, 64 * 1024]),
+  }
   const mergeCopyBytesMax = random.pick([0, 8 * KB])
   const open = async (): Promise<SegmentStore> => {
     const options = {

@@ -34,7 +34,7 @@ import { type ClockEvent, StoreTime } from './store-time.ts'
 
 export type LogSizes = Pick<
   FileLogOptions,
-  'slots' | 'fileBytesFirst' | 'fileBytesMax' | 'largeFileBytes' | 'sparseFrom'
+  'slots' | 'fileBytesFirst' | 'fileBytesMax' | 'largeFileBytes' | 'sparseFromBytes'
 >
 
 export interface SegmentStoreOptions {

@@ -101,7 +101,7 @@ export function fileLogSink(host: Host, directory: string, storeId: Buffer): Ope
       directory: `${directory}/log`,
       storeId,
       // Zero-filled files lower the latency of small writes, and would halve the speed of an export.
-      sparseFrom: 0,
+      sparseFromBytes: 0,
       recover() {
         throw new LogError('io', `${directory} already has a log`)
       },

@@ -180,7 +180,7 @@ function optionsFor(host: Host, containers: readonly ModelContainer[]): Paramete
     fileBytesFirst: 32 * 1024,
     fileBytesMax: 128 * 1024,
     slots: 2 + (containers.length % 2),
-    sparseFrom: host.random.integer(2),
+    sparseFromBytes: host.random.integer(2) * 32 * 1024,
     recover: (container) => fresh[container]!,
   }
 }

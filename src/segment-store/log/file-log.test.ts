@@ -530,7 +530,7 @@ test('log: runs at full speed when the volume does not report its free space', a
     const { disk, host } = world.node('a')
     disk.inject({ action: 'free-bytes', code: 'io' })
     const store = new LogStore(1)
-    await store.open(host, { fileBytesFirst: 256 * 1024, fileBytesMax: 256 * 1024, sparseFrom: 0 })
+    await store.open(host, { fileBytesFirst: 256 * 1024, fileBytesMax: 256 * 1024, sparseFromBytes: 0 })
     for (let i = 0; i < 30; i++) await putDurably(store.container(0), { lengths: [60_000] })
     strictEqual(store.log.failure, undefined)
   })

@@ -78,7 +78,7 @@ export interface FileLogOptions {
   /** Files of at least this size indicate a load at which a round of checkpoints per file is too expensive. */
   readonly largeFileBytes?: number
   /** See `FilePreparer`. */
-  readonly sparseFrom?: number
+  readonly sparseFromBytes?: number
   readonly onProgress?: (progress: { doneBytes: number; totalBytes: number }) => void
   /** Called once an existing log has been recovered. */
   readonly onRecovered?: (summary: RecoverySummary) => void
@@ -97,7 +97,7 @@ const DEFAULTS = {
   fileBytesFirst: 4 * 1024 * 1024,
   fileBytesMax: 64 * 1024 * 1024,
   largeFileBytes: 16 * 1024 * 1024,
-  sparseFrom: 0.8,
+  sparseFromBytes: 64 * 1024,
   onProgress: (): void => undefined,
   onRecovered: (): void => undefined,
   onCorruption: (): void => undefined,

@@ -348,8 +348,10 @@ export class LogWriter {
     const needed = { bytes: roundUp(frameBytes, PAGE_BYTES), blocks: frame.blocks.length }
     const kept = ready === undefined && needed.blocks > 0 ? lastPart(this.#file) : 0
     const markerBytes = batch === undefined && this.#isWriting(this.#file) ? PAGE_BYTES : 0
-    if (this.#file.fileNumber < this.#rollsTo && ready !== undefined && hasSpace(ready, needed, 0))
-      return ready
+    const leavesEarly =
+      this.#file.fileNumber < this.#rollsTo ||
+      (this.#file.isSparse && ready?.isSparse === false && preparer.needsZeros)
+    if (leavesEarly && ready !== undefined && hasSpace(ready, needed, 0)) return ready
     if (this.#file.takesFrames(this.#options.run) && hasSpace(this.#file, needed, kept + markerBytes))
       return this.#file
     if (ready !== undefined && hasSpace(ready, needed, 0)) return ready
@@ -406,6 +408,7 @@ export class LogWriter {
     this.#puts.add(put)
     void put.then(() => this.#puts.delete(put))
     const { preparer, run, file: first } = this.#options
+    if (batch.frames.length > 0) preparer.onWrite(batch.bytes)
     const isStartup = file === first && file.position < file.bytes * PREPARE_AFTER && batch.frames.length > 0
     if (!isStartup || run.reserve.isShort) preparer.prepare(0)
   }

@@ -95,7 +95,7 @@ class Restarts {
         fileBytesMax: fileBytesFirst * random.pick([1, 4]),
         largeFileBytes: 128 * KB,
         slots: random.between(1, 3),
-        sparseFrom: random.pick([0, 0.5, 2]),
+        sparseFromBytes: random.pick([0, 32 * 1024, Infinity]),
       },
       onCorruption: (error) => {
         if (this.#sectorsLost === 0) this.#fail(error)

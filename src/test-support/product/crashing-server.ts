@@ -215,7 +215,11 @@ export class CrashingServer {
         transport: 'local',
         kafka: this.#options.kafka,
       },
-      log: { fileBytesFirst: 64 * 1024, fileBytesMax: 256 * 1024, sparseFrom: host.random.integer(2) },
+      log: {
+        fileBytesFirst: 64 * 1024,
+        fileBytesMax: 256 * 1024,
+        sparseFromBytes: host.random.integer(2) * 32 * 1024,
+      },
       ...this.#options,
       autoScaling: AUTO_SCALING,
       onEvent: (event) => {

@@ -8,7 +8,7 @@ import type { SimNode, World } from '../../testing/sim/world.ts'
 
 export const MB: number = 1024 * 1024
 /** A sixteenth of the usual sizes. */
-export const LOG: ServerOptions['log'] = { fileBytesFirst: MB / 4, fileBytesMax: 4 * MB, sparseFrom: 0 }
+export const LOG: ServerOptions['log'] = { fileBytesFirst: MB / 4, fileBytesMax: 4 * MB, sparseFromBytes: 0 }
 
 export async function openOn(
   node: SimNode,

@@ -29,7 +29,7 @@ export async function smallVolume(world: World): Promise<number> {
   const options = {
     directory: 'data',
     containers: random.pick([1, 2, 4, 8]),
-    log: { fileBytesFirst, fileBytesMax, sparseFrom: random.pick([0, 0.5]) },
+    log: { fileBytesFirst, fileBytesMax, sparseFromBytes: random.pick([0, 64 * 1024]) },
   }
   node.disk.copyOnWrite = random.chance(0.2)
   node.disk.capacityBytes = fileBytesMax * random.between(FILES_LEAST, 24)

@@ -35,7 +35,7 @@ async function stepsOf(pauseMs: number): Promise<{ bytes: number; pauseMs: numbe
       })
     }
     const store = new LogStore(1)
-    const sizes = { fileBytesFirst: 512 * KIB, fileBytesMax: 2048 * KIB }
+    const sizes = { fileBytesFirst: 512 * KIB, fileBytesMax: 2048 * KIB, sparseFromBytes: Infinity }
     await store.open({ ...host, disk: wrapDisk(host.disk, { open }) }, sizes)
     while (store.log.stats.frameBytes < 1600 * KIB) {
       await putDurably(store.container(0), { lengths: [60_000] })
@@ -52,4 +52,48 @@ test('log: zero-fills the next file in small steps with pauses, so that writes w
 
 test('log: zero-fills in large steps once the next file would be late', async () => {
   strictEqual((await stepsOf(20)).bytes, (2048 - 4 - 512) * KIB)
+})
+
+test('log: writes no zeros for large writes, and returns to zero-filled files soon after them', async () => {
+  await simulate(1, async (world) => {
+    const { host } = world.node('a')
+    const sparse = new Set<string>()
+    let [zeros, lastWritten] = [0, '']
+    const open: Disk['open'] = async (path, mode) => {
+      const file = await host.disk.open(path, mode)
+      const name = /log-\d+(?=\.new$|$)/.exec(path)?.[0]
+      if (name === undefined) return file
+      if (mode === 'create') sparse.delete(name)
+      return wrapFile(file, {
+        truncate(length) {
+          sparse.add(name)
+          return file.truncate(length)
+        },
+        write(pieces, position) {
+          if (position > 0) zeros += pieces[0]!.length
+          return file.write(pieces, position)
+        },
+        writeDurable(pieces, position) {
+          lastWritten = name
+          return file.writeDurable(pieces, position)
+        },
+      })
+    }
+    const store = new LogStore(1)
+    await store.open({ ...host, disk: wrapDisk(host.disk, { open }) }, { fileBytesMax: 4096 * KIB })
+    const write = async (times: number, lengths: number[]): Promise<void> => {
+      for (let left = times; left > 0; left--) {
+        await putDurably(store.container(0), { lengths })
+        await world.sleep(20)
+      }
+    }
+    await write(60, [64_000, 64_000])
+    const zerosBefore = zeros
+    await write(70, [64_000, 64_000])
+    deepStrictEqual([zeros - zerosBefore, sparse.has(lastWritten)], [0, true])
+    // Far fewer than fill the current file.
+    await write(150, [100])
+    strictEqual(sparse.has(lastWritten), false)
+    await store.container(0).verify()
+  })
 })

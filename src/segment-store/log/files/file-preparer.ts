@@ -1,7 +1,7 @@
 /**
  * Preallocates the next log file while the current one is being written, by recycling a freed file or zero-filling a
- * new one. If the log consumes files almost as fast as they can be zero-filled, and the volume has space for many more,
- * the next file is sparse.
+ * new one. Zeros double the bytes that reach the disk, and spare each fsync a change of file system metadata. That pays only
+ * for small writes. So while they are large, and the volume has space for many more files, the next one is sparse.
  *
  * The reserve must be at least as large as any log file, so the writer gets a new file only if both fit. On a full
  * volume the next file borrows from the reserve, but only once a frame needs it. The preparer then retries until the
@@ -28,6 +28,8 @@ const SPARES_MAX = 2
 const SPARE_SIZE_MAX = 4
 /** A file may be sparse only if this many would fit, so that it fills up long before the volume does. */
 const SPARSE_AMONG = 16
+/** About this many recent writes make the average size. */
+const WRITES_AVERAGED = 32
 const RETRY_MS = 500
 /**
  * The pause after each small step limits zeros to 50 MB/s. A cloud volume delays all writes for the rest of a time slice once its
@@ -47,8 +49,8 @@ export interface FilePreparerOptions {
   readonly fileNumber: number
   readonly fileBytesFirst: number
   readonly fileBytesMax: number
-  /** Files become sparse once the log consumes them faster than this fraction of the zero-fill speed. */
-  readonly sparseFrom: number
+  /** New files are sparse while the average write has this size. */
+  readonly sparseFromBytes: number
   /** Called when a file is ready, or when there is no space for one. */
   readonly onChange: () => void
   /** The largest size for a file on a full volume, unless its first frame needs more. */
@@ -71,8 +73,8 @@ export class FilePreparer {
   #waitingBytes = 0
   #ready: LogFile | undefined
   #making: Promise<void> | undefined
-  /** Zero-fill speed for large files, in bytes per millisecond. Infinite until one has been created. */
-  #zerosRate = Number.POSITIVE_INFINITY
+  /** The moving average of the sizes of the log's writes. */
+  #writeBytes = 0
   /** How fast the log has consumed its last file, in bytes per millisecond. */
   #logRate = 0
   /** The last file handed to the writer, and when. */
@@ -108,6 +110,15 @@ export class FilePreparer {
     return this.#spares
   }
 
+  /** Writes have become so small that the log should leave a sparse file early. The margin keeps it from doing so again and again. */
+  get needsZeros(): boolean {
+    return this.#writeBytes < this.#options.sparseFromBytes / 4
+  }
+
+  onWrite(bytes: number): void {
+    this.#writeBytes += (bytes - this.#writeBytes) / WRITES_AVERAGED
+  }
+
   /** Starts preparing a file for a frame of this size, unless one is ready. Also refills a short reserve. */
   prepare(frameBytes: number): void {
     this.#expectedBytes = Math.max(this.#expectedBytes, frameBytes)
@@ -139,7 +150,7 @@ export class FilePreparer {
     const file = this.#ready
     assert(file !== undefined, 'The next file is ready')
     const atMs = this.#options.clock.monotonicMs()
-    if (this.#taken !== undefined) this.#logRate = this.#taken.file.bytes / (atMs - this.#taken.atMs)
+    if (this.#taken !== undefined) this.#logRate = this.#taken.file.filledBytes / (atMs - this.#taken.atMs)
     this.#taken = { file, atMs }
     this.#ready = undefined
     this.#expectedBytes = 0
@@ -195,7 +206,12 @@ export class FilePreparer {
   }
 
   get #isPrepared(): boolean {
-    return this.#isReadyFor(this.#expectedBytes) && !this.#options.run.reserve.isShort
+    return this.#isReadyFor(this.#expectedBytes) && !this.#options.run.reserve.isShort && !this.#isOutdated
+  }
+
+  /** The prepared file is sparse, and the large writes have ended since. */
+  get #isOutdated(): boolean {
+    return this.#ready?.isSparse === true && this.needsZeros && this.#waitingBytes === 0
   }
 
   #isReadyFor(frameBytes: number): boolean {
@@ -207,6 +223,7 @@ export class FilePreparer {
     const { reserve } = this.#options.run
     while (!signal.aborted) {
       try {
+        if (this.#isOutdated) await this.#dropReady()
         await reserve.grow(this.#ready === undefined ? 0 : sizeFor(this.#expectedBytes))
         if (!this.#isReadyFor(this.#expectedBytes)) await this.#provide(this.#fileBytes, this.#expectedBytes)
         this.#noSpace = false
@@ -239,7 +256,6 @@ export class FilePreparer {
     const spare = this.recycles ? this.#spares.shift() : undefined
     const isSparse = spare === undefined && !isLent && (await this.#maySparse(bytes))
     const { signal } = this.#stopping
-    let startMs = clock.monotonicMs()
     const made = await createLogFile(run, {
       fileNumber: this.#fileNumber,
       bytes: Math.max(spare?.bytes ?? 0, bytes),
@@ -247,15 +263,10 @@ export class FilePreparer {
       spare,
       hasTime: (filled) => this.#hasTime(filled),
       onSmallStep: async () => {
-        if (this.#logRate > PACED_RATE_MAX) return
-        // The pauses do not count against the disk's speed.
-        startMs += STEP_PAUSE_MS
-        await pause(clock, STEP_PAUSE_MS, signal)
+        if (this.#logRate <= PACED_RATE_MAX) await pause(clock, STEP_PAUSE_MS, signal)
       },
       signal,
     })
-    if (spare === undefined && !isSparse && made.bytes >= fileBytesMax / 2)
-      this.#recordZeros(made.bytes / Math.max(1, clock.monotonicMs() - startMs))
     try {
       if (!isLent) await run.reserve.grow(made.bytes)
     } catch (error) {
@@ -273,15 +284,9 @@ export class FilePreparer {
     return file !== undefined && this.#expectedBytes === 0 && file.position / file.bytes < 1 / 4 + filled / 2
   }
 
-  /** Keeps the best rate: concurrent writes distort a sample, and there are no new samples once files are sparse. */
-  #recordZeros(rate: number): void {
-    this.#zerosRate = this.#zerosRate === Number.POSITIVE_INFINITY ? rate : Math.max(this.#zerosRate, rate)
-  }
-
   async #maySparse(bytes: number): Promise<boolean> {
-    const { run, sparseFrom } = this.#options
-    const isHurried = this.#logRate >= this.#zerosRate * sparseFrom
-    if (!isHurried || run.reserve.isShort) return false
+    const { run, sparseFromBytes } = this.#options
+    if (this.#writeBytes < sparseFromBytes || run.reserve.isShort) return false
     return ((await freeBytesOf(run)) ?? 0) >= SPARSE_AMONG * bytes
   }
 
