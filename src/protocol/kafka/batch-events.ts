@@ -92,21 +92,12 @@ export function eventsOf(
 /** Each record as a gap, a length and an envelope. Only a compacted batch has gaps. */
 export function envelopesOf(batch: Buffer, gapBefore?: (nth: number) => number): ComputedEvents {
   const records = Records.borrowing(batch)
-  const { input } = records
-  let bytes = Buffer.allocUnsafe(input.length + records.count * (RECORD_HEAD_BYTES + ENVELOPE_BYTES))
+  let bytes = Buffer.allocUnsafe(records.input.length + records.count * (RECORD_HEAD_BYTES + ENVELOPE_BYTES))
   let view = viewOf(bytes)
-  const head = { timestamp: 0, keyBytes: 0, headersBytes: 0, isTombstone: false }
   const headers: number[] = []
   let [at, eventBytes] = [0, 0]
   for (let nth = 0; records.next(headers); nth++) {
-    const { keyAt, keyLength, valueAt, valueLength, headerCount } = records
-    head.timestamp = records.timestamp
-    head.keyBytes = keyLength
-    head.isTombstone = valueLength < 0
-    head.headersBytes = 0
-    for (let field = 0; field < 4 * headerCount; field += 2)
-      head.headersBytes += 4 + Math.max(0, headers[field + 1]!)
-    const length = ENVELOPE_BYTES + Math.max(0, keyLength) + head.headersBytes + Math.max(0, valueLength)
+    const length = envelopeBytesOf(records)
     const end = at + RECORD_HEAD_BYTES + length
     // Headers take more bytes in an envelope than in a batch.
     if (end > bytes.length) {
@@ -114,16 +105,36 @@ export function envelopesOf(batch: Buffer, gapBefore?: (nth: number) => number):
       view = viewOf(bytes)
     }
     const gap = gapBefore?.(nth) ?? 0
-    eventBytes += gap + eventBytesOf(valueLength)
-    at = bytes.writeUInt32BE(length, bytes.writeUInt32BE(gap, at))
-    writeEnvelopeHead(view, at, head)
-    at = copy(input, keyAt, keyAt + keyLength, bytes, at + ENVELOPE_BYTES)
-    for (let field = 0; field < 4 * headerCount; field += 4) {
-      at = bytes.writeInt32BE(headers[field + 3]!, bytes.writeUInt32BE(headers[field + 1]!, at))
-      at = copy(input, headers[field]!, headers[field]! + headers[field + 1]!, bytes, at)
-      at = copy(input, headers[field + 2]!, headers[field + 2]! + headers[field + 3]!, bytes, at)
-    }
-    at = copy(input, valueAt, valueAt + valueLength, bytes, at)
+    eventBytes += gap + eventBytesOf(records.valueLength)
+    view.setUint32(at, gap)
+    view.setUint32(at + 4, length)
+    at = writeEnvelope(records, headers, bytes, view, at + RECORD_HEAD_BYTES)
   }
   return { bytes: bytes.subarray(0, at), eventBytes }
+}
+
+/** The size of the current record as an envelope. */
+export function envelopeBytesOf({ metadataBytes, valueLength }: Records): number {
+  return ENVELOPE_BYTES + metadataBytes + Math.max(0, valueLength)
+}
+
+/** Writes the current record, with the `headers` that `next` has filled. `view` shows `target`. Returns the position after it. */
+export function writeEnvelope(
+  records: Records,
+  headers: readonly number[],
+  target: Buffer,
+  view: DataView,
+  start: number,
+): number {
+  const { input, timestamp, keyAt, keyLength, valueAt, valueLength, headerCount, metadataBytes } = records
+  const headersBytes = metadataBytes - Math.max(0, keyLength)
+  writeEnvelopeHead(view, start, { timestamp, keyBytes: keyLength, headersBytes, isTombstone: valueLength < 0 })
+  let at = copy(input, keyAt, keyAt + keyLength, target, start + ENVELOPE_BYTES)
+  for (let field = 0; field < 4 * headerCount; field += 4) {
+    view.setUint32(at, headers[field + 1]!)
+    view.setInt32(at + 4, headers[field + 3]!)
+    at = copy(input, headers[field]!, headers[field]! + headers[field + 1]!, target, at + 8)
+    at = copy(input, headers[field + 2]!, headers[field + 2]! + headers[field + 3]!, target, at)
+  }
+  return copy(input, valueAt, valueAt + valueLength, target, at)
 }
