@@ -8,7 +8,7 @@ import { mapInParallel } from '../base/concurrency/queues.ts'
 import { FirstError } from '../base/concurrency/tasks.ts'
 import { sleep, within } from '../base/concurrency/waiting.ts'
 import { Code, isKafkaError, KafkaError } from '../protocol/kafka/errors.ts'
-import { isBrokerSegment, type Topic } from '../protocol/kafka/topics.ts'
+import { type Delivered, isBrokerSegment, type SharedDelivery, type Topic } from '../protocol/kafka/topics.ts'
 import type { Problem } from '../protocol/admin/activity.ts'
 import type { Obstacle } from '../protocol/admin/purge.ts'
 import type { OpenTransaction } from '../protocol/admin/resource-views.ts'
@@ -25,7 +25,7 @@ import { CLAIMED_KEYS, type KeyClaim } from './inbox/records.ts'
 import { problemsOf } from './groups/problems.ts'
 import { Rejoins } from './groups/rejoins.ts'
 import { Subscriptions } from './groups/subscriptions.ts'
-import { storeDelivery } from './inbox/delivery.ts'
+import { deliveryBytesMax, sharedDeliveries, storeDelivery } from './inbox/shared-deliveries.ts'
 import { type LeaderCalls, PartitionLeaders } from './native/leaders.ts'
 import { type MirrorCalls, Mirrors } from './mirrors.ts'
 import { batchedCalls } from './partition/batched-calls.ts'
@@ -90,7 +90,6 @@ interface GroupName {
 /** What brokers ask each other. A field may be added but never changed. */
 export interface BrokerCalls
   extends RecordCalls,
-    Pick<BrokerEnv, 'deliver'>,
     SwitchCalls,
     MirrorCalls,
     LeaderCalls,
@@ -99,6 +98,7 @@ export interface BrokerCalls
     OrderCalls,
     CopyCalls,
     HoldCalls {
+  deliver(delivery: SharedDelivery): Promise<Delivered>
   /** With `unreadFrom`, it also answers with the lag of a group that has committed this offset. `skipped` counts up to `until`. */
   endOffset(
     request: ViewName & { unreadFrom?: number; until?: number },
@@ -173,8 +173,10 @@ export class Broker {
     const env: BrokerEnv = {
       ...given,
       topics: batchedCalls(given.topics, host.clock),
-      deliver: (delivery, signal) =>
-        this.call(store.containerOf(delivery.segment).id, 'deliver', delivery, signal),
+      deliver: sharedDeliveries(
+        (delivery) => this.call(store.containerOf(delivery.segment).id, 'deliver', delivery, tasks.signal),
+        { clock: host.clock, bytesMax: deliveryBytesMax(given) },
+      ),
     }
     this.env = env
     this.partitions = new Partitions(env, tasks.signal, (opened) => {

@@ -29,7 +29,7 @@ export interface BrokerEnv {
    * Resolves with the writer's last number in the segment, once that is durable. It stays lower if the segment is sealed.
    * Rejects with CORRUPT_MESSAGE if its container is corrupt.
    */
-  readonly deliver: (delivery: Delivery, signal?: AbortSignal) => Promise<{ last: number }>
+  readonly deliver: (delivery: Delivery) => Promise<{ last: number }>
   /** Opens our own client, which reaches all nodes. */
   readonly connect: () => Store
   readonly tenants: Tenants

@@ -3,23 +3,23 @@
  * any leader can repeat any delivery.
  */
 import { inParallel } from '../../base/concurrency/queues.ts'
-import { sleep } from '../../base/concurrency/waiting.ts'
-import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
-import type { Delivery, Routes } from '../../protocol/kafka/topics.ts'
+import type { Routes } from '../../protocol/kafka/topics.ts'
 import { byKey } from '../../protocol/key-range.ts'
 import { splitSegmentId } from '../../protocol/names.ts'
-import { attributeOf, isFenced } from '../../segment-store/state/segment.ts'
-import { scopeOf } from '../../segment-store/state/state-memory.ts'
-import { type BrokerEnv, isServed, outOfDate, untilDurable } from '../env.ts'
+import { outOfDate } from '../env.ts'
 import type { OrderLog } from '../partition/order-log.ts'
-import { divide, keylessIn, type Part } from './records.ts'
+import { divide, indexOf, keylessIn, type Part } from './parts.ts'
 
 const CALLS_AT_ONCE = 256
-/** Waits for the log's next file. */
-const POLL_MS = 5
 
 /** The stream was sealed before it had all events. */
 export class SealedError extends Error {}
+
+/** `number` is that of the part's batch, which is its event number in every segment. */
+export interface NumberedPart {
+  readonly number: number
+  readonly part: Part
+}
 
 interface Sender {
   readonly writerId: string
@@ -27,10 +27,23 @@ interface Sender {
   readonly sinceMs: number
 }
 
+/** A segment, with its name. */
+type Target = Routes['segments'][number] & { readonly name: string }
+
+/** The segments that begin in one epoch, sorted by key. */
+interface Step {
+  readonly epoch: number
+  readonly targets: readonly Target[]
+}
+
 export class Router {
+  /** The open segments as far as it knows them, sorted by key. */
+  segments: readonly Target[] = []
   readonly #log: OrderLog
   /** The segments that were open in the epoch `since`, and all later ones. */
   #routes: (Routes & { readonly since: number }) | undefined
+  /** The last result of `#stepsFrom`. */
+  #plan: { readonly routes: Routes; readonly epoch: number; readonly steps: readonly Step[] } | undefined
 
   constructor(log: OrderLog) {
     this.#log = log
@@ -45,45 +58,60 @@ export class Router {
    * Every attempt must begin in the same `epoch`, because an earlier one may have stored events there. It goes epoch by epoch, so
    * that a merged segment gets what all its predecessors have refused in one append.
    */
-  async send(
-    parts: readonly Part[],
-    { epoch, ...sender }: Sender & { readonly epoch: number },
-  ): Promise<void> {
+  async send(parts: readonly NumberedPart[], epoch: number, sender: Sender): Promise<void> {
     const known = this.#routes
     let routes = known && known.since <= epoch && epoch <= known.epoch ? known : await this.#load(epoch)
     for (let [left, done] = [parts, epoch - 1]; left.length > 0;) {
       if (routes.epoch <= done) routes = await this.#load(epoch)
       if (routes.epoch <= done) throw routes.isSealed ? new SealedError() : outOfDate()
-      const open = routes.segments.filter(({ sealedIn = Infinity }) => sealedIn > epoch)
-      const byEpoch = Map.groupBy(open, ({ id }) => Math.max(epoch, splitSegmentId(id).epoch))
-      for (const next of [...byEpoch.keys()].toSorted((a, b) => a - b))
-        if (next > done && left.length > 0)
-          left = await this.#sendTo(byEpoch.get(next)!.toSorted(byKey), left, sender)
+      for (const step of this.#stepsFrom(routes, epoch))
+        if (step.epoch > done && left.length > 0) left = await this.#sendTo(step.targets, left, sender)
       done = routes.epoch
     }
   }
 
+  /** The first step has all segments that were open in the epoch. */
+  #stepsFrom(routes: Routes, epoch: number): readonly Step[] {
+    if (this.#plan?.routes === routes && this.#plan.epoch === epoch) return this.#plan.steps
+    const open = this.#targetsOf(routes.segments.filter(({ sealedIn = Infinity }) => sealedIn > epoch))
+    const byEpoch = Map.groupBy(open, ({ id }) => Math.max(epoch, splitSegmentId(id).epoch))
+    const steps = Array.from(byEpoch, ([first, targets]) => ({ epoch: first, targets }))
+    this.#plan = { routes, epoch, steps: steps.toSorted((a, b) => a.epoch - b.epoch) }
+    return this.#plan.steps
+  }
+
+  #targetsOf(segments: Routes['segments']): Target[] {
+    return segments
+      .map((segment) => ({ ...segment, name: this.#log.source.nameOf(segment.id) }))
+      .toSorted(byKey)
+  }
+
   /** Resolves with the events that these segments have not taken. */
   async #sendTo(
-    segments: Routes['segments'],
-    parts: readonly Part[],
+    targets: readonly Target[],
+    parts: readonly NumberedPart[],
     { writerId, sinceMs }: Sender,
-  ): Promise<Part[]> {
-    const { env, source, signal } = this.#log
-    const divided = parts.flatMap((part) => [...divide(part, segments)])
-    const left: Part[] = []
-    await inParallel([...Map.groupBy(divided, ([index]) => index)], CALLS_AT_ONCE, async ([index, own]) => {
-      const id = segments[index]?.id
-      const sent = own.map(([, part]) => {
-        const { number, hashes, events } = part
-        return { number, count: hashes.length, events, keyless: keylessIn(part, this.#log) }
-      })
-      const waitedMs = env.host.clock.monotonicMs() - sinceMs
-      const { last } =
-        id === undefined
-          ? { last: 0 }
-          : await env.deliver({ segment: source.nameOf(id), writerId, parts: sent, waitedMs }, signal)
-      for (const [, part] of own) if (part.number > last) left.push(part)
+  ): Promise<NumberedPart[]> {
+    const { env, range, signal } = this.#log
+    const byTarget = new Map<Target, NumberedPart[]>()
+    const left: NumberedPart[] = []
+    for (const { number, part: whole } of parts)
+      for (const part of divide(whole, targets)) {
+        const target = targets[indexOf(targets, part.lowest)]
+        const own = target === undefined ? left : byTarget.getOrInsert(target, [])
+        own.push({ number, part })
+      }
+    signal.throwIfAborted()
+    const waitedMs = env.host.clock.monotonicMs() - sinceMs
+    await inParallel([...byTarget], CALLS_AT_ONCE, async ([{ name: segment }, own]) => {
+      const sent = own.map(({ number, part }) => ({
+        number,
+        count: part.hashes.length,
+        events: part.events,
+        keyless: keylessIn(part, range.low),
+      }))
+      const { last } = await env.deliver({ segment, writerId, parts: sent, waitedMs })
+      for (const one of own) if (one.number > last) left.push(one)
     })
     return left.toSorted((a, b) => a.number - b.number)
   }
@@ -94,60 +122,7 @@ export class Router {
     const routes = await env.topics('routes', { scope, stream, id, since }).catch(this.#log.closeIfGone)
     if (routes.epoch < Math.max(since, this.epoch)) throw outOfDate()
     this.#routes = { ...routes, since }
-    return routes
+    this.segments = this.#targetsOf(routes.segments.filter(({ sealedIn }) => sealedIn === undefined))
+    return this.#routes
   }
-}
-
-/** Serves `deliver` on the node that has the segment. The inbox has checked the quota, the rate and the schema. */
-export async function storeDelivery(env: BrokerEnv, delivery: Delivery): Promise<{ last: number }> {
-  const { store, tenants, tasks } = env
-  // The producers wait for these records before they send more.
-  store.outages.noteWait(delivery.waitedMs ?? 0, scopeOf(delivery.segment))
-  if (tenants.capacity === undefined) return append(env, delivery)
-  const turn = await tenants.turn(delivery.segment, bytesOf(delivery.parts), tasks.signal, true)
-  return append(env, delivery).finally(turn?.end)
-}
-
-function bytesOf(parts: Delivery['parts']): number {
-  return parts.reduce((sum, { events }) => sum + events.length, 0)
-}
-
-async function append(
-  { store, host, tasks }: BrokerEnv,
-  { segment: name, writerId, parts }: Delivery,
-): Promise<{ last: number }> {
-  while (store.diskSpace(bytesOf(parts)) === 'wait') await sleep(host.clock, POLL_MS, tasks.signal)
-  const container = store.containerOf(name)
-  const { failure } = container
-  if (failure?.code === 'damaged') throw new KafkaError(Code.CORRUPT_MESSAGE, failure.message)
-  const segment = container.find(name)
-  if (!isServed(store, container) || (segment !== undefined && isFenced(segment)))
-    throw new KafkaError(Code.NOT_LEADER_OR_FOLLOWER, `${name} is moving, or may be expiring. Retry`)
-  const stored = Number(
-    (segment ? attributeOf(segment, writerId) : container.lastInDeleted(name, writerId)) ?? 0,
-  )
-  const added = segment?.sealed === false ? parts.filter(({ number }) => number > stored) : []
-  const last = added.at(-1)?.number ?? stored
-  if (added.length > 0) {
-    const length = bytesOf(added)
-    if (store.diskSpace(length) !== 'open')
-      throw new KafkaError(Code.KAFKA_STORAGE_ERROR, 'The disk is full. Truncate or delete streams')
-    const outcome = container.submit({
-      kind: 'append',
-      segment: segment!,
-      writerId,
-      eventNumber: last,
-      eventCount: added.reduce((sum, { count }) => sum + count, 0),
-      expectedOffset: -1,
-      data: added.map(({ events }) => events),
-      length,
-    })
-    if ('refused' in outcome)
-      throw new KafkaError(Code.KAFKA_STORAGE_ERROR, `${name} has refused an append: ${outcome.refused.code}`)
-    for (const { keyless } of added) store.loads.appendedKeyless(segment!, ...keyless)
-    container.expedite()
-    // A node that has been replaced must not answer from its old state.
-  } else if (store.isNode) container.touch()
-  await untilDurable(container, Code.NOT_LEADER_OR_FOLLOWER)
-  return { last }
 }

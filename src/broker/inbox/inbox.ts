@@ -9,6 +9,7 @@
 import { assert } from '../../base/assert.ts'
 import { Fifo } from '../../base/concurrency/queues.ts'
 import { sleep } from '../../base/concurrency/waiting.ts'
+import { freeUnlessPooled } from '../../base/offload.ts'
 import { headerOf, isCommitMarker } from '../../protocol/kafka/batch.ts'
 import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
 import { ARCHIVE_AFTER, DELIVERED, KEEP_LOCAL } from '../../protocol/segment/segment-attributes.ts'
@@ -19,8 +20,10 @@ import type { Follower } from '../partition/follower.ts'
 import type { Reserve } from '../partition/memory.ts'
 import { OrderLog } from '../partition/order-log.ts'
 import { hasLaterBatch, PRODUCERS_PER_ENTRY } from '../partition/state.ts'
-import { Router, SealedError } from './delivery.ts'
-import { type Part, partOf, ROUND_BYTES } from './records.ts'
+import { type NumberedPart, Router, SealedError } from './delivery.ts'
+import type { Kept } from './kept.ts'
+import { convert, type Converted, type Destination } from './parts.ts'
+import { deliveryBytesMax } from './shared-deliveries.ts'
 
 const RETRIES = { delayMsMin: 10, delayMsMax: 1000, growth: 2 }
 /** While deliveries are this far behind, new batches wait. Otherwise each retry of a producer would be stored. */
@@ -43,6 +46,7 @@ interface Due extends Stored {
   /** The end of the entry that has made it due, and when that was written or loaded. */
   readonly dueAt: number
   readonly sinceMs: number
+  kept: Kept | undefined
 }
 
 interface Owner {
@@ -108,7 +112,10 @@ export class Inbox {
     ] as const)
       if (one.signal.aborted) other.close(one.signal.reason)
       else one.signal.addEventListener('abort', () => other.close(one.signal.reason))
-    log.signal.addEventListener('abort', () => this.#countBytes())
+    log.signal.addEventListener('abort', () => {
+      this.#countBytes()
+      this.#dropKept()
+    })
   }
 
   /** The batches that are not delivered yet, with one for each open transaction. */
@@ -116,8 +123,16 @@ export class Inbox {
     return this.#due.length + this.#open.size
   }
 
-  /** Stores a batch or a marker. `transaction` is the number of its transaction. */
-  add(body: Buffer, { transaction, digest = 0 }: { transaction: number; digest?: number }): void {
+  get destination(): Destination {
+    const { hasEnvelopes, range } = this.log
+    return { hasEnvelopes, low: range.low, segments: this.#router.segments }
+  }
+
+  /** Stores a batch or a marker. `transaction` is the number of its transaction. Only a batch outside one can be `kept`. */
+  add(
+    body: Buffer,
+    { transaction, digest = 0, kept }: { transaction: number; digest?: number; kept?: Kept | undefined },
+  ): void {
     const { log } = this
     const { count, producerId, isTransactional, isControl } = headerOf(body)
     const committed = isControl && isCommitMarker(body) ? (this.#open.get(producerId)?.length ?? 0) : 0
@@ -131,6 +146,7 @@ export class Inbox {
     const { position } = log
     log.append({ ...entry, count, bytes, mark: transaction, length: digest })
     this.#note({ ...entry, size: log.state.size, position, end: position + ENTRY_HEADER_BYTES + body.length })
+    if (kept !== undefined) this.#due.at(this.#due.length - 1)!.kept = kept
     this.#deliverAll()
   }
 
@@ -240,7 +256,17 @@ export class Inbox {
     // Counted from the end, because a transaction's first batches may be truncated already.
     for (const [nth, stored] of batches.entries()) {
       const number = size - (batches.length - 1 - nth)
-      if (number > this.#delivered) this.#due.push({ ...stored, number, writer, epoch, dueAt: end, sinceMs })
+      if (number > this.#delivered)
+        this.#due.push({
+          position: stored.position,
+          end: stored.end,
+          number,
+          writer,
+          epoch,
+          dueAt: end,
+          sinceMs,
+          kept: undefined,
+        })
     }
   }
 
@@ -267,41 +293,73 @@ export class Inbox {
     const { log } = this
     const { container, entries } = log
     const { writer, epoch, sinceMs } = this.#due.next!
-    const parts: Part[] = []
-    // A delivery takes one turn, and guaranteed writes queue behind it in the log.
-    const bytesMax = Math.min(ROUND_BYTES, (log.env.tenants.capacity ?? Infinity) / 10)
+    const buffers: Buffer[] = []
+    const parts: NumberedPart[] = []
+    const bytesMax = deliveryBytesMax(log.env)
     let [taken, bytes] = [0, 0]
     for (; taken < this.#due.length && bytes < bytesMax; taken++) {
       const due = this.#due.at(taken)!
       if (due.writer !== writer || due.epoch !== epoch || due.dueAt > entries.segment.durableLength) break
-      await reserve(due.end - due.position)
-      const from = due.position + ENTRY_HEADER_BYTES
-      const batch = await readLocal(container, entries.segment, from, due.end).catch(acceptedLoss)
-      if (Buffer.isBuffer(batch)) parts.push(partOf(batch, due.number, log))
-      else this.#reportLoss('part of it is lost')
-      const added = Buffer.isBuffer(batch) ? parts.at(-1)!.events.length : 0
-      bytes += added
-      // The events, and the copies for their segments.
-      await reserve(2 * added)
+      const converted = due.kept ?? (await this.#read(due, reserve))
+      if (converted === undefined) continue
+      for (const part of converted.parts) parts.push({ number: due.number, part })
+      buffers.push(converted.events)
+      bytes += converted.events.length
     }
     assert(taken > 0, 'A round begins with a durable batch')
-    await this.#router
-      .send(parts, { writerId: writerIdOf(writer), epoch, sinceMs })
-      .catch((error: unknown) => {
-        const isCorrupt = isKafkaError(error, Code.CORRUPT_MESSAGE)
-        this.#corruption = isCorrupt ? (this.#corruption ?? { isReported: false }) : undefined
-        // A seal does not wait for an inbox or a segment that is corrupt.
-        if (!(error instanceof SealedError)) throw error
-        this.isCutOff = true
-        this.#reportLoss('the stream was sealed while part of it was corrupt')
-      })
+    try {
+      await this.#router.send(parts, epoch, { writerId: writerIdOf(writer), sinceMs })
+    } catch (error) {
+      this.#noteFailure(error)
+    }
     this.#corruption = undefined
-    for (; taken > 0; taken--) this.#delivered = this.#due.shift()!.number
+    for (const buffer of buffers) freeUnlessPooled(buffer)
+    for (; taken > 0; taken--) {
+      const { number, kept } = this.#due.shift()!
+      assert(number > this.#delivered, 'Deliveries ascend')
+      this.#delivered = number
+      kept?.release()
+    }
     this.#progress.notify()
     if (log.isOver) return
     const values = [{ id: DELIVERED, value: this.#delivered }]
     container.submit({ kind: 'policy', name: entries.segment.name, values })
     if ((log.snapshotAt ?? 0) > entries.segment.startOffset) this.#truncate()
+  }
+
+  /** Undefined if the batch is lost. */
+  async #read({ position, end }: Stored, reserve: Reserve): Promise<Converted | undefined> {
+    const { container, entries } = this.log
+    await reserve(end - position)
+    const batch = await readLocal(container, entries.segment, position + ENTRY_HEADER_BYTES, end).catch(
+      acceptedLoss,
+    )
+    if (!Buffer.isBuffer(batch)) return void this.#reportLoss('part of it is lost')
+    const converted = convert(batch, this.destination)
+    freeUnlessPooled(batch)
+    // The events, and their copies if a delivery divides them again.
+    await reserve(2 * converted.events.length)
+    return converted
+  }
+
+  /** Throws the error again, unless no attempt can succeed. */
+  #noteFailure(error: unknown): void {
+    // The producers' memory must not wait for the end of an outage.
+    this.#dropKept()
+    const isCorrupt = isKafkaError(error, Code.CORRUPT_MESSAGE)
+    this.#corruption = isCorrupt ? (this.#corruption ?? { isReported: false }) : undefined
+    // A seal does not wait for an inbox or a segment that is corrupt.
+    if (!(error instanceof SealedError)) throw error
+    this.isCutOff = true
+    this.#reportLoss('the stream was sealed while part of it was corrupt')
+  }
+
+  #dropKept(): void {
+    for (let nth = 0; nth < this.#due.length; nth++) {
+      const due = this.#due.at(nth)!
+      due.kept?.release()
+      due.kept = undefined
+    }
   }
 
   /** Where the first batch begins that is not delivered. */

@@ -3,6 +3,7 @@ import type { BrokerBudget } from '../../admission/budget.ts'
 import { Fifo } from '../../base/concurrency/queues.ts'
 import type { Clock } from '../../base/host.ts'
 import { Changes } from '../env.ts'
+import { KeptEvents } from '../inbox/kept.ts'
 
 /** The limits are separate, so that writers never wait for readers, and a slow archive delays only its own readers. */
 export interface BatchMemory {
@@ -13,6 +14,7 @@ export interface BatchMemory {
   /** Of local batches whose transaction has ended. Producers wait for these. */
   readonly commitReads: Reads
   readonly deliveries: Deliveries
+  readonly kept: KeptEvents
   /** What all inboxes keep on the disk. */
   inboxBytes: number
 }
@@ -24,6 +26,8 @@ export function batchMemory(clock: Clock, budget: BrokerBudget): BatchMemory {
     remoteReads: new Reads(clock, budget.remoteReads),
     commitReads: new Reads(clock, budget.commitReads),
     deliveries: new Deliveries(clock, budget.deliveries),
+    // This is a part of `inFlight`. Streams whose deliveries hang must leave most of that to the others.
+    kept: new KeptEvents(budget.deliveries / 2),
     inboxBytes: 0,
   }
 }

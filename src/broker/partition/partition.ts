@@ -22,6 +22,7 @@ import { isFenced } from '../../segment-store/state/segment.ts'
 import { validationOf } from '../../segment-store/wire/validation.ts'
 import { Cleaner } from '../cleaner/cleaner.ts'
 import { unlessMoving } from '../env.ts'
+import type { Kept } from '../inbox/kept.ts'
 import type { KeyClaim } from '../inbox/records.ts'
 import { TopicTraffic } from '../traffic.ts'
 import { Kind, referenceTo } from './entries.ts'
@@ -84,6 +85,8 @@ export interface Incoming {
   /** The producer's transactions whose markers have overtaken it. */
   ended: readonly number[]
   turn: Turn | undefined
+  /** Its events, until an inbox has taken them. */
+  kept: Kept | undefined
 }
 
 /** `Checked` is what a kind learns about a batch in `prepare`. */
@@ -153,6 +156,7 @@ export abstract class Partition<Checked = unknown> {
     } finally {
       const { turn } = incoming
       if (header.isTransactional) this.#waiting.delete(incoming)
+      incoming.kept?.release()
       if (turn !== undefined) log.durable().then(turn.end, turn.end)
     }
   }
@@ -348,7 +352,7 @@ export abstract class Partition<Checked = unknown> {
         Code.CLUSTER_AUTHORIZATION_FAILED,
         `Permission denied: the producer id ${producerId} was not issued to a stream token. Create a new producer`,
       )
-    return { batch, header, options, transaction: 0, ended: NONE_ENDED, turn: undefined }
+    return { batch, header, options, transaction: 0, ended: NONE_ENDED, turn: undefined, kept: undefined }
   }
 
   #validate({ batch, header, options: { signal } }: Incoming): Promise<unknown> | undefined {

@@ -5,11 +5,12 @@
 import type { Turn } from '../../admission/tenants.ts'
 import { CoalescedRuns } from '../../base/concurrency/queues.ts'
 import { nextLoopIteration, orAborted } from '../../base/concurrency/waiting.ts'
-import { uncompressed } from '../../protocol/kafka/batch.ts'
+import { Records, uncompressed } from '../../protocol/kafka/batch.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import type { HeldRange } from '../../protocol/kafka/topics.ts'
 import { restartExpiry } from '../../segment-store/wire/confirmation.ts'
 import { Inbox } from '../inbox/inbox.ts'
+import { Conversion } from '../inbox/parts.ts'
 import { type CheckedBatch, checkForStream, refusesKeys } from '../inbox/records.ts'
 import { Fence } from './fence.ts'
 import { checkRecordLimits } from './limits.ts'
@@ -109,15 +110,16 @@ export class StreamPartition extends Partition<CheckedBatch> {
     return { offset: undefined, appendTime: appendTimeOf(log, duplicate) }
   }
 
-  protected write(
-    { batch, header, transaction, options }: Incoming,
-    checked: CheckedBatch,
-    nowMs: number,
-  ): undefined {
-    checkRecordLimits(this.log.limits, batch, checked, { nowMs, namedMax: options.namedMax ?? 1 })
+  protected write(incoming: Incoming, checked: CheckedBatch, nowMs: number): undefined {
+    const { batch, header, transaction, options } = incoming
+    const { limits } = this.log
+    checkRecordLimits(limits, batch, checked, { nowMs, namedMax: options.namedMax ?? 1 })
     // A commit cannot be refused, so its records count towards the quota from the start, at their full size.
     const stored = header.isTransactional ? uncompressed(batch) : batch
-    this.#inbox!.add(stored, { transaction, digest: checked.digest })
+    // The configs may have changed since the check.
+    const kept = limits.usesAppendTime ? undefined : incoming.kept
+    this.#inbox!.add(stored, { transaction, digest: checked.digest, kept })
+    if (kept !== undefined) incoming.kept = undefined
   }
 
   protected appendCopy(entry: NewEntry): void {
@@ -160,7 +162,12 @@ export class StreamPartition extends Partition<CheckedBatch> {
     const obstacle = header.isCompressed ? decompressed.obstacle(options.signal) : undefined
     if (obstacle !== undefined) return obstacle.then(() => this.#check(incoming))
     try {
-      const checked = checkForStream(batch, log)
+      const records = Records.borrowing(batch)
+      // A transaction may stay open for long, and the append time is not known yet.
+      const payer = header.isTransactional || log.limits.usesAppendTime ? undefined : options.flow
+      const conversion = payer && new Conversion(records, this.#inbox!.destination)
+      const checked = checkForStream(records, header, log, conversion)
+      incoming.kept = conversion && log.memory.kept.keep(conversion, payer!)
       // This limits how long it decompresses without a pause.
       if (header.isCompressed) decompressed.hold(checked.eventBytes, nextLoopIteration(log.env.host.clock))
       return checked

@@ -128,7 +128,12 @@ export function writeEnvelope(
 ): number {
   const { input, timestamp, keyAt, keyLength, valueAt, valueLength, headerCount, metadataBytes } = records
   const headersBytes = metadataBytes - Math.max(0, keyLength)
-  writeEnvelopeHead(view, start, { timestamp, keyBytes: keyLength, headersBytes, isTombstone: valueLength < 0 })
+  writeEnvelopeHead(view, start, {
+    timestamp,
+    keyBytes: keyLength,
+    headersBytes,
+    isTombstone: valueLength < 0,
+  })
   let at = copy(input, keyAt, keyAt + keyLength, target, start + ENVELOPE_BYTES)
   for (let field = 0; field < 4 * headerCount; field += 4) {
     view.setUint32(at, headers[field + 1]!)

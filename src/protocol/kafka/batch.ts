@@ -291,6 +291,7 @@ export class Records {
   readonly #appendTime: number | undefined
   /** 0 unless `input` is borrowed. */
   readonly #turn: number
+  readonly #firstAt: number
   #at: number
   #left: number
   /** The records and headers so far. */
@@ -307,11 +308,19 @@ export class Records {
     const input = codec === 0 ? batch : decompress(codec, batch.subarray(BATCH_HEADER_BYTES))
     this.input = codec === 0 || borrows ? input : Buffer.from(input)
     this.#turn = codec !== 0 && borrows ? decompressionTurn() : 0
-    this.#at = codec === 0 ? BATCH_HEADER_BYTES : 0
+    this.#firstAt = codec === 0 ? BATCH_HEADER_BYTES : 0
+    this.#at = this.#firstAt
     this.count = batch.readInt32BE(AT.records)
     this.#left = this.count
     this.#baseTimestamp = readLong(batch, AT.baseTimestamp)
     this.#appendTime = attributes & BIT.appendTime ? readLong(batch, AT.maxTimestamp) : undefined
+  }
+
+  /** Goes back before the first record. */
+  rewind(): void {
+    this.#at = this.#firstAt
+    this.#left = this.count
+    this.elements = 0
   }
 
   /** `headers` gets the position and the length of each header's key and value, from its start on. */

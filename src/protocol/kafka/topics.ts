@@ -192,6 +192,18 @@ export interface Delivery {
   readonly waitedMs?: number
 }
 
+/** The deliveries of several inboxes to one segment. */
+export interface SharedDelivery extends Delivery {
+  readonly others?: readonly Pick<Delivery, 'writerId' | 'parts'>[]
+}
+
+/** Each writer's last number in the segment. */
+export interface Delivered {
+  readonly last: number
+  /** An older node ignores the `others` of a delivery, and leaves this out. */
+  readonly others?: readonly number[]
+}
+
 interface SegmentsQuery {
   readonly partition: number
   readonly afterEpoch: number

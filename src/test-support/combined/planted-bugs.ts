@@ -141,7 +141,7 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
   'a new leader delivers the batches of an earlier one as another writer': {
     seed: 2435,
     symptom: /duplicate: /,
-    edits: [['broker/inbox/inbox.ts', 'writerIdOf(writer), epoch', 'writerIdOf(this.#writer), epoch']],
+    edits: [['broker/inbox/inbox.ts', 'writerId: writerIdOf(writer)', 'writerId: writerIdOf(this.#writer)']],
   },
   'a repeated delivery begins in the latest epoch': {
     seed: 2435,
@@ -149,8 +149,8 @@ export const COMBINED_BUGS: Readonly<Record<string, Bug>> = {
     edits: [
       [
         'broker/inbox/inbox.ts',
-        'writerIdOf(writer), epoch',
-        'writerIdOf(writer), epoch: Math.max(epoch, this.#owner.follower.streamEpoch)',
+        'send(parts, epoch,',
+        'send(parts, Math.max(epoch, this.#owner.follower.streamEpoch),',
       ],
     ],
   },

@@ -2,6 +2,7 @@
 import { checkForStream } from '../../../broker/inbox/records.ts'
 import { Kind } from '../../../broker/partition/entries.ts'
 import { type Producer, PRODUCERS_PER_ENTRY } from '../../../broker/partition/state.ts'
+import { headerOf, Records } from '../../../protocol/kafka/batch.ts'
 import { KafkaError } from '../../../protocol/kafka/errors.ts'
 import { Batches } from './batches.ts'
 import { hasBatch, pagesOf, positionOf } from './old-entries.ts'
@@ -68,7 +69,7 @@ async function digestsAt(
 /** Undefined if the batch has lost records, or if an inbox would refuse its retry. */
 function digestOf(batch: Buffer, count: number): number | undefined {
   try {
-    const checked = checkForStream(batch, ANY_STREAM)
+    const checked = checkForStream(Records.borrowing(batch), headerOf(batch), ANY_STREAM)
     return checked.eventCount === count ? checked.digest : undefined
   } catch (error) {
     if (error instanceof KafkaError) return undefined
