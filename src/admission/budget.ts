@@ -38,6 +38,10 @@ export interface BrokerBudget {
   readonly commitReads: number
   /** Records on their way from an inbox to the segments. */
   readonly deliveries: number
+  /** The cache of what followers have found in the segments that partitions share. */
+  readonly scans: number
+  /** The buffers of ended reads, for the next ones. Like `scans`, it only saves time, and so may be smaller than a batch. */
+  readonly spares: number
   /** The markers of transactions in flight. */
   readonly markers: number
   /** The cache of topics' descriptions. */
@@ -88,6 +92,8 @@ export function budgetOf(memoryBytes: number = MEMORY_BYTES_DEFAULT): Budget {
       remoteReads: buffer(1 / 8),
       commitReads: buffer(1 / 8),
       deliveries: buffer(1 / 8),
+      scans: Math.min(Math.floor(memory / 32), 8 * MIB),
+      spares: Math.min(Math.floor(memory / 16), 32 * MIB),
       markers: onHeap(1 / 8),
       topics: onHeap(1 / 8),
       subscriptions: onHeap(3 / 16),

@@ -1,5 +1,8 @@
 /** Runs work on bytes in another thread. The bytes move there and back without a copy. */
 
+/** See `recycle`. */
+const keepers = new WeakMap<ArrayBufferLike, (buffer: ArrayBuffer) => void>()
+
 /** `run` has only its arguments, because another thread has its own copy of each module. */
 export interface Job<Input, Output> {
   readonly name: string
@@ -73,7 +76,10 @@ export class Memory {
  * 64 MB, and a dead one counts until then.
  */
 export function free(buffer: ArrayBufferLike): void {
-  ;(buffer as ArrayBuffer & { transfer(bytes: number): unknown }).transfer(0)
+  const moved = buffer as ArrayBuffer & { transfer(bytes?: number): ArrayBuffer }
+  const keep = keepers.get(buffer)
+  if (keep === undefined) moved.transfer(0)
+  else keep(moved.transfer())
 }
 
 /** Runs jobs in this thread. The memories move even so, which shows a simulation any use of an earlier view. */
@@ -103,4 +109,9 @@ export async function withNewMemory<T>(attempt: () => Promise<T>): Promise<T> {
 /** Like `free`, for the only user of a buffer from `Buffer.allocUnsafe`. A small one is in a slab of Node's pool, which others use too. */
 export function freeUnlessPooled({ buffer }: Uint8Array): void {
   if (buffer.byteLength > Math.max(8 * 1024, Buffer.poolSize + 64)) free(buffer)
+}
+
+/** Makes `free` pass the memory of this buffer to `keep`. Its views still become empty. */
+export function recycle(buffer: ArrayBufferLike, keep: (buffer: ArrayBuffer) => void): void {
+  keepers.set(buffer, keep)
 }

@@ -1,5 +1,6 @@
 /** The entries of an order log, and a segment of them. See docs/formats/kafka.md. */
 import { firstIndexWhere } from '../../base/collections/binary-search.ts'
+import type { Spares } from '../../base/spares.ts'
 import type { Growth } from '../../protocol/kafka/batch-events.ts'
 import { countOfEntry, KINDS_WITHOUT_PLACE, offsetOfEntry } from '../../protocol/kafka/mirrors.ts'
 import { LONG_MIN } from '../../protocol/wire/commands.ts'
@@ -262,8 +263,9 @@ export async function readLocal(
   segment: Segment,
   from: number,
   to: number,
+  spares?: Spares,
 ): Promise<Buffer> {
-  const bytes = Buffer.allocUnsafe(to - from)
+  const bytes = spares?.allocate(to - from) ?? Buffer.allocUnsafe(to - from)
   const truncated = (at: number): Error => new TruncatedError(`${segment.name} has no bytes at ${at}`)
   for (let at = 0; at < bytes.length;) {
     // Producers leave a small block per batch. Gathering reads those of many partitions in one pass.
@@ -381,7 +383,7 @@ export class EntryLog {
     if (reserve === undefined) return this.readsAt(position).run((own) => this.read(position, bytes, own))
     const { name, durableLength: end } = this.segment
     const read = (from: number, to: number): Promise<Buffer> =>
-      readLocal(this.#container, this.segment, from, to)
+      readLocal(this.#container, this.segment, from, to, this.#memory.spares)
     const page = await readPage({ name, end, read }, position, bytes, reserve)
     return Array.isArray(page) ? page : [await this.#entryOf(position, page, reserve)]
   }

@@ -5,7 +5,6 @@
 import { CoalescedRuns } from '../../base/concurrency/queues.ts'
 import { Backoff, nextLoopIteration, orAborted, sleep } from '../../base/concurrency/waiting.ts'
 import { GAP_OFFSETS } from '../../protocol/era.ts'
-import { Events } from '../../protocol/kafka/envelopes.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import {
   type Continuation,
@@ -18,15 +17,15 @@ import { splitSegmentId } from '../../protocol/names.ts'
 import type { Segment } from '../../segment-store/state/segment.ts'
 import { Changes, isMoving, outOfDate } from '../env.ts'
 import { countEventsBefore } from '../loss/event-counts.ts'
-import { acceptedLoss, nextIntactEvent } from '../loss/holes.ts'
 import { Kind } from './entries.ts'
 import type { OrderLog } from './order-log.ts'
 import { bodyOfPicks, pickerOf } from './picks.ts'
+import { type Scan, scanAt } from './scans.ts'
 
-/** A run becomes one batch. A larger event is a run of its own. */
-const RUN_BYTES_MAX = 256 * 1024
 /** The offsets of one entry must fit into a batch. */
 const LOST_PER_ENTRY = 2 ** 29
+/** So many runs of a backlog get their offsets in one loop iteration, and so in one write to the log. */
+const RUNS_AT_ONCE = 4
 const RETRY = { delayMsMin: 50, delayMsMax: 10_000, growth: 2 }
 
 /** `length` bytes of a segment. They have `events`, of which the partition takes `count`, with so many `bytes`. */
@@ -65,6 +64,7 @@ export class Follower {
   readonly #ends = new Map<bigint, number>()
   /** The end of the last run, which may not be durable yet. */
   #numberedTo = 0
+  #runs = 0
   #home: { readonly id: bigint; readonly segment: Segment } | undefined
 
   constructor(log: OrderLog) {
@@ -368,7 +368,7 @@ export class Follower {
     if (run.count > 0) this.#numberedTo = log.state.end
     this.#progress.notify()
     // Bytes from the cache never make the loop wait.
-    if (from + run.length < end) await nextLoopIteration(env.host.clock)
+    if (from + run.length < end && ++this.#runs % RUNS_AT_ONCE === 0) await nextLoopIteration(env.host.clock)
   }
 
   /** No follower passes an event without an envelope before this, so all agree on who takes it. */
@@ -381,45 +381,17 @@ export class Follower {
   }
 
   /** Undefined if no event is complete. It has no events if the bytes were truncated meanwhile, or if `length` bytes are lost. */
-  async #runAt(
-    segment: PartitionSegment,
-    from: number,
-    end: number,
-    bytesMax = RUN_BYTES_MAX,
-  ): Promise<Run | undefined> {
+  async #runAt(segment: PartitionSegment, from: number, end: number): Promise<Run | undefined> {
     const { id } = segment
-    const { source } = this.#log
-    const atMs = Math.ceil((await source.ask(id, { about: 'arrived', value: from })) ?? 0)
-    // A run has one time of arrival, so it ends where later events begin.
-    const later = (await source.ask(id, { about: 'time', value: atMs + 1 })) ?? end
-    const bytes = await source
-      .read(id, from, Math.min(later > from ? later : end, end, from + bytesMax))
-      .catch(acceptedLoss)
-    const run: Run = { events: 0, count: 0, length: 0, bytes: 0, atMs, timestamp: -1 }
-    if (bytes === undefined) return run
-    if (!Buffer.isBuffer(bytes)) {
-      if (bytes.from - from >= EVENT_HEADER_BYTES) return this.#runAt(segment, from, end, bytes.from - from)
-      return { ...run, length: (await nextIntactEvent(source.readerOf(id), from, end)) - from }
+    const log = this.#log
+    const { source } = log
+    const isOwn = pickerOf(log, segment)
+    const scan = await scanAt(log, { segment: id, from, end, isShared: isOwn !== undefined })
+    if (scan !== undefined) {
+      const run = runOf(scan, isOwn)
+      const mayMove = segment.bareIn === undefined && (isOwn !== undefined || log.topic.reportsBare)
+      return mayMove && scan.hasBare ? { ...run, hasBare: true } : run
     }
-    const envelopes = this.#log.hasEnvelopes ? new Events(bytes) : undefined
-    const isOwn = pickerOf(this.#log, segment)
-    const mayMove = segment.bareIn === undefined && (isOwn !== undefined || this.#log.topic.reportsBare)
-    const picks: number[] = []
-    for (let at = 0; at + EVENT_HEADER_BYTES <= bytes.length; at = run.length) {
-      const next = at + EVENT_HEADER_BYTES + bytes.readUInt32BE(at + 4)
-      const isEvent = bytes.readInt32BE(at) === 0 && next < 2 ** 31
-      if (!isEvent || from + next > end || (at > 0 && next > bytes.length)) break
-      envelopes?.moveTo(at + EVENT_HEADER_BYTES, Math.min(next, bytes.length))
-      run.events++
-      run.length = next
-      if (mayMove && envelopes!.isBare) run.hasBare = true
-      if (isOwn?.(bytes, envelopes!) === false) continue
-      if (isOwn !== undefined) picks.push(at)
-      run.timestamp = Math.max(run.timestamp, envelopes?.timestampOr(atMs) ?? atMs)
-      run.count++
-      run.bytes += next - at
-    }
-    if (run.events > 0) return run.count < run.events ? { ...run, body: bodyOfPicks(picks) } : run
     // Writers of events append them whole. Consumers first get the events before these bytes.
     await this.#log.durable()
     this.problem = new KafkaError(
@@ -443,4 +415,17 @@ export class Follower {
     this.#segments = this.#segments.filter((segment) => segment.id !== id)
     this.#followNext()
   }
+}
+
+function runOf({ starts, timestamps, hashes, length, atMs }: Scan, isOwn: ReturnType<typeof pickerOf>): Run {
+  const picks: number[] = []
+  let [bytes, timestamp] = [0, -1]
+  for (let nth = 0; nth < starts.length; nth++) {
+    if (isOwn?.(hashes[nth]!) === false) continue
+    picks.push(starts[nth]!)
+    bytes += (nth + 1 < starts.length ? starts[nth + 1]! : length) - starts[nth]!
+    timestamp = Math.max(timestamp, timestamps[nth]!)
+  }
+  const run = { events: starts.length, count: picks.length, length, bytes, atMs, timestamp }
+  return run.count < run.events ? { ...run, body: bodyOfPicks(picks) } : run
 }

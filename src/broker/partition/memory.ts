@@ -2,6 +2,7 @@
 import type { BrokerBudget } from '../../admission/budget.ts'
 import { Fifo } from '../../base/concurrency/queues.ts'
 import type { Clock } from '../../base/host.ts'
+import { Spares } from '../../base/spares.ts'
 import { Changes } from '../env.ts'
 import { KeptEvents } from '../inbox/kept.ts'
 
@@ -15,6 +16,7 @@ export interface BatchMemory {
   readonly commitReads: Reads
   readonly deliveries: Deliveries
   readonly kept: KeptEvents
+  readonly spares: Spares
   /** What all inboxes keep on the disk. */
   inboxBytes: number
 }
@@ -28,6 +30,7 @@ export function batchMemory(clock: Clock, budget: BrokerBudget): BatchMemory {
     deliveries: new Deliveries(clock, budget.deliveries),
     // This is a part of `inFlight`. Streams whose deliveries hang must leave most of that to the others.
     kept: new KeptEvents(budget.deliveries / 2),
+    spares: new Spares(clock, budget.spares),
     inboxBytes: 0,
   }
 }

@@ -160,7 +160,7 @@ export class OrderLog {
     this.range = topic.partitions[index]!
     this.limits = limitsOf(topic)
     this.signal = this.#closing.signal
-    this.source = new Source(env, topic, this.signal)
+    this.source = new Source(env, topic, this.signal, memory.spares)
     const name = this.nameOf(which)
     this.container = env.store.containerOf(name)
     const segment = this.container.find(name)

@@ -5,20 +5,22 @@
  * An event without an envelope has no stored key, but Pravega's writer has routed it by one. A scale of a shared segment would move
  * that key. So one partition takes all such events, and follows the segments of the others for them: see `keepsBare`.
  */
-import { routingKeyHash, routingKeyOf } from '../../protocol/hash.ts'
 import type { Events } from '../../protocol/kafka/envelopes.ts'
 import type { PartitionSegment } from '../../protocol/kafka/topics.ts'
-import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import { splitSegmentId } from '../../protocol/names.ts'
+import { viewOf } from '../../protocol/segment/envelope.ts'
 import type { Entry } from './entries.ts'
 import type { OrderLog } from './order-log.ts'
 
-/** Returns the test for the partition's own events. Undefined if it has all events of the segment. */
+/** Stand for the hash of an event without a stored key, and of one without an envelope. */
+export const NO_HASH = { keyless: -1, bare: -2 } as const
+
+/** Returns the test for the hashes of the partition's own events. Undefined if it has all events of the segment. */
 export function pickerOf(
   { topic, range: { low }, hasEnvelopes }: OrderLog,
   segment: PartitionSegment,
-): ((data: Buffer, event: Events) => boolean) | undefined {
-  if (segment.isOnlyForBare) return (_, { isBare }) => isBare
+): ((hash: number) => boolean) | undefined {
+  if (segment.isOnlyForBare) return (hash) => hash === NO_HASH.bare
   const { epoch } = splitSegmentId(segment.id)
   const high = topic.partitions.reduce(
     (least, next) => (next.low > low && next.sinceEpoch <= epoch ? Math.min(least, next.low) : least),
@@ -27,9 +29,8 @@ export function pickerOf(
   const isFirst = low <= segment.low && segment.low < high
   const takesBare = segment.bareIn === undefined ? isFirst : segment.bareIn === low
   if (!hasEnvelopes || (isFirst && takesBare && segment.high <= high)) return undefined
-  return (data, { isBare, keyAt, keyLength }) => {
-    if (isBare) return takesBare
-    const hash = keyLength < 0 ? -1 : routingKeyHash(routingKeyOf(data, keyAt, keyAt + keyLength))
+  return (hash) => {
+    if (hash === NO_HASH.bare) return takesBare
     // Events that no stored key has routed go to the segment's first partition, and so keep their order.
     if (hash <= segment.low || hash > segment.high) return isFirst
     return low < hash && hash <= high
@@ -39,7 +40,8 @@ export function pickerOf(
 /** `starts` are the distances of the picked events from the start of their run. */
 export function bodyOfPicks(starts: readonly number[]): Buffer {
   const body = Buffer.allocUnsafe(4 * starts.length)
-  for (const [nth, start] of starts.entries()) body.writeUInt32BE(start, 4 * nth)
+  const view = viewOf(body)
+  for (let nth = 0; nth < starts.length; nth++) view.setUint32(4 * nth, starts[nth]!)
   return body
 }
 
@@ -48,20 +50,27 @@ export function startOfPick({ from, body }: Pick<Entry, 'from' | 'body'>, nth: n
   return from + body.readUInt32BE(4 * nth)
 }
 
-/** The picked events that are whole in `data`, which begins at `from` in the segment. Their offsets are consecutive. */
-export function pickedIn(
-  run: Entry,
-  data: Buffer,
-  from: number,
-): { offset: number; from: number; events: Buffer }[] {
-  const picked = []
+/** Records with consecutive offsets from `offset` on: where their events begin, and the size of those. */
+export interface Picked {
+  offset: number
+  readonly starts: number[]
+  bytes: number
+}
+
+/** The run's records whose events are whole in `events`, which begin at `from` in the segment. Without picks, they must have its start. */
+export function pickedIn(run: Entry, events: Events, from: number): Picked {
+  const picks = run.body.length > 0 ? viewOf(run.body) : undefined
+  const picked: Picked = { offset: run.offset, starts: [], bytes: 0 }
   for (let nth = 0; nth < run.count; nth++) {
-    const at = startOfPick(run, nth) - from
-    if (at < 0) continue
-    const end =
-      at + EVENT_HEADER_BYTES + (at + EVENT_HEADER_BYTES > data.length ? 0 : data.readUInt32BE(at + 4))
-    if (end > data.length) break
-    picked.push({ offset: run.offset + nth, from: from + at, events: data.subarray(at, end) })
+    const at = run.from - from + (picks === undefined ? picked.bytes : picks.getUint32(4 * nth))
+    if (at < 0) {
+      picked.offset++
+      continue
+    }
+    const bytes = events.bytesAt(at)
+    if (bytes < 0 || at + bytes > events.length) break
+    picked.starts.push(at)
+    picked.bytes += bytes
   }
   return picked
 }

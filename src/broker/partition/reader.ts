@@ -1,13 +1,12 @@
 /** Turns the entries of a partition back into record batches. */
 import {
-  batchOfEvents,
   decodeRecords,
   encodeBatch,
   headerOf,
   type KafkaRecord,
   withoutRecordsBefore,
 } from '../../protocol/kafka/batch.ts'
-import { batchOfEnvelopes } from '../../protocol/kafka/envelopes.ts'
+import { batchBytesMaxOf, Events, writeBatch } from '../../protocol/kafka/envelopes.ts'
 import { Code, KafkaError } from '../../protocol/kafka/errors.ts'
 import { EVENT_HEADER_BYTES } from '../../protocol/limits.ts'
 import type { LostRange } from '../../protocol/wire/coded-message.ts'
@@ -26,11 +25,13 @@ import {
 } from './entries.ts'
 import type { Reads, Reserve } from './memory.ts'
 import type { OrderLog } from './order-log.ts'
-import { pickedIn } from './picks.ts'
+import { type Picked, pickedIn } from './picks.ts'
 import { recordsAfter, startOfEvents } from './stream-batches.ts'
 
 /** Pravega's large events may have a gigabyte, but Kafka's clients accept responses of about 100 MB. */
 const EVENT_BYTES_MAX = 64 * 1024 * 1024
+/** A read counts only the picks of its runs. But it passes at most this multiple of its limit, and beyond the limit only so many bytes. */
+const PASSED = { factor: 8, bytesMax: 4 * 1024 * 1024 }
 const ATTEMPTS_MAX = 3
 const OMITTED = Buffer.from('millrace-omitted-bytes')
 
@@ -45,9 +46,26 @@ export interface Read {
   readonly end: number
 }
 
-/** Whole events at `from` in a segment. The first has this offset. */
-export interface RunEvents extends Pick<Entry, 'segment' | 'from' | 'offset'> {
-  readonly events: Buffer
+/** Where the events of consecutive records begin in a segment. The first has this offset. */
+export interface RunEvents extends Pick<Entry, 'segment' | 'offset'> {
+  readonly places: readonly number[]
+}
+
+/** The events of a run that become its records. `events` begin at `from` in the run's segment, and `starts` are positions in them. */
+interface Part extends Picked {
+  readonly run: Entry
+  readonly events: Events
+  readonly from: number
+}
+
+/** Neighbouring runs, which are read at once. */
+interface Span {
+  readonly segment: bigint
+  readonly from: number
+  to: number
+  isShared: boolean
+  events?: Events | undefined
+  lost?: LostRange
 }
 
 type OnRun = ((run: RunEvents) => void) | undefined
@@ -128,7 +146,8 @@ async function select(
     throw new KafkaError(Code.OFFSET_OUT_OF_RANGE, `${log.name} begins at offset ${state.start}`)
   const entries = entriesAt(log, from)
   const selected: StoredEntry[] = []
-  let bytes = 0
+  const passedMax = Math.max(bytesMax, Math.min(PASSED.factor * bytesMax, PASSED.bytesMax))
+  let [bytes, passed] = [0, 0]
   if (from >= until) return selected
   // With the headers of whole batches, so that one read is enough.
   const share = entries === log.base ? 1 : Math.min(1.5, entries.segment.length / state.size)
@@ -142,8 +161,13 @@ async function select(
       from: selected.length > 0 ? endOffsetOf(selected.at(-1)!) : from,
     })) {
       if (entry.count === 0 || entry.offset + entry.count <= from) continue
-      bytes += batchBytesOf(entry)
-      if (entry.offset >= until || (bytes > bytesMax && (selected.length > 0 || !atLeastOne))) break reading
+      const hasPicks = entry.kind === Kind.run && entry.body.length > 0
+      // The difference may include entries that are lost.
+      const pickedBytes = hasPicks ? entry.size - (selected.at(-1)?.size ?? -Infinity) : Infinity
+      bytes += Math.min(batchBytesOf(entry), pickedBytes + entry.body.length)
+      passed += batchBytesOf(entry)
+      const isFull = bytes > bytesMax || passed > passedMax
+      if (entry.offset >= until || (isFull && (selected.length > 0 || !atLeastOne))) break reading
       selected.push(entry)
       if (entry.offset + entry.count >= until || bytes + (entry.nextBatchBytes ?? 1) > bytesMax) break reading
     }
@@ -194,31 +218,43 @@ async function batchesOf(
   reserve: Reserve,
   onRun: OnRun,
 ): Promise<Pick<Read, 'entries' | 'batches' | 'isTruncated'> & { isLost: boolean }> {
-  // Neighbouring events are read at once.
-  const spans: { segment: bigint; from: number; to: number; bytes?: Buffer | undefined; lost?: LostRange }[] =
-    []
-  const lastSpans = new Map<bigint, (typeof spans)[number]>()
-  const spanOf = entries.map(({ kind, segment, from, length }) => {
+  const spans: Span[] = []
+  const lastSpans = new Map<bigint, Span>()
+  const spanOf = entries.map(({ kind, segment, from, length, body }) => {
     if (kind !== Kind.run || length > EVENT_BYTES_MAX) return undefined
     let span = lastSpans.get(segment)
     if (span?.to !== from) {
-      span = { segment, from, to: from }
+      span = { segment, from, to: from, isShared: false }
       spans.push(span)
       lastSpans.set(segment, span)
     }
     span.to += length
+    span.isShared ||= body.length > 0
     return span
   })
-  // The events, and the batches that are made of them.
-  await reserve(2 * spans.reduce((sum, { from, to }) => sum + to - from, 0))
-  await Promise.all(
+  await reserve(spans.reduce((sum, { from, to }) => sum + to - from, 0))
+  using borrowed = new DisposableStack()
+  // All must have ended before their bytes are given back.
+  const reads = await Promise.allSettled(
     spans.map(async (span) => {
-      span.bytes = await log.source.read(span.segment, span.from, span.to).catch((error: unknown) => {
-        span.lost = acceptedLoss(error)
-        return undefined
-      })
+      const bytes = await log.source
+        .borrow(span.segment, span.from, span.to, span)
+        .catch((error: unknown) => {
+          span.lost = acceptedLoss(error)
+          return undefined
+        })
+      span.events = bytes && new Events(borrowed.use(bytes).pieces, log.hasEnvelopes)
     }),
   )
+  for (const read of reads) if (read.status === 'rejected') throw read.reason
+  const parts = entries.map((entry, nth) => {
+    const span = spanOf[nth]
+    return span?.events && partOf(entry, span.events, span.from)
+  })
+  const bytesMax = parts.reduce((sum, part) => sum + (part === undefined ? 0 : bytesMaxOf(part)), 0)
+  await reserve(bytesMax)
+  // One buffer, which a Fetch frees when it is sent.
+  let room = log.memory.spares.allocate(bytesMax)
   const batches: Buffer[] = []
   const heads = new Map<bigint, number>()
   let lostEntries = 0
@@ -226,7 +262,7 @@ async function batchesOf(
   isTruncated ||= log.isTopic && entries.length > 0 && mayBeTruncated(log, entries[0]!)
   for (const [nth, entry] of entries.entries()) {
     const span = spanOf[nth]
-    const at = entry.from - (span?.from ?? 0)
+    const part = parts[nth]
     const start = startOfEvents(log, entry)
     if (start !== undefined && !heads.has(entry.segment))
       heads.set(entry.segment, (await log.source.state(entry.segment))?.startOffset ?? Infinity)
@@ -234,16 +270,17 @@ async function batchesOf(
       isTruncated = true
       const kept = recordsAfter(entry.body, heads.get(entry.segment)! - start, log.state.batchEnvelopes)
       batches.push(encodeBatch(kept, headerOf(entry.body)))
-    } else if (span?.bytes !== undefined)
-      batches.push(batchOfRun(log, entry, span.bytes.subarray(at, at + entry.length), { onRun }))
-    else if (span?.lost !== undefined) {
+    } else if (part !== undefined) {
+      batches.push(batchOfPart(part, onRun, room))
+      room = room.subarray(batches.at(-1)!.length)
+    } else if (span?.lost !== undefined) {
       const { segment, from, length, offset: baseOffset, count } = entry
       const isInside = span.lost.from <= from && from + length <= span.lost.to
       const { bytes, lost } = isInside
         ? { bytes: NO_BYTES, lost: span.lost }
         : await readIntact(log.source.readerOf(segment), from, from + length)
       if (lost === undefined) {
-        batches.push(batchOfRun(log, entry, bytes, { onRun }))
+        batches.push(batchOfPart(partOf(entry, new Events(bytes, log.hasEnvelopes), from), onRun))
         continue
       }
       span.lost = lost
@@ -270,36 +307,52 @@ async function intactRecords(log: OrderLog, entry: Entry, onRun: OnRun): Promise
   const records: KafkaRecord[][] = []
   for (let from = entry.from; from < end;) {
     const { bytes } = await readIntact(read, from, end)
-    let [count, length] = [0, 0]
-    for (; length + EVENT_HEADER_BYTES <= bytes.length; count++) {
-      const next = length + EVENT_HEADER_BYTES + bytes.readUInt32BE(length + 4)
-      if (next > bytes.length) break
-      length = next
-    }
+    const { count, length } = wholeEventsIn(bytes)
     if (from === entry.from || from + length === end || entry.body.length > 0)
-      records.push(decodeRecords(batchOfRun(log, entry, bytes.subarray(0, length), { from, count, onRun })))
+      records.push(recordsIn(log, entry, bytes, { from, count, onRun }))
     from = Math.max(from + 1, await nextIntactEvent(read, from + length, end))
   }
   return records.flat()
 }
 
-/** `data` has all events of the run, or `count` whole ones at `from`. Without picks, those must be its first or last ones. */
-function batchOfRun(
+function wholeEventsIn(bytes: Buffer): { count: number; length: number } {
+  const events = new Events(bytes, false)
+  let count = 0
+  while (events.next()) count++
+  return { count, length: events.end }
+}
+
+/** `data` has `count` whole events of the run at `from`. Without picks, those must be its first or last ones. */
+function recordsIn(
   log: OrderLog,
   run: Entry,
   data: Buffer,
-  { from = run.from, count: events = run.count, onRun }: { from?: number; count?: number; onRun: OnRun },
+  { from, count, onRun }: { from: number; count: number; onRun: OnRun },
+): KafkaRecord[] {
+  const skipped = from === run.from ? 0 : run.count - count
+  const rest = { ...run, offset: run.offset + skipped, count, from, length: data.length }
+  const part = partOf(run.body.length > 0 ? run : rest, new Events(data, log.hasEnvelopes), from)
+  return decodeRecords(batchOfPart(part, onRun))
+}
+
+function partOf(run: Entry, events: Events, from: number): Part {
+  const { offset, starts, bytes } = pickedIn(run, events, from)
+  return { run, events, from, offset, starts, bytes }
+}
+
+function bytesMaxOf({ bytes, starts }: Part): number {
+  return batchBytesMaxOf(bytes, starts.length)
+}
+
+function batchOfPart(
+  part: Part,
+  onRun: OnRun,
+  target: Buffer = Buffer.allocUnsafe(bytesMaxOf(part)),
 ): Buffer {
-  const { segment, atMs, body } = run
-  const pieces =
-    body.length > 0
-      ? pickedIn(run, data, from)
-      : [{ from, offset: run.offset + (from === run.from ? 0 : run.count - events), events: data }]
-  for (const piece of pieces) onRun?.({ segment, ...piece })
-  const [baseOffset, count] = [pieces[0]?.offset ?? run.offset, body.length > 0 ? pieces.length : events]
-  const own = pieces.length === 1 ? pieces[0]!.events : Buffer.concat(pieces.map((piece) => piece.events))
-  if (!log.hasEnvelopes) return batchOfEvents(own, baseOffset, count, atMs)
-  return batchOfEnvelopes(own, { baseOffset, count, arrivalMs: atMs }).batch
+  const { run, events, from, offset, starts } = part
+  onRun?.({ segment: run.segment, offset, places: starts.map((start) => from + start) })
+  return writeBatch(target, events, { baseOffset: offset, count: starts.length, arrivalMs: run.atMs }, starts)
+    .batch
 }
 
 function placeholderOf({ kind, offset, count, atMs, length }: Entry): Buffer {
@@ -317,12 +370,10 @@ export async function retainedRecords(log: OrderLog, entry: Entry, onRun?: OnRun
     length <= EVENT_BYTES_MAX &&
     (await log.source.read(segment, start, from + length).catch(acceptedLoss))
   if (!Buffer.isBuffer(events)) return []
-  let [count, at] = [0, 0]
-  for (; at + EVENT_HEADER_BYTES <= events.length; count++)
-    at += EVENT_HEADER_BYTES + events.readUInt32BE(at + 4)
+  const { count, length: wholeBytes } = wholeEventsIn(events)
   // A cut inside an event leaves nothing that can be read.
-  if (at !== events.length || (count > entry.count && entry.body.length === 0)) return []
-  return decodeRecords(batchOfRun(log, entry, events, { from: start, count, onRun }))
+  if (wholeBytes !== events.length || (count > entry.count && entry.body.length === 0)) return []
+  return recordsIn(log, entry, events, { from: start, count, onRun })
 }
 
 /** A whole record would keep its decompressed batch in memory. */

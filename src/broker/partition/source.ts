@@ -1,5 +1,7 @@
 /** Reads the segments of a stream. Those on this node are read directly, and others as a client does. */
 import { pause } from '../../base/concurrency/waiting.ts'
+import { freeUnlessPooled } from '../../base/offload.ts'
+import type { Spares } from '../../base/spares.ts'
 import { borderIn } from '../../client/read/time-border.ts'
 import { isSegmentError, type SegmentState, unlessMissing } from '../../client/wire/segment-calls.ts'
 import { segmentNameOfId, type StreamName } from '../../protocol/names.ts'
@@ -14,12 +16,19 @@ import { readLocal, TruncatedError, untilLocalByte } from './entries.ts'
 /** A node with too many waiting reads answers at once. */
 const POLL_MS = 100
 
+/** The pieces are valid until it is disposed of. Do not change them. */
+export interface Borrowed extends Disposable {
+  readonly pieces: readonly Buffer[]
+}
+
 export class Source {
   readonly #env: BrokerEnv
   readonly #stream: StreamName
   readonly #signal: AbortSignal
+  readonly #spares: Spares
 
-  constructor(env: BrokerEnv, stream: StreamName, signal: AbortSignal) {
+  constructor(env: BrokerEnv, stream: StreamName, signal: AbortSignal, spares: Spares) {
+    this.#spares = spares
     this.#env = env
     this.#stream = stream
     this.#signal = signal
@@ -83,24 +92,51 @@ export class Source {
 
   /** The bytes must have been durable. Undefined if the first of them is truncated. */
   async read(id: bigint, from: number, to: number): Promise<Buffer | undefined> {
+    using bytes = await this.borrow(id, from, to)
+    return bytes && Buffer.concat(bytes.pieces, to - from)
+  }
+
+  /** Like `read`, but it copies nothing that is in the cache. With `isShared`, other partitions need the bytes too, so it caches them. */
+  async borrow(
+    id: bigint,
+    from: number,
+    to: number,
+    { isShared = false }: { readonly isShared?: boolean } = {},
+  ): Promise<Borrowed | undefined> {
     const { name, container } = this.#locate(id)
+    const segment = container?.find(name)
+    const pieces: Buffer[] = []
+    using held = new DisposableStack()
     try {
-      if (container !== undefined) {
-        const segment = container.find(name)
-        return segment && (await readLocal(container, segment, from, to))
+      for (let offset = from; offset < to;) {
+        let read: readonly Buffer[] = []
+        if (container === undefined)
+          read = [
+            await this.#env.segments.readSegment(
+              name,
+              { offset, bytes: to - offset },
+              { signal: this.#signal },
+            ),
+          ]
+        else if (segment === undefined) return undefined
+        else if (offset < segment.localFrom || (!isShared && container.isOnlyInLog(segment, offset)))
+          read = [held.adopt(await readLocal(container, segment, offset, to, this.#spares), freeUnlessPooled)]
+        else {
+          const capacity = (): number => to - offset
+          const cached = await container.read({
+            segment,
+            offset,
+            capacity,
+            capacityGrown: async () => undefined,
+          })
+          if (!('refused' in cached)) read = held.adopt(cached, () => cached.release()).slices
+        }
+        if (!read[0]?.length) return undefined
+        pieces.push(...read)
+        for (const { length } of read) offset += length
       }
-      const pieces: Buffer[] = []
-      for (let offset = from; offset < to; offset += pieces.at(-1)!.length) {
-        pieces.push(
-          await this.#env.segments.readSegment(
-            name,
-            { offset, bytes: to - offset },
-            { signal: this.#signal },
-          ),
-        )
-        if (pieces.at(-1)!.length === 0) return undefined
-      }
-      return Buffer.concat(pieces, to - from)
+      const kept = held.move()
+      return { pieces, [Symbol.dispose]: () => kept.dispose() }
     } catch (error) {
       if (
         error instanceof TruncatedError ||

@@ -85,6 +85,15 @@ export function timestampOf(data: Buffer, start: number): number {
   return data.readDoubleBE(start + AT.time)
 }
 
+/** Like `timestampOf` and `keyBytesOf`, and several times faster. */
+export function timestampIn(data: DataView, start: number): number {
+  return data.getFloat64(start + AT.time)
+}
+
+export function keyBytesIn(data: DataView, start: number): number {
+  return data.getInt32(start + AT.keyBytes)
+}
+
 /** The key begins at `start + ENVELOPE_BYTES`. -1 if there is none. */
 export function keyBytesOf(data: Buffer, start: number): number {
   return data.readInt32BE(start + AT.keyBytes)

@@ -4,7 +4,6 @@
  */
 import { eraAt, type Marks, showTag } from '../../../protocol/era.ts'
 import type { KafkaRecord } from '../../../protocol/kafka/batch.ts'
-import { EVENT_HEADER_BYTES } from '../../../protocol/limits.ts'
 import { murmur3OfText } from '../../../protocol/murmur3.ts'
 import { endOffsetOf, type Entry, Kind } from '../../partition/entries.ts'
 import type { OrderLog } from '../../partition/order-log.ts'
@@ -63,20 +62,20 @@ export class Origins {
     }
     nth = 0
     // Events get their offsets again if a restore has lost those, perhaps in other runs. Their places stay the same.
-    for (const { segment, from, offset: first, events } of [...this.#runs.values()].toSorted(
+    for (const { segment, offset: first, places } of [...this.#runs.values()].toSorted(
       (a, b) => a.offset - b.offset,
     )) {
       const marks = this.#marks.get(segment)
       let [era, base] = [-1, 0]
-      for (let [at, offset] = [0, first]; at < events.length; offset++) {
+      for (let offset = first; offset < first + places.length; offset++) {
+        const place = places[offset - first]!
         while (nth < all.length && all[nth]!.offset < offset) nth++
-        const own = eraAt(marks, from + at + 1)
+        const own = eraAt(marks, place + 1)
         if (own !== era) {
           era = own
           base = hashOf(`${segment}@${era}`)
         }
-        if (all[nth]?.offset === offset) all[nth]!.origin = (base + from + at) % TAGS
-        at += EVENT_HEADER_BYTES + events.readUInt32BE(at + 4)
+        if (all[nth]?.offset === offset) all[nth]!.origin = (base + place) % TAGS
       }
     }
     return all

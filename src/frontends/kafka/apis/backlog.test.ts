@@ -17,10 +17,14 @@ for (const end of ['highWatermark', 'lastStableOffset'] as const)
           await world.sleep(2000)
           if (nth === 3 || nth === 6) await audit.scale(nth === 3 ? 2 : 1)
         }
-        const { read } = Source.prototype
-        t.mock.method(Source.prototype, 'read', function (this: Source, ...call: Parameters<typeof read>) {
-          return world.sleep(5).then(() => read.apply(this, call))
-        })
+        const { borrow } = Source.prototype
+        t.mock.method(
+          Source.prototype,
+          'borrow',
+          function (this: Source, ...call: Parameters<typeof borrow>) {
+            return world.sleep(5).then(() => borrow.apply(this, call))
+          },
+        )
         if (place === 'another node') t.mock.method(Source.prototype, 'localEnd', () => undefined)
         machine.disk.delays = { ...machine.disk.delays, syncMs: 50 }
         let next = 0
@@ -47,9 +51,9 @@ test('kafka fetch: a mirror shows no false end while its events wait for the off
     await sites.until(async () => (await us.store.mirrors())[0]?.isComplete)
     const client = await KafkaClient.connect(world.node('kafka').host, { host: 'us', port: 9092 })
     await sites.until(async () => (await client.offsetAt('audit', -1).catch(() => 0)) === 1)
-    const { read } = Source.prototype
-    t.mock.method(Source.prototype, 'read', function (this: Source, ...call: Parameters<typeof read>) {
-      return world.sleep(60_000).then(() => read.apply(this, call))
+    const { borrow } = Source.prototype
+    t.mock.method(Source.prototype, 'borrow', function (this: Source, ...call: Parameters<typeof borrow>) {
+      return world.sleep(60_000).then(() => borrow.apply(this, call))
     })
     for (const end of [1, 2]) {
       if (end === 2) await audit.scale(2)

@@ -1,0 +1,58 @@
+import { deepStrictEqual, ok, strictEqual } from 'node:assert/strict'
+import { test } from 'node:test'
+import { codecs } from '../../client/codecs.ts'
+import { routingKeyHash } from '../../protocol/hash.ts'
+import { range } from '../../test-support/harness/values.ts'
+import { type SimBroker, withBroker } from '../../test-support/kafka/sim-broker.ts'
+import { Source } from './source.ts'
+
+/** Three megabytes. */
+const VALUES = range(0, 1000).map((nth) => `k${nth} `.padEnd(3000, 'x'))
+const SPREAD = range(0, 8).map((partition) =>
+  VALUES.filter((value) => Math.floor(8 * routingKeyHash(keyOf(value))) === partition),
+)
+
+function keyOf(value: string): string {
+  return value.split(' ')[0]!
+}
+
+async function fill({ store }: SimBroker): Promise<void> {
+  await store.stream('default/t', { codec: codecs.text, key: keyOf }).writeAll(VALUES)
+}
+
+function numberAll({ client }: SimBroker): Promise<unknown> {
+  const partitions = range(0, 8).map((partitionIndex) => ({ partitionIndex, timestamp: -1 }))
+  return client.request('ListOffsets', 7, { topics: [{ name: 't', partitions }] })
+}
+
+test('scans: eight followers read their shared segment once', (t) =>
+  withBroker(async (broker) => {
+    await fill(broker)
+    const { mock } = t.mock.method(Source.prototype, 'borrow')
+    await numberAll(broker)
+    strictEqual(mock.callCount(), new Set(mock.calls.map(({ arguments: [, from] }) => from)).size)
+    ok(mock.callCount() > 10)
+    deepStrictEqual(await broker.client.valuesByPartition('t'), SPREAD)
+  })())
+
+test(
+  "scans: a Fetch's limit counts only its own records, which it takes from the cache once that has them",
+  withBroker(async (broker) => {
+    await fill(broker)
+    await numberAll(broker)
+    await broker.world.sleep(120_000)
+    await broker.restart()
+    const { store } = broker.server
+    for (const [partition, values] of SPREAD.entries()) {
+      const { misses } = store.stats().cache
+      const { records } = await broker.client.fetch({ topic: 't', partition }, 0)
+      deepStrictEqual(
+        records.map(({ value }) => value),
+        values,
+      )
+      strictEqual(store.stats().cache.misses - misses > 3, partition === 0)
+    }
+    await broker.world.sleep(1000)
+    strictEqual(store.stats().pinnedBytes, 0)
+  }),
+)
