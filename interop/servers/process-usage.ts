@@ -25,6 +25,8 @@ export interface Usage {
   readonly wakeUps: number
   /** The time in which a thread could have run but had no core, summed over the threads that exist. */
   readonly waitSeconds: number
+  /** The part of `cpuSeconds` that a JVM's compiler threads took. */
+  readonly compilerSeconds: number
   /** Only for a single process that was started with `countCollections()`. */
   readonly collections?: Collections | undefined
 }
@@ -56,6 +58,7 @@ export function usageOf(pids: readonly number[]): Usage {
     residentBytesPeak: sum('residentBytesPeak'),
     wakeUps: sum('wakeUps'),
     waitSeconds: sum('waitSeconds'),
+    compilerSeconds: sum('compilerSeconds'),
     collections: pids.length === 1 ? collectionsOf(pids[0]!) : undefined,
   }
 }
@@ -65,10 +68,13 @@ function usageOfOne(pid: number): Usage {
   const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
   // The second field is the name in brackets, which may contain any character. The rest begins with the third field.
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
-  let [wakeUps, waitNs] = [0, 0]
+  let [wakeUps, waitNs, compilerNs] = [0, 0, 0]
   for (const thread of readdirSync(`/proc/${pid}/task`)) {
-    wakeUps += numberIn(readThread(pid, thread, 'status'), 'voluntary_ctxt_switches')
-    waitNs += Number(readThread(pid, thread, 'schedstat').split(' ')[1] ?? 0)
+    const threadStatus = readThread(pid, thread, 'status')
+    const [ran = 0, waited = 0] = readThread(pid, thread, 'schedstat').split(' ').map(Number)
+    wakeUps += numberIn(threadStatus, 'voluntary_ctxt_switches')
+    waitNs += waited
+    if (/^Name:\s*C[12] Compiler/.test(threadStatus)) compilerNs += ran
   }
   return {
     cpuSeconds: (Number(fields[11]) + Number(fields[12])) / TICKS_PER_SECOND,
@@ -76,6 +82,7 @@ function usageOfOne(pid: number): Usage {
     residentBytesPeak: numberIn(status, 'VmHWM') * KIB,
     wakeUps,
     waitSeconds: waitNs / 1e9,
+    compilerSeconds: compilerNs / 1e9,
   }
 }
 

@@ -224,7 +224,7 @@ class Bench {
   async #measure<T extends Transfer>(load: string, work: string, run: () => Promise<T>): Promise<T> {
     const { target } = this.#server
     const profiling = await target.profile()
-    const before = target.usage().cpuSeconds
+    const before = target.usage()
     const watched = this.#watch()
     const transfer = await run()
     const activity = watched()
@@ -232,11 +232,14 @@ class Bench {
     const profileName = profiling && (await this.#saveProfile(profiling, `${load} ${work}`))
     await this.#untilIdle()
     const perRecord = (cpuSeconds: number): number => (1e6 * cpuSeconds) / transfer.records
-    const cpu = perRecord(target.usage().cpuSeconds - before)
+    const after = target.usage()
+    const cpu = perRecord(after.cpuSeconds - before.cpuSeconds)
+    const compiling = perRecord(after.compilerSeconds - before.compilerSeconds)
     const rate = transfer.records / transfer.seconds
     this.#keep(load, work, { value: rate, unit: 'records/s' })
     this.#keep(load, `${work} CPU`, { value: cpu, unit: 'µs' })
-    const costs = `server ${show(cpu, 'µs')}, client ${show(perRecord(activity.client!.cpuSeconds), 'µs')}`
+    const ofCompiler = compiling > 0 ? ` (compiling ${show(compiling, 'µs')})` : ''
+    const costs = `server ${show(cpu, 'µs')}${ofCompiler}, client ${show(perRecord(activity.client!.cpuSeconds), 'µs')}`
     this.#log(load, `${work} ${show(rate, '')}/s, ${costs}; ${describeActivity(activity)}`)
     if (profileName !== undefined) showProfiles(profileName)
     settleDisk(CACHE)
