@@ -235,9 +235,13 @@ record Librdkafka(String brokers, String topic) implements Client {
           if (message == 0) {
             break;
           }
-          check(MEMORY.get(JAVA_INT, message), "consume");
-          each.accept(bytesAt(message + KEY), bytesAt(message + PAYLOAD));
-          MESSAGE_DESTROY.invokeExact(message);
+          try {
+            check(MEMORY.get(JAVA_INT, message), "consume");
+            each.accept(bytesAt(message + KEY), bytesAt(message + PAYLOAD));
+          } finally {
+            // Closing waits for every message.
+            MESSAGE_DESTROY.invokeExact(message);
+          }
         }
         return count;
       } catch (Throwable error) {
