@@ -9,6 +9,7 @@ import { splitSegmentId } from '../../protocol/names.ts'
 import { ARCHIVE_AFTER, KEEP_LOCAL } from '../../protocol/segment/segment-attributes.ts'
 import { APPEND_BYTES_MAX } from '../../segment-store/limits.ts'
 import {
+  type Dropped,
   ENTRY_HEADER_BYTES,
   type Entry,
   type EntryLog,
@@ -34,7 +35,7 @@ interface Batch extends Place {
   readonly atMs: number
   bytes: number
   /** When its tombstones were first compacted, or 0 without any. */
-  mark: number
+  tombstoneMs: number
 }
 
 export class BaseWriter {
@@ -51,8 +52,7 @@ export class BaseWriter {
   /** Where the last event has ended. */
   #tail: Place = { segment: 0n, from: 0 }
   #batch: Batch | undefined
-  /** The fields of the last entry that say where the last dropped tombstone has ended: its home's number, and the offset there. */
-  #dropped: Pick<Entry, 'mark' | 'size'> = { mark: 0, size: 0 }
+  #dropped: Dropped = { home: 0, to: 0 }
 
   constructor(log: OrderLog, slot: 0 | 1) {
     const { container } = log
@@ -75,13 +75,13 @@ export class BaseWriter {
   async inherit(base: EntryLog): Promise<void> {
     const position = Math.max(base.segment.startOffset, base.segment.length - ENTRY_HEADER_BYTES)
     const last = await firstEntry(base, position, ({ kind }) => kind === Kind.compacted)
-    if (last !== undefined) this.#dropped = { mark: last.mark, size: last.size }
+    if (last?.kind === Kind.compacted) this.#dropped = last.dropped ?? this.#dropped
     this.inheritedEnd = last
   }
 
   /** Notes a tombstone that has expired. They expire in the order of their offsets. */
   drop({ segment, from }: Place): void {
-    this.#dropped = { mark: splitSegmentId(segment).number, size: from + eventBytesOf(-1) }
+    this.#dropped = { home: splitSegmentId(segment).number, to: from + eventBytesOf(-1) }
   }
 
   /** The records were first compacted at `sinceMs`. `atMs` keeps their arrival, which is part of the ids of jobs. */
@@ -95,7 +95,7 @@ export class BaseWriter {
   ): Promise<void> {
     for (const { record, segment, from } of records) {
       const { offset, timestamp, key, value, headers } = record
-      const mark = key !== null && value === null ? sinceMs : 0
+      const tombstoneMs = key !== null && value === null ? sinceMs : 0
       const last = this.#batch
       const isApart =
         last !== undefined &&
@@ -103,7 +103,7 @@ export class BaseWriter {
           last.segment !== segment ||
           from - last.from >= BATCH_SPAN_MAX ||
           (isCompressed && !last.isCompressed) ||
-          (mark > 0 && last.mark > 0 && mark !== last.mark))
+          (tombstoneMs > 0 && last.tombstoneMs > 0 && tombstoneMs !== last.tombstoneMs))
       if (isApart) this.#flush()
       if (offset - this.#offset >= BATCH_OFFSETS_MAX) this.#skipTo(offset)
       const gap = this.#batch === undefined ? 0 : from - this.#tail.from
@@ -115,7 +115,7 @@ export class BaseWriter {
         isCompressed,
         atMs,
         bytes: 0,
-        mark: 0,
+        tombstoneMs: 0,
       }
       const batch = this.#batch
       // A view would keep all that was read with it.
@@ -126,7 +126,7 @@ export class BaseWriter {
       const copies = headers.map((one) => ({ key: copy(one.key)!, value: copy(one.value) }))
       batch.records.push({ offset, timestamp, key: copy(key), value: copy(value), headers: copies })
       batch.gaps.push(gap)
-      batch.mark ||= mark
+      batch.tombstoneMs ||= tombstoneMs
       this.#tail = { segment, from: from + eventBytesOf(value?.length ?? -1) }
     }
     const { length, durableLength } = this.entries.segment
@@ -136,23 +136,31 @@ export class BaseWriter {
   /** The order log continues at this offset and place. Resolves when the base is durable. */
   finish(offset: number, { segment, from }: Place): Promise<void> {
     this.#skipTo(offset)
-    this.#append({ segment, from, length: 0, count: 0, body: NO_BYTES, ...this.#dropped })
+    this.#append({
+      segment,
+      from,
+      length: 0,
+      count: 0,
+      body: NO_BYTES,
+      tombstoneMs: 0,
+      dropped: this.#dropped,
+    })
     return this.#log.durable()
   }
 
   /** A batch ends with its last record, so a consumer gets a record wherever in the batch it begins. */
   #flush(): void {
     if (this.#batch === undefined) return
-    const { segment, from, records, gaps, isCompressed, mark, atMs } = this.#batch
+    const { segment, from, records, gaps, isCompressed, tombstoneMs, atMs } = this.#batch
     this.#batch = undefined
     const count = records.at(-1)!.offset + 1 - this.#offset
     const batch = encodeBatch(records, { baseOffset: this.#offset, count })
     const trailer = Buffer.alloc(gaps.some((gap) => gap > 0) ? 4 * gaps.length : 0)
     for (let at = 0; at < trailer.length; at += 4) trailer.writeUInt32BE(gaps[at / 4]!, at)
     this.#timestampMax = Math.max(this.#timestampMax, headerOf(batch).maxTimestamp)
-    if (mark > 0) this.tombstoneMs = Math.min(this.tombstoneMs ?? mark, mark)
+    if (tombstoneMs > 0) this.tombstoneMs = Math.min(this.tombstoneMs ?? tombstoneMs, tombstoneMs)
     const body = Buffer.concat([isCompressed ? gzipBatch(batch) : batch, trailer])
-    this.#append({ segment, from, length: this.#tail.from - from, count, mark, body, atMs })
+    this.#append({ segment, from, length: this.#tail.from - from, count, tombstoneMs, body, atMs })
   }
 
   /** Covers the remaining offsets before `until` with empty batches. */
@@ -166,15 +174,16 @@ export class BaseWriter {
         ...this.#tail,
         length: 0,
         count,
-        mark: 0,
+        tombstoneMs: 0,
         body: encodeBatch([], { baseOffset: this.#offset, count }),
       })
     }
   }
 
   #append(
-    entry: Pick<Entry, 'segment' | 'from' | 'length' | 'count' | 'mark' | 'body'> & {
-      size?: number
+    entry: Pick<Entry, 'segment' | 'from' | 'length' | 'count' | 'body'> & {
+      tombstoneMs: number
+      dropped?: Dropped
       atMs?: number
     },
   ): void {

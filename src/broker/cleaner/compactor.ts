@@ -124,7 +124,7 @@ export class Compactor {
     const inBase = await this.#latestOfBase()
     for (const entries of log.base ? [log.base, log.entries] : [log.entries])
       for await (const { stored, records } of this.#committed(entries, to)) {
-        const sinceMs = stored.kind === Kind.compacted && stored.mark > 0 ? stored.mark : nowMs
+        const sinceMs = stored.kind === Kind.compacted && stored.tombstoneMs > 0 ? stored.tombstoneMs : nowMs
         const keepsTombstones =
           !dropsTombstones || sinceMs === nowMs || container.time.ageOf(sinceMs) <= tombstoneMs
         const current = records.filter(
@@ -164,7 +164,7 @@ export class Compactor {
     if (log.base !== undefined) await writer.inherit(log.base)
     const nowMs = log.container.time.now()
     for await (const { stored, records } of inBase ? this.#committed(log.base!, until) : [first]) {
-      const sinceMs = (inBase && stored.mark) || nowMs
+      const sinceMs = (stored.kind === Kind.compacted && stored.tombstoneMs) || nowMs
       await writer.add(records, {
         sinceMs,
         atMs: stored.atMs,

@@ -9,6 +9,8 @@ import { LogError } from '../../segment-store/log/durable-log.ts'
 import { formOf, type Segment } from '../../segment-store/state/segment.ts'
 import type { BrokerEnv } from '../env.ts'
 import {
+  type Dropped,
+  Kind,
   batchIn,
   ENTRY_HEADER_BYTES,
   gapsIn,
@@ -28,8 +30,8 @@ interface OpenBase extends StoredLog {
   readonly id: number
 }
 
-/** `mark` and `size` say where the last dropped tombstone has ended. See `BaseWriter`. */
-type End = Place & Pick<StoredEntry, 'mark' | 'size'>
+/** A base's last entry. */
+type End = Place & { readonly dropped: Dropped }
 
 export class Bases {
   readonly #env: BrokerEnv
@@ -82,7 +84,8 @@ export class Bases {
         if (!(error instanceof LogError) || error.code !== 'damaged') throw error
       })
     const [last] = Array.isArray(page) ? page : []
-    const place = last && { segment: last.segment, from: last.from, mark: last.mark, size: last.size }
+    const dropped = last?.kind === Kind.compacted ? last.dropped : undefined
+    const place = dropped && { segment: last!.segment, from: last!.from, dropped }
     this.#ends.set(orderLogOf(home), { id: base.id, place })
     return place
   }
@@ -156,12 +159,12 @@ export class Bases {
   }
 }
 
-function compactionOf(home: Segment, { segment, from, mark, size }: End): Compaction {
+function compactionOf(home: Segment, { segment, from, dropped }: End): Compaction {
   const id = segmentIdOfName(home.name)
   const { number } = splitSegmentId(id)
   return {
     baseTo: segment === id ? from : PAST_SEGMENT,
-    droppedTo: mark === number ? size : mark > number ? PAST_SEGMENT : 0,
+    droppedTo: dropped.home === number ? dropped.to : dropped.home > number ? PAST_SEGMENT : 0,
     end: [Number(segment), from],
   }
 }

@@ -72,7 +72,7 @@ class Scan {
     for (let position = this.log.start; position < this.log.end;) {
       for (const entry of await read(this.log, position, READ_BYTES)) {
         if (entry.kind === Kind.held) this.#noteHeld(entry)
-        if (entry.kind === Kind.copied) this.#copiedTo = entry.mark
+        if (entry.kind === Kind.copied) this.#copiedTo = entry.copiedTo
         if (entry.length > 0) this.#noteEvents(entry)
         position = entry.end
       }
@@ -80,12 +80,17 @@ class Scan {
     }
   }
 
-  #noteHeld({ body, position, offset, mark }: StoredEntry): void {
+  #noteHeld({
+    body,
+    position,
+    offset,
+    transaction: number,
+  }: StoredEntry & { readonly transaction: number }): void {
     const { producerId, isTransactional, isControl } = headerOf(body)
     let transaction = isTransactional || isControl ? this.#open.get(producerId) : undefined
     if (!isControl) {
       if (isTransactional) {
-        transaction ??= { id: `${producerId} ${mark}` }
+        transaction ??= { id: `${producerId} ${number}` }
         this.#open.set(producerId, transaction)
       }
       this.held.push({ position, offset, transaction })

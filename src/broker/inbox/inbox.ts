@@ -15,12 +15,13 @@ import { Code, isKafkaError, KafkaError } from '../../protocol/kafka/errors.ts'
 import { ARCHIVE_AFTER, DELIVERED, KEEP_LOCAL } from '../../protocol/segment/segment-attributes.ts'
 import { Changes, unlessMoving } from '../env.ts'
 import { acceptedLoss } from '../loss/holes.ts'
-import { ENTRY_HEADER_BYTES, type Entry, Kind, readLocal } from '../partition/entries.ts'
+import { ENTRY_HEADER_BYTES, Kind, readLocal } from '../partition/entries.ts'
 import type { Follower } from '../partition/follower.ts'
 import type { Reserve } from '../partition/memory.ts'
 import { OrderLog } from '../partition/order-log.ts'
 import { hasLaterBatch, PRODUCERS_PER_ENTRY } from '../partition/state.ts'
 import { type NumberedPart, Router, SealedError } from './delivery.ts'
+import { decodeInboxEntry, encodeInboxEntry, type InboxEntry } from './entries.ts'
 import type { Kept } from './kept.ts'
 import { convert, type Converted, type Destination } from './parts.ts'
 import { deliveryBytesMax } from './shared-deliveries.ts'
@@ -134,18 +135,19 @@ export class Inbox {
     { transaction, digest = 0, kept }: { transaction: number; digest?: number; kept?: Kept | undefined },
   ): void {
     const { log } = this
-    const { count, producerId, isTransactional, isControl } = headerOf(body)
+    const { producerId, isTransactional, isControl } = headerOf(body)
     const committed = isControl && isCommitMarker(body) ? (this.#open.get(producerId)?.length ?? 0) : 0
-    const bytes = isTransactional ? committed : 1
-    const entry = {
-      kind: isTransactional ? Kind.held : Kind.whole,
-      segment: this.#writer,
-      from: Math.max(this.#owner.follower.streamEpoch, this.#router.epoch),
+    const entry: InboxEntry = {
+      kind: isTransactional ? 'held' : 'whole',
+      writer: this.#writer,
+      firstEpoch: Math.max(this.#owner.follower.streamEpoch, this.#router.epoch),
+      transaction,
+      digest,
       body,
     }
     const { position } = log
-    log.append({ ...entry, count, bytes, mark: transaction, length: digest })
-    this.#note({ ...entry, size: log.state.size, position, end: position + ENTRY_HEADER_BYTES + body.length })
+    log.append(encodeInboxEntry(entry, isTransactional ? committed : 1))
+    this.#note(entry, log.state.size, { position, end: position + ENTRY_HEADER_BYTES + body.length })
     if (kept !== undefined) this.#due.at(this.#due.length - 1)!.kept = kept
     this.#deliverAll()
   }
@@ -232,17 +234,18 @@ export class Inbox {
     const { entries, state } = log
     let hasLoss = false
     for await (const page of entries.pages(entries.segment.startOffset))
-      for (const entry of page)
-        if (entry.kind === Kind.whole || entry.kind === Kind.held) this.#note(entry)
-        else if (entry.kind === Kind.lost) [hasLoss, this.#end] = [true, entry.end]
+      for (const stored of page) {
+        const entry = decodeInboxEntry(stored)
+        if (entry !== undefined) this.#note(entry, entry.lastDue, stored)
+        else if (stored.kind === Kind.lost) [hasLoss, this.#end] = [true, stored.end]
+      }
     // The marker of a transaction may be in a hole.
     for (const id of this.#open.keys()) if (!state.open.has(id)) this.#open.delete(id)
     if (hasLoss) this.#reportLoss('part of it is lost')
     this.#deliverAll()
   }
 
-  #note(entry: Stored & Pick<Entry, 'body' | 'size' | 'segment' | 'from'>): void {
-    const { position, end, body, size, segment: writer, from: epoch } = entry
+  #note({ body, writer, firstEpoch: epoch }: InboxEntry, lastDue: number, { position, end }: Stored): void {
     const { producerId, isTransactional, isControl } = headerOf(body)
     this.#end = end
     this.#countBytes()
@@ -255,7 +258,7 @@ export class Inbox {
     const sinceMs = this.log.env.host.clock.monotonicMs()
     // Counted from the end, because a transaction's first batches may be truncated already.
     for (const [nth, stored] of batches.entries()) {
-      const number = size - (batches.length - 1 - nth)
+      const number = lastDue - (batches.length - 1 - nth)
       if (number > this.#delivered)
         this.#due.push({
           position: stored.position,

@@ -87,8 +87,8 @@ export class Recovery {
     for (let [from, to] = [Math.max(snapshotAt, startOffset), snapshotAt + 1]; to > startOffset;) {
       let [complete, parts]: [StoredEntry[], StoredEntry[]] = [[], []]
       await firstEntry(entries, from, (entry) => {
-        if (entry.kind !== Kind.snapshot || entry.mark !== parts.length) parts = []
-        if (entry.kind === Kind.snapshot && entry.mark === parts.length) parts.push(entry)
+        if (entry.kind !== Kind.snapshot || entry.part !== parts.length) parts = []
+        if (entry.kind === Kind.snapshot && entry.part === parts.length) parts.push(entry)
         if (parts.length > 0 && parts.length === partsOfSnapshot(parts[0]!.body))
           [complete, parts] = [parts, []]
         return entry.end >= to && parts.length === 0
@@ -106,9 +106,13 @@ export class Recovery {
     const count = hole.offset + hole.count - state.end
     const inDoubt = new Set(count > 0 ? state.open.keys() : [])
     const unseen = new Set(inDoubt)
-    await firstEntry(this.#log.entries, hole.end, ({ kind, body, mark }) => {
-      const producerId = kind === Kind.held ? headerOf(body).producerId : -1
-      if (unseen.delete(producerId) && state.open.get(producerId)!.number === mark) inDoubt.delete(producerId)
+    await firstEntry(this.#log.entries, hole.end, (entry) => {
+      if (entry.kind === Kind.held) {
+        const { producerId } = headerOf(entry.body)
+        const continues =
+          unseen.delete(producerId) && state.open.get(producerId)!.number === entry.transaction
+        if (continues) inDoubt.delete(producerId)
+      }
       return unseen.size === 0
     })
     this.hasAborted ||= unseen.size > 0

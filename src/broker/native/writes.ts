@@ -218,8 +218,8 @@ export class NativeWrites implements Leader {
     const log = this.#log
     const body = encodeMarker({ ...COMMITTER, commits, timestamp: Math.floor(log.container.time.wallNow()) })
     setBaseOffset(body, log.state.end)
-    const mark = log.state.open.get(COMMITTER.producerId)!.number
-    log.append({ kind: Kind.held, count: 1, bytes: body.length, mark, body })
+    const transaction = log.state.open.get(COMMITTER.producerId)!.number
+    log.append({ kind: Kind.held, count: 1, bytes: body.length, transaction, body })
   }
 
   /** `events` are whole. With `transaction`, their batches are part of the transaction with that number. */
@@ -245,9 +245,10 @@ export class NativeWrites implements Leader {
     const { batch } = converted
     if (limits.usesAppendTime) setAppendTime(batch, arrivalMs)
     const timestamp = limits.usesAppendTime ? arrivalMs : converted.maxTimestamp
-    const entry = { count, bytes: batch.length, timestamp, mark: transaction ?? 0, body: batch }
+    const entry = { count, bytes: batch.length, timestamp, body: batch }
     const { id, segment } = follower.home!
-    if (transaction !== undefined || state.copiedTo < state.end) log.append({ ...entry, kind: Kind.held })
+    if (transaction !== undefined || state.copiedTo < state.end)
+      log.append({ ...entry, kind: Kind.held, transaction: transaction ?? 0 })
     else log.append({ ...entry, kind: Kind.whole, segment: id }, growthOf(segment, converted))
     traffic.written(count, batch.length)
   }

@@ -14,33 +14,30 @@ import { acceptedLoss, nextIntactEntry } from '../loss/holes.ts'
 import type { BatchMemory, Reads, Reserve } from './memory.ts'
 
 export const Kind = {
-  /**
-   * The records are events of the stream, or those of them that the body lists (picks.ts). `mark` counts the offsets that a forced
-   * promotion has taken since they were written.
-   */
+  /** The records are events of the stream, or those of them that the body lists (picks.ts). */
   run: 1,
   /** The body has producers, which an inbox has handed over or has inherited. */
   producers: 2,
   /** The body is a batch outside a transaction. In a topic, its values are the events. */
   whole: 3,
-  /** The body is a batch or a marker. Its values are not in the stream yet. `mark` is the number of its transaction. */
+  /** The body is a batch or a marker. Its values are not in the stream yet. */
   held: 4,
-  /** The events are the values of the held batches before the offset `mark`. The body leads to their batch. */
+  /** The events are the values of the held batches before the offset `copiedTo`. The body leads to their batch. */
   copied: 5,
   /** The segment is sealed, and all its events have offsets. */
   finished: 6,
   /** The segment's bytes before `from` were truncated. An entry that takes an offset stands for events that got none. */
   truncated: 7,
-  /** The body is part `mark` of a snapshot. */
+  /** The body is a part of a snapshot. */
   snapshot: 8,
-  /** A switch has begun the epoch `mark`. All events of earlier epochs have offsets, and none of the later ones. */
+  /** A switch has begun `epoch`. All events of earlier epochs have offsets, and none of the later ones. */
   switched: 9,
-  /** The events are the values of a held batch of an earlier stream, which ends at the alias's offset `mark`. They get no offsets here. The body is that batch. */
+  /** The events are the values of a held batch of an earlier stream, which ends at the alias's offset `carriedTo`. They get no offsets here. The body is that batch. */
   carried: 10,
   /** The body is an `Inheritance`. */
   inherited: 11,
   /**
-   * A promotion has begun the term `mark`. After a forced one, it takes the offsets that lost records may have. With `mark` 0,
+   * A promotion has begun `term`. After a forced one, it takes the offsets that lost records may have. With the term 0,
    * it only takes those offsets, after a rollback.
    */
   promoted: 12,
@@ -50,12 +47,41 @@ export const Kind = {
   lost: 0,
 } as const
 
-/**
- * In an inbox, `size` counts the batches that are due. An entry with a batch or a marker has the writer of its delivery in `segment`,
- * the first epoch to try in `from`, and the digest of its records in `length`.
- */
-export interface Entry {
-  readonly kind: (typeof Kind)[keyof typeof Kind]
+type Is<Name extends keyof typeof Kind, Own = unknown> = Readonly<{ kind: (typeof Kind)[Name] } & Own>
+
+/** An entry's kind, and the fields that only this kind has. */
+type Details =
+  /** `skipped` counts the offsets that a forced promotion has taken since the events were written. */
+  | Is<'run', { skipped: number }>
+  /** The number of its transaction, or 0. */
+  | Is<'held', { transaction: number }>
+  | Is<'copied', { copiedTo: number }>
+  | Is<'snapshot', { part: number }>
+  | Is<'switched', { epoch: number }>
+  | Is<'carried', { carriedTo: number }>
+  | Is<'promoted', { term: number }>
+  /** When its tombstones were first compacted, or 0 without any. Only a base's last entry, which has no body, has `dropped`. */
+  | Is<'compacted', { tombstoneMs: number; dropped?: Dropped }>
+  | Is<'whole'>
+  | Is<'producers' | 'finished' | 'truncated' | 'inherited' | 'lost'>
+
+/** Where the last tombstone that compaction has dropped has ended: its home's number, and the offset there. */
+export type Dropped = Readonly<Record<'home' | 'to', number>>
+
+/** By kind, the field that is stored in the header's last slot. */
+const LAST_SLOT: Readonly<Record<number, string | undefined>> = {
+  [Kind.run]: 'skipped',
+  [Kind.held]: 'transaction',
+  [Kind.copied]: 'copiedTo',
+  [Kind.snapshot]: 'part',
+  [Kind.switched]: 'epoch',
+  [Kind.carried]: 'carriedTo',
+  [Kind.promoted]: 'term',
+  [Kind.compacted]: 'tombstoneMs',
+} satisfies { [One in Details as One['kind']]?: keyof One }
+
+/** What entries of all kinds have. */
+interface Common {
   /** The first of the `count` offsets that it takes. */
   readonly offset: number
   readonly count: number
@@ -68,17 +94,23 @@ export interface Entry {
   readonly segment: bigint
   readonly from: number
   readonly length: number
-  readonly mark: number
   readonly body: Buffer
 }
 
-export interface StoredEntry extends Entry {
+/** An inbox gives its entries another meaning. See inbox/entries.ts. */
+export type Entry = Common & Details
+
+export type StoredEntry = Entry & {
   /** Where it begins and ends in its log. */
   readonly position: number
   readonly end: number
   /** Set on the last entry of a read that has ended inside a batch: the size of that batch. */
   nextBatchBytes?: number
 }
+
+/** Its log adds the offset and the totals. `bytes` and `timestamp` are those of its records. */
+export type NewEntry = Details &
+  Partial<Omit<Common, 'offset' | 'size' | 'timestampMax'> & Readonly<Record<'bytes' | 'timestamp', number>>>
 
 /** An offset in one of a partition's homes. */
 export type Place = Pick<Entry, 'segment' | 'from'>
@@ -131,8 +163,8 @@ export function batchPositionOf(entry: StoredEntry): number {
 }
 
 /** The offset after the records that the entry takes or copies. */
-export function endOffsetOf({ kind, offset, count, mark }: Entry): number {
-  return kind === Kind.copied ? mark : offset + count
+export function endOffsetOf(entry: Entry): number {
+  return entry.kind === Kind.copied ? entry.copiedTo : entry.offset + entry.count
 }
 
 /** For an entry whose body has a whole batch. */
@@ -146,10 +178,33 @@ export function gapsIn(entry: Entry): (nth: number) => number {
   return (nth) => (gaps.length === 0 ? 0 : gaps.readUInt32BE(4 * nth))
 }
 
+/** The entry that follows these totals of its log. What the log decides, in `given`, replaces the fields of `added`. */
+export function nextEntry(
+  { end, size, timestampMax }: Readonly<Record<'end' | 'size' | 'timestampMax', number>>,
+  added: NewEntry,
+  given: { readonly atMs: number } & {
+    readonly [Field in 'segment' | 'from' | 'length']?: Common[Field] | undefined
+  },
+): Entry {
+  const entry = {
+    kind: added.kind,
+    offset: end,
+    count: added.count ?? 0,
+    size: size + (added.bytes ?? 0),
+    timestampMax: Math.max(timestampMax, added.timestamp ?? -1),
+    atMs: given.atMs,
+    segment: given.segment ?? added.segment ?? 0n,
+    from: given.from ?? added.from ?? 0,
+    length: given.length ?? added.length ?? 0,
+    body: added.body ?? NO_BYTES,
+  }
+  return withLastSlot(entry, lastSlotOf(added))
+}
+
 /** `input` begins at `position` of its log. The body is cut short if `input` is. */
 export function entryAt(input: Buffer, at: number, position: number): StoredEntry {
   const next = at + 8 + input.readInt32BE(at + 4)
-  return {
+  const entry = {
     kind: input[at + 8] as Entry['kind'],
     offset: offsetOfEntry(input, at),
     count: countOfEntry(input, at),
@@ -159,27 +214,42 @@ export function entryAt(input: Buffer, at: number, position: number): StoredEntr
     segment: input.readBigUInt64BE(at + 41),
     from: input.readDoubleBE(at + 49),
     length: input.readUInt32BE(at + 57),
-    mark: input.readUIntBE(at + 61, 6),
     body: input.subarray(at + ENTRY_HEADER_BYTES, next),
     position: position + at,
     end: position + next,
   }
+  const lastSlot = input.readUIntBE(at + 61, 6)
+  if (entry.kind !== Kind.compacted || next > at + ENTRY_HEADER_BYTES) return withLastSlot(entry, lastSlot)
+  return { ...entry, kind: entry.kind, tombstoneMs: 0, dropped: { home: lastSlot, to: entry.size } }
+}
+
+/** Mutates the entry. The formats up to 10 had a flag in the kind's highest bit. */
+function withLastSlot<T extends Pick<Entry, 'kind'>>(entry: T, value: number): T & Details {
+  const field = LAST_SLOT[entry.kind & 0x7f]
+  if (field !== undefined) (entry as Record<string, unknown>)[field] = value
+  return entry as T & Details
+}
+
+function lastSlotOf(entry: Details): number {
+  const field = LAST_SLOT[entry.kind]
+  return field === undefined ? 0 : ((entry as Record<string, unknown>)[field] as number)
 }
 
 export function headOfEntry(entry: Entry, bodyBytes: number): Buffer {
   const head = Buffer.allocUnsafe(ENTRY_HEADER_BYTES)
+  const dropped = entry.kind === Kind.compacted ? entry.dropped : undefined
   head.writeInt32BE(0, 0)
   head.writeInt32BE(ENTRY_HEADER_BYTES - 8 + bodyBytes, 4)
   head.writeUInt8(entry.kind, 8)
   head.writeUIntBE(entry.offset, 9, 6)
   head.writeUInt32BE(entry.count, 15)
-  head.writeDoubleBE(entry.size, 19)
+  head.writeDoubleBE(dropped?.to ?? entry.size, 19)
   head.writeDoubleBE(entry.timestampMax, 27)
   head.writeUIntBE(Math.floor(entry.atMs), 35, 6)
   head.writeBigUInt64BE(entry.segment, 41)
   head.writeDoubleBE(entry.from, 49)
   head.writeUInt32BE(entry.length, 57)
-  head.writeUIntBE(entry.mark, 61, 6)
+  head.writeUIntBE(dropped?.home ?? lastSlotOf(entry), 61, 6)
   return head
 }
 
@@ -406,7 +476,6 @@ export class EntryLog {
       segment: 0n,
       from: 0,
       length: 0,
-      mark: 0,
       body: NO_BYTES,
       position,
       end,

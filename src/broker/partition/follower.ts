@@ -305,7 +305,7 @@ export class Follower {
     const epoch = this.continues?.epoch
     if (epoch === undefined || log.state.switched?.epoch === epoch) return Infinity
     if (this.#segments.some(({ id }) => splitSegmentId(id).epoch < epoch)) return epoch
-    log.append({ kind: Kind.switched, mark: epoch })
+    log.append({ kind: Kind.switched, epoch })
     return Infinity
   }
 
@@ -363,8 +363,8 @@ export class Follower {
       splitSegmentId(id).epoch <= (log.topic.forkEpoch ?? -1) ||
       (log.state.gaps.length > 0 && log.isBeforeRollback(from + 1, state.marks))
     const gap = log.state.gaps.at(-1) ?? [0, GAP_OFFSETS]
-    const mark = isBeforeGap ? gap[1] - gap[0] : 0
-    if (run.events > 0) log.append({ ...run, kind: Kind.run, segment: id, from, mark })
+    const skipped = isBeforeGap ? gap[1] - gap[0] : 0
+    if (run.events > 0) log.append({ ...run, kind: Kind.run, segment: id, from, skipped })
     if (run.count > 0) this.#numberedTo = log.state.end
     this.#progress.notify()
     // Bytes from the cache never make the loop wait.

@@ -19,7 +19,15 @@ import { answerOfIndex } from '../../segment-store/state/segment-index.ts'
 import { Changes, type BrokerEnv, unknownTopic, isGone, isMoving, untilDurable } from '../env.ts'
 import { Recovery } from '../loss/recovery.ts'
 import { RecentBatches } from '../native/recent-batches.ts'
-import { type Entry, EntryLog, hasPlace, Kind, NO_BYTES, TruncatedError, untilLocalByte } from './entries.ts'
+import {
+  EntryLog,
+  hasPlace,
+  Kind,
+  type NewEntry,
+  nextEntry,
+  TruncatedError,
+  untilLocalByte,
+} from './entries.ts'
 import { type Limits, limitsOf } from './limits.ts'
 import type { BatchMemory } from './memory.ts'
 import { Source } from './source.ts'
@@ -32,13 +40,6 @@ const MIRROR_SNAPSHOT_MS = { min: 60_000, max: 3_600_000 }
 /** The heap that a producer's state takes, and an aborted transaction. */
 const PRODUCER_BYTES = 600
 const ABORTED_BYTES = 100
-
-export interface NewEntry extends Partial<Omit<Entry, 'offset' | 'size' | 'timestampMax'>> {
-  readonly kind: Entry['kind']
-  /** Of its records. */
-  readonly bytes?: number
-  readonly timestamp?: number
-}
 
 export class OrderLog {
   readonly env: BrokerEnv
@@ -111,11 +112,11 @@ export class OrderLog {
           break replaying
         }
         // A later snapshot was not complete when the log was last written.
-        part = entry.kind === Kind.snapshot && entry.mark === part ? part + 1 : -1
+        part = entry.kind === Kind.snapshot && entry.part === part ? part + 1 : -1
         if (part > 0) state.restore(entry.body)
         else state.apply(entry)
         // A mirror gets a snapshot's entries before the attribute that names it.
-        if (log.isCopy && part < 0 && entry.kind === Kind.snapshot && entry.mark === 0)
+        if (log.isCopy && part < 0 && entry.kind === Kind.snapshot && entry.part === 0)
           log.#followCleaner(entry.body)
         log.position = entry.end
         if (part > 0) log.#lastSnapshot.end = entry.end
@@ -129,13 +130,13 @@ export class OrderLog {
     if (log.isCopy) void log.#followCopy()
     else if ((topic.term ?? 0) > state.promoted.term) {
       const count = (topic.forcedTerm ?? 0) > state.promoted.term ? GAP_OFFSETS : 0
-      log.append({ kind: Kind.promoted, mark: topic.term!, count })
+      log.append({ kind: Kind.promoted, term: topic.term!, count })
       await log.durable()
     } else if (log.isBeforeRollback(length, marks)) {
       // A consumer that has read lost records would skip the new ones at their offsets.
       log.inOneFrame(() => {
         for (let left = env.store.lostHistories; left > 0; left--)
-          log.append({ kind: Kind.promoted, mark: 0, count: env.store.offsetGap })
+          log.append({ kind: Kind.promoted, term: 0, count: env.store.offsetGap })
       })
       await log.durable()
     }
@@ -259,19 +260,12 @@ export class OrderLog {
     const { state, entries, container } = this
     if (this.isOver) throw this.signal.reason
     const tail = this.isTopic && hasPlace(added) ? state.tail : undefined
-    const entry: Entry = {
-      kind: added.kind,
-      offset: state.end,
-      count: added.count ?? 0,
-      size: state.size + (added.bytes ?? 0),
-      timestampMax: Math.max(state.timestampMax, added.timestamp ?? -1),
+    const entry = nextEntry(state, added, {
       atMs: added.atMs ?? container.time.now(),
-      segment: added.segment ?? tail?.segment ?? 0n,
-      from: events?.segment.length ?? added.from ?? tail?.from ?? 0,
-      length: events?.length ?? added.length ?? 0,
-      mark: added.mark ?? 0,
-      body: added.body ?? NO_BYTES,
-    }
+      segment: added.segment ?? tail?.segment,
+      from: events?.segment.length ?? added.from ?? tail?.from,
+      length: events?.length,
+    })
     const request = entries.requestFor(entry)
     this.#requireAccepted(container.submitTogether(events === undefined ? [request] : [events, request]))
     this.position = entries.segment.length
@@ -301,8 +295,8 @@ export class OrderLog {
   snapshot(): void {
     const { segment } = this.entries
     const position = segment.length
-    for (const [mark, body] of this.state.snapshot().entries())
-      this.append({ kind: Kind.snapshot, mark, body })
+    for (const [part, body] of this.state.snapshot().entries())
+      this.append({ kind: Kind.snapshot, part, body })
     this.container.submit({ kind: 'policy', name: segment.name, values: [{ id: SNAPSHOT, value: position }] })
     this.#snapshotDueAt = segment.length + Math.max(SNAPSHOT_EVERY_BYTES, 8 * (segment.length - position))
     this.#lastSnapshot.end = segment.length
@@ -418,7 +412,7 @@ export class OrderLog {
         for (const entry of page) {
           if (entry.kind === Kind.lost) throw new TruncatedError(`${this.name} must be loaded again`)
           state.apply(entry)
-          if (entry.kind === Kind.snapshot && entry.mark === 0) this.#followCleaner(entry.body)
+          if (entry.kind === Kind.snapshot && entry.part === 0) this.#followCleaner(entry.body)
           this.position = entry.end
         }
         Object.assign(this.visible, { end: state.end, stable: state.stable })

@@ -25,10 +25,10 @@ import { unlessMoving } from '../env.ts'
 import type { Kept } from '../inbox/kept.ts'
 import type { KeyClaim } from '../inbox/records.ts'
 import { TopicTraffic } from '../traffic.ts'
-import { Kind, referenceTo } from './entries.ts'
+import { Kind, type NewEntry, referenceTo } from './entries.ts'
 import type { Fence } from './fence.ts'
 import { Follower } from './follower.ts'
-import type { NewEntry, OrderLog } from './order-log.ts'
+import type { OrderLog } from './order-log.ts'
 import { readBatches } from './reader.ts'
 import { COMMITTER, type Duplicate, type Producer } from './state.ts'
 import { checkRecords } from './validation.ts'
@@ -232,7 +232,7 @@ export abstract class Partition<Checked = unknown> {
     if (this.follower.isSealed) return
     // A drain skips a corrupt partition, which still holds its batches after a repair. That topic may be deleted, so this one
     // needs the batch itself.
-    this.appendCopy({ kind: Kind.carried, mark: end, body: batch }, batch)
+    this.appendCopy({ kind: Kind.carried, carriedTo: end, body: batch }, batch)
   }
 
   holdMarkers(token: number): void {
@@ -308,7 +308,7 @@ export abstract class Partition<Checked = unknown> {
   protected writeMarker(marker: Marker): boolean {
     const body = markerFor(this.log, marker)
     if (body !== undefined)
-      this.log.append({ kind: Kind.held, count: 1, bytes: body.length, mark: marker.number, body })
+      this.log.append({ kind: Kind.held, count: 1, bytes: body.length, transaction: marker.number, body })
     return body !== undefined
   }
 
@@ -483,10 +483,10 @@ export abstract class Partition<Checked = unknown> {
         }
         // The successor carries the rest over.
         if (follower.isSealed && follower.continuedIn !== undefined) return
-        const copied = { kind: Kind.copied, mark: offset + count, body: referenceTo(entries[nth]!) }
+        const copied = { kind: Kind.copied, copiedTo: offset + count, body: referenceTo(entries[nth]!) }
         this.appendCopy(copied, batch, offset)
       }
-      if (state.copiedTo < end) log.append({ kind: Kind.copied, mark: end })
+      if (state.copiedTo < end) log.append({ kind: Kind.copied, copiedTo: end })
       log.container.expedite()
       await log.durable()
     }

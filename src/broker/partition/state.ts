@@ -165,7 +165,10 @@ export class PartitionState {
     const { kind, offset, count, segment, from, length } = entry
     // Before its first record, the state of a truncated copy has only an estimate of its offset.
     assert(offset === this.end || this.size === 0, 'An entry begins at the log end offset')
-    assert(kind !== Kind.copied || entry.mark <= this.stable, 'Only stable records are copied to the stream')
+    assert(
+      kind !== Kind.copied || entry.copiedTo <= this.stable,
+      'Only stable records are copied to the stream',
+    )
     this.end = offset + count
     this.size = entry.size
     this.timestampMax = entry.timestampMax
@@ -174,11 +177,11 @@ export class PartitionState {
     if (this.#isInbox) return
     if (hasPlace(entry)) this.tail = { segment, from: from + length }
     if (kind === Kind.held) this.heldTo = this.end
-    if (kind === Kind.copied) this.copiedTo = entry.mark
+    if (kind === Kind.copied) this.copiedTo = entry.copiedTo
     if (this.copiedTo >= this.heldTo) this.copiedTo = this.end
-    if (kind === Kind.switched) this.switched = { epoch: entry.mark, offset, carriedTo: 0 }
+    if (kind === Kind.switched) this.switched = { epoch: entry.epoch, offset, carriedTo: 0 }
     if (kind === Kind.promoted) this.#promote(entry)
-    if (kind === Kind.carried) this.switched!.carriedTo = entry.mark
+    if (kind === Kind.carried) this.switched!.carriedTo = entry.carriedTo
     if (kind === Kind.inherited) this.#inherit(JSON.parse(entry.body.toString()) as Inheritance)
     if (kind === Kind.finished) {
       this.cursors.delete(segment)
@@ -339,7 +342,7 @@ export class PartitionState {
     this.aborted.push(...aborted)
   }
 
-  #promote({ mark: term, offset, count }: Entry): void {
+  #promote({ term, offset, count }: Entry & { readonly term: number }): void {
     if (count > 0) this.gaps.push([offset, this.end])
     if (term === 0) return
     this.promoted = { term, offset }
@@ -360,7 +363,8 @@ export class PartitionState {
       if (producer.epoch >= (this.producers.get(id)?.epoch ?? 0)) this.producers.set(id, producer)
   }
 
-  #applyBatch({ body, offset, count, atMs, mark, length }: Entry): void {
+  #applyBatch(entry: Entry): void {
+    const { body, offset, count, atMs, length } = entry
     const header = headerOf(body)
     assert(header.baseOffset === offset && header.count === count, 'A batch has the offsets of its entry')
     const { producerId, producerEpoch: epoch } = header
@@ -392,7 +396,10 @@ export class PartitionState {
     if (producer.batches.push(this.#isInbox ? [...batch, length] : batch) > BATCHES_KEPT)
       producer.batches.shift()
     if (header.isTransactional && open === undefined)
-      this.open.set(producerId, { firstOffset: offset, number: mark })
+      this.open.set(producerId, {
+        firstOffset: offset,
+        number: entry.kind === Kind.held ? entry.transaction : 0,
+      })
   }
 }
 

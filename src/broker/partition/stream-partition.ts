@@ -12,9 +12,10 @@ import { restartExpiry } from '../../segment-store/wire/confirmation.ts'
 import { Inbox } from '../inbox/inbox.ts'
 import { Conversion } from '../inbox/parts.ts'
 import { type CheckedBatch, checkForStream, refusesKeys } from '../inbox/records.ts'
+import type { NewEntry } from './entries.ts'
 import { Fence } from './fence.ts'
 import { checkRecordLimits } from './limits.ts'
-import type { NewEntry, OrderLog } from './order-log.ts'
+import type { OrderLog } from './order-log.ts'
 import {
   type Appended,
   appendTimeOf,

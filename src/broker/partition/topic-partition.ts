@@ -9,11 +9,10 @@ import { decodeRecords, headerOf } from '../../protocol/kafka/batch.ts'
 import { Code, isKafkaError } from '../../protocol/kafka/errors.ts'
 import { restartExpiry } from '../../segment-store/wire/confirmation.ts'
 import { NativeWrites } from '../native/writes.ts'
-import { growthOf, Kind } from './entries.ts'
+import { growthOf, Kind, type NewEntry } from './entries.ts'
 import { Fence } from './fence.ts'
 import { KeyOrder } from './key-order.ts'
 import { checkRecordLimits } from './limits.ts'
-import type { NewEntry } from './order-log.ts'
 import {
   type Appended,
   appendTimeOf,
@@ -103,7 +102,7 @@ export class TopicPartition extends Partition<void> {
       count: header.count,
       bytes: batch.length,
       timestamp: measured.maxTimestamp,
-      mark: transaction,
+      transaction,
       body: batch,
     }
     if (!isHeld) return this.#appendWithEvents(entry, batch, measured)

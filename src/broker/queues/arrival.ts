@@ -105,11 +105,11 @@ async function firstSince(log: OrderLog, wallMs: number): Promise<number> {
   let first = Infinity
   for await (const page of entries.pages(positionSince(log, sinceMs)))
     for (const entry of page) {
-      const { kind, offset, count, mark } = entry
+      const { kind, offset, count } = entry
       if ((count === 0 && entry.length === 0) || !(await isLate(entry))) continue
       first = Math.min(first, offset)
       // A transaction's events arrive at its commit, but have their offsets from before. Batches are copied in order.
-      if (kind === Kind.copied) return Math.min(first, await startOfBatch(log, mark))
+      if (kind === Kind.copied) return Math.min(first, await startOfBatch(log, entry.copiedTo))
       if (state.heldTo === 0 || kind === Kind.whole) return first
     }
   return first

@@ -54,7 +54,7 @@ export class Origins {
     const all = records as readonly JobRecord[]
     let nth = 0
     for (const entry of entries) {
-      const shift = entry.kind === Kind.run ? entry.mark : 0
+      const shift = entry.kind === Kind.run ? entry.skipped : 0
       for (const end = endOffsetOf(entry); nth < all.length && all[nth]!.offset < end; nth++) {
         all[nth]!.origin = entry.atMs
         all[nth]!.idOffset = all[nth]!.offset - shift

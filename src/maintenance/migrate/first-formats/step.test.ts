@@ -234,7 +234,7 @@ async function migratedTopic({
   const topic = { configs: {}, layout: LAYOUT }
   const migration = storeOf({ [MEMBERS]: { 's/clicks': [4, { ...STREAM, topic, ...record }], ...others } })
   const body = batchOfEvents(EVENT, 0, 1, 5)
-  const fields = { offset: 0, count: 1, size: body.length, timestampMax: 5, atMs: 5, mark: 0, body }
+  const fields = { offset: 0, count: 1, size: body.length, timestampMax: 5, atMs: 5, body }
   const head = headOfEntry({ ...fields, ...entry, segment: 7n, length: EVENT.length } as Entry, body.length)
   for (const [name, bytes] of [
     [HOME, home],

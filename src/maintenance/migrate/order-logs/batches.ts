@@ -83,7 +83,8 @@ export class Batches {
 /** See "Batches in a stream" in docs/formats/kafka.md. */
 export function entryOfBatch(old: OldEntry, body: Buffer, place: Place | undefined): Entry {
   return {
-    kind: old.kind === SPLIT ? Kind.whole : old.kind,
+    kind: old.kind === Kind.held ? Kind.held : Kind.whole,
+    transaction: old.kind === Kind.held ? old.transaction : 0,
     offset: old.offset,
     count: old.count,
     size: old.size,
@@ -92,7 +93,6 @@ export function entryOfBatch(old: OldEntry, body: Buffer, place: Place | undefin
     segment: place?.segment ?? 0n,
     from: place === undefined ? 0 : place.from + EVENT_HEADER_BYTES,
     length: 0,
-    mark: old.mark,
     body,
   }
 }

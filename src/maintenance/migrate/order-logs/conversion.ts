@@ -54,14 +54,18 @@ export class Conversion {
   #addHole(hole: OldEntry): void {
     this.#follow(hole)
     for (const entry of entriesOfGap(this.#state, hole, { from: hole.offset, until: Infinity }))
-      this.#output.entry({ ...entry, kind: entry.body.length > 0 ? Kind.held : Kind.truncated })
+      this.#output.entry(
+        entry.body.length > 0
+          ? { ...entry, kind: Kind.held, transaction: 0 }
+          : { ...entry, kind: Kind.truncated },
+      )
   }
 
   #follow(old: OldEntry): void {
     const end = old.offset + old.count
     this.#last = old
     if (old.kind === Kind.held) this.#heldTo = end
-    if (old.kind === Kind.copied) this.#copiedTo = old.mark
+    if (old.kind === Kind.copied) this.#copiedTo = old.copiedTo
     // No batch was stored with its events while an earlier one was held.
     if (this.#copiedTo >= this.#heldTo || old.kind === SPLIT || old.kind === Kind.whole) this.#copiedTo = end
   }
@@ -94,7 +98,7 @@ export class Conversion {
       segment,
       from,
       length,
-      mark: this.#copiedTo,
+      copiedTo: this.#copiedTo,
       body: NO_BYTES,
     })
   }

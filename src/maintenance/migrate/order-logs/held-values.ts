@@ -39,7 +39,7 @@ export async function copyHeldValues(partition: OldPartition, migration: Migrati
         return 'no-events'
     await appendValues(partition, home.id, migration)
   }
-  partition.append({ kind: Kind.copied, mark: state.end, atMs: migration.nowMs })
+  partition.append({ kind: Kind.copied, copiedTo: state.end, atMs: migration.nowMs })
   return 'copied'
 }
 
@@ -79,9 +79,9 @@ async function appendValues(
   let end = start
   let from = start
   let count = eventsIn(attributes)
-  const addCopied = (mark: number): void => {
+  const addCopied = (copiedTo: number): void => {
     if (end > from)
-      partition.append({ kind: Kind.copied, segment, from, length: end - from, mark, atMs: nowMs })
+      partition.append({ kind: Kind.copied, segment, from, length: end - from, copiedTo, atMs: nowMs })
     from = end
   }
   for await (const { offset, count: records, body } of committedBatches(partition, first)) {

@@ -2,7 +2,8 @@
  * A mirror cannot append the values of its held batches, because only its source decides its bytes. They wait in an inbox instead. The
  * mirror's next round deletes that. If the source is lost, a forced promotion delivers it.
  */
-import { ENTRY_HEADER_BYTES, headOfEntry, Kind } from '../../../broker/partition/entries.ts'
+import { encodeInboxEntry } from '../../../broker/inbox/entries.ts'
+import { ENTRY_HEADER_BYTES, headOfEntry, nextEntry } from '../../../broker/partition/entries.ts'
 import { decodeRecords, encodeBatch, headerOf } from '../../../protocol/kafka/batch.ts'
 import { partitionSegmentName } from '../../../protocol/kafka/topics.ts'
 import { EVENT_COUNT } from '../../../protocol/segment/segment-attributes.ts'
@@ -48,7 +49,7 @@ async function* entriesOf(
 ): AsyncGenerator<InboxEntry> {
   const { stream, state } = partition
   const writer = BigInt(Math.floor(nowMs))
-  const epoch = stream.segments.at(-1)!.epoch
+  const firstEpoch = stream.segments.at(-1)!.epoch
   const isPlain = stream.record.settings.kind === undefined
   let offset = 0
   let number = 0
@@ -66,20 +67,9 @@ async function* entriesOf(
       records.map((record, nth) => ({ ...record, offset: offset + nth })),
       { baseOffset: offset, count },
     )
+    const added = encodeInboxEntry({ kind: 'whole', body, digest: 0, writer, firstEpoch }, 1)
+    const entry = nextEntry({ end: offset, size: number, timestampMax: -1 }, added, { atMs: nowMs })
     number++
-    const entry = {
-      kind: Kind.whole,
-      offset,
-      count,
-      size: number,
-      timestampMax: -1,
-      atMs: nowMs,
-      segment: writer,
-      from: epoch,
-      length: 0,
-      mark: 0,
-      body,
-    }
     yield {
       bytes: Buffer.concat([headOfEntry(entry, body.length), body], ENTRY_HEADER_BYTES + body.length),
       offset,

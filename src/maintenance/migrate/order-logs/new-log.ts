@@ -125,9 +125,9 @@ class LaterCopies {
     this.#pages ??= pagesOf(this.#log, held.end)
     for (;;) {
       for (; this.#nth < this.#page.length; this.#nth++) {
-        const { kind, mark, segment, from, length } = this.#page[this.#nth]!
-        if (kind === Kind.copied && mark >= end)
-          return mark === end && length > 0 ? { segment, from } : undefined
+        const old = this.#page[this.#nth]!
+        if (old.kind === Kind.copied && old.copiedTo >= end)
+          return old.copiedTo === end && old.length > 0 ? { segment: old.segment, from: old.from } : undefined
       }
       const next = await this.#pages.next()
       if (next.done) return undefined

@@ -12,9 +12,7 @@ export const SPLIT = 2
 const AHEAD = 0x80
 const PAGE_BYTES = 64 * 1024
 
-export interface OldEntry extends StoredEntry {
-  readonly isAhead: boolean
-}
+export type OldEntry = StoredEntry & { readonly isAhead: boolean }
 
 /** An order log before its conversion. A read of an accepted loss rejects as in a server. */
 export interface OldLog extends Pick<Part, 'read'> {
@@ -85,7 +83,6 @@ async function entryOfHole(
     segment: 0n,
     from: 0,
     length: 0,
-    mark: 0,
     body: NO_BYTES,
     position,
     end,
@@ -99,20 +96,6 @@ export function positionOf({ segment }: OldLog, offset: number): number {
 
 function oldEntryOf(stored: StoredEntry): OldEntry {
   // A log has millions of entries, and a spread would take longer than all other work on them.
-  return {
-    kind: (stored.kind & ~AHEAD) as OldEntry['kind'],
-    isAhead: (stored.kind & AHEAD) !== 0,
-    offset: stored.offset,
-    count: stored.count,
-    size: stored.size,
-    timestampMax: stored.timestampMax,
-    atMs: stored.atMs,
-    segment: stored.segment,
-    from: stored.from,
-    length: stored.length,
-    mark: stored.mark,
-    body: stored.body,
-    position: stored.position,
-    end: stored.end,
-  }
+  const { kind } = stored
+  return Object.assign(stored, { kind: kind & ~AHEAD, isAhead: (kind & AHEAD) !== 0 }) as OldEntry
 }

@@ -1,6 +1,5 @@
 /** A stream's partition during its migration: its converted entries, and those that are added after them. */
-import { type Entry, Kind, NO_BYTES, type Place } from '../../../broker/partition/entries.ts'
-import type { NewEntry } from '../../../broker/partition/order-log.ts'
+import { type Entry, Kind, type NewEntry, nextEntry, type Place } from '../../../broker/partition/entries.ts'
 import type { PartitionState } from '../../../broker/partition/state.ts'
 import { COMPARED_BYTES } from '../../../protocol/admin/mirror-rounds.ts'
 import type { PartitionRange } from '../../../protocol/kafka/topics.ts'
@@ -33,26 +32,14 @@ export class OldPartition {
     this.state = survey.state
     this.snapshotAt = 3 * log.segment.length + this.state.size
     const parts = survey.hasState ? this.state.snapshot().map(padded) : []
-    for (const [mark, body] of parts.entries())
-      this.append({ kind: Kind.snapshot, mark, body, atMs: survey.lastMs })
+    for (const [part, body] of parts.entries())
+      this.append({ kind: Kind.snapshot, part, body, atMs: survey.lastMs })
   }
 
   /** Like `OrderLog.append`. */
   append(added: NewEntry & Pick<Entry, 'atMs'>): void {
     const { state } = this
-    const entry: Entry = {
-      kind: added.kind,
-      offset: state.end,
-      count: added.count ?? 0,
-      size: state.size + (added.bytes ?? 0),
-      timestampMax: Math.max(state.timestampMax, added.timestamp ?? -1),
-      atMs: added.atMs,
-      segment: added.segment ?? 0n,
-      from: added.from ?? 0,
-      length: added.length ?? 0,
-      mark: added.mark ?? 0,
-      body: added.body ?? NO_BYTES,
-    }
+    const entry = nextEntry(state, added, added)
     state.apply(entry)
     this.added.push(entry)
   }

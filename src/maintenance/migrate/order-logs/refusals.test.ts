@@ -64,7 +64,7 @@ function addStream(
     segment: 0n,
     from: 0,
     length: 0,
-    mark: 0,
+    transaction: 0,
   }
   const entry: Entry = { ...fields, kind: Kind.held, body }
   return addSegment(

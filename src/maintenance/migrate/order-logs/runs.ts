@@ -15,7 +15,7 @@ export async function releaseWaiting(partition: OldPartition, nowMs: number): Pr
   for (const [segment, spans] of partition.survey.waiting)
     for (let span = spans.shift(); span !== undefined; span = spans.shift()) {
       if ((await numberEvents(partition, segment, span.from)) === 'no-events') return 'no-events'
-      partition.append({ kind: Kind.copied, ...span, mark: partition.state.copiedTo, atMs: nowMs })
+      partition.append({ kind: Kind.copied, ...span, copiedTo: partition.state.copiedTo, atMs: nowMs })
     }
   return 'numbered'
 }
@@ -47,7 +47,17 @@ export async function numberEvents(
     }
     if (count === 0) return 'no-events'
     const length = events.end
-    partition.append({ kind: Kind.run, segment, from, length, count, bytes: length, timestamp, atMs })
+    partition.append({
+      kind: Kind.run,
+      segment,
+      from,
+      length,
+      count,
+      bytes: length,
+      timestamp,
+      atMs,
+      skipped: 0,
+    })
     from += length
   }
   return 'numbered'

@@ -95,7 +95,7 @@ async function restoreSnapshot(log: OldLog, state: PartitionState): Promise<numb
   for await (const page of pagesOf(log, end))
     for (const old of page) {
       if (old.kind === Kind.lost) throw unrecovered(log)
-      if (old.kind !== Kind.snapshot || old.mark !== part) return end
+      if (old.kind !== Kind.snapshot || old.part !== part) return end
       state.restore(old.body)
       end = old.end
       part++

@@ -61,7 +61,14 @@ export class Coordinators {
           : this.#decide(stored, stream.scope)
       const body = encodeMarker({ ...marker, timestamp: Math.floor(nowMs) })
       setBaseOffset(body, state.end)
-      partition.append({ kind: Kind.held, count: 1, bytes: body.length, mark: number, body, atMs: nowMs })
+      partition.append({
+        kind: Kind.held,
+        count: 1,
+        bytes: body.length,
+        transaction: number,
+        body,
+        atMs: nowMs,
+      })
     }
   }
 

@@ -37,18 +37,24 @@ export async function* convertInPlace(
   /** By the offset after their batch. */
   const held = new Map<number, HeldPiece[]>()
   for await (const entry of entries) {
-    const { kind, atMs, mark, segment, offset, count, length } = entry
+    const { kind, atMs, segment, offset, count, length } = entry
     if (kind === Kind.held && offset < copiedTo) {
       const pieces = held.getOrInsert(offset + count, [])
       for (const piece of piecesOf(entry.body)) {
-        const added = log.add({ kind, atMs, mark, count: piece.count, body: piece.body })
+        const added = log.add({
+          kind,
+          atMs,
+          transaction: entry.transaction,
+          count: piece.count,
+          body: piece.body,
+        })
         pieces.push({ eventBytes: piece.eventBytes, position: added.position, endOffset: log.offset })
         yield added
       }
     } else if (kind === Kind.copied) {
-      yield* copy(entry, held.get(mark))
+      yield* copy(entry, held.get(entry.copiedTo))
       for (const end of held.keys()) {
-        if (end > mark) break
+        if (end > entry.copiedTo) break
         held.delete(end)
       }
     } else if (kind === Kind.carried) yield log.add({ ...entry, ...(await carriedBatchOf(partition, entry)) })
@@ -64,24 +70,32 @@ export async function* convertInPlace(
   }
 
   async function* copy(
-    entry: OldEntry,
+    entry: OldEntry & { readonly kind: typeof Kind.copied },
     pieces: readonly HeldPiece[] | undefined,
   ): AsyncGenerator<StoredEntry> {
-    const { kind, atMs, segment, mark, length } = entry
+    const { kind, atMs, segment, length } = entry
     if (length > 0 && pieces === undefined) {
       // The cleaner has removed the held batch.
-      yield log.add({ ...(await carriedBatchOf(partition, entry)), kind: Kind.carried, atMs })
+      yield log.add({ ...(await carriedBatchOf(partition, entry)), kind: Kind.carried, atMs, carriedTo: 0 })
     } else if (length > 0) {
       let { from } = entry
       for (const piece of pieces!.filter(({ eventBytes }) => eventBytes > 0)) {
         const body = referenceTo(piece)
-        yield log.add({ kind, atMs, segment, from, length: piece.eventBytes, mark: piece.endOffset, body })
+        yield log.add({
+          kind,
+          atMs,
+          segment,
+          from,
+          length: piece.eventBytes,
+          copiedTo: piece.endOffset,
+          body,
+        })
         from += piece.eventBytes
       }
       requireEnd(entry, from)
       if (pieces!.at(-1)!.eventBytes > 0) return
     }
-    yield log.add({ kind, atMs, mark })
+    yield log.add({ kind, atMs, copiedTo: entry.copiedTo })
   }
 
   function requireEnd({ offset, from, length }: OldEntry, end: number): void {

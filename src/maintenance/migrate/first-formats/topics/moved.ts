@@ -29,17 +29,9 @@ interface Held extends Pick<StoredEntry, 'position' | 'offset' | 'count'> {
 
 /** The entries of the new base. Without an old one, it only shows that the old events are gone. */
 export async function* convertBase(old: OldSegment | undefined, log: LogWriter): AsyncGenerator<StoredEntry> {
-  for await (const { count, mark, body, atMs } of old === undefined ? [] : entriesIn(old))
-    yield log.add({
-      kind: Kind.compacted,
-      atMs,
-      count,
-      mark,
-      body,
-      ...log.tail,
-      length: growthOfBatch(body).eventBytes,
-    })
-  yield log.add({ kind: Kind.compacted, atMs: 0, body: NO_BYTES })
+  for await (const entry of old === undefined ? [] : entriesIn(old))
+    yield log.add({ ...entry, ...log.tail, length: growthOfBatch(entry.body).eventBytes })
+  yield log.add({ kind: Kind.compacted, atMs: 0, tombstoneMs: 0, body: NO_BYTES })
 }
 
 /** Batches from the first open transaction on stay held, for the broker to copy. */
@@ -52,7 +44,7 @@ export async function* convertMoved(
   let held: Held[] = []
   let atMs = 0
   for await (const entry of entries) {
-    const { kind, count, mark } = entry
+    const { kind, count } = entry
     // The state has forgotten the outcomes of the transactions before the log's new start.
     if (kind === Kind.copied || entry.offset < log.offset) continue
     atMs = entry.atMs
@@ -67,7 +59,8 @@ export async function* convertMoved(
       yield log.add({ kind: Kind.whole, atMs, count, body, ...log.tail, length: eventBytes })
       continue
     }
-    const added = log.add({ kind: Kind.held, atMs, count, mark, body })
+    const transaction = kind === Kind.held ? entry.transaction : 0
+    const added = log.add({ kind: Kind.held, atMs, count, transaction, body })
     held.push({ position: added.position, offset: added.offset, count, eventBytes })
     yield added
     if (header.isControl) open.delete(header.producerId)
@@ -80,7 +73,7 @@ export async function* convertMoved(
     const stable = held.filter(({ offset }) => state.open.size === 0 || offset < state.stable)
     held = held.slice(stable.length)
     for (const batch of stable) {
-      const copied = { kind: Kind.copied, atMs, mark: batch.offset + batch.count }
+      const copied = { kind: Kind.copied, atMs, copiedTo: batch.offset + batch.count }
       if (batch.eventBytes > 0)
         yield log.add({ ...copied, ...log.tail, length: batch.eventBytes, body: referenceTo(batch) })
       else if (batch === stable.at(-1)) yield log.add(copied)

@@ -6,6 +6,8 @@ import {
   hasPlace,
   headOfEntry,
   Kind,
+  type NewEntry,
+  nextEntry,
   NO_BYTES,
   type Place,
   type StoredEntry,
@@ -53,8 +55,8 @@ export class LogWriter {
     this.tail = first.tail
   }
 
-  add(added: Pick<Entry, 'kind' | 'atMs'> & Partial<Entry>): StoredEntry {
-    const { kind, atMs, count = 0, length = 0, mark = 0, body = NO_BYTES } = added
+  add(added: NewEntry & Pick<Entry, 'atMs'>): StoredEntry {
+    const { kind, atMs, count = 0, length = 0, body = NO_BYTES } = added
     const { position, offset } = this
     const { segment = 0n, from = 0 } = length === 0 && hasPlace(added) ? this.tail : added
     if (KINDS_WITH_BATCH.includes(kind) && count > 0) {
@@ -67,7 +69,8 @@ export class LogWriter {
     this.offset += count
     this.position += ENTRY_HEADER_BYTES + body.length
     const { size, timestampMax, position: end } = this
-    return { kind, offset, count, size, timestampMax, atMs, segment, from, length, mark, body, position, end }
+    const entry = nextEntry({ end: offset, size, timestampMax }, added, { atMs, segment, from })
+    return Object.assign(entry, { position, end })
   }
 }
 
@@ -89,7 +92,7 @@ export async function replaceLog(
   for await (const entry of generate('measuring')) {
     assert(entry.position === length, 'Entries follow each other')
     sparseIndex.arrive(entry.position, entry.offset, entry.atMs)
-    if (entry.kind === Kind.snapshot && entry.mark === 0) attributes.set(SNAPSHOT_ATTRIBUTE, entry.position)
+    if (entry.kind === Kind.snapshot && entry.part === 0) attributes.set(SNAPSHOT_ATTRIBUTE, entry.position)
     attributes.set(EVENT_COUNT, entry.offset + entry.count)
     length = entry.end
     if (archivedBytes < archived.bytes && entry.kind !== Kind.snapshot) archivedBytes = length - startOffset

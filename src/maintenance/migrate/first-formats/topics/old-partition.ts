@@ -26,8 +26,8 @@ export interface OldPartition {
   readonly skipsValues?: boolean
 }
 
-/** An entry without the totals of its log. */
-export type OldEntry = Omit<Entry, 'size' | 'timestampMax'>
+/** The conversion computes the totals of its log again. */
+export type OldEntry = Entry
 
 export type Events = Pick<Entry, 'segment' | 'from' | 'length'>
 

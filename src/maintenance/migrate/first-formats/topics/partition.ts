@@ -143,10 +143,10 @@ async function* newEntries(
       : convertInPlace(old, oldEntries(conversion), { log, copiedTo: state.copiedTo })
   let atMs = 0
   for await (const entry of entries) {
-    const { kind, offset, segment, mark } = entry
+    const { kind, offset, segment } = entry
     if (kind === Kind.held) state.heldTo = log.offset
-    if (kind === Kind.switched && state.switched?.epoch !== mark)
-      state.switched = { epoch: mark, offset, carriedTo: 0 }
+    if (kind === Kind.switched && state.switched?.epoch !== entry.epoch)
+      state.switched = { epoch: entry.epoch, offset, carriedTo: 0 }
     if (kind === Kind.finished) {
       state.finished.set(segment, true)
       state.homeEnds = [...(state.homeEnds ?? []), [splitSegmentId(segment).epoch, offset]]
@@ -168,6 +168,6 @@ async function* newEntries(
   state.cursors = new Map()
   for (const [id, { segment }] of old.homes)
     if (!state.finished.has(id)) state.advance(id, id === log.tail.segment ? log.tail.from : segment.length)
-  for (const [mark, body] of state.snapshot().entries())
-    yield log.add({ kind: Kind.snapshot, atMs, mark, body })
+  for (const [part, body] of state.snapshot().entries())
+    yield log.add({ kind: Kind.snapshot, atMs, part, body })
 }

@@ -45,7 +45,7 @@ export class Survey {
     const { state } = survey
     let nextPart = -1
     for await (const entry of entriesIn(partition.log)) {
-      const { kind, position, offset, mark } = entry
+      const { kind, position, offset } = entry
       // A mirror may lack both its first entries and a snapshot.
       if (survey.kinds.size === 0) Object.assign(state, { start: offset, end: offset, copiedTo: offset })
       survey.kinds.add(kind)
@@ -53,10 +53,10 @@ export class Survey {
       if (position < snapshotAt) continue
       if (position === snapshotAt) nextPart = 0
       // A later snapshot was not complete when the log was last written.
-      nextPart = kind === Kind.snapshot && mark === nextPart ? nextPart + 1 : -1
+      nextPart = kind === Kind.snapshot && entry.part === nextPart ? nextPart + 1 : -1
       if (nextPart > 0) survey.#restore(entry.body)
       else {
-        state.apply({ ...entry, kind: kind === SPLIT ? Kind.whole : kind })
+        state.apply(kind === SPLIT ? { ...entry, kind: Kind.whole } : entry)
         survey.#advance(entry)
       }
     }
@@ -75,7 +75,7 @@ export class Survey {
       const to =
         this.#named.get(id)?.[0] ?? (this.#isFinished(id) ? home.segment.length : this.#cursorOf(id).at)
       for await (const run of runsIn(home, { from: 0, to }))
-        entries.push({ ...BARE, ...run, kind: Kind.carried, segment: id, count: 0 })
+        entries.push({ ...BARE, ...run, kind: Kind.carried, segment: id, count: 0, carriedTo: 0 })
     }
     return entries
   }
@@ -91,14 +91,14 @@ export class Survey {
       if (this.#isFinished(id)) continue
       const { length, sealed, lastModifiedMs: atMs } = home.segment
       if (pendingSwitch !== undefined && splitSegmentId(id).epoch >= pendingSwitch && length > 0) {
-        entries.push({ ...BARE, kind: Kind.switched, offset, atMs, mark: pendingSwitch })
+        entries.push({ ...BARE, kind: Kind.switched, offset, atMs, epoch: pendingSwitch })
         pendingSwitch = undefined
       }
       const { at, own } = this.#cursorOf(id)
       let from = at
       for (const [to, next] of [...own, [length, length] as const]) {
         for await (const run of runsIn(home, { from, to })) {
-          entries.push({ ...BARE, ...run, kind: Kind.run, segment: id, offset })
+          entries.push({ ...BARE, ...run, kind: Kind.run, segment: id, offset, skipped: 0 })
           offset += run.count
         }
         from = next
@@ -148,4 +148,13 @@ export class Survey {
   }
 }
 
-const BARE = { offset: 0, count: 0, segment: 0n, from: 0, length: 0, mark: 0, body: NO_BYTES } as const
+const BARE = {
+  offset: 0,
+  count: 0,
+  size: 0,
+  timestampMax: -1,
+  segment: 0n,
+  from: 0,
+  length: 0,
+  body: NO_BYTES,
+} as const
